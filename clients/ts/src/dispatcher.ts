@@ -33,6 +33,14 @@ export function createDispatcher(): Dispatcher {
   /** Subscribers by topic, filled on a topic's first message. */
   const routes = new Map<string, readonly Subscriber[]>()
   const snapshots = createPresenceSnapshots()
+  /** Named topics that have ended, for subscribers that are added later. */
+  const ended = new Set<string>()
+  /**
+   * Deletions that are held back until the stream reaches a reader's floor. The broker reports them before the history,
+   * and doesn't say when they happened. If a message of the topic follows that the reader has had, the deletion is older
+   * than that message, and is dropped.
+   */
+  const deletions = new Map<Subscriber, Set<string>>()
   let selection: Selection = union([])
 
   const route = (topic: string): readonly Subscriber[] => {
@@ -45,9 +53,16 @@ export function createDispatcher(): Dispatcher {
     return found
   }
 
-  /** Whether a reader hasn't had this position from an earlier stream. */
-  const isNew = (reader: Subscriber, id: Cursor): boolean => {
-    if (reader.floor && !isAfter(id, reader.floor)) return false
+  /** Moves a reader to a position, and reports the deletions that are due. Returns `false` if it has been there. */
+  const advance = (reader: Subscriber, id: Cursor, topic = ''): boolean => {
+    const isNew = !reader.floor || isAfter(id, reader.floor)
+    const held = deletions.get(reader)
+    if (!isNew) held?.delete(topic)
+    if (held && (isNew || id === reader.floor)) {
+      deletions.delete(reader)
+      for (const topic of held) guard(() => reader.deleted(topic))
+    }
+    if (!isNew) return false
     reader.floor = undefined
     reader.cursor = id
     return true
@@ -61,6 +76,8 @@ export function createDispatcher(): Dispatcher {
       for (const subscriber of subscribers) readers.add(subscriber)
       routes.clear()
       snapshots.clear()
+      ended.clear()
+      deletions.clear()
       return (selection = union(readers))
     },
     add(subscriber) {
@@ -69,10 +86,12 @@ export function createDispatcher(): Dispatcher {
       routes.clear()
       // The other subscribers know this already.
       for (const one of snapshots.all()) if (watches(subscriber.selection, one)) guard(() => subscriber.seen(one))
+      for (const topic of subscriber.selection.topics) if (ended.has(topic)) guard(() => subscriber.ended(topic))
       return true
     },
     remove(subscriber) {
       readers.delete(subscriber)
+      deletions.delete(subscriber)
       routes.clear()
     },
     has: (subscriber) => readers.has(subscriber),
@@ -83,13 +102,22 @@ export function createDispatcher(): Dispatcher {
     dispatch(type, data, id) {
       const event = parse(data) as Message & Gap
       if (!type.startsWith('repl.')) {
-        for (const reader of route(event.topic)) if (isNew(reader, id)) guard(() => reader.message(event))
+        if (event.end && selection.topics.includes(event.topic)) ended.add(event.topic)
+        for (const reader of route(event.topic))
+          if (advance(reader, id, event.topic)) guard(() => reader.message(event))
       } else if (type === 'repl.topic') {
-        for (const reader of route(event.topic)) guard(() => reader.deleted(event.topic))
+        ended.delete(event.topic)
+        for (const reader of route(event.topic)) {
+          if (reader.floor && isAfter(reader.floor, id))
+            deletions.set(reader, (deletions.get(reader) ?? new Set<string>()).add(event.topic))
+          else guard(() => reader.deleted(event.topic))
+        }
       } else if (type === 'repl.end') {
-        // Others have had the last message, or will.
-        for (const reader of readers)
-          if (!reader.cursor && reader.selection.topics.includes(event.topic)) guard(() => reader.ended(event.topic))
+        ended.add(event.topic)
+        for (const reader of readers) {
+          advance(reader, id)
+          if (reader.selection.topics.includes(event.topic)) guard(() => reader.ended(event.topic))
+        }
       } else if (type === 'repl.presence') {
         const snapshot = snapshots.apply(event as unknown as PresenceEvent, id)
         if (!snapshot) return
@@ -103,7 +131,7 @@ export function createDispatcher(): Dispatcher {
         }
       } else {
         for (const reader of readers) {
-          isNew(reader, id)
+          advance(reader, id)
           if (type === 'repl.ready') guard(() => reader.ready())
         }
       }

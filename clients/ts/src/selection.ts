@@ -26,10 +26,13 @@ export function watches({presence, users}: Selection, snapshot: PresenceSnapshot
   return 'members' in snapshot ? presence.includes(snapshot.topic) : users.includes(snapshot.user)
 }
 
-/** Whether `whole` includes everything in `part`. */
+/**
+ * Whether `whole` includes everything in `part`. A pattern doesn't stand in for a name: the broker only says of named
+ * topics that they have ended.
+ */
 export function covers(whole: Selection, part: Selection): boolean {
   return (
-    part.topics.every((topic) => selects(whole, topic)) &&
+    part.topics.every((topic) => whole.topics.includes(topic)) &&
     part.patterns.every((pattern) => whole.patterns.includes(pattern)) &&
     part.presence.every((topic) => whole.presence.includes(topic)) &&
     part.users.every((user) => whole.users.includes(user))

@@ -17,7 +17,7 @@ export interface Subscriber {
   /** The presence that it watches: at the start, and after every change. */
   seen(snapshot: PresenceSnapshot): void
   deleted(topic: string): void
-  /** A topic has its last message. */
+  /** A topic has its last message. Called again after each reconnection. */
   ended(topic: string): void
   /** It is up to date. Called again after each reconnection. */
   ready(): void

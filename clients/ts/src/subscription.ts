@@ -78,6 +78,8 @@ export function subscribe(
   const {from = 'now', signal, onError = report} = options
   const {topics = [], match = []} = typeof wanted === 'object' && 'match' in wanted ? wanted : {topics: wanted}
   const isOneTopic = !watch && [topics].flat().length === 1 && !match.length
+  /** Named topics whose end was reported. Each connection repeats it. */
+  const ended = new Set<string>()
   /** Unread messages, */
   const queue: Message[] = []
   /** the iterator's wait for more, */
@@ -109,14 +111,19 @@ export function subscribe(
       const valid = schema ? validate(schema, message, onError) : message
       if (valid && handler) guard(() => handler(valid))
       else if (valid) queue.push(valid)
+      ended.delete(message.topic)
       if (message.end) subscriber.ended(message.topic)
       wake()
     },
     seen: (snapshot) => end || watch?.seen(snapshot),
     gap: (gap) => end || (options.onGap ?? onGap)(gap),
-    deleted: (topic) => end || options.onDeleted?.(topic),
+    deleted(topic) {
+      ended.delete(topic)
+      if (!end) options.onDeleted?.(topic)
+    },
     ended(topic) {
-      if (end) return
+      if (end || ended.has(topic)) return
+      if (subscriber.selection.topics.includes(topic)) ended.add(topic)
       options.onEnd?.(topic)
       if (!isOneTopic) return
       resolve()

@@ -39,10 +39,11 @@ test('cursors are ordered by position, however large, and those of another histo
   ])
 })
 
-test('a selection covers another if it includes all its topics, by name or pattern, and all its patterns', () => {
+test('a selection covers another if it includes all its topics, by name, and all its patterns', () => {
   const nothing = {topics: [], patterns: [], presence: [], users: []}
   const whole = {topics: ['a'], patterns: ['b:*'], presence: ['a'], users: ['ada']}
-  expect(covers(whole, {...nothing, topics: ['a', 'b:1'], patterns: ['b:*'], presence: ['a']})).toBe(true)
+  expect(covers(whole, {...nothing, topics: ['a'], patterns: ['b:*'], presence: ['a']})).toBe(true)
+  expect(covers(whole, {...nothing, topics: ['b:1']})).toBe(false)
   expect(covers(whole, {...nothing, topics: ['c']})).toBe(false)
   expect(covers(whole, {...nothing, patterns: ['a']})).toBe(false)
   expect(covers(whole, {...nothing, presence: ['b:1']})).toBe(false)

@@ -71,3 +71,32 @@ test('the expiry of a topic can be set and changed', async () => {
   await changeTopic(client, 'orders', {}, {expireAfterSeconds: null})
   expect((await getTopic(client, 'orders'))?.expireAfterSeconds).toBeUndefined()
 })
+
+test.each([
+  [{match: 'answers:*'}, 'before'],
+  [{match: 'answers:*'}, 'after'],
+  [['answers:1', 'x'], 'before'],
+  [['answers:1', 'x'], 'after'],
+])('a late reader learns of the end if the client began to read %j %s it', async (wanted, when) => {
+  const client = await connect()
+  const end = () => client.publish('answers:1', 'last', {end: true})
+  if (when === 'after') await end()
+  const first = client.subscribe(wanted)
+  await first.ready
+  if (when === 'before') await Promise.all([end(), first[Symbol.asyncIterator]().next()])
+  const ended: string[] = []
+  const late = client.subscribe('answers:1', {onEnd: (topic) => ended.push(topic)})
+  await late.ready
+  expect(ended).toEqual(['answers:1'])
+  expect(await late[Symbol.asyncIterator]().next()).toMatchObject({done: true})
+})
+
+test('a pattern in place of a name is refused with a hint', async () => {
+  await expect(read(await connect(), 'orders:*')).rejects.toThrow('Did you mean `match`?')
+})
+
+test('a pattern in place of a name is also refused while the client reads that pattern', async () => {
+  const client = await connect()
+  await client.subscribe({match: 'orders:*'}).ready
+  await expect(client.subscribe('orders:*').ready).rejects.toThrow('Did you mean `match`?')
+})

@@ -26,7 +26,8 @@ export type ToHub =
 export type ToTab =
   /** The answer to `hello`. A hub that is new to the tab needs its subscriptions. */
   | {readonly kind: 'welcome'; readonly hub: string}
-  | {readonly kind: 'state'; readonly hub: string; readonly state: Plain; readonly aheadMs: number}
+  /** Older hubs send no `aheadMs`. */
+  | {readonly kind: 'state'; readonly hub: string; readonly state: Plain; readonly aheadMs?: number}
   /** Events of subscriptions, in order. */
   | {readonly kind: 'events'; readonly hub: string; readonly events: readonly SubscriptionEvent[]}
   /** A question that only a tab can answer. */

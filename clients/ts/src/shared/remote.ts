@@ -99,7 +99,7 @@ export function createRemote(options: ClientOptions, states: States, onClose: ()
       if (message.hub !== hub) return
       unanswered = 0
       if (message.kind === 'state') {
-        states.aheadMs = message.aheadMs
+        states.aheadMs = message.aheadMs ?? 0
         states.set(unpackState(message.state))
       } else if (message.kind === 'events') for (const event of message.events) guard(() => dispatch(event))
       else if (message.kind === 'ask') {
