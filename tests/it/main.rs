@@ -40,6 +40,7 @@ mod lifecycle;
 mod limits;
 mod log;
 mod membership;
+mod mercure;
 mod metrics;
 mod monitor;
 mod policies;

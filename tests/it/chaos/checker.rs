@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::history::{History, Kept, Message, Moment, Outcome, Seen, Subscriber};
+use super::history::{History, HubHistory, Kept, Message, Moment, Outcome, Seen, Subscriber};
 
 /// A broken guarantee.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -92,6 +92,7 @@ pub(crate) fn check(history: &History) -> Vec<Violation> {
     violations.extend(check_answers(history));
     violations.extend(check_real_time(history));
     violations.extend(check_isolations(history));
+    violations.extend(check_hub(&history.hub));
     if let Some(kept) = history.nodes.values().next() {
         let delivered = deliverable(history, kept);
         violations.extend(history.subscribers.iter().flat_map(|one| check_subscriber(history, one, &delivered)));
@@ -282,5 +283,34 @@ fn check_subscriber(
         had.insert(message.position);
     }
     violations.extend(gap(next, expected.len(), announced));
+    violations
+}
+
+/// Each subscriber of the hub receives each update once, in the order of the ids, which keeps the order of each publisher.
+fn check_hub(history: &HubHistory) -> Vec<Violation> {
+    let pairs = history.publishers.iter().flat_map(|updates| updates.windows(2));
+    let mut violations: Vec<Violation> = pairs
+        .filter(|pair| pair[1].id <= pair[0].id)
+        .map(|pair| Violation::Overtaken { key: pair[0].data.clone(), by: pair[1].data.clone() })
+        .collect();
+    let acknowledged: BTreeSet<_> = history.publishers.iter().flatten().collect();
+    for (name, updates) in &history.subscribers {
+        let mut had = BTreeSet::new();
+        for update in updates {
+            let (subscriber, id) = (name.clone(), update.id.clone());
+            if !acknowledged.contains(update) {
+                // Also the copy of an update that was stored twice: only one of its ids was acknowledged.
+                violations.push(Violation::Unknown { subscriber, id });
+            } else if !had.insert(update) {
+                violations.push(Violation::DuplicateDelivery { subscriber, id });
+            } else if had.last() != Some(&update) {
+                violations.push(Violation::Reordered { subscriber, id });
+            }
+        }
+        let missing: Vec<String> = acknowledged.difference(&had).map(|update| update.id.clone()).collect();
+        if !missing.is_empty() {
+            violations.push(Violation::SilentGap { subscriber: name.clone(), missing });
+        }
+    }
     violations
 }

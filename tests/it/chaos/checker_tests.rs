@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::checker::{Violation, check};
-use super::history::{Attempt, History, Isolation, Kept, Message, Moment, Outcome, Seen, Subscriber};
+use super::history::{Attempt, History, HubHistory, Isolation, Kept, Message, Moment, Outcome, Seen, Subscriber};
+use crate::cluster::hub::Update;
 
 fn message(topic: &str, position: u64, seq: u64) -> Message {
     Message { topic: topic.to_owned(), id: id(position), position, seq, key: key(position) }
@@ -274,4 +275,29 @@ fn a_delivered_message_that_no_node_stores_is_unknown() {
     // Messages of a topic that it didn't subscribe to.
     let narrow = |history: &mut History| assert!(history.subscribers[0].topics.remove("b"));
     check_planted(narrow, &[1, 3, 5, 7, 9].map(unknown));
+}
+
+#[test]
+fn lost_doubled_and_reordered_updates_of_the_hub_are_found() {
+    let update = |number| Update { id: id(number), data: key(number) };
+    let hub = |published: [u64; 3], received: &[Update]| {
+        let subscribers = BTreeMap::from([(reader(), received.to_vec())]);
+        move |history: &mut History| {
+            history.hub = HubHistory { publishers: vec![published.map(update).into()], subscribers };
+        }
+    };
+    let all = [1, 2, 3];
+    check_planted(hub(all, &all.map(update)), &[]);
+    check_planted(
+        hub(all, &[1, 3].map(update)),
+        &[Violation::SilentGap { subscriber: reader(), missing: vec![id(2)] }],
+    );
+    check_planted(
+        hub(all, &[1, 2, 2, 3].map(update)),
+        &[Violation::DuplicateDelivery { subscriber: reader(), id: id(2) }],
+    );
+    let stored_twice = [update(1), update(2), update(3), Update { id: id(4), ..update(3) }];
+    check_planted(hub(all, &stored_twice), &[Violation::Unknown { subscriber: reader(), id: id(4) }]);
+    check_planted(hub(all, &[1, 3, 2].map(update)), &[Violation::Reordered { subscriber: reader(), id: id(2) }]);
+    check_planted(hub([1, 3, 2], &all.map(update)), &[Violation::Overtaken { key: key(3), by: key(2) }]);
 }

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use crate::cluster::hub::Update;
+
 /// Complete once publishers have stopped and all nodes have caught up.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct History {
@@ -16,6 +18,16 @@ pub(crate) struct History {
     /// Topics whose deletion was acknowledged, and that were not created again.
     pub(crate) deleted: BTreeSet<String>,
     pub(crate) isolations: Vec<Isolation>,
+    pub(crate) hub: HubHistory,
+}
+
+/// One topic of the Mercure hub. All publishes were retried until acknowledged, and none was evicted.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct HubHistory {
+    /// The updates of each publisher, which sent one after the other.
+    pub(crate) publishers: Vec<Vec<Update>>,
+    /// What each subscriber received over all its streams, by name.
+    pub(crate) subscribers: BTreeMap<String, Vec<Update>>,
 }
 
 /// One publish request. There may be several for a key.

@@ -26,7 +26,7 @@ const REPEATED: usize = 20;
 const BYTES: Range<usize> = 0..200;
 
 /// A publisher tries another node after this time.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A sampled trace. Nodes of all builds have to accept it from each other.
 const RECORDED: &str = "00-0af7651916cd43dd8448eb211c80319c-00b7ad6b71692033-01";

@@ -9,6 +9,7 @@ mod checker;
 mod checker_tests;
 mod fault;
 mod history;
+mod hub;
 mod load;
 mod planted;
 mod round;
@@ -72,11 +73,14 @@ async fn a_cluster_keeps_its_guarantees_under_faults() {
 
 fn report(seed: u64, tally: &BTreeMap<Fault, Stats>) {
     let row = |name: &str, stats: &Stats| {
-        let Stats { rounds, acknowledged, unknown, refused, reconnects } = stats;
-        format!("{name:<17} {rounds:>6} {acknowledged:>12} {unknown:>8} {refused:>8} {reconnects:>10}\n")
+        let Stats { rounds, acknowledged, unknown, refused, reconnects, hub_updates } = stats;
+        format!(
+            "{name:<17} {rounds:>6} {acknowledged:>12} {unknown:>8} {refused:>8} {reconnects:>10} {hub_updates:>11}\n"
+        )
     };
     let mut total = Stats::default();
-    let mut table = format!("{:<17} rounds acknowledged  unknown  refused reconnects\n", format!("seed {seed}"));
+    let mut table =
+        format!("{:<17} rounds acknowledged  unknown  refused reconnects hub-updates\n", format!("seed {seed}"));
     for (fault, stats) in tally {
         table += &row(&format!("{fault:?}"), stats);
         total.add(*stats);

@@ -8,7 +8,8 @@ use serde_json::json;
 
 use super::checker::{Violation, check};
 use super::fault::{Fault, Injector};
-use super::history::{self, Attempt, Clock, History, Outcome};
+use super::history::{self, Clock, History, Outcome};
+use super::hub::HubLoad;
 use super::load::{Draft, Load, Publisher, RoamingSubscriber, Topics, last_key, recorded};
 use super::testbed::Testbed;
 use crate::cluster::{Event, Seen, StalledSubscriber, Subscriber, Subscription};
@@ -39,6 +40,7 @@ pub(super) struct Stats {
     pub(super) refused: usize,
     /// Moves of subscribers to another stream.
     pub(super) reconnects: usize,
+    pub(super) hub_updates: usize,
 }
 
 impl Stats {
@@ -48,6 +50,7 @@ impl Stats {
         self.unknown += other.unknown;
         self.refused += other.refused;
         self.reconnects += other.reconnects;
+        self.hub_updates += other.hub_updates;
     }
 }
 
@@ -90,6 +93,8 @@ impl Run {
             attempts: Vec::new(),
         };
         let mut load = Load::start(&publisher, &prefix, &topics);
+        let start_hub = || HubLoad::start(&publisher.client, &publisher.nodes, &mut self.rng, &prefix);
+        let hub = self.testbed.hub.is_some().then(start_hub);
         let mut history = History { bounded: BTreeSet::from([topics.bounded.clone()]), ..History::default() };
         load.acknowledges(self.messages_min / 4).await;
         self.delete_another(&prefix).await;
@@ -106,6 +111,9 @@ impl Run {
         self.testbed.recovers().await;
         load.has_acknowledged(self.messages_min).await;
         history.attempts = load.stop().await;
+        if let Some(hub) = hub {
+            history.hub = hub.stop().await;
+        }
         for topic in topics.all() {
             let draft = Draft { topic: topic.clone(), key: last_key(topic), bytes: 0, gives_up: false };
             publisher.publish(&draft).await;
@@ -135,7 +143,7 @@ impl Run {
             .map(|(subscriber, _)| subscriber)
             .chain(&self.long_lived)
             .map(RoamingSubscriber::reconnects);
-        (stats(&history.attempts, reconnects.sum::<usize>() - reconnects_before), violations)
+        (stats(&history, reconnects.sum::<usize>() - reconnects_before), violations)
     }
 
     async fn create_topics(&self, topics: &Topics) {
@@ -200,7 +208,8 @@ async fn resumes(testbed: &Testbed, mut stalled: StalledSubscriber, topic: &str)
     recorded("stalled subscriber", &BTreeSet::from([topic.to_owned()]), &events)
 }
 
-fn stats(attempts: &[Attempt], reconnects: usize) -> Stats {
+fn stats(history: &History, reconnects: usize) -> Stats {
+    let attempts = &history.attempts;
     let count = |is: fn(&Outcome) -> bool| attempts.iter().filter(|attempt| is(&attempt.outcome)).count();
     let keys: BTreeSet<&String> = attempts
         .iter()
@@ -213,5 +222,6 @@ fn stats(attempts: &[Attempt], reconnects: usize) -> Stats {
         unknown: count(|outcome| *outcome == Outcome::Unknown),
         refused: count(|outcome| *outcome == Outcome::Refused),
         reconnects,
+        hub_updates: history.hub.publishers.iter().map(Vec::len).sum(),
     }
 }

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::fs;
 
 use super::history::{Kept, Message};
+use super::hub::HISTORY_UPDATES;
 use super::load;
-use crate::cluster::{Cluster, Network, Node, View, until};
+use crate::cluster::{Cluster, Network, Node, View, hub, until};
 use crate::ext4::{Cutter, Ext4};
 use rustix::process::Signal;
 
@@ -25,6 +26,8 @@ pub(super) struct Testbed {
     /// One for each voter, or empty.
     pub(super) disks: Vec<Ext4>,
     pub(super) has_network: bool,
+    /// Set if the nodes are a Mercure hub.
+    pub(super) hub: Option<hub::Key>,
 }
 
 impl Testbed {
@@ -35,8 +38,10 @@ impl Testbed {
         let disks = Self::disks();
         let network = Network::new(NODES_MAX);
         let has_network = network.is_some();
-        let cluster = Cluster::build(VOTERS, &ARGUMENTS, network, &disks).await;
-        let mut testbed = Self { urls: cluster.urls(), cluster, disks, has_network };
+        let (key, history) = (hub::Key::new(), HISTORY_UPDATES.to_string());
+        let arguments = [&ARGUMENTS[..], &key.arguments(&["--mercure-history", &history])].concat();
+        let cluster = Cluster::build(VOTERS, &arguments, network, &disks).await;
+        let mut testbed = Self { urls: cluster.urls(), cluster, disks, has_network, hub: Some(key) };
         testbed.allow_rejoining();
         testbed
     }
@@ -57,9 +62,9 @@ impl Testbed {
         }
     }
 
-    /// Without disks and a network of its own.
+    /// Without disks and a network of its own, and without a hub, which older builds lack.
     pub(super) fn of(cluster: Cluster) -> Self {
-        Self { urls: cluster.urls(), cluster, disks: Vec::new(), has_network: false }
+        Self { urls: cluster.urls(), cluster, disks: Vec::new(), has_network: false, hub: None }
     }
 
     pub(super) fn others(&self, node: usize) -> [usize; VOTERS - 1] {

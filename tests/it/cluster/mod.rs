@@ -7,6 +7,7 @@
 mod buggy_proxy;
 mod client;
 mod fsync;
+pub(crate) mod hub;
 mod idle_connections;
 mod network;
 mod node;
