@@ -72,7 +72,7 @@ pub(crate) fn parse() -> Invocation {
             seconds: one(matches, "seconds"),
         }),
         "resume" => Mode::Resume(resume::Options {
-            lineup: lineup(matches, |system| system.repl_nodes().is_some()),
+            lineup: lineup(matches, System::uses_repl_api),
             subscribers: many(matches, "subscribers"),
             behind: one(matches, "behind"),
             rate: one(matches, "rate"),
@@ -80,7 +80,7 @@ pub(crate) fn parse() -> Invocation {
             seconds: one(matches, "seconds"),
         }),
         "slowloris" => Mode::Slowloris(slowloris::Options {
-            lineup: lineup(matches, |system| system.repl_nodes().is_some()),
+            lineup: lineup(matches, System::uses_repl_api),
             heads: one(matches, "heads"),
             streams: one(matches, "streams"),
             publishers: one(matches, "publishers"),
@@ -89,7 +89,7 @@ pub(crate) fn parse() -> Invocation {
             seconds: one(matches, "seconds"),
         }),
         "topics" => Mode::Topics(topics::Options {
-            lineup: lineup(matches, |system| system.repl_nodes().is_some()),
+            lineup: lineup(matches, System::uses_repl_api),
             topics: many(matches, "topics"),
             history: many(matches, "history"),
             keys: many(matches, "keys"),
@@ -106,7 +106,7 @@ pub(crate) fn parse() -> Invocation {
             value_bytes: one(matches, "value-bytes"),
         }),
         _ => Mode::Targets(targets::Options {
-            lineup: lineup(matches, |_| true),
+            lineup: lineup(matches, |system| !system.is_hub()),
             seconds: one(matches, "seconds"),
             architecture_seconds: one(matches, "battery-seconds"),
             repeat: one(matches, "repeat"),
@@ -221,12 +221,17 @@ fn command() -> Command {
         )
 }
 
-fn common() -> [Arg; 5] {
+fn common() -> [Arg; 6] {
     [
         file("repl", "The repl program [default: `repl` beside this one]"),
         file("dir", "Where to create data directories, on the disk to measure [default: the temporary directory]"),
         file("peers", "Where bench/peers/install put other systems [default: `peers` in cargo's target directory]"),
         file("report", "Also write an HTML page with plots; `targets` updates a Markdown page instead"),
+        Arg::new("pin")
+            .long("pin")
+            .value_name("CORE")
+            .value_parser(value_parser!(usize))
+            .help("Pin all servers to this core, with taskset"),
         flag("json", "Print JSON instead of a table"),
     ]
 }
@@ -238,6 +243,7 @@ fn setup(matches: &ArgMatches) -> Setup {
         repl: said("repl").unwrap_or(beside.repl),
         dir: said("dir").unwrap_or(beside.dir),
         peers: said("peers").unwrap_or(beside.peers),
+        pin: matches.get_one("pin").copied(),
     }
 }
 

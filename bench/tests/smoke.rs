@@ -157,6 +157,19 @@ fn other_systems_are_measured_under_the_same_load() {
 }
 
 #[test]
+fn hubs_are_measured_through_the_mercure_protocol() {
+    let load = "--publishers 4 --seconds 0.3 --warm-up 0.1";
+    let deliveries = rows(&format!("fanout --systems repl-hub,mercure --subscribers 5 --in-flight 16 {load}"));
+    assert_eq!(deliveries[0]["system"], "repl-hub");
+    for row in &deliveries {
+        assert_positive(row, &["acknowledged", "deliveries_per_second"]);
+        assert_complete(row);
+    }
+    let publishes = rows(&format!("publish --systems repl-hub-3 --keys {load}"));
+    assert_positive(&publishes[0], &["acknowledged", "messages_per_fsync"]);
+}
+
+#[test]
 fn idle_subscribers_take_memory() {
     // Enough of them to outweigh what the allocator returns in the meantime.
     let rows = rows("idle --subscribers 900 --seconds 0.1");

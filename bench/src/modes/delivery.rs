@@ -173,9 +173,10 @@ impl Measurement {
     pub(crate) fn wrong(&self) -> Option<String> {
         let Self { system, subscribers, acknowledged, stored, orders, .. } = self;
         system.repl_nodes()?;
+        // A hub reports no count.
+        let stored = stored.unwrap_or(*acknowledged);
         let right = self.faults == Faults::default() && self.refused + self.unknown + self.broken as u64 == 0;
-        (!right || *orders != 1 || *stored != Some(*acknowledged)).then(|| {
-            let stored = stored.unwrap_or_default();
+        (!right || *orders != 1 || stored != *acknowledged).then(|| {
             format!(
                 "{subscribers} subscribers of {acknowledged} messages, {stored} stored: {}; {orders} orders",
                 self.errors()

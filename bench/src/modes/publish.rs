@@ -69,17 +69,15 @@ pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement
 }
 
 async fn measure(options: &Options, running: &Running, publishers: usize) -> Result<Measurement> {
-    let publish_endpoint = match &running.cluster {
-        Some(cluster) => {
+    let mut publish_endpoint = running.publish_endpoint.clone();
+    if let Some(cluster) = &running.cluster {
+        if running.system.uses_repl_api() {
             cluster.create_topics("bench", options.topics).await?;
-            if options.leader_only {
-                cluster.leader_endpoint("bench").await?
-            } else {
-                cluster.publish_endpoint("bench")
-            }
         }
-        None => running.publish_endpoint.clone(),
-    };
+        if options.leader_only {
+            publish_endpoint = cluster.leader_endpoint(publish_endpoint).await?;
+        }
+    }
     let begin = running.snapshot().await?;
     let load = Publishers::start(Load {
         topics: options.topics,

@@ -55,6 +55,8 @@ pub(crate) struct Report<P, R> {
     bench: &'static str,
     pub(crate) versions: BTreeMap<&'static str, String>,
     pub(crate) machine: Machine,
+    /// The core that all servers were pinned to.
+    pin: Option<usize>,
     parameters: P,
     pub(crate) rows: Vec<R>,
     /// Systems that are not installed or failed, with the reason.
@@ -77,6 +79,7 @@ impl<P: Serialize, R: Row> Report<P, R> {
             bench: env!("CARGO_PKG_VERSION"),
             versions: BTreeMap::new(),
             machine: Machine::inspect(&setup.dir)?,
+            pin: setup.pin,
             parameters,
             rows: Vec::new(),
             skipped: BTreeMap::new(),
@@ -153,6 +156,9 @@ impl<P: Serialize, R: Row> Report<P, R> {
     /// Date, machine, versions and parameters.
     fn head(&self) -> String {
         let mut text = format!("{}, {}\n{}\n", self.mode, self.date, self.machine);
+        if let Some(core) = self.pin {
+            let _ = writeln!(text, "servers pinned to core {core}");
+        }
         for (system, version) in &self.versions {
             let configuration = System::parse(system).map_or("", System::configuration);
             let _ = writeln!(text, "{system} {version}: {configuration}");

@@ -5,7 +5,6 @@ use std::convert::Infallible;
 use std::env;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::Command;
 
 use anyhow::{Context, Result};
 use axum::Router;
@@ -20,17 +19,17 @@ use tokio::sync::broadcast;
 use tokio_stream::wrappers::BroadcastStream;
 use tokio_stream::{Stream, StreamExt};
 
-use super::Started;
 use super::server::{Server, free_address};
+use super::{Setup, Started};
 
 /// Messages that a subscriber may lag behind. More than are ever in flight.
 const CAPACITY: usize = 4096;
 
 type Sender = broadcast::Sender<String>;
 
-pub(super) async fn start(dir: &Path) -> Result<Started> {
+pub(super) async fn start(setup: &Setup, dir: &Path) -> Result<Started> {
     let address = free_address()?;
-    let mut command = Command::new(env::current_exe().context("can't find this program")?);
+    let mut command = setup.command(&env::current_exe().context("can't find this program")?);
     command.args(["serve-axum", &address.to_string()]);
     let mut server = Server::start(command, &dir.join("log"))?;
     server.wait_for_port(address).await?;

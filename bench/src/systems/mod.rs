@@ -7,6 +7,7 @@
 
 mod axum;
 mod etcd;
+mod mercure;
 mod nats;
 mod nchan;
 mod node;
@@ -36,6 +37,9 @@ use crate::wire::{Live, PublishEndpoint, SubscribeEndpoint};
 pub(crate) enum System {
     Repl,
     Repl3,
+    ReplHub,
+    ReplHub3,
+    Mercure,
     Nchan,
     Node,
     NodeRedis,
@@ -48,7 +52,7 @@ pub(crate) enum System {
     Etcd,
 }
 
-/// Paths.
+/// Where programs are, and where they run.
 #[derive(Clone, Debug)]
 pub(crate) struct Setup {
     /// The `repl` program.
@@ -57,6 +61,8 @@ pub(crate) struct Setup {
     pub(crate) dir: PathBuf,
     /// Where `bench/peers/install` puts systems that are not Debian packages.
     pub(crate) peers: PathBuf,
+    /// The core that all servers are pinned to.
+    pub(crate) pin: Option<usize>,
 }
 
 /// The systems to measure in turn.
@@ -81,9 +87,12 @@ pub(crate) struct Running {
 }
 
 impl System {
-    pub(crate) const ALL: [Self; 12] = [
+    pub(crate) const ALL: [Self; 15] = [
         Self::Repl,
         Self::Repl3,
+        Self::ReplHub,
+        Self::ReplHub3,
+        Self::Mercure,
         Self::Nchan,
         Self::Node,
         Self::NodeRedis,
@@ -101,6 +110,9 @@ impl System {
         match self {
             Self::Repl => "repl",
             Self::Repl3 => "repl-3",
+            Self::ReplHub => "repl-hub",
+            Self::ReplHub3 => "repl-hub-3",
+            Self::Mercure => "mercure",
             Self::Nchan => "nchan",
             Self::Node => "node",
             Self::NodeRedis => "node-redis",
@@ -118,6 +130,9 @@ impl System {
         match self {
             Self::Repl => "one node, defaults",
             Self::Repl3 => "three nodes, defaults",
+            Self::ReplHub => "one node, as a Mercure hub",
+            Self::ReplHub3 => "three nodes, as a Mercure hub",
+            Self::Mercure => "the reference Mercure hub, with Bolt",
             Self::Nchan => "nginx with Nchan, one worker, EventSource",
             Self::Node => "Node.js, one process, SSE by hand",
             Self::NodeRedis => "Node.js with Redis Pub/Sub, SSE by hand",
@@ -142,27 +157,38 @@ impl System {
 
     /// Whether it stores acknowledged messages.
     pub(crate) fn is_durable(self) -> bool {
-        matches!(self, Self::Repl | Self::Repl3) || !self.fans_out()
+        matches!(self, Self::Repl | Self::Repl3) || self.is_hub() || !self.fans_out()
+    }
+
+    /// Whether it is used through the Mercure protocol.
+    pub(crate) fn is_hub(self) -> bool {
+        matches!(self, Self::ReplHub | Self::ReplHub3 | Self::Mercure)
+    }
+
+    /// Whether it is used through `repl`'s own API.
+    pub(crate) fn uses_repl_api(self) -> bool {
+        matches!(self, Self::Repl | Self::Repl3)
     }
 
     /// Number of `repl` nodes, if it is `repl`.
     pub(crate) fn repl_nodes(self) -> Option<usize> {
         match self {
-            Self::Repl => Some(1),
-            Self::Repl3 => Some(3),
+            Self::Repl | Self::ReplHub => Some(1),
+            Self::Repl3 | Self::ReplHub3 => Some(3),
             _ => None,
         }
     }
 
     /// Whether a request can publish this many messages.
     pub(crate) fn takes_batches_of(self, messages: usize) -> bool {
-        messages == 1 || self.repl_nodes().is_some()
+        messages == 1 || self.uses_repl_api()
     }
 
     /// Why it can't be measured, if something is missing.
     pub(crate) fn absent(self, setup: &Setup) -> Option<String> {
         let needs: &[&str] = match self {
-            Self::Repl | Self::Repl3 | Self::Axum => &[],
+            Self::Repl | Self::Repl3 | Self::ReplHub | Self::ReplHub3 | Self::Axum => &[],
+            Self::Mercure => mercure::NEEDS,
             Self::Nchan => nchan::NEEDS,
             Self::Node | Self::NodeRepl => node::NEEDS,
             Self::NodeRedis => node::NEEDS_WITH_REDIS,
@@ -171,7 +197,8 @@ impl System {
             Self::Etcd => etcd::NEEDS,
         };
         let missing: Vec<_> = needs.iter().copied().filter(|name| setup.find(name).is_none()).collect();
-        (!missing.is_empty()).then(|| format!("no {} here: run bench/peers/install", missing.join(", ")))
+        let remedy = if self == Self::Mercure { "put it on PATH" } else { "run bench/peers/install" };
+        (!missing.is_empty()).then(|| format!("no {} here: {remedy}", missing.join(", ")))
     }
 
     /// Starts the system, ready for this many connections.
@@ -181,20 +208,23 @@ impl System {
     pub(crate) async fn start(self, setup: &Setup, connections: usize) -> Result<Running> {
         let within = || format!("can't make a directory in {}", setup.dir.display());
         let dir = tempfile::Builder::new().prefix("repl-bench-").tempdir_in(&setup.dir).with_context(within)?;
+        let flags = ["--max-connections", &(connections + 100).to_string()];
+        let nodes = self.repl_nodes().unwrap_or(1);
         let started = match self {
             Self::Repl | Self::NodeRepl | Self::Repl3 => {
-                let flags = ["--max-connections", &(connections + 100).to_string()];
-                let cluster = Cluster::start(setup, dir.path(), self.repl_nodes().unwrap_or(1), &flags).await?;
+                let cluster = Cluster::start(setup, dir.path(), nodes, &flags).await?;
                 cluster.create_topics("bench", 1).await?;
                 match self {
                     Self::NodeRepl => node::start_with_repl(setup, dir.path(), cluster).await,
                     _ => Ok(Started::repl(cluster)),
                 }
             }
+            Self::ReplHub | Self::ReplHub3 => mercure::start_repl(setup, dir.path(), nodes, &flags).await,
+            Self::Mercure => mercure::start_reference(setup, dir.path()).await,
             Self::Nchan => nchan::start(setup, dir.path()).await,
             Self::Node => node::start(setup, dir.path()).await,
             Self::NodeRedis => node::start_with_redis(setup, dir.path()).await,
-            Self::Axum => axum::start(dir.path()).await,
+            Self::Axum => axum::start(setup, dir.path()).await,
             Self::Nats => nats::start_core(setup, dir.path()).await,
             Self::JetstreamSync => nats::start_jetstream(setup, dir.path(), true).await,
             Self::Jetstream => nats::start_jetstream(setup, dir.path(), false).await,
@@ -290,7 +320,7 @@ impl Running {
     /// Number of messages stored, if the system reports it.
     pub(crate) async fn stored(&self, topics: usize) -> Result<Option<u64>> {
         match (self.system, &self.cluster, &self.publish_endpoint) {
-            (_, Some(cluster), _) => cluster.stored("bench", topics).await.map(Some),
+            (system, Some(cluster), _) if !system.is_hub() => cluster.stored("bench", topics).await.map(Some),
             (System::JetstreamSync | System::Jetstream, _, PublishEndpoint::Nats { server, .. }) => {
                 nats::stored(*server).await.map(Some)
             }
@@ -308,7 +338,7 @@ impl Setup {
     pub(crate) fn beside() -> Self {
         let program = env::current_exe().unwrap_or_default();
         let target = program.parent().and_then(Path::parent).unwrap_or(Path::new("."));
-        Self { repl: program.with_file_name("repl"), dir: env::temp_dir(), peers: target.join("peers") }
+        Self { repl: program.with_file_name("repl"), dir: env::temp_dir(), peers: target.join("peers"), pin: None }
     }
 
     /// Finds a program or file of another system, installed by `bench/peers/install` or Debian.
@@ -322,7 +352,15 @@ impl Setup {
     }
 
     fn program(&self, name: &str) -> Result<Command> {
-        self.find(name).map(Command::new).with_context(|| format!("{name} is not installed"))
+        self.find(name).map(|program| self.command(&program)).with_context(|| format!("{name} is not installed"))
+    }
+
+    /// Pins a program before it starts, so that its runtime sizes its thread pool for one core.
+    fn command(&self, program: &Path) -> Command {
+        let Some(core) = self.pin else { return Command::new(program) };
+        let mut command = Command::new("taskset");
+        command.arg("-c").arg(core.to_string()).arg(program);
+        command
     }
 
     /// The version that a program reports.

@@ -3,7 +3,6 @@
 use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
@@ -33,7 +32,7 @@ pub(crate) struct Cluster {
 
 #[derive(Debug)]
 struct Node {
-    program: PathBuf,
+    setup: Setup,
     dir: PathBuf,
     flags: Vec<String>,
     /// `None` while it is down.
@@ -80,7 +79,7 @@ impl Cluster {
                 None => vec![],
             };
             let flags = [&role, flags].concat();
-            let node = Node::start(&setup.repl, &dir.join(number.to_string()), &flags).await?;
+            let node = Node::start(setup, &dir.join(number.to_string()), &flags).await?;
             cluster.nodes.push(node);
         }
         cluster.wait_until_complete().await?;
@@ -161,10 +160,10 @@ impl Cluster {
         })
     }
 
-    /// Where to publish to them on the leader only.
-    pub(crate) async fn leader_endpoint(&self, name: &str) -> Result<PublishEndpoint> {
+    /// The same endpoint, on the leader only.
+    pub(crate) async fn leader_endpoint(&self, endpoint: PublishEndpoint) -> Result<PublishEndpoint> {
         let leader = self.nodes.get(self.leader().await?).context("no such node")?.ready.listen;
-        Ok(match self.publish_endpoint(name) {
+        Ok(match endpoint {
             PublishEndpoint::Http(publish_endpoint) => {
                 PublishEndpoint::Http(http::PublishEndpoint { servers: vec![leader], ..publish_endpoint })
             }
@@ -182,7 +181,7 @@ impl Cluster {
         Ok(format!("http://{}/topics/{name}:0", self.running()?.ready.listen))
     }
 
-    fn addresses(&self) -> Vec<SocketAddr> {
+    pub(super) fn addresses(&self) -> Vec<SocketAddr> {
         self.nodes.iter().filter(|node| node.server.is_some()).map(|node| node.ready.listen).collect()
     }
 
@@ -260,17 +259,17 @@ impl Cluster {
 }
 
 impl Node {
-    async fn start(program: &Path, dir: &Path, flags: &[&str]) -> Result<Self> {
+    async fn start(setup: &Setup, dir: &Path, flags: &[&str]) -> Result<Self> {
         fs::create_dir(dir).with_context(|| format!("can't make {}", dir.display()))?;
         let [listen, peer_listen] = [free_address()?, free_address()?].map(|address| address.to_string());
         let listen = ["--listen", &listen, "--peer-listen", &peer_listen];
         let flags: Vec<String> = flags.iter().chain(&listen).map(|flag| (*flag).to_owned()).collect();
-        let (server, ready) = run(program, dir, &flags).await?;
-        Ok(Self { program: program.to_owned(), dir: dir.to_owned(), flags, server: Some(server), ready })
+        let (server, ready) = run(setup, dir, &flags).await?;
+        Ok(Self { setup: setup.clone(), dir: dir.to_owned(), flags, server: Some(server), ready })
     }
 
     async fn restart(&mut self) -> Result<()> {
-        let (server, ready) = run(&self.program, &self.dir, &self.flags).await?;
+        let (server, ready) = run(&self.setup, &self.dir, &self.flags).await?;
         self.server = Some(server);
         self.ready = ready;
         Ok(())
@@ -283,10 +282,10 @@ impl Node {
 }
 
 /// Starts a node, and waits until it is ready.
-async fn run(program: &Path, dir: &Path, flags: &[String]) -> Result<(Server, Ready)> {
+async fn run(setup: &Setup, dir: &Path, flags: &[String]) -> Result<(Server, Ready)> {
     let ready_file = dir.join("ready.json");
     let _ = fs::remove_file(&ready_file);
-    let mut command = Command::new(program);
+    let mut command = setup.command(&setup.repl);
     // Ignore the user's own settings.
     for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("REPL_")) {
         command.env_remove(name);

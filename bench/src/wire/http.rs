@@ -36,6 +36,8 @@ pub(crate) enum Body {
     Bare,
     /// The value as Base64, between two pieces of JSON.
     Base64Within { before: String, after: &'static str },
+    /// A form, with a bearer token. The topic is the prefix, which is already encoded, and the topic's number.
+    Mercure { topic_prefix: &'static str, token: &'static str },
 }
 
 #[derive(Debug)]
@@ -43,6 +45,7 @@ pub(crate) struct Publisher {
     publish_endpoint: PublishEndpoint,
     connection: Connection,
     path: String,
+    headers: String,
     body: String,
 }
 
@@ -50,7 +53,13 @@ impl PublishEndpoint {
     pub(crate) async fn open(&self, number: usize) -> Result<Publisher> {
         let server = *self.servers.get(number % self.servers.len().max(1)).context("no server to publish to")?;
         let connection = Connection::open(server).await?;
-        Ok(Publisher { publish_endpoint: self.clone(), connection, path: String::new(), body: String::new() })
+        Ok(Publisher {
+            publish_endpoint: self.clone(),
+            connection,
+            path: String::new(),
+            headers: String::new(),
+            body: String::new(),
+        })
     }
 
     fn write_path(&self, topic: usize, path: &mut String) {
@@ -79,26 +88,46 @@ impl Body {
                 }
             }
             Self::Bare => body.push_str(value),
+            Self::Mercure { topic_prefix, .. } => {
+                let _ = write!(body, "topic={topic_prefix}{}&data=", draft.topic);
+                for byte in value.bytes() {
+                    if byte.is_ascii_alphanumeric() {
+                        body.push(byte.into());
+                    } else {
+                        let _ = write!(body, "%{byte:02X}");
+                    }
+                }
+            }
             Self::Base64Within { before, after } => {
                 let _ = write!(body, "{before}{}{after}", Base64Display::new(value.as_bytes(), &STANDARD));
             }
         }
     }
 
-    fn content_type(&self, messages: usize) -> &'static str {
-        match self {
-            Self::Repl if messages > 1 => "content-type: application/x-ndjson\r\n",
-            Self::Repl | Self::Bare | Self::Base64Within { .. } => "content-type: application/json\r\n",
-        }
+    fn write_headers(&self, draft: &Draft, headers: &mut String) {
+        headers.clear();
+        let content_type = match self {
+            Self::Repl if draft.values.len() > 1 => "application/x-ndjson",
+            Self::Repl | Self::Bare | Self::Base64Within { .. } => "application/json",
+            Self::Mercure { token, .. } => {
+                headers.extend(["authorization: Bearer ", token, "\r\n"]);
+                if let Some(key) = draft.keys.first() {
+                    headers.extend(["idempotency-key: ", key, "\r\n"]);
+                }
+                "application/x-www-form-urlencoded"
+            }
+        };
+        headers.extend(["content-type: ", content_type, "\r\n"]);
     }
 }
 
 impl Publisher {
     pub(crate) async fn publish(&mut self, draft: &Draft) -> Outcome {
-        let Self { publish_endpoint, connection, path, body } = self;
+        let Self { publish_endpoint, connection, path, headers, body } = self;
         publish_endpoint.write_path(draft.topic, path);
+        publish_endpoint.body.write_headers(draft, headers);
         publish_endpoint.body.write(draft, body);
-        match connection.post(path, publish_endpoint.body.content_type(draft.values.len()), body).await {
+        match connection.post(path, headers, body).await {
             Ok(response) if matches!(response.status, 200..=299) => Outcome::Acknowledged,
             Ok(response) => {
                 let error = anyhow!("{}: {}", response.status, String::from_utf8_lossy(response.body));
