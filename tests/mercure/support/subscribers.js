@@ -1,0 +1,119 @@
+import {skip as noBrowser} from '../../browser/support/page.js'
+import {PATIENCE_MS, until} from '../../browser/support/until.js'
+
+/** Topics below this one have JSON with a `title`. */
+export const BOOKS = 'https://example.com/books'
+
+/** Topics below this one have Turbo Streams. */
+export const TURBO_BOOKS = 'https://symfony.com/ux-turbo/App%5CEntity%5CBook'
+
+const noPackages = process.env.NO_PACKAGES
+
+/**
+ * @typedef {object} Setting
+ * @property {import('node:test').TestContext} t
+ * @property {import('./hub.js').Dialect} dialect
+ * @property {string} hub The hub's URL.
+ * @property {string} token
+ * @property {string} origin Of the application.
+ * @property {object} [browser] Playwright's, if there is one.
+ *
+ * @typedef {object} Subscriber
+ * @property {string} name
+ * @property {string | false} [skip] Why it can't run.
+ * @property {(setting: Setting) => Promise<() => Promise<string[]>>} start Waits until the stream is open, and returns
+ *   a function that lists the titles received so far.
+ */
+
+/** @type {Subscriber[]} */
+export const SUBSCRIBERS = [
+  {
+    name: 'EventSource with a cookie',
+    skip: noBrowser,
+    start: inPage({hasCookie: true}, ({url}) => {
+      new EventSource(url, {withCredentials: true}).onmessage = ({data}) => show(JSON.parse(data).title)
+    }),
+  },
+  {
+    name: '@symfony/ux-turbo',
+    skip: noBrowser || noPackages,
+    start: inPage({hasCookie: true, collection: TURBO_BOOKS}, async ({url}) => {
+      await import('/@symfony/ux-turbo/dist/mercure_stream_source_element.js')
+      const source = document.createElement('turbo-mercure-stream-source')
+      source.setAttribute('src', url)
+      source.setAttribute('private', '')
+      document.body.append(source)
+    }),
+  },
+  {
+    // Uses the parameter and the cookie of 0.x, whichever token it is given.
+    name: '@api-platform/admin',
+    skip: noBrowser || noPackages,
+    start: inPage({}, async ({hub, token, collection}) => {
+      const {default: manager} = await import('/@api-platform/admin/lib/mercure/manager.js')
+      manager.setMercureOptions({hub, jwt: token, topicUrl: collection})
+      manager.subscribe('/books/1', '/books/1', ({title}) => show(title))
+    }),
+  },
+  {
+    name: 'event-source-polyfill',
+    skip: noBrowser || noPackages,
+    start: inPage({}, async ({url, token}) => {
+      await import('/event-source-polyfill/src/eventsource.js')
+      const source = new window.EventSourcePolyfill(url, {headers: {Authorization: `Bearer ${token}`}})
+      source.onmessage = ({data}) => show(JSON.parse(data).title)
+    }),
+  },
+  {
+    name: '@microsoft/fetch-event-source',
+    skip: noBrowser || noPackages,
+    start: inPage({}, async ({url, token}) => {
+      const {fetchEventSource} = await import('/@microsoft/fetch-event-source/lib/esm/index.js')
+      fetchEventSource(url, {
+        headers: {Authorization: `Bearer ${token}`},
+        // Called for events of every type, and for blocks without data. The hub must send none of its own.
+        onmessage: (event) => show(event.data && !event.event ? JSON.parse(event.data).title : JSON.stringify(event)),
+      })
+    }),
+  },
+  {
+    name: 'eventsource in Node.js',
+    skip: noPackages,
+    async start({t, dialect, hub, token}) {
+      const {EventSource} = await import('eventsource')
+      const source = new EventSource(streamUrl(hub, dialect, BOOKS), {
+        fetch: (url, init) => fetch(url, {...init, headers: {...init.headers, Authorization: `Bearer ${token}`}}),
+      })
+      t.after(() => source.close())
+      const titles = []
+      source.onmessage = ({data}) => titles.push(JSON.parse(data).title)
+      await until('an open stream', () => source.readyState === source.OPEN)
+      return async () => titles
+    },
+  },
+]
+
+/**
+ * A subscriber that runs a script in a page with cookies and connections of its own.
+ *
+ * @param {{hasCookie?: boolean, collection?: string}} options
+ * @param {(given: {url: string, hub: string, token: string, collection: string}) => unknown} script
+ * @returns {Subscriber['start']}
+ */
+function inPage({hasCookie = false, collection = BOOKS}, script) {
+  return async ({dialect, hub, token, origin, browser}) => {
+    const page = await browser.newPage()
+    page.setDefaultTimeout(PATIENCE_MS)
+    await page.goto(hasCookie ? `${origin}/?cookie=${dialect.cookie}=${token}` : origin)
+    const [answer] = await Promise.all([
+      page.waitForResponse((answer) => answer.url().startsWith(hub) && answer.request().method() === 'GET'),
+      page.evaluate(script, {url: streamUrl(hub, dialect, collection), hub, token, collection}),
+    ])
+    if (!answer.ok()) throw new Error(`${answer.url()}: ${answer.status()}`)
+    return () => page.evaluate(() => Array.from(document.querySelectorAll('li'), (item) => item.textContent))
+  }
+}
+
+function streamUrl(hub, dialect, collection) {
+  return `${hub}?${new URLSearchParams({[dialect.parameter]: dialect.itemsOf(collection)})}`
+}
