@@ -14,6 +14,7 @@ mod fuzz;
 pub mod histogram;
 pub mod http;
 pub mod logging;
+mod mercure;
 pub mod node;
 pub mod peer;
 mod proxy;

@@ -7,14 +7,17 @@ use std::time::Duration;
 
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::{Algorithm, Header, Validation};
+use serde::de::DeserializeOwned;
 use thiserror::Error;
 
 use super::cache::{Cache, Fingerprint};
 use super::claims::Claims;
+use super::hub::{Grants, HubClaims, HubPolicy, HubTokenError};
 use super::key::Key;
 use super::new_keys::{NewKeys, Wanted};
 use super::{ClaimError, KeySet, Principal, Rights};
 use crate::domain::Timestamp;
+use crate::mercure::HubUrl;
 
 /// Longer tokens are refused without looking at them.
 pub const TOKEN_BYTES_MAX: usize = 8 * 1024;
@@ -105,14 +108,15 @@ pub struct Authority {
 #[derive(Debug, Default)]
 struct Verifier {
     keys: KeySet,
-    verified: Cache,
+    verified: Cache<Principal>,
+    verified_for_hub: Cache<Grants>,
 }
 
 impl Authority {
     /// Accepts tokens that are signed with these keys. Clients without a token have the rights `anonymous`.
     #[must_use]
     pub fn new(keys: KeySet, policy: Policy, anonymous: Rights) -> Self {
-        let verifier = RwLock::new(Arc::new(Verifier { keys, verified: Cache::default() }));
+        let verifier = RwLock::new(Arc::new(Verifier { keys, ..Verifier::default() }));
         let anonymous = Arc::new(Principal::anonymous(anonymous));
         Self { policy, anonymous, verifier, new_keys: OnceLock::new(), unchecked_audiences: AtomicU64::new(0) }
     }
@@ -148,7 +152,7 @@ impl Authority {
     pub fn set_keys(&self, keys: KeySet) {
         // With an empty cache, since its tokens may have been verified with keys that are gone.
         *self.verifier.write().unwrap_or_else(PoisonError::into_inner) =
-            Arc::new(Verifier { keys, verified: Cache::default() });
+            Arc::new(Verifier { keys, ..Verifier::default() });
     }
 
     /// The principal of clients without a token.
@@ -175,17 +179,14 @@ impl Authority {
     /// # Errors
     /// See [`TokenError`].
     pub fn verify(&self, token: &str, now: Timestamp) -> Result<Arc<Principal>, TokenError> {
-        if token.len() > TOKEN_BYTES_MAX {
-            return Err(TokenError::TooLarge);
-        }
-        let verifier = Arc::clone(&self.verifier.read().unwrap_or_else(PoisonError::into_inner));
+        let verifier = self.verifier_for(token)?;
         let fingerprint = Fingerprint::of(token);
         if let Some(known) = verifier.verified.get(fingerprint) {
             let expired = known.expires_at.is_some_and(|expires_at| expires_at <= now);
             return if expired { Err(ClaimError::Expired.into()) } else { Ok(known) };
         }
         let header = header(token)?;
-        let claims = claims(&verifier.keys, &header, token).map_err(|error| match error {
+        let claims = claims::<Claims>(&verifier.keys, &header, token).map_err(|error| match error {
             TokenError::UnknownKey | TokenError::Signature if self.may_get_key(&verifier.keys, &header, token, now) => {
                 TokenError::NewKey
             }
@@ -198,6 +199,35 @@ impl Authority {
         }
         verifier.verified.insert(fingerprint, &principal);
         Ok(principal)
+    }
+
+    /// Verifies a token that was sent to the Mercure hub at this URL.
+    pub(crate) fn verify_for_hub(
+        &self,
+        token: &str,
+        policy: &HubPolicy,
+        hub: &HubUrl,
+        now: Timestamp,
+    ) -> Result<Arc<Grants>, HubTokenError> {
+        let verifier = self.verifier_for(token)?;
+        let fingerprint = Fingerprint::of(&format!("{}\n{token}", hub.as_str()));
+        let known = verifier.verified_for_hub.get(fingerprint);
+        if let Some(known) = known.filter(|known| known.expires_at.is_none_or(|expires_at| now < expires_at)) {
+            return Ok(known);
+        }
+        let header = header(token)?;
+        let claims: HubClaims = claims(&verifier.keys, &header, token)?;
+        let grants = Arc::new(claims.accept(&header, policy, self.policy.life_max, hub, now)?);
+        verifier.verified_for_hub.insert(fingerprint, &grants);
+        Ok(grants)
+    }
+
+    /// The current keys, unless the token is too large to look at.
+    fn verifier_for(&self, token: &str) -> Result<Arc<Verifier>, TokenError> {
+        if token.len() > TOKEN_BYTES_MAX {
+            return Err(TokenError::TooLarge);
+        }
+        Ok(Arc::clone(&self.verifier.read().unwrap_or_else(PoisonError::into_inner)))
     }
 
     /// Whether the key of a token that none of `keys` verifies may still be fetched.
@@ -228,10 +258,10 @@ fn header(token: &str) -> Result<Header, TokenError> {
 }
 
 /// The claims of a token, if it is signed with one of the keys.
-fn claims(keys: &KeySet, header: &Header, token: &str) -> Result<Claims, TokenError> {
+fn claims<C: DeserializeOwned>(keys: &KeySet, header: &Header, token: &str) -> Result<C, TokenError> {
     let mut outcome = Err(TokenError::UnknownKey);
     for Key { algorithm, key, .. } in keys.candidates(header.alg, header.kid.as_deref()) {
-        match jsonwebtoken::decode::<Claims>(token, key, &signature_only(*algorithm)) {
+        match jsonwebtoken::decode::<C>(token, key, &signature_only(*algorithm)) {
             Ok(token) => return Ok(token.claims),
             Err(error) => {
                 outcome = Err(match error.kind() {

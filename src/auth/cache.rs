@@ -5,8 +5,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use sha2::{Digest, Sha256};
 
-use super::Principal;
-
 /// The number of cached tokens, at a few hundred bytes each.
 const TOKENS_MAX: usize = 10_000;
 
@@ -20,35 +18,41 @@ impl Fingerprint {
     }
 }
 
-/// Principals by token. The oldest token is evicted first.
-#[derive(Debug, Default)]
-pub(super) struct Cache(Mutex<Entries>);
+/// What tokens allow. The oldest token is evicted first.
+#[derive(Debug)]
+pub(super) struct Cache<T>(Mutex<Entries<T>>);
 
-#[derive(Debug, Default)]
-struct Entries {
-    principals: HashMap<Fingerprint, Arc<Principal>>,
+#[derive(Debug)]
+struct Entries<T> {
+    verified: HashMap<Fingerprint, Arc<T>>,
     order: VecDeque<Fingerprint>,
 }
 
-impl Cache {
-    pub(super) fn get(&self, token: Fingerprint) -> Option<Arc<Principal>> {
-        self.with(|entries| entries.principals.get(&token).cloned())
+impl<T> Default for Cache<T> {
+    fn default() -> Self {
+        Self(Mutex::new(Entries { verified: HashMap::new(), order: VecDeque::new() }))
+    }
+}
+
+impl<T> Cache<T> {
+    pub(super) fn get(&self, token: Fingerprint) -> Option<Arc<T>> {
+        self.with(|entries| entries.verified.get(&token).cloned())
     }
 
-    pub(super) fn insert(&self, token: Fingerprint, principal: &Arc<Principal>) {
+    pub(super) fn insert(&self, token: Fingerprint, verified: &Arc<T>) {
         self.with(|entries| {
-            if entries.principals.insert(token, Arc::clone(principal)).is_none() {
+            if entries.verified.insert(token, Arc::clone(verified)).is_none() {
                 entries.order.push_back(token);
             }
             if entries.order.len() > TOKENS_MAX
                 && let Some(oldest) = entries.order.pop_front()
             {
-                entries.principals.remove(&oldest);
+                entries.verified.remove(&oldest);
             }
         });
     }
 
-    fn with<T>(&self, act: impl FnOnce(&mut Entries) -> T) -> T {
+    fn with<R>(&self, act: impl FnOnce(&mut Entries<T>) -> R) -> R {
         // Nothing between lock and unlock panics.
         act(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
@@ -57,7 +61,7 @@ impl Cache {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::auth::Rights;
+    use crate::auth::{Principal, Rights};
 
     #[test]
     fn the_oldest_token_is_evicted() {
@@ -70,6 +74,6 @@ mod tests {
         }
         assert!(cache.get(token(0)).is_none());
         assert!(cache.get(token(1)).is_some() && cache.get(token(TOKENS_MAX)).is_some());
-        assert_eq!(cache.with(|entries| (entries.principals.len(), entries.order.len())), (TOKENS_MAX, TOKENS_MAX));
+        assert_eq!(cache.with(|entries| (entries.verified.len(), entries.order.len())), (TOKENS_MAX, TOKENS_MAX));
     }
 }

@@ -96,13 +96,13 @@ struct RightsClaim {
 
 #[derive(Debug, Deserialize)]
 #[serde(untagged)]
-enum Audience {
+pub(super) enum Audience {
     One(String),
     Several(Vec<String>),
 }
 
 impl Audience {
-    fn names(&self, wanted: &str) -> bool {
+    pub(super) fn names(&self, wanted: &str) -> bool {
         match self {
             Self::One(one) => one == wanted,
             Self::Several(several) => several.iter().any(|one| one == wanted),
@@ -112,7 +112,7 @@ impl Audience {
 
 /// Seconds since 1970, possibly with a fraction (RFC 7519, section 2).
 #[derive(Clone, Copy, Debug)]
-struct NumericDate(Timestamp);
+pub(super) struct NumericDate(pub(super) Timestamp);
 
 impl<'de> Deserialize<'de> for NumericDate {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
@@ -128,16 +128,7 @@ impl Claims {
 
     /// Checks the claims, and returns the token's principal.
     pub(super) fn accept(self, policy: &Policy, now: Timestamp) -> Result<Principal, ClaimError> {
-        let NumericDate(expires_at) = self.exp.ok_or(ClaimError::NoExpiry)?;
-        if expires_at <= now {
-            return Err(ClaimError::Expired);
-        }
-        if expires_at > now.plus(policy.life_max).plus(LEEWAY) {
-            return Err(ClaimError::TooLong { max: policy.life_max });
-        }
-        if self.nbf.is_some_and(|NumericDate(begin)| begin > now.plus(LEEWAY)) {
-            return Err(ClaimError::NotYet);
-        }
+        let expires_at = check_times(self.exp, self.nbf, policy.life_max, now)?;
         if let Some(wanted) = &policy.audience
             && !self.aud.is_some_and(|audience| audience.names(wanted))
         {
@@ -187,6 +178,26 @@ impl RightsClaim {
         let data = JsonText::from_raw(raw).ok().and_then(|data| MemberData::new(data).ok());
         data.map(Some).ok_or(ClaimError::Data)
     }
+}
+
+/// Checks `nbf`, and then `exp`. Returns when the token expires.
+pub(super) fn check_times(
+    exp: Option<NumericDate>,
+    nbf: Option<NumericDate>,
+    life_max: Duration,
+    now: Timestamp,
+) -> Result<Timestamp, ClaimError> {
+    if nbf.is_some_and(|NumericDate(begin)| begin > now.plus(LEEWAY)) {
+        return Err(ClaimError::NotYet);
+    }
+    let NumericDate(expires_at) = exp.ok_or(ClaimError::NoExpiry)?;
+    if expires_at <= now {
+        return Err(ClaimError::Expired);
+    }
+    if expires_at > now.plus(life_max).plus(LEEWAY) {
+        return Err(ClaimError::TooLong { max: life_max });
+    }
+    Ok(expires_at)
 }
 
 /// Parses a pattern of a token. Users may choose their subject, so it must not add a wildcard or a level.

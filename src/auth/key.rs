@@ -97,6 +97,14 @@ impl KeySet {
         Ok(Self(vec![Key { algorithm: Algorithm::HS256, id: None, key }]))
     }
 
+    /// Parses a secret, or else keys.
+    pub(crate) fn secret_or_keys(text: &[u8]) -> Result<Self, KeyError> {
+        match Self::secret(text) {
+            Err(KeyError::NotSecret) => Self::parse(text),
+            secret => secret,
+        }
+    }
+
     /// Adds the keys of another set.
     ///
     /// # Errors

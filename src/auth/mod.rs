@@ -6,7 +6,7 @@
 //!
 //! - A key has one fixed algorithm, so that a public key can't be used as an HMAC secret. The algorithm that a token names
 //!   only selects among the keys. `none` is not supported.
-//! - Every token expires, at most [`Policy::life_max`] from now.
+//! - Every token expires, at most [`Policy::life_max`] from now, unless the Mercure hub accepts legacy tokens.
 //! - A token with an invalid claim is refused as a whole.
 //! - `{sub}` in a pattern is replaced by the token's subject, which must not contain a wildcard or several levels.
 //! - Errors and `Debug` output never contain tokens or keys.
@@ -17,6 +17,7 @@
 mod authority;
 mod cache;
 mod claims;
+mod hub;
 mod key;
 mod new_keys;
 mod pem;
@@ -27,6 +28,7 @@ mod tests;
 
 pub use self::authority::{Authority, Policy, TOKEN_BYTES_MAX, TokenError};
 pub use self::claims::ClaimError;
+pub(crate) use self::hub::{DETAIL_TYPE, Grants, HubPolicy, HubTokenError};
 pub use self::key::{KeyError, KeySet};
 pub use self::new_keys::Wanted;
 pub use self::rights::{Action, Principal, Refused, Rights};

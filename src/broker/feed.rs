@@ -7,8 +7,8 @@ use std::task::Waker;
 
 use tokio::sync::mpsc::error::SendError;
 
-use super::Hub;
-use super::batch::FrameInfo;
+use super::Inner;
+use super::batch::{FrameInfo, Tick};
 use super::flush_timer::Job;
 use super::frame::{self, Control, Format};
 use super::registry::{Append, Reset, Routed};
@@ -17,17 +17,18 @@ use crate::state::Event;
 
 /// Feeds events into a broker. Each broker has only one feed, since the order of its calls is the order of the log.
 pub struct Feed {
-    hub: Arc<Hub>,
-    /// The frame that is being encoded.
+    inner: Arc<Inner>,
+    /// The last frame, and what it encodes: an update goes to the logs of many views.
     frame: String,
+    encoded: Option<(Tick, Format)>,
 }
 
 impl Feed {
     /// Waking this many tasks takes a few µs. More are left to [`super::FlushTimer`], off the path of a publish.
     const WAKE_INLINE_MAX: usize = 32;
 
-    pub(super) fn new(hub: Arc<Hub>) -> Self {
-        Self { hub, frame: String::new() }
+    pub(super) fn new(inner: Arc<Inner>) -> Self {
+        Self { inner, frame: String::new(), encoded: None }
     }
 
     /// Delivers the events of entries that were applied together, in log order. Call it once the state shows them: a
@@ -38,7 +39,7 @@ impl Feed {
         if events.is_empty() {
             return;
         }
-        let Routed { appends, retired, position } = self.hub.registry.route(events);
+        let Routed { appends, retired, position } = self.inner.registry.route(events);
         for append in &appends {
             self.append(append);
         }
@@ -47,13 +48,13 @@ impl Feed {
         for Append { log, .. } in appends {
             // If a log has several of the events, the first flush covers them all.
             if let Some(round) = log.flush(&mut wake) {
-                self.send(Job::FlushAfter { log, round, within: self.hub.common.options.round_max });
+                self.send(Job::FlushAfter { log, round, within: self.inner.common.options.round_max });
             }
         }
         for log in retired {
             log.retire(&mut wake);
         }
-        if self.hub.common.is_over_budget() {
+        if self.inner.common.is_over_budget() {
             self.send(Job::Trim);
         }
         self.wake(wake);
@@ -63,7 +64,7 @@ impl Feed {
     /// [`super::Delivery::Behind`], and reads from the new state.
     pub fn reset(&mut self, position: Position) {
         let mut wake = Vec::new();
-        let Reset { lost, logs, retired } = self.hub.registry.reset(position, &mut wake);
+        let Reset { lost, logs, retired } = self.inner.registry.reset(position, &mut wake);
         for log in logs {
             log.reset(lost, &mut wake);
         }
@@ -75,12 +76,15 @@ impl Feed {
     }
 
     fn append(&mut self, Append { log, tick, position, event }: &Append<'_>) {
-        self.frame.clear();
-        encode(event, self.hub.common.epoch, log.format(), &mut self.frame);
+        let wanted = (*tick, log.format());
+        if self.encoded.replace(wanted) != Some(wanted) {
+            self.frame.clear();
+            encode(event, self.inner.common.epoch, log.format(), &mut self.frame);
+        }
         let published = match event {
             Event::Published(message) => {
                 if message.end {
-                    self.hub.common.last_end.fetch_max(position.get(), Ordering::Release);
+                    self.inner.common.last_end.fetch_max(position.get(), Ordering::Release);
                 }
                 Some(message.created_at)
             }
@@ -91,7 +95,7 @@ impl Feed {
 
     /// Call it after the frames up to here were appended, since a quiet subscription assumes that it has seen them.
     fn advance(&self, position: Position) {
-        self.hub.common.position.store(position.get(), Ordering::Release);
+        self.inner.common.position.store(position.get(), Ordering::Release);
     }
 
     fn wake(&self, wake: Vec<Waker>) {
@@ -103,7 +107,7 @@ impl Feed {
     }
 
     fn send(&self, job: Job) {
-        if let Err(SendError(Job::Wake(wake))) = self.hub.jobs.send(job) {
+        if let Err(SendError(Job::Wake(wake))) = self.inner.jobs.send(job) {
             wake.into_iter().for_each(Waker::wake);
         }
     }
@@ -128,6 +132,6 @@ fn encode(event: &Event, epoch: Epoch, format: Format, out: &mut String) {
 
 impl fmt::Debug for Feed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Feed").field("position", &self.hub.common.position()).finish_non_exhaustive()
+        f.debug_struct("Feed").field("position", &self.inner.common.position()).finish_non_exhaustive()
     }
 }

@@ -11,6 +11,7 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 
 use crate::domain::{Cursor, Epoch, MemberData, Message, Timestamp, TopicName, UserId};
+use crate::mercure::Update;
 use crate::state::{PresentUser, Roster, RosterChange};
 
 /// Keeps proxies from closing a quiet stream. Clients ignore it.
@@ -171,9 +172,12 @@ impl<'a> Control<'a> {
     }
 }
 
-/// Encodes a message, and if it is the last one of its topic, says so.
+/// Encodes a message, and if it is the last one of its topic, says so. Updates of the hub have only one format.
 pub fn message(message: &Message, epoch: Epoch, format: Format, out: &mut String) {
     let id = Cursor { epoch, position: message.position };
+    if message.topic.is_hub() {
+        return Update::of(message).map_or((), |update| update.encode(id, out));
+    }
     if let Some(kind) = &message.kind {
         line(out, "event", format_args!("{}", kind.as_str()));
     }

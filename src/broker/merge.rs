@@ -152,7 +152,7 @@ mod tests {
     fn a_log_that_becomes_ready_after_the_others_were_polled_still_gets_its_turn() {
         // Rounds are cut at once, so that `a` seals although no subscriber waits there.
         let mut world = World::with(BrokerOptions { ring_bytes_max: 1, ..without_delays() });
-        let (Start { tick, .. }, mut merge) = Merge::new(&world.broker.hub.registry, select("a x:*"), Format::Full);
+        let (Start { tick, .. }, mut merge) = Merge::new(&world.broker.inner.registry, select("a x:*"), Format::Full);
         merge.take_ready();
         world.publish(&["x:1", "a"]);
         let [(a, _)] = merge.ready.as_slice() else { panic!("only `a` is ready") };

@@ -4,6 +4,7 @@
 //! of writes, and the broker batches. Each topic with subscribers here has one log for each [`frame::Format`] in use, which
 //! they share. A message is encoded once and added to the log's pending frames. A flush seals these into a batch that never
 //! changes, and every subscriber writes the same bytes. A subscription is a cursor into one or several logs.
+//! The topic of the Mercure hub has a log for each view instead.
 //!
 //! Subscribers set the pace: a log flushes when all those that took the last batch are ready for more. The time from one
 //! flush to the next is a *round*.
@@ -67,6 +68,7 @@ use self::registry::Registry;
 use self::stats::Counters;
 use crate::domain::{Epoch, Position, Selection, TopicName};
 use crate::histogram::Durations;
+use crate::mercure::View;
 
 /// Limits of a broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,11 +104,11 @@ impl Default for BrokerOptions {
 /// Creates subscriptions. Cheap to clone.
 #[derive(Clone)]
 pub struct Broker {
-    hub: Arc<Hub>,
+    inner: Arc<Inner>,
 }
 
 /// Shared by all handles of a broker.
-struct Hub {
+struct Inner {
     common: Arc<Common>,
     registry: Arc<Registry>,
     /// The only strong sender: [`FlushTimer::run`] ends when it is dropped.
@@ -122,7 +124,7 @@ struct Common {
     jobs: mpsc::WeakUnboundedSender<Job>,
     /// Everything up to here has been appended to the logs.
     position: AtomicU64,
-    /// Of the newest message that ended its topic.
+    /// The position of the newest message that ended its topic.
     last_end: AtomicU64,
 }
 
@@ -151,45 +153,51 @@ impl Broker {
         });
         let registry = Arc::new(Registry::new(&common));
         let timer = FlushTimer::new(Arc::clone(&common), Arc::clone(&registry), todo);
-        let hub = Arc::new(Hub { common, registry, jobs });
-        (Self { hub: Arc::clone(&hub) }, Feed::new(hub), timer)
+        let inner = Arc::new(Inner { common, registry, jobs });
+        (Self { inner: Arc::clone(&inner) }, Feed::new(inner), timer)
     }
 
     /// Creates a subscription. It delivers what comes after [`Subscription::from`]; everything up to there is history.
     /// Topics need not exist. Those that match a pattern are added at their next event.
     #[must_use]
     pub fn subscribe(&self, selection: Selection, format: Format) -> Subscription {
-        Subscription::new(Arc::clone(&self.hub), selection, format)
+        Subscription::new(Arc::clone(&self.inner), selection, format)
+    }
+
+    /// As [`Self::subscribe`], for the updates of the Mercure hub that a view includes. Equal views share one log, and the copy
+    /// that is returned.
+    pub(crate) fn subscribe_view(&self, view: View) -> (Subscription, Arc<View>) {
+        Subscription::of_view(Arc::clone(&self.inner), view)
     }
 
     /// Everything up to here is available to subscriptions.
     #[must_use]
     pub fn position(&self) -> Position {
-        self.hub.common.position()
+        self.inner.common.position()
     }
 
     /// Whether a delivery up to here may include the last message of its topic.
     #[must_use]
     pub fn may_end_at(&self, position: Position) -> bool {
-        position.get() <= self.hub.common.last_end.load(Ordering::Acquire)
+        position.get() <= self.inner.common.last_end.load(Ordering::Acquire)
     }
 
     /// The number of subscriptions to a topic. Those whose patterns match it count from its next event on.
     #[must_use]
     pub fn subscribers(&self, topic: &TopicName) -> usize {
-        self.hub.registry.subscribers(topic)
+        self.inner.registry.subscribers(topic)
     }
 
     /// Times from publish to delivery: for each delivery, that of the oldest message in its batch. In milliseconds, by the
     /// clocks of this node and the leader.
     #[must_use]
     pub fn deliveries(&self) -> Durations {
-        self.hub.common.counters.deliveries.clone()
+        self.inner.common.counters.deliveries.clone()
     }
 
     #[must_use]
     pub fn stats(&self) -> BrokerStats {
-        self.hub.common.counters.snapshot(self.hub.registry.log_count())
+        self.inner.common.counters.snapshot(self.inner.registry.log_count())
     }
 }
 

@@ -12,6 +12,7 @@ use super::subscriber_set::ReaderId;
 use super::subscription_index::{PatternsId, SubscriptionIndex};
 use super::topic_log::TopicLog;
 use crate::domain::{Position, Selection, TopicName};
+use crate::mercure::{Envelope, View, ViewIndex};
 use crate::state::Event;
 
 /// Assigns ticks to events, and adds and removes subscriptions, under one lock. So each event comes either before or after
@@ -28,6 +29,7 @@ struct State {
     now: Start,
     full: SubscriptionIndex,
     value: SubscriptionIndex,
+    views: ViewIndex<Arc<TopicLog>>,
 }
 
 /// A subscription gets what comes after this point.
@@ -72,7 +74,7 @@ impl Registry {
         let [full, value] =
             [Format::Full, Format::Value].map(|format| SubscriptionIndex::new(format, Arc::clone(common)));
         let now = Start { tick: Tick::default(), position: Position::ZERO };
-        Self { state: Mutex::new(State { now, full, value }) }
+        Self { state: Mutex::new(State { now, full, value, views: ViewIndex::default() }) }
     }
 
     /// Where a subscription made now starts.
@@ -86,6 +88,14 @@ impl Registry {
         let log = state.index(format).add_name(topic);
         let id = log.add_single();
         (state.now, log, id)
+    }
+
+    /// Adds a subscription to a view of the hub's topic.
+    pub(super) fn add_view(&self, view: View, common: &Arc<Common>) -> (Start, Arc<View>, Arc<TopicLog>, ReaderId) {
+        let State { now, views, .. } = &mut *self.lock();
+        let new_log = || Arc::new(TopicLog::new(TopicName::hub(), Format::Value, Arc::clone(common)));
+        let (view, log) = views.acquire(view, new_log);
+        (*now, view, Arc::clone(log), log.add_single())
     }
 
     /// Adds a subscription to any selection. Returns the logs of its names; those of its patterns go to the ready list.
@@ -111,9 +121,12 @@ impl Registry {
         (state.now, inputs, patterns)
     }
 
-    pub(super) fn remove_single(&self, log: &Arc<TopicLog>, id: ReaderId, wake: &mut Vec<Waker>) {
+    pub(super) fn remove_single(&self, log: &Arc<TopicLog>, id: ReaderId, view: Option<&View>, wake: &mut Vec<Waker>) {
         let mut state = self.lock();
-        state.index(log.format()).remove(log, true);
+        match view {
+            Some(view) => state.views.release(view),
+            None => state.index(log.format()).remove(log, true),
+        }
         log.remove(id, wake);
     }
 
@@ -141,7 +154,7 @@ impl Registry {
     /// Assigns ticks to a group of events, and finds the logs that they go to.
     pub(super) fn route<'a>(&self, events: &'a [Event]) -> Routed<'a> {
         let mut state = self.lock();
-        let State { now, full, value } = &mut *state;
+        let State { now, full, value, views } = &mut *state;
         let mut appends = Vec::new();
         for event in events {
             let name = &match event {
@@ -152,6 +165,16 @@ impl Registry {
             };
             *now = Start { tick: now.tick.next(), position: event.position() };
             let Start { tick, position } = *now;
+            if let Event::Published(message) = event
+                && name.is_hub()
+            {
+                if !views.is_empty()
+                    && let Some(update) = Envelope::of(message)
+                {
+                    appends.extend(views.including(&update).cloned().map(|log| Append { log, tick, position, event }));
+                }
+                continue;
+            }
             for index in [&mut *full, &mut *value] {
                 let log = index.find(name).cloned();
                 match event {
@@ -171,10 +194,10 @@ impl Registry {
     /// Jumps to a position: the state was replaced.
     pub(super) fn reset(&self, position: Position, wake: &mut Vec<Waker>) -> Reset {
         let mut state = self.lock();
-        let State { now, full, value } = &mut *state;
+        let State { now, full, value, views } = &mut *state;
         *now = Start { tick: now.tick.next(), position };
         let lost = now.tick;
-        let logs = full.logs().chain(value.logs()).cloned().collect();
+        let logs = full.logs().chain(value.logs()).chain(views.values()).cloned().collect();
         for ready_list in full.reset().chain(value.reset()) {
             ready_list.set_lost(lost);
             wake.push(Waker::from(Arc::clone(ready_list)));
@@ -184,12 +207,12 @@ impl Registry {
 
     pub(super) fn logs(&self) -> Vec<Arc<TopicLog>> {
         let state = self.lock();
-        state.full.logs().chain(state.value.logs()).cloned().collect()
+        state.full.logs().chain(state.value.logs()).chain(state.views.values()).cloned().collect()
     }
 
     pub(super) fn log_count(&self) -> usize {
         let state = self.lock();
-        state.full.logs().count() + state.value.logs().count()
+        state.full.logs().count() + state.value.logs().count() + state.views.values().len()
     }
 
     pub(super) fn subscribers(&self, topic: &TopicName) -> usize {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, Waker};
 
-use super::Hub;
+use super::Inner;
 use super::batch::{Run, Tick};
 use super::chunk::Chunk;
 use super::frame::Format;
@@ -15,6 +15,7 @@ use super::registry::Start;
 use super::subscriber_set::ReaderId;
 use super::topic_log::{Polled, TopicLog};
 use crate::domain::{Position, Selection};
+use crate::mercure::View;
 
 /// What a subscription gets.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,7 +35,7 @@ pub enum Delivery {
 /// A cursor into the logs of the selected topics. While idle, it takes 80 bytes for a single topic, else about 600 and 60
 /// for each topic, however much is published.
 pub struct Subscription {
-    hub: Arc<Hub>,
+    inner: Arc<Inner>,
     source: Source,
     /// Everything up to here has been delivered, or was history.
     tick: Tick,
@@ -48,29 +49,40 @@ enum Source {
     Topic {
         log: Arc<TopicLog>,
         id: ReaderId,
+        /// For the topic of the hub: the view whose log it is.
+        view: Option<Arc<View>>,
     },
     Merge(Box<Merge>),
 }
 
 impl Subscription {
-    pub(super) fn new(hub: Arc<Hub>, mut selection: Selection, format: Format) -> Self {
+    pub(super) fn new(inner: Arc<Inner>, mut selection: Selection, format: Format) -> Self {
         let single = if selection.topics.len() == 1 && selection.patterns.is_empty() {
             selection.topics.pop_first()
         } else {
             None
         };
-        let (Start { tick, position }, source) = match single {
+        let (start, source) = match single {
             Some(topic) => {
-                let (start, log, id) = hub.registry.add_single(&topic, format);
-                (start, Source::Topic { log, id })
+                let (start, log, id) = inner.registry.add_single(&topic, format);
+                (start, Source::Topic { log, id, view: None })
             }
             None => {
-                let (start, merge) = Merge::new(&hub.registry, selection, format);
+                let (start, merge) = Merge::new(&inner.registry, selection, format);
                 (start, Source::Merge(Box::new(merge)))
             }
         };
-        hub.common.counters.subscriptions.fetch_add(1, Ordering::Relaxed);
-        Self { hub, source, tick, position, from: position, behind: false }
+        Self::starting(inner, start, source)
+    }
+
+    pub(super) fn of_view(inner: Arc<Inner>, view: View) -> (Self, Arc<View>) {
+        let (start, view, log, id) = inner.registry.add_view(view, &inner.common);
+        (Self::starting(inner, start, Source::Topic { log, id, view: Some(Arc::clone(&view)) }), view)
+    }
+
+    fn starting(inner: Arc<Inner>, Start { tick, position }: Start, source: Source) -> Self {
+        inner.common.counters.subscriptions.fetch_add(1, Ordering::Relaxed);
+        Self { inner, source, tick, position, from: position, behind: false }
     }
 
     /// What comes after this position is delivered; everything up to it is history.
@@ -91,7 +103,7 @@ impl Subscription {
         }
         let mut wake = Vec::new();
         let polled = match &mut self.source {
-            Source::Topic { log, id } => log.take(*id, self.tick, context.waker(), &mut wake),
+            Source::Topic { log, id, .. } => log.take(*id, self.tick, context.waker(), &mut wake),
             Source::Merge(merge) => merge.take(self.tick, context.waker(), &mut wake),
         };
         wake.into_iter().for_each(Waker::wake);
@@ -99,13 +111,13 @@ impl Subscription {
             Polled::Pending => Poll::Pending,
             Polled::Behind => {
                 self.behind = true;
-                self.hub.common.counters.fell_behind();
+                self.inner.common.counters.fell_behind();
                 Poll::Ready(Delivery::Behind)
             }
             Polled::Ready(Run { chunk, frames, oldest, tick, position }) => {
                 self.tick = tick;
                 self.position = position;
-                self.hub.common.counters.delivered(frames, chunk.as_ref().len(), oldest);
+                self.inner.common.counters.delivered(frames, chunk.as_ref().len(), oldest);
                 Poll::Ready(Delivery::Frames { chunk, position })
             }
         }
@@ -115,7 +127,7 @@ impl Subscription {
     /// while. `None` if there is something to deliver.
     pub fn quiet_position(&mut self) -> Option<Position> {
         // Read first: a frame that arrives later only makes the result older than it could be.
-        let arrived = self.hub.common.position();
+        let arrived = self.inner.common.position();
         let has_more = match &mut self.source {
             Source::Topic { log, .. } => log.has_after(self.tick),
             Source::Merge(merge) => merge.has_after(self.tick),
@@ -125,7 +137,7 @@ impl Subscription {
 
     /// After [`Delivery::Behind`]: continues after the returned position. Everything up to it is history.
     pub fn resubscribe(&mut self) -> Position {
-        let Start { tick, position } = self.hub.registry.now();
+        let Start { tick, position } = self.inner.registry.now();
         (self.tick, self.position, self.from, self.behind) = (tick, position, position, false);
         position
     }
@@ -135,11 +147,11 @@ impl Drop for Subscription {
     fn drop(&mut self) {
         let mut wake = Vec::new();
         match &mut self.source {
-            Source::Topic { log, id } => self.hub.registry.remove_single(log, *id, &mut wake),
-            Source::Merge(merge) => merge.remove_from(&self.hub.registry, &mut wake),
+            Source::Topic { log, id, view } => self.inner.registry.remove_single(log, *id, view.as_deref(), &mut wake),
+            Source::Merge(merge) => merge.remove_from(&self.inner.registry, &mut wake),
         }
         wake.into_iter().for_each(Waker::wake);
-        self.hub.common.counters.subscriptions.fetch_sub(1, Ordering::Relaxed);
+        self.inner.common.counters.subscriptions.fetch_sub(1, Ordering::Relaxed);
     }
 }
 

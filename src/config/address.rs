@@ -179,6 +179,26 @@ impl Text for JwksUrl {
     }
 }
 
+/// The public URL of the Mercure hub.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd)]
+pub struct AudienceUrl(String);
+
+impl AudienceUrl {
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+impl Text for AudienceUrl {
+    const NAME: &str = "URL";
+    const EXPECTED: &str = "an http or https URL, such as https://hub.example/.well-known/mercure";
+
+    fn parse(text: &str) -> Option<Self> {
+        http_url(text).map(|_| Self(text.to_owned()))
+    }
+}
+
 /// A web origin as browsers send it, `https://app.example` or `http://10.0.0.5:3000`; that of an app or an extension, such
 /// as `capacitor://localhost`; `null` for pages without one (local files, sandboxed frames); or `*` for all.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd)]

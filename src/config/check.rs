@@ -41,6 +41,15 @@ pub(super) fn check(settings: &Settings, sources: &Sources) -> Result<(), Config
         }
     }
 
+    let has_subscriber_key = !settings.mercure_subscriber_key_file.is_empty();
+    let alone = |given, missing| Err(ConfigError::Alone { name: name(given), missing: setting(missing).flag() });
+    if has_subscriber_key && !settings.is_hub() {
+        return alone("mercure_subscriber_key_file", "mercure_publisher_key_file");
+    }
+    if settings.is_hub() && !has_subscriber_key && !settings.mercure_anonymous {
+        return alone("mercure_publisher_key_file", "mercure_subscriber_key_file");
+    }
+
     let (listen, peer_listen) = (settings.listen, settings.peer_listen_address());
     if !is_loopback(listen.ip()) && !settings.asks_for_tokens() && !settings.insecure {
         return Err(ConfigError::OpenToAll { name: name("listen"), address: listen.to_string() });

@@ -26,7 +26,7 @@ mod value;
 use std::ffi::OsString;
 use std::path::Path;
 
-pub use address::{Advertised, CollectorUrl, CorsOrigin, JoinTarget, JwksUrl, PeerAddress};
+pub use address::{Advertised, AudienceUrl, CollectorUrl, CorsOrigin, JoinTarget, JwksUrl, PeerAddress};
 pub use error::ConfigError;
 pub use schema::{Fallback, Kind, Setting};
 pub use secret::{ClusterSecret, SecretError};

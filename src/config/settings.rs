@@ -7,8 +7,8 @@ use std::time::Duration;
 use super::Fallback::{Unset, Value};
 use super::schema::settings;
 use super::{
-    Advertised, ClusterSecret, CollectorUrl, ConfigError, CorsOrigin, JoinTarget, JwksUrl, LogFormat, PeerAddress,
-    Setting, Size, Sources,
+    Advertised, AudienceUrl, ClusterSecret, CollectorUrl, ConfigError, CorsOrigin, JoinTarget, JwksUrl, LogFormat,
+    PeerAddress, Setting, Size, Sources,
 };
 use crate::domain::{Pattern, Retention};
 
@@ -63,6 +63,31 @@ settings! {
         anonymous_subscribe: Vec<Pattern> = Unset("none");
         /// Topics that clients without a token may publish to, as patterns.
         anonymous_publish: Vec<Pattern> = Unset("none");
+    }
+    "Mercure" => {
+        /// Key that verifies the tokens of publishers: a secret of at least 32 bytes, or a public key. Turns the Mercure hub on,
+        /// at /.well-known/mercure. Reloaded when it changes.
+        mercure_publisher_key_file: Vec<PathBuf> = Unset("none: no hub");
+        /// Key that verifies the tokens of subscribers. May be the same file.
+        mercure_subscriber_key_file: Vec<PathBuf> = Unset("none");
+        /// Send public updates to subscribers without a token.
+        mercure_anonymous: bool = Unset("off");
+        /// Accept tokens in URLs, tokens of Mercure 0.x without `exp`, and tokens that outlive --token-life-max.
+        mercure_legacy_tokens: bool = Unset("off");
+        /// Issuer that tokens of Mercure 1.x may name (`iss`).
+        mercure_issuer: Vec<String> = Unset("not checked");
+        /// Public URL of the hub, which tokens of Mercure 1.x must name (`aud`).
+        mercure_audience: Option<AudienceUrl> = Unset("the URL of each request");
+        /// Name of the cookie that holds a token.
+        mercure_cookie: Option<String> = Unset("those of Mercure 0.x and 1.x");
+        /// List active subscriptions, and publish an update when one begins or ends.
+        mercure_subscriptions: bool = Unset("off");
+        /// Number of updates that the hub keeps. The leader's setting applies.
+        mercure_history: u64 = Value("100000"), from "1";
+        /// Bytes of updates that the hub keeps. The leader's setting applies.
+        mercure_history_bytes: Size = Value("256MiB"), from "4MiB";
+        /// How long the hub keeps updates. The leader's setting applies.
+        mercure_history_age: Duration = Value("1d"), from "1s";
     }
     "Cluster" => {
         /// Create a cluster that other nodes can join. No effect once the data directory belongs to a cluster.
@@ -260,7 +285,14 @@ impl Settings {
         self.cluster_secret_file.is_some() || self.peer_tls_cert.is_some()
     }
 
-    /// Whether clients are authenticated.
+    /// Whether the Mercure hub is on.
+    #[must_use]
+    pub fn is_hub(&self) -> bool {
+        !self.mercure_publisher_key_file.is_empty()
+    }
+
+    /// Whether clients are authenticated. A hub that other machines reach keeps the rest of the API closed, even without keys
+    /// for it.
     #[must_use]
     pub fn asks_for_tokens(&self) -> bool {
         !self.token_key_file.is_empty()
@@ -268,6 +300,7 @@ impl Settings {
             || self.token_jwks_url.is_some()
             || !self.anonymous_subscribe.is_empty()
             || !self.anonymous_publish.is_empty()
+            || self.is_hub() && !is_loopback(self.listen.ip()) && !self.insecure
     }
 
     /// Reads the cluster secret, if there is one.

@@ -35,6 +35,15 @@ fn check_refused(file: &str, words: &str, expected: &str) {
 }
 
 #[test]
+fn a_hub_that_other_machines_reach_keeps_the_rest_of_the_api_closed() {
+    let hub = "--mercure-publisher-key-file=key --mercure-anonymous=true";
+    assert!(!settings("", hub).asks_for_tokens());
+    assert!(settings("", &format!("{hub} --listen=0.0.0.0:7375")).asks_for_tokens());
+    let alone = "--mercure-publisher-key-file also needs --mercure-subscriber-key-file";
+    check_refused("", "--mercure-publisher-key-file=key", alone);
+}
+
+#[test]
 fn a_flag_beats_a_variable_which_beats_the_file_which_beats_the_default() {
     let file = "max-messages = 3\n";
     let max_messages = |file, words| settings(file, words).max_messages;

@@ -108,7 +108,7 @@ impl Consensus {
 
     async fn remove(&self, node: NodeId, force: bool) -> Result<(), AdminCommandRefused> {
         let role = match self.role(node) {
-            Err(_) if self.has_departed(node) => return Ok(()),
+            Err(_) if self.was_removed(node) => return Ok(()),
             role => role?,
         };
         if role == Role::Learner {
@@ -163,7 +163,8 @@ impl Consensus {
 
     /// The voter that would lead next. A leader that has just been elected hears from the others in a moment.
     async fn find_successor(&self) -> Result<NodeId, AdminCommandRefused> {
-        let found = TypeConfig::timeout(self.patience(), self.settled(|metrics| self.successor(metrics))).await;
+        let found =
+            TypeConfig::timeout(self.contact_timeout(), self.wait_for_metrics(|metrics| self.successor(metrics))).await;
         found.ok().flatten().ok_or(AdminCommandRefused::NoSuccessor)
     }
 
@@ -176,13 +177,13 @@ impl Consensus {
         let matched = metrics.replication.as_ref().and_then(|replication| *replication.get(&node)?);
         let last = metrics.last_log_index.unwrap_or(0);
         matched.is_some_and(|matched| matched.index + CAUGHT_UP_ENTRIES >= last)
-            && self.answers(metrics, node, self.patience())
+            && self.answers(metrics, node, self.contact_timeout())
     }
 
     /// Waits for a condition that normally holds, or soon will.
     async fn wait_for(&self, holds: impl Fn(&Metrics) -> bool + Send) -> Result<(), ()> {
-        let settled = self.settled(move |metrics| holds(metrics).then_some(()));
-        TypeConfig::timeout(self.patience(), settled).await.ok().flatten().ok_or(())
+        let settled = self.wait_for_metrics(move |metrics| holds(metrics).then_some(()));
+        TypeConfig::timeout(self.contact_timeout(), settled).await.ok().flatten().ok_or(())
     }
 
     async fn change(&self, change: ChangeMembers<NodeId, super::ClusterNode>) -> Result<(), AdminCommandRefused> {

@@ -73,7 +73,7 @@ impl Consensus {
         Leadership::from(&*metrics)
     }
 
-    /// Whether this node is in contact with a leader: within the last [`Self::patience`] the leader has sent an append, or,
+    /// Whether this node is in contact with a leader: within the last [`Self::contact_timeout`] the leader has sent an append, or,
     /// if this node leads, a majority has answered.
     #[must_use]
     pub fn hears_leader(&self) -> bool {
@@ -85,9 +85,9 @@ impl Consensus {
         let leader = metrics.current_leader?;
         let in_contact = if leader == self.inner.node {
             is_only_voter(metrics)
-                || metrics.last_quorum_acked.is_some_and(|acked| acked.into_inner().elapsed() < self.patience())
+                || metrics.last_quorum_acked.is_some_and(|acked| acked.into_inner().elapsed() < self.contact_timeout())
         } else {
-            self.inner.last_append.lock().expect("nothing panics under this lock").elapsed() < self.patience()
+            self.inner.last_append.lock().expect("nothing panics under this lock").elapsed() < self.contact_timeout()
         };
         in_contact.then_some(leader)
     }
@@ -99,7 +99,7 @@ impl Consensus {
     }
 
     /// How long a node may be silent before it counts as away, by [Raft's clock](super::runtime).
-    pub(super) fn patience(&self) -> Duration {
+    pub(super) fn contact_timeout(&self) -> Duration {
         self.inner.timing.election_max * 2
     }
 
@@ -117,7 +117,7 @@ impl Consensus {
     }
 
     /// Waits until `find` finds something. `None` if consensus has ended first.
-    pub(super) async fn settled<T>(&self, find: impl Fn(&Metrics) -> Option<T> + Send) -> Option<T> {
+    pub(super) async fn wait_for_metrics<T>(&self, find: impl Fn(&Metrics) -> Option<T> + Send) -> Option<T> {
         let mut metrics = self.inner.raft.metrics();
         loop {
             let found = find(&metrics.borrow_and_update());
@@ -160,7 +160,7 @@ impl Consensus {
         };
         let caught_up = async {
             let paused = self.inner.proposer.pause().await;
-            Some((self.settled(ready).await?, paused))
+            Some((self.wait_for_metrics(ready).await?, paused))
         };
         timeout(CATCH_UP_TIMEOUT, caught_up).await.ok()?
     }
@@ -179,14 +179,14 @@ impl Consensus {
         let replication = metrics.replication.as_ref()?;
         let voters = metrics.membership_config.membership().voter_ids();
         voters
-            .filter(|voter| *voter != self.inner.node && self.answers(metrics, *voter, self.patience()))
+            .filter(|voter| *voter != self.inner.node && self.answers(metrics, *voter, self.contact_timeout()))
             .filter_map(|voter| Some(((*replication.get(&voter)?)?, voter)))
             .max()
             .map(|(_, voter)| voter)
     }
 }
 
-/// Of a node that leads: whether no other one could.
+/// Whether no other node could take over from this leader.
 fn is_only_voter(metrics: &Metrics) -> bool {
     metrics.membership_config.membership().voter_ids().count() == 1
 }

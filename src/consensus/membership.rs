@@ -79,7 +79,7 @@ impl Consensus {
     /// and a leader needs their votes.
     pub(crate) async fn announce(&self, announce: Announce) -> AnnounceReply {
         let Announce { node, mut member } = announce;
-        if self.has_departed(node) {
+        if self.was_removed(node) {
             return AnnounceReply::Expelled(Expelled::Removed);
         }
         let leads = self.leads();
@@ -159,7 +159,7 @@ impl Consensus {
     }
 
     /// Whether this was a member and left. That never changes, so any node can tell.
-    pub(super) fn has_departed(&self, node: NodeId) -> bool {
+    pub(super) fn was_removed(&self, node: NodeId) -> bool {
         self.inner.replica.read_state(|state| state.departed.contains(&node))
     }
 

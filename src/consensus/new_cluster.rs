@@ -18,7 +18,7 @@ use super::codec;
 use super::replica::StoreMetadata;
 use super::snapshot::{self, SnapshotError};
 use super::types::{LogId, Membership, RaftEntry, Vote};
-use crate::domain::{LogIndex, NodeId, Position, Timestamp};
+use crate::domain::{LogIndex, NodeId, Position, Timestamp, TopicName};
 use crate::state::{self, Machine};
 use crate::storage::{Log, LogError, Store, StoreError, exported_rows};
 
@@ -70,7 +70,7 @@ impl Contents {
             position: machine.position(),
             time: machine.time(),
             topics: topics.len(),
-            messages: topics.iter().map(|topic| topic.messages).sum(),
+            messages: topics.iter().chain(&machine.topic(&TopicName::hub())).map(|topic| topic.messages).sum(),
         }
     }
 }

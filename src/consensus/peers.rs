@@ -27,7 +27,7 @@ pub struct Peers {
 struct Addresses {
     /// As the membership has them.
     members: BTreeMap<NodeId, String>,
-    /// Of members that have announced another address since. It may take their votes to change the membership.
+    /// The new addresses that members have announced. It may take their votes to change the membership.
     moved: BTreeMap<NodeId, String>,
 }
 

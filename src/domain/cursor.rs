@@ -35,6 +35,12 @@ impl Epoch {
         bytes.iter().all(|byte| Self::ALPHABET.contains(byte)).then_some(Self(bytes))
     }
 
+    /// The 40 bits that it was made from.
+    pub(crate) fn bits(self) -> u64 {
+        let digit = |letter: &u8| Self::ALPHABET.partition_point(|other| other < letter) as u64;
+        self.0.iter().rev().fold(0, |bits, letter| bits << 5 | digit(letter))
+    }
+
     /// The epoch as text: `[0-9a-z]`.
     #[must_use]
     pub fn as_str(&self) -> &str {

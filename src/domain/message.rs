@@ -78,6 +78,9 @@ impl From<EventType> for String {
 #[serde(transparent)]
 pub struct Headers(JsonText);
 
+const JOINED: &str = r#"{"presence":"joined"}"#;
+const LEFT: &str = r#"{"presence":"left"}"#;
+
 /// Why a JSON text is not [`Headers`].
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum HeadersError {
@@ -89,6 +92,16 @@ pub enum HeadersError {
 }
 
 impl Headers {
+    /// For the message that records that a member has joined the hub's topic, or left it.
+    pub(crate) fn recording_presence(is_present: bool) -> Self {
+        Self(JsonText::parse(if is_present { JOINED } else { LEFT }).expect("an object"))
+    }
+
+    /// The reverse of [`Self::recording_presence`].
+    pub(crate) fn records_presence(&self) -> Option<bool> {
+        matches!(self.as_str(), JOINED | LEFT).then(|| self.as_str() == JOINED)
+    }
+
     /// # Errors
     /// Not an object, or one of its values is not a string.
     pub fn from_raw(value: &serde_json::value::RawValue) -> Result<Self, HeadersError> {

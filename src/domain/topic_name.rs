@@ -1,7 +1,7 @@
 //! Topic names.
 
 use std::borrow::Borrow;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -11,8 +11,15 @@ use super::UserId;
 /// A topic name: 1 to 255 bytes of UTF-8 without control characters, not `.`, `..` or `*`, not starting with
 /// `repl.` or `$`. `:` separates levels (`comments:42`). Cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
+#[serde(try_from = "StoredName", into = "String")]
 pub struct TopicName(Arc<str>);
+
+/// A name in the log or the store, which may also be that of the hub.
+#[derive(Deserialize)]
+#[serde(transparent)]
+struct StoredName(String);
+
+const HUB: &str = "$mercure";
 
 /// The first level of inbox names.
 const INBOX: &str = "inbox";
@@ -24,7 +31,7 @@ pub enum TopicNameError {
     Empty,
     #[error("a topic name has at most {} bytes, this one has {len_bytes}", TopicName::LEN_BYTES_MAX)]
     TooLong {
-        /// Of the refused text.
+        /// The length of the refused text.
         len_bytes: usize,
     },
     /// Unicode category Cc.
@@ -61,6 +68,17 @@ impl TopicName {
             return Err(TopicNameError::Dots);
         }
         Ok(Self(text.into()))
+    }
+
+    /// The topic with the history of the Mercure hub. It holds private updates, so its name is internal: no request can name
+    /// it, and no pattern matches it.
+    pub(crate) fn hub() -> Self {
+        static NAME: LazyLock<TopicName> = LazyLock::new(|| TopicName(HUB.into()));
+        NAME.clone()
+    }
+
+    pub(crate) fn is_hub(&self) -> bool {
+        self.as_str() == HUB
     }
 
     /// An internal name, for the presence events of this topic in the broker.
@@ -107,6 +125,14 @@ impl TopicName {
 impl Borrow<str> for TopicName {
     fn borrow(&self) -> &str {
         &self.0
+    }
+}
+
+impl TryFrom<StoredName> for TopicName {
+    type Error = TopicNameError;
+
+    fn try_from(StoredName(text): StoredName) -> Result<Self, TopicNameError> {
+        if text == HUB { Ok(Self::hub()) } else { Self::parse(&text) }
     }
 }
 

@@ -55,6 +55,10 @@ impl MemberData {
         if data.as_str().len() <= Self::LEN_BYTES_MAX { Ok(Self(data)) } else { Err(MemberDataError) }
     }
 
+    pub(crate) fn into_json(self) -> JsonText {
+        self.0
+    }
+
     /// The data, for use in another JSON document.
     #[must_use]
     pub fn as_raw(&self) -> &RawValue {

@@ -12,7 +12,7 @@ use std::task::{Context, Poll};
 
 use axum::Router;
 use axum::extract::Request;
-use axum::http::header::{CACHE_CONTROL, CONTENT_LENGTH};
+use axum::http::header::{ACCESS_CONTROL_REQUEST_METHOD, CACHE_CONTROL, CONTENT_LENGTH};
 use axum::http::{HeaderMap, HeaderValue};
 use axum::response::{IntoResponse, Response};
 use axum::routing::MethodRouter;
@@ -26,7 +26,7 @@ use super::path::EncodedSlashes;
 use super::routes::routes;
 use super::routes::subscribe::{Events, PendingEvents};
 use super::server::ServiceResponse;
-use super::{App, Code, Problem, TRACEPARENT, console, manual, origin, path};
+use super::{App, Code, Problem, TRACEPARENT, console, hub, manual, origin, path};
 use crate::domain::TraceContext;
 
 /// The API as a service. Cheap to clone.
@@ -39,10 +39,13 @@ pub struct Api {
 }
 
 impl Api {
-    /// Every route, the console and the manual.
+    /// Every route, the Mercure hub, the console and the manual.
     #[must_use]
     pub fn new(app: App) -> Self {
-        Self::with_routes(routes().into_iter().chain(console::routes()).chain(manual::routes()), app)
+        Self::with_routes(
+            routes().into_iter().chain(hub::routes()).chain(console::routes()).chain(manual::routes()),
+            app,
+        )
     }
 
     pub(super) fn with_routes(
@@ -80,8 +83,12 @@ impl Api {
         let counted = self.app.metrics.request(request.method(), self.route(request.uri().path()));
         let (method, route) = (counted.method(), counted.route());
         let mut span = self.app.node.tracer().request(trace_context(request.headers()), || format!("{method} {route}"));
+        let is_preflight = request.headers().contains_key(ACCESS_CONTROL_REQUEST_METHOD);
         let answer = AssertUnwindSafe(self.router.clone().oneshot(request)).catch_unwind();
         let mut answer = span.scope(answer.map(|answer| answer.unwrap_or_else(panicked).into_response())).await;
+        if route.starts_with("/.well-known/") {
+            hub::adapt_cors(method, is_preflight, &mut answer);
+        }
         forbid_storing(&mut answer);
         counted.answered(&answer);
         span.note("http.request.method", method);

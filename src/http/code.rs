@@ -88,6 +88,9 @@ catalogue! {
     /// A query parameter is unknown, missing, repeated or invalid.
     /// `parameter` and `detail` say which one, and what is wrong.
     InvalidQuery: BAD_REQUEST, "invalid-query", "Invalid query";
+    /// The Mercure hub got another scheme than `Bearer`, or its cookie from a page of another origin.
+    /// Send `Authorization: Bearer …`, or allow the page's origin with `--cors-origin`.
+    InvalidRequest: BAD_REQUEST, "invalid-request", "The hub does not take a token in this way";
     /// A client without TLS connected to a port that requires it.
     /// Use `https` in the URL.
     TlsRequired: BAD_REQUEST, "tls-required", "The port requires TLS";
@@ -98,7 +101,7 @@ catalogue! {
     /// Get a new token and try once more. `detail` says what is wrong, and so does `repl token verify`.
     InvalidToken: UNAUTHORIZED, "invalid-token", "Invalid token";
     /// The token is valid, but doesn't allow this.
-    /// Get a token with this right from whoever issues them.
+    /// Get a token with this right from your token issuer.
     Forbidden: FORBIDDEN, "forbidden", "The token does not allow this";
     /// A page of another origin sent the cookie.
     /// Allow the page's origin with `--cors-origin`, or send the token in `Authorization`.
@@ -223,6 +226,7 @@ impl Code {
         match self {
             Self::Unauthenticated => Some("Bearer realm=\"repl\""),
             Self::InvalidToken => Some("Bearer realm=\"repl\", error=\"invalid_token\""),
+            Self::InvalidRequest => Some("Bearer realm=\"repl\", error=\"invalid_request\""),
             Self::Forbidden => Some("Bearer realm=\"repl\", error=\"insufficient_scope\""),
             _ => None,
         }

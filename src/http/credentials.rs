@@ -48,13 +48,17 @@ pub(super) fn bearer(headers: &HeaderMap) -> Result<Option<&str>, Problem> {
 
 /// The tokens in cookies.
 pub(super) fn cookies(headers: &HeaderMap) -> Vec<&str> {
-    let cookies = headers.get_all(COOKIE).into_iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b';'));
-    cookies.filter_map(token_in).take(COOKIES_MAX).collect()
+    cookies_named(headers, COOKIE_NAME)
 }
 
-/// The token in a cookie, if it is one of the broker's.
-fn token_in(cookie: &[u8]) -> Option<&str> {
-    let value = cookie.trim_ascii().strip_prefix(COOKIE_NAME.as_bytes())?.strip_prefix(b"=")?;
+pub(super) fn cookies_named<'a>(headers: &'a HeaderMap, name: &str) -> Vec<&'a str> {
+    let cookies = headers.get_all(COOKIE).into_iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b';'));
+    cookies.filter_map(|cookie| token_in(cookie, name)).take(COOKIES_MAX).collect()
+}
+
+/// The token in a cookie, if it has this name.
+fn token_in<'a>(cookie: &'a [u8], name: &str) -> Option<&'a str> {
+    let value = cookie.trim_ascii().strip_prefix(name.as_bytes())?.strip_prefix(b"=")?;
     let token = std::str::from_utf8(value).ok()?;
     // Some frameworks write values in quotes (RFC 6265, section 4.1.1).
     Some(token.strip_prefix('"').and_then(|token| token.strip_suffix('"')).unwrap_or(token))

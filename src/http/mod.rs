@@ -9,7 +9,7 @@
 //!   messages, and each route its own.
 //! - Bodies are types of this module, so that what `domain` stores can change its form without changing the API.
 //! - [`Api`] answers requests; [`serve()`] accepts connections. Tests mostly need only the first.
-//! - Rights are checked in one place, by the extractors of `access`.
+//! - Rights are checked in one place, by the extractors of `access`. The Mercure `hub` has tokens and rights of its own.
 //! - The console and the manual are for people, and no part of the API.
 //! - Only [`serve_admin`] changes the cluster, on a listener of its own.
 //!
@@ -21,6 +21,7 @@ mod body;
 mod code;
 mod console;
 mod credentials;
+mod hub;
 mod limits;
 mod manual;
 mod metrics;
@@ -47,6 +48,7 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::api::Api;
 pub use self::code::Code;
+pub use self::hub::Hub;
 pub use self::limits::{Rates, StreamLimit};
 pub use self::metrics::Metrics;
 pub use self::origin::{Origin, OriginError};
@@ -60,6 +62,9 @@ use crate::node::Node;
 
 /// The cursor that an `EventSource` sends when it reconnects.
 const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
+
+/// In a response of the hub: after which id its stream begins.
+const MERCURE_LAST_EVENT_ID: HeaderName = HeaderName::from_static("mercure-last-event-id");
 
 /// The trace that a request is part of: <https://www.w3.org/TR/trace-context/>.
 const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
@@ -86,6 +91,8 @@ pub struct Options {
     pub cors_origins: Vec<Origin>,
     /// Keys and rights. `None`: everyone may do everything.
     pub auth: Option<Arc<Authority>>,
+    /// `None`: the Mercure hub is off.
+    pub hub: Option<Arc<Hub>>,
     /// The largest message, as the bytes of its JSON with value, headers and type.
     pub message_bytes_max: usize,
     pub publish_rates: Rates,
@@ -105,6 +112,7 @@ impl Default for Options {
             loopback_only: true,
             cors_origins: Vec::new(),
             auth: None,
+            hub: None,
             message_bytes_max: 64 * 1024,
             publish_rates: Rates::default(),
             creation_rates: Rates::default(),

@@ -15,7 +15,7 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
 use axum::extract::Request;
-use axum::http::header::{DATE, HOST, HeaderName, LOCATION, ORIGIN, RETRY_AFTER, WWW_AUTHENTICATE};
+use axum::http::header::{DATE, HOST, HeaderName, LINK, LOCATION, ORIGIN, RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::request::Parts;
 use axum::http::uri::Uri;
 use axum::http::{HeaderMap, HeaderValue, Method};
@@ -23,7 +23,7 @@ use thiserror::Error;
 use tower_http::cors::{AllowCredentials, AllowHeaders, AllowOrigin, CorsLayer};
 use url::Url;
 
-use super::{Code, Options, Problem};
+use super::{Code, LAST_EVENT_ID, MERCURE_LAST_EVENT_ID, Options, Problem};
 
 /// How long browsers may cache a preflight. Chromium caps it at two hours.
 const PREFLIGHT_MAX_AGE: Duration = Duration::from_secs(3600);
@@ -96,6 +96,10 @@ pub(super) fn cors(options: &Options) -> CorsLayer {
         let configured = configured.clone();
         (AllowOrigin::predicate(move |origin, _| is_local(origin) || contains(&configured, origin)), vec![ORIGIN])
     };
+    let mut exposed = vec![DATE, LOCATION, RETRY_AFTER, WWW_AUTHENTICATE];
+    if options.hub.is_some() {
+        exposed.extend([LINK, LAST_EVENT_ID, MERCURE_LAST_EVENT_ID]);
+    }
     CorsLayer::new()
         .allow_origin(origins)
         .allow_credentials(credentials)
@@ -103,7 +107,7 @@ pub(super) fn cors(options: &Options) -> CorsLayer {
         .allow_headers(AllowHeaders::mirror_request())
         // Only answers to preflights vary with the headers that they ask for, and caches don't keep those.
         .vary(vary)
-        .expose_headers([DATE, LOCATION, RETRY_AFTER, WWW_AUTHENTICATE])
+        .expose_headers(exposed)
         .max_age(PREFLIGHT_MAX_AGE)
 }
 
@@ -114,7 +118,7 @@ fn contains(origins: &[Origin], origin: &HeaderValue) -> bool {
 
 /// Configured origins whose pages may use cookies. Not `null`, which many pages share, and none if `*` is configured.
 fn with_cookies(options: &Options) -> Vec<Origin> {
-    let is_open = options.auth.is_none() || options.cors_origins.iter().any(Origin::is_any);
+    let is_open = options.auth.is_none() && options.hub.is_none() || options.cors_origins.iter().any(Origin::is_any);
     let specific = options.cors_origins.iter().filter(|origin| !is_open && origin.value != "null");
     specific.cloned().collect()
 }
@@ -167,7 +171,7 @@ fn without_port(host: &str) -> &str {
 
 /// Host and port that a request is for, or `?`, which is never served, if they are invalid. `None` if there are none:
 /// in health checks of HTTP/1.0, never from a browser.
-fn host<'a>(uri: &'a Uri, headers: &'a HeaderMap) -> Option<&'a str> {
+pub(super) fn host<'a>(uri: &'a Uri, headers: &'a HeaderMap) -> Option<&'a str> {
     let mut named = headers.get_all(HOST).iter();
     match (uri.authority(), named.next(), named.next()) {
         (Some(authority), ..) => Some(authority.as_str()),

@@ -12,11 +12,12 @@ use tracing::{debug, error};
 
 use super::Code;
 use super::body::RetentionBody;
-use crate::auth::TokenError;
+use crate::auth::{HubTokenError, TokenError};
 use crate::domain::{
     CursorError, EventTypeError, Expiry, HeadersError, IdempotencyKeyError, JsonError, NodeId, PatternError,
     TopicNameError, TopicSettings, UserIdError, json_error,
 };
+use crate::mercure::{SelectorError, UpdateError};
 use crate::node::{AdminCommandError, AdminCommandRefused, HistoryError, NotReady, VOTERS_MAX, WriteError};
 use crate::state::{POLICIES_MAX, Refusal};
 use crate::trace;
@@ -46,6 +47,11 @@ impl Problem {
     pub fn with(mut self, name: &'static str, value: impl Into<Value>) -> Self {
         self.extras.push((name, value.into()));
         self
+    }
+
+    /// The same problem under another code, where the Mercure protocol demands another status.
+    pub(super) fn with_code(self, code: Code) -> Self {
+        Self { code, ..self }
     }
 
     /// Says which line of a batch has the problem, counted from 1.
@@ -365,6 +371,9 @@ codes! {
     IdempotencyKeyError => InvalidKey,
     EventTypeError => InvalidBody,
     HeadersError => InvalidBody,
+    UpdateError => InvalidBody,
+    SelectorError => InvalidQuery,
+    HubTokenError => InvalidToken,
 }
 
 impl From<PatternError> for Problem {

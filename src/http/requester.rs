@@ -10,6 +10,7 @@ use super::access::{Caller, Rejection};
 use super::limits::{RateLimitKey, Remote};
 use super::server::StreamAdmission;
 use super::{App, Code, Problem};
+use crate::auth::{Principal, Rights};
 use crate::domain::TopicName;
 
 /// A [`Caller`], and where it connects from.
@@ -26,11 +27,20 @@ impl FromRequestParts<Arc<App>> for Requester {
 
     async fn from_request_parts(parts: &mut Parts, app: &Arc<App>) -> Result<Self, Rejection> {
         let caller = Caller::from_request_parts(parts, app).await?;
-        Ok(Self { caller, remote: parts.extensions.get().copied(), streams: parts.extensions.get().cloned() })
+        Ok(Self::new(caller, parts))
     }
 }
 
 impl Requester {
+    fn new(caller: Caller, parts: &Parts) -> Self {
+        Self { caller, remote: parts.extensions.get().copied(), streams: parts.extensions.get().cloned() }
+    }
+
+    /// A client of the hub, which has no right to any topic.
+    pub(super) fn by_address(parts: &Parts) -> Self {
+        Self::new(Caller::Anonymous(Arc::new(Principal::anonymous(Rights::default()))), parts)
+    }
+
     /// What limits count it by. `None`: they don't apply.
     pub(super) fn limit_key(&self) -> Option<RateLimitKey> {
         let subject = match &self.caller {

@@ -15,6 +15,7 @@ use super::routes::health;
 use super::routes::subscribe::Events;
 use super::server::ServiceResponse;
 use super::{Api, Code, Options, Problem, origin};
+use crate::mercure;
 
 /// Hands requests to the API, once there is one. Until then `/livez` succeeds, since a restart wouldn't help, streams are
 /// told to reconnect, and everything else is "not ready". Clones share the API.
@@ -31,7 +32,7 @@ impl StartupGate {
         let starting = Router::new()
             .route("/livez", get(health::live))
             .fallback(async |method: Method, uri: Uri| match method {
-                Method::GET if uri.path().ends_with("/sse") => retry_later(),
+                Method::GET if uri.path().ends_with("/sse") || uri.path() == mercure::PATH => retry_later(),
                 _ => {
                     let detail = "The node is starting. Try again in a moment, or use another node.";
                     Problem::new(Code::NotReady, detail).into_response()

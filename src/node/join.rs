@@ -150,12 +150,12 @@ impl LogThrottle {
 pub(super) async fn ask<T: serde::de::DeserializeOwned>(
     peers: &Peers,
     address: &str,
-    lane: Channel,
+    channel: Channel,
     kind: u8,
     request: &impl serde::Serialize,
     timeout: Duration,
 ) -> Result<T, String> {
-    let peer = peers.connect(address, None, lane);
+    let peer = peers.connect(address, None, channel);
     let reply = peer.call(kind, wire::encode(request), timeout).await.map_err(|error| with_causes(&error))?;
     wire::decode(&reply).map_err(|error| with_causes(&error))
 }

@@ -204,6 +204,8 @@ impl Node {
             broker,
             peer_health: PeerHealth::default(),
             presence: LocalPresence::default(),
+            presence_reports: Default::default(),
+            updates: Default::default(),
             dir,
             serving,
             drain: Drain::default(),

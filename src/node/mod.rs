@@ -9,6 +9,7 @@
 //! | `seeds`, `bootstrap`, `join` | finding other nodes, founding a cluster with them, or joining theirs |
 //! | `write`, `forward`, `admin_command` | send writes and an operator's commands to the leader |
 //! | `topics`, `history`, `stream` | reads |
+//! | `hub` | the Mercure hub |
 //! | `presence` | which users are online |
 //! | `policies` | what topics are created with |
 //! | `tickets` | short-lived credentials, and revocations |
@@ -29,6 +30,7 @@ mod disaster_recovery;
 mod drain;
 mod forward;
 mod history;
+mod hub;
 mod join;
 mod lifecycle;
 mod migration;
@@ -46,6 +48,7 @@ mod write;
 
 use std::sync::{Arc, OnceLock};
 
+use tokio::sync::{Mutex, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -55,6 +58,7 @@ pub use self::disaster_recovery::{DisasterRecoveryError, force_new_cluster, rest
 use self::drain::Drain;
 use self::forward::Forwarder;
 pub use self::history::{HistoryError, HistoryPage, HistoryQuery, ReadError};
+use self::hub::UpdateIndex;
 pub use self::lifecycle::{NodeError, NotReady};
 use self::migration::StreamMigrations;
 use self::presence::LocalPresence;
@@ -63,6 +67,7 @@ pub use self::seeds::Seed;
 pub use self::settings::{Connections, NewTopics, Settings};
 use self::status::PeerHealth;
 pub use self::status::{ClusterView, NodeState, NodeView};
+pub(crate) use self::stream::HubStreamRequest;
 use self::stream::{BlockCache, StreamRegistry};
 pub use self::stream::{
     Lease, NotServing, Profile, Start, Stream, StreamPhase, StreamRequest, StreamStats, StreamView,
@@ -99,6 +104,9 @@ struct Inner {
     blocks: BlockCache,
     peer_health: PeerHealth,
     presence: LocalPresence,
+    /// Changes whenever members have been reported.
+    presence_reports: watch::Sender<()>,
+    updates: Mutex<UpdateIndex>,
     /// Holds the lock of the data directory.
     dir: DataDir,
     /// Cancelled when the node begins to serve streams: a token is a flag that tasks can wait for.

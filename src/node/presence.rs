@@ -234,7 +234,7 @@ impl Node {
                     break;
                 }
                 match self.report(&changes).await {
-                    Ok(0) => {}
+                    Ok(0) => self.inner.presence_reports.send_replace(()),
                     Ok(passed_over) => warn!(passed_over, "presence limit reached, users not recorded"),
                     // Reported again at the next tick, which does no harm if it was written.
                     Err(_) => {

@@ -159,8 +159,19 @@ impl Node {
         messages: Vec<NewMessage>,
         deadline: Instant,
     ) -> Result<Vec<Stored>, WriteError> {
-        let idempotent = messages.iter().all(|message| message.key.is_some());
         let create = self.created_by_publish(&topic, deadline).await?;
+        self.publish_creating(topic, messages, create, deadline).await
+    }
+
+    /// As [`Self::publish`]. `create`: the settings to create the topic with if it doesn't exist.
+    pub(super) async fn publish_creating(
+        &self,
+        topic: TopicName,
+        messages: Vec<NewMessage>,
+        create: Option<TopicSettings>,
+        deadline: Instant,
+    ) -> Result<Vec<Stored>, WriteError> {
+        let idempotent = messages.iter().all(|message| message.key.is_some());
         let command = Command::Publish { topic, messages, create };
         match (self.write(&command, idempotent, deadline).await?, command) {
             (Reply::Published(published), Command::Publish { topic, messages, .. }) => {

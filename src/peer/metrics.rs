@@ -17,11 +17,11 @@ struct ReasonLabels {
 
 /// Why a caller was not served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum TurnedAway {
+pub(super) enum Rejection {
     /// The handshake failed.
     Refused,
     /// Its unauthenticated connection was closed to make room for another.
-    CrowdedOut,
+    Evicted,
     /// There were too many connections.
     Full,
 }
@@ -34,11 +34,11 @@ impl Metrics {
         metrics
     }
 
-    pub(super) fn turned_away(&self, why: TurnedAway) {
+    pub(super) fn rejected(&self, why: Rejection) {
         let reason = match why {
-            TurnedAway::Refused => "refused",
-            TurnedAway::CrowdedOut => "crowded_out",
-            TurnedAway::Full => "full",
+            Rejection::Refused => "refused",
+            Rejection::Evicted => "crowded_out",
+            Rejection::Full => "full",
         };
         self.turned_away.get_or_create(&ReasonLabels { reason }).inc();
     }

@@ -16,7 +16,7 @@ use tokio::time::{Duration, Instant, sleep, timeout_at};
 use tracing::{debug, warn};
 
 pub use self::metrics::Metrics;
-use self::metrics::TurnedAway;
+use self::metrics::Rejection;
 use self::unauthenticated::UnauthenticatedPeers;
 use crate::consensus::wire::{self, Announce, JoinReply, kind};
 use crate::consensus::{Consensus, ProposeError};
@@ -40,7 +40,7 @@ const REFUSED_LOG_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Answers other nodes while this one belongs to no cluster: they can't join it, but may bootstrap a cluster with it. Never
 /// returns.
-pub async fn meet(listener: &TcpListener, bootstrap: &Bootstrap, endpoint: &Endpoint) -> Infallible {
+pub async fn serve_bootstrap(listener: &TcpListener, bootstrap: &Bootstrap, endpoint: &Endpoint) -> Infallible {
     bootstrap.opened().await;
     let unauthenticated = Arc::new(UnauthenticatedPeers::default());
     loop {
@@ -55,7 +55,7 @@ pub async fn meet(listener: &TcpListener, bootstrap: &Bootstrap, endpoint: &Endp
         let (pending, bootstrap, local) = (unauthenticated.add(), bootstrap.clone(), endpoint.clone());
         endpoint.tasks.spawn(async move {
             match pending.authenticate(Connection::accept(&local, stream, |_| None)).await {
-                Some(Ok(connection)) => answer_candidates(connection, &bootstrap).await,
+                Some(Ok(connection)) => answer_bootstrap_peers(connection, &bootstrap).await,
                 Some(Err(error)) => {
                     debug!(peer = %address, error = &error as &dyn std::error::Error, "refused a peer connection");
                 }
@@ -66,7 +66,7 @@ pub async fn meet(listener: &TcpListener, bootstrap: &Bootstrap, endpoint: &Endp
 }
 
 /// Answers a caller, which may belong to no cluster either, until the connection ends.
-async fn answer_candidates(mut connection: Connection, bootstrap: &Bootstrap) {
+async fn answer_bootstrap_peers(mut connection: Connection, bootstrap: &Bootstrap) {
     while let Some(request) = connection.next_request().await {
         let answer = match request.kind {
             kind::JOIN => Some(wire::encode(&JoinReply::Elsewhere { leader: None })),
@@ -109,16 +109,16 @@ pub async fn serve(listener: TcpListener, node: Node, endpoint: Endpoint, metric
                             Some(Ok(connection)) => match slots.try_acquire_owned() {
                                 Ok(_slot) => service.serve(connection, &endpoint).await,
                                 Err(_) => {
-                                    metrics.turned_away(TurnedAway::Full);
+                                    metrics.rejected(Rejection::Full);
                                     warn!(peer = %address, "too many connections of peers");
                                 }
                             },
                             Some(Err(error)) => {
-                                metrics.turned_away(TurnedAway::Refused);
+                                metrics.rejected(Rejection::Refused);
                                 let _ = refused.try_send((address, error));
                             }
                             None => {
-                                metrics.turned_away(TurnedAway::CrowdedOut);
+                                metrics.rejected(Rejection::Evicted);
                                 debug!(peer = %address, "closed an unauthenticated peer connection to make room");
                             }
                         }
@@ -216,4 +216,9 @@ fn may_ask(connection: &Connection, request: &Request) -> bool {
         _ => return connection.hello().is_at_home,
     };
     announced.is_some_and(|member| connection.may_be_at(&member.peer))
+}
+
+#[deprecated(note = "renamed to `serve_bootstrap`")]
+pub async fn meet(listener: &TcpListener, bootstrap: &Bootstrap, endpoint: &Endpoint) -> Infallible {
+    serve_bootstrap(listener, bootstrap, endpoint).await
 }

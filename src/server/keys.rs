@@ -94,8 +94,7 @@ pub async fn authority(settings: &Settings) -> Result<Option<Arc<Authority>>, Ke
 /// # Errors
 /// A file can't be used.
 pub(super) fn check(settings: &Settings) -> Result<(), KeysError> {
-    let files = key_files(settings);
-    parse(&files, &read(&files)?).map(drop)
+    Keys::of_files(key_files(settings)).map(drop)
 }
 
 /// Creates what verifies tokens, and loads its keys.
@@ -122,13 +121,20 @@ pub(super) async fn load(settings: &Settings) -> Result<Option<(Arc<Authority>, 
 }
 
 impl Keys {
-    async fn load(settings: &Settings) -> Result<Self, KeysError> {
-        let files = key_files(settings);
+    fn of_files(files: Vec<KeyFile>) -> Result<Self, KeysError> {
         let file_contents = read(&files)?;
         let file_keys = parse(&files, &file_contents)?;
-        let url = settings.token_jwks_url.clone();
-        let (url_content, url_keys) = (Vec::new(), KeySet::default());
-        let mut keys = Self { files, file_contents, file_keys, url, url_content, url_keys };
+        Ok(Self { files, file_contents, file_keys, url: None, url_content: Vec::new(), url_keys: KeySet::default() })
+    }
+
+    /// Keys of the Mercure hub. Each file holds a secret or public keys.
+    pub(super) fn of_hub(paths: &[PathBuf], setting: &'static str) -> Result<Self, KeysError> {
+        let file = |path: &PathBuf| KeyFile { path: path.clone(), setting, parse: KeySet::secret_or_keys };
+        Self::of_files(paths.iter().map(file).collect())
+    }
+
+    async fn load(settings: &Settings) -> Result<Self, KeysError> {
+        let mut keys = Self { url: settings.token_jwks_url.clone(), ..Self::of_files(key_files(settings))? };
         if let Some(error) = keys.fetch().await.err() {
             warn!(
                 error = &error as &dyn Error,
@@ -138,7 +144,7 @@ impl Keys {
         Ok(keys)
     }
 
-    fn all(&self) -> Result<KeySet, KeyError> {
+    pub(super) fn all(&self) -> Result<KeySet, KeyError> {
         self.file_keys.clone().and(self.url_keys.clone())
     }
 

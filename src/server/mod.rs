@@ -6,6 +6,7 @@
 
 mod admin;
 mod descriptors;
+mod hub;
 mod keys;
 mod options;
 mod otlp;
@@ -38,6 +39,7 @@ pub use self::startup_report::{ServerEvent, StartupReport};
 use crate::config::{ClusterSecret, Settings};
 use crate::http::{self, Api, App, Metrics, OriginError, StartupGate};
 use crate::logging;
+use crate::mercure;
 use crate::node::{self, Bootstrap, ClusterNode, ClusterView, Fault, Node, NodeError, Role, StartError};
 pub use crate::node::{
     Contents, DisasterRecoveryError, Expelled, NewCluster, NewClusterError, backup_contents, force_new_cluster,
@@ -174,7 +176,8 @@ pub async fn run(
     registry.register("logging_lines_lost", help, logging::lines_lost());
     let (metrics, peer_metrics) = (Metrics::register(&mut registry), peer::Metrics::register(&mut registry));
     let (auth, keys) = keys::load(&settings).await?.unzip();
-    let options = http_options(&settings, auth.clone(), listen)?;
+    let (hub, hub_keys) = hub::load(&settings)?.unzip();
+    let options = http::Options { hub: hub.clone(), ..http_options(&settings, auth.clone(), listen)? };
     let limits = connection_limits(&settings);
     let gate = StartupGate::new(&options);
     let serving = tokio::spawn(http::serve(
@@ -198,8 +201,8 @@ pub async fn run(
     };
     let keep_current = tls::keep_current(settings.reload_interval, Arc::clone(&reload), reload_files);
     tasks.spawn(stopping.clone().run_until_cancelled_owned(keep_current));
-    if let (Some(auth), Some(keys)) = (&auth, keys) {
-        let watch = keys.watch(Arc::clone(auth), settings.reload_interval, reload);
+    for (authority, keys) in auth.clone().zip(keys).into_iter().chain(hub_keys.into_iter().flatten()) {
+        let watch = keys.watch(authority, settings.reload_interval, Arc::clone(&reload));
         tasks.spawn(stopping.clone().run_until_cancelled_owned(watch));
     }
 
@@ -215,7 +218,7 @@ pub async fn run(
     let starting = Node::start(node_settings, bootstrap.clone(), tasks.clone(), stopping.clone());
     let node = tokio::select! {
         node = starting => node,
-        never = peer::meet(&peers, &bootstrap, &stranger) => match never {},
+        never = peer::serve_bootstrap(&peers, &bootstrap, &stranger) => match never {},
         () = &mut stop => Err(NodeError::Stopped),
     };
     bootstrapped.cancel();
@@ -227,6 +230,10 @@ pub async fn run(
             exporting = exporter.map(|exporter| exporter.start(&node.cluster()));
             let app = App { node: node.clone(), options, metrics, registry, stop: stopping.clone() };
             tasks.spawn(peer::serve(peers, node.clone(), node.endpoint().clone(), peer_metrics));
+            if let Some(hub) = hub {
+                info!("the Mercure hub is at {}{}, with keys of its own", member.client, mercure::PATH);
+                tasks.spawn(stopping.clone().run_until_cancelled_owned(node.clone().configure_hub(hub.topic)));
+            }
             let api = Api::new(app);
             gate.open(api.clone());
             let outcome = async {
@@ -273,6 +280,7 @@ pub fn check(settings: &Settings, secret: Option<&ClusterSecret>) -> Result<(), 
     tls::for_clients(settings)?;
     tls::for_peers(settings, settings.peer_listen_address())?;
     keys::check(settings)?;
+    hub::load(settings)?;
     http_options(settings, None, settings.listen)?;
     Ok(())
 }

@@ -37,6 +37,7 @@ pub(super) fn http_options(
         loopback_only: listen.ip().to_canonical().is_loopback(),
         cors_origins: origins.chain(own.map(Ok)).collect::<Result<_, _>>()?,
         auth,
+        hub: None,
         message_bytes_max: usize::try_from(settings.message_bytes_max.bytes()).unwrap_or(usize::MAX),
         publish_rates: settings.max_publish_rate.map(|max| Rates::of_publishes(rate(max))).unwrap_or_default(),
         creation_rates: Rates::of_creations(rate(settings.max_creation_rate)),

@@ -77,8 +77,8 @@ impl Machine {
             }
             Command::CreateTicket { id, ticket, expires_at } => self.create_ticket(id, ticket, expires_at, quotas),
             Command::Revoke { whom, until } => self.revoke(whom, until),
-            Command::Attend { node, joined, left } => self.update_presence(node, joined, left, events),
-            Command::Dismiss { node } => self.clear_node_presence(node, events),
+            Command::Attend { node, joined, left } => self.update_presence(node, joined, left, window, events),
+            Command::Dismiss { node } => self.clear_node_presence(node, window, events),
             Command::SetPolicy { pattern, policy } => self.set_policy(pattern, policy),
             Command::DeletePolicy { pattern } => self.delete_policy(&pattern),
         }
@@ -102,14 +102,14 @@ impl Machine {
                 Err(Refusal::TopicExists { existing: settings })
             };
         }
-        self.check_room_for_topic(quotas)?;
+        self.check_room_for_topic(name, quotas)?;
         let new = self.new_topic(name, default);
         let new = NewTopic { settings: wanted.applied_to(new.settings), expiry: expiry.unwrap_or(new.expiry) };
         Ok(Reply::TopicCreated(self.create(name, new, events).info()))
     }
 
-    fn check_room_for_topic(&self, quotas: Quotas) -> Result<(), Refusal> {
-        if (self.topics.len() as u64) < quotas.topics { Ok(()) } else { Err(Refusal::TopicsFull) }
+    fn check_room_for_topic(&self, name: &TopicName, quotas: Quotas) -> Result<(), Refusal> {
+        if name.is_hub() || (self.topic_count() as u64) < quotas.topics { Ok(()) } else { Err(Refusal::TopicsFull) }
     }
 
     fn create(&mut self, name: &TopicName, new: NewTopic, events: &mut Vec<Event>) -> &Topic {
@@ -180,7 +180,7 @@ impl Machine {
             Some(topic) => Target::Existing(topic),
             None => {
                 let default = create.ok_or(Refusal::TopicNotFound)?;
-                self.check_room_for_topic(quotas)?;
+                self.check_room_for_topic(name, quotas)?;
                 Target::New(self.new_topic(name, default))
             }
         };

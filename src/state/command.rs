@@ -99,6 +99,11 @@ impl Command {
     #[must_use]
     pub fn format(&self) -> Format {
         match self {
+            Self::Publish { topic: name, .. } | Self::CreateTopic { name, .. } | Self::ChangeTopic { name, .. }
+                if name.is_hub() =>
+            {
+                Format::HUB
+            }
             Self::Publish { messages, .. } if messages.iter().any(|message| message.end) => Format::POLICIES,
             Self::CreateTopic { .. }
             | Self::ChangeTopic { .. }

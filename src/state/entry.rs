@@ -234,6 +234,13 @@ mod tests {
     }
 
     #[test]
+    fn the_topic_of_the_hub_needs_a_format_of_its_own() {
+        let command = Command::Publish { topic: TopicName::hub(), messages: Vec::new(), create: None }.encode();
+        assert_eq!(hex(command.as_bytes()), "080308246d6572637572650000");
+        assert_eq!(EncodedCommand::parse(command.as_bytes().clone()), Ok(command));
+    }
+
+    #[test]
     fn invalid_entries_are_refused() {
         let good = entry().encode();
         for length in 0..good.len() {

@@ -17,8 +17,11 @@ impl Format {
     /// Adds policies, the expiry of topics, and their last messages.
     pub const POLICIES: Self = Self(7);
 
+    /// Adds the topic of the Mercure hub.
+    pub const HUB: Self = Self(8);
+
     /// The newest one that this program can read.
-    pub const NEWEST: Self = Self::POLICIES;
+    pub const NEWEST: Self = Self::HUB;
 
     /// `None` if this program can't read it.
     #[must_use]

@@ -98,9 +98,10 @@ impl Machine {
         self.payloads.evictions()
     }
 
+    /// Without the topic of the hub, which no list has either.
     #[must_use]
     pub fn topic_count(&self) -> usize {
-        self.topics.len()
+        self.topics.len() - usize::from(self.topics.get(&TopicName::hub()).is_some())
     }
 
     #[must_use]
@@ -160,6 +161,7 @@ impl Machine {
         self.topics
             .from(start)
             .take_while(|topic| topic.name.as_str().starts_with(prefix))
+            .filter(|topic| !topic.name.is_hub())
             .take(limit)
             .map(super::topic::Topic::info)
             .collect()

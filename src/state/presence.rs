@@ -11,17 +11,20 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::Machine;
 use super::outcome::{Event, Outcome, Reply};
 use super::row_set::RowSet;
 use super::topic::TopicId;
-use crate::domain::{MemberData, NodeId, Position, Timestamp, TopicName, UserId};
+use super::{KeyWindow, Machine};
+use crate::domain::{Headers, MemberData, NewMessage, NodeId, Position, Timestamp, TopicName, UserId};
 
 /// For each topic. Every new watcher is sent all of them.
 pub const MEMBERS_PER_TOPIC_MAX: usize = 5_000;
 
 /// For all topics together. A member takes about half a kilobyte without its data.
 pub const MEMBERS_MAX: usize = 200_000;
+
+/// For the topic of the hub, whose members are subscriptions, and have no watchers.
+const HUB_MEMBERS_MAX: usize = MEMBERS_MAX / 2;
 
 /// Topics that one user can be a member of, so that one user can't use up [`MEMBERS_MAX`].
 pub const MEMBERSHIPS_PER_USER_MAX: usize = 1_000;
@@ -52,7 +55,7 @@ pub struct PresentUser {
 pub struct Roster {
     /// Increases with every presence event of the cluster. The roster includes the events up to this one.
     pub version: u64,
-    /// Of all members.
+    /// The number of all members.
     pub count: usize,
     /// Sorted by user id.
     pub members: Vec<PresentUser>,
@@ -108,6 +111,8 @@ struct Changes {
     came: BTreeSet<UserId>,
     /// Users who may be offline now.
     left: BTreeSet<UserId>,
+    /// The data of members who have left, by topic.
+    departed: BTreeMap<TopicId, Vec<MemberData>>,
 }
 
 impl MemberRow {
@@ -149,7 +154,7 @@ impl Presence {
 
     /// Notes that a user reads a topic through a node. `false` if a limit is reached.
     fn join(&mut self, topic: TopicId, attendee: Attendee, node: NodeId, now: Timestamp, to: &mut Changes) -> bool {
-        let Attendee { topic: _, user, data } = attendee;
+        let Attendee { topic: name, user, data } = attendee;
         if let Some(number) = self.number(topic, &user) {
             let Some(row) = self.rows.get_mut(number) else { return true };
             let is_new_here = row.nodes.insert(node);
@@ -165,7 +170,8 @@ impl Presence {
             return true;
         }
         let of_user = self.users.get(&user).map_or(0, BTreeSet::len);
-        let is_full = self.members(topic) >= MEMBERS_PER_TOPIC_MAX || self.rows.len() >= MEMBERS_MAX;
+        let members_max = if name.is_hub() { HUB_MEMBERS_MAX } else { MEMBERS_PER_TOPIC_MAX };
+        let is_full = self.members(topic) >= members_max || self.rows.len() >= MEMBERS_MAX;
         if is_full || of_user >= MEMBERSHIPS_PER_USER_MAX {
             return false;
         }
@@ -212,6 +218,7 @@ impl Presence {
         }
         remove_number(&mut self.users, &row.user, number);
         to.topics.entry(row.topic).or_default().left.push(row.user.clone());
+        to.departed.entry(row.topic).or_default().extend(row.data);
         to.left.insert(row.user);
     }
 }
@@ -233,6 +240,7 @@ impl Machine {
         node: NodeId,
         joined: Vec<Attendee>,
         left: Vec<(TopicName, UserId)>,
+        window: KeyWindow,
         events: &mut Vec<Event>,
     ) -> Outcome {
         let mut changes = Changes::default();
@@ -249,18 +257,20 @@ impl Machine {
                 self.presence.leave(number, node, &mut changes);
             }
         }
+        self.record_hub_members(&mut changes, window, events);
         self.emit_presence(changes, events);
         Ok(Reply::Attended { passed_over })
     }
 
     /// Removes a node's readers.
-    pub(super) fn clear_node_presence(&mut self, node: NodeId, events: &mut Vec<Event>) -> Outcome {
+    pub(super) fn clear_node_presence(&mut self, node: NodeId, window: KeyWindow, events: &mut Vec<Event>) -> Outcome {
         let mut changes = Changes::default();
         for number in self.presence.nodes.get(&node).cloned().unwrap_or_default() {
             self.presence.leave(number, node, &mut changes);
         }
         self.presence.resets += 1;
         let members = changes.topics.values().map(|change| change.left.len() as u64).sum();
+        self.record_hub_members(&mut changes, window, events);
         self.emit_presence(changes, events);
         Ok(Reply::Dismissed { members })
     }
@@ -278,6 +288,23 @@ impl Machine {
             }
         }
         self.emit_presence(changes, events);
+    }
+
+    /// Turns the changes among the members of the hub's topic into messages of it. In Mercure they are updates like any other,
+    /// which a client that resumes must not miss.
+    fn record_hub_members(&mut self, changes: &mut Changes, window: KeyWindow, events: &mut Vec<Event>) {
+        let Some(id) = self.topics.get(&TopicName::hub()).map(|topic| topic.id) else { return };
+        let Some(change) = changes.topics.remove(&id) else { return };
+        let joined = change.joined.into_iter().filter_map(|member| Some((member.data?, true)));
+        let left = changes.departed.remove(&id).into_iter().flatten().map(|data| (data, false));
+        let (now, position, payloads) = (self.time, &mut self.position, &mut self.payloads);
+        self.topics.update(id, window, |topic| {
+            for (data, is_present) in joined.chain(left) {
+                let message = NewMessage::new(data.into_json(), Headers::recording_presence(is_present), None, None);
+                *position = position.next();
+                events.push(Event::Published(topic.append(message, *position, now, payloads)));
+            }
+        });
     }
 
     fn emit_presence(&mut self, changes: Changes, events: &mut Vec<Event>) {

@@ -52,12 +52,12 @@ pub struct TopicInfo {
     pub created_at: Timestamp,
     /// The number of retained messages.
     pub messages: u64,
-    /// Of the retained messages, as [`Message::size_bytes`] counts them.
+    /// The size of the retained messages, as [`Message::size_bytes`] counts them.
     pub bytes: u64,
-    /// Of the oldest retained message, or [`Self::next_seq`] if there is none.
+    /// The seq of the oldest retained message, or [`Self::next_seq`] if there is none.
     pub first_seq: Seq,
     pub next_seq: Seq,
-    /// Of the newest message, even if it was evicted. Zero if there was none.
+    /// The position of the newest message, even if it was evicted. Zero if there was none.
     pub last_position: Position,
 }
 

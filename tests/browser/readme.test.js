@@ -51,6 +51,11 @@ const ENCRYPTED = Document.of('docs/security.md').take('TLS for clients', 'sh', 
 const CONFIGURED = Document.of('docs/install.md').take('Configure', 'sh', 'commands')
 const SYMPTOMS = Document.of('docs/operations.md').take('Where to look first', 'sh', 'look')
 const WHO = Document.of('docs/presence.md').take('', 'sh', 'commands')
+const MERCURE = Document.of('docs/mercure.md')
+const HUB = {
+  ...MERCURE.take('Try it', 'sh', 'dev', 'subscribe', 'publish'),
+  ...MERCURE.take('Move from another hub', 'sh', 'serve'),
+}
 const READER = Document.of('docs/protocol.md').take('A whole client', 'js', 'program')
 const LIVE = {
   ...CLIENT.take('Five minutes to a live page', 'sh', 'start', 'project', 'publish'),
@@ -116,6 +121,26 @@ test('the README starts three nodes in one terminal, and a key stops them', asyn
   assert.match(await shell(t).run(replaced(LIVE_PAGE.publish, {7375: port})), /"value":"Hello, world"/)
   cluster.stdin.write('q')
   assert.deepEqual(await closed, [0, null])
+})
+
+test('the hub for development prints an .env, and its secret also works on a node', {skip: without('openssl')}, async (t) => {
+  const [port, other] = [await freePorts(3), await freePorts()]
+  const command = replaced(HUB.dev, {'repl dev': `exec '${PROGRAM}' dev --port ${port}`})
+  const cluster = spawn('bash', ['-ec', command], {env: {...process.env, ...PATIENT}, stdio: ['pipe', 'pipe', 'inherit']})
+  t.after(() => cluster.kill())
+  let said = ''
+  cluster.stdout.setEncoding('utf8').on('data', (text) => (said += text))
+  await until('three voters', () => said.includes('node 3 is a voter'))
+  const [subscriber, terminal] = [shell(t), shell(t)]
+  subscriber.start(replaced(HUB.subscribe, {7375: port}))
+  await until('a stream', () => subscriber.output.startsWith(':'))
+  await terminal.run(said.match(/^MERCURE_.*$/gm).join('\n'))
+  const id = await terminal.run(HUB.publish)
+  await until('the update', () => subscriber.output.includes(`id: ${id}\ndata: Hello\n`))
+
+  terminal.start(replaced(HUB.serve, {'0.0.0.0:7375': `127.0.0.1:${other} --mercure-legacy-tokens`}))
+  await until('a node', async () => (await fetch(`http://127.0.0.1:${other}/readyz`).catch(() => undefined))?.ok)
+  assert.match(await terminal.run(`MERCURE_URL=http://127.0.0.1:${other}/.well-known/mercure\n${HUB.publish}`), /urn:uuid:/)
 })
 
 test('the lines for the TypeScript client publish and receive', async (t) => {

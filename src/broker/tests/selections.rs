@@ -158,7 +158,7 @@ fn subscriptions_and_logs_do_not_keep_each_other_alive() {
     let mut world = World::new();
     let subscriptions = ["a", "a b", "*", "a *"].map(|selection| world.subscribe(selection));
     world.publish(&["a", "b", "c"]);
-    let logs: Vec<_> = world.broker.hub.registry.logs().iter().map(Arc::downgrade).collect();
+    let logs: Vec<_> = world.broker.inner.registry.logs().iter().map(Arc::downgrade).collect();
     assert_eq!(logs.len(), 3);
     drop((subscriptions, world));
     assert!(logs.iter().all(|log| log.upgrade().is_none()));

@@ -3,6 +3,7 @@
 //! The nodes are normal processes with fixed ports, so that a killed node can be restarted at the same address. Events are
 //! printed, one per line. Keys kill, restart and add nodes.
 
+mod hub;
 mod keys;
 mod node;
 mod watch;
@@ -19,7 +20,7 @@ use tokio::runtime::Builder;
 use self::keys::Key;
 use self::node::Node;
 use self::watch::Watch;
-use super::arguments::option;
+use super::arguments::{option, switch};
 use super::signal;
 
 /// Each node needs a digit key.
@@ -56,6 +57,7 @@ pub(super) fn command() -> Command {
                 .default_value("7375")
                 .value_parser(value_parser!(u16).range(1..=i64::from(u16::MAX - NODES_MAX * PORT_STEP))),
         )
+        .arg(switch("mercure", "Be a Mercure hub with a new secret, and print what an application's .env needs"))
         .arg(Arg::new("options").value_name("OPTIONS").help("Options for every node").num_args(0..).last(true))
 }
 
@@ -81,9 +83,12 @@ enum Event {
 /// Runs a cluster until `q` or a signal.
 pub(super) fn run(matches: &ArgMatches) -> anyhow::Result<String> {
     let number = |name: &str| matches.get_one::<u16>(name).copied().context("it has a default");
-    let options: Vec<OsString> =
+    let mut options: Vec<OsString> =
         matches.get_many::<String>("options").unwrap_or_default().map(OsString::from).collect();
     let directory = tempfile::Builder::new().prefix("repl-dev-").tempdir().context("can't create a directory")?;
+    if matches.get_flag("mercure") {
+        options.extend(hub::prepare(directory.path(), number("port")?)?);
+    }
     let (events, received) = mpsc::channel();
     let mut cluster = Cluster {
         directory: directory.path().to_owned(),

@@ -24,11 +24,12 @@ use super::{App, Code, Problem};
 type Page = (&'static str, &'static str, &'static str);
 
 /// Every page lists these, in this order.
-const PAGES: [Page; 22] = [
+const PAGES: [Page; 23] = [
     (INDEX, "docs/README.md", include_str!("../../../docs/README.md")),
     ("readme", "README.md", include_str!("../../../README.md")),
     ("messages", "docs/messages.md", include_str!("../../../docs/messages.md")),
     ("typescript", "clients/ts/README.md", include_str!("../../../clients/ts/README.md")),
+    ("mercure", "docs/mercure.md", include_str!("../../../docs/mercure.md")),
     ("chat", "docs/chat.md", include_str!("../../../docs/chat.md")),
     ("presence", "docs/presence.md", include_str!("../../../docs/presence.md")),
     ("protocol", "docs/protocol.md", include_str!("../../../docs/protocol.md")),

@@ -36,7 +36,7 @@ pub(crate) struct NewPolicy {
 #[serde(rename_all = "camelCase")]
 #[schema(as = Policy)]
 pub(crate) struct PolicyBody {
-    /// Of several patterns that match a topic, the most specific one counts.
+    /// If several patterns match a topic, the most specific one counts.
     pattern: String,
     retention: RetentionBody,
     /// Whether the topics have presence. Absent: as the node is configured.

@@ -193,7 +193,7 @@ impl FromRequest<Arc<App>> for Publication {
     }
 }
 
-fn key_header(headers: &HeaderMap) -> Result<Option<IdempotencyKey>, Problem> {
+pub(crate) fn key_header(headers: &HeaderMap) -> Result<Option<IdempotencyKey>, Problem> {
     let mut values = headers.get_all(IDEMPOTENCY_KEY).into_iter();
     let key = values.next().map(|value| std::str::from_utf8(value.as_bytes()));
     match (key, values.next()) {

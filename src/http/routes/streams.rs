@@ -103,7 +103,7 @@ pub(crate) struct StreamPage {
 
 /// List open streams
 ///
-/// Of this node, for operators.
+/// The streams on this node, for operators.
 #[utoipa::path(get, path = "/streams", operation_id = "listStreams", tag = "operations", params(StreamsQuery),
     responses((status = 200, description = "A page of streams", body = StreamPage)))]
 pub(crate) async fn list(

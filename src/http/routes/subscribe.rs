@@ -235,19 +235,30 @@ type Permits = (Option<Permit<RateLimitKey>>, Option<StreamAdmission>);
 
 impl App {
     async fn open(&self, mut request: StreamRequest, requester: &Requester) -> Result<Opened, NotOpened> {
+        let permits = self.admit(requester)?;
+        request.address = requester.address();
+        self.node.open_inbox(&request).await;
+        Ok((self.node.stream(request)?, permits))
+    }
+
+    /// Counts one more stream of a client, if the limits allow it.
+    pub(in crate::http) fn admit(&self, requester: &Requester) -> Result<Permits, NotOpened> {
         let acquire = |key| self.options.stream_places.acquire(key).ok_or(NotOpened::TooMany);
         let permit = requester.limit_key().map(acquire).transpose()?;
         if requester.streams.as_ref().is_some_and(|streams| !streams.admits()) {
             return Err(NotOpened::Full);
         }
-        request.address = requester.address();
-        self.node.open_inbox(&request).await;
-        Ok((self.node.stream(request)?, (permit, requester.streams.clone())))
+        Ok((permit, requester.streams.clone()))
     }
 }
 
 /// The answer to a request for a stream: its events, or that the client has to reconnect later.
 pub(crate) fn answer(app: &Arc<App>, opened: Result<Opened, NotOpened>) -> Response {
+    answer_with(app, opened, &preamble())
+}
+
+/// The same, with other first bytes.
+pub(crate) fn answer_with(app: &Arc<App>, opened: Result<Opened, NotOpened>, preamble: &str) -> Response {
     app.metrics.stream_requested(match &opened {
         Ok(_) => StreamResult::Served,
         Err(NotOpened::NotServing(_)) => StreamResult::Refused,
@@ -257,7 +268,7 @@ pub(crate) fn answer(app: &Arc<App>, opened: Result<Opened, NotOpened>) -> Respo
     let opened = opened.inspect_err(|error| debug!(error = error as &dyn Error, "can't serve a stream now"));
     let Ok((stream, permits)) = opened else { return retry_later() };
     let events = Events {
-        preamble: Some(preamble().as_bytes().into()),
+        preamble: Some(preamble.as_bytes().into()),
         stream,
         stop: Box::pin(app.stop.clone().cancelled_owned()),
         _open: app.metrics.stream_opened(),

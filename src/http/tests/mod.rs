@@ -8,6 +8,7 @@ mod console;
 mod description;
 mod fuzz;
 mod history;
+mod hub;
 mod manual;
 mod policies;
 mod presence;

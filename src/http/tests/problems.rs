@@ -67,7 +67,10 @@ async fn every_code_has_its_golden_answer() {
     let mut from_elsewhere = request(Method::GET, "/topics", "");
     from_elsewhere.headers_mut().insert("cookie", "__Secure-repl_token=x".parse().expect("a value"));
     from_elsewhere.headers_mut().insert("origin", "https://evil.com".parse().expect("a value"));
+    let mut basic = request(Method::POST, crate::mercure::PATH, "");
+    basic.headers_mut().insert("authorization", "Basic eDp5".parse().expect("a value"));
     let answers = [
+        Api::with_hub(hub::hub()).await.send(basic).await,
         api.post("/topics/t", "{").await,
         api.post_lines("/topics/t", "{\"value\":1}\n{\"value\":1,\"ttl\":5}").await,
         api.post("/topics/t", Body::from_stream(broken)).await,

@@ -123,6 +123,7 @@ async fn only_errors_that_a_retry_can_not_fix_are_problems() {
     ] {
         assert_eq!(api.get(&format!("/sse?{query}")).await.code(), code, "{query}");
     }
+    assert!(api.get("/sse?topic=orders:*").await.text().contains("Did you mean `match`?"));
     assert_eq!(api.get("/sse?topik=t&after=now").await.at("/parameter"), "topik");
     assert_eq!(api.get("/topics/t/sse?topic=u").await.code(), "invalid-query", "only /sse has it");
     assert_eq!(api.get("/topics?_=1").await.code(), "invalid-query", "no stream");

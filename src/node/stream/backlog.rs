@@ -15,7 +15,10 @@ impl Stream {
     pub(super) async fn history(&mut self) -> Result<(), ReadError> {
         let Phase::History { upto, missed } = self.phase else { return Ok(()) };
         if self.backlog.is_empty() {
-            self.locate(upto, missed);
+            match self.hub {
+                Some(_) => self.locate_updates(upto, missed).await?,
+                None => self.locate(upto, missed),
+            }
         }
         let Some(end) = self.backlog.back().map(|located| located.position) else {
             self.position = self.position.max(upto);

@@ -98,7 +98,11 @@ impl Stream {
 
     pub(super) fn push_control(&mut self, control: &Control<'_>) {
         let mut block = String::new();
-        frame::control(control, self.cursor(), &mut block);
+        if self.hub.as_ref().is_none_or(|hub| hub.control_events) {
+            frame::control(control, self.cursor(), &mut block);
+        } else {
+            block.push_str(frame::COMMENT);
+        }
         self.pending.push_back(block.as_bytes().into());
     }
 

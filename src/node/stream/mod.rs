@@ -3,11 +3,13 @@
 //! It has three phases. *Waiting*: this node has yet to apply what the client has already seen on another node. *History*:
 //! the stored messages after the client's cursor, up to the position at which the subscription to the broker began. *Live*:
 //! what the broker delivers. Since the subscription begins before history is read, there is no gap between the two, and no
-//! duplicate. A client that is too slow for the broker goes back to history, where it takes no memory but its cursor.
+//! duplicate. A client that is too slow for the broker goes back to history, where it holds one page, and the positions of
+//! its next messages.
 
 mod backlog;
 mod cache;
 mod control;
+mod hub;
 mod lease;
 mod registry;
 
@@ -23,6 +25,8 @@ use tokio::time::{Instant, Sleep, sleep_until};
 use tracing::{error, warn};
 
 pub(super) use self::cache::BlockCache;
+use self::hub::HubStream;
+pub(crate) use self::hub::HubStreamRequest;
 pub use self::lease::Lease;
 use self::lease::{ActiveLease, revocation};
 pub(super) use self::registry::StreamRegistry;
@@ -116,10 +120,11 @@ pub struct Stream {
     timer: Pin<Box<Sleep>>,
     migration: MigrationListener,
     registration: Registration,
-    /// This and the next two are in boxes, since most streams don't have them.
+    /// This and the next three are in boxes, since most streams don't have them.
     lease: Option<Box<ActiveLease>>,
     _presence: Option<Box<PresenceGuard>>,
     watched: Option<Box<Watched>>,
+    hub: Option<Box<HubStream>>,
     /// See [`Self::end_with_topic`].
     ends_with_topic: bool,
     /// When the stream ends, if its client was told to move or its lease is over.
@@ -147,16 +152,24 @@ impl Node {
     /// # Errors
     /// The node is starting or stopping, or has lost contact with the cluster.
     pub fn stream(&self, request: StreamRequest) -> Result<Stream, NotServing> {
+        self.check_serving()?;
+        let mut subscribed = request.selection.clone();
+        subscribed.topics.extend(request.watched.channels());
+        let subscription = self.inner.broker.subscribe(subscribed, request.format);
+        Ok(self.open_stream(request, subscription, None))
+    }
+
+    fn check_serving(&self) -> Result<(), NotServing> {
         match self.readiness() {
             // What a node has is correct even if it lags behind the leader.
-            Ok(()) | Err(NotReady::CatchingUp { .. }) => {}
-            Err(reason) => return Err(reason.into()),
+            Ok(()) | Err(NotReady::CatchingUp { .. }) => Ok(()),
+            Err(reason) => Err(reason.into()),
         }
+    }
+
+    fn open_stream(&self, request: StreamRequest, subscription: Subscription, hub: Option<Box<HubStream>>) -> Stream {
         let StreamRequest { selection, format, start, tail, lease, reader, watched, history_bytes_max, address } =
             request;
-        let mut subscribed = selection.clone();
-        subscribed.topics.extend(watched.channels());
-        let subscription = self.inner.broker.subscribe(subscribed, format);
         let from = subscription.from();
         let selection = Arc::new(selection);
         let profile = Profile {
@@ -192,12 +205,13 @@ impl Node {
             lease: lease.map(|lease| Box::new(ActiveLease::new(self, lease))),
             _presence: presence,
             watched: Some(watched).filter(|watched| !watched.is_empty()).map(Box::new),
+            hub,
             ends_with_topic: false,
             end: None,
         };
         stream.reset_timer();
         stream.start(start, tail, from);
-        Ok(stream)
+        stream
     }
 
     /// The topics selected by name that have their last message, if it isn't after this position.

@@ -66,7 +66,7 @@ pub(crate) struct Message {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Kept {
     pub(crate) topics: BTreeMap<String, Vec<Message>>,
-    /// Of its whole state.
+    /// The digest of its whole state.
     pub(crate) digest: String,
 }
 

@@ -21,7 +21,7 @@ pub(super) const ARGUMENTS: [&str; 4] = ["--checkpoint-bytes", "64KiB", "--check
 
 pub(super) struct Testbed {
     pub(super) cluster: Cluster,
-    /// Of the voters, for publishers and subscribers.
+    /// The URLs of the voters, for publishers and subscribers.
     pub(super) urls: Vec<String>,
     /// One for each voter, or empty.
     pub(super) disks: Vec<Ext4>,

@@ -1,0 +1,206 @@
+//! The tokens of the Mercure hub. They give no right to anything else.
+
+use std::time::Duration;
+
+use jsonwebtoken::Header;
+use serde::Deserialize;
+use serde_json::Value;
+use thiserror::Error;
+
+use super::claims::{Audience, NumericDate, check_times};
+use super::{ClaimError, TokenError};
+use crate::domain::Timestamp;
+use crate::mercure::{Dialect, HubUrl, Selector, SelectorError, Syntax, Topic};
+
+/// The `type` of the hub's entries in `authorization_details` (RFC 9396).
+pub(crate) const DETAIL_TYPE: &str = "https://mercure.rocks/authorization-detail";
+
+/// What tokens of the hub need in addition to a valid signature.
+#[derive(Clone, Debug)]
+pub(crate) struct HubPolicy {
+    /// Tokens of 1.x have to name one of these, if there are any.
+    pub(crate) issuers: Vec<String>,
+    /// Whether tokens may be valid for any time, those of 0.x for ever.
+    pub(crate) legacy_tokens: bool,
+}
+
+/// Why a token of the hub is refused.
+#[derive(Clone, Debug, Error, PartialEq, Eq)]
+pub(crate) enum HubTokenError {
+    #[error(transparent)]
+    Token(#[from] TokenError),
+    #[error("{0}; a hub with --mercure-legacy-tokens accepts that")]
+    Legacy(ClaimError),
+    #[error("the token's `aud` doesn't include {0}; if clients reach the hub at another URL, set --mercure-audience")]
+    Audience(String),
+    #[error("a token with `authorization_details` needs the `typ` `at+jwt`")]
+    Type,
+    #[error("an authorization detail needs `actions`, and `topics` with a `match` and a known `match_type`")]
+    Detail,
+    #[error("the token has an invalid selector: {0}")]
+    Selector(#[from] SelectorError),
+}
+
+impl HubTokenError {
+    /// The error in one word, for metrics.
+    pub(crate) fn reason(&self) -> &'static str {
+        match self {
+            Self::Token(error) => error.reason(),
+            Self::Legacy(error) => error.reason(),
+            Self::Audience(_) => ClaimError::Audience.reason(),
+            Self::Type | Self::Detail | Self::Selector(_) => TokenError::Malformed.reason(),
+        }
+    }
+}
+
+impl From<ClaimError> for HubTokenError {
+    fn from(error: ClaimError) -> Self {
+        Self::Token(error.into())
+    }
+}
+
+/// What a token of the hub allows.
+#[derive(Debug)]
+pub(crate) struct Grants {
+    pub(crate) dialect: Dialect,
+    pub(crate) expires_at: Option<Timestamp>,
+    publish: Vec<Selector>,
+    subscribe: Vec<ReadGrant>,
+}
+
+#[derive(Debug)]
+struct ReadGrant {
+    selectors: Vec<Selector>,
+    payload: Option<Value>,
+}
+
+impl Grants {
+    pub(crate) fn may_publish(&self, topic: &Topic<'_>) -> bool {
+        self.publish.iter().any(|selector| selector.matches(topic))
+    }
+
+    /// The topics whose private updates it may read.
+    pub(crate) fn readable(&self) -> impl Iterator<Item = &Selector> {
+        self.subscribe.iter().flat_map(|grant| &grant.selectors)
+    }
+
+    /// What others are told about a subscription. A token of 0.x has one payload, one of 1.x has one for each detail.
+    pub(crate) fn payload(&self, subscribed: &Selector) -> Option<&Value> {
+        let topic = Topic::new(subscribed.as_str());
+        let covers = |grant: &&ReadGrant| {
+            self.dialect == Dialect::V0 || grant.selectors.iter().any(|one| one == subscribed || one.matches(&topic))
+        };
+        self.subscribe.iter().find(covers)?.payload.as_ref()
+    }
+}
+
+/// The payload of a token of either dialect. Ignores unknown claims.
+#[derive(Debug, Deserialize)]
+pub(super) struct HubClaims {
+    exp: Option<NumericDate>,
+    nbf: Option<NumericDate>,
+    iss: Option<String>,
+    aud: Option<Audience>,
+    mercure: Option<MercureClaim>,
+    #[serde(rename = "https://mercure.rocks/")]
+    namespaced: Option<MercureClaim>,
+    authorization_details: Option<Vec<Value>>,
+}
+
+/// With `default`, it is also read from `[]`, which is how PHP writes an empty object.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct MercureClaim {
+    publish: Option<Vec<String>>,
+    subscribe: Option<Vec<String>>,
+    payload: Option<Value>,
+}
+
+#[derive(Deserialize)]
+struct Detail {
+    actions: Vec<String>,
+    topics: Vec<TopicMatcher>,
+    payload: Option<Value>,
+}
+
+#[derive(Deserialize)]
+struct TopicMatcher {
+    r#match: String,
+    match_type: Option<String>,
+}
+
+impl HubClaims {
+    /// Checks the claims, and returns what they allow.
+    pub(super) fn accept(
+        self,
+        header: &Header,
+        policy: &HubPolicy,
+        life_max: Duration,
+        hub: &HubUrl,
+        now: Timestamp,
+    ) -> Result<Grants, HubTokenError> {
+        let kind = header.typ.as_deref().unwrap_or_default().to_ascii_lowercase();
+        let is_access_token = matches!(kind.as_str(), "at+jwt" | "application/at+jwt");
+        let claim = self.namespaced.or(self.mercure);
+        // Identity providers also issue access tokens with the claim of 0.x.
+        let is_v1 = self.authorization_details.is_some() && (is_access_token || claim.is_none());
+        match check_times(self.exp, self.nbf, life_max, now) {
+            Ok(_) => {}
+            Err(ClaimError::NoExpiry) if is_v1 => return Err(ClaimError::NoExpiry.into()),
+            Err(ClaimError::NoExpiry | ClaimError::TooLong { .. }) if policy.legacy_tokens => {}
+            Err(error @ (ClaimError::NoExpiry | ClaimError::TooLong { .. })) => {
+                return Err(HubTokenError::Legacy(error));
+            }
+            Err(error) => return Err(error.into()),
+        }
+        let expires_at = self.exp.map(|NumericDate(expires_at)| expires_at);
+        if !is_v1 {
+            return claim.unwrap_or_default().grants(expires_at, hub);
+        }
+        if !is_access_token {
+            return Err(HubTokenError::Type);
+        }
+        if !policy.issuers.is_empty() && !self.iss.is_some_and(|issuer| policy.issuers.contains(&issuer)) {
+            return Err(ClaimError::Issuer.into());
+        }
+        if !self.aud.is_some_and(|audience| audience.names(hub.as_str())) {
+            return Err(HubTokenError::Audience(hub.as_str().to_owned()));
+        }
+        let mut grants = Grants { dialect: Dialect::V1, expires_at, publish: Vec::new(), subscribe: Vec::new() };
+        let details = self.authorization_details.into_iter().flatten();
+        for detail in details.filter(|detail| detail.get("type").is_some_and(|kind| kind == DETAIL_TYPE)) {
+            Detail::deserialize(detail).map_err(|_| HubTokenError::Detail)?.add_to(&mut grants, hub)?;
+        }
+        Ok(grants)
+    }
+}
+
+impl MercureClaim {
+    fn grants(self, expires_at: Option<Timestamp>, hub: &HubUrl) -> Result<Grants, HubTokenError> {
+        let parse = |texts: Option<Vec<String>>| -> Result<_, SelectorError> {
+            texts.iter().flatten().map(|text| Selector::parse(Syntax::Template, text, hub)).collect()
+        };
+        let subscribe = vec![ReadGrant { selectors: parse(self.subscribe)?, payload: self.payload }];
+        Ok(Grants { dialect: Dialect::V0, expires_at, publish: parse(self.publish)?, subscribe })
+    }
+}
+
+impl Detail {
+    fn add_to(self, grants: &mut Grants, hub: &HubUrl) -> Result<(), HubTokenError> {
+        if self.actions.is_empty() || self.topics.is_empty() {
+            return Err(HubTokenError::Detail);
+        }
+        let parse = |topic: &TopicMatcher| -> Result<_, HubTokenError> {
+            let syntax = topic.match_type.as_deref().map_or(Some(Syntax::Exact), Syntax::of_match_type);
+            Ok(Selector::parse(syntax.ok_or(HubTokenError::Detail)?, &topic.r#match, hub)?)
+        };
+        let selectors: Vec<Selector> = self.topics.iter().map(parse).collect::<Result<_, _>>()?;
+        if self.actions.iter().any(|action| action == "publish") {
+            grants.publish.extend(selectors.iter().cloned());
+        }
+        if self.actions.iter().any(|action| action == "subscribe") {
+            grants.subscribe.push(ReadGrant { selectors, payload: self.payload });
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,97 @@
+//! Finds and verifies the token of a request to the hub.
+
+use std::sync::Arc;
+
+use axum::extract::FromRequestParts;
+use axum::http::HeaderValue;
+use axum::http::header::{AUTHORIZATION, WWW_AUTHENTICATE};
+use axum::http::request::Parts;
+use axum::response::{IntoResponse, Response};
+
+use super::{Hub, METADATA_PATH};
+use crate::auth::{Authority, ClaimError, Grants, HubTokenError, TokenError};
+use crate::domain::Timestamp;
+use crate::http::access::Rejection;
+use crate::http::{App, Code, Problem, credentials, origin};
+use crate::mercure::{HubUrl, PATH};
+
+/// The hub, and the URL at which a request has reached it.
+#[derive(Debug)]
+pub(super) struct Addressed {
+    pub(super) hub: Arc<Hub>,
+    pub(super) url: HubUrl,
+}
+
+impl FromRequestParts<Arc<App>> for Addressed {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, app: &Arc<App>) -> Result<Self, Problem> {
+        let off = || Problem::new(Code::RouteNotFound, "The Mercure hub is off. Set --mercure-publisher-key-file.");
+        let hub = app.options.hub.clone().ok_or_else(off)?;
+        let url = hub.url.clone().or_else(|| {
+            let forwarded = parts.headers.get("x-forwarded-proto");
+            let is_secure = hub.serves_tls || forwarded.is_some_and(|scheme| scheme.as_bytes().starts_with(b"https"));
+            let host = origin::host(&parts.uri, &parts.headers).unwrap_or("localhost");
+            HubUrl::parse(&format!("{}://{host}{PATH}", if is_secure { "https" } else { "http" }))
+        });
+        Ok(Self { hub, url: url.ok_or_else(|| Problem::new(Code::HostNotAllowed, "Send one valid `Host`."))? })
+    }
+}
+
+impl Addressed {
+    /// What the token of a request allows, if it has one: in the header, else in the URL, else in a cookie.
+    pub(super) fn grants(&self, app: &App, keys: &Authority, parts: &Parts) -> Result<Option<Arc<Grants>>, Rejection> {
+        let verify = |token: &str| keys.verify_for_hub(token, &self.hub.policy, &self.url, Timestamp::now());
+        let refuse = |error: HubTokenError| {
+            app.metrics.token_refused(error.reason());
+            Rejection::from(error)
+        };
+        if let Some(token) = credentials::bearer(&parts.headers)? {
+            return verify(token).map(Some).map_err(refuse);
+        }
+        let mut query = form_urlencoded::parse(parts.uri.query().unwrap_or_default().as_bytes());
+        if let Some((_, token)) = query.find(|(name, _)| name == "authorization") {
+            if !self.hub.policy.legacy_tokens {
+                let detail = "Send the token in a header or a cookie. In the URL it needs --mercure-legacy-tokens.";
+                return Err(Problem::new(Code::InvalidToken, detail).into());
+            }
+            return verify(&token).map(Some).map_err(refuse);
+        }
+        // Another host of the site, or an earlier visit, may have left another cookie beside the valid one.
+        let names = self.hub.cookie_names();
+        let cookies = names.iter().flat_map(|name| credentials::cookies_named(&parts.headers, name));
+        let is_expired = |error: &HubTokenError| *error == HubTokenError::Token(TokenError::Claim(ClaimError::Expired));
+        let best = cookies.map(verify).min_by_key(|verified| verified.as_ref().err().map(|error| !is_expired(error)));
+        let Some(verified) = best else { return Ok(None) };
+        origin::check_cookie(&app.options, parts).map_err(|problem| problem.with_code(Code::InvalidRequest))?;
+        match verified {
+            // The application renews the cookie with its next page. After a 401, an `EventSource` would never try that one.
+            Err(error) if is_expired(&error) && parts.method.is_safe() && parts.uri.path() == PATH => {
+                app.metrics.token_refused(error.reason());
+                Err(Rejection::RetryLater)
+            }
+            verified => verified.map(Some).map_err(refuse),
+        }
+    }
+
+    /// As [`Self::grants`], for requests that need a token.
+    pub(super) fn required_grants(&self, app: &App, keys: &Authority, parts: &Parts) -> Result<Arc<Grants>, Rejection> {
+        self.grants(app, keys, parts)?.ok_or_else(|| {
+            let code =
+                if parts.headers.contains_key(AUTHORIZATION) { Code::InvalidRequest } else { Code::Unauthenticated };
+            Problem::new(code, "Send a token of the hub, as `Authorization: Bearer …` or in its cookie.").into()
+        })
+    }
+
+    /// The response to a request. If it is refused for its token, the challenge leads to the hub's metadata (RFC 9728).
+    pub(super) fn respond(&self, outcome: Result<Response, Rejection>) -> Response {
+        let mut response = outcome.into_response();
+        if let Some(challenge) = response.extensions().get::<Code>().and_then(|code| code.challenge()) {
+            let challenge = format!("{challenge}, resource_metadata=\"{}{METADATA_PATH}\"", self.url.origin());
+            response
+                .headers_mut()
+                .extend(HeaderValue::try_from(challenge).map(|value| (Some(WWW_AUTHENTICATE), value)));
+        }
+        response
+    }
+}

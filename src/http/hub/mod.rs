@@ -1,0 +1,106 @@
+//! The Mercure hub: its routes, for both versions of the protocol at once.
+//!
+//! The protocol decides what requests and answers look like, so these routes are no part of `/openapi.json`, and ignore
+//! parameters that they don't know. Refusals are problems, with the challenges of 1.x.
+
+mod access;
+mod publish;
+mod subscribe;
+mod subscriptions;
+
+use std::sync::Arc;
+
+use axum::http::StatusCode;
+use axum::http::header::{
+    ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN,
+    ACCESS_CONTROL_EXPOSE_HEADERS, ALLOW,
+};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{MethodRouter, get};
+use serde::Serialize;
+
+use self::access::Addressed;
+use super::body::Json;
+use super::{App, Code, Problem};
+use crate::auth::{Authority, DETAIL_TYPE, HubPolicy};
+use crate::domain::TopicSettings;
+use crate::mercure::{HubUrl, PATH};
+
+/// RFC 9728, section 3.
+const METADATA_PATH: &str = "/.well-known/oauth-protected-resource/.well-known/mercure";
+
+/// The cookies of 1.x and 0.x.
+const COOKIES: [&str; 2] = ["__Secure-mercure_access_token", "mercureAuthorization"];
+
+/// Keys and settings of the Mercure hub.
+#[derive(Debug)]
+pub struct Hub {
+    pub(crate) publishers: Arc<Authority>,
+    pub(crate) subscribers: Arc<Authority>,
+    pub(crate) policy: HubPolicy,
+    /// `None`: as each request says.
+    pub(crate) url: Option<HubUrl>,
+    pub(crate) serves_tls: bool,
+    /// Whether clients without a token get public updates.
+    pub(crate) anonymous: bool,
+    /// Replaces [`COOKIES`].
+    pub(crate) cookie: Option<String>,
+    /// With presence, active subscriptions are listed.
+    pub(crate) topic: TopicSettings,
+}
+
+impl Hub {
+    fn cookie_names(&self) -> Vec<&str> {
+        self.cookie.as_deref().map_or_else(|| COOKIES.to_vec(), |name| vec![name])
+    }
+}
+
+pub(super) fn routes() -> [(&'static str, MethodRouter<Arc<App>>); 6] {
+    [
+        (PATH, get(subscribe::subscribe).post(publish::publish)),
+        ("/.well-known/mercure/subscriptions", get(subscriptions::get)),
+        ("/.well-known/mercure/subscriptions/{first}", get(subscriptions::get)),
+        ("/.well-known/mercure/subscriptions/{first}/{second}", get(subscriptions::get)),
+        ("/.well-known/mercure/subscriptions/{first}/{second}/{third}", get(subscriptions::get)),
+        (METADATA_PATH, get(metadata)),
+    ]
+}
+
+/// Makes what the CORS layer has answered look as from the reference hub: 204 to a preflight, 405 to other `OPTIONS`, and no
+/// headers unless the origin is allowed.
+pub(super) fn adapt_cors(method: &str, is_preflight: bool, response: &mut Response) {
+    match (method, is_preflight) {
+        ("OPTIONS", true) => *response.status_mut() = StatusCode::NO_CONTENT,
+        ("OPTIONS", false) => {
+            let problem = Problem::new(Code::MethodNotAllowed, "See the Allow header.");
+            *response = ([(ALLOW, "GET,HEAD,POST")], problem).into_response();
+        }
+        _ => {}
+    }
+    if !response.headers().contains_key(ACCESS_CONTROL_ALLOW_ORIGIN) {
+        for name in [ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_EXPOSE_HEADERS] {
+            response.headers_mut().remove(name);
+        }
+    }
+}
+
+#[derive(Serialize)]
+struct Metadata<'a> {
+    resource: &'a str,
+    bearer_methods_supported: [&'a str; 1],
+    authorization_details_types_supported: [&'a str; 1],
+    mercure_cookie: Option<&'a str>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    mercure_subscriptions: bool,
+}
+
+async fn metadata(Addressed { hub, url }: Addressed) -> Response {
+    Json(Metadata {
+        resource: url.as_str(),
+        bearer_methods_supported: ["header"],
+        authorization_details_types_supported: [DETAIL_TYPE],
+        mercure_cookie: hub.cookie_names().first().copied(),
+        mercure_subscriptions: hub.topic.presence,
+    })
+    .into_response()
+}

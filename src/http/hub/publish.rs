@@ -1,0 +1,51 @@
+//! `POST /.well-known/mercure`
+
+use std::sync::Arc;
+
+use axum::extract::{Request, State};
+use axum::response::{IntoResponse, Response};
+use uuid::Uuid;
+
+use super::access::Addressed;
+use crate::domain::{Cursor, IdempotencyKey};
+use crate::http::access::Rejection;
+use crate::http::requester::Requester;
+use crate::http::routes::publish::key_header;
+use crate::http::{App, Code, Problem, body};
+use crate::mercure::Update;
+
+const FORM: &str = "application/x-www-form-urlencoded";
+
+/// More than for messages, since applications send parts of pages.
+const BODY_BYTES_MAX: usize = 1024 * 1024;
+
+/// As JSON, a control character takes six bytes. Only a body that has them unescaped can exceed this.
+const STORED_BYTES_MAX: usize = 3 * BODY_BYTES_MAX;
+
+pub(super) async fn publish(State(app): State<Arc<App>>, addressed: Addressed, request: Request) -> Response {
+    addressed.respond(store(&app, &addressed, request).await)
+}
+
+async fn store(app: &App, addressed: &Addressed, request: Request) -> Result<Response, Rejection> {
+    let (parts, body) = request.into_parts();
+    let grants = addressed.required_grants(app, &addressed.hub.publishers, &parts)?;
+    if body::media_type(&parts.headers)? != FORM {
+        return Err(body::unsupported(FORM).with_code(Code::InvalidBody).into());
+    }
+    let update = Update::parse(&body::read(body, BODY_BYTES_MAX).await?)?;
+    if let Some(topic) = update.envelope.topics().find(|topic| !grants.may_publish(topic)) {
+        let detail = "Publishing to this topic isn't allowed with this token. Get one that allows it.";
+        return Err(Problem::new(Code::Forbidden, detail).with("topic", topic.as_str()).into());
+    }
+    app.check_publish_rate(&Requester::by_address(&parts), 1)?;
+    // Mercure's publishers don't retry. With a key, the node can do so if the leader fails.
+    let key = key_header(&parts.headers)?.map_or_else(|| IdempotencyKey::parse(&Uuid::new_v4().to_string()), Ok)?;
+    let message = update.to_message(key);
+    if message.size_bytes() > STORED_BYTES_MAX {
+        return Err(Problem::new(Code::TooLarge, "Send fewer control characters: each is stored as six bytes.").into());
+    }
+    let stored = app.node.publish_update(message, addressed.hub.topic, app.write_deadline()).await?;
+    app.metrics.messages_published(usize::from(!stored.repeated), usize::from(stored.repeated));
+    let cursor = Cursor { epoch: app.node.epoch(), position: stored.message.position };
+    Ok(update.id(cursor).into_owned().into_response())
+}

@@ -1,0 +1,137 @@
+//! `GET /.well-known/mercure`
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::http::HeaderValue;
+use axum::http::request::Parts;
+use axum::response::Response;
+use uuid::Uuid;
+
+use super::access::Addressed;
+use crate::auth::Grants;
+use crate::broker::frame;
+use crate::domain::{Bearer, MemberData, UserId};
+use crate::http::access::Rejection;
+use crate::http::requester::Requester;
+use crate::http::routes::subscribe::answer_with;
+use crate::http::{App, Code, LAST_EVENT_ID, MERCURE_LAST_EVENT_ID, Problem};
+use crate::mercure::{ActiveSubscription, HubUrl, Selector, Syntax, View, event_id};
+use crate::node::{HubStreamRequest, Lease, Reader, Start};
+
+/// Parameters `topic`, of 0.x.
+const TOPICS_MAX: usize = 1_000;
+
+/// Parameters `match` and `match_…`, of 1.x.
+const MATCHES_MAX: usize = 100;
+
+/// In all selectors of a stream. Updates are matched against them while they are applied.
+const WILDCARDS_MAX: usize = 256;
+
+/// After the header, the first of these counts. A polyfill adds the first one to a URL that may have another from the start.
+const LAST_EVENT_ID_NAMES: [&str; 4] = ["lastEventId", "last_event_id", "lastEventID", "Last-Event-ID"];
+
+type Parameter<'a> = (Cow<'a, str>, Cow<'a, str>);
+
+pub(super) async fn subscribe(State(app): State<Arc<App>>, addressed: Addressed, parts: Parts) -> Response {
+    addressed.respond(open(&app, &addressed, &parts).await)
+}
+
+async fn open(app: &Arc<App>, addressed: &Addressed, parts: &Parts) -> Result<Response, Rejection> {
+    let Addressed { hub, url } = addressed;
+    let grants = if hub.anonymous {
+        addressed.grants(app, &hub.subscribers, parts)?
+    } else {
+        Some(addressed.required_grants(app, &hub.subscribers, parts)?)
+    };
+    let query: Vec<_> = form_urlencoded::parse(parts.uri.query().unwrap_or_default().as_bytes()).collect();
+    let selectors = selectors(&query, url)?;
+    let subscriptions = if hub.topic.presence { subscriptions(&selectors, grants.as_deref())? } else { Vec::new() };
+    let last_subscription = subscriptions.last().map(|last| last.user.clone());
+    let (start, resumed_after) = start(app, last_event_id(parts, &query)).await?;
+    let requester = Requester::by_address(parts);
+    let request = HubStreamRequest {
+        view: View::new(selectors, grants.iter().flat_map(|grants| grants.readable()).cloned().collect()),
+        start,
+        lease: grants.and_then(|grants| Some(Lease { bearer: Bearer::default(), expires_at: grants.expires_at? })),
+        subscriptions,
+        control_events: query.iter().any(|(name, value)| name == "repl" && value == "events"),
+        address: requester.address(),
+    };
+    let opened = app.admit(&requester).and_then(|permits| Ok((app.node.hub_stream(request)?, permits)));
+    if let Some(last) = last_subscription.filter(|_| opened.is_ok()) {
+        app.node.subscription_listed(&last).await;
+    }
+    // Without `retry:`, which is the publishers' to set.
+    let mut response = answer_with(app, opened, frame::COMMENT);
+    if let Some(id) = resumed_after {
+        response.headers_mut().extend([(LAST_EVENT_ID, id.clone()), (MERCURE_LAST_EVENT_ID, id)]);
+    }
+    Ok(response)
+}
+
+fn selectors(query: &[Parameter<'_>], hub: &HubUrl) -> Result<Vec<Selector>, Problem> {
+    let mut named = Vec::new();
+    for (name, text) in query {
+        let syntax = match &**name {
+            "topic" => Some(Syntax::Template),
+            "match" => Some(Syntax::Exact),
+            name if name.to_ascii_lowercase().starts_with("match") => {
+                name.strip_prefix("match_").and_then(Syntax::of_match_type)
+            }
+            _ => continue,
+        };
+        let unknown = || invalid("Use `match`, `match_exact` or `match_urlpattern`.").with("parameter", &**name);
+        named.push((syntax.ok_or_else(unknown)?, text));
+    }
+    let topics = named.iter().filter(|(syntax, _)| *syntax == Syntax::Template).count();
+    if named.is_empty() {
+        return Err(invalid("Name at least one `topic`, `match` or `match_urlpattern`."));
+    }
+    if topics > TOPICS_MAX || named.len() - topics > MATCHES_MAX {
+        return Err(invalid(&format!("Name at most {TOPICS_MAX} of `topic`, and {MATCHES_MAX} of `match…`.")));
+    }
+    named.sort_unstable();
+    named.dedup();
+    if named.iter().map(|(syntax, text)| syntax.wildcards(text)).sum::<usize>() > WILDCARDS_MAX {
+        return Err(invalid(&format!(
+            "Use at most {WILDCARDS_MAX} variables and wildcards in all selectors together."
+        )));
+    }
+    named.into_iter().map(|(syntax, text)| Ok(Selector::parse(syntax, text, hub)?)).collect()
+}
+
+/// The members of the hub's topic that stand for a new stream.
+fn subscriptions(selectors: &[Selector], grants: Option<&Grants>) -> Result<Vec<Reader>, Problem> {
+    let subscriber = Uuid::new_v4().urn().to_string();
+    let member = |(number, selector): (usize, &Selector)| {
+        let payload = grants.and_then(|grants| grants.payload(selector)).cloned();
+        let data = ActiveSubscription::new(&subscriber, selector, payload).to_member_data().ok_or_else(|| {
+            let max = MemberData::LEN_BYTES_MAX;
+            invalid(&format!(
+                "A listed subscription has at most {max} bytes. Shorten the selector or the token's payload."
+            ))
+        })?;
+        Ok(Reader { user: UserId::parse(&format!("{subscriber}/{number:04}"))?, data: Some(data) })
+    };
+    selectors.iter().enumerate().map(member).collect()
+}
+
+fn last_event_id<'a>(parts: &'a Parts, query: &[Parameter<'a>]) -> Option<Cow<'a, str>> {
+    let header = parts.headers.get(LAST_EVENT_ID).map(|id| String::from_utf8_lossy(id.as_bytes()));
+    let named = |wanted: &&str| query.iter().rfind(|(name, _)| name == wanted).map(|(_, id)| id.clone());
+    header.into_iter().chain(LAST_EVENT_ID_NAMES.iter().filter_map(named)).find(|id| !id.is_empty())
+}
+
+/// Where a stream starts, and what its client is told: the id that it sent, or `earliest` if updates may be missing.
+async fn start(app: &App, id: Option<Cow<'_, str>>) -> Result<(Start, Option<HeaderValue>), Rejection> {
+    let Some(id) = id else { return Ok((Start::Now, None)) };
+    let resumption = app.node.resume_hub(&id).await.ok_or(Rejection::RetryLater)?;
+    let after = if resumption.is_complete { &id } else { event_id::EARLIEST };
+    Ok((resumption.start, HeaderValue::from_str(after).ok()))
+}
+
+fn invalid(detail: &str) -> Problem {
+    Problem::new(Code::InvalidQuery, detail)
+}

@@ -1,0 +1,50 @@
+//! `GET /.well-known/mercure/subscriptions`, and the paths below it.
+
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::http::header::{CONTENT_TYPE, ETAG, IF_NONE_MATCH, LINK};
+use axum::http::request::Parts;
+use axum::response::{IntoResponse, Response};
+
+use super::access::Addressed;
+use crate::http::access::Rejection;
+use crate::http::body::JSON;
+use crate::http::{App, Code, Problem};
+use crate::mercure::{ActiveSubscription, Dialect, PATH, SubscriptionsPath, Topic, event_id};
+
+pub(super) async fn get(State(app): State<Arc<App>>, addressed: Addressed, parts: Parts) -> Response {
+    addressed.respond(document(&app, &addressed, &parts).await)
+}
+
+async fn document(app: &App, addressed: &Addressed, parts: &Parts) -> Result<Response, Rejection> {
+    if !addressed.hub.topic.presence {
+        return Err(
+            Problem::new(Code::RouteNotFound, "Subscriptions are listed only with --mercure-subscriptions.").into()
+        );
+    }
+    let grants = addressed.required_grants(app, &addressed.hub.subscribers, parts)?;
+    let path = SubscriptionsPath::parse(parts.uri.path());
+    let id = path.id();
+    if !grants.readable().any(|selector| selector.matches(&Topic::new(&id))) {
+        let detail = "Reading this topic isn't allowed with this token. Get one that allows it.";
+        return Err(Problem::new(Code::Forbidden, detail).with("topic", id).into());
+    }
+    let (members, cursor) = app.node.hub_subscriptions(app.write_deadline()).await?;
+    let last_event_id = event_id::format(cursor);
+    let etag = format!("\"{last_event_id}\"");
+    if parts.headers.get(IF_NONE_MATCH).is_some_and(|known| *known == etag) {
+        return Ok((StatusCode::NOT_MODIFIED, [(ETAG, etag)]).into_response());
+    }
+    let link = format!("<{PATH}>; rel=\"mercure\"; last-event-id=\"{last_event_id}\"");
+    let dialect = grants.dialect;
+    let document = tokio::task::spawn_blocking(move || {
+        let all = members.iter().filter_map(|data| ActiveSubscription::from_json(data.as_str()));
+        path.to_document(all, &last_event_id, dialect)
+    });
+    let document = document.await.map_err(|error| Problem::internal(&error))?;
+    let document = document.ok_or_else(|| Problem::new(Code::RouteNotFound, "There is no such subscription."))?;
+    let media_type = if dialect == Dialect::V0 { "application/ld+json" } else { JSON };
+    Ok(([(CONTENT_TYPE, media_type.to_owned()), (ETAG, etag), (LINK, link)], document).into_response())
+}

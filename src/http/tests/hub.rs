@@ -1,0 +1,232 @@
+//! The Mercure hub.
+
+use axum::response::Response;
+use futures_util::future::join_all;
+use jsonwebtoken::{EncodingKey, Header};
+use serde_json::json;
+
+use super::*;
+use crate::auth::{Authority, DETAIL_TYPE, HubPolicy, KeySet, Policy, Rights};
+use crate::domain::{Retention, Timestamp};
+use crate::http::Hub;
+use crate::mercure::PATH;
+
+const PUBLISHERS: &[u8] = b"a-secret-of-32-bytes-for-publishers";
+const SUBSCRIBERS: &[u8] = b"a-secret-of-32-bytes-for-subscribers";
+
+/// Keeps 1,000 updates.
+pub(super) fn hub() -> Hub {
+    let keys = |secret| KeySet::secret(secret).expect("a secret");
+    let authority = |secret| Arc::new(Authority::new(keys(secret), Policy::default(), Rights::default()));
+    Hub {
+        publishers: authority(PUBLISHERS),
+        subscribers: authority(SUBSCRIBERS),
+        policy: HubPolicy { issuers: vec!["app".to_owned()], legacy_tokens: false },
+        url: None,
+        serves_tls: false,
+        anonymous: true,
+        cookie: None,
+        topic: Retention::default().into(),
+    }
+}
+
+fn sign(secret: &[u8], kind: &str, claims: &Value) -> String {
+    let header = Header { typ: Some(kind.to_owned()), ..Header::default() };
+    jsonwebtoken::encode(&header, claims, &EncodingKey::from_secret(secret)).expect("a token")
+}
+
+fn in_an_hour() -> u64 {
+    Timestamp::now().as_millis() / 1000 + 3600
+}
+
+/// A token of 0.x.
+fn token(secret: &[u8], selector: &str) -> String {
+    sign(secret, "JWT", &json!({ "exp": in_an_hour(), "mercure": { "publish": [selector], "subscribe": [selector] } }))
+}
+
+impl Api {
+    pub(super) async fn with_hub(hub: Hub) -> Self {
+        Self::with(Options { hub: Some(Arc::new(hub)), ..Options::default() }).await
+    }
+
+    async fn post_update(&self, token: &str, form: &str) -> Response {
+        let request = Request::post(PATH).header("content-type", "application/x-www-form-urlencoded");
+        let request = request.header("authorization", format!("Bearer {token}"));
+        self.answer(request.body(form.to_owned().into()).expect("a request")).await
+    }
+
+    /// Publishes an update, and returns its id.
+    async fn update(&self, form: &str) -> String {
+        let response = self.post_update(&token(PUBLISHERS, "*"), form).await;
+        assert_eq!(response.status(), StatusCode::OK, "{form}");
+        next(&mut response.into_body()).await
+    }
+
+    /// Also subscribes to the topic `end`.
+    async fn hub_stream(&self, query: &str, cookie: Option<&str>) -> Response {
+        let cookie = cookie.map(|token| format!("mercureAuthorization={token}")).unwrap_or_default();
+        let request = Request::get(format!("{PATH}?topic=end&{query}")).header("cookie", cookie);
+        self.answer(request.body(Body::empty()).expect("a request")).await
+    }
+}
+
+/// The data of the events before the one that has `end`.
+async fn data(stream: Response) -> Vec<String> {
+    let (mut body, mut text) = (stream.into_body(), String::new());
+    while !text.contains("data: end\n") {
+        text += &next(&mut body).await;
+    }
+    let data = text.lines().filter_map(|line| line.strip_prefix("data: "));
+    data.take_while(|data| *data != "end").map(str::to_owned).collect()
+}
+
+const END: &str = "topic=end&data=end";
+
+#[tokio::test]
+async fn private_updates_reach_only_those_who_may_read_them_live_and_from_history() {
+    let api = Api::with_hub(hub()).await;
+    let (ada, bob) = (token(SUBSCRIBERS, "/ada/{x}"), token(SUBSCRIBERS, "/bob/{x}"));
+    let open =
+        |query| join_all([Some(&*ada), Some(&*ada), Some(&*bob), None].map(|token| api.hub_stream(query, token)));
+    let live = open("match_urlpattern=/books/:id").await;
+    assert_eq!(api.app().node.counts().broker.logs, 3, "equal views share a log");
+    api.update("topic=/books/1&topic=/books/2&data=all").await;
+    api.update("topic=/books/1&topic=/ada/1&private=on&data=ada").await;
+    api.update("topic=/bob/1&private=on&data=unsubscribed").await;
+    api.update(END).await;
+    for streams in [live, open("topic=/books/1&topic=/books/2&lastEventID=earliest").await] {
+        let found = join_all(streams.into_iter().map(data)).await;
+        assert_eq!(found, [&["all", "ada"][..], &["all", "ada"], &["all"], &["all"]]);
+    }
+    assert_eq!(api.app().node.counts().broker.logs, 0);
+}
+
+#[tokio::test]
+async fn a_client_resumes_after_any_id_and_is_told_if_updates_may_be_missing() {
+    let api = Api::with_hub(hub()).await;
+    let evicted = api.update("topic=t0").await;
+    api.update("topic=t0&id=evicted").await;
+    assert_eq!(api.hub_stream("lastEventID=evicted", None).await.headers()["last-event-id"], "evicted");
+    let mut ids = Vec::new();
+    for number in 0..999 {
+        let id = if number % 100 == 50 { "repeated" } else { "" };
+        ids.push(api.update(&format!("topic=t{}&data={number}&id={id}", number % 3)).await);
+    }
+    api.update(END).await;
+    for (name, id, first, told) in [
+        ("lastEventID", &*ids[9], 10, &*ids[9]),
+        ("last_event_id", "repeated", 51, "repeated"),
+        ("lastEventID=earliest&lastEventId", &ids[900], 901, &ids[900]),
+        ("Last-Event-ID", &evicted, 0, "earliest"),
+        ("lastEventID", "evicted", 0, "earliest"),
+        ("lastEventID", &evicted.replace("-000000", "-ffffff"), 0, "earliest"),
+    ] {
+        for selectors in ["topic=t0&topic=t1", "topic=t0&topic=t1%7Bx%7D"] {
+            let stream = api.hub_stream(&format!("{selectors}&{name}={id}"), None).await;
+            assert_eq!(stream.headers()["mercure-last-event-id"], told, "{name}={id}");
+            let expected: Vec<_> = (first..999).filter(|number| number % 3 < 2).map(|n: u32| n.to_string()).collect();
+            assert_eq!(data(stream).await, expected, "{selectors}&{name}={id}");
+        }
+    }
+    let with_events = data(api.hub_stream(&format!("repl=events&lastEventID={evicted}"), None).await).await;
+    assert!(with_events[0].contains(r#""reason":"retention""#), "{with_events:?}");
+}
+
+#[tokio::test]
+async fn the_wildcards_of_a_stream_are_limited() {
+    let api = Api::with_hub(hub()).await;
+    for (count, status) in [(128, 200), (129, 400)] {
+        let query: String = (0..count).map(|number| format!("topic={number}%7Ba,b%7D&")).collect();
+        assert_eq!(api.hub_stream(&query, None).await.status(), status);
+    }
+}
+
+#[tokio::test]
+async fn a_slow_subscriber_gets_its_view_from_history() {
+    let api = Api::with_hub(hub()).await;
+    let stream = api.hub_stream("topic=t", None).await;
+    let expected: Vec<_> = (0..10).map(|number| number.to_string().repeat(200_000)).collect();
+    for text in &expected {
+        api.update(&format!("topic=t&data={text}")).await;
+        api.update("topic=t&private=on&data=secret").await;
+    }
+    api.update(END).await;
+    assert!(data(stream).await == expected);
+}
+
+#[tokio::test]
+async fn tokens_of_both_versions_are_checked() {
+    let api = Api::with_hub(hub()).await;
+    let legacy = Api::with_hub(Hub { policy: HubPolicy { legacy_tokens: true, ..hub().policy }, ..hub() }).await;
+    let v1 = |kind, claim: &str, value: Value| {
+        let details = [json!({ "type": DETAIL_TYPE, "actions": ["publish"], "topics": [{ "match": "t" }] })];
+        let audience = format!("http://localhost{PATH}");
+        let mut claims =
+            json!({ "iss": "app", "aud": audience, "exp": in_an_hour(), "authorization_details": details });
+        claims[claim] = value;
+        sign(PUBLISHERS, kind, &claims)
+    };
+    let all = json!({ "publish": ["*"] });
+    for (case, token, expected) in [
+        ("0.x", token(PUBLISHERS, "t"), [200, 200]),
+        ("another topic", token(PUBLISHERS, "u"), [403, 403]),
+        ("the other key", token(SUBSCRIBERS, "t"), [401, 401]),
+        ("0.x for ever", sign(PUBLISHERS, "JWT", &json!({ "mercure": all })), [401, 200]),
+        ("not yet", sign(PUBLISHERS, "JWT", &json!({ "mercure": all, "nbf": in_an_hour() })), [401, 401]),
+        ("rights of the API", sign(PUBLISHERS, "JWT", &json!({ "repl": all, "exp": in_an_hour() })), [403, 403]),
+        ("1.x", v1("at+jwt", "sub", json!(7)), [200, 200]),
+        ("typ", v1("JWT", "sub", json!(7)), [401, 401]),
+        ("iss", v1("at+jwt", "iss", json!("other")), [401, 401]),
+        ("aud", v1("at+jwt", "aud", json!("other")), [401, 401]),
+        ("1.x for ever", v1("at+jwt", "exp", Value::Null), [401, 401]),
+        ("expired", v1("at+jwt", "exp", json!(1)), [401, 401]),
+    ] {
+        for (api, status) in [&api, &legacy].into_iter().zip(expected) {
+            assert_eq!(api.post_update(&token, "topic=t").await.status(), status, "{case}");
+        }
+    }
+    let in_url = format!("authorization={}", token(SUBSCRIBERS, "t"));
+    assert_eq!(api.hub_stream(&in_url, None).await.status(), 401);
+    assert_eq!(legacy.hub_stream(&in_url, None).await.status(), 200);
+}
+
+#[tokio::test]
+async fn a_stream_with_an_expired_cookie_is_told_to_retry() {
+    let api = Api::with_hub(Hub { anonymous: false, ..hub() }).await;
+    assert_eq!(api.hub_stream("", None).await.status(), 401);
+    assert_eq!(api.hub_stream("", Some("forged")).await.status(), 401);
+    let expired = sign(SUBSCRIBERS, "JWT", &json!({ "exp": 1 }));
+    let mut body = api.hub_stream("", Some(&expired)).await.into_body();
+    assert!(next(&mut body).await.contains("retry: ") && body.frame().await.is_none());
+    let renewed = format!("{expired}; mercureAuthorization={}", token(SUBSCRIBERS, "t"));
+    let stream = api.hub_stream("topic=t", Some(&renewed)).await;
+    api.update("topic=t&private=on&data=secret").await;
+    api.update(END).await;
+    assert_eq!(data(stream).await, ["secret"]);
+}
+
+#[tokio::test]
+async fn nothing_but_the_hub_reaches_its_history() {
+    let api = Api::with_hub(hub()).await;
+    let open = async |path| api.answer(request(Method::GET, path, "")).await.into_body();
+    let live = open("/sse?match=**&match=*").await;
+    api.update("topic=t&private=on&data=secret").await;
+    api.post("/topics", r#"{"name":"visible"}"#).await;
+    api.post("/topics/visible", r#"{"value":1}"#).await;
+    for mut body in [live, open("/sse?match=**&after=earliest").await, open("/console/feed").await] {
+        let mut text = String::new();
+        while !text.contains("visible") {
+            text += &next(&mut body).await;
+        }
+        assert!(!text.contains("secret") && !text.contains("$mercure"), "{text}");
+    }
+    for path in ["/topics/$mercure", "/topics/$mercure/messages", "/sse?topic=$mercure", "/sse?match=$mercure"] {
+        assert_eq!(api.get(path).await.status, 400, "{path}");
+    }
+    assert_eq!(api.post("/tickets", r#"{"topics":["$mercure"]}"#).await.status, 400);
+    assert!(!api.get("/topics").await.text().contains("mercure"));
+    assert_eq!(api.delete("/topics?match=**").await.status, 200);
+    api.update(END).await;
+    let stream = api.hub_stream("topic=t&lastEventID=earliest", Some(&token(SUBSCRIBERS, "t"))).await;
+    assert_eq!(data(stream).await, ["secret"]);
+}

@@ -1,0 +1,44 @@
+//! The rules of the [Mercure](https://mercure.rocks) protocol, in its versions 0.x and 1.x: what an update is, and who gets it.
+//!
+//! The hub's history is one topic of the broker, [`TopicName::hub`](crate::domain::TopicName::hub), and an [`Update`] is one
+//! message in it. So order, durability and retention are those of any topic. What Mercure calls a topic is only a text in that
+//! message, and is never created.
+//!
+//! A stream has a [`View`]: the [`Selector`]s that it subscribes to, and those that its token may read.
+//!
+//! Invariants:
+//!
+//! - No text of a publisher or subscriber can add a field or an event to a stream.
+//! - Matching takes time linear in the length of the topic.
+//!
+//! Nothing here does I/O, or knows HTTP or tokens.
+
+pub(crate) mod event_id;
+mod regexp;
+mod selector;
+mod selector_index;
+mod subscription;
+mod template;
+#[cfg(test)]
+mod tests;
+mod topic;
+mod update;
+mod view;
+
+pub(crate) use self::selector::{Selector, SelectorError, Syntax};
+pub(crate) use self::subscription::{ActiveSubscription, SubscriptionsPath};
+pub(crate) use self::topic::{HubUrl, Topic};
+pub(crate) use self::update::{Envelope, Update, UpdateError};
+pub(crate) use self::view::{View, ViewIndex};
+
+/// The path of the hub.
+pub(crate) const PATH: &str = "/.well-known/mercure";
+
+/// The versions of the protocol. A hub speaks both at once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Dialect {
+    /// 0.x: `topic=` with URI templates, and the claim `mercure`.
+    V0,
+    /// 1.x: `match=` and `match_urlpattern=`, and the claim `authorization_details`.
+    V1,
+}

@@ -1,0 +1,77 @@
+//! The regular expressions behind URI templates and URL patterns.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
+
+use regex::bytes::{Regex, RegexBuilder};
+use urlpattern::RegexSyntax;
+
+/// Matching takes time in proportion to it. Enough for dozens of wildcards.
+const COMPILED_BYTES_MAX: usize = 32 * 1024;
+
+/// What matching may cache, for each expression and thread.
+const CACHE_BYTES_MAX: usize = 32 * 1024;
+
+/// The expressions in use, by source. Of the eight of a URL pattern, most are the same for all subscribers.
+static IN_USE: Mutex<BTreeMap<Box<str>, Weak<Compiled>>> = Mutex::new(BTreeMap::new());
+
+/// A regular expression that is compiled once, however many selectors have it. It never backtracks. Classes such as `\d` are
+/// ASCII, as in JavaScript.
+#[derive(Debug)]
+pub(super) struct Regexp(Arc<Compiled>);
+
+#[derive(Debug)]
+struct Compiled(Regex);
+
+impl Regexp {
+    /// `None` if the source is invalid, or compiles to too much.
+    pub(super) fn new(source: &str) -> Option<Self> {
+        let known = in_use().get(source).and_then(Weak::upgrade);
+        known.or_else(|| compile(source)).map(Self)
+    }
+
+    pub(super) fn is_match(&self, text: &str) -> bool {
+        self.0.0.is_match(text.as_bytes())
+    }
+}
+
+fn compile(source: &str) -> Option<Arc<Compiled>> {
+    let mut builder = RegexBuilder::new(source);
+    builder.unicode(false).size_limit(COMPILED_BYTES_MAX).dfa_size_limit(CACHE_BYTES_MAX);
+    let compiled = Arc::new(Compiled(builder.build().ok()?));
+    in_use().insert(source.into(), Arc::downgrade(&compiled));
+    Some(compiled)
+}
+
+impl Drop for Compiled {
+    fn drop(&mut self) {
+        let mut in_use = in_use();
+        // Another thread may have compiled the same source since.
+        if in_use.get(self.0.as_str()).is_some_and(|known| known.strong_count() == 0) {
+            in_use.remove(self.0.as_str());
+        }
+    }
+}
+
+fn in_use() -> MutexGuard<'static, BTreeMap<Box<str>, Weak<Compiled>>> {
+    IN_USE.lock().expect("nothing panics under this lock")
+}
+
+impl urlpattern::regexp::RegExp for Regexp {
+    fn syntax() -> RegexSyntax {
+        RegexSyntax::Rust
+    }
+
+    fn parse(source: &str, _flags: &str, _force_eval: bool) -> Result<Self, ()> {
+        Self::new(source).ok_or(())
+    }
+
+    /// Without groups: only whether it matches counts.
+    fn matches<'a>(&self, text: &'a str) -> Option<Vec<Option<&'a str>>> {
+        self.is_match(text).then(Vec::new)
+    }
+
+    fn pattern_string(&self) -> &str {
+        self.0.0.as_str()
+    }
+}

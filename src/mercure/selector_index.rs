@@ -1,0 +1,84 @@
+//! Finds the selectors that match a topic.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use super::selector::Literal;
+use super::{Selector, Topic};
+
+/// The numbers of the views that have a selector.
+pub(super) type Owners = BTreeSet<usize>;
+
+/// Selectors with their owners. A topic is matched only against those whose [`Literal`] it has, and against each of them once,
+/// however many own it.
+#[derive(Debug, Default)]
+pub(super) struct SelectorIndex {
+    whole: ByLiteral,
+    prefixes: ByLiteral,
+    path_prefixes: ByLiteral,
+}
+
+/// By the length of the literal first, so that finding all prefixes of a text takes one look-up for each length in use.
+type ByLiteral = BTreeMap<usize, HashMap<Box<str>, Bucket>>;
+
+type Bucket = Vec<(Selector, Owners)>;
+
+impl SelectorIndex {
+    pub(super) fn insert(&mut self, selector: &Selector, owner: usize) {
+        let (map, literal) = self.place(selector);
+        let buckets = map.entry(literal.len()).or_default();
+        let bucket = buckets.entry(literal.into()).or_insert_with(|| Vec::with_capacity(1));
+        match bucket.iter_mut().find(|(known, _)| known == selector) {
+            Some((_, owners)) => owners.extend([owner]),
+            None => bucket.push((selector.clone(), Owners::from([owner]))),
+        }
+    }
+
+    pub(super) fn remove(&mut self, selector: &Selector, owner: usize) {
+        let (map, literal) = self.place(selector);
+        let Some(buckets) = map.get_mut(&literal.len()) else { return };
+        let Some(bucket) = buckets.get_mut(literal) else { return };
+        bucket.retain_mut(|(known, owners)| !(known == selector && owners.remove(&owner) && owners.is_empty()));
+        if bucket.is_empty() {
+            buckets.remove(literal);
+        }
+        if buckets.is_empty() {
+            map.remove(&literal.len());
+        }
+    }
+
+    /// The owners of each selector that matches one of the topics.
+    pub(super) fn matching(&self, topics: &[Topic<'_>]) -> Vec<&Owners> {
+        let mut found: BTreeMap<&Selector, &Owners> = BTreeMap::new();
+        for topic in topics {
+            let text = topic.as_str();
+            let path = if self.path_prefixes.is_empty() { None } else { topic.path() };
+            let whole = self.whole.get(&text.len()).and_then(|buckets| buckets.get(text));
+            let by_path = path.into_iter().flat_map(|path| prefixes_of(path, &self.path_prefixes));
+            for (selector, owners) in
+                whole.into_iter().chain(prefixes_of(text, &self.prefixes)).chain(by_path).flatten()
+            {
+                if !found.contains_key(selector) && selector.matches(topic) {
+                    found.insert(selector, owners);
+                }
+            }
+        }
+        found.into_values().collect()
+    }
+
+    #[cfg(test)]
+    pub(super) fn is_empty(&self) -> bool {
+        self.whole.is_empty() && self.prefixes.is_empty() && self.path_prefixes.is_empty()
+    }
+
+    fn place<'a>(&mut self, selector: &'a Selector) -> (&mut ByLiteral, &'a str) {
+        match selector.literal() {
+            Literal::Whole(text) => (&mut self.whole, text),
+            Literal::Prefix(text) => (&mut self.prefixes, text),
+            Literal::PathPrefix(text) => (&mut self.path_prefixes, text),
+        }
+    }
+}
+
+fn prefixes_of<'a>(text: &str, map: &'a ByLiteral) -> impl Iterator<Item = &'a Bucket> {
+    map.range(..=text.len()).filter_map(move |(len, buckets)| buckets.get(text.get(..*len)?))
+}

@@ -1,0 +1,173 @@
+//! Active subscriptions: who subscribes to what, as the hub tells others.
+//!
+//! Each is a member of the hub's topic, so presence keeps the list for the whole cluster.
+
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::{Dialect, PATH, Selector, Syntax};
+use crate::domain::{JsonText, MemberData};
+
+/// The JSON-LD context of documents in 0.x.
+const CONTEXT: &str = "https://mercure.rocks/";
+
+/// All but the unreserved characters of RFC 3986.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+
+/// One selector of one stream. Stored as the data of a member.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct ActiveSubscription {
+    subscriber: String,
+    syntax: Syntax,
+    selector: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    payload: Option<Value>,
+}
+
+/// A document of either dialect.
+#[derive(Serialize)]
+struct Document<'a, T> {
+    #[serde(rename = "@context", skip_serializing_if = "Option::is_none")]
+    context: Option<&'static str>,
+    id: String,
+    #[serde(rename = "type")]
+    kind: &'static str,
+    #[serde(flatten)]
+    content: T,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    payload: Option<&'a Value>,
+}
+
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Single<'a> {
+    V0 {
+        subscriber: &'a str,
+        topic: &'a str,
+        active: bool,
+        #[serde(rename = "lastEventID", skip_serializing_if = "Option::is_none")]
+        last_event_id: Option<&'a str>,
+    },
+    V1 {
+        subscriber: &'a str,
+        r#match: &'a str,
+        match_type: Syntax,
+        active: bool,
+    },
+}
+
+#[derive(Serialize)]
+struct Collection<'a> {
+    #[serde(rename = "lastEventID", skip_serializing_if = "Option::is_none")]
+    last_event_id: Option<&'a str>,
+    subscriptions: Vec<Document<'a, Single<'a>>>,
+}
+
+impl ActiveSubscription {
+    pub(crate) fn new(subscriber: &str, selector: &Selector, payload: Option<Value>) -> Self {
+        let (syntax, selector) = (selector.syntax(), selector.as_str().to_owned());
+        Self { subscriber: subscriber.to_owned(), syntax, selector, payload }
+    }
+
+    /// `None` if selector and payload are too large.
+    pub(crate) fn to_member_data(&self) -> Option<MemberData> {
+        MemberData::new(JsonText::parse(&to_json(self)).ok()?).ok()
+    }
+
+    pub(crate) fn from_json(member_data: &str) -> Option<Self> {
+        serde_json::from_str(member_data).ok()
+    }
+
+    /// The one that its subscriber speaks.
+    pub(super) fn dialect(&self) -> Dialect {
+        if self.syntax == Syntax::Template { Dialect::V0 } else { Dialect::V1 }
+    }
+
+    /// Its path, which is also the topic of its events.
+    pub(super) fn id(&self) -> String {
+        path_of(self.segments())
+    }
+
+    fn segments(&self) -> impl Iterator<Item = &str> {
+        let match_type = match self.syntax {
+            Syntax::Template => None,
+            Syntax::Exact => Some("exact"),
+            Syntax::UrlPattern => Some("urlpattern"),
+        };
+        match_type.into_iter().chain([self.selector.as_str(), &self.subscriber])
+    }
+
+    pub(super) fn to_document(&self, active: bool, last_event_id: Option<&str>) -> String {
+        to_json(&self.document(active, last_event_id))
+    }
+
+    fn document<'a>(&'a self, active: bool, last_event_id: Option<&'a str>) -> Document<'a, Single<'a>> {
+        let Self { subscriber, syntax, selector, payload } = self;
+        let (context, kind, content) = match self.dialect() {
+            Dialect::V0 => {
+                (Some(CONTEXT), "Subscription", Single::V0 { subscriber, topic: selector, active, last_event_id })
+            }
+            Dialect::V1 => {
+                (None, "subscription", Single::V1 { subscriber, r#match: selector, match_type: *syntax, active })
+            }
+        };
+        Document { context, id: self.id(), kind, content, payload: payload.as_ref() }
+    }
+}
+
+/// A path at or below `…/subscriptions`: all of them, those of a selector, or a single one.
+#[derive(Debug)]
+pub(crate) struct SubscriptionsPath(Vec<String>);
+
+impl SubscriptionsPath {
+    pub(crate) fn parse(path: &str) -> Self {
+        let segments = path.strip_prefix(PATH).unwrap_or_default().split('/').skip(2);
+        Self(segments.map(|segment| percent_decode_str(segment).decode_utf8_lossy().into_owned()).collect())
+    }
+
+    /// The topic that a token has to be allowed to read.
+    pub(crate) fn id(&self) -> String {
+        path_of(self.0.iter().map(String::as_str))
+    }
+
+    /// The document at this path, given all subscriptions up to an event. `None` if there is none.
+    pub(crate) fn to_document(
+        &self,
+        all: impl Iterator<Item = ActiveSubscription>,
+        last_event_id: &str,
+        dialect: Dialect,
+    ) -> Option<String> {
+        let (is_single, named) = match self.0.as_slice() {
+            [] => (false, None),
+            [_] => (false, Some(Dialect::V0)),
+            [first, _] if Syntax::of_match_type(first).is_some() => (false, Some(Dialect::V1)),
+            [_, _] => (true, Some(Dialect::V0)),
+            _ => (true, Some(Dialect::V1)),
+        };
+        let is_here = |one: &ActiveSubscription| {
+            named.is_none_or(|named| named == one.dialect()) && one.segments().take(self.0.len()).eq(&self.0)
+        };
+        let found: Vec<_> = all.filter(is_here).collect();
+        if is_single {
+            return Some(found.first()?.to_document(true, Some(last_event_id)));
+        }
+        let (context, kind, last_event_id) = match dialect {
+            Dialect::V0 => (Some(CONTEXT), "Subscriptions", Some(last_event_id)),
+            Dialect::V1 => (None, "subscriptions", None),
+        };
+        let subscriptions = found.iter().map(|one| Document { context: None, ..one.document(true, None) }).collect();
+        let content = Collection { last_event_id, subscriptions };
+        Some(to_json(&Document { context, id: self.id(), kind, content, payload: None }))
+    }
+}
+
+fn path_of<'a>(segments: impl Iterator<Item = &'a str>) -> String {
+    segments.fold(format!("{PATH}/subscriptions"), |path, segment| {
+        format!("{path}/{}", percent_encode(segment.as_bytes(), ESCAPED))
+    })
+}
+
+fn to_json(value: &impl Serialize) -> String {
+    serde_json::to_string(value).expect("all keys are texts")
+}

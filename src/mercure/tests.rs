@@ -1,0 +1,186 @@
+use std::collections::BTreeSet;
+
+use proptest::prelude::*;
+
+use super::selector_index::SelectorIndex;
+use super::*;
+use crate::domain::{Cursor, Epoch, IdempotencyKey, Message, NewMessage, Position, Seq, Timestamp, TopicName};
+use crate::fuzz::Target;
+
+fn parse(syntax: Syntax, text: &str) -> Result<Selector, SelectorError> {
+    Selector::parse(syntax, text, &HubUrl::parse("https://hub.example:8443/.well-known/mercure").expect("a URL"))
+}
+
+fn update(fields: &[(&str, &str)]) -> Result<Update, UpdateError> {
+    Update::parse(form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish().as_bytes())
+}
+
+fn private(topics: &[&str]) -> Envelope {
+    let fields: Vec<_> = topics.iter().map(|topic| ("topic", *topic)).chain([("private", "")]).collect();
+    update(&fields).expect("an update").envelope
+}
+
+fn cursor(position: u64) -> Cursor {
+    Cursor { epoch: Epoch::from_seed([0xab; 16]), position: Position::new(position) }
+}
+
+fn stored(update: &Update) -> Message {
+    let NewMessage { value, headers, kind, end, .. } = update.to_message(IdempotencyKey::parse("k").expect("a key"));
+    let (position, topic, seq, created_at) = (Position::new(1), TopicName::hub(), Seq::new(1), Timestamp::default());
+    Message { position, topic, seq, created_at, value, headers, kind, end }
+}
+
+/// Selectors, with topics that they match and that they don't.
+const CASES: &[(Syntax, &str, &[&str], &[&str])] = &[
+    (Syntax::Exact, "*", &["a", "/b/1"], &[]),
+    (Syntax::Exact, "/b/{id}", &["/b/{id}"], &["/b/1"]),
+    (
+        Syntax::Template,
+        "/b/{id}",
+        &["/b/1", "/b/", "/b/a%2Fb", "/b/a,b", "/b/{id}"],
+        &["/b", "/b/1?x=1", "/b/1/p", "/b/é"],
+    ),
+    (Syntax::Template, "/u/7/{?topic}", &["/u/7/?topic=%2Fb%2F1", "/u/7/"], &["/u/7/b/1", "/u/70/"]),
+    (Syntax::Template, "/b{/id}", &["/b", "/b/1"], &["/b/1/2"]),
+    (Syntax::Template, "/b{/x,y}", &["/b/1/2"], &["/b/1/2/3"]),
+    (Syntax::Template, "/b{/id*}", &["/b/1/2/3"], &["/b1"]),
+    (Syntax::Template, "/{+path}", &["/b/1?x=1#f"], &["b"]),
+    (Syntax::Template, "é{id:1}.ü", &["é123.ü"], &["é1/ü"]),
+    (Syntax::Template, "/b/{", &["/b/{"], &["/b/"]),
+    (
+        Syntax::UrlPattern,
+        "https://a.example/b/:id",
+        &["https://a.example/b/é", "https://A.example/b/1?x=1#f"],
+        &["https://a.example/b/", "https://a.example/b/1/p", "http://a.example/b/1", "/b/1"],
+    ),
+    (Syntax::UrlPattern, "/b/:id?", &["/b", "/b/1", "https://hub.example:8443/b/1"], &["https://a.example/b/1"]),
+    (Syntax::UrlPattern, "*://*/b/(\\d+)", &["/b/1", "http://a.example/b/1"], &["/b/x"]),
+    (Syntax::UrlPattern, "/é/*", &["/é/1", "/%C3%A9/1/2"], &["/e/1"]),
+];
+
+#[test]
+fn selectors_match_as_the_protocol_says_and_are_found_by_their_topics() {
+    for (syntax, text, matched, others) in CASES {
+        let selector = parse(*syntax, text).expect("a selector");
+        let mut index = SelectorIndex::default();
+        index.insert(&selector, 0);
+        for topic in matched.iter().chain(*others) {
+            assert_eq!(selector.matches(&Topic::new(topic)), matched.contains(topic), "{text} and {topic}");
+            assert_ne!(index.matching(&[Topic::new(topic)]).is_empty(), matched.contains(topic), "{text} and {topic}");
+        }
+        index.remove(&selector, 0);
+        assert!(index.is_empty(), "{text}");
+    }
+}
+
+#[test]
+fn patterns_that_backtrack_or_explode_are_refused() {
+    for text in ["/(a(?=b))", "/(a{1000}{1000})", "/(", "/a\n"] {
+        assert!(parse(Syntax::UrlPattern, text).is_err(), "{text}");
+    }
+}
+
+#[test]
+fn a_private_update_needs_one_topic_that_is_subscribed_and_one_that_is_readable() {
+    let exact = |texts: &[&str]| texts.iter().map(|text| parse(Syntax::Exact, text).expect("a selector")).collect();
+    let views = [("a", &["a"][..]), ("a", &["b"]), ("b", &["a"]), ("a", &[]), ("c", &["*"])];
+    let views = views.map(|(subscribed, readable)| View::new(exact(&[subscribed]), exact(readable)));
+    assert_eq!(views.each_ref().map(|view| view.includes(&private(&["a"]))), [true, false, false, false, false]);
+    assert_eq!(views.each_ref().map(|view| view.includes(&private(&["a", "b"]))), [true, true, true, false, false]);
+}
+
+#[test]
+fn invalid_fields_are_refused_by_name() {
+    for (field, values, error) in [
+        ("topic", &["", "a\nb", "a\u{200b}"][..], UpdateError::Topic),
+        (
+            "topic",
+            &["*", PATH, "https://a.example/x/../.well-known/%6Dercure/x", "mercure/x"],
+            UpdateError::ReservedTopic,
+        ),
+        ("id", &["a\nid: b", "#1", "earliest", " a", "ü"], UpdateError::Id),
+        ("type", &["mercure"], UpdateError::ReservedType),
+        ("retry", &["-1", "1\ndata: x"], UpdateError::Retry),
+    ] {
+        for value in values {
+            assert_eq!(update(&[("topic", "t"), (field, value)]), Err(error.clone()), "{field}={value}");
+        }
+    }
+    assert_eq!(update(&[("data", "x")]), Err(UpdateError::TopicCount));
+    assert_eq!(update(&[("topic", "t"); 1001]), Err(UpdateError::TopicCount));
+    assert_eq!(Update::parse(b"topic=t&data=%E9"), Err(UpdateError::Encoding));
+}
+
+#[test]
+fn an_update_is_stored_and_sent_in_a_stable_form() {
+    let fields = [
+        ("topic", "a"),
+        ("topic", "b"),
+        ("data", "1\r\n\rid: 2\n"),
+        ("private", "false"),
+        ("type", "t"),
+        ("retry", "5"),
+    ];
+    let update = update(&fields).expect("an update");
+    assert_eq!(stored(&update).headers.as_str(), r#"{"topics":"a\nb","private":"on","retry":"5"}"#);
+    let mut event = String::new();
+    update.encode(cursor(255), &mut event);
+    let id = "urn:uuid:abababab-ab00-8000-8000-0000000000ff";
+    assert_eq!(event, format!("event: t\nretry: 5\nid: {id}\ndata: 1\ndata: \ndata: id: 2\ndata: \n\n"));
+    assert_eq!(event_id::parse(id, cursor(0).epoch), Some(Position::new(255)));
+    assert_eq!(event_id::parse(id, Epoch::from_seed([1; 16])), None);
+}
+
+#[test]
+fn fuzz_forms() {
+    let form = b"topic=https%3A%2F%2Fa.example%2Fb&topic=c&data=a%0D%0Ab+%C3%A9&private=on&id=x&type=t&retry=5";
+    // Compiles the expression for invisible characters.
+    Update::parse(form).expect("an update");
+    Target { allocated_max: (1024 * 1024, 64), ..Target::new("updates", vec![form.to_vec()]) }.run(|input| {
+        let Ok(update) = Update::parse(input) else { return };
+        assert_eq!(Update::of(&stored(&update)).as_ref(), Some(&update));
+        let mut event = String::new();
+        update.encode(cursor(1), &mut event);
+        assert!(!event.contains('\r') && event.find("\n\n") == Some(event.len() - 2), "one event");
+        assert_eq!(event.lines().filter(|line| line.starts_with("id:")).count(), 1);
+    });
+}
+
+#[test]
+fn fuzz_selectors() {
+    let corpus = CASES.iter().map(|(_, text, ..)| text.as_bytes().to_vec()).collect();
+    Target { allocated_max: (8 * 1024 * 1024, 32 * 1024), cost: 10, ..Target::new("selectors", corpus) }.run(|input| {
+        let text = String::from_utf8_lossy(input);
+        let topic = Topic::new(&text);
+        assert_ne!(parse(Syntax::Template, &text).map(|selector| selector.matches(&topic)), Ok(false));
+        let _ = parse(Syntax::UrlPattern, &text).map(|selector| selector.matches(&topic));
+    });
+}
+
+fn selectors() -> impl Strategy<Value = Vec<Selector>> {
+    let all: Vec<_> = CASES.iter().map(|(syntax, text, ..)| parse(*syntax, text).expect("a selector")).collect();
+    prop::sample::subsequence(all, 0..3)
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+    #[test]
+    fn the_index_finds_exactly_the_views_that_include_an_update(
+        streams in prop::collection::vec((selectors(), selectors(), any::<bool>()), 0..20),
+        topics in prop::sample::subsequence(CASES.iter().flat_map(|case| case.2).copied().collect::<Vec<_>>(), 1..3),
+    ) {
+        let (mut index, mut expected, update) = (ViewIndex::default(), BTreeSet::new(), private(&topics));
+        for (number, (subscribed, readable, has_ended)) in streams.into_iter().enumerate() {
+            let (view, &first) = index.acquire(View::new(subscribed, readable), || number);
+            if has_ended {
+                index.release(&view);
+            } else if view.includes(&update) {
+                expected.insert(first);
+            }
+        }
+        let mut found: Vec<_> = index.including(&update).copied().collect();
+        found.sort_unstable();
+        prop_assert_eq!(found, Vec::from_iter(expected));
+    }
+}

@@ -1,0 +1,86 @@
+//! Topics: any text, mostly a URL, which may be relative to the hub's.
+
+use std::cell::OnceCell;
+use std::sync::LazyLock;
+
+use percent_encoding::percent_decode_str;
+use regex::Regex;
+use url::Url;
+
+use super::PATH;
+
+/// For a topic or a selector.
+pub(super) const TEXT_BYTES_MAX: usize = 4096;
+
+/// Control and format characters: the latter are invisible, and let one topic look like another.
+static INVISIBLE: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"[\p{Cc}\p{Cf}]").expect("a regular expression"));
+
+/// Resolves the path of a relative topic, which is the same for every hub.
+static ANY_HUB: LazyLock<HubUrl> = LazyLock::new(|| HubUrl::parse("http://hub.invalid").expect("a URL"));
+
+/// Whether a topic or a selector may have this text.
+pub(super) fn is_valid(text: &str) -> bool {
+    text.len() <= TEXT_BYTES_MAX && !INVISIBLE.is_match(text)
+}
+
+/// The URL at which clients reach the hub.
+#[derive(Clone, Debug)]
+pub(crate) struct HubUrl {
+    text: String,
+    /// For relative topics and patterns.
+    pub(super) base: Url,
+}
+
+impl HubUrl {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let base = Url::parse(text).ok()?.join(PATH).ok()?;
+        matches!(base.scheme(), "http" | "https").then(|| Self { text: text.to_owned(), base })
+    }
+
+    /// As it was given: tokens have to name exactly this audience.
+    pub(crate) fn as_str(&self) -> &str {
+        &self.text
+    }
+
+    pub(crate) fn origin(&self) -> String {
+        self.base.origin().ascii_serialization()
+    }
+}
+
+/// A topic that is being matched.
+#[derive(Debug)]
+pub(crate) struct Topic<'a> {
+    text: &'a str,
+    resolved: OnceCell<Option<Url>>,
+}
+
+impl<'a> Topic<'a> {
+    pub(crate) fn new(text: &'a str) -> Self {
+        Self { text, resolved: OnceCell::new() }
+    }
+
+    pub(crate) fn as_str(&self) -> &'a str {
+        self.text
+    }
+
+    /// Its path as a URL, if it is one.
+    pub(super) fn path(&self) -> Option<&str> {
+        self.resolved().map(Url::path)
+    }
+
+    /// The URLs that it stands for. A relative one is at the hub, and also matches patterns for any host that name no port.
+    pub(super) fn urls(&self, base: &Url) -> impl Iterator<Item = Url> {
+        let is_relative = self.resolved().is_some_and(|url| url.host() == ANY_HUB.base.host());
+        is_relative.then(|| base.join(self.text).ok()).flatten().into_iter().chain(self.resolved().cloned())
+    }
+
+    fn resolved(&self) -> Option<&Url> {
+        self.resolved.get_or_init(|| ANY_HUB.base.join(self.text).ok()).as_ref()
+    }
+
+    /// Whether only the hub may publish to it: it is at or below the hub's path, on any host.
+    pub(super) fn is_reserved(&self) -> bool {
+        let path = percent_decode_str(self.path().unwrap_or_default()).decode_utf8_lossy();
+        path.strip_prefix(PATH).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    }
+}

@@ -1,0 +1,78 @@
+//! Streams of the Mercure hub: the part of its topic that a view includes.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use super::{Lease, NotServing, Start, Stream, StreamRequest};
+use crate::broker::Format;
+use crate::broker::frame::GapReason;
+use crate::domain::{Position, Selection, TopicName};
+use crate::mercure::View;
+use crate::node::presence::PresenceGuard;
+use crate::node::{Node, ReadError, Reader, Watched};
+use crate::state::Located;
+
+/// See [`StreamRequest`] for the fields that both have.
+#[derive(Debug)]
+pub(crate) struct HubStreamRequest {
+    pub(crate) view: View,
+    pub(crate) start: Start,
+    pub(crate) lease: Option<Lease>,
+    /// To be listed while the stream is open.
+    pub(crate) subscriptions: Vec<Reader>,
+    /// Some Mercure clients hand events of every type to the application, so these are sent only on request.
+    pub(crate) control_events: bool,
+    pub(crate) address: Option<SocketAddr>,
+}
+
+/// What only streams of the hub have.
+#[derive(Debug)]
+pub(super) struct HubStream {
+    view: Arc<View>,
+    pub(super) control_events: bool,
+    _subscriptions: Box<[PresenceGuard]>,
+}
+
+impl Node {
+    /// Opens a stream of the hub.
+    pub(crate) fn hub_stream(&self, request: HubStreamRequest) -> Result<Stream, NotServing> {
+        self.check_serving()?;
+        let HubStreamRequest { view, start, lease, subscriptions, control_events, address } = request;
+        let (subscription, view) = self.inner.broker.subscribe_view(view);
+        let hub = HubStream { view, control_events, _subscriptions: self.join_hub(subscriptions) };
+        let request = StreamRequest {
+            selection: Selection::topic(TopicName::hub()),
+            format: Format::Value,
+            start,
+            tail: None,
+            lease,
+            reader: None,
+            watched: Watched::default(),
+            // After an id that its publisher repeats, a client would resume at the same update for ever.
+            history_bytes_max: u64::MAX,
+            address,
+        };
+        Ok(self.open_stream(request, subscription, Some(Box::new(hub))))
+    }
+}
+
+impl Stream {
+    /// Fills the backlog with the next updates of the view, and reports what is missing before them.
+    pub(super) async fn locate_updates(&mut self, upto: Position, missed: GapReason) -> Result<(), ReadError> {
+        let mut searched = self.position;
+        while let Some(hub) = &self.hub
+            && self.backlog.is_empty()
+            && searched < upto
+        {
+            let candidates;
+            (candidates, searched) = self.node.update_index().await?.candidates(&hub.view, searched, upto);
+            let included = candidates.into_iter().filter(|(_, update)| hub.view.includes(update));
+            self.backlog.extend(included.map(|(position, _)| Located { topic: TopicName::hub(), position }));
+            tokio::task::yield_now().await;
+        }
+        // Afterwards, to include what was evicted during the search.
+        let holes = self.node.inner.consensus.replica().read(|machine| self.holes(machine));
+        self.announce_holes(missed, holes, self.backlog.front().map(|located| located.position));
+        Ok(())
+    }
+}

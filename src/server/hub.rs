@@ -1,0 +1,44 @@
+//! What the settings mean for the Mercure hub.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use super::keys::{Keys, KeysError};
+use crate::auth::{Authority, HubPolicy, Policy, Rights};
+use crate::config::Settings;
+use crate::domain::{Retention, TopicSettings};
+use crate::http::Hub;
+use crate::mercure::HubUrl;
+
+/// What verifies tokens, and where its keys come from.
+type Verifier = (Arc<Authority>, Keys);
+
+/// The hub if it is on, with the keys of publishers and subscribers to keep current.
+pub(super) fn load(settings: &Settings) -> Result<Option<(Arc<Hub>, [Verifier; 2])>, KeysError> {
+    if !settings.is_hub() {
+        return Ok(None);
+    }
+    let verifier = |paths: &[PathBuf], setting| -> Result<Verifier, KeysError> {
+        let keys = Keys::of_hub(paths, setting)?;
+        let policy = Policy { life_max: settings.token_life_max, ..Policy::default() };
+        Ok((Arc::new(Authority::new(keys.all()?, policy, Rights::default())), keys))
+    };
+    let publishers = verifier(&settings.mercure_publisher_key_file, "mercure-publisher-key-file")?;
+    let subscribers = verifier(&settings.mercure_subscriber_key_file, "mercure-subscriber-key-file")?;
+    let retention = Retention {
+        max_messages: settings.mercure_history,
+        max_bytes: settings.mercure_history_bytes.bytes(),
+        max_age_seconds: settings.mercure_history_age.as_secs(),
+    };
+    let hub = Hub {
+        publishers: Arc::clone(&publishers.0),
+        subscribers: Arc::clone(&subscribers.0),
+        policy: HubPolicy { issuers: settings.mercure_issuer.clone(), legacy_tokens: settings.mercure_legacy_tokens },
+        url: settings.mercure_audience.as_ref().and_then(|url| HubUrl::parse(url.as_str())),
+        serves_tls: settings.tls_cert.is_some(),
+        anonymous: settings.mercure_anonymous,
+        cookie: settings.mercure_cookie.clone(),
+        topic: TopicSettings { retention, presence: settings.mercure_subscriptions },
+    };
+    Ok(Some((Arc::new(hub), [publishers, subscribers])))
+}
