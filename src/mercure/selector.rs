@@ -139,7 +139,7 @@ impl Selector {
     }
 
     /// All that it was made from.
-    fn identity(&self) -> (Syntax, &str, Option<&Url>) {
+    pub(super) fn identity(&self) -> (Syntax, &str, Option<&Url>) {
         let base = if let Matcher::UrlPattern { base, .. } = &*self.matcher { Some(&**base) } else { None };
         (self.syntax, &self.text, base)
     }

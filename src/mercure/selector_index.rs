@@ -48,7 +48,7 @@ impl SelectorIndex {
 
     /// The owners of each selector that matches one of the topics.
     pub(super) fn matching(&self, topics: &[Topic<'_>]) -> Vec<&Owners> {
-        let mut found: BTreeMap<&Selector, &Owners> = BTreeMap::new();
+        let mut found = BTreeMap::new();
         for topic in topics {
             let text = topic.as_str();
             let path = if self.path_prefixes.is_empty() { None } else { topic.path() };
@@ -57,8 +57,8 @@ impl SelectorIndex {
             for (selector, owners) in
                 whole.into_iter().chain(prefixes_of(text, &self.prefixes)).chain(by_path).flatten()
             {
-                if !found.contains_key(selector) && selector.matches(topic) {
-                    found.insert(selector, owners);
+                if !found.contains_key(&selector.identity()) && selector.matches(topic) {
+                    found.insert(selector.identity(), owners);
                 }
             }
         }

@@ -13,8 +13,11 @@ use crate::mercure::HubUrl;
 /// What verifies tokens, and where its keys come from.
 type Verifier = (Arc<Authority>, Keys);
 
-/// The hub if it is on, with the keys of publishers and subscribers to keep current.
-pub(super) fn load(settings: &Settings) -> Result<Option<(Arc<Hub>, [Verifier; 2])>, KeysError> {
+/// The hub, with the keys of publishers and subscribers to keep current.
+type Loaded = (Arc<Hub>, [Verifier; 2]);
+
+/// `None` if the hub is off.
+pub(super) fn load(settings: &Settings) -> Result<Option<Loaded>, KeysError> {
     if !settings.is_hub() {
         return Ok(None);
     }

@@ -5,7 +5,8 @@ use std::cell::Cell;
 use futures_util::future::join_all;
 use serde_json::Value;
 
-use crate::cluster::hub::{self, Key, PATH, Update};
+use crate::chaos::history::Update;
+use crate::cluster::hub::{self, Key, PATH};
 use crate::cluster::{Cluster, STABLE_LEADER, Seen, Subscriber, Subscription, until};
 
 const TOPIC: &str = "https://example.com/books/1";

@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::checker::{Violation, check};
-use super::history::{Attempt, History, HubHistory, Isolation, Kept, Message, Moment, Outcome, Seen, Subscriber};
-use crate::cluster::hub::Update;
+use super::history::{
+    Attempt, History, HubHistory, Isolation, Kept, Message, Moment, Outcome, Seen, Subscriber, Update,
+};
 
 fn message(topic: &str, position: u64, seq: u64) -> Message {
     Message { topic: topic.to_owned(), id: id(position), position, seq, key: key(position) }

@@ -4,8 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::cluster::hub::Update;
-
 /// Complete once publishers have stopped and all nodes have caught up.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct History {
@@ -28,6 +26,13 @@ pub(crate) struct HubHistory {
     pub(crate) publishers: Vec<Vec<Update>>,
     /// What each subscriber received over all its streams, by name.
     pub(crate) subscribers: BTreeMap<String, Vec<Update>>,
+}
+
+/// As acknowledged to a publisher, or received by a subscriber.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Update {
+    pub(crate) id: String,
+    pub(crate) data: String,
 }
 
 /// One publish request. There may be several for a key.

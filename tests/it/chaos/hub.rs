@@ -5,9 +5,9 @@ use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::history::HubHistory;
+use super::history::{HubHistory, Update};
 use super::load::ATTEMPT_TIMEOUT;
-use crate::cluster::hub::{self, Update};
+use crate::cluster::hub;
 use crate::cluster::{Client, POLL_INTERVAL, Subscriber, Subscription, within};
 
 const PUBLISHERS: usize = 2;

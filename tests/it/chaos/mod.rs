@@ -8,7 +8,7 @@
 mod checker;
 mod checker_tests;
 mod fault;
-mod history;
+pub(crate) mod history;
 mod hub;
 mod load;
 mod planted;

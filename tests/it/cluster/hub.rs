@@ -10,6 +10,7 @@ use tempfile::NamedTempFile;
 use super::client::Client;
 use super::sse::Event;
 use super::subscriber::{Seen, Subscriber};
+use crate::chaos::history::Update;
 
 pub(crate) const PATH: &str = "/.well-known/mercure";
 
@@ -32,13 +33,6 @@ impl Key {
         let keys = ["--mercure-publisher-key-file", file, "--mercure-subscriber-key-file", file];
         [&keys[..], &["--mercure-anonymous", "--mercure-legacy-tokens"], more].concat()
     }
-}
-
-/// As acknowledged to a publisher, or received by a subscriber.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Update {
-    pub(crate) id: String,
-    pub(crate) data: String,
 }
 
 /// A token of Mercure 0.x with all rights.
