@@ -7,6 +7,9 @@ ARGS ?=
 # Test suites that cargo doesn't run. Each folder has an executable `run`, which installs what it needs besides Rust and Node.js.
 SUITES := $(wildcard tests/*/run clients/*/run)
 
+# Property tests try the same cases in each run. Other ones: make test PROPTEST_RNG_SEED=2.
+export PROPTEST_RNG_SEED ?= 1
+
 .DEFAULT_GOAL := help
 .PHONY: help run test verify fix chaos simulate upgrade failover soak soak-topics fuzz slowloris client-chaos golden licences pictures bench bench-publish bench-fanout bench-idle bench-batteries \
 	test-rust check-format check-lints check-docs $(SUITES)

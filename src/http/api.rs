@@ -13,7 +13,7 @@ use std::task::{Context, Poll};
 use axum::Router;
 use axum::extract::Request;
 use axum::http::header::{ACCESS_CONTROL_REQUEST_METHOD, CACHE_CONTROL, CONTENT_LENGTH};
-use axum::http::{HeaderMap, HeaderValue};
+use axum::http::{HeaderMap, HeaderValue, Uri};
 use axum::response::{IntoResponse, Response};
 use axum::routing::MethodRouter;
 use axum::routing::future::RouteFuture;
@@ -74,9 +74,7 @@ impl Api {
 
     /// Like [`Self::answer`], but a stream is not turned into a body.
     pub(super) async fn reply(&self, mut request: Request) -> ServiceResponse<Events> {
-        if self.route(request.uri().path()) == "none"
-            && let Some(uri) = path::with_encoded_slashes(request.uri(), &self.paths)
-        {
+        if let Some(uri) = self.repaired(request.uri()) {
             *request.uri_mut() = uri;
             request.extensions_mut().insert(EncodedSlashes);
         }
@@ -106,6 +104,11 @@ impl Api {
             Some(events) => ServiceResponse::Stream(answer.map(|_| events)),
             None => ServiceResponse::Complete(answer),
         }
+    }
+
+    /// The URL that was meant, if this one has no route because a proxy has decoded the slashes of a name.
+    pub(super) fn repaired(&self, uri: &Uri) -> Option<Uri> {
+        if self.route(uri.path()) == "none" { path::with_encoded_slashes(uri, &self.paths) } else { None }
     }
 
     /// The route of a path, or `none`: as a label it has few values, whatever clients send.

@@ -163,8 +163,6 @@ fn selectors() -> impl Strategy<Value = Vec<Selector>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
-
     #[test]
     fn the_index_finds_exactly_the_views_that_include_an_update(
         streams in prop::collection::vec((selectors(), selectors(), any::<bool>()), 0..20),

@@ -81,6 +81,11 @@ fn any_request_is_answered() {
     }));
 }
 
+#[tokio::test]
+async fn a_name_with_decoded_slashes_is_answered_as_its_route_describes() {
+    assert_eq!(Api::start().await.get("/users/a/b/presence").await.at("/id"), "a/b");
+}
+
 #[test]
 fn any_body_is_answered() {
     let routes = [(Method::POST, "/topics"), (Method::POST, "/topics/t"), (Method::PATCH, "/topics/t")];

@@ -110,7 +110,8 @@ impl Api {
 
     /// Sends a request, and checks the answer against the API's description.
     async fn send(&self, request: Request<Body>) -> Answer {
-        let (method, path) = (request.method().clone(), request.uri().path().to_owned());
+        let uri = self.repaired(request.uri()).unwrap_or_else(|| request.uri().clone());
+        let (method, path) = (request.method().clone(), uri.path().to_owned());
         let response = self.answer(request).await;
         let (head, body) = response.into_parts();
         let streams = head.headers.get("content-type").is_some_and(|kind| kind.as_bytes().starts_with(b"text/event"));

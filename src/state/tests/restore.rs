@@ -114,10 +114,10 @@ fn a_duplicate_row_is_detected() {
 #[test]
 fn an_unknown_version_is_reported() {
     let mut rows = rows();
-    rows.get_mut([1].as_slice()).expect("the meta row")[0] = 8;
-    let error = restore(rows).expect_err("version 8");
+    rows.get_mut([1].as_slice()).expect("the meta row")[0] = 99;
+    let error = restore(rows).expect_err("version 99");
     let RestoreError::Row { source, .. } = error else { panic!("{error}") };
-    assert_eq!(source, CodecError::Version { found: 8, expected: 7 });
+    assert_eq!(source, CodecError::Version { found: 99, expected: crate::state::Format::NEWEST.get() });
 }
 
 #[test]
