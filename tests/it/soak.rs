@@ -72,15 +72,19 @@ impl Samples {
         }
     }
 
-    /// Asserts that the nodes use no more in the second half than in the first.
+    /// Asserts that the nodes use no more in the last quarter than in the second. In the first, their caches fill.
     fn are_flat(&self) {
         for (number, samples) in self.of_nodes.iter().enumerate() {
             let node = number + 1;
-            let (early, late) = samples.split_at(samples.len() / 2);
             let grows = |of: fn(&Usage) -> u64, slack: u64| {
-                // Checkpoints take more for a moment. What is never freed remains.
-                let least = |samples: &[Usage]| samples.iter().map(of).min().expect("a sample");
-                least(late) > least(early) + slack
+                let [early, late] = [1, 3].map(|quarter| {
+                    let len = samples.len() / 4;
+                    let mut values: Vec<u64> = samples[quarter * len..][..len].iter().map(of).collect();
+                    values.sort_unstable();
+                    values
+                });
+                // Checkpoints take more for a moment. What is never freed remains in the lowest sample.
+                late[0] > early[early.len() / 2] + slack
             };
             assert!(!grows(|usage| usage.memory_kib, MEMORY_SLACK_KIB), "memory of node {node}: {samples:#?}");
             assert!(!grows(|usage| usage.disk_kib, DISK_SLACK_KIB), "disk of node {node}: {samples:#?}");
