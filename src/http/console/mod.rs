@@ -5,6 +5,7 @@
 //! rights of an operator. None of this is part of the API: the page and its feed always have the same version.
 
 mod feed;
+mod files;
 
 use std::sync::Arc;
 
@@ -17,37 +18,12 @@ use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::{MethodRouter, get};
 
 use self::feed::Feed;
+use self::files::FILES;
 use super::access::{Caller, Operator};
 use super::{App, Code, Origin, Problem};
 
 /// Its links are relative to `/console`, so that a proxy can serve the node below any path.
 const HTML: &str = include_str!("../../../console/index.html");
-
-const CSS: &str = "text/css; charset=utf-8";
-const JAVASCRIPT: &str = "text/javascript; charset=utf-8";
-
-/// Name, media type and text.
-type File = (&'static str, &'static str, &'static str);
-
-const FILES: [File; 17] = [
-    ("api.js", JAVASCRIPT, include_str!("../../../console/api.js")),
-    ("chart.js", JAVASCRIPT, include_str!("../../../console/chart.js")),
-    ("cluster.js", JAVASCRIPT, include_str!("../../../console/cluster.js")),
-    ("console.css", CSS, include_str!("../../../console/console.css")),
-    ("console.js", JAVASCRIPT, include_str!("../../../console/console.js")),
-    ("dom.js", JAVASCRIPT, include_str!("../../../console/dom.js")),
-    ("feed.js", JAVASCRIPT, include_str!("../../../console/feed.js")),
-    ("icon.svg", "image/svg+xml", include_str!("../../../console/icon.svg")),
-    ("json.js", JAVASCRIPT, include_str!("../../../console/json.js")),
-    ("load.js", JAVASCRIPT, include_str!("../../../console/load.js")),
-    ("pages.js", JAVASCRIPT, include_str!("../../../console/pages.js")),
-    ("policies.js", JAVASCRIPT, include_str!("../../../console/policies.js")),
-    ("series.js", JAVASCRIPT, include_str!("../../../console/series.js")),
-    ("streams.js", JAVASCRIPT, include_str!("../../../console/streams.js")),
-    ("tail.js", JAVASCRIPT, include_str!("../../../console/tail.js")),
-    ("topic.js", JAVASCRIPT, include_str!("../../../console/topic.js")),
-    ("topics.js", JAVASCRIPT, include_str!("../../../console/topics.js")),
-];
 
 /// For every file. Without caching, browsers never mix files of two versions.
 pub(super) const HEADERS: [(HeaderName, &str); 4] = [

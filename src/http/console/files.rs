@@ -1,0 +1,27 @@
+//! The files of the folder `console/` that its pages load.
+
+const CSS: &str = "text/css; charset=utf-8";
+const JAVASCRIPT: &str = "text/javascript; charset=utf-8";
+
+/// Name, media type and text.
+type File = (&'static str, &'static str, &'static str);
+
+pub(super) const FILES: &[File] = &[
+    ("api.js", JAVASCRIPT, include_str!("../../../console/api.js")),
+    ("chart.js", JAVASCRIPT, include_str!("../../../console/chart.js")),
+    ("cluster.js", JAVASCRIPT, include_str!("../../../console/cluster.js")),
+    ("console.css", CSS, include_str!("../../../console/console.css")),
+    ("console.js", JAVASCRIPT, include_str!("../../../console/console.js")),
+    ("dom.js", JAVASCRIPT, include_str!("../../../console/dom.js")),
+    ("feed.js", JAVASCRIPT, include_str!("../../../console/feed.js")),
+    ("icon.svg", "image/svg+xml", include_str!("../../../console/icon.svg")),
+    ("json.js", JAVASCRIPT, include_str!("../../../console/json.js")),
+    ("load.js", JAVASCRIPT, include_str!("../../../console/load.js")),
+    ("pages.js", JAVASCRIPT, include_str!("../../../console/pages.js")),
+    ("policies.js", JAVASCRIPT, include_str!("../../../console/policies.js")),
+    ("series.js", JAVASCRIPT, include_str!("../../../console/series.js")),
+    ("streams.js", JAVASCRIPT, include_str!("../../../console/streams.js")),
+    ("tail.js", JAVASCRIPT, include_str!("../../../console/tail.js")),
+    ("topic.js", JAVASCRIPT, include_str!("../../../console/topic.js")),
+    ("topics.js", JAVASCRIPT, include_str!("../../../console/topics.js")),
+];
