@@ -14,6 +14,8 @@ pub(super) const FILES: &[File] = &[
     ("console.js", JAVASCRIPT, include_str!("../../../console/console.js")),
     ("dom.js", JAVASCRIPT, include_str!("../../../console/dom.js")),
     ("feed.js", JAVASCRIPT, include_str!("../../../console/feed.js")),
+    ("home.css", CSS, include_str!("../../../console/home.css")),
+    ("home.js", JAVASCRIPT, include_str!("../../../console/home.js")),
     ("icon.svg", "image/svg+xml", include_str!("../../../console/icon.svg")),
     ("json.js", JAVASCRIPT, include_str!("../../../console/json.js")),
     ("load.js", JAVASCRIPT, include_str!("../../../console/load.js")),
@@ -22,6 +24,8 @@ pub(super) const FILES: &[File] = &[
     ("series.js", JAVASCRIPT, include_str!("../../../console/series.js")),
     ("streams.js", JAVASCRIPT, include_str!("../../../console/streams.js")),
     ("tail.js", JAVASCRIPT, include_str!("../../../console/tail.js")),
+    ("theme.css", CSS, include_str!("../../../console/theme.css")),
+    ("theme.js", JAVASCRIPT, include_str!("../../../console/theme.js")),
     ("topic.js", JAVASCRIPT, include_str!("../../../console/topic.js")),
     ("topics.js", JAVASCRIPT, include_str!("../../../console/topics.js")),
 ];
