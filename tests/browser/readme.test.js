@@ -29,6 +29,7 @@ const TOUR = {
   ...MESSAGES.take('Batches and history', 'sh', 'batch'),
   ...MESSAGES.take('From a shell', 'sh', 'program', 'context', 'copy'),
   ...MESSAGES.take('Messages', 'json', 'message'),
+  ...MESSAGES.take('End a topic', 'sh', 'end'),
   ...MESSAGES.take('Topics and patterns', 'sh', 'retention'),
   ...MESSAGES.take('Policies and expiry', 'sh', 'policy'),
 }
@@ -74,6 +75,7 @@ const EXAMPLES = {
 const ELSEWHERE = [
   ['README.md', '', 'sh', 'builds for minutes, and runs these tests'],
   ['docs/install.md', 'Install', 'sh', 'builds for minutes'],
+  ['docs/install.md', 'Install the client', 'sh', 'tests/packages'],
   ['docs/reverse-proxy.md', 'nginx', 'nginx', 'proxies.test.js'],
   ['docs/reverse-proxy.md', 'Below a path of your site', 'nginx', 'proxies.test.js'],
   ['docs/reverse-proxy.md', 'HAProxy', 'haproxy', 'proxies.test.js'],
@@ -180,6 +182,7 @@ test('the commands to publish and subscribe do what their page says', async (t) 
   assert.equal((await node.get('/topics/hello')).messages, 4 + 1 + 100)
   assert.match(await terminal.run(here(TOUR.context)), /hello/)
 
+  assert.match(await terminal.run(here(TOUR.end)), /"end":true}\n\nevent: repl.end\nid: .*\ndata: {"topic":"answers:1"}/)
   assert.match(await terminal.run(TOUR.policy), /orders:7\t1\t.*\t1 message, 16MiB, 365d, expires after 90d/)
 
   const other = await Broker.start(t)
