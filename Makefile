@@ -11,7 +11,7 @@ SUITES := $(wildcard tests/*/run clients/*/run)
 export PROPTEST_RNG_SEED ?= 1
 
 .DEFAULT_GOAL := help
-.PHONY: help run test verify fix chaos simulate upgrade failover soak soak-topics fuzz slowloris client-chaos golden licences pictures bench bench-publish bench-fanout bench-idle bench-batteries \
+.PHONY: help run test verify fix packages chaos simulate upgrade failover soak soak-topics fuzz slowloris client-chaos golden licences pictures bench bench-publish bench-fanout bench-idle bench-batteries \
 	test-rust check-format check-lints check-docs $(SUITES)
 
 help: ## List the targets
@@ -32,6 +32,14 @@ verify: check-format check-lints check-docs test-rust $(SUITES) ## Run every che
 fix: ## Format, and mend what clippy can mend
 	$(CARGO) clippy --workspace --fix --allow-dirty --allow-staged --all-targets
 	$(CARGO) fmt --all
+
+# Without a build: make packages PROGRAM=path/to/repl. See docs/install.md.
+TARGET := $(or $(CARGO_TARGET_DIR),target)
+PACKAGES ?= $(TARGET)/packages
+
+packages: ## Write a release to target/packages: program, Debian package, client, image context, checksums
+	$(if $(PROGRAM),,deploy/packages/compile)
+	deploy/packages/assemble "$(or $(PROGRAM),$(TARGET)/dist/repl)" "$(PACKAGES)"
 
 # Fewer faults: make chaos SEEDS="7 8" ROUNDS=22.
 SEEDS ?= 1 2 3

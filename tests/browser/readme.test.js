@@ -74,7 +74,8 @@ const EXAMPLES = {
 /** What is tested elsewhere, or isn't run: the page, the section unless all are meant, the language, and where or why. */
 const ELSEWHERE = [
   ['README.md', '', 'sh', 'builds for minutes, and runs these tests'],
-  ['docs/install.md', 'Install', 'sh', 'builds for minutes'],
+  ['docs/install.md', 'Install', 'sh', 'tests/packages'],
+  ['docs/install.md', 'Packages', 'sh', 'tests/packages'],
   ['docs/install.md', 'Install the client', 'sh', 'tests/packages'],
   ['docs/reverse-proxy.md', 'nginx', 'nginx', 'proxies.test.js'],
   ['docs/reverse-proxy.md', 'Below a path of your site', 'nginx', 'proxies.test.js'],

@@ -79,36 +79,6 @@ fn systemd_accepts_the_unit() {
 }
 
 #[test]
-fn the_debian_package_has_every_file_it_names() {
-    let manifest: toml::Table = read("Cargo.toml").parse().expect("TOML");
-    let package = &manifest["package"]["metadata"]["deb"];
-    let text = |value: &toml::Value| value.as_str().expect("a text").to_owned();
-    let mut installed = BTreeSet::new();
-    for asset in package["assets"].as_array().expect("a list") {
-        let (from, to) = (text(&asset[0]), text(&asset[1]));
-        let name = Path::new(&from).file_name().expect("a name").to_str().expect("UTF-8").to_owned();
-        assert!(from.starts_with("target/release/") || root().join(&from).is_file(), "{from}");
-        installed.insert(format!("/{to}{name}"));
-    }
-    for file in package["conf-files"].as_array().expect("a list") {
-        assert!(installed.contains(&text(file)), "{file}");
-    }
-
-    let unit = read(&format!("{}/repl.service", text(&package["systemd-units"]["unit-scripts"])));
-    let start = unit.lines().find_map(|line| line.strip_prefix("ExecStart=")).expect("a command");
-    let (program, words) = start.split_once(' ').expect("a program and its arguments");
-    assert!(installed.contains(&format!("/usr/bin/{program}")));
-    assert!(words.split_once("--config ").is_some_and(|(_, rest)| installed.iter().any(|file| rest.starts_with(file))));
-    let user = unit.lines().find_map(|line| line.strip_prefix("User=")).expect("a user");
-    let scripts = text(&package["maintainer-scripts"]);
-    let postinst = read(&format!("{scripts}/postinst"));
-    assert!(postinst.contains("useradd ") && postinst.contains(&format!(" {user}\n")), "{postinst}");
-    assert!(postinst.contains("\n#DEBHELPER#\n"), "debhelper inserts the systemd commands there");
-    let syntax = Command::new("sh").arg("-n").arg(root().join(scripts).join("postinst")).status().expect("a shell");
-    assert!(syntax.success());
-}
-
-#[test]
 fn the_packaged_settings_are_valid_as_shipped_and_with_every_suggestion() {
     let file = read("deploy/debian/repl.toml");
     let is_setting = |line: &str| line.split_once(" = ").is_some_and(|(name, _)| !name.contains(' '));

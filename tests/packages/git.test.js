@@ -1,0 +1,48 @@
+// Installation from a clone, with the commands of docs/install.md.
+import assert from 'node:assert/strict'
+import {basename, dirname, join} from 'node:path'
+import test from 'node:test'
+
+import {PROGRAM} from '../browser/support/broker.js'
+import {Document, replaced} from '../browser/support/document.js'
+import {ROOT, checkClient, checkProgram, newClone, newFolder, newProject, read, serve, sh} from './support.js'
+
+const PAGE = Document.of('docs/install.md')
+const {cargo} = PAGE.take('Install', 'sh', 'cargo')
+const {npm} = PAGE.take('Install the client', 'sh', 'npm')
+
+const clone = newClone()
+
+test("the manifest at the root agrees with the client's", () => {
+  const [root, client] = ['', 'clients/ts'].map((folder) => JSON.parse(read(ROOT, folder, 'package.json')))
+  const shared = Object.keys(client).filter((key) => !['keywords', 'scripts', 'devDependencies'].includes(key))
+  for (const key of shared) assert.deepEqual(root[key], client[key], key)
+  for (const [name, version] of Object.entries(root.devDependencies)) assert.equal(version, client.devDependencies[name])
+})
+
+test('npm installs a client that receives a message', async (t) => {
+  const project = newProject()
+  sh(project, replaced(npm, {'/path/to/repl': clone}))
+  checkClient(project, await serve(t, PROGRAM))
+})
+
+test('cargo installs a program that serves a message', {skip: process.env.NO_CARGO}, async (t) => {
+  // Cargo would keep its copies of the clone.
+  t.after(() => sh(clone, `rm -rf "\${CARGO_HOME:-$HOME/.cargo}"/git/{db,checkouts}/${basename(clone)}-*`))
+  const root = newFolder()
+  const command = replaced(cargo, {'/path/to/repl': clone, '--locked': '--locked --debug'})
+  const log = sh(root, `(${command}) 2>&1 | tee >(cat >&2)`, {CARGO_INSTALL_ROOT: root, CARGO_TARGET_DIR: warmTarget()})
+  t.diagnostic(`crates compiled: ${log.match(/Compiling/g).length}`)
+  const program = join(root, 'bin/repl')
+  checkProgram(program, await serve(t, program))
+})
+
+/** A target directory with the dependencies that are built already. A copy, so that other suites keep their program. */
+function warmTarget() {
+  const target = newFolder()
+  const copy = `mkdir ${target}/debug
+    find .fingerprint build deps -mindepth 1 -maxdepth 1 \\( -type d -o -name 'lib*' \\) ! -name 'librepl*' |
+      xargs cp --archive --reflink=auto --parents --target-directory ${target}/debug`
+  sh(dirname(PROGRAM), copy)
+  return target
+}

@@ -1,0 +1,137 @@
+// The files that `make packages` writes.
+import assert from 'node:assert/strict'
+import {existsSync, readdirSync} from 'node:fs'
+import {machine} from 'node:os'
+import {dirname, join} from 'node:path'
+import test from 'node:test'
+
+import {PROGRAM} from '../browser/support/broker.js'
+import {Document} from '../browser/support/document.js'
+import {ROOT, checkClient, checkProgram, newClone, newFolder, newProject, read, serve, sh} from './support.js'
+
+const {NO_DPKG, NO_GROFF} = process.env
+const {version} = JSON.parse(read(ROOT, 'package.json'))
+const ARCHIVE = `repl-${version}-linux-${machine()}.tar.gz`
+const IMAGE = `repl-${version}-linux-${machine()}-image.tar.gz`
+const CLIENT = `repl-broker-client-${version}.tgz`
+
+const release = makePackages(ROOT)
+const prefix = join(unpack(ARCHIVE), ARCHIVE.replace('.tar.gz', ''))
+
+test('every file has its checksum', () => {
+  const files = readdirSync(release).filter((file) => file !== 'SHA256SUMS')
+  assert.deepEqual(files.filter((file) => !file.endsWith('.deb')).sort(), [IMAGE, ARCHIVE, CLIENT])
+  assert.deepEqual(sh(release, 'sha256sum --check SHA256SUMS').match(/^[^:\n]+/gm).sort(), files.sort())
+})
+
+test('the commands of docs/install.md install a program that serves a message', async (t) => {
+  const HOME = newFolder()
+  sh(release, Document.of('docs/install.md').take('Packages', 'sh', 'install').install, {HOME})
+  const program = join(HOME, '.local/bin/repl')
+  checkProgram(program, await serve(t, program))
+})
+
+test('every command has a man page with all words of its help', {skip: NO_GROFF}, () => {
+  /** @param {string} text */
+  const words = (text) => text.toLowerCase().match(/[\w'\\-]+/g).join(' ')
+  const commands = [['repl']]
+  for (const command of commands) {
+    const help = sh(prefix, `bin/${command.join(' ')} --help`)
+    const groff = `groff -k -man -ww -Tutf8 -P-cbu -rLL=2000n share/man/man1/${command.join('-')}.1`
+    assert.equal(sh(prefix, `${groff} -z 2>&1`), '', 'no warnings')
+    assert.ok(words(sh(prefix, groff)).includes(words(help.replace('Usage:', 'SYNOPSIS'))), command.join(' '))
+    const names = /^Commands:\n(.+\n)+/m.exec(help)?.[0].match(/(?<=^ {2})(?!help )\S+/gm) ?? []
+    commands.push(...names.map((name) => [...command, name]))
+  }
+  assert.match(read(prefix, 'share/man/man1/repl-cluster-remove.1'), /^\.TP\n\\fB\\-\\-force\\fR\nRemove/m)
+})
+
+test('bash completes a command, and zsh and fish have their scripts', () => {
+  const complete = 'COMP_WORDS=(repl clu) COMP_CWORD=1; _repl repl clu repl; echo "${COMPREPLY[@]}"'
+  assert.equal(sh(prefix, `. share/bash-completion/completions/repl; ${complete}`), 'cluster\n')
+  assert.match(read(prefix, 'share/zsh/site-functions/_repl'), /^#compdef repl\n/)
+  assert.match(read(prefix, 'share/fish/vendor_completions.d/repl.fish'), /^complete -c repl /m)
+})
+
+test('the service of the Debian package serves a message', {skip: NO_DPKG}, async (t) => {
+  const root = newFolder()
+  sh(release, `dpkg-deb --raw-extract *.deb ${root}`)
+  sh(root, 'md5sum --check DEBIAN/md5sums; for script in postinst prerm postrm; do sh -n DEBIAN/$script; done')
+  sh(root, 'ls usr/share/{doc/repl/{copyright,THIRD-PARTY.txt},man/man1/repl.1.gz,zsh/vendor-completions/_repl}')
+  assert.doesNotMatch(sh(release, 'dpkg-deb --contents *.deb'), /^(?!.rw.r-.r-. root\/root )./m)
+  assert.equal(read(root, 'DEBIAN/conffiles'), '/etc/repl/repl.toml\n')
+
+  const isStatic = !sh(root, 'readelf --dynamic usr/bin/repl').includes('libc.so')
+  assert.equal(/^Depends: .*libc6/m.test(read(root, 'DEBIAN/control')), !isStatic)
+  assert.equal(read(root, 'usr/share/doc/repl/THIRD-PARTY.txt').includes('LGPL-2.1-or-later: glibc'), isStatic)
+
+  const unit = read(root, 'usr/lib/systemd/system/repl.service')
+  assert.match(read(root, 'DEBIAN/postinst'), new RegExp(`useradd .* ${/^User=(.*)/m.exec(unit)[1]}\n`))
+  const start = /^ExecStart=(.*)/m.exec(unit)[1].replaceAll(' /', ` ${root}/`)
+  checkProgram(`${root}/usr/bin/repl`, await serve(t, `${root}/usr/bin/${start}`))
+})
+
+test('the context of the image has everything that its Dockerfile copies', () => {
+  const context = unpack(IMAGE)
+  const dockerfile = read(context, 'Dockerfile')
+  assert.ok(dockerfile.includes(read(ROOT, 'deploy/docker/Dockerfile').split('\nFROM ').at(-1)))
+  assert.doesNotMatch(dockerfile, /^RUN /m)
+  const copied = new Set()
+  for (const line of dockerfile.match(/(?<=^COPY ).*/gm)) {
+    const paths = line.split(' ').filter((word) => !word.startsWith('--'))
+    const destination = paths.pop()
+    for (const path of paths) assert.ok(line.includes('--from') ? copied.has(path) : existsSync(join(context, path)), line)
+    copied.add(destination)
+  }
+  assert.equal(sh(context, './repl --version'), `repl ${version}\n`)
+})
+
+test("the client's tarball installs offline, and receives a message", async (t) => {
+  const project = newProject()
+  sh(project, `npm install --offline --no-audit ${join(release, CLIENT)}`)
+  checkClient(project, await serve(t, PROGRAM))
+})
+
+test("no link in the client's tarball leads to a missing file", () => {
+  const folder = join(unpack(CLIENT), 'package')
+  assert.match(read(folder, 'README.md'), /\]\(\S+docs\/install\.md#install-the-client\)/)
+  for (const page of readdirSync(folder, {recursive: true}).filter((file) => file.endsWith('.md'))) {
+    const prose = read(folder, page).replace(/```[^]*?```/g, '')
+    for (const [, path] of prose.matchAll(/\]\(([^):#]+)[#)]/g)) {
+      assert.ok(existsSync(join(folder, dirname(page), path)), `${page}: ${path}`)
+    }
+  }
+})
+
+test('every package names the repository of Cargo.toml', {skip: NO_DPKG}, () => {
+  const url = 'https://example.org/owner/repl'
+  const clone = newClone()
+  sh(clone, `sed -i 's|^repository = .*|repository = "${url}"|' Cargo.toml`)
+  const named = makePackages(clone)
+  assert.equal(sh(named, 'dpkg-deb --field *.deb Homepage'), `${url}\n`)
+  assert.ok(sh(named, `tar -xOf ${IMAGE} ./Dockerfile`).includes(`image.source="${url}"`))
+  assert.equal(JSON.parse(sh(named, `tar -xOf ${CLIENT} package/package.json`)).repository.url, `git+${url}.git`)
+  assert.ok(sh(named, `tar -xOf ${CLIENT} package/README.md`).includes(`](${url}/blob/HEAD/docs/presence.md)`))
+})
+
+/**
+ * Makes a release, with the quickest compression, and returns its folder.
+ *
+ * @param {string} checkout
+ */
+function makePackages(checkout) {
+  const folder = newFolder()
+  sh(checkout, `make packages PROGRAM="${PROGRAM}" PACKAGES=${folder}`, {DPKG_DEB_COMPRESSOR_LEVEL: '0'})
+  return folder
+}
+
+/**
+ * Unpacks a file of the release, and returns where.
+ *
+ * @param {string} file
+ */
+function unpack(file) {
+  const folder = newFolder()
+  sh(folder, `tar -xf ${join(release, file)}`)
+  return folder
+}

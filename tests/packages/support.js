@@ -1,0 +1,94 @@
+import assert from 'node:assert/strict'
+import {execFileSync} from 'node:child_process'
+import {mkdtempSync, readFileSync, rmSync, writeFileSync} from 'node:fs'
+import {tmpdir} from 'node:os'
+import {join} from 'node:path'
+import {fileURLToPath} from 'node:url'
+
+import {PATIENT, freePorts} from '../browser/support/broker.js'
+import {Shell} from '../browser/support/shell.js'
+import {PATIENCE_MS, until} from '../browser/support/until.js'
+
+export const ROOT = fileURLToPath(new URL('../../', import.meta.url))
+
+const SCRATCH = mkdtempSync(join(tmpdir(), 'repl-packages-'))
+process.on('exit', () => rmSync(SCRATCH, {recursive: true}))
+
+/** An empty folder outside of the checkout. */
+export const newFolder = () => mkdtempSync(join(SCRATCH, 'repl-test-'))
+
+/** @type {(...path: string[]) => string} */
+export const read = (...path) => readFileSync(join(...path), 'utf8')
+
+/**
+ * Runs commands in a folder, and returns their output. Throws if one fails.
+ *
+ * @param {string} cwd
+ * @param {string} commands
+ * @param {Record<string, string>} [env]
+ */
+export function sh(cwd, commands, env) {
+  const options = {cwd, env: {...process.env, ...env}, encoding: 'utf8', stdio: ['ignore', 'pipe', 'pipe']}
+  return execFileSync('bash', ['-eo', 'pipefail', '-c', commands], options)
+}
+
+/** A clone of the last commit. */
+export function newClone() {
+  const clone = newFolder()
+  sh(clone, `git -c 'safe.directory=*' clone --quiet "$ROOT" .`, {ROOT})
+  return clone
+}
+
+/** An empty npm project. */
+export function newProject() {
+  const project = newFolder()
+  writeFileSync(join(project, 'package.json'), '{"type": "module"}')
+  return project
+}
+
+/**
+ * Starts a node, and returns its URL. That has a host name, which a static program must resolve too.
+ *
+ * @param {import('node:test').TestContext} t
+ * @param {string} command
+ */
+export async function serve(t, command) {
+  const port = await freePorts()
+  new Shell(t, PATIENT).start(`${command} --auto-create --listen 127.0.0.1:${port}`)
+  await until(`${command} serves`, async () => (await fetch(`http://127.0.0.1:${port}/readyz`).catch(() => {}))?.ok)
+  return `http://localhost:${port}`
+}
+
+/**
+ * Asserts that a program publishes a message, and receives it.
+ *
+ * @param {string} program
+ * @param {string} url
+ */
+export function checkProgram(program, url) {
+  const commands = `${program} pub news --text hello >&2; ${program} sub news --from earliest --exit-at-ready --output json`
+  assert.equal(JSON.parse(sh(SCRATCH, commands, {REPL_SERVER: url})).value, 'hello')
+}
+
+/**
+ * Asserts that the client in a project is complete, publishes a message, and receives it.
+ *
+ * @param {string} project
+ * @param {string} url
+ */
+export function checkClient(project, url) {
+  const installed = join(project, 'node_modules/@repl-broker/client')
+  assert.equal(read(installed, 'LICENSE'), read(ROOT, 'LICENSE'))
+  for (const file of read(installed, 'package.json').match(/\.\/dist\/[^"]+/g)) assert.ok(read(installed, file), file)
+  assert.equal(sh(project, 'ls node_modules'), '@repl-broker\n', 'it has no dependencies')
+
+  const program = `
+    import {createClient} from '@repl-broker/client'
+    const client = createClient({url: '${url}'})
+    const received = new Promise((resolve) => client.subscribe('news', resolve, {from: 'earliest'}))
+    await client.publish('news', 'hello')
+    console.log((await received).value)
+    client.close()`
+  writeFileSync(join(project, 'main.js'), program)
+  assert.equal(execFileSync('node', ['main.js'], {cwd: project, encoding: 'utf8', timeout: PATIENCE_MS}), 'hello\n')
+}
