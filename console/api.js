@@ -46,6 +46,7 @@ export async function ask(method, path, {body, headers: more = {}} = {}) {
   const type = body === undefined ? {} : {'Content-Type': 'application/json'}
   const signal = AbortSignal.timeout(ANSWER_MS)
   const answer = await fetch(session.url + path, {method, body, headers: headers({...type, ...more}), signal, cache: 'no-store'})
+    .catch((cause) => Promise.reject(new Error('The node did not answer. Check whether it has done this before you try again.', {cause})))
   if (!answer.ok) throw await refusal(answer)
   return answer.status === 204 ? undefined : answer.json()
 }

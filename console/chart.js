@@ -1,99 +1,183 @@
-// Line charts of the last minutes.
+// Charts of the last hour.
 
 import {h, set, svg, write} from './dom.js'
-
-/** Shortest and longest time span of a chart. */
-const SPAN_MS = {min: 30_000, max: 300_000}
-
-/** The same for a sparkline. */
-const SPARK_MS = {min: 10_000, max: 60_000}
-
-/** A longer time between two points is shown as a gap. */
-const HOLE_MS = 5_000
-
-const HEIGHT = 120
+import {age, clock} from './format.js'
+import {STATUSES} from './health.js'
+import {choice, panel} from './parts.js'
+import {HOUR_MS} from './series.js'
 
 /**
- * A chart with a title and its latest values.
+ * @typedef {{of: string, name?: string, colour: 'accent' | 'teal' | 'violet'}} Line `of` is a field of the points.
+ * @typedef {ReturnType<typeof frameOf>} Frame
+ */
+
+const MINUTE_MS = 60_000
+const RANGES = {'5 min': 5 * MINUTE_MS, '15 min': 15 * MINUTE_MS, '1 hour': HOUR_MS}
+
+/** Distances between the labels of the time axis. */
+const STEPS_MS = [0.25, 0.5, 1, 2, 5, 10, 15].map((minutes) => minutes * MINUTE_MS)
+
+/** More would blur a sparkline. */
+const SPARK_POINTS = 60
+
+/** Parts of an axis. */
+const PARTS = 4
+
+/** Coordinates are per cent of a picture's width and height. */
+const CANVAS = {viewBox: '0 0 100 100', preserveAspectRatio: 'none', 'aria-hidden': 'true'}
+
+/** Shared by all views. */
+let rangeMs = HOUR_MS
+
+/** The choice of a time range, which draws these charts. @param {{draw: (frame: Frame) => void}[]} charts */
+export function timeRange(charts) {
+  let last
+  function update(series, load) {
+    last = [series, load]
+    const frame = frameOf(series, load)
+    for (const {draw} of charts) draw(frame)
+  }
+  const element = choice('Time range', RANGES, rangeMs, (chosen) => {
+    rangeMs = chosen
+    if (last) update(...last)
+  })
+  return {element, update}
+}
+
+/**
+ * A chart whose legend has the present values, or those at the pointer. The arrow keys move that, too.
  *
- * @param {string} title
- * @param {{of: string, name?: string}[]} lines The fields of a point to draw. The area below the first one is filled.
- * @param {(value?: number) => string} format
+ * @param {string} title @param {Line[]} lines @param {(value?: number) => string} format
  */
 export function chart(title, lines, format) {
-  const top = h('span', {class: 'top'})
-  const paths = lines.map((_, row) => svg('path', {class: `line line-${row}`}))
-  const area = svg('path', {class: 'area'})
-  const picture = svg('svg', {viewBox: `0 0 1000 ${HEIGHT}`, preserveAspectRatio: 'none', role: 'img'}, area, ...paths)
-  const figures = lines.map(({name}, row) => ({name, value: h('strong', {}), mark: `mark-${row}`}))
-  const legend = figures.map(({name, value, mark}) => h('span', {class: mark}, value, name ? ` ${name}` : ''))
-  const start = h('span', {})
-  const element = h('figure', {class: 'chart panel'},
-    h('figcaption', {}, h('h2', {}, title), h('p', {}, ...legend)),
-    h('div', {class: 'plot'}, top, picture),
-    h('p', {class: 'axis', 'aria-hidden': 'true'}, start, h('span', {}, 'now')))
+  /** @type {Frame} */
+  let frame
+  /** The time at the pointer. */
+  let pointed
+  const legend = h('p', {class: 'legend'})
+  const picture = svg('svg', CANVAS)
+  const [values, times, cursor] = ['values', 'times', 'cursor'].map((name) => h('div', {class: name, 'aria-hidden': 'true'}))
+  const plot = h('div', {
+    class: 'plot', role: 'slider', tabindex: '0', 'aria-label': `Time in the chart: ${title}`, 'aria-valuenow': 100,
+    onpointermove: ({offsetX}) => point(frame?.start + (frame?.span * offsetX) / plot.clientWidth),
+    onpointerleave: () => point(),
+    onblur: () => point(),
+    onkeydown(event) {
+      const steps = {ArrowLeft: -1, ArrowRight: 1, PageUp: -12, PageDown: 12, Home: -Infinity, End: Infinity}[event.key]
+      if (!steps || !frame) return
+      event.preventDefault()
+      point(Math.max(frame.start, Math.min(frame.end, (pointed ?? frame.end) + steps * frame.intervalMs)))
+    },
+  }, values, picture, times, cursor)
 
-  function update(points) {
-    const {now, span, seen} = within(points, SPAN_MS)
-    const highest = roundUp(Math.max(0, ...seen.flatMap((point) => lines.map(({of}) => point[of] ?? 0))))
-    const place = ({at}, value) => {
-      const x = 1000 * (1 - (now - at) / span)
-      const y = HEIGHT - 2 - (HEIGHT - 4) * (highest ? value / highest : 0)
-      return `${x.toFixed(1)} ${y.toFixed(1)}`
-    }
-    lines.forEach(({of}, row) => {
-      const runs = unbroken(seen, of)
-      set(paths[row], {d: runs.map((run) => `M${run.map((point) => place(point, point[of])).join('L')}`).join('')})
-      if (row > 0) return
-      const below = (run) => `M${place(run[0], 0)}L${run.map((point) => place(point, point[of])).join('L')}L${place(run.at(-1), 0)}Z`
-      set(area, {d: runs.map(below).join('')})
-    })
-    write(start, span < 60_000 ? `${Math.round(span / 1000)} s ago` : `${Math.round(span / 60_000)} min ago`)
-    write(top, highest ? format(highest) : '')
-    figures.forEach(({value}, row) => write(value, format(points.at(-1)?.[lines[row].of])))
-    const values = figures.map(({name, value}) => [name, value.textContent].filter(Boolean).join(' ')).join(', ')
-    set(picture, {'aria-label': `${title}: ${values} now, below ${format(highest)} since ${start.textContent}`})
+  function point(time) {
+    if (!frame) return
+    pointed = time
+    const distance = ({at}) => Math.abs(at - time)
+    const nearest = time && frame.points.toSorted((one, other) => distance(one) - distance(other))[0]
+    write(legend, ...lines.map(({of, name = '', colour}) =>
+      h('span', {class: colour}, `${name} `, h('strong', {}, format((nearest ?? frame.load)[of])), ' ')))
+    const x = nearest ? frame.x(nearest.at) : 100
+    set(cursor, {hidden: !nearest, '--x': `${x}%`})
+    write(cursor, nearest && h('span', {}, clock(nearest.at)))
+    set(plot, {'aria-valuenow': x, 'aria-valuetext': nearest ? `${clock(nearest.at)}: ${legend.textContent}` : 'now'})
   }
 
-  return {element, update}
-}
-
-/** A sparkline, to be shown beside a figure. */
-export function spark(of) {
-  const path = svg('path', {class: 'line'})
-  const element = svg('svg', {class: 'spark', viewBox: '0 0 120 28', preserveAspectRatio: 'none', 'aria-hidden': 'true'}, path)
-  const update = (points) => {
-    const {now, span, seen} = within(points, SPARK_MS)
-    const highest = Math.max(...seen.map((point) => point[of] ?? 0), Number.EPSILON)
-    const place = (point) => `${(120 * (1 - (now - point.at) / span)).toFixed(1)} ${(26 - 24 * (point[of] / highest)).toFixed(1)}`
-    set(path, {d: unbroken(seen, of).map((run) => `M${run.map(place).join('L')}`).join('')})
+  function draw(newest) {
+    frame = newest
+    const step = roundUp(highest(frame, lines) / PARTS)
+    write(values, ...Array.from({length: PARTS + 1}, (_, n) => h('span', {}, n ? format(n * step) : '0')))
+    write(times, ...ticks(frame))
+    write(picture, ...bands(frame), ...lines.map((line) => curve(frame, line, PARTS * step)))
+    point(pointed)
   }
-  return {element, update}
+
+  return {element: panel(title, legend, plot), draw}
 }
 
-/** The points to show, and their time span. */
-function within(points, {min, max}) {
-  const now = points.at(-1)?.at ?? 0
-  const seen = points.filter(({at}) => at > now - max)
-  return {now, seen, span: Math.max(min, now - (seen[0]?.at ?? now))}
-}
-
-/** Splits points at gaps and missing values. */
-function unbroken(points, of) {
-  const runs = []
-  let last
-  for (const point of points) {
-    if (point[of] === undefined) continue
-    if (!last || point.at - last.at > HOLE_MS) runs.push([])
-    runs.at(-1).push(point)
-    last = point
+/** A sparkline, to be shown with a figure. @param {Line} line */
+export function spark(line) {
+  const element = svg('svg', {class: 'spark', ...CANVAS})
+  function draw(fine) {
+    const frame = averaged(fine, line)
+    write(element, curve(frame, line, 1.1 * highest(frame, [line]) || 1))
   }
-  return runs
+  return {element, draw}
 }
 
-/** Rounds up to 1, 2 or 5 times a power of ten. */
+/** The health over time, as a strip to put below a chart. */
+export function timeline() {
+  const [picture, legend] = [svg('svg', CANVAS), h('p', {class: 'legend'})]
+  function draw(frame) {
+    write(picture, ...bands(frame))
+    write(legend, ...Object.entries(STATUSES).map(([status, {word}]) => {
+      const seconds = (frame.points.filter((point) => point.status === status).length * frame.intervalMs) / 1000
+      return seconds && h('span', {class: status}, `${word} `, h('strong', {}, age(seconds)))
+    }))
+  }
+  return {element: h('div', {class: 'timeline'}, picture, legend), draw}
+}
+
+/** The points in the chosen range. A shorter history fills the width, from a minute on. */
+function frameOf({points: all, intervalMs}, load) {
+  const end = all.at(-1)?.at ?? Date.now()
+  const points = all.filter(({at}) => at >= end - rangeMs)
+  const span = Math.max(MINUTE_MS, end - (points[0]?.at ?? end))
+  const start = end - span
+  return {points, intervalMs, load, start, end, span, x: (at) => Math.max(0, (100 * (at - start)) / span).toFixed(2)}
+}
+
+/** Fewer points, each the mean of some. They are grouped by the clock, so that a line keeps its shape as it moves. */
+function averaged(frame, {of}) {
+  const intervalMs = frame.intervalMs * Math.ceil(frame.points.length / SPARK_POINTS)
+  if (intervalMs <= frame.intervalMs) return frame
+  const groups = Map.groupBy(frame.points.filter((point) => point[of] !== undefined), ({at}) => Math.floor(at / intervalMs))
+  const points = [...groups.values()].map((group, n) =>
+    ({at: group.at(n ? -1 : 0).at, [of]: group.reduce((sum, point) => sum + point[of], 0) / group.length}))
+  return {...frame, intervalMs, points}
+}
+
+function highest({points}, lines) {
+  return Math.max(0, ...points.flatMap((point) => lines.map(({of}) => point[of] ?? 0)))
+}
+
+function curve(frame, {of, colour}, top) {
+  const place = (point) => `${frame.x(point.at)} ${(100 - (100 * point[of]) / top).toFixed(1)}`
+  const known = runs(frame, (point) => point[of] === undefined).filter(([first]) => first[of] !== undefined)
+  // `h0` makes a dot of a single point.
+  const line = (run) => `M${run.map(place).join('L')}h0`
+  return svg('g', {class: colour},
+    svg('path', {class: 'area', d: known.map((run) => `${line(run)}V100H${frame.x(run[0].at)}Z`).join('')}),
+    svg('path', {class: 'line', d: known.map(line).join('')}))
+}
+
+function bands(frame) {
+  return runs(frame, ({status}) => status).map((run) =>
+    svg('path', {class: `band ${run[0].status}`, d: `M${frame.x(run[0].at - frame.intervalMs)} 0v100H${frame.x(run.at(-1).at)}V0Z`}))
+}
+
+/** Splits the points where their kind changes, and where some are missing. */
+function runs({points, intervalMs}, kindOf) {
+  const found = []
+  points.forEach((point, n) => {
+    const last = points[n - 1]
+    if (!last || kindOf(last) !== kindOf(point) || point.at - last.at > 2.5 * intervalMs) found.push([])
+    found.at(-1).push(point)
+  })
+  return found
+}
+
+function ticks({start, end, span, x}) {
+  const step = STEPS_MS.find((step) => span / step <= PARTS)
+  const labels = []
+  for (let at = Math.ceil(start / step) * step; at < end - span / 25; at += step) {
+    labels.push(h('span', {'--x': `${x(at)}%`}, clock(at).slice(0, step < MINUTE_MS ? 8 : 5)))
+  }
+  return labels
+}
+
+/** Rounds up to a figure that looks round. */
 function roundUp(value) {
-  if (value <= 0) return 0
-  const power = 10 ** Math.floor(Math.log10(value))
-  return [1, 2, 5, 10].map((step) => step * power).find((bound) => bound >= value)
+  const round = [1, 2, 3, 5, 10, 15, 20, 25, 30, 40, 50, 75].find((bound) => bound >= value)
+  return round ?? 10 * roundUp(value / 10)
 }

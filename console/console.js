@@ -2,33 +2,44 @@
 
 import {HOME, session} from './api.js'
 import {clusterView} from './cluster.js'
-import {field, h, set, write} from './dom.js'
+import {h, set, write} from './dom.js'
 import {watch} from './feed.js'
+import {field, form, input} from './form.js'
+import {showHealth, unreachable} from './health.js'
 import {loadView} from './load.js'
+import {heading, prose} from './parts.js'
 import {Series} from './series.js'
 import {streamsView} from './streams.js'
 import {topicView} from './topic.js'
 import {topicsView} from './topics.js'
 
-const [main, state, notice, theme] = ['main', 'state', 'notice', 'theme'].map((id) => document.getElementById(id))
+/** @typedef {{title: string, content: Node[], update?: (sample: object, series: Series) => void, close?: () => void}} View */
+
+const [main, state, source, notice] = ['main', 'state', 'source', 'notice'].map((id) => document.getElementById(id))
 /** Views by the first part of the address's hash. */
-const VIEWS = {topics: topicsView, streams: streamsView, load: loadView}
+const VIEWS = new Map([['topics', topicsView], ['streams', streamsView], ['load', loadView]])
 const series = new Series()
 let sample
+/** @type {View} */
 let view
+/** @type {{since: number, reason?: string} | undefined} While no node can be reached. */
+let away
+/** @type {Error | undefined} While the node wants another token. */
+let refusal
 
 function route() {
-  const [, page = '', ...rest] = location.hash.split('/')
-  const name = decoded(rest.join('/'))
+  const [, first, ...rest] = location.hash.split('/')
+  const page = VIEWS.has(first) ? first : ''
+  const name = page === 'topics' && decoded(rest.join('/'))
   view?.close?.()
-  view = page === 'topics' && name ? topicView(name) : (VIEWS[page] ?? clusterView)()
-  document.title = `${view.title} · repl`
-  for (const link of document.querySelectorAll('nav a')) {
-    const isHere = link.hash.split('/')[1] === page
-    set(link, {'aria-current': isHere && (name ? 'true' : 'page')})
+  document.querySelector('dialog')?.close()
+  view = refusal ? signInView() : name ? topicView(name) : (VIEWS.get(page) ?? clusterView)()
+  for (const link of document.querySelectorAll('.top nav a')) {
+    set(link, {'aria-current': link.hash === `#/${page}` && (name ? 'true' : 'page')})
   }
-  main.replaceChildren(view.element)
-  if (sample) view.update(sample, series)
+  set(document.body, {'data-view': page || 'cluster'})
+  main.replaceChildren(...view.content)
+  draw()
 }
 
 function decoded(text) {
@@ -39,78 +50,72 @@ function decoded(text) {
   }
 }
 
+function draw() {
+  const cluster = sample?.cluster
+  if (away) showHealth(unreachable(cluster?.nodes ?? [], away.since, away.reason), view.title, Date.now())
+  else showHealth(cluster?.health, view.title, sample?.now)
+  const node = !away && cluster?.node
+  set(main, {class: away && 'stale'})
+  write(source, node && `Node ${node}`)
+  set(notice, {hidden: !node || session.url === HOME})
+  write(notice, !notice.hidden && `Lost the connection to the node that served this page. Now connected to node ${node}.`)
+  // The manual of a node that answers.
+  set(document.querySelector('.top nav a:last-child'), {href: `${session.url}/docs`})
+  if (sample) view.update(sample, series)
+}
+
 function run() {
+  refusal = undefined
   write(state, 'Connecting…')
+  route()
   watch({
-    sample(newest) {
+    async sample(newest, isFirst) {
       sample = newest
-      series.add(sample)
-      view.update(sample, series)
-      const elsewhere = session.url !== HOME
-      tell('live', `Node ${sample.cluster.node}`)
-      set(notice, {hidden: !elsewhere})
-      write(notice, elsewhere ? `Lost the connection to the node that served this page. Now connected to node ${sample.cluster.node}.` : '')
+      away = undefined
+      series.add(sample, isFirst)
+      draw()
+      if (await series.complete()) draw()
     },
-    away() {
-      tell('away', 'Disconnected')
-      set(notice, {hidden: false})
-      notice.replaceChildren('No node can be reached. This page reconnects by itself. ', ...otherNodes())
+    away(reason) {
+      away = {since: away?.since ?? Date.now(), reason}
+      draw()
     },
-    locked(refusal) {
-      tell('away', 'Token required')
-      askForToken(refusal)
+    locked(error) {
+      refusal = error
+      sample = away = undefined
+      write(state, 'Token required')
+      route()
+      main.querySelector('input').focus()
     },
   })
 }
 
-function tell(is, text) {
-  set(state, {class: is})
-  write(state, text)
-}
-
-/** Links to the consoles of the other nodes. The page may not be allowed to reach them, but its user is. */
-function otherNodes() {
-  const others = (sample?.cluster.nodes ?? []).filter(({clientUrl}) => clientUrl !== HOME)
-  return others.flatMap(({id, clientUrl}) => [h('a', {href: `${clientUrl}/console`}, `Node ${id}`), ' '])
-}
-
-function askForToken(refusal) {
-  view?.close?.()
-  const token = h('input', {type: 'password', autocomplete: 'off', spellcheck: 'false', required: true})
-  const form = h('form', {class: 'stack', onsubmit: (event) => {
-    event.preventDefault()
+/** @returns {View} */
+function signInView() {
+  const token = input({type: 'password', required: true})
+  const content = [
+    heading('Sign in'),
+    h('p', {class: 'summary'}, ...prose('This node requires a token with the `admin` right, as `repl token create --admin` makes one. Other rights allow you to read, publish and manage topics.')),
+    h('p', {class: 'said critical', role: 'alert'}, ...prose(session.token ? refusal.message : '')),
+    field('Token', token, 'Kept in this tab, and only sent to this node.'),
+  ]
+  const signIn = () => {
+    // Anything else can't be sent in a header, which would look like an outage.
+    if (!/^[!-~]+$/.test(token.value.trim())) throw new Error('This is not a token. Was all of it copied, and nothing else?')
     session.token = token.value.trim()
-    route()
     run()
-  }}, field('Token', token, 'Kept in this tab, and only sent to this node.'), h('button', {}, 'Sign in'))
-  main.replaceChildren(h('div', {class: 'view narrow panel'},
-    h('h1', {tabindex: '-1'}, 'Sign in'),
-    h('p', {}, 'This node requires a token. The console needs one with the “admin” right; other rights allow you to read, publish and manage topics.'),
-    h('p', {class: 'said', role: 'alert'}, session.token ? refusal.message : ''), form))
-  token.focus()
+  }
+  return {title: 'Sign in', content: [h('div', {class: 'panel narrow'}, form(content, [h('button', {class: 'primary'}, 'Sign in')], signIn))]}
 }
 
-/** Follows the system's theme unless the user has chosen one. */
-function showTheme() {
-  const dark = matchMedia('(prefers-color-scheme: dark)').matches
-  const chosen = localStorage.getItem('repl.theme') ?? undefined
-  set(document.documentElement, {'data-theme': chosen})
-  const isDark = chosen ? chosen === 'dark' : dark
-  write(theme, isDark ? 'Light' : 'Dark')
-  set(theme, {'aria-label': isDark ? 'Switch to light colours' : 'Switch to dark colours'})
-  return isDark
-}
-
-theme.addEventListener('click', () => {
-  localStorage.setItem('repl.theme', showTheme() ? 'light' : 'dark')
-  showTheme()
+// Following the link would change the hash, and so the view.
+document.querySelector('.skip').addEventListener('click', (event) => {
+  event.preventDefault()
+  main.focus()
 })
-matchMedia('(prefers-color-scheme: dark)').addEventListener('change', showTheme)
-showTheme()
-
 addEventListener('hashchange', () => {
   route()
-  main.querySelector('h1')?.focus()
+  main.querySelector('h1').focus({preventScroll: true})
+  scrollTo(0, 0)
 })
-route()
 run()

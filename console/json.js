@@ -40,6 +40,6 @@ export function indented(json) {
 }
 
 /** Strings, punctuation, and literals such as numbers. */
-function tokens(json) {
+export function tokens(json) {
   return json.matchAll(/"(?:[^"\\]|\\.)*"|[{}[\],:]|[^\s{}[\],:"]+/g)
 }

@@ -1,42 +1,45 @@
-// Throughput, latency and connections over the last minutes.
+// Throughput, latency and connections of the whole cluster over the last hour, and each node's part in them.
 
-import {chart} from './chart.js'
-import {count, duration, h, rate, write} from './dom.js'
+import {chart, timeRange} from './chart.js'
+import {h} from './dom.js'
+import {bytes, count, duration, rate} from './format.js'
+import {heading, panel} from './parts.js'
+import {table} from './table.js'
 
-/** Counters of a node, with their meaning. */
-const COUNTS = [
-  ['Open streams', 'streams', 'Subscribers connected to this node.'],
-  ['Client connections', 'connections', 'Streams and all other connections of clients.'],
-  ['Fell behind', 'behind', 'Times that a stream was too slow for the messages in memory and continued from history, since the node started. No message is lost.'],
-  ['Cut off', 'stalled', 'Connections closed because the client read nothing for 25 seconds, since the node started.'],
+/** Title, format, and for each line its field, colour and name. */
+const CHARTS = [
+  ['Stored per second', rate, ['messages', 'accent', 'Messages']],
+  ['Delivered per second', rate, ['deliveries', 'teal', 'Messages']],
+  ['Publish latency', duration, ['medianMicros', 'violet', 'Median'], ['p99Micros', 'teal', 'p99']],
+  ['Disk latency', duration, ['fsyncMicros', 'violet', 'Mean fsync']],
+  ['Clients', count, ['streams', 'teal', 'Streams'], ['connections', 'accent', 'Connections']],
+  ['Slow streams per second', rate, ['behind', 'teal', 'Fell behind'], ['stalled', 'violet', 'Cut off']],
 ]
 
+const FIGURES = [
+  ['Publishes / s', 'publishes', rate], ['Median', 'medianMicros', duration], ['p99', 'p99Micros', duration],
+  ['Fsync', 'fsyncMicros', duration], ['Deliveries / s', 'deliveries', rate], ['Sent / s', 'deliveredBytes', bytes],
+]
+
+/** @returns {import('./console.js').View} */
 export function loadView() {
-  const charts = [
-    chart('Messages per second', [{of: 'messages'}], rate),
-    chart('Deliveries per second', [{of: 'deliveries'}], rate),
-    chart('Publish latency', [{of: 'median', name: 'median'}, {of: 'slowest', name: '99 %'}], duration),
-    chart('Fsync', [{of: 'fsync', name: 'mean'}], duration),
-    chart('Streams', [{of: 'streams'}], count),
-    chart('Connections', [{of: 'connections'}], count),
-  ]
-  const rows = COUNTS.map(([name, of, meaning]) => ({of, value: h('td', {}), name, meaning}))
-  const summary = h('p', {class: 'summary'})
-  const element = h('div', {class: 'view'},
-    h('h1', {tabindex: '-1'}, 'Load'), summary,
-    h('div', {class: 'charts'}, ...charts.map(({element}) => element)),
-    h('div', {class: 'panel'},
-      h('h2', {}, 'Streams and connections'),
-      h('table', {class: 'facts'}, h('tbody', {}, ...rows.map(({name, value, meaning}) =>
-        h('tr', {}, h('th', {scope: 'row'}, name), value, h('td', {class: 'hint'}, meaning)))))))
+  const charts = CHARTS.map(([title, format, ...lines]) => chart(title, lines.map(([of, colour, name]) => ({of, colour, name})), format))
+  const range = timeRange(charts)
+  const nodes = table('Load by node', [
+    {name: 'Node', cell: ({id}) => `Node ${id}`},
+    ...FIGURES.map(([name, of, format]) => ({name, kind: 'number', cell: (load) => format(load[of])})),
+  ], ({id}) => id)
 
   return {
-    element,
     title: 'Load',
-    update({cluster, node}, series) {
-      write(summary, `Node ${cluster.node}, since this page was opened. Messages are counted for the whole cluster.`)
-      for (const {update} of charts) update(series.points)
-      for (const {of, value} of rows) write(value, count(node[of]))
+    content: [
+      heading('Load', h('p', {class: 'summary'}, 'The whole cluster. Times of trouble are shaded.'), range.element),
+      h('div', {class: 'halves'}, ...charts.map(({element}) => element)),
+      panel('By node', '', nodes.element),
+    ],
+    update({cluster, load, nodeLoads}, series) {
+      range.update(series, load)
+      nodes.show(cluster.nodes.map(({id}) => ({id, ...nodeLoads[id]})))
     },
   }
 }

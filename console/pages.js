@@ -1,6 +1,6 @@
 // A long list, loaded page by page.
 
-import {ask} from './api.js'
+import {Refused, ask} from './api.js'
 import {h, set, write} from './dom.js'
 
 /**
@@ -16,12 +16,13 @@ export function pages(label, limit, question, show) {
   /** Number of the latest request. Responses to earlier ones are ignored. */
   let asked = 0
   let isWaiting = false
+  const said = h('p', {class: 'said critical', role: 'status'})
   const at = h('span', {role: 'status'})
   const [back, onward] = [['Previous', () => starts.slice(0, -1)], ['Next', () => [...starts, next]]].map(([name, there]) =>
-    h('button', {type: 'button', class: 'quiet', onclick: ({currentTarget}) => {
+    h('button', {type: 'button', onclick: ({currentTarget}) => {
       if (currentTarget.getAttribute('aria-disabled') !== 'true') turn(there())
     }}, name))
-  const element = h('div', {class: 'bar pages', role: 'group', 'aria-label': `Pages of ${label}`, hidden: true}, back, onward, at)
+  const element = h('div', {class: 'bar', role: 'group', 'aria-label': `Pages of ${label}`, hidden: true}, back, onward, at)
 
   function turn(there) {
     starts = there
@@ -36,10 +37,11 @@ export function pages(label, limit, question, show) {
     const [path, query] = question()
     const after = starts.at(-1)
     const all = new URLSearchParams({...query, limit, ...(after !== undefined && {after})})
-    const answer = await ask('GET', `${path}?${all}`).catch(() => undefined)
+    const answer = await ask('GET', `${path}?${all}`).catch((error) => error)
     if (mine !== asked) return
     isWaiting = false
-    if (!answer) return
+    write(said, answer instanceof Refused && answer.message)
+    if (answer instanceof Error) return
     next = answer.next
     const [isFirst, isLast] = [starts.length === 1, next === undefined]
     // Not `disabled`, so that keyboard focus stays on the button.
@@ -51,7 +53,7 @@ export function pages(label, limit, question, show) {
   }
 
   return {
-    element,
+    element: h('div', {class: 'pages'}, element, said),
     /** Reloads the page, unless a request is pending. */
     refresh: () => isWaiting || load(),
     /** Loads the first page. */
@@ -60,6 +62,7 @@ export function pages(label, limit, question, show) {
       asked++
       isWaiting = false
       set(element, {hidden: true})
+      write(said)
     },
   }
 }

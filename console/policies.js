@@ -1,65 +1,85 @@
 // Policies: what new topics are set to, by pattern.
 
 import {ask} from './api.js'
-import {field, h, plural, span, write} from './dom.js'
+import {h, write} from './dom.js'
+import {dialog, field, input} from './form.js'
+import {button, panel} from './parts.js'
+import {described, settingsFields, settingsList} from './settings.js'
+import {table} from './table.js'
 
-const DAY_SECONDS = 86_400
+/** @typedef {import('./settings.js').Settings & {pattern: string}} Policy */
 
-/** A list of the policies, and a form to set one. Loaded when it is opened. */
+/** All policies. */
 export function policiesPanel() {
-  const number = () => h('input', {type: 'number', min: '0', inputmode: 'numeric'})
-  const pattern = h('input', {required: true, autocomplete: 'off', spellcheck: 'false', placeholder: 'orders:*'})
-  const [length, days] = [number(), number()]
-  const creates = h('input', {type: 'checkbox'})
-  const said = h('p', {role: 'status', class: 'said'})
-  const list = h('ul', {class: 'plain'})
-  const form = h('form', {onsubmit: save},
-    field('Pattern', pattern), field('History length', length), field('Days without a publish', days, 'Then a topic is deleted.'),
-    field('Created by a publish', creates), h('button', {}, 'Set'), said)
-
-  /** Shows the result of a request, and the policies after it. */
-  async function send(...request) {
-    try {
-      if (request.length > 0) await ask(...request)
-      const {policies} = await ask('GET', '/policies')
-      list.replaceChildren(...policies.map(rowOf))
-      write(said, '')
-    } catch (error) {
-      write(said, error.message)
-    }
-  }
-
-  function save(event) {
-    event.preventDefault()
-    const body = {
-      ...(length.value && {retention: {maxMessages: Number(length.value)}}),
-      ...(Number(days.value) && {expireAfterSeconds: Number(days.value) * DAY_SECONDS}),
-      ...(creates.checked && {autoCreate: true}),
-    }
-    send('PUT', policyPath(pattern.value), {body: JSON.stringify(body)})
-  }
-
-  function rowOf(policy) {
-    return h('li', {class: 'bar'}, h('code', {}, policy.pattern), textOf(policy),
-      h('button', {type: 'button', class: 'quiet end', 'aria-label': `Delete the policy for ${policy.pattern}`,
-        onclick: () => send('DELETE', policyPath(policy.pattern))}, 'Delete'))
-  }
-
-  return h('details', {class: 'panel', ontoggle: ({target}) => target.open && send()}, h('summary', {}, 'Policies'),
-    h('p', {class: 'hint'}, 'What topics start with whose names match a pattern. Only the most specific pattern applies.'), list, form)
+  let policies = []
+  const list = table('Policies', [
+    {name: 'Pattern', kind: 'long', cell: ({pattern}) => h('code', {}, pattern)},
+    {name: 'Settings', kind: 'long', cell: (policy) =>
+      h('p', {class: 'chips'}, ...described(policy).map(([label, text]) => h('span', {}, `${label}: `, h('strong', {}, text))))},
+    {name: 'Actions', kind: 'actions', cell: ({pattern}) => [
+      button('Edit…', () => edit(policies.find((each) => each.pattern === pattern), refresh), {'aria-label': `Edit the policy for ${pattern}`}),
+      button('Delete…', () => remove(pattern, refresh), {'aria-label': `Delete the policy for ${pattern}`}),
+    ]},
+  ], ({pattern}) => pattern)
+  const refresh = loader((all) => {
+    policies = all
+    list.show(all, 'No policies yet. New topics start as the nodes are configured.')
+  })
+  const top = h('header', {},
+    h('p', {class: 'summary'}, 'A new topic starts with the settings of the most specific pattern that matches its name.'),
+    button('New policy…', () => edit(undefined, refresh)))
+  return {element: h('div', {class: 'panel'}, top, list.element), refresh}
 }
 
-function policyPath(pattern) {
+/** The policy for one topic. @param {string} name */
+export function policyPanel(name) {
+  let policy
+  const content = h('div')
+  const change = button('', () => edit(policy, refresh, name.replace(/:[^:]*$/, ':*')), {hidden: true})
+  const refresh = loader((all) => {
+    policy = policyOf(name, all)
+    change.hidden = false
+    write(change, policy ? 'Edit policy…' : 'New policy…')
+    if (!policy) return write(content, h('p', {class: 'empty'}, 'No policy matches this name.'))
+    write(content, h('p', {class: 'note'}, 'New topics that match ', h('code', {}, policy.pattern), ' start with:'), settingsList(policy))
+  })
+  return {element: panel('Policy', change, content), refresh}
+}
+
+/** Of the patterns that match, the first level that differs decides: text before `*` before `**`. */
+function policyOf(name, policies) {
+  const levels = name.split(':')
+  const matches = ({pattern}) => {
+    const wanted = pattern.split(':')
+    const fits = wanted.at(-1) === '**' ? levels.length >= wanted.length : levels.length === wanted.length
+    return fits && wanted.every((level, n) => level[0] === '*' || level === levels[n])
+  }
+  const rank = ({pattern}) => pattern.split(':').map((level) => (level[0] === '*' ? level.length : 0)).join('')
+  return policies.filter(matches).sort((one, other) => rank(one).localeCompare(rank(other)))[0]
+}
+
+/** If a request fails, the last answer stays until the next one. @param {(policies: Policy[]) => void} show */
+function loader(show) {
+  return () => ask('GET', '/policies').then(({policies}) => show(policies), () => {})
+}
+
+function edit(policy, done, suggested) {
+  const pattern = input({required: true, placeholder: 'orders:*', value: policy?.pattern ?? suggested, readonly: Boolean(policy)})
+  const settings = settingsFields('policy', policy)
+  dialog({
+    title: policy ? 'Edit policy' : 'New policy',
+    text: 'It applies to topics that are created from now on. Existing ones stay as they are.',
+    fields: [field('Pattern', pattern, '* matches one level of a name, a final ** all the rest.'), settings.element],
+    verb: 'Save',
+    action: () => ask('PUT', pathOf(pattern.value), {body: JSON.stringify(settings.read())}).then(done),
+  })
+}
+
+function remove(pattern, done) {
+  const action = () => ask('DELETE', pathOf(pattern)).then(done)
+  dialog({title: `Delete the policy for ${pattern}?`, text: 'Existing topics stay as they are.', verb: 'Delete', isDanger: true, action})
+}
+
+function pathOf(pattern) {
   return `/policies/${encodeURIComponent(pattern)}`
-}
-
-function textOf({retention: {maxMessages, maxAgeSeconds}, presence, autoCreate, expireAfterSeconds}) {
-  const parts = [
-    maxMessages !== undefined && plural(maxMessages, 'message'),
-    maxAgeSeconds !== undefined && `for ${span(maxAgeSeconds)}`,
-    presence !== undefined && (presence ? 'with presence' : 'without presence'),
-    autoCreate !== undefined && (autoCreate ? 'created by a publish' : 'not created by a publish'),
-    expireAfterSeconds && `deleted after ${span(expireAfterSeconds)} without a publish`,
-  ]
-  return parts.filter(Boolean).join(', ') || 'as the nodes are configured'
 }

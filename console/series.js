@@ -1,41 +1,47 @@
-// Rates of the last minutes, computed from the counters of successive samples.
+// The last hour of the cluster, as the nodes keep it, and the rates of topics.
 
-/** Five minutes. */
-const POINTS_MAX = 300
+import {ask} from './api.js'
+
+export const HOUR_MS = 3_600_000
+
+/** As many as a node keeps. */
+const EVENTS_MAX = 200
 
 export class Series {
-  /** Oldest first. Unknown values are undefined. */
+  /** @type {{at: number, status: string}[]} With the load at that time. Oldest first. */
   points = []
-  /** Messages per second, by topic. */
+  /** @type {{id: number, at: number, status: string, text: string}[]} Oldest first. */
+  events = []
+  intervalMs = 0
+  /** @type {Map<string, number>} Messages per second, by topic. */
   topics = new Map()
   #last
+  #hasHour = false
 
-  add(sample) {
-    const last = this.#last
+  /** @param {object} sample @param {boolean} isFirst Of its connection: perhaps from another node, or after a restart. */
+  add(sample, isFirst) {
+    if (isFirst) this.#hasHour = false
+    this.topics = isFirst ? new Map() : rates(this.#last.topics, sample.topics, (sample.timeMs - this.#last.timeMs) / 1000)
     this.#last = sample
-    const {node, topics, cluster} = sample
-    const seconds = last && follows(sample, last) ? (sample.timeMs - last.timeMs) / 1000 : undefined
-    const rise = (counter) => seconds && (counter(sample) - counter(last)) / seconds
-    const took = seconds && difference(node.publishes, last.node.publishes)
-    const fsyncs = seconds && node.fsyncs - last.node.fsyncs
-    this.points.push({
-      at: Date.now(),
-      messages: rise(({node}) => node.position),
-      deliveries: rise(({node}) => node.deliveries),
-      publishes: rise(({node}) => node.publishes.reduce((sum, [, count]) => sum + count, 0)),
-      median: took && quantile(took, 0.5),
-      slowest: took && quantile(took, 0.99),
-      fsync: fsyncs ? (node.fsyncMicros - last.node.fsyncMicros) / fsyncs : undefined,
-      streams: node.streams,
-      connections: node.connections,
-      node: cluster.node,
-    })
-    if (this.points.length > POINTS_MAX) this.points.shift()
-    this.topics = rates(seconds ? last.topics : [], topics, seconds)
+    this.#merge(sample.history)
   }
 
-  get newest() {
-    return this.points.at(-1) ?? {}
+  /** Loads the hour once per connection, since samples only have its last seconds. Returns whether it did. */
+  async complete() {
+    if (this.#hasHour) return false
+    this.#hasHour = true
+    try {
+      this.#merge(await ask('GET', '/console/history'))
+    } catch {
+      this.#hasHour = false
+    }
+    return this.#hasHour
+  }
+
+  #merge({intervalMs, points, events}) {
+    this.intervalMs = intervalMs
+    this.points = continued(this.points, points).slice(-HOUR_MS / intervalMs)
+    this.events = continued(this.events, events).slice(-EVENTS_MAX)
   }
 }
 
@@ -44,24 +50,11 @@ export function rates(then, now, seconds) {
   const before = new Map(then.map(({name, nextSeq}) => [name, nextSeq]))
   return new Map(now.flatMap(({name, nextSeq}) => {
     const risen = nextSeq - before.get(name)
-    return risen >= 0 ? [[name, risen / seconds]] : []
+    return risen >= 0 && seconds > 0 ? [[name, risen / seconds]] : []
   }))
 }
 
-/** Whether two samples are from the same node, with no restart in between. */
-function follows(sample, last) {
-  return sample.cluster.node === last.cluster.node && sample.timeMs > last.timeMs
-    && sample.node.position >= last.node.position && sample.node.deliveries >= last.node.deliveries
-}
-
-/** The counts between two histograms. */
-function difference(now, then) {
-  const before = new Map(then)
-  return now.map(([end, count]) => [end, count - (before.get(end) ?? 0)]).filter(([, count]) => count > 0)
-}
-
-/** A quantile of a histogram; undefined if it is empty. */
-function quantile(counts, share) {
-  let left = Math.ceil(counts.reduce((sum, [, count]) => sum + count, 0) * share)
-  return counts.find(([, count]) => (left -= count) <= 0)?.[0]
+/** What a node says replaces what the page knew of that time. Earlier items stay: the node may have restarted. */
+function continued(known, told) {
+  return told.length > 0 ? [...known.filter(({at}) => at < told[0].at), ...told] : known
 }

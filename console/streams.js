@@ -1,77 +1,72 @@
-// The open streams of the node that serves the page.
+// The open streams of the node that feeds the page.
 
-import {Rows, age, bytes, count, h, plural, set, write} from './dom.js'
+import {session} from './api.js'
+import {Rows, h, set, write} from './dom.js'
+import {age, bytes, count, plural} from './format.js'
 import {pages} from './pages.js'
+import {badge, choice, heading, topicHref} from './parts.js'
+import {revokeButton} from './revoke.js'
+import {table} from './table.js'
 
 const PAGE = 50
 
-const COLUMNS = ['Stream', 'State', 'Subscriber', 'Topics', 'Open for', 'Sent', 'Behind']
-
 const PHASES = {waiting: 'waiting for this node', history: 'reading history', 'catching-up': 'catching up', live: 'live'}
 
+/** @returns {import('./console.js').View} */
 export function streamsView() {
   let node
-  let isSlowOnly = false
+  let now
+  let slow = false
   const summary = h('p', {class: 'summary'})
-  const only = h('button', {type: 'button', 'aria-pressed': 'false', onclick: toggle}, 'Slow only')
-  const none = h('p', {class: 'hint', hidden: true})
-  const table = streamTable()
-  const list = pages('streams', PAGE, () => ['/streams', {slow: isSlowOnly}], ({streams}) => {
-    table.show(streams)
-    set(none, {hidden: streams.length > 0})
-    write(none, isSlowOnly ? 'No stream is slow.' : 'No streams are open on this node.')
+  const nodes = h('nav', {class: 'tabs', 'aria-label': 'Nodes'})
+  const links = new Rows(nodes, () => ({element: h('a')}), ({element}, {id, clientUrl, streams}) => {
+    set(element, {href: `${id === node ? '' : `${clientUrl}/console`}#/streams`, 'aria-current': id === node && 'page'})
+    write(element, `Node ${id} `, badge(count(streams)))
   })
-  const element = h('div', {class: 'view'},
-    h('h1', {tabindex: '-1'}, 'Streams'), summary,
-    h('div', {class: 'bar'}, only),
-    h('div', {class: 'panel scroll', tabindex: '0', role: 'region', 'aria-label': 'Streams'}, table.element, none), list.element)
-
-  function toggle() {
-    isSlowOnly = !isSlowOnly
-    set(only, {'aria-pressed': String(isSlowOnly)})
+  const streams = table('Streams', [
+    {name: 'Subscriber', kind: 'long', cell: ({id, user, address = ''}) => [user ?? 'Anonymous', h('small', {}, `#${id} · ${address}`)]},
+    {name: 'State', cell: stateOf},
+    {name: 'Topics', kind: 'long', cell: topicsOf},
+    {name: 'Open for', kind: 'number', cell: ({since}) => age((now - Date.parse(since)) / 1000)},
+    {name: 'Sent', kind: 'number', cell: (stream) => bytes(stream.bytes)},
+    {name: 'Behind', kind: 'number', cell: ({behind}) => behind && plural(behind, 'message')},
+    {name: 'Actions', kind: 'actions', cell: ({user}) => user && revokeButton(user)},
+  ], ({id}) => id)
+  const list = pages('streams', PAGE, () => ['/streams', {slow}], (page) =>
+    streams.show(page.streams, slow ? 'No stream is slow.' : 'No streams are open on this node.'))
+  const filter = choice('Filter', {All: false, 'Slow only': true}, slow, (chosen) => {
+    slow = chosen
     list.restart()
-  }
+  })
 
   return {
-    element,
     title: 'Streams',
-    update({cluster, node: {streams}}) {
-      write(summary, `${plural(streams, 'stream')} on node ${cluster.node}. A slow stream lags behind because its client reads too slowly. It doesn't affect others.`)
+    content: [
+      heading('Streams', summary, filter, revokeButton()), nodes,
+      h('div', {class: 'panel'}, streams.element, list.element),
+      h('small', {}, 'A slow stream delays no other. ', !session.token && "Where nodes ask for tokens, you can end a user's streams here by revoking them."),
+    ],
+    update(sample) {
+      const {cluster, load, nodeLoads} = sample
+      now = sample.now
+      write(summary, `${plural(load.streams, 'stream')} in the cluster`)
       if (node === cluster.node) list.refresh()
       else list.restart()
       node = cluster.node
+      links.show(cluster.nodes.map((each) => ({...each, ...nodeLoads[each.id]})), ({id}) => id)
     },
   }
 }
 
-function streamTable() {
-  const body = h('tbody', {})
-  const element = h('table', {class: 'cards'},
-    h('caption', {class: 'unseen'}, 'Streams'),
-    h('thead', {}, h('tr', {}, ...COLUMNS.map((name) => h('th', {scope: 'col'}, name)))), body)
-  const rows = new Rows(body, (id) => {
-    const cells = COLUMNS.slice(1).map((label) => h('td', {'data-label': label}))
-    return {element: h('tr', {}, h('th', {scope: 'row'}, `${id}`), ...cells), cells}
-  }, ({element, cells}, stream) => {
-    const {user, address, since, bytes: sent, behind, slow} = stream
-    const reader = [user, address].filter(Boolean).join(' at ') || '–'
-    const seconds = (Date.now() - Date.parse(since)) / 1000
-    const texts = [stateOf(stream), reader, topicsOf(stream), age(seconds), bytes(sent), behind ? plural(behind, 'message') : '–']
-    texts.forEach((text, column) => write(cells[column], text))
-    set(element, {class: slow && 'slow', 'data-stream': stream.id})
-  })
-  return {element, show: (streams) => rows.show(streams, ({id}) => id)}
-}
-
-/** In words and with a symbol, so as not to rely on colour. */
 function stateOf({phase, slow, blockedMs}) {
-  if (!slow) return PHASES[phase]
-  return `▲ slow: ${blockedMs >= 1000 ? `nothing read for ${age(blockedMs / 1000)}` : PHASES[phase]}`
+  if (!slow) return badge(PHASES[phase], phase === 'live' ? 'ok' : '')
+  return [badge('slow', 'warning'), h('small', {}, blockedMs >= 1000 ? `nothing read for ${age(blockedMs / 1000)}` : PHASES[phase])]
 }
 
 function topicsOf({topics, match, more, watched}) {
-  const parts = [...topics, ...match]
-  if (more > 0) parts.push(`${count(more)} more`)
-  if (watched > 0) parts.push(`presence of ${count(watched)}`)
-  return parts.join(', ')
+  const parts = [
+    ...topics.map((name) => h('a', {href: topicHref(name)}, name)), ...match,
+    more && `${count(more)} more`, watched && `presence of ${count(watched)}`,
+  ]
+  return h('p', {class: 'chips'}, ...parts.map((part) => part && h('span', {}, part)))
 }

@@ -1,21 +1,23 @@
 // The live messages of a topic: a stream that resumes after every break.
 
-import {Refused, events, session, topicPath} from './api.js'
+import {Refused, events, session} from './api.js'
 
 const PAUSE_MS = 1_000
 
 /**
  * Follows a topic until the signal aborts.
  *
- * @param {string} start The query that sets the start.
+ * @param {{after: string} | {tail: number}} start
  * @param {{event: Function, state: Function}} handlers Called with each event, and with the state of the stream as
- * text.
+ * a word, and the reason of a refusal.
  */
 export async function follow(name, start, signal, handlers) {
+  // As a pattern where possible: a stream that names a topic would make the operator one of its members.
+  const query = new URLSearchParams({[name.includes('*') ? 'topic' : 'match']: name, ...start})
   let lastEventId
   while (!signal.aborted) {
     try {
-      for await (const event of events(`${session.url}${topicPath(name)}/sse?${start}`, {signal, lastEventId})) {
+      for await (const event of events(`${session.url}/sse?${query}`, {signal, lastEventId})) {
         if (signal.aborted) return
         lastEventId = event.id ?? lastEventId
         if (event.event === 'repl.ready') handlers.state('live')
@@ -23,9 +25,10 @@ export async function follow(name, start, signal, handlers) {
       }
     } catch (error) {
       if (signal.aborted) return
-      if (error instanceof Refused && error.status < 500) return handlers.state(error.message)
+      if (error instanceof Refused && error.status < 500) return handlers.state('refused', error.message)
     }
-    handlers.state('disconnected, reconnecting')
+    if (signal.aborted) return
+    handlers.state('reconnecting')
     await new Promise((resolve) => setTimeout(resolve, PAUSE_MS))
   }
 }

@@ -1,10 +1,15 @@
 // The list of topics, and a form to create one.
 
 import {ask} from './api.js'
-import {Rows, bytes, count, field, h, plural, rate, set, span, write} from './dom.js'
+import {h, write} from './dom.js'
+import {dialog, field, input} from './form.js'
+import {bytes, count, plural, rate} from './format.js'
 import {pages} from './pages.js'
+import {badge, button, heading, meter, tabs, topicHref} from './parts.js'
 import {policiesPanel} from './policies.js'
 import {rates} from './series.js'
+import {retentionText, settingsFields} from './settings.js'
+import {table} from './table.js'
 
 /** Topics per page, if there are more than a sample contains. */
 const PAGE = 100
@@ -12,27 +17,22 @@ const PAGE = 100
 /** Wait for further typing before a search. */
 const PAUSE_MS = 200
 
-/** Name, whether it is a number, and the sort order. */
+const figure = (name, of, format) =>
+  ({name, kind: 'number', cell: (topic) => format(topic[of], topic), order: (one, other) => (other[of] ?? 0) - (one[of] ?? 0)})
+
+/** @type {import('./table.js').Column[]} */
 const COLUMNS = [
-  ['Topic', false, (one, other) => (one.name < other.name ? -1 : 1)],
-  ['Messages per second', true, (one, other) => (other.rate ?? 0) - (one.rate ?? 0)],
-  ['Kept', true, (one, other) => other.messages - one.messages],
-  ['Size', true, (one, other) => other.bytes - one.bytes],
-  ['Streams here', true, (one, other) => other.subscribers - one.subscribers],
-  ['Retention', false],
+  {name: 'Topic', kind: 'long', order: (one, other) => (one.name < other.name ? -1 : 1), cell: ({name, presence, ended}) =>
+    [h('a', {href: topicHref(name)}, name), presence && badge('presence'), ended && badge('ended')]},
+  figure('Messages / s', 'rate', (value, {share}) => [rate(value), meter(share)]),
+  figure('Kept', 'messages', count),
+  figure('Size', 'bytes', bytes),
+  figure('Streams here', 'subscribers', count),
+  {name: 'Retention', kind: 'long', cell: ({retention}) => h('small', {}, retentionText(retention))},
 ]
 
-export function topicHref(name) {
-  return `#/topics/${encodeURIComponent(name)}`
-}
-
-export function retentionText({maxMessages, maxBytes, maxAgeSeconds}) {
-  if (maxMessages === 0) return 'none (live only)'
-  return `${plural(maxMessages, 'message')}, ${bytes(maxBytes)}, ${span(maxAgeSeconds)}`
-}
-
+/** @returns {import('./console.js').View} */
 export function topicsView() {
-  let sortedBy = 0
   /** The filter of the topics shown. Lags behind the input while the user types. */
   let wanted = ''
   let sample
@@ -40,31 +40,18 @@ export function topicsView() {
   let perSecond = new Map()
   let pagedAt
   let timer
-  const filter = h('input', {type: 'search', placeholder: 'orders:', oninput: search, autocomplete: 'off', spellcheck: 'false'})
+  const filter = input({type: 'search', 'aria-label': 'Filter by name', placeholder: 'Filter by name', oninput: search})
   const summary = h('p', {class: 'summary', role: 'status'})
-  const body = h('tbody', {})
-  const heads = COLUMNS.map(([name, isNumber, order], column) => h('th', {scope: 'col', class: isNumber && 'number'},
-    order ? h('button', {type: 'button', onclick: () => sort(column)}, name) : name))
-  const rows = new Rows(body, (name) => {
-    const cells = COLUMNS.slice(1).map(([, isNumber]) => h('td', {class: isNumber && 'number'}))
-    return {element: h('tr', {}, h('th', {scope: 'row'}, h('a', {href: topicHref(name)}, name)), ...cells), cells}
-  }, ({cells}, topic) => {
-    const texts = [rate(topic.rate), count(topic.messages), bytes(topic.bytes), count(topic.subscribers), retentionText(topic.retention)]
-    texts.forEach((text, column) => write(cells[column], text))
-  })
+  const rows = table('Topics', COLUMNS, ({name}) => name)
   const list = pages('topics', PAGE, () => ['/topics', {prefix: wanted}], takePage)
-  const element = h('div', {class: 'view'},
-    h('h1', {tabindex: '-1'}, 'Topics'), summary,
-    h('div', {class: 'bar'}, field('Filter by name', filter)), newTopic(), policiesPanel(),
-    h('div', {class: 'panel scroll', tabindex: '0', role: 'region', 'aria-label': 'Topics'},
-      h('table', {}, h('caption', {class: 'unseen'}, 'Topics'), h('thead', {}, h('tr', {}, ...heads)), body)), list.element)
-  sort(0)
-
-  function sort(column) {
-    sortedBy = column
-    heads.forEach((head, row) => set(head, {'aria-sort': row === column && (COLUMNS[row][1] ? 'descending' : 'ascending')}))
-    draw()
-  }
+  const policies = policiesPanel()
+  const content = [
+    heading('Topics', summary, button('New topic…', () => createTopic(), {class: 'primary'})),
+    ...tabs({
+      'All topics': h('div', {class: 'panel'}, h('header', {}, filter), rows.element, list.element),
+      Policies: policies.element,
+    }, policies.refresh),
+  ]
 
   /** Whether there are more topics than a sample contains. The node then filters them, by prefix. */
   function hasMore() {
@@ -102,43 +89,35 @@ export function topicsView() {
   }
 
   function draw() {
-    const rated = topics.map((topic) => ({...topic, rate: perSecond.get(topic.name)}))
-    rows.show(rated.sort(COLUMNS[sortedBy][2]), ({name}) => name)
+    const busiest = Math.max(...perSecond.values())
+    const rated = topics.map((topic) => ({...topic, rate: perSecond.get(topic.name), share: perSecond.get(topic.name) / busiest}))
+    rows.show(rated, wanted ? 'No topic has such a name.' : 'No topics yet. Create one, and publish to it from here.')
   }
 
   function update(newest, series) {
     sample = newest
+    if (!policies.element.hidden) policies.refresh()
     if (hasMore()) return list.refresh()
     list.hide()
     perSecond = series.topics
     takeSample()
   }
 
-  return {element, title: 'Topics', update, close: () => clearTimeout(timer)}
+  return {title: 'Topics', content, update, close: () => clearTimeout(timer)}
 }
 
-/** A form that creates a topic and opens it. */
-function newTopic() {
-  const name = h('input', {required: true, autocomplete: 'off', spellcheck: 'false'})
-  const bound = () => h('input', {type: 'number', min: '0', inputmode: 'numeric'})
-  const bounds = {maxMessages: bound(), maxBytes: bound(), maxAgeSeconds: bound()}
-  const said = h('p', {role: 'status', class: 'said'})
-  const form = h('form', {onsubmit: create},
-    field('Name', name), field('Messages', bounds.maxMessages, '0: keep none'), field('Bytes', bounds.maxBytes),
-    field('Seconds', bounds.maxAgeSeconds), h('button', {}, 'Create'), said)
-
-  async function create(event) {
-    event.preventDefault()
-    const given = Object.entries(bounds).filter(([, {value}]) => value !== '')
-    const retention = Object.fromEntries(given.map(([bound, {value}]) => [bound, Number(value)]))
-    try {
-      const topic = await ask('POST', '/topics', {body: JSON.stringify({name: name.value, retention})})
+/** Asks for settings, creates a topic, and opens it. @param {string} [suggested] Its name. */
+export function createTopic(suggested) {
+  const name = input({required: true, placeholder: 'orders:1042', value: suggested})
+  const settings = settingsFields('topic')
+  dialog({
+    title: 'New topic',
+    text: 'It keeps its newest messages within all of these limits. Defaults come from its policy, or from the node.',
+    fields: [field('Name', name), settings.element],
+    verb: 'Create',
+    async action() {
+      const topic = await ask('POST', '/topics', {body: JSON.stringify({name: name.value, ...settings.read()})})
       location.hash = topicHref(topic.name)
-    } catch (error) {
-      write(said, error.message)
-    }
-  }
-
-  return h('details', {class: 'panel'}, h('summary', {}, 'New topic'),
-    h('p', {class: 'hint'}, 'The topic keeps its newest messages within all of these limits. Empty fields use the default.'), form)
+    },
+  })
 }

@@ -1,0 +1,72 @@
+// Numbers and times for people.
+
+const whole = new Intl.NumberFormat('en', {maximumFractionDigits: 0})
+const short = new Intl.NumberFormat('en', {notation: 'compact', maximumSignificantDigits: 3})
+
+/** Formats a number for people; a dash if it is unknown. */
+export function count(value) {
+  if (value === undefined) return '–'
+  return value < 100_000 ? whole.format(value) : short.format(value)
+}
+
+/** Formats a rate per second. */
+export function rate(value) {
+  return value !== undefined && value > 0 && value < 10 ? `${Number(value.toFixed(1))}` : count(value)
+}
+
+/** @param {number} [value] */
+export function bytes(value) {
+  if (value === undefined) return '–'
+  const units = ['B', 'KiB', 'MiB', 'GiB', 'TiB']
+  let unit = 0
+  for (; value >= 1024 && unit < units.length - 1; unit++) value /= 1024
+  return `${value < 10 && unit > 0 ? Number(value.toFixed(1)) : Math.round(value)} ${units[unit]}`
+}
+
+/** Formats a duration in microseconds. */
+export function duration(micros) {
+  if (micros === undefined) return '–'
+  if (micros < 1000) return `${Math.round(micros)} µs`
+  if (micros < 1_000_000) return `${rate(micros / 1000)} ms`
+  return `${rate(micros / 1_000_000)} s`
+}
+
+/** @typedef {Record<string, number>} Units Factors by name, the largest first. */
+
+export const SIZE = {GiB: 2 ** 30, GB: 1e9, MiB: 2 ** 20, MB: 1e6, KiB: 1024, kB: 1000, B: 1}
+export const TIME = {d: 86_400, h: 3_600, min: 60, m: 60, s: 1}
+
+/** Formats a setting in the largest unit that is exact. @param {number} value @param {Units} units */
+export function exact(value, units) {
+  const [unit, size] = Object.entries(units).find(([, size]) => size === 1 || (value > 0 && value % size === 0))
+  return `${value / size} ${unit}`
+}
+
+/** Reads a number, with a unit or without. NaN if it is none. @param {string} text @param {Units} [units] */
+export function amount(text, units = {}) {
+  const [, number, unit] = /^(\d+(?:\.\d+)?) *([a-z]*)$/.exec(text.trim().toLowerCase()) ?? []
+  return Math.round(number * (unit ? Object.entries(units).find(([name]) => name.toLowerCase() === unit)?.[1] : 1))
+}
+
+/** Formats an age in seconds, rounded down. */
+export function age(seconds) {
+  const [unit, size] = Object.entries(TIME).find(([, size]) => seconds >= size) ?? ['s', 1]
+  return `${Math.max(0, Math.floor(seconds / size))} ${unit}`
+}
+
+export function plural(value, one, many = `${one}s`) {
+  return `${count(value)} ${value === 1 ? one : many}`
+}
+
+const time = new Intl.DateTimeFormat('en-GB', {timeStyle: 'medium'})
+const day = new Intl.DateTimeFormat('en-GB', {day: 'numeric', month: 'short'})
+
+/** The local time of day: 14:05:09. @param {number} at */
+export function clock(at) {
+  return time.format(at)
+}
+
+/** The same, with the day unless that is today. @param {number} at */
+export function moment(at) {
+  return new Date(at).toDateString() === new Date().toDateString() ? clock(at) : `${day.format(at)} ${clock(at)}`
+}

@@ -1,0 +1,180 @@
+// The messages of a topic: the newest ones live, or those found by text, time or id among all that it keeps.
+
+import {h, set, write} from './dom.js'
+import {input} from './form.js'
+import {count, moment, plural} from './format.js'
+import {indented, members, tokens} from './json.js'
+import {badge, button, panel, prose} from './parts.js'
+import {follow} from './tail.js'
+
+/** Messages to begin with, unless something is searched for. */
+const TAIL = 50
+
+/** Messages on the page. */
+const ROWS_MAX = 200
+
+/** More of a value than fits into a row. */
+const PREVIEW_CHARS = 200
+
+/** Rows are added in batches: drawing is the expensive part. */
+const DRAW_EVERY_MS = 200
+
+const GAPS = {
+  retention: 'Earlier messages have expired.',
+  overrun: 'Messages are missing here: they expired before this page received them.',
+  epoch: 'This id is from another cluster. Messages are shown from the start.',
+  recreated: 'Messages are missing here: they were deleted with their topic.',
+}
+
+/** @param {string} name Of the topic. @param {(json: string) => void} copy Takes a message to publish anew. */
+export function messagesPanel(name, copy) {
+  /**
+   * What is being read. From a given start it goes forward a page at a time; otherwise new rows push out old ones.
+   *
+   * @type {{stop: AbortController, wanted: string, isForward: boolean, waiting: object[], read: number, found: number, next?: string}}
+   */
+  let search
+  let isPaused = false
+  let timer
+  const list = h('ol', {class: 'tail', tabindex: '0', 'aria-label': 'Messages. Arrow keys select one.', onkeydown: step})
+  const [state, amount, said] = [h('span', {role: 'status'}), h('small'), h('p', {class: 'said critical', role: 'status'})]
+  const pause = button('Pause', () => hold(!isPaused))
+  const later = button('Later messages', () => {
+    start(search.wanted, search.next)
+    list.focus()
+  })
+  const box = (label, placeholder) => input({type: 'search', 'aria-label': label, placeholder, oninput: ({target}) => target.value || find()})
+  const [text, from] = [box('Containing', 'Containing text'), box('From', 'From: id, 14:30, 10m')]
+  const finder = h('form', {class: 'bar finder', role: 'search', onsubmit: find}, text, from, h('button', {}, 'Find'), said)
+  find()
+
+  function find(event) {
+    event?.preventDefault()
+    start(text.value.trim().toLowerCase(), startOf(from.value.trim()))
+  }
+
+  function start(wanted, after) {
+    search?.stop.abort()
+    search = {stop: new AbortController(), wanted, isForward: Boolean(after), waiting: [], read: 0, found: 0}
+    list.replaceChildren()
+    tell('reading')
+    hold(false)
+    follow(name, after || wanted ? {after: after || 'earliest'} : {tail: TAIL}, search.stop.signal, {event: take, state: tell})
+  }
+
+  function tell(word, reason = '') {
+    write(state, word && badge(word, {live: 'ok', reconnecting: 'warning', refused: 'critical'}[word]))
+    write(said, ...prose(reason))
+    set(list, {'data-empty': word === 'live' ? 'No messages so far.' : word === 'reconnecting' && "Messages can't be read right now."})
+  }
+
+  function take(event) {
+    timer ??= setTimeout(draw, DRAW_EVERY_MS)
+    if (!noticeOf(event)) {
+      if (event.event?.startsWith('repl.')) return
+      search.read++
+      if (!contains(event.data, search.wanted)) return
+      search.found++
+    }
+    search.waiting.push(event)
+    if (!search.isForward && search.waiting.length > ROWS_MAX) search.waiting.shift()
+    if (search.isForward && search.found === ROWS_MAX) {
+      search.next = event.id
+      search.stop.abort()
+      tell('')
+    }
+  }
+
+  function draw() {
+    clearTimeout(timer)
+    timer = undefined
+    const {wanted, isForward, waiting, read, found, next} = search
+    const rows = isPaused ? [] : waiting.splice(0).map(rowOf)
+    if (isForward) list.append(...rows)
+    else list.prepend(...rows.reverse())
+    while (!isForward && list.childElementCount > ROWS_MAX) list.lastChild.remove()
+    set(later, {hidden: !next || isPaused})
+    write(amount, [
+      wanted ? `${count(found)} of ${plural(read, 'message')}` : plural(read, 'message'),
+      isForward ? 'oldest first' : found > ROWS_MAX ? `the newest ${ROWS_MAX}` : 'newest first',
+      waiting.length && `${waiting.length} waiting`,
+    ].filter(Boolean).join(' · '))
+  }
+
+  function hold(shouldPause) {
+    isPaused = shouldPause
+    write(pause, isPaused ? 'Resume' : 'Pause')
+    set(pause, {class: isPaused && 'primary'})
+    draw()
+  }
+
+  function rowOf(event) {
+    const {data, id, event: type} = event
+    if (noticeOf(event)) return h('li', {class: 'note'}, noticeOf(event))
+    const parts = members(data)
+    const createdAt = JSON.parse(parts.get('createdAt'))
+    const whole = h('div')
+    const ontoggle = () => write(whole, h('pre', {}, ...coloured(indented(data))), button('Edit as new', () => copy(data)))
+    // New rows would push the selected one out of sight.
+    const onfocus = () => search.isForward || hold(true)
+    return h('li', {'data-id': id}, h('details', {ontoggle},
+      h('summary', {tabindex: '-1', onfocus},
+        h('time', {datetime: createdAt}, moment(Date.parse(createdAt)) + createdAt.slice(-5, -1)),
+        h('small', {}, `#${parts.get('seq')}`), type && badge(type),
+        h('code', {}, ...coloured(parts.get('value').slice(0, PREVIEW_CHARS)))),
+      whole))
+  }
+
+  return {
+    element: panel('Messages', h('div', {class: 'bar'}, amount, state, later, pause), finder, list),
+    close: () => search.stop.abort(),
+  }
+}
+
+/** Arrow keys move among the rows, so that Tab can pass them all at once. @param {KeyboardEvent} event */
+function step(event) {
+  const by = {ArrowDown: 1, ArrowUp: -1}[event.key]
+  if (!by) return
+  event.preventDefault()
+  const rows = [...event.currentTarget.querySelectorAll('summary')]
+  rows[rows.findIndex((row) => row.parentNode.contains(event.target)) + by]?.focus()
+}
+
+/** Where a stream starts for what the user typed: just before an id, at a local time, or as the node understands it. */
+function startOf(text) {
+  const [, epoch, position] = /^([0-9a-z]{8})-([1-9]\d*)$/.exec(text) ?? []
+  if (epoch) return `${epoch}-${BigInt(position) - 1n}`
+  const isTime = /^\d\d?:[\d:.]+$/.test(text)
+  if (!isTime && !/^\d{4}-\d\d-\d\d/.test(text)) return text.replace(/^(\d+) *([smhd])(in)?$/, '$1$2')
+  const at = new Date(isTime ? `${new Date().toDateString()} ${text}` : text.length === 10 ? `${text}T00:00` : text)
+  if (isTime && at > Date.now()) at.setDate(at.getDate() - 1)
+  return at.toJSON() ?? text
+}
+
+/** Looks at what the publisher sent, and the id. The rest, such as the topic, would match every message. */
+function contains(json, wanted) {
+  if (!wanted) return true
+  // Some publishers escape slashes, and everything outside of ASCII.
+  const has = (text = '') => [text, text.replace(/\\(u.{4}|.)/g, (escape) => JSON.parse(`"${escape}"`))].some((each) => each.toLowerCase().includes(wanted))
+  if (!has(json)) return false
+  const parts = members(json)
+  return parts.get('id') === `"${wanted}"` || ['value', 'type', 'headers'].some((name) => has(parts.get(name)))
+}
+
+function noticeOf({event, data}) {
+  if (event === 'repl.gap') return GAPS[JSON.parse(data).reason] ?? 'Messages are missing here.'
+  return event === 'repl.topic' && 'The topic was deleted here.'
+}
+
+/** JSON with its names, strings and other literals marked. */
+function coloured(json) {
+  const marked = new DocumentFragment()
+  let end = 0
+  for (const {0: token, index} of tokens(json)) {
+    if ('{}[],:'.includes(token)) continue
+    const kind = json[index + token.length] === ':' ? 'key' : token[0] === '"' ? 'string' : 'literal'
+    marked.append(json.slice(end, index), h('span', {class: kind}, token))
+    end = index + token.length
+  }
+  return [marked, json.slice(end)]
+}

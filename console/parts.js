@@ -1,0 +1,82 @@
+// What views are built from: headings, panels, badges, figures, and a choice among a few.
+
+import {h, set, write} from './dom.js'
+
+/** @typedef {Node | string | false | undefined} Child */
+
+/** Longer titles are set smaller. */
+const TITLE_CHARS = 48
+
+/** The top of a view. @param {string} title @param {Child} summary @param {Child[]} actions */
+export function heading(title, summary, ...actions) {
+  return h('div', {class: 'heading'}, h('div', {}, h('h1', {tabindex: '-1', class: title.length > TITLE_CHARS && 'lengthy'}, title), summary), ...actions)
+}
+
+/** @param {string} title @param {Child} aside Shown beside the title. @param {Child[]} content */
+export function panel(title, aside, ...content) {
+  return h('section', {class: 'panel', 'aria-label': title}, h('header', {}, h('h2', {}, title), aside), ...content)
+}
+
+/** @param {string} text @param {'ok' | 'warning' | 'critical' | 'accent' | ''} [tone] */
+export function badge(text, tone = '') {
+  return h('span', {class: `badge ${tone}`}, text)
+}
+
+/** @param {string} label @param {() => void} onclick @param {object} [attributes] */
+export function button(label, onclick, attributes) {
+  return h('button', {type: 'button', onclick, ...attributes}, label)
+}
+
+/** A bar beside a figure that says the same. @param {number} share From 0 to 1. */
+export function meter(share) {
+  return h('span', {class: 'meter', '--share': Math.min(1, share || 0).toFixed(2)})
+}
+
+/** A large figure with a label, and a line below it. @param {string} label @param {Child} [picture] */
+export function tile(label, picture) {
+  const [value, hint] = [h('strong'), h('small')]
+  return {
+    element: h('div', {class: 'panel tile'}, h('dt', {}, label), h('dd', {}, value, hint, picture)),
+    show(figure, more) {
+      write(value, figure)
+      write(hint, more)
+    },
+  }
+}
+
+/**
+ * Buttons of which one is pressed. Calls `choose` when that changes.
+ *
+ * @template T
+ * @param {string} label @param {Record<string, T>} options @param {T} first @param {(option: T) => void} choose
+ */
+export function choice(label, options, first, choose) {
+  const buttons = Object.entries(options).map(([name, option]) => button(name, ({target}) => {
+    for (const each of buttons) set(each, {'aria-pressed': String(each === target)})
+    choose(option)
+  }, {'aria-pressed': String(option === first)}))
+  return h('div', {class: 'choice', role: 'group', 'aria-label': label}, ...buttons)
+}
+
+/** Shows one of several sections. @param {Record<string, HTMLElement>} sections @param {() => void} changed */
+export function tabs(sections, changed) {
+  const all = Object.values(sections)
+  const show = (chosen) => all.forEach((section) => set(section, {hidden: section !== chosen}))
+  const bar = choice('Sections', sections, all[0], (chosen) => {
+    show(chosen)
+    changed()
+  })
+  set(bar, {class: 'tabs'})
+  show(all[0])
+  return [bar, ...all]
+}
+
+/** A sentence of a node, in which backticks mark code. @param {string} text */
+export function prose(text) {
+  return text.split('`').map((part, n) => (n % 2 ? h('code', {}, part) : part))
+}
+
+/** @param {string} name */
+export function topicHref(name) {
+  return `#/topics/${encodeURIComponent(name)}`
+}

@@ -1,0 +1,23 @@
+// Ends the streams of a user by revoking their tokens. Closing them would not do: clients reconnect.
+
+import {ask, session} from './api.js'
+import {dialog, field, input} from './form.js'
+import {button} from './parts.js'
+
+/** A button for this user, or for any. None where nodes ask for no tokens. @param {string} [user] */
+export function revokeButton(user) {
+  return session.token && button(user ? 'Revoke…' : 'Revoke a user…', () => revoke(user), {'aria-label': user && `Revoke ${user}`})
+}
+
+function revoke(user) {
+  const subject = input({required: true, value: user})
+  dialog({
+    title: "Revoke a user's tokens",
+    text: 'Their streams end on all nodes, and the tokens and tickets that they have are refused. Tokens issued later are valid, so stop issuing them first.',
+    fields: [field('User', subject, 'The subject of their tokens.')],
+    verb: 'Revoke',
+    isDanger: true,
+    done: 'Revoked.',
+    action: () => ask('POST', '/revocations', {body: JSON.stringify({subject: subject.value})}),
+  })
+}

@@ -1,0 +1,79 @@
+// The settings of topics and policies: as text, and as the fields of a form.
+
+import {h} from './dom.js'
+import {field, input} from './form.js'
+import {SIZE, TIME, amount, exact, plural} from './format.js'
+
+/**
+ * @typedef {{retention?: {maxMessages?: number, maxBytes?: number, maxAgeSeconds?: number},
+ *   expireAfterSeconds?: number | null, presence?: boolean, autoCreate?: boolean}} Settings
+ */
+
+/** Those without an example are on or off. */
+const SETTINGS = [
+  {key: 'maxMessages', label: 'Messages kept', example: '1000, or 0 for none'},
+  {key: 'maxBytes', label: 'Size kept', example: '16 MiB', units: SIZE},
+  {key: 'maxAgeSeconds', label: 'Kept for', example: '10 min or 7 d', units: TIME},
+  {key: 'expireAfterSeconds', label: 'Deleted when idle for', example: '90 d, or never', units: TIME},
+  {key: 'presence', label: 'Presence'},
+  {key: 'autoCreate', label: 'Created by a publish'},
+]
+
+/** @param {Settings['retention']} retention */
+export function retentionText({maxMessages, maxBytes, maxAgeSeconds}) {
+  if (maxMessages === 0) return 'live only'
+  const parts = [maxMessages && plural(maxMessages, 'message'), maxBytes && exact(maxBytes, SIZE), maxAgeSeconds && exact(maxAgeSeconds, TIME)]
+  return parts.filter(Boolean).join(' · ')
+}
+
+/** The label and text of everything that is set. @param {Settings} settings @returns {[string, string][]} */
+export function described(settings) {
+  return SETTINGS.map((setting) => [setting.label, textOf(setting, settings)]).filter(([, text]) => text)
+}
+
+/** The same as a list. @param {Settings} settings */
+export function settingsList(settings) {
+  return h('dl', {class: 'facts'}, ...described(settings).map(([label, text]) => h('div', {}, h('dt', {}, label), h('dd', {}, text))))
+}
+
+/**
+ * Fields for settings. `read` returns them for a request: all of a policy, which is replaced, and those that were changed
+ * of a topic, so that what others change meanwhile stays.
+ *
+ * @param {'topic' | 'policy'} kind @param {Settings} [present]
+ */
+export function settingsFields(kind, present) {
+  const isChange = kind === 'topic' && present !== undefined
+  const fields = SETTINGS.filter(({key}) => kind === 'policy' || key !== 'autoCreate').map((setting) => {
+    const control = setting.example
+      ? input({required: isChange, placeholder: !isChange && 'default'})
+      : h('select', {}, !isChange && h('option', {value: ''}, 'default'), h('option', {}, 'on'), h('option', {}, 'off'))
+    control.value = present ? textOf(setting, present) : ''
+    return {...setting, control, before: isChange ? control.value : ''}
+  })
+  return {
+    element: h('div', {class: 'pairs'}, ...fields.map(({label, control, example}) => field(label, control, example && `Such as ${example}`))),
+    /** @returns {Settings} */
+    read() {
+      const given = fields.filter(({control, before}) => control.value.trim() !== before)
+      const {maxMessages, maxBytes, maxAgeSeconds, ...rest} = Object.fromEntries(given.map((each) => [each.key, valueOf(each)]))
+      return {retention: {maxMessages, maxBytes, maxAgeSeconds}, ...rest}
+    },
+  }
+}
+
+function textOf({key, example, units}, settings) {
+  const value = {...settings, ...settings.retention}[key]
+  if (value === undefined) return key === 'expireAfterSeconds' ? 'never' : ''
+  if (!example) return value ? 'on' : 'off'
+  return units ? exact(value, units) : String(value)
+}
+
+function valueOf({key, label, example, units, control}) {
+  if (!example) return control.value === 'on'
+  if (key === 'expireAfterSeconds' && /^ *never *$/i.test(control.value)) return null
+  const value = amount(control.value, units)
+  if (Number.isSafeInteger(value)) return value
+  control.focus()
+  throw new Error(`“${label}” takes a value such as ${example}.`)
+}

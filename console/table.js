@@ -1,0 +1,45 @@
+// A table whose rows stay while their figures change. On a phone, each row is a card.
+
+import {Rows, h, set, write} from './dom.js'
+import {button} from './parts.js'
+
+/**
+ * @typedef {object} Column
+ * @property {string} name
+ * @property {(item: any) => import('./parts.js').Child | import('./parts.js').Child[]} cell
+ * @property {'number' | 'long' | 'actions'} [kind]
+ * @property {(one: any, other: any) => number} [order] Makes it sortable: numbers descending, texts ascending.
+ */
+
+/** @param {string} label @param {Column[]} columns @param {(item: any) => unknown} keyOf */
+export function table(label, columns, keyOf) {
+  let items = []
+  let sorted = columns.find(({order}) => order)
+  const heads = columns.map((column) => h('th', {scope: 'col', class: column.kind}, column.order
+    ? button(column.name, () => draw(column))
+    : h('span', {class: column.kind === 'actions' && 'unseen'}, column.name)))
+  const body = h('tbody')
+  const grid = h('table', {'aria-label': label, hidden: true}, h('thead', {}, h('tr', {}, ...heads)), body)
+  const empty = h('p', {class: 'empty', hidden: true})
+  const cellOf = ({name, kind}, n) => (n ? h('td', {class: kind, 'data-label': name}) : h('th', {class: kind, scope: 'row'}))
+  const rows = new Rows(body, () => ({element: h('tr', {}, ...columns.map(cellOf))}), ({element}, item) =>
+    columns.forEach(({cell}, n) => write(element.cells[n], ...[cell(item)].flat())))
+
+  function draw(by) {
+    sorted = by
+    columns.forEach((column, n) => set(heads[n], {'aria-sort': column === by && (by.kind === 'number' ? 'descending' : 'ascending')}))
+    rows.show(by ? items.toSorted(by.order) : items, keyOf)
+  }
+
+  return {
+    element: h('div', {class: 'table'}, grid, empty),
+    /** @param {any[]} newest @param {string} [none] What to say if there are none. */
+    show(newest, none) {
+      items = newest
+      set(grid, {hidden: items.length === 0})
+      set(empty, {hidden: items.length > 0})
+      write(empty, none)
+      draw(sorted)
+    },
+  }
+}
