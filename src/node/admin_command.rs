@@ -98,7 +98,8 @@ impl Node {
         if node == consensus.node() {
             return self.carry_out(command).await.map_err(AdminCommandError::Refused);
         }
-        let peer = consensus.peers().connect(&member.peer, Some(node), Channel::Forward);
+        // Not with forwarded writes, where it would wait behind megabytes.
+        let peer = consensus.peers().connect(&member.peer, Some(node), Channel::Status);
         let reply = peer.call(kind::ADMIN_COMMAND, wire::encode(&command), ATTEMPT_TIMEOUT).await;
         let done = reply.ok().and_then(|reply| wire::decode::<Result<(), AdminCommandRefused>>(&reply).ok());
         done.ok_or(unanswered)?.map_err(AdminCommandError::Refused)

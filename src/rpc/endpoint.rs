@@ -54,7 +54,7 @@ pub enum Channel {
     Snapshot,
     /// Writes that a follower forwards to the leader.
     Forward,
-    /// Queries of a node's status.
+    /// Queries of a node's status, and commands of operators.
     Status,
     /// Requests to join. The only channel open to a caller that has no cluster yet.
     Join,
