@@ -75,7 +75,9 @@ pub(super) fn command() -> Command {
 const START_COMMANDS: [&str; 6] = ["run", "serve", "server", "start", "up", "daemon"];
 
 /// Options of other programs, or of other commands, and what to use instead.
-const MISTAKEN_OPTIONS: [(&[&str], &str); 3] = [
+const MISTAKEN_OPTIONS: [(&[&str], &str); 5] = [
+    (&["--after", "--since", "--start", "--cursor", "--offset"], "`repl sub` calls it --from, such as --from earliest"),
+    (&["--last"], "`repl sub` calls it --tail, such as --tail 10"),
     (
         &["--server"],
         "pub, sub, topic, presence, top and check take it, after their name; other commands control a node on this machine \

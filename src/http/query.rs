@@ -84,6 +84,12 @@ impl Parameters {
         }
     }
 
+    /// Refuses parameters with one of these names, and says what to use instead.
+    pub(super) fn refuse(&self, names: &[&str], advice: &str) -> Result<(), Problem> {
+        let found = self.0.iter().find(|(name, _)| names.contains(&name.as_str()));
+        found.map_or(Ok(()), |(name, _)| Err(invalid(name, advice)))
+    }
+
     fn finish(self) -> Result<(), Problem> {
         match self.0.first() {
             None => Ok(()),

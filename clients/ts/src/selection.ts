@@ -16,6 +16,13 @@ export interface Selection {
  */
 export type From = 'now' | 'earliest' | {readonly after: Cursor} | {readonly last: number} | {readonly since: Date}
 
+/** Throws if options name a start as HTTP or the command line do. Without types, that would be ignored. */
+export function checkStart(options: {readonly from?: From}): void {
+  const names = /^(after|since|last|tail)$/
+  const wrong = 'tail' in Object(options.from) ? 'tail' : !options.from && Object.keys(options).find((name) => names.test(name))
+  if (wrong) throw new TypeError(`${wrong}: use {from: {${wrong === 'tail' ? 'last' : wrong}: …}}`)
+}
+
 /** Whether a selection includes a topic. */
 export function selects({topics, patterns}: Selection, topic: string): boolean {
   return topics.includes(topic) || patterns.some((pattern) => matches(pattern, topic))

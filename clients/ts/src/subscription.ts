@@ -3,7 +3,7 @@ import {InvalidValueError, ReplError} from './error.js'
 import type {Feed} from './feed.js'
 import type {Gap, Message} from './message.js'
 import {check, type Schema} from './schema.js'
-import type {From, Selection} from './selection.js'
+import {checkStart, type From, type Selection} from './selection.js'
 import type {PresenceSnapshot} from './presence-snapshot.js'
 import {guard, report, type Subscriber} from './subscriber.js'
 import {schemaOf, type Schemas} from './topic-map.js'
@@ -75,6 +75,7 @@ export function subscribe(
   options: SubscribeOptions,
   watch?: PresenceWatch,
 ): MessageStream & Ended {
+  checkStart(options)
   const {from = 'now', signal, onError = report} = options
   const {topics = [], match = []} = typeof wanted === 'object' && 'match' in wanted ? wanted : {topics: wanted}
   const isOneTopic = !watch && [topics].flat().length === 1 && !match.length

@@ -2,7 +2,7 @@ import {expect, test} from 'vitest'
 
 import {isAfter} from '../src/cursor.js'
 import {matches} from '../src/pattern.js'
-import {covers, streamPath} from '../src/selection.js'
+import {covers, streamPath, checkStart} from '../src/selection.js'
 import {createPresenceSnapshots} from '../src/presence-snapshot.js'
 
 test.each([
@@ -82,4 +82,12 @@ test('members are known from a list and the changes after it', () => {
   expect(shown({...change, topic: 'b', version: 7, left: ['y']})).toBe(undefined)
   expect(shown({topic: 'a', version: 7, members: []})).toBe('')
   expect(shown({user: 'x', version: 8, online: false})).toMatchObject({user: 'x', online: false})
+})
+
+test('a start that is named as in HTTP is answered with the name here', () => {
+  const check = (options: object) => () => checkStart(options)
+  expect(check({after: 'x'})).toThrow('after: use {from: {after: …}}')
+  expect(check({tail: 5})).toThrow('tail: use {from: {last: …}}')
+  expect(check({from: {tail: 5}})).toThrow('tail: use {from: {last: …}}')
+  for (const options of [{}, {from: 'earliest'}, {from: {last: 5}, last: 1}]) expect(check(options)).not.toThrow()
 })

@@ -10,6 +10,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use utoipa::{IntoParams, ToSchema};
 
+use super::other_parameters::AFTER_SYNONYMS;
 use crate::domain::{Cursor, Position};
 use crate::http::access::{self, Topic};
 use crate::http::body::JSON;
@@ -80,6 +81,8 @@ pub(crate) struct MessagesQuery {
 
 impl FromParameters for MessagesQuery {
     fn from_parameters(parameters: &mut Parameters) -> Result<Self, Problem> {
+        parameters.refuse(&AFTER_SYNONYMS, "use `after`, with a cursor")?;
+        parameters.refuse(&["last", "tail"], "use `limit`, with `reverse=true`")?;
         Ok(Self {
             after: parameters.one("after")?.map(|cursor| Cursor::parse(&cursor)).transpose()?,
             before: parameters.one("before")?.map(|cursor| Cursor::parse(&cursor)).transpose()?,

@@ -13,6 +13,9 @@ use crate::http::{Code, Problem};
 const PARAMETERS: [&str; 10] =
     ["after", "as", "format", "lastEventId", "match", "presence", "tail", "ticket", "topic", "user"];
 
+/// What the command line, the TypeScript client and other brokers call `after`.
+pub(super) const AFTER_SYNONYMS: [&str; 5] = ["cursor", "from", "offset", "since", "start"];
+
 /// Names under which tokens are put into URLs: by RFC 6750 (section 2.3), by Mercure, and by convention.
 const TOKENS: [&str; 4] = ["access_token", "authorization", "jwt", "token"];
 
@@ -50,10 +53,22 @@ fn check(name: &str, value: &[u8]) -> Result<(), Problem> {
     if TOKENS.iter().any(|token| name.eq_ignore_ascii_case(token)) || is_jwt(value) {
         return refuse("URLs end up in logs. Send the token as `Authorization: Bearer …`, or get a `ticket` for it.");
     }
+    if let Some(parameter) = synonym(name, value) {
+        return refuse(&format!("did you mean `{parameter}`?"));
+    }
     match PARAMETERS.iter().find(|parameter| is_close(name, parameter)) {
         Some(parameter) if *parameter == name => refuse("this route doesn't have it, but `/sse` does."),
         Some(parameter) => refuse(&format!("did you mean `{parameter}`?")),
         None => Ok(()),
+    }
+}
+
+/// Our name for a parameter that is named as elsewhere. Only if its value fits, too: `from=newsletter` is not meant for us.
+fn synonym(name: &str, value: &[u8]) -> Option<&'static str> {
+    let value = std::str::from_utf8(value).ok()?;
+    match name {
+        "last" => value.parse::<u16>().is_ok().then_some("tail"),
+        _ => (AFTER_SYNONYMS.contains(&name) && start_position::parse(value).is_ok()).then_some("after"),
     }
 }
 
@@ -102,6 +117,13 @@ mod tests {
                 assert_eq!(check(name, b"1"), Err(expected));
             }
         }
+    }
+
+    #[test]
+    fn a_name_from_elsewhere_is_answered_with_ours_if_its_value_fits() {
+        let meant = [("from", "earliest"), ("since", "10m"), ("last", "5"), ("from", "mail"), ("last", "page")];
+        let meant = meant.map(|(name, value)| synonym(name, value.as_bytes()));
+        assert_eq!(meant, [Some("after"), Some("after"), Some("tail"), None, None]);
     }
 
     #[test]
