@@ -21,7 +21,7 @@ run: ## Start a broker on this machine (ARGS="…" are its arguments)
 	$(CARGO) run --release --locked -- $(ARGS)
 
 # Modules of tests/it about faults, disks and load, which take most of the time. `make test` leaves them out, `make verify` doesn't.
-SLOW := bootstrap:: chaos:: damage:: disaster:: failing_disk:: failover:: full_disk:: soak::
+SLOW := bootstrap:: chaos:: damage:: disaster:: failing_disk:: failover:: full_disk:: health:: soak::
 
 test: ## Run the unit tests and most integration tests: for use while you work
 	UPDATE_GOLDENFILES= $(CARGO) test --locked --lib

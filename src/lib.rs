@@ -9,8 +9,10 @@ pub mod client;
 pub mod config;
 pub mod consensus;
 pub mod domain;
+mod forward_auth;
 #[cfg(test)]
 mod fuzz;
+mod health;
 pub mod histogram;
 pub mod http;
 pub mod logging;

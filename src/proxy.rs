@@ -7,7 +7,7 @@
 
 use std::env;
 
-use reqwest::{ClientBuilder, NoProxy, Proxy};
+use reqwest::{ClientBuilder, NoProxy, Proxy, Response};
 
 /// Loopback, and the addresses that stand for all of this machine.
 const THIS_MACHINE: &str = "localhost,127.0.0.0/8,0.0.0.0,::1,::,::ffff:127.0.0.0/104";
@@ -22,6 +22,18 @@ pub(crate) fn client() -> ClientBuilder {
     let proxies = http.into_iter().chain(https).map(|proxy| proxy.no_proxy(direct.clone()));
     // This also turns off reqwest's own reading of the environment.
     proxies.fold(reqwest::Client::builder().no_proxy(), ClientBuilder::proxy)
+}
+
+/// Reads the body of a response. `None` if it is too large.
+pub(crate) async fn body(mut response: Response, bytes_max: usize) -> reqwest::Result<Option<Vec<u8>>> {
+    let mut body = Vec::new();
+    while let Some(bytes) = response.chunk().await? {
+        body.extend_from_slice(&bytes);
+        if body.len() > bytes_max {
+            return Ok(None);
+        }
+    }
+    Ok(Some(body))
 }
 
 #[derive(Debug, Default, PartialEq)]

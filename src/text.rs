@@ -83,6 +83,12 @@ pub(crate) fn unquoted(value: &str) -> &str {
     inner.filter(|inner| !inner.contains(['"', '\''])).unwrap_or(value)
 }
 
+/// An error and its causes, on one line.
+pub(crate) fn with_causes(error: &dyn std::error::Error) -> String {
+    let causes = std::iter::successors(Some(error), |error| error.source());
+    causes.map(ToString::to_string).collect::<Vec<_>>().join(": ")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

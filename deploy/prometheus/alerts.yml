@@ -20,24 +20,56 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: 'no other node can reach node {{ $labels.node }}'
+          summary: 'no other node can reach node {{ $labels.node }}: `repl check` says why'
           runbook: docs/operations.md#a-node-does-not-answer
 
       - alert: ReplNoLeader
-        expr: repl_raft_has_leader == 0
+        expr: repl_writable == 0 or repl_raft_has_leader == 0
         for: 15s
         labels: {severity: critical}
         annotations:
-          summary: '{{ $labels.instance }} has no leader: nothing can be written'
+          summary: '{{ $labels.instance }} has no leader that can commit: nothing can be written; bring back the other nodes, or the network'
           runbook: docs/operations.md#no-leader
 
       - alert: ReplNodeBehind
-        expr: scalar(max(repl_position{job="repl"})) - repl_position{job="repl"} > 10000
+        expr: max by (node) (repl_health_finding{code="node_lags"})
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} is {{ $value }} messages behind the most advanced node'
+          summary: 'node {{ $labels.node }} lags behind: check its disk, CPU and network'
           runbook: docs/operations.md#a-node-is-behind
+
+      - alert: ReplDiskFull
+        expr: max by (node) (repl_health_finding{code="disk_full"})
+        for: 30s
+        labels: {severity: warning}
+        annotations:
+          summary: 'node {{ $labels.node }} has a full disk: free some space'
+          runbook: docs/operations.md#the-disk-is-full-or-fails
+
+      - alert: ReplConnectionLimit
+        expr: max by (node) (repl_health_finding{code="connection_limit"})
+        for: 30s
+        labels: {severity: warning}
+        annotations:
+          summary: 'node {{ $labels.node }} refuses new streams: raise --max-connections, or add a node'
+          runbook: docs/operations.md#connections-are-turned-away
+
+      - alert: ReplSignInFails
+        expr: max by (node) (repl_health_finding{code=~"issuer_unreachable|auth_unreachable"})
+        for: 30s
+        labels: {severity: warning}
+        annotations:
+          summary: 'node {{ $labels.node }} gets no valid answer from --token-jwks-url or --auth-url: check that service'
+          runbook: docs/operations.md#the-token-issuer-or-the-auth-url-is-down
+
+      - alert: ReplRemovedNode
+        expr: max by (node) (repl_health_finding{code="removed_node"})
+        for: 30s
+        labels: {severity: warning}
+        annotations:
+          summary: 'node {{ $labels.node }} was removed, and has been started again: disable it, or empty its data directory'
+          runbook: docs/operations.md#a-removed-node-comes-back
 
       - alert: ReplLeaderChanges
         expr: changes(repl_raft_term[15m]) > 3

@@ -93,6 +93,15 @@ impl TokenError {
     }
 }
 
+/// Why the claims of a session are refused.
+#[derive(Debug, Error)]
+pub(crate) enum SessionError {
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error(transparent)]
+    Claim(#[from] ClaimError),
+}
+
 /// Verifies tokens.
 #[derive(Debug)]
 pub struct Authority {
@@ -198,6 +207,20 @@ impl Authority {
             self.unchecked_audiences.fetch_add(1, Ordering::Relaxed);
         }
         verifier.verified.insert(fingerprint, &principal);
+        Ok(principal)
+    }
+
+    /// Accepts the claims with which the application has answered. They need no signature, audience or issuer, since this node
+    /// chose whom to ask. Without `iat` they count as issued when it asked.
+    pub(crate) fn accept_session(
+        &self,
+        json: &[u8],
+        asked_at: Timestamp,
+        now: Timestamp,
+    ) -> Result<Principal, SessionError> {
+        let policy = Policy { audience: None, issuer: None, ..self.policy };
+        let mut principal = serde_json::from_slice::<Claims>(json)?.accept(&policy, now)?;
+        principal.bearer.issued_at.get_or_insert(asked_at);
         Ok(principal)
     }
 

@@ -10,17 +10,17 @@ const TOKENS_MAX: usize = 10_000;
 
 /// The hash of a token, so that the cache contains no tokens that could be stolen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Fingerprint([u8; 32]);
+pub(crate) struct Fingerprint([u8; 32]);
 
 impl Fingerprint {
-    pub(super) fn of(token: &str) -> Self {
+    pub(crate) fn of(token: &str) -> Self {
         Self(Sha256::digest(token).into())
     }
 }
 
 /// What tokens allow. The oldest token is evicted first.
 #[derive(Debug)]
-pub(super) struct Cache<T>(Mutex<Entries<T>>);
+pub(crate) struct Cache<T>(Mutex<Entries<T>>);
 
 #[derive(Debug)]
 struct Entries<T> {
@@ -35,11 +35,11 @@ impl<T> Default for Cache<T> {
 }
 
 impl<T> Cache<T> {
-    pub(super) fn get(&self, token: Fingerprint) -> Option<Arc<T>> {
+    pub(crate) fn get(&self, token: Fingerprint) -> Option<Arc<T>> {
         self.with(|entries| entries.verified.get(&token).cloned())
     }
 
-    pub(super) fn insert(&self, token: Fingerprint, verified: &Arc<T>) {
+    pub(crate) fn insert(&self, token: Fingerprint, verified: &Arc<T>) {
         self.with(|entries| {
             if entries.verified.insert(token, Arc::clone(verified)).is_none() {
                 entries.order.push_back(token);

@@ -26,7 +26,9 @@ mod signing;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use self::authority::SessionError;
 pub use self::authority::{Authority, Policy, TOKEN_BYTES_MAX, TokenError};
+pub(crate) use self::cache::{Cache, Fingerprint};
 pub use self::claims::ClaimError;
 pub(crate) use self::hub::{DETAIL_TYPE, Grants, HubPolicy, HubTokenError};
 pub use self::key::{KeyError, KeySet};

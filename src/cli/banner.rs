@@ -34,6 +34,7 @@ pub fn banner(started: &StartupReport) -> String {
 
   clients  {url}{elsewhere}
   console  {url}/console
+  manual   {url}/docs
   peers    {peer}
   data     {data_dir}
   auth     {auth}

@@ -17,6 +17,7 @@ mod config;
 mod context;
 mod dev;
 mod exit;
+mod health;
 mod output;
 mod progress;
 mod ready_file;

@@ -174,8 +174,60 @@ impl Text for JwksUrl {
         "an https URL, such as https://id.example/.well-known/jwks.json; http is allowed for this machine only";
 
     fn parse(text: &str) -> Option<Self> {
-        let is_local = |url: &Url| url.host_str().and_then(PeerAddress::parse).is_some_and(|host| host.is_local());
-        http_url(text).filter(|url| url.scheme() == "https" || is_local(url)).map(|_| Self(text.to_owned()))
+        http_url(text).filter(is_confidential).map(|_| Self(text.to_owned()))
+    }
+}
+
+/// Whether requests to a URL are encrypted, or stay on this machine.
+fn is_confidential(url: &Url) -> bool {
+    url.scheme() == "https" || url.host_str().and_then(PeerAddress::parse).is_some_and(|host| host.is_local())
+}
+
+/// The URL at which the application says who a request is from.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd)]
+pub struct AuthUrl(Url);
+
+impl AuthUrl {
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        self.0.as_str()
+    }
+
+    pub(super) fn is_confidential(&self) -> bool {
+        is_confidential(&self.0)
+    }
+}
+
+impl Text for AuthUrl {
+    const NAME: &str = "URL";
+    const EXPECTED: &str = "an http or https URL, such as http://127.0.0.1:8000/repl/auth";
+
+    fn parse(text: &str) -> Option<Self> {
+        http_url(text).map(Self)
+    }
+}
+
+/// The name of a request header that can be forwarded: none that describes the connection or the body.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd)]
+pub struct HeaderName(String);
+
+impl HeaderName {
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+impl Text for HeaderName {
+    const NAME: &str = "NAME";
+    const EXPECTED: &str = "the name of a header that carries credentials, such as X-Api-Key";
+
+    fn parse(text: &str) -> Option<Self> {
+        let name = text.to_ascii_lowercase();
+        let is_name =
+            !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
+        let framing = ["connection", "content-length", "expect", "host", "te", "transfer-encoding", "upgrade"];
+        (is_name && !framing.contains(&name.as_str())).then_some(Self(name))
     }
 }
 

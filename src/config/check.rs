@@ -104,9 +104,18 @@ impl Settings {
         // Secrets are rarely shared with other applications.
         let has_issuer = self.token_jwks_url.is_some() || !self.token_key_file.is_empty();
         let accepts_any_audience = has_issuer && self.token_audience.is_none();
-        let warning =
-            "without --token-audience, tokens that the same issuer signs for other applications are accepted, too";
-        accepts_any_audience.then_some(warning).into_iter().collect()
+        let warnings = [
+            (
+                accepts_any_audience,
+                "without --token-audience, tokens that the same issuer signs for other applications are accepted, too",
+            ),
+            (
+                self.auth_url.as_ref().is_some_and(|url| !url.is_confidential()),
+                "--auth-url is plain HTTP to another machine: that network can read sessions, and sign anyone in",
+            ),
+            (self.auth_url.is_none() && !self.auth_header.is_empty(), "--auth-header has no effect without --auth-url"),
+        ];
+        warnings.into_iter().filter_map(|(applies, warning)| applies.then_some(warning)).collect()
     }
 }
 

@@ -26,7 +26,9 @@ mod value;
 use std::ffi::OsString;
 use std::path::Path;
 
-pub use address::{Advertised, AudienceUrl, CollectorUrl, CorsOrigin, JoinTarget, JwksUrl, PeerAddress};
+pub use address::{
+    Advertised, AudienceUrl, AuthUrl, CollectorUrl, CorsOrigin, HeaderName, JoinTarget, JwksUrl, PeerAddress,
+};
 pub use error::ConfigError;
 pub use schema::{Fallback, Kind, Setting};
 pub use secret::{ClusterSecret, SecretError};

@@ -7,8 +7,8 @@ use std::time::Duration;
 use super::Fallback::{Unset, Value};
 use super::schema::settings;
 use super::{
-    Advertised, AudienceUrl, ClusterSecret, CollectorUrl, ConfigError, CorsOrigin, JoinTarget, JwksUrl, LogFormat,
-    PeerAddress, Setting, Size, Sources,
+    Advertised, AudienceUrl, AuthUrl, ClusterSecret, CollectorUrl, ConfigError, CorsOrigin, HeaderName, JoinTarget,
+    JwksUrl, LogFormat, PeerAddress, Setting, Size, Sources,
 };
 use crate::domain::{Pattern, Retention};
 
@@ -53,6 +53,10 @@ settings! {
         token_secret_file: Vec<PathBuf> = Unset("none");
         /// URL at which a token issuer publishes its keys (JWKS). Fetched every minute.
         token_jwks_url: Option<JwksUrl> = Unset("none");
+        /// URL of your application that says who a request without a token is from. It gets the request's Cookie and Authorization, and answers with the claims of a token.
+        auth_url: Option<AuthUrl> = Unset("none");
+        /// Further request header to send to --auth-url.
+        auth_header: Vec<HeaderName> = Unset("none");
         /// Audience that tokens must name (`aud`).
         token_audience: Option<String> = Unset("not checked");
         /// Issuer that tokens must name (`iss`).
@@ -298,6 +302,7 @@ impl Settings {
         !self.token_key_file.is_empty()
             || !self.token_secret_file.is_empty()
             || self.token_jwks_url.is_some()
+            || self.auth_url.is_some()
             || !self.anonymous_subscribe.is_empty()
             || !self.anonymous_publish.is_empty()
             || self.is_hub() && !is_loopback(self.listen.ip()) && !self.insecure

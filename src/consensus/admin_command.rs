@@ -153,7 +153,7 @@ impl Consensus {
             return Err(not_caught_up);
         }
         let (successor, _paused) = self.catch_up(to).await.ok_or(not_caught_up)?;
-        self.transfer_to(successor).await;
+        self.transfer_to(successor, "an operator has asked for it").await;
         match self.leader() {
             Some((leader, _)) if leader == successor => Ok(()),
             // Another node was elected.

@@ -1,5 +1,6 @@
 //! The leader, as far as this node knows, and the transfer of leadership.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::Instant as _;
@@ -7,6 +8,7 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::type_config::TypeConfigExt;
 use tokio::sync::OwnedRwLockWriteGuard;
 use tokio::time::timeout;
+use tracing::info;
 
 use super::Consensus;
 use super::types::{ClusterNode, Metrics, TypeConfig};
@@ -145,7 +147,8 @@ impl Consensus {
             None => self.successor(&self.inner.raft.metrics().borrow_watched()),
         };
         if let Some(successor) = successor {
-            self.transfer_to(successor).await;
+            let reason = if self.lacks_room() { "the disk is full" } else { "this node is leaving" };
+            self.transfer_to(successor, reason).await;
         }
     }
 
@@ -167,11 +170,22 @@ impl Consensus {
 
     /// Transfers leadership, and waits until another node leads. From now on this node proposes nothing, so if `successor`
     /// fails to take over, the others hold an election as if this node were dead.
-    pub(super) async fn transfer_to(&self, successor: NodeId) {
+    pub(super) async fn transfer_to(&self, successor: NodeId, reason: &str) {
+        info!("handing leadership to node {successor}, because {reason}");
+        self.note_transfer(self.leadership().term);
         if self.inner.raft.trigger().transfer_leader(successor).await.is_ok() {
             let elsewhere = self.wait(|now| now.stopped || now.leader.is_some_and(|leader| leader != self.inner.node));
             let _ = TypeConfig::timeout(MAJORITY_TIMEOUT, elsewhere).await;
         }
+    }
+
+    pub(super) fn note_transfer(&self, term: u64) {
+        self.inner.transferred_term.fetch_max(term, Ordering::Relaxed);
+    }
+
+    /// Whether the leader of a term has given up its leadership by itself.
+    pub(crate) fn was_transferred(&self, term: u64) -> bool {
+        self.inner.transferred_term.load(Ordering::Relaxed) == term
     }
 
     /// The voter with the most entries of those that answer, if this node leads others.

@@ -46,6 +46,7 @@ pub(crate) mod wire;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -145,6 +146,8 @@ struct Inner {
     /// When this node last accepted an append of the leader.
     last_append: Mutex<RaftInstant>,
     round_trips: Mutex<RoundTrips>,
+    /// The last term whose leader has asked for a transfer.
+    transferred_term: AtomicU64,
 }
 
 /// The role of a member.
@@ -221,6 +224,7 @@ impl Consensus {
             changing: tokio::sync::Mutex::default(),
             last_append: Mutex::new(RaftInstant::now()),
             round_trips: Mutex::default(),
+            transferred_term: AtomicU64::default(),
         };
         let consensus = Self { inner: Arc::new(inner) };
         if let Some(founders) = founders {

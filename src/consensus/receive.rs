@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use futures_util::{StreamExt, pin_mut};
 use openraft::Instant as _;
-use openraft::raft::AppendEntriesRequest;
+use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest};
 use serde::Serialize;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -37,7 +37,11 @@ impl Consensus {
             kind::VOTE => reply(raft.vote(wire::decode(body).ok()?).await),
             kind::PRE_VOTE => reply(raft.pre_vote(wire::decode(body).ok()?).await),
             kind::IDENTIFY => Some(wire::encode(&self.inner.member.peer)),
-            kind::TRANSFER_LEADER => reply(raft.handle_transfer_leader(wire::decode(body).ok()?).await),
+            kind::TRANSFER_LEADER => {
+                let request: TransferLeaderRequest<TypeConfig> = wire::decode(body).ok()?;
+                self.note_transfer(request.from_leader().leader_id.term);
+                reply(raft.handle_transfer_leader(request).await)
+            }
             kind::INSTALL_SNAPSHOT => Some(wire::encode(&self.install_snapshot(wire::decode(body).ok()?).await)),
             kind::OPEN_SNAPSHOT => {
                 let offer = self.offer_snapshot(wire::decode(body).ok()?).await;

@@ -30,6 +30,7 @@ pub(crate) mod kind {
     pub(crate) const INSPECT: u8 = 15;
     pub(crate) const OCCUPANCY: u8 = 16;
     pub(crate) const DISCOVER: u8 = 17;
+    pub(crate) const FAILED: u8 = 18;
 }
 
 /// An append request without its entries.

@@ -1,6 +1,7 @@
 //! Authentication and authorization.
 //!
-//! The sender of a request is identified by its [`credentials`]: a token, or the ticket of a stream.
+//! The sender of a request is identified by its [`credentials`]: a token, the ticket of a stream, or else a session
+//! of the application.
 //!
 //! Handlers reach what needs a right only through these extractors: the topic of a path is a [`Topic`] *for* a purpose, and
 //! streams and lists ask the [`Caller`]. A token is verified once per request. If the operator has configured neither keys
@@ -20,6 +21,7 @@ use super::retry_later::retry_later;
 use super::{App, Code, Problem, credentials, origin, path, query};
 use crate::auth::{Action, Authority, Principal, Refused, Rights, TokenError};
 use crate::domain::{Bearer, MemberData, Pattern, Selection, TicketId, Timestamp, TopicName, UserId};
+use crate::forward_auth::Unavailable;
 use crate::node::{Lease, Reader, Watched};
 use crate::state::{Refusal, Ticket};
 
@@ -30,7 +32,7 @@ pub(super) enum Caller {
     Trusted,
     /// No token was sent.
     Anonymous(Arc<Principal>),
-    /// A valid token or ticket was sent.
+    /// A valid token, ticket or session was sent.
     Proven(Arc<Principal>),
 }
 
@@ -75,6 +77,9 @@ impl Caller {
             }
         }
         let Some(newest) = valid.iter().max_by_key(|principal| principal.expires_at) else {
+            if let Some(user) = by_session(app, parts).await? {
+                return Ok(Self::Proven(user));
+            }
             // A token that may still turn out to be valid decides.
             return match untrusted.into_iter().max_by_key(Untrusted::is_temporary) {
                 Some(error) => Err(error.reject(app, parts)),
@@ -318,6 +323,27 @@ impl FromRequestParts<Arc<App>> for Operator {
     }
 }
 
+/// The user that the application names for a request, if there is an auth URL.
+async fn by_session(app: &App, parts: &Parts) -> Result<Option<Arc<Principal>>, Rejection> {
+    let Some(forward_auth) = &app.options.forward_auth else { return Ok(None) };
+    let credentials = forward_auth.credentials(&parts.headers);
+    if credentials.is_empty() {
+        return Ok(None);
+    }
+    origin::check_session(&app.options, parts, &credentials)?;
+    let is_revoked = |user: &Principal| app.node.is_revoked(&user.bearer);
+    // Boxed, so that it doesn't make the future of every request larger.
+    match Box::pin(forward_auth.identify(credentials, is_revoked)).await {
+        Ok(Some(user)) if is_revoked(&user) => Err(Untrusted::Revoked.reject(app, parts)),
+        Ok(user) => Ok(user),
+        Err(Unavailable) if credentials::is_for_stream(parts) => Err(Rejection::RetryLater),
+        Err(Unavailable) => {
+            Err(Problem::new(Code::NotReady, "The application can't check your session now. Try again in a moment.")
+                .into())
+        }
+    }
+}
+
 fn verify(app: &App, authority: &Authority, token: &str) -> Result<Arc<Principal>, Untrusted> {
     let principal = authority.verify(token, Timestamp::now()).map_err(Untrusted::Token)?;
     if app.node.is_revoked(&principal.bearer) { Err(Untrusted::Revoked) } else { Ok(principal) }
@@ -357,7 +383,7 @@ impl Untrusted {
 #[derive(Debug)]
 pub(super) enum Rejection {
     Refused(Problem),
-    /// This node can't check the token or ticket of a stream now.
+    /// This node can't check the credentials of a stream now.
     RetryLater,
 }
 

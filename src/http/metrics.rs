@@ -15,7 +15,10 @@ use tokio::time::Instant;
 
 use super::Code;
 use super::server::CloseReason;
+use crate::health::Counters;
 use crate::histogram::Durations;
+use crate::mercure;
+use crate::node::Counts;
 
 /// From a read in memory to more than a write may take.
 const DURATION_BUCKETS_SECONDS: [f64; 11] = [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.1, 0.25, 1.0, 2.5, 10.0];
@@ -44,7 +47,8 @@ struct RouteLabels {
     method: &'static str,
 }
 
-const PUBLISH: RouteLabels = RouteLabels { route: "/topics/{topic}", method: "POST" };
+const PUBLISHES: [RouteLabels; 2] =
+    [RouteLabels { route: "/topics/{topic}", method: "POST" }, RouteLabels { route: mercure::PATH, method: "POST" }];
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct RequestLabels {
@@ -162,8 +166,27 @@ impl Metrics {
         u64::try_from(self.connections.get()).unwrap_or(0)
     }
 
-    pub(super) fn publishes(&self) -> &Durations {
-        &self.publishes
+    /// The counters that the load is computed from, without the uptime.
+    pub(crate) fn counters(&self, counts: &Counts) -> Counters {
+        Counters {
+            uptime_ms: 0,
+            position: counts.position.get(),
+            publishes: self.publishes.counts(),
+            deliveries: counts.broker.delivered_frames,
+            delivered_bytes: counts.broker.delivered_bytes,
+            streams: self.streams(),
+            connections: self.connections(),
+            behind: counts.broker.behind,
+            stalled: self.closed(CloseReason::Stalled),
+            fsyncs: counts.log.fsyncs.count(),
+            fsync_micros: u64::try_from(counts.log.fsyncs.total().as_micros()).unwrap_or(u64::MAX),
+        }
+    }
+
+    /// Streams and connections that were refused because there are too many.
+    pub(crate) fn refused_at_limit(&self) -> u64 {
+        let streams = self.streams_opened.get(&OutcomeLabels { result: "full" }).map_or(0, |count| count.get());
+        streams + self.closed(CloseReason::TooManyConnections)
     }
 
     pub(super) fn streams(&self) -> u64 {
@@ -172,7 +195,7 @@ impl Metrics {
 
     /// How many connections were closed for this reason.
     pub(super) fn closed(&self, reason: CloseReason) -> u64 {
-        self.connections_closed.get_or_create(&closed_labels(reason)).get()
+        self.connections_closed.get(&closed_labels(reason)).map_or(0, |count| count.get())
     }
 
     /// Counts a token or a ticket that was refused.
@@ -207,7 +230,7 @@ impl Counted<'_> {
 
     pub(super) fn answered(self, answer: &Response) {
         let took = self.started.elapsed();
-        if self.labels == PUBLISH && answer.status().is_success() {
+        if PUBLISHES.contains(&self.labels) && answer.status().is_success() {
             self.metrics.publishes.record(took);
         }
         if let Some(code) = answer.extensions().get::<Code>() {

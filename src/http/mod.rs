@@ -58,6 +58,7 @@ pub use self::serve::serve;
 pub use self::server::Limits;
 pub use self::startup_gate::StartupGate;
 use crate::auth::Authority;
+pub use crate::forward_auth::ForwardAuth;
 use crate::node::Node;
 
 /// The cursor that an `EventSource` sends when it reconnects.
@@ -91,6 +92,8 @@ pub struct Options {
     pub cors_origins: Vec<Origin>,
     /// Keys and rights. `None`: everyone may do everything.
     pub auth: Option<Arc<Authority>>,
+    /// Identifies requests without a token. Needs `auth`.
+    pub forward_auth: Option<Arc<ForwardAuth>>,
     /// `None`: the Mercure hub is off.
     pub hub: Option<Arc<Hub>>,
     /// The largest message, as the bytes of its JSON with value, headers and type.
@@ -112,6 +115,7 @@ impl Default for Options {
             loopback_only: true,
             cors_origins: Vec::new(),
             auth: None,
+            forward_auth: None,
             hub: None,
             message_bytes_max: 64 * 1024,
             publish_rates: Rates::default(),

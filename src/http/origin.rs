@@ -15,7 +15,7 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
 use axum::extract::Request;
-use axum::http::header::{DATE, HOST, HeaderName, LINK, LOCATION, ORIGIN, RETRY_AFTER, WWW_AUTHENTICATE};
+use axum::http::header::{COOKIE, DATE, HOST, HeaderName, LINK, LOCATION, ORIGIN, RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::request::Parts;
 use axum::http::uri::Uri;
 use axum::http::{HeaderMap, HeaderValue, Method};
@@ -139,6 +139,14 @@ pub(super) fn check_cookie(options: &Options, parts: &Parts) -> Result<(), Probl
         Code::OriginNotAllowed,
         "Allow the page's origin with --cors-origin, or send the token as `Authorization: Bearer …`.",
     ))
+}
+
+/// The same for the credentials that go to the auth URL. Browsers add cookies and passwords by themselves, and proxies add
+/// headers for them; only a bearer token comes from the page.
+pub(super) fn check_session(options: &Options, parts: &Parts, credentials: &HeaderMap) -> Result<(), Problem> {
+    let is_only_token = credentials.len() == 1 && super::credentials::bearer(credentials)?.is_some();
+    let is_from_browser = [COOKIE, ORIGIN, SEC_FETCH_SITE].iter().any(|name| parts.headers.contains_key(name));
+    if is_from_browser && !is_only_token { check_cookie(options, parts) } else { Ok(()) }
 }
 
 /// Whether the page has the origin that the request goes to.

@@ -13,6 +13,7 @@ use crate::consensus::wire::{self, Announce, AnnounceReply, JoinReply, kind};
 use crate::consensus::{ClusterNode, Peers};
 use crate::rpc::Channel;
 use crate::storage::Identity;
+use crate::text::with_causes;
 
 /// Between two attempts to join or to announce.
 pub(super) const JOIN_RETRY_INTERVAL: Duration = Duration::from_millis(500);
@@ -158,11 +159,6 @@ pub(super) async fn ask<T: serde::de::DeserializeOwned>(
     let peer = peers.connect(address, None, channel);
     let reply = peer.call(kind, wire::encode(request), timeout).await.map_err(|error| with_causes(&error))?;
     wire::decode(&reply).map_err(|error| with_causes(&error))
-}
-
-fn with_causes(error: &dyn std::error::Error) -> String {
-    let causes = std::iter::successors(Some(error), |error| error.source());
-    causes.map(ToString::to_string).collect::<Vec<_>>().join(": ")
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use thiserror::Error;
 use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use tracing::{error, info};
+use tracing::{debug, error, info};
 use uuid::Uuid;
 
 use super::bootstrap::{self, Bootstrap};
@@ -17,11 +17,12 @@ use super::drain::Drain;
 use super::forward::Forwarder;
 use super::join::join;
 use super::migration::StreamMigrations;
+use super::monitor::Monitor;
 use super::presence::LocalPresence;
 use super::seeds::resolve;
 use super::status::PeerHealth;
 use super::stream::BlockCache;
-use super::{Inner, Node, Settings};
+use super::{Inner, Node, Role, Settings};
 use crate::broker::{Broker, BrokerOptions};
 use crate::consensus::{
     CheckpointOptions, ClusterNode, Consensus, Expelled, Fault, Leadership, Options, Peers, RecoveryError, StartError,
@@ -203,6 +204,7 @@ impl Node {
             forwarder,
             broker,
             peer_health: PeerHealth::default(),
+            monitor: Monitor::default(),
             presence: LocalPresence::default(),
             presence_reports: Default::default(),
             updates: Default::default(),
@@ -225,7 +227,7 @@ impl Node {
         Ok(node)
     }
 
-    /// Whether this node serves requests: it has caught up, and hears from a leader.
+    /// Whether this node serves requests: it has caught up, and hears from a leader that can commit.
     ///
     /// # Errors
     /// Why not.
@@ -233,9 +235,9 @@ impl Node {
         if self.is_stopping() {
             return Err(NotReady::Stopping);
         }
-        let hears_leader = self.inner.consensus.hears_leader();
+        let is_writable = self.is_writable();
         // Checked first, since it may also be why the node is still starting.
-        if !hears_leader && let Some((voters, missing)) = self.cluster().lost_majority() {
+        if !is_writable && let Some((voters, missing)) = self.cluster().lost_majority() {
             return Err(NotReady::NoMajority { voters, missing });
         }
         if !self.inner.serving.is_cancelled() {
@@ -244,7 +246,7 @@ impl Node {
         if self.inner.consensus.lacks_room() {
             return Err(NotReady::NoRoom);
         }
-        if !hears_leader {
+        if !is_writable {
             return Err(NotReady::NoLeader);
         }
         match self.behind() {
@@ -325,10 +327,23 @@ impl Node {
         }
     }
 
+    /// Why the leader of a term no longer leads. Learners can't tell: only voters hear of a transfer.
+    fn why_replaced(&self, leader: NodeId, term: u64) -> Option<&'static str> {
+        let consensus = &self.inner.consensus;
+        let is_voter = consensus.roles().iter().any(|(id, _, role)| *id == consensus.node() && *role != Role::Learner);
+        match () {
+            () if consensus.was_transferred(term) => Some("handed it over"),
+            () if leader == consensus.node() => Some("lost contact with the majority"),
+            () => is_voter.then_some("was no longer heard"),
+        }
+    }
+
     /// Logs changes of leadership, and stops the node if Raft has stopped, usually after an I/O error.
     async fn watch_leadership(self) {
         let consensus = &self.inner.consensus;
         let mut known = Leadership::default();
+        // The last leader, and its term.
+        let mut former = None;
         let watch = async {
             loop {
                 let has_changed =
@@ -342,7 +357,18 @@ impl Node {
                 match now.leader {
                     Some(leader) if leader == consensus.node() => info!(node, term, "became leader"),
                     Some(leader) => info!(node, term, leader = leader.get(), "following"),
-                    None => info!(node, term, "no leader"),
+                    None => debug!(node, term, "no leader"),
+                }
+                if let Some(leader) = now.leader
+                    && let Some((from, term)) = former.replace((leader, term))
+                    && from != leader
+                    && self.inner.serving.is_cancelled()
+                {
+                    let reason = self.why_replaced(from, term).map(|reason| format!(": node {from} {reason}"));
+                    self.record_event(format!(
+                        "Leadership moved from node {from} to node {leader}{}.",
+                        reason.unwrap_or_default()
+                    ));
                 }
                 known = now;
             }

@@ -13,7 +13,8 @@
 //! | `presence` | which users are online |
 //! | `policies` | what topics are created with |
 //! | `tickets` | short-lived credentials, and revocations |
-//! | `status` | the health of all nodes |
+//! | `status`, `cpu` | the status of all nodes |
+//! | `monitor` | the health of the cluster, its events and its load |
 //! | `balance`, `drain`, `migration` | moving streams to other nodes |
 //! | `verify` | checks that all nodes hold the same data |
 //! | `disaster_recovery` | backups, and recovery of a cluster that lost its majority |
@@ -26,6 +27,7 @@
 mod admin_command;
 mod balance;
 mod bootstrap;
+mod cpu;
 mod disaster_recovery;
 mod drain;
 mod forward;
@@ -34,6 +36,7 @@ mod hub;
 mod join;
 mod lifecycle;
 mod migration;
+mod monitor;
 mod policies;
 mod presence;
 mod seeds;
@@ -61,6 +64,7 @@ pub use self::history::{HistoryError, HistoryPage, HistoryQuery, ReadError};
 use self::hub::UpdateIndex;
 pub use self::lifecycle::{NodeError, NotReady};
 use self::migration::StreamMigrations;
+use self::monitor::Monitor;
 use self::presence::LocalPresence;
 pub use self::presence::{Reader, Watched};
 pub use self::seeds::Seed;
@@ -103,6 +107,7 @@ struct Inner {
     streams: Arc<StreamRegistry>,
     blocks: BlockCache,
     peer_health: PeerHealth,
+    monitor: Monitor,
     presence: LocalPresence,
     /// Changes whenever members have been reported.
     presence_reports: watch::Sender<()>,

@@ -1,9 +1,10 @@
-//! The health of the cluster's nodes. Each node asks all others for their status once a second.
+//! The status of the cluster's nodes. Each node asks all others for their status once a second.
 //!
 //! This is for people and load balancing, and Raft's timing follows the time that the answers take. Safety never depends on it.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
+use std::io::ErrorKind;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,11 +13,15 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use uuid::Uuid;
 
 use super::Node;
+use super::cpu::{CpuMeter, cores};
+use super::monitor::Report;
 use crate::consensus::wire::{self, kind};
 use crate::consensus::{ClusterNode, Role};
 use crate::domain::{ClockOffset, NodeId, Position, Timestamp};
-use crate::rpc::Channel;
+use crate::health::Absence;
+use crate::rpc::{CallError, Channel, ConnectError, NotSent};
 use crate::state::Format;
+use crate::text::with_causes;
 
 /// How often the other nodes are asked.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -141,6 +146,11 @@ struct PeerReplies {
 }
 
 impl PeerReplies {
+    /// The newest position that another node has reported.
+    fn newest(&self) -> Position {
+        self.nodes.values().filter_map(|reply| Some(reply.status.as_ref()?.position)).max().unwrap_or_default()
+    }
+
     /// The time by which silence is measured.
     fn now(&self) -> Instant {
         let now = Instant::now();
@@ -167,9 +177,40 @@ struct LastReply {
     /// When anything was received from it last. A busy node may fail to answer in time, and still take part.
     heard: Instant,
     status: Option<Status>,
+    /// Empty if its version sends none.
+    report: Arc<Report>,
+    /// The newest position in the cluster when it was asked. Its lag is measured by that, since its answer ages.
+    newest: Position,
+    /// What has gone wrong since.
+    absence: Option<Absence>,
+}
+
+impl LastReply {
+    fn new(at: Instant, status: Option<Status>) -> Self {
+        Self { at, heard: at, status, report: Arc::default(), newest: Position::ZERO, absence: None }
+    }
 }
 
 impl PeerHealth {
+    pub(super) fn report(&self, node: NodeId) -> Arc<Report> {
+        self.peers.lock().expect(LOCK).nodes.get(&node).map(|reply| Arc::clone(&reply.report)).unwrap_or_default()
+    }
+
+    /// Why a node doesn't answer.
+    pub(super) fn absence(&self, node: NodeId) -> Absence {
+        let known = self.peers.lock().expect(LOCK).nodes.get(&node).and_then(|reply| reply.absence.clone());
+        known.unwrap_or(Absence::Unreachable(None))
+    }
+
+    /// A fatal error is kept until the node answers again.
+    pub(super) fn note_absence(&self, node: NodeId, absence: Absence) {
+        if let Some(reply) = self.peers.lock().expect(LOCK).nodes.get_mut(&node)
+            && !matches!(reply.absence, Some(Absence::Failed(_)))
+        {
+            reply.absence = Some(absence);
+        }
+    }
+
     /// The time since a node was last heard. `None` for nodes outside the cluster.
     pub(super) fn silence(&self, node: NodeId) -> Option<Duration> {
         let peers = self.peers.lock().expect(LOCK);
@@ -187,8 +228,6 @@ impl Node {
         let peers = self.inner.peer_health.peers.lock().expect(LOCK).clone();
         let (replies, now) = (&peers.nodes, peers.now());
         let own = self.status();
-        let positions = replies.values().filter_map(|reply| reply.status.as_ref()).map(|status| status.position);
-        let newest = positions.chain([own.position]).max().unwrap_or_default();
         let view = |(id, member, role): (NodeId, ClusterNode, Role)| {
             let (status, state) = if id == consensus.node() {
                 (Some(own.clone()), if own.draining { NodeState::Draining } else { NodeState::Up })
@@ -197,6 +236,7 @@ impl Node {
                 (reply.and_then(|reply| reply.status.clone()), state(reply, now))
             };
             let applied = status.as_ref().map(|status| status.position).unwrap_or_default();
+            let newest = replies.get(&id).map_or_else(|| peers.newest(), |reply| reply.newest);
             // For values that hold only while it answers.
             let current = status.as_ref().filter(|_| state.answers());
             let silence = replies.get(&id).filter(|_| !state.answers()).map(|reply| now.duration_since(reply.at));
@@ -245,7 +285,8 @@ impl Node {
     /// What this node answers to others that ask for its status. The first version sent and read only the status.
     pub(crate) fn status_answer(&self) -> Bytes {
         let status = self.status();
-        wire::encode(&(&status, Timestamp::now(), status.format))
+        let report = serde_json::to_string(&self.own_report()).expect("text and numbers under text keys");
+        wire::encode(&(&status, Timestamp::now(), status.format, report))
     }
 
     /// Waits until all members of the cluster have said whether they can read a format. Returns those that can't, or that
@@ -296,7 +337,7 @@ impl Node {
             consensus.clock().retain(is_member);
             heard.retain(is_member);
             for (id, member, _) in members.into_iter().filter(|(id, ..)| *id != consensus.node()) {
-                let reply = peers.nodes.entry(id).or_insert(LastReply { at: now, heard: now, status: None });
+                let reply = peers.nodes.entry(id).or_insert_with(|| LastReply::new(now, None));
                 if poll_all || reply.status.is_none() {
                     self.inner.tasks.spawn(self.clone().poll_peer(id, member));
                 }
@@ -308,23 +349,29 @@ impl Node {
         let consensus = &self.inner.consensus;
         // On the connection for votes and heartbeats: it is then open when an election needs it, and measured.
         let peer = consensus.peers().connect(&member.peer, Some(id), Channel::Control);
-        if let Ok(pending) = peer.send(kind::STATUS, Bytes::new(), POLL_TIMEOUT).await
-            && let Ok((reply, round_trip)) = pending.timed_answer().await
-            && let Ok(status) = consensus.clock().decode::<Status>(id, &reply)
-        {
-            let format = wire::decode::<(Status, Timestamp, u8)>(&reply).map_or(0, |(.., format)| format);
-            let now = Instant::now();
-            let reply = LastReply { at: now, heard: now, status: Some(Status { format, ..status }) };
-            self.inner.peer_health.peers.lock().expect(LOCK).nodes.insert(id, reply);
-            consensus.note_round_trip(id, round_trip);
-        }
+        let (health, own) = (&self.inner.peer_health, self.cursor().position);
+        let newest = health.peers.lock().expect(LOCK).newest().max(own);
+        let answer = async { peer.send(kind::STATUS, Bytes::new(), POLL_TIMEOUT).await?.timed_answer().await };
+        let (reply, round_trip) = match answer.await {
+            Ok(answer) => answer,
+            Err(error) => return health.note_absence(id, absence(&error)),
+        };
+        let Ok(status) = consensus.clock().decode::<Status>(id, &reply) else { return };
+        let (format, rest) = wire::decode_first::<(Status, Timestamp, u8)>(&reply)
+            .map(|((.., format), rest)| (format, rest))
+            .unwrap_or_default();
+        let report = wire::decode::<String>(rest).ok().and_then(|json| serde_json::from_str(&json).ok());
+        let (report, status) = (Arc::new(report.unwrap_or_default()), Some(Status { format, ..status }));
+        let reply = LastReply { report, newest, ..LastReply::new(Instant::now(), status) };
+        health.peers.lock().expect(LOCK).nodes.insert(id, reply);
+        consensus.note_round_trip(id, round_trip);
     }
 }
 
 const LOCK: &str = "nothing in here panics while it is held";
 
 fn state(reply: Option<&LastReply>, now: Instant) -> NodeState {
-    let Some(LastReply { at, heard, status }) = reply else { return NodeState::Suspect };
+    let Some(LastReply { at, heard, status, .. }) = reply else { return NodeState::Suspect };
     match (now.duration_since(*at), status) {
         _ if now.duration_since(*heard) >= DOWN_AFTER => NodeState::Down,
         (age, Some(status)) if age >= SUSPECT_AFTER && status.draining => NodeState::Down,
@@ -335,39 +382,22 @@ fn state(reply: Option<&LastReply>, now: Instant) -> NodeState {
     }
 }
 
-/// Measures the CPU usage of this process over all cores.
-#[derive(Debug, Default)]
-struct CpuMeter {
-    last: Option<(Instant, Duration)>,
-    share: Option<f64>,
-}
-
-impl CpuMeter {
-    fn measure(&mut self) {
-        let Some(used) = cpu_time() else { return };
-        let now = Instant::now();
-        if let Some((then, before)) = self.last.replace((now, used)) {
-            let available = now.duration_since(then).as_secs_f64() * f64::from(cores());
-            self.share = Some((used.saturating_sub(before).as_secs_f64() / available).clamp(0.0, 1.0));
+/// What a failed call says about a node.
+fn absence(error: &CallError) -> Absence {
+    let cause = with_causes(error);
+    match error {
+        CallError::Refused(_) => Absence::Rejected(cause),
+        CallError::NotSent(NotSent::Connect(error)) => match &**error {
+            ConnectError::Socket(error) if error.kind() == ErrorKind::ConnectionRefused => Absence::Down,
+            ConnectError::Handshake(error) if error.is_mismatch() => Absence::Rejected(cause),
+            ConnectError::Socket(_) | ConnectError::Handshake(_) | ConnectError::Timeout => {
+                Absence::Unreachable(Some(cause))
+            }
+        },
+        CallError::NotSent(_) | CallError::Unanswered(_) | CallError::TooLarge { .. } => {
+            Absence::Unreachable(Some(cause))
         }
     }
-}
-
-/// The cores that this process may use.
-fn cores() -> u32 {
-    std::thread::available_parallelism().ok().and_then(|cores| u32::try_from(cores.get()).ok()).unwrap_or(1)
-}
-
-/// User and system time of this process; `None` where there is no `/proc`.
-fn cpu_time() -> Option<Duration> {
-    /// `USER_HZ`, which Linux has fixed at 100 for user space on all common architectures.
-    const TICK: Duration = Duration::from_millis(10);
-    let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
-    // The second field, the program's name, may contain spaces. After it, utime and stime are the 12th and 13th (proc(5)).
-    let (_, rest) = stat.rsplit_once(')')?;
-    let mut fields = rest.split_ascii_whitespace().skip(11);
-    let (user, system): (u32, u32) = (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);
-    Some(TICK * user.saturating_add(system))
 }
 
 #[cfg(test)]
@@ -406,7 +436,7 @@ mod tests {
         let peers = || health.peers.lock().expect(LOCK);
         peers().tick(|_| None);
         let now = Instant::now();
-        peers().nodes.insert(node, LastReply { at: now, heard: now, status: None });
+        peers().nodes.insert(node, LastReply::new(now, None));
         advance(pause).await;
         let before = health.silence(node).expect("it is known");
         peers().tick(|_| None);
@@ -424,7 +454,7 @@ mod tests {
     async fn a_node_that_answers_no_status_request_is_not_silent_while_it_is_heard() {
         let (health, node) = (PeerHealth::default(), NodeId::new(2));
         let now = Instant::now();
-        health.peers.lock().expect(LOCK).nodes.insert(node, LastReply { at: now, heard: now, status: None });
+        health.peers.lock().expect(LOCK).nodes.insert(node, LastReply::new(now, None));
         for _ in 0..60 {
             advance(POLL_INTERVAL).await;
             health.peers.lock().expect(LOCK).tick(|_| Some(Instant::now()));
@@ -444,8 +474,7 @@ mod tests {
             format: 0,
         };
         let at = Instant::now();
-        let after =
-            |age_ms, status| state(Some(&LastReply { at, heard: at, status }), at + Duration::from_millis(age_ms));
+        let after = |age_ms, status| state(Some(&LastReply::new(at, status)), at + Duration::from_millis(age_ms));
         let states = [0, 2_100, 2_300, 2_900, 3_000].map(|age_ms| after(age_ms, Some(status(false))));
         assert_eq!(states, [NodeState::Up, NodeState::Up, NodeState::Suspect, NodeState::Suspect, NodeState::Down]);
 
@@ -455,7 +484,7 @@ mod tests {
         assert_eq!(state(None, at), NodeState::Suspect);
 
         let heard = at + Duration::from_secs(60);
-        let busy = LastReply { at, heard, status: Some(status(false)) };
+        let busy = LastReply { heard, ..LastReply::new(at, Some(status(false))) };
         assert_eq!(state(Some(&busy), heard), NodeState::Suspect, "it can't answer in time, but isn't gone");
     }
 }

@@ -60,6 +60,13 @@ pub(crate) enum Inspected {
     Messages(TopicDigest),
 }
 
+/// A node is about to exit after a fatal error. Older versions ignore it.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Failed {
+    pub(crate) node: NodeId,
+    pub(crate) error: String,
+}
+
 /// An empty node wants to join the cluster.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Join {

@@ -18,7 +18,7 @@ use tracing::{debug, warn};
 pub use self::metrics::Metrics;
 use self::metrics::Rejection;
 use self::unauthenticated::UnauthenticatedPeers;
-use crate::consensus::wire::{self, Announce, JoinReply, kind};
+use crate::consensus::wire::{self, Announce, AnnounceReply, Expelled, JoinReply, kind};
 use crate::consensus::{Consensus, ProposeError};
 use crate::node::wire::{Discover, Discovered, Join, Propose, ProposeReply};
 use crate::node::{Bootstrap, Node};
@@ -144,7 +144,7 @@ impl Service {
     /// Answers a peer until the connection ends.
     async fn serve(&self, mut connection: Connection, endpoint: &Endpoint) {
         let channel = connection.hello().lane;
-        debug!(peer = %connection.address(), lane = ?channel, "peer connected");
+        debug!(peer = %connection.address(), ?channel, "peer connected");
         let mut appends = self.consensus.appends();
         let workers = Arc::new(Semaphore::new(REQUESTS_MAX));
         while let Some(request) = connection.next_request().await {
@@ -183,7 +183,12 @@ impl Service {
             (_, kind::PROPOSE) => Some(wire::encode(&self.propose(Propose::decode(payload).ok()?, deadline).await)),
             (_, kind::ANNOUNCE) => {
                 let announce: Announce = wire::decode(payload).ok()?;
-                Some(wire::encode(&self.consensus.announce(announce).await))
+                let (node, url) = (announce.node, announce.member.client.clone());
+                let reply = self.consensus.announce(announce).await;
+                if matches!(reply, AnnounceReply::Expelled(Expelled::Removed)) {
+                    self.node.note_removed(node, &url);
+                }
+                Some(wire::encode(&reply))
             }
             (_, kind::ADMIN_COMMAND) => Some(wire::encode(&self.node.carry_out(wire::decode(payload).ok()?).await)),
             (_, kind::INSPECT) => {
@@ -193,6 +198,10 @@ impl Service {
             (_, kind::COMMITTED) => Some(wire::encode(&self.consensus.confirmed().await)),
             (_, kind::OCCUPANCY) => Some(wire::encode(&self.node.streams_of(&wire::decode(payload).ok()?))),
             (_, kind::STATUS) => Some(self.node.status_answer()),
+            (_, kind::FAILED) => {
+                self.node.note_fault(wire::decode(payload).ok()?);
+                Some(Bytes::new())
+            }
             (_, kind) => self.consensus.answer(kind, payload).await,
         }
     }

@@ -1,5 +1,6 @@
 //! The caller's side: a peer that is called.
 
+use std::error::Error;
 use std::fmt;
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -11,13 +12,13 @@ use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::{CancellationToken, DropGuard};
+use tracing::debug;
 
 use super::call_error::{CallError, ConnectError, NotSent, Unanswered};
 use super::calls::{Answer, Call, Calls, Expired};
 use super::endpoint::{Endpoint, Target, host};
 use super::frame::{Frame, PAYLOAD_BYTES_MAX};
 use super::handshake::{self, FrameMacs, HANDSHAKE_MAX, HandshakeError};
-use super::health::Health;
 use super::heard::HeardFrom;
 use super::link::{FrameReader, FrameWriter, InFlightBytes, LinkError};
 use crate::tls;
@@ -43,7 +44,6 @@ struct Inner {
 struct Route {
     local: Endpoint,
     target: Target,
-    health: Health,
 }
 
 /// A connection that is being made, open or closed.
@@ -56,8 +56,7 @@ impl Peer {
     /// Doesn't connect yet.
     #[must_use]
     pub fn new(local: Endpoint, target: Target) -> Self {
-        let health = Health::new(&target);
-        let route = Arc::new(Route { local, target, health });
+        let route = Arc::new(Route { local, target });
         Self(Arc::new(Inner { route, in_flight: InFlightBytes::new(), link: Mutex::new(None) }))
     }
 
@@ -171,10 +170,11 @@ impl fmt::Debug for Pending {
 
 /// Makes a connection and runs it until it ends.
 async fn run(route: Arc<Route>, calls: Arc<Calls>, released: CancellationToken) {
+    let (peer, channel) = (&route.target.address, route.target.lane);
     let error = match released.run_until_cancelled(connect(&route.local, &route.target)).await {
         None => LinkError::Released,
         Some(Ok((socket, macs))) => {
-            route.health.up();
+            debug!(peer, ?channel, "connected");
             let heard = route.local.heard.from(route.target.node);
             match socket {
                 Socket::Plain(socket) => {
@@ -188,13 +188,13 @@ async fn run(route: Arc<Route>, calls: Arc<Calls>, released: CancellationToken) 
             }
         }
         Some(Err(error)) => {
-            route.health.down(&error);
+            debug!(peer, ?channel, error = &error as &dyn Error, "no connection");
             let error = CallError::from(Arc::new(error));
             return calls.end(&error, &error);
         }
     };
     if !matches!(error, LinkError::Released) {
-        route.health.down(&error);
+        debug!(peer, ?channel, error = &error as &dyn Error, "connection lost");
     }
     let error = Arc::new(error);
     calls.end(&CallError::NotSent(NotSent::Lost(Arc::clone(&error))), &CallError::Unanswered(Unanswered::Lost(error)));

@@ -56,6 +56,13 @@ pub enum HandshakeError {
     Io(#[source] io::Error),
 }
 
+impl HandshakeError {
+    /// Whether the settings of the two sides don't match, so that retrying won't help.
+    pub(crate) fn is_mismatch(&self) -> bool {
+        !matches!(self, Self::Timeout | Self::Io(_))
+    }
+}
+
 impl From<io::Error> for HandshakeError {
     fn from(error: io::Error) -> Self {
         if tls::is_tls_error(&error) { Self::Tls(error) } else { Self::Io(error) }

@@ -24,7 +24,6 @@ mod client;
 mod endpoint;
 mod frame;
 mod handshake;
-mod health;
 mod heard;
 mod hello;
 mod link;

@@ -11,7 +11,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
-use tracing::{debug, warn};
+use tracing::debug;
 
 use super::endpoint::{Endpoint, host};
 use super::frame::{Frame, PAYLOAD_BYTES_MAX};
@@ -96,11 +96,11 @@ impl Connection {
             let channel = hello.lane;
             match ended {
                 None | Some(Ok(()) | Err(LinkError::Closed | LinkError::Io(_))) => {
-                    debug!(peer = %address, lane = ?channel, ?ended, "connection closed");
+                    debug!(peer = %address, ?channel, ?ended, "connection closed");
                 }
                 Some(Err(error)) => {
                     given_up.fetch_add(1, Ordering::Relaxed);
-                    warn!(peer = %address, lane = ?channel, error = &error as &dyn std::error::Error, "closed a broken connection");
+                    debug!(peer = %address, ?channel, error = &error as &dyn std::error::Error, "closed a broken connection");
                 }
             }
         });

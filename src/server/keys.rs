@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use thiserror::Error;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 use tracing::{info, warn};
 
@@ -72,6 +72,8 @@ pub(super) struct Keys {
     /// The last response. Empty until there is one.
     url_content: Vec<u8>,
     url_keys: KeySet,
+    /// Why the last fetch failed, if it did.
+    issuer_error: watch::Sender<Option<String>>,
 }
 
 #[derive(Clone, Debug)]
@@ -124,7 +126,15 @@ impl Keys {
     fn of_files(files: Vec<KeyFile>) -> Result<Self, KeysError> {
         let file_contents = read(&files)?;
         let file_keys = parse(&files, &file_contents)?;
-        Ok(Self { files, file_contents, file_keys, url: None, url_content: Vec::new(), url_keys: KeySet::default() })
+        Ok(Self {
+            files,
+            file_contents,
+            file_keys,
+            url: None,
+            url_content: Vec::new(),
+            url_keys: KeySet::default(),
+            issuer_error: watch::Sender::default(),
+        })
     }
 
     /// Keys of the Mercure hub. Each file holds a secret or public keys.
@@ -135,12 +145,7 @@ impl Keys {
 
     async fn load(settings: &Settings) -> Result<Self, KeysError> {
         let mut keys = Self { url: settings.token_jwks_url.clone(), ..Self::of_files(key_files(settings))? };
-        if let Some(error) = keys.fetch().await.err() {
-            warn!(
-                error = &error as &dyn Error,
-                "can't fetch the keys of the token issuer (--token-jwks-url), retrying"
-            );
-        }
+        keys.refresh().await;
         Ok(keys)
     }
 
@@ -148,7 +153,17 @@ impl Keys {
         self.file_keys.clone().and(self.url_keys.clone())
     }
 
-    /// Fetches the issuer's keys. Returns whether they have changed.
+    pub(super) fn issuer_error(&self) -> watch::Receiver<Option<String>> {
+        self.issuer_error.subscribe()
+    }
+
+    /// Fetches the issuer's keys. Returns whether they have changed; `None` after an error, which the monitor reports.
+    async fn refresh(&mut self) -> Option<bool> {
+        let fetched = self.fetch().await;
+        self.issuer_error.send_replace(fetched.as_ref().err().map(|error| text::with_causes(error)));
+        fetched.ok()
+    }
+
     async fn fetch(&mut self) -> Result<bool, FetchError> {
         let Some(url) = &self.url else { return Ok(false) };
         let content = fetch(url).await?;
@@ -203,32 +218,27 @@ impl Keys {
             let files = self.files.clone();
             let contents = tokio::task::spawn_blocking(move || read(&files)).await.expect("reading never panics");
             let read = self.update_files(contents);
-            // Until the issuer has responded, it is asked each time.
-            let is_due = is_asked || self.url_content.is_empty() || fetched_at.elapsed() >= FETCH_INTERVAL;
+            // While the issuer fails, it is asked each time.
+            let is_due = is_asked || self.issuer_error.borrow().is_some() || fetched_at.elapsed() >= FETCH_INTERVAL;
             let wanted = is_due.then(|| authority.begin_fetch());
-            let fetched = if is_due { self.fetch().await } else { Ok(false) };
+            let fetched = if is_due { self.refresh().await } else { Some(false) };
             if is_due {
                 fetched_at = Instant::now();
             }
             // Only if necessary, since the authority then has to verify all tokens again.
             let mut set = Ok(());
-            if matches!(read, Ok(true)) || matches!(fetched, Ok(true)) {
+            if matches!(read, Ok(true)) || fetched == Some(true) {
                 info!("token keys reloaded");
                 set = self.all().map(|keys| authority.set_keys(keys));
             }
-            if let Some(wanted) = wanted.filter(|_| fetched.is_ok() && set.is_ok()) {
+            if let Some(wanted) = wanted.filter(|_| fetched.is_some() && set.is_ok()) {
                 authority.end_fetch(wanted, Timestamp::now());
             }
-            let errors = [
-                read.err().map(Box::<dyn Error + Send + Sync>::from),
-                fetched.err().map(Box::from),
-                set.err().map(Box::from),
-            ];
-            let error = errors.into_iter().flatten().next();
+            let error = read.err().or(set.err().map(KeysError::from));
             // The same error is logged only once.
             let text = error.as_ref().map(ToString::to_string);
             if let Some(error) = error.filter(|_| text != logged) {
-                warn!(error = error.as_ref() as &dyn Error, "can't reload token keys, keeping the old ones");
+                warn!(error = &error as &dyn Error, "can't reload token keys, keeping the old ones");
             }
             logged = text;
         }
@@ -260,13 +270,7 @@ fn parse(files: &[KeyFile], contents: &[Vec<u8>]) -> Result<KeySet, KeysError> {
 async fn fetch(url: &JwksUrl) -> Result<Vec<u8>, FetchError> {
     // A redirect could lead anywhere, such as to plain HTTP or an internal service.
     let client = proxy::client().redirect(reqwest::redirect::Policy::none()).timeout(FETCH_TIMEOUT).build()?;
-    let mut response = client.get(url.as_str()).send().await?.error_for_status()?;
-    let mut content = Vec::new();
-    while let Some(bytes) = response.chunk().await? {
-        content.extend_from_slice(&bytes);
-        if content.len() > DOCUMENT_BYTES_MAX {
-            return Err(FetchError::TooLarge);
-        }
-    }
+    let response = client.get(url.as_str()).send().await?.error_for_status()?;
+    let content = proxy::body(response, DOCUMENT_BYTES_MAX).await?.ok_or(FetchError::TooLarge)?;
     Ok(text::without_mark(&content)?.to_vec())
 }

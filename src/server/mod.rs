@@ -10,6 +10,7 @@ mod hub;
 mod keys;
 mod options;
 mod otlp;
+mod probe;
 mod prometheus;
 mod startup_report;
 mod tls;
@@ -34,6 +35,7 @@ use tracing::{info, warn};
 
 pub use self::keys::{KeysError, authority};
 use self::options::{connection_limits, http_options, node_settings};
+use self::probe::Probe;
 use self::prometheus::{CertificateCollector, NodeCollector, TokenCollector};
 pub use self::startup_report::{ServerEvent, StartupReport};
 use crate::config::{ClusterSecret, Settings};
@@ -192,6 +194,13 @@ pub async fn run(
     let (tracer, exporter) = otlp::prepare(&settings, &mut registry).map_err(ServerError::Traces)?;
     registry.register_collector(Box::new(CertificateCollector::new(tls.clone(), peer_tls.clone())));
     registry.register_collector(Box::new(TokenCollector::new(auth.clone())));
+    let probe = Probe {
+        metrics: metrics.clone(),
+        client_tls: tls.clone(),
+        peer_tls: peer_tls.clone(),
+        issuer_error: keys.as_ref().map(keys::Keys::issuer_error),
+        forward_auth: options.forward_auth.clone(),
+    };
     let reload_files = {
         let peer_tls = peer_tls.clone();
         move || {
@@ -227,6 +236,7 @@ pub async fn run(
     let (node, outcome) = match node {
         Ok(node) => {
             registry.register_collector(Box::new(NodeCollector::new(node.clone())));
+            tasks.spawn(probe.run(node.clone()));
             exporting = exporter.map(|exporter| exporter.start(&node.cluster()));
             let app = App { node: node.clone(), options, metrics, registry, stop: stopping.clone() };
             tasks.spawn(peer::serve(peers, node.clone(), node.endpoint().clone(), peer_metrics));
@@ -353,7 +363,7 @@ impl Reporter {
                 _ = status.tick() => report(ServerEvent::Condition(condition(node))),
                 () = &mut stop => break,
                 () = node.told_to_stop() => break,
-                () = stopping.cancelled() => return Err(failure(node)),
+                () = stopping.cancelled() => { node.report_fault().await; return Err(failure(node)); }
             };
             reported.map_err(ServerError::Tell)?;
         }

@@ -8,8 +8,8 @@ use tokio::runtime::Handle;
 
 use super::{ServerError, descriptors};
 use crate::auth::Authority;
-use crate::config::{JoinTarget, Settings};
-use crate::http::{self, Limits, Metrics, Origin, Rates, StreamLimit};
+use crate::config::{HeaderName, JoinTarget, Settings};
+use crate::http::{self, ForwardAuth, Limits, Metrics, Origin, Rates, StreamLimit};
 use crate::node::{self, CheckpointOptions, ClusterNode, Connections, NewTopics, Seed, Timing};
 use crate::rpc::Secret;
 use crate::state::{KeyWindow, Quotas};
@@ -33,10 +33,14 @@ pub(super) fn http_options(
 ) -> Result<http::Options, ServerError> {
     let origins = settings.cors_origin.iter().map(|origin| Origin::parse(origin.as_str()));
     let own = Origin::own(&settings.client_url(listen));
+    let headers = settings.auth_header.iter().map(HeaderName::as_str);
+    let forward_auth = settings.auth_url.as_ref().zip(auth.clone());
+    let forward_auth = forward_auth.map(|(url, auth)| Arc::new(ForwardAuth::new(url.as_str(), headers, auth)));
     Ok(http::Options {
         loopback_only: listen.ip().to_canonical().is_loopback(),
         cors_origins: origins.chain(own.map(Ok)).collect::<Result<_, _>>()?,
         auth,
+        forward_auth,
         hub: None,
         message_bytes_max: usize::try_from(settings.message_bytes_max.bytes()).unwrap_or(usize::MAX),
         publish_rates: settings.max_publish_rate.map(|max| Rates::of_publishes(rate(max))).unwrap_or_default(),

@@ -13,6 +13,7 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Unit;
 
 use crate::auth::Authority;
+use crate::health::Health;
 use crate::histogram::Durations;
 use crate::node::{ClusterView, Counts, Node};
 use crate::tls::{Acceptor, Mutual};
@@ -35,6 +36,7 @@ impl Collector for NodeCollector {
         raft(&counts, &mut page)?;
         clock(&counts, &mut page)?;
         members(&self.node.cluster(), &mut page)?;
+        health(&self.node.health(), &mut page)?;
         log(&counts, &mut page)?;
         broker(&counts, &mut page)?;
         streams(&counts, &mut page)?;
@@ -128,6 +130,19 @@ fn members(view: &ClusterView, page: &mut Page<'_, '_>) -> fmt::Result {
     let others = view.nodes.iter().filter(|node| node.id != view.node);
     let others: Vec<_> = others.map(|node| (node.id.to_string(), u64::from(node.state.answers()))).collect();
     page.gauges("node_up", "1 if the other node responds to this one", "node", &others)
+}
+
+fn health(health: &Health, page: &mut Page<'_, '_>) -> fmt::Result {
+    page.gauge("health_status", "Health of the cluster: 0 ok, 1 warning, 2 critical", health.status as u64)?;
+    page.gauge("writable", "1 if this node has contact with a leader that can commit", u64::from(health.writable))?;
+    page.gauge("failure_tolerance", "How many more voters may fail", health.failure_tolerance as u64)?;
+    let help = "1 for each thing that is wrong, by its code and the node that it is about";
+    let mut encoder = page.0.encode_descriptor("health_finding", help, None, MetricType::Gauge)?;
+    for finding in &health.findings {
+        let node = finding.node.map(|node| node.to_string()).unwrap_or_default();
+        ConstGauge::new(1_i64).encode(encoder.encode_family(&[("code", finding.code.name()), ("node", node)])?)?;
+    }
+    Ok(())
 }
 
 fn log(counts: &Counts, page: &mut Page<'_, '_>) -> fmt::Result {

@@ -48,6 +48,7 @@ const GUARDED = {
   ...ACCESS.take('Tickets', 'sh', 'ticket'),
   ...ACCESS.take('Revocations', 'sh', 'revoke'),
 }
+const SESSION = Document.of('docs/sessions.md').take('Try it', 'sh', 'start', 'publish')
 const ENCRYPTED = Document.of('docs/security.md').take('TLS for clients', 'sh', 'serve', 'ask')
 const CONFIGURED = Document.of('docs/install.md').take('Configure', 'sh', 'commands')
 const SYMPTOMS = Document.of('docs/operations.md').take('Where to look first', 'sh', 'look')
@@ -110,6 +111,23 @@ test('the live page of the README shows what is published', {skip: skip || witho
   await node.run()
   await node.publish('hello', {value: 'after the restart'})
   await page.getByText('after the restart').waitFor()
+})
+
+test("a page is signed in by its application's session, also after that was checked again", {skip: skip || without('openssl')}, async (t) => {
+  const [port, app] = [await freePorts(), await freePorts()]
+  const here = (commands) => replaced(commands, {7375: port, 8000: app, '+ 300': '+ 3'})
+  const terminal = shell(t, {REPL_LISTEN: `127.0.0.1:${port}`})
+  await terminal.run(`${here(SESSION.start).trimEnd()} >node.log 2>&1 &`)
+  for (const url of [`http://127.0.0.1:${port}/readyz`, `http://127.0.0.1:${app}`]) {
+    await until(url, async () => (await fetch(url).catch(() => undefined))?.ok)
+  }
+  const page = await browse(t, `http://127.0.0.1:${app}`)
+  await terminal.run(here(SESSION.publish))
+  await page.getByText('Only for Ada').waitFor()
+  await page.evaluate(`new Promise((resolve) => stream.addEventListener('repl.auth', () => resolve()))`)
+  await terminal.run(here(SESSION.publish))
+  await page.getByText('Only for AdaOnly for Ada', {exact: true}).waitFor()
+  assert.equal((await fetch(`http://127.0.0.1:${port}/sse?topic=news:ada`)).status, 401)
 })
 
 test('the README starts three nodes in one terminal, and a key stops them', async (t) => {

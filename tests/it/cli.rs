@@ -277,6 +277,8 @@ async fn keys_add_and_kill_nodes_of_a_development_cluster() {
     let mut keys = cluster.child.stdin.take().expect("a pipe");
     let mut press = move |key: &str| keys.write_all(key.as_bytes()).expect("it reads");
     cluster.read_until(&format!("node 2 is ready at {}", url(2)));
+    let banner = cluster.read_until("/topics/hello");
+    assert!(banner.contains(&format!("console  {}/console", url(1))), "{banner}");
     press("a");
     let text = cluster.read_until("node 3 is a voter");
     assert!(text.contains(&format!("node 3 is ready at {}", url(3))), "{text}");
@@ -287,7 +289,7 @@ async fn keys_add_and_kill_nodes_of_a_development_cluster() {
     let mut text = cluster.read_until("leads, in term");
     assert!(text.contains("node 1 has exited: signal: 9") && !text.contains("node 1 leads"), "{text}");
     // Warnings of the other nodes are printed, too, before or after the election.
-    let lost = format!(": no connection (127.0.0.1:{}): ", first + 1);
+    let lost = format!(": Node 1 ({}) is down.", url(1));
     if !text.contains(&lost) {
         text = cluster.read_until(&lost);
     }

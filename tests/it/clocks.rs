@@ -45,7 +45,7 @@ async fn a_clock_that_is_wrong_for_a_while_is_reported_and_changes_no_dates() {
         cluster.nodes[0].logs(&format!("this machine's clock is {offset} the time of the log")).await;
         let check = repl(&["check", "--server", url]).output().expect("it runs");
         let text = String::from_utf8_lossy(&check.stdout);
-        assert!(text.starts_with(&format!("WARNING: the clock of node 1 is {offset} the time of the log")), "{text}");
+        assert!(text.starts_with(&format!("WARNING: The clock of node 1 is {offset} the time of the log")), "{text}");
         clock.set(0);
         assert_eq!(hours_ahead(client, url).await, 0, "after {offset}");
         messages_expire(client, url).await;

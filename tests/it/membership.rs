@@ -180,7 +180,7 @@ async fn a_node_that_joins_by_the_wrong_port_keeps_retrying_and_says_why_once() 
     let lost = cluster.prepare(&["--join", &clients, "--log-level", "debug"]);
     cluster.nodes[lost].spawn();
     until("it has retried a few times", async || {
-        (cluster.nodes[lost].log().matches("no connection yet").count() > 3).then_some(())
+        (cluster.nodes[lost].log().matches("no connection").count() > 3).then_some(())
     })
     .await;
 

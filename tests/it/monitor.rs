@@ -40,11 +40,15 @@ async fn check_reports_what_is_wrong_and_how_severe_it_is() {
     let mut cluster = Cluster::of(3).await;
     let all = cluster.urls().join(",");
     let text = check_until(&all, &["--nodes", "3"], 0, "OK: node ").await;
-    assert!(text.contains(" leads, 3 of 3 voters are up | lag=") && text.lines().count() == 1, "{text}");
+    assert!(
+        text.contains(" leads, 3 of 3 voters are up. Healthy. Can lose 1 more node. | lag=")
+            && text.lines().count() == 1,
+        "{text}"
+    );
     check_until(&all, &["--nodes", "4"], 1, "WARNING: only 3 of 4 nodes are in the cluster").await;
     // Every node lags by at least 0 messages, so this threshold reports each.
     for id in cluster.ids() {
-        check_until(&all, &["--lag-warning", "0"], 1, &format!("node {id} is 0 messages behind")).await;
+        check_until(&all, &["--lag-warning", "0"], 1, &format!("Node {id} is 0 messages behind")).await;
     }
 
     let leader = cluster.leader().await;
@@ -52,10 +56,11 @@ async fn check_reports_what_is_wrong_and_how_severe_it_is() {
     let serving = cluster.url(leader).to_owned();
     let id = cluster.nodes[gone].started().node.to_string();
     cluster.nodes[gone].kill();
-    check_until(&serving, &[], 1, &format!("WARNING: no response from node {id}")).await;
-    check_until(&serving, &["--down-critical", "1"], 2, &format!("CRITICAL: no response from node {id}")).await;
-    let text = check_until(&all, &[], 1, &format!("WARNING: no response from node {id} |")).await;
-    assert!(!text.contains(cluster.url(gone)), "one fault is reported once: {text}");
+    let down = format!("Node {id} ({}) is down.", cluster.url(gone));
+    check_until(&serving, &[], 1, &format!("WARNING: {down}")).await;
+    check_until(&serving, &["--down-critical", "1"], 2, &format!("CRITICAL: {down}")).await;
+    let text = check_until(&all, &[], 1, &format!("WARNING: {down}")).await;
+    assert_eq!(text.matches(cluster.url(gone)).count(), 1, "one fault is reported once: {text}");
     check_until(&serving, &["--down-warning", "2"], 0, "2 of 3 voters are up").await;
     check_until(&all, &["--down-warning", "2"], 1, &format!("no response from {}", cluster.url(gone))).await;
     check_until(cluster.url(gone), &[], 2, "CRITICAL: no response from http").await;

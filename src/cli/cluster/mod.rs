@@ -5,7 +5,7 @@
 
 mod table;
 
-pub(super) use table::{advice, health, quorum_summary};
+pub(super) use table::state;
 
 use std::ffi::OsString;
 

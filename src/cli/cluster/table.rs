@@ -5,7 +5,7 @@ use std::fmt::Write;
 use anyhow::bail;
 use serde_json::{Value, json};
 
-use crate::cli::columns;
+use crate::cli::{columns, health};
 
 /// Headings, and the JSON fields of a node that they show.
 const COLUMNS: [(&str, &str); 8] = [
@@ -31,14 +31,14 @@ fn rows(cluster: &Value) -> Vec<[String; COLUMNS.len()]> {
 /// Hides the number of connections of a node that is down, since it is out of date.
 fn shown(node: &Value, name: &str) -> String {
     match name {
-        "state" => health(node),
+        "state" => state(node),
         "connections" if node["lag"].is_null() => cell(&Value::Null),
         _ => cell(&node[name]),
     }
 }
 
 /// A node's state, and how long it has been down.
-pub(in crate::cli) fn health(node: &Value) -> String {
+pub(in crate::cli) fn state(node: &Value) -> String {
     let state = cell(&node["state"]);
     match node["silentMs"].as_u64() {
         Some(silent_ms) if state == "down" => format!("down for {}", age(silent_ms / 1_000)),
@@ -47,50 +47,14 @@ pub(in crate::cli) fn health(node: &Value) -> String {
 }
 
 fn summary(cluster: &Value) -> String {
-    let (id, term) = (cell(&cluster["cluster"]), &cluster["term"]);
-    let lines = [format!("cluster {id}, term {term}: {}", quorum_summary(cluster))].into_iter().chain(advice(cluster));
-    lines.map(|line| line + "\n").collect()
-}
-
-/// What to do about each node that is down. Removing one needs a majority of the voters.
-pub(in crate::cli) fn advice(cluster: &Value) -> impl Iterator<Item = String> {
-    let is_down = |node: &Value| node["state"] == "down";
-    let voters = voters(cluster);
-    let up = voters.iter().filter(|voter| !is_down(voter)).count();
-    let lacks_majority = up < majority(voters.len());
-    let down = nodes(cluster).iter().filter(move |node| is_down(node)).map(|node| &node["id"]);
-    let each = down.map(move |id| match lacks_majority {
-        true => format!("node {id} is down: restart it"),
-        false => format!("node {id} is down: restart it, or run `repl cluster remove {id}` if it is lost for good"),
-    });
-    let last = "most voters are down, so no node can be removed: if they are lost for good, see `repl recover --help`";
-    each.chain(lacks_majority.then(|| last.to_owned()))
+    let health = health::of(cluster);
+    [health::headline(cluster)].into_iter().chain(health::lines(&health)).map(|line| line + "\n").collect()
 }
 
 fn age(seconds: u64) -> String {
     let units = [("d", 86_400), ("h", 3_600), ("min", 60)];
     let (unit, size) = units.into_iter().find(|(_, size)| seconds >= *size).unwrap_or(("s", 1));
     format!("{} {unit}", seconds / size)
-}
-
-/// How many voters are up, and how many of them may fail.
-pub(in crate::cli) fn quorum_summary(cluster: &Value) -> String {
-    let voters = voters(cluster);
-    let up = voters.iter().filter(|node| node["state"] == "up").count();
-    let majority = majority(voters.len());
-    match up.checked_sub(majority) {
-        None => format!("{up} of {} voters are up, but writes need {majority}", voters.len()),
-        Some(0) => format!("{up} of {} voters are up; writes need all of them", voters.len()),
-        Some(spare) => format!("{up} of {} voters are up; {spare} of them can fail", voters.len()),
-    }
-}
-
-fn voters(cluster: &Value) -> Vec<&Value> {
-    nodes(cluster).iter().filter(|node| node["role"] != "learner").collect()
-}
-
-fn majority(voters: usize) -> usize {
-    voters / 2 + 1
 }
 
 /// Describes the result of a verification.
@@ -126,7 +90,7 @@ pub(super) fn how_to_join(cluster: &Value, learner: bool) -> (Value, String) {
     let nodes = nodes(cluster);
     let own = nodes.iter().find(|node| node["id"] == cluster["node"]);
     let peer = own.map(|node| cell(&node["peerAddr"])).unwrap_or_default();
-    let voters = voters(cluster).len();
+    let voters = health::voters(cluster).count();
     let role = match (learner, voters) {
         (true, _) => "It will be a learner until `repl cluster promote` gives it a vote.",
         (false, ..5) => "It will vote once it has caught up.",
@@ -181,21 +145,13 @@ NODE  ROLE      STATE           LAG  CONNECTIONS  VERSION  CLIENTS        PEERS
 1     leader    up              0    12           1.2.3    http://a:7375  a:7376
 2     follower  up              0    12           1.2.3    http://a:7375  a:7376
 3     follower  down for 2 min  -    -            -        http://a:7375  a:7376
-cluster c, term 3: 2 of 3 voters are up; writes need all of them
-node 3 is down: restart it, or run `repl cluster remove 3` if it is lost for good
+cluster c, term 3: 2 of 3 voters are up
+Writes work. Can't lose another node.
+Node 3 (http://a:7375) is down. Start it again. If it is lost for good, run `repl cluster remove 3`.
 "
         );
         let ages = [0, 59, 60, 7_199, 86_399, 200_000].map(age);
         assert_eq!(ages, ["0 s", "59 s", "1 min", "1 h", "23 h", "2 d"]);
-        assert!(text(&["up", "down", "down"]).ends_with(
-            "\
-cluster c, term 3: 1 of 3 voters are up, but writes need 2
-node 2 is down: restart it
-node 3 is down: restart it
-most voters are down, so no node can be removed: if they are lost for good, see `repl recover --help`
-"
-        ));
-        assert!(text(&["up", "up", "up"]).contains("1 of them can fail"));
     }
 
     #[test]

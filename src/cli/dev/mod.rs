@@ -69,6 +69,7 @@ enum Event {
     },
     Ready {
         node: u16,
+        banner: String,
     },
     Exited {
         node: u16,
@@ -137,25 +138,39 @@ impl Cluster {
             "data in {directory}/node1 and so on; keys: 1-9 kill or restart a node, a add a node, q stop and delete the data"
         ));
         self.start_next()?;
+        let (mut first_banner, mut last_warning) = (None, String::new());
         while let Ok(event) = events.recv() {
             match event {
                 Event::Stop | Event::Key(Key::Quit) => break,
-                Event::Key(Key::Node(number)) => self.toggle(number)?,
+                Event::Key(Key::Node(number)) => {
+                    last_warning.clear();
+                    self.toggle(number)?;
+                }
                 Event::Key(Key::Add) if self.wanted < NODES_MAX => {
                     self.wanted += 1;
                     self.start_next()?;
                 }
                 Event::Key(Key::Add) => say(&format!("the maximum is {NODES_MAX} nodes")),
-                Event::Ready { node } => {
+                Event::Ready { node, banner } => {
+                    let first_banner = first_banner.get_or_insert(banner);
                     if let Some(ready) = self.node(node) {
                         ready.has_served = true;
                         let url = ready.url();
                         say(&format!("node {node} is ready at {url}"));
                     }
+                    // Once, below the lines of the start.
+                    if node == self.wanted && !first_banner.is_empty() {
+                        say(&format!("\n{}\n", std::mem::take(first_banner).trim_end()));
+                    }
                     self.start_next()?;
                 }
                 Event::Exited { node } => self.exited(node)?,
-                Event::Warning { node, text } => say(&format!("node {node}: {text}")),
+                // Every node logs the same about the cluster.
+                Event::Warning { text, .. } if text == last_warning => {}
+                Event::Warning { node, text } => {
+                    say(&format!("node {node}: {text}"));
+                    last_warning = text;
+                }
                 Event::Changed(text) => say(&text),
             }
         }

@@ -63,21 +63,17 @@ impl Node {
         let (out, log) = (process.stdout.take().context("piped")?, process.stderr.take().context("piped")?);
         let sender = events.clone();
         thread::spawn(move || {
-            // A node prints nothing until it is ready.
-            if BufReader::new(out).lines().map_while(Result::ok).next().is_some() {
-                let _ = sender.send(Event::Ready { node: number });
+            // A node prints nothing until it is ready, and then its banner in one write.
+            if let Ok(banner @ [_, ..]) = BufReader::new(out).fill_buf() {
+                let _ =
+                    sender.send(Event::Ready { node: number, banner: String::from_utf8_lossy(banner).into_owned() });
             }
         });
         let sender = events.clone();
         thread::spawn(move || {
             let warnings = BufReader::new(log).lines().map_while(Result::ok).filter_map(|line| warning(&line));
-            let mut last = None;
             for text in warnings {
-                // A node may log the same warning for several connections.
-                if last.as_ref() != Some(&text) {
-                    let _ = sender.send(Event::Warning { node: number, text: text.clone() });
-                }
-                last = Some(text);
+                let _ = sender.send(Event::Warning { node: number, text });
             }
             let _ = sender.send(Event::Exited { node: number });
         });
@@ -132,7 +128,7 @@ mod tests {
         let line = |level: &str| format!(r#"{{"level":"{level}","message":"no room","error":"28","target":"repl"}}"#);
         assert_eq!(warning(&line("WARN")), Some("no room: 28".to_owned()));
         assert_eq!(warning(&line("INFO")), None);
-        let with_peer = r#"{"level":"WARN","message":"no connection","peer":"a:1","lane":"Append","error":"refused"}"#;
+        let with_peer = r#"{"level":"WARN","message":"no connection","peer":"a:1","error":"refused"}"#;
         assert_eq!(warning(with_peer), Some("no connection (a:1): refused".to_owned()));
         assert_eq!(warning("error: the port is taken"), Some("error: the port is taken".to_owned()));
     }

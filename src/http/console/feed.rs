@@ -1,8 +1,9 @@
 //! The console's live data, sent once a second as Server-Sent Events.
 //!
-//! Samples are only taken while a console is open, and shared by all of them. Counters are sent as they are, and the
-//! page computes rates: so there is no state here for each console.
+//! Samples are only taken while a console is open, and shared by all of them. `repl top` reads them too, also from nodes of
+//! other versions.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -14,12 +15,12 @@ use serde::Serialize;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use crate::domain::Timestamp;
+use crate::health::{Counters, Event, Load, POINT_INTERVAL, Point};
 use crate::http::App;
 use crate::http::access::Caller;
 use crate::http::retry_later::STREAM_HEADERS;
 use crate::http::routes::cluster::ClusterBody;
 use crate::http::routes::topics::TopicBody;
-use crate::http::server::CloseReason;
 use crate::node::{Lease, Node};
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -29,6 +30,9 @@ const MAX_AGE: Duration = Duration::from_millis(500);
 
 /// Topics in a sample, the first by name. The page requests others by prefix.
 const TOPICS_MAX: usize = 200;
+
+/// The history in each sample. It overlaps, so that a page may miss some samples.
+const RECENT: Duration = Duration::from_secs(15);
 
 /// Shared by all open consoles.
 #[derive(Clone, Debug)]
@@ -46,26 +50,31 @@ struct Sample {
     cluster: ClusterBody,
     topics: Vec<TopicBody>,
     topic_count: usize,
-    node: NodeSample,
+    /// The time by this node's clock, in milliseconds since 1970.
+    now: u64,
+    node: Counters,
+    load: Load,
+    node_loads: BTreeMap<u64, Load>,
+    history: History,
 }
 
-/// The counters of this node.
+/// The load and the events of the cluster, oldest first.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct NodeSample {
-    position: u64,
-    /// A histogram of successful publishes: microseconds, and how many took that long.
-    publishes: Vec<(u64, u64)>,
-    deliveries: u64,
-    delivered_bytes: u64,
-    streams: u64,
-    connections: u64,
-    /// How often a subscription fell behind and had to read from history.
-    behind: u64,
-    /// Connections closed because the client didn't read.
-    stalled: u64,
-    fsyncs: u64,
-    fsync_micros: u64,
+pub(super) struct History {
+    interval_ms: u128,
+    points: Vec<Point>,
+    events: Vec<Event>,
+}
+
+impl History {
+    pub(super) fn since(node: &Node, since: Timestamp) -> Self {
+        node.recorded(|history, journal| Self {
+            interval_ms: POINT_INTERVAL.as_millis(),
+            points: history.points(since),
+            events: journal.events(since),
+        })
+    }
 }
 
 impl Feed {
@@ -108,24 +117,18 @@ impl Feed {
 impl Sample {
     fn take(app: &App, time_ms: u64) -> Self {
         let counts = app.node.counts();
-        let node = NodeSample {
-            position: counts.position.get(),
-            publishes: app.metrics.publishes().counts(),
-            deliveries: counts.broker.delivered_frames,
-            delivered_bytes: counts.broker.delivered_bytes,
-            streams: app.metrics.streams(),
-            connections: app.metrics.connections(),
-            behind: counts.broker.behind,
-            stalled: app.metrics.closed(CloseReason::Stalled),
-            fsyncs: counts.log.fsyncs.count(),
-            fsync_micros: u64::try_from(counts.log.fsyncs.total().as_micros()).unwrap_or(u64::MAX),
-        };
+        let now = Timestamp::now();
+        let (load, node_loads) = app.node.recorded(|history, _| (history.current(), history.current_by_node()));
         Self {
             time_ms,
-            cluster: ClusterBody::new(app.node.cluster(), true),
+            cluster: ClusterBody::new(&app.node, true),
             topics: app.node.topics("", None, TOPICS_MAX).into_iter().map(TopicBody::from).collect(),
             topic_count: counts.topics,
-            node,
+            now: now.as_millis(),
+            node: Counters { uptime_ms: time_ms, ..app.metrics.counters(&counts) },
+            load,
+            node_loads,
+            history: History::since(&app.node, now.minus(RECENT)),
         }
     }
 }

@@ -11,19 +11,25 @@ use std::sync::Arc;
 
 use axum::extract::{Path, State};
 use axum::http::header::{
-    CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderName, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS,
+    ACCEPT, CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderName, REFERRER_POLICY, VARY,
+    X_CONTENT_TYPE_OPTIONS,
 };
-use axum::http::{HeaderValue, Uri};
+use axum::http::{HeaderMap, HeaderValue, Uri};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::{MethodRouter, get};
 
-use self::feed::Feed;
+use self::feed::{Feed, History};
 use self::files::FILES;
 use super::access::{Caller, Operator};
+use super::body::Json;
 use super::{App, Code, Origin, Problem};
+use crate::domain::Timestamp;
 
 /// Its links are relative to `/console`, so that a proxy can serve the node below any path.
 const HTML: &str = include_str!("../../../console/index.html");
+
+/// For people who open the address of the node.
+const HOME: &str = include_str!("../../../console/home.html");
 
 /// For every file. Without caching, browsers never mix files of two versions.
 pub(super) const HEADERS: [(HeaderName, &str); 4] = [
@@ -33,27 +39,46 @@ pub(super) const HEADERS: [(HeaderName, &str); 4] = [
     (HeaderName::from_static("cross-origin-resource-policy"), "same-origin"),
 ];
 
-pub(super) fn routes() -> [(&'static str, MethodRouter<Arc<App>>); 5] {
+pub(super) fn routes() -> [(&'static str, MethodRouter<Arc<App>>); 6] {
     let feed = Feed::new();
     let open = async move |State(app): State<Arc<App>>, caller: Caller, _: Operator| feed.clone().open(app, &caller);
     [
-        // For people who open the address of the node.
-        ("/", get(async || Redirect::to("console"))),
+        ("/", get(home)),
         ("/console", get(page)),
         ("/console/", get(page)),
         ("/console/feed", get(open)),
+        ("/console/history", get(history)),
         ("/console/{file}", get(file)),
     ]
 }
 
+async fn home(headers: HeaderMap) -> Response {
+    let accept = headers.get(ACCEPT).and_then(|accept| accept.to_str().ok()).unwrap_or_default();
+    let response = if accept.contains("text/html") {
+        html(HOME.to_owned(), std::iter::empty())
+    } else {
+        Redirect::to("console").into_response()
+    };
+    ([(VARY, "accept")], response).into_response()
+}
+
+async fn history(State(app): State<Arc<App>>, _: Operator) -> Json<History> {
+    Json(History::since(&app.node, Timestamp::default()))
+}
+
 async fn page(State(app): State<Arc<App>>, uri: Uri) -> Response {
-    let html = if uri.path().ends_with('/') { HTML.replace("\"./", "\"../") } else { HTML.to_owned() };
+    let text = if uri.path().ends_with('/') { HTML.replace("\"./", "\"../") } else { HTML.to_owned() };
     // If the node requires tokens, this public page must not reveal the addresses of other nodes, and the token that
     // the user enters must not be sent to them.
     let is_open = app.options.auth.is_none();
     let nodes = is_open.then(|| app.node.cluster().nodes.into_iter().map(|node| node.client_url));
-    let policy = (CONTENT_SECURITY_POLICY, policy(nodes.into_iter().flatten()));
-    (HEADERS, [policy], [(CONTENT_TYPE, "text/html; charset=utf-8")], html).into_response()
+    html(text, nodes.into_iter().flatten())
+}
+
+/// A page that may connect to these nodes.
+fn html(text: String, nodes: impl Iterator<Item = String>) -> Response {
+    let policy = (CONTENT_SECURITY_POLICY, policy(nodes));
+    (HEADERS, [policy], [(CONTENT_TYPE, "text/html; charset=utf-8")], text).into_response()
 }
 
 async fn file(Path(name): Path<String>) -> Result<Response, Problem> {

@@ -9,11 +9,12 @@ use serde::Serialize;
 use utoipa::{IntoParams, ToSchema};
 
 use crate::domain::ClockOffset;
+use crate::health::Health;
 use crate::http::access::AnyRight;
 use crate::http::body::Json;
 use crate::http::query::{self, FromParameters, Parameters, QueryString};
 use crate::http::{App, Problem};
-use crate::node::{ClusterView, NodeState, NodeView, Role};
+use crate::node::{Node, NodeState, NodeView, Role};
 
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = Cluster)]
@@ -27,6 +28,7 @@ pub(crate) struct ClusterBody {
     leader: Option<u64>,
     /// The Raft term.
     term: u64,
+    health: Health,
     nodes: Vec<NodeBody>,
 }
 
@@ -90,7 +92,7 @@ enum StateBody {
 #[utoipa::path(get, path = "/cluster", operation_id = "getCluster", tag = "operations",
     responses((status = 200, description = "The cluster as this node sees it", body = ClusterBody)))]
 pub(crate) async fn get(State(app): State<Arc<App>>, AnyRight { is_operator }: AnyRight) -> Json<ClusterBody> {
-    Json(ClusterBody::new(app.node.cluster(), is_operator))
+    Json(ClusterBody::new(&app.node, is_operator))
 }
 
 #[derive(Debug, Serialize, ToSchema)]
@@ -142,12 +144,17 @@ pub(crate) async fn list(
 }
 
 impl ClusterBody {
-    pub(crate) fn new(view: ClusterView, for_operator: bool) -> Self {
+    pub(crate) fn new(node: &Node, for_operator: bool) -> Self {
+        let (view, mut health) = (node.cluster(), node.health());
+        if !for_operator {
+            health.findings.iter_mut().for_each(|finding| finding.cause = None);
+        }
         Self {
             cluster: view.cluster.to_string(),
             node: view.node.get(),
             leader: view.leader.map(|leader| leader.get()),
             term: view.term,
+            health,
             nodes: view.nodes.into_iter().map(|node| NodeBody::new(node, for_operator)).collect(),
         }
     }

@@ -25,7 +25,7 @@ pub(crate) async fn live() -> Json<Health> {
 
 /// Check whether the node can serve
 ///
-/// It can once it has caught up and knows a leader.
+/// It can once it has caught up and is in contact with a leader that can commit.
 #[utoipa::path(get, path = "/readyz", operation_id = "ready", tag = "operations",
     responses((status = 200, description = "The node can serve", body = Health)))]
 pub(crate) async fn ready(State(app): State<Arc<App>>) -> Result<Json<Health>, Problem> {

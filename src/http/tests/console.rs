@@ -26,8 +26,12 @@ async fn policy(api: &Api) -> String {
 }
 
 #[tokio::test]
-async fn the_address_of_a_node_leads_to_its_console() {
-    let answer = Api::start().await.answer(request(Method::GET, "/", "")).await;
+async fn the_address_of_a_node_is_a_page_for_browsers_and_leads_others_to_the_console() {
+    let (api, mut browser) = (Api::start().await, request(Method::GET, "/", ""));
+    browser.headers_mut().insert("accept", "text/html,*/*;q=0.8".parse().expect("a value"));
+    let page = api.answer(browser).await;
+    assert!(page.status() == StatusCode::OK && page.headers().contains_key("content-security-policy"));
+    let answer = api.answer(request(Method::GET, "/", "")).await;
     assert_eq!(answer.status(), StatusCode::SEE_OTHER);
     assert_eq!(answer.headers().get("location").map(|place| place.as_bytes()), Some(&b"console"[..]));
 }

@@ -302,10 +302,11 @@ async fn requests_of_a_dropped_connection_can_still_be_answered_and_the_next_cal
 }
 
 #[tokio::test]
-async fn the_log_names_an_error_once_and_its_end_and_never_the_secret() {
+async fn connections_are_logged_for_debugging_and_never_with_the_secret() {
     let mut log = tempfile::NamedTempFile::new().expect("a temporary file");
     let writer = Arc::new(log.reopen().expect("the same file"));
-    let subscriber = tracing_subscriber::fmt().with_ansi(false).with_writer(writer).finish();
+    let subscriber =
+        tracing_subscriber::fmt().with_ansi(false).with_max_level(tracing::Level::DEBUG).with_writer(writer).finish();
     let _guard = tracing::subscriber::set_default(subscriber);
 
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
@@ -335,8 +336,8 @@ async fn the_log_names_an_error_once_and_its_end_and_never_the_secret() {
     let mut text = String::new();
     log.read_to_string(&mut text).expect("text");
     let count = |part: &str| text.lines().filter(|line| line.contains(part)).count();
-    assert_eq!((count("WARN"), count("no connection"), count("connected again")), (2, 2, 1), "{text}");
-    assert_eq!((count("the called node has none"), count("node 3"), count(SECRET)), (1, 1, 0), "{text}");
+    assert_eq!((count("WARN"), count("INFO"), count("no connection")), (0, 0, 5), "{text}");
+    assert_eq!((count("the called node has none"), count("node 3"), count(SECRET)), (4, 1, 0), "{text}");
 }
 
 proptest! {

@@ -1,4 +1,4 @@
-//! Makes a node's fsync fail, or do nothing.
+//! Makes a node's fsync fail, hang, or do nothing.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -29,9 +29,14 @@ impl Fsync {
         fs::write(&self.mode, "fail").expect("written");
     }
 
+    /// Calls wait until [`Self::restore`].
+    pub(crate) fn hang(&self) {
+        fs::write(&self.mode, "hang").expect("written");
+    }
+
     /// Calls work again.
     pub(crate) fn restore(&self) {
-        fs::remove_file(&self.mode).expect("it was skipped or failed");
+        fs::remove_file(&self.mode).expect("a mode was set");
     }
 
     /// The environment of a node that uses it.

@@ -10,15 +10,17 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 use tokio::runtime::Builder;
 
-use self::verdict::{Finding, Level, Thresholds, check_cluster};
+use self::verdict::{Finding, LAG_WARNING, Level, Thresholds, check_cluster};
+use crate::cli::health;
 use crate::cli::output::{self, CommandOutput};
 use crate::client::{Certificates, Client, ClientError, Options, Server, TlsFault};
+use crate::health::{CERTIFICATE_WARNING_DAYS, Health, Severity};
 
 pub(super) const EXIT_CODES: &str = "\
 Exit codes, as in Nagios and similar monitors:
   0  ok
-  1  warning: a node is down, lagging or missing, or a certificate expires soon;
-     clients are not affected
+  1  warning: writes work, but something needs attention, such as a node that is
+     down, a full disk, or a certificate that expires soon
   2  critical: writes fail, no server is ready, a certificate has expired, or a
      --…-critical limit is reached
   3  unknown: the command line is invalid, or the token gives no access to the
@@ -41,12 +43,18 @@ pub(super) fn command() -> Command {
     Command::new("check")
         .about("Check the health of the cluster, for monitors")
         .after_help(AFTER_HELP)
-        .arg(number("lag-warning", "Warning if a node is this many messages behind").default_value("1000"))
+        .arg(
+            number("lag-warning", "Warning if a node is this many messages behind")
+                .default_value(LAG_WARNING.to_string()),
+        )
         .arg(number("lag-critical", "Critical if a node is this many messages behind").default_value("10000"))
         .arg(number("down-warning", "Warning if this many nodes don't respond").default_value("1"))
         .arg(number("down-critical", "Critical if this many nodes don't respond"))
         .arg(number("nodes", "Warning if the cluster has fewer nodes"))
-        .arg(number("certificate-warning", "Warning if a certificate expires within this many days").default_value("7"))
+        .arg(
+            number("certificate-warning", "Warning if a certificate expires within this many days")
+                .default_value(CERTIFICATE_WARNING_DAYS.to_string()),
+        )
         .arg(output::argument())
 }
 
@@ -59,6 +67,7 @@ pub(super) fn run(matches: &ArgMatches, options: anyhow::Result<Options>) -> Com
     let report = inspected.unwrap_or_else(|error| Report {
         findings: vec![Finding::new(Level::Unknown, format!("{error:#}"))],
         measured: json!({}),
+        health: None,
         thresholds: Thresholds::default(),
     });
     let level = report.level();
@@ -66,6 +75,8 @@ pub(super) fn run(matches: &ArgMatches, options: anyhow::Result<Options>) -> Com
 }
 
 struct Report {
+    /// `None` if no server has answered.
+    health: Option<Health>,
     findings: Vec<Finding>,
     measured: Value,
     thresholds: Thresholds,
@@ -126,6 +137,7 @@ async fn inspect(matches: &ArgMatches, options: Options) -> anyhow::Result<Repor
         findings.extend(error.and_then(|error| check_error(&server, error, level, &cluster, &thresholds)));
     }
     let mut measured = json!({});
+    let health = (!cluster.is_null()).then(|| health::of(&cluster));
     if !cluster.is_null() {
         findings.extend(check_cluster(&cluster, &thresholds));
         measured = verdict::measure(&cluster);
@@ -139,7 +151,7 @@ async fn inspect(matches: &ArgMatches, options: Options) -> anyhow::Result<Repor
     if let Value::Object(measured) = &mut measured {
         measured.insert("certificateDays".to_owned(), certificates::days(&shown, now).into());
     }
-    Ok(Report { findings, measured, thresholds })
+    Ok(Report { health, findings, measured, thresholds })
 }
 
 /// The finding for a server that is not ready. `None` if the findings on the cluster already cover it.
@@ -192,8 +204,16 @@ impl Report {
         let days = days.map(|days| format!("certificateDays={days};{certificate_days}:;0:"));
         let measured: Vec<String> = lag.into_iter().chain(plain).chain(days).collect();
         let bar = if measured.is_empty() { "" } else { " | " };
+        let texts: Vec<&str> = texts.iter().map(|text| text.trim_end_matches('.')).collect();
+        let texts = match &self.health {
+            // Not "Healthy" beside what only this command has found.
+            Some(health) if self.level() == Level::Ok || health.status != Severity::Ok => {
+                format!("{}. {}", texts.join("; "), health.summary)
+            }
+            _ => texts.join("; "),
+        };
         // Monitors take everything after a bar as measurements.
-        let texts = texts.join("; ").replace('|', "/").replace('\n', " ");
+        let texts = texts.replace('|', "/").replace('\n', " ");
         format!("{}: {texts}{bar}{}\n", self.level().name().to_uppercase(), measured.join(" "))
     }
 }

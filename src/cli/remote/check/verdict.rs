@@ -1,9 +1,14 @@
-//! Checks the state of a cluster, as one of its nodes reports it.
+//! Applies the thresholds of the command line to the health of a cluster.
 
 use serde_json::{Value, json};
 
 use crate::cli::exit;
-use crate::domain::ClockOffset;
+use crate::cli::health::{self, nodes, responds, voters};
+use crate::domain::NodeId;
+use crate::health::{CERTIFICATE_WARNING_DAYS, Finding as HealthFinding, FindingCode, Severity};
+
+/// The default of `--lag-warning`.
+pub(super) const LAG_WARNING: u64 = 1_000;
 
 /// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -59,52 +64,35 @@ pub(super) struct Thresholds {
     pub(super) certificate_days: u64,
 }
 
-/// Checks a response of `/cluster`.
+/// The findings of a response of `/cluster`. A threshold that is more lenient than its default silences those of its kind.
 pub(super) fn check_cluster(cluster: &Value, thresholds: &Thresholds) -> Vec<Finding> {
-    let mut findings = Vec::new();
-    let mut add = |level, text| findings.push(Finding::new(level, text));
-    let measured = measure(cluster);
-    let number = |name: &str| measured[name].as_u64().unwrap_or_default();
-
-    let down: Vec<String> = nodes(cluster).filter(|node| !responds(node)).map(name).collect();
-    let down = down.join(", ");
-    if lacks_majority(cluster) {
-        // The missing leader is a consequence, not another fault.
-        let (up, voters) = (number("votersUp"), number("voters"));
-        let text =
-            format!("{up} of {voters} voters are up, but writes need {}; no response from {down}", voters / 2 + 1);
-        add(Level::Critical, text);
-    } else {
-        if cluster["leader"].is_null() {
-            add(Level::Critical, "there is no leader, so writes fail".to_owned());
-        }
-        let level = level(number("down"), thresholds.down_warning, thresholds.down_critical);
-        if let (Some(level), false) = (level, down.is_empty()) {
-            add(level, format!("no response from {down}"));
-        }
-    }
-    for node in nodes(cluster).filter(|node| responds(node)) {
-        let lag = node["lag"].as_u64().unwrap_or_default();
-        if let Some(level) = level(lag, thresholds.lag_warning, thresholds.lag_critical) {
-            add(level, format!("{} is {lag} messages behind", name(node)));
-        }
-        let offset = ClockOffset::from_millis(node["clockOffsetMs"].as_i64().unwrap_or_default());
-        if offset.is_large() {
-            add(Level::Warning, format!("the clock of {} is {offset}", name(node)));
-        }
-    }
-    let members = number("nodes");
-    if members < thresholds.nodes {
-        add(Level::Warning, format!("only {members} of {} nodes are in the cluster", thresholds.nodes));
-    }
-    findings
+    let health = health::of(cluster);
+    let down = nodes(cluster).filter(|node| !responds(node)).count() as u64;
+    let lagging = |node: &Value| {
+        let lag = node["lag"].as_u64()?;
+        let finding = HealthFinding::node_lags(NodeId::new(node["id"].as_u64()?), lag);
+        Some((level(lag, thresholds.lag_warning, thresholds.lag_critical)?, finding))
+    };
+    let lagging: Vec<(Level, HealthFinding)> = nodes(cluster).filter_map(lagging).collect();
+    let level_of = |finding: &HealthFinding| match finding.code {
+        // That finding names them.
+        FindingCode::NodeDown if health.has(FindingCode::NoQuorum) && finding.cause.is_none() => None,
+        FindingCode::NodeDown => level(down, thresholds.down_warning, thresholds.down_critical),
+        FindingCode::NodeLags if thresholds.lag_warning > LAG_WARNING => None,
+        FindingCode::NodeLags if lagging.iter().any(|(_, other)| other.node == finding.node) => None,
+        FindingCode::CertificateExpires if thresholds.certificate_days < CERTIFICATE_WARNING_DAYS => None,
+        _ => Some(if finding.status == Severity::Critical { Level::Critical } else { Level::Warning }),
+    };
+    let reported = health.findings.iter().filter_map(|finding| Some(Finding::new(level_of(finding)?, finding.line())));
+    let lagging = lagging.iter().map(|(level, finding)| Finding::new(*level, finding.line()));
+    let (members, expected) = (nodes(cluster).count() as u64, thresholds.nodes);
+    let too_few = (members < expected).then(|| format!("only {members} of {expected} nodes are in the cluster"));
+    reported.chain(lagging).chain(too_few.map(|text| Finding::new(Level::Warning, text))).collect()
 }
 
 /// Whether there are not enough voters to write.
 pub(super) fn lacks_majority(cluster: &Value) -> bool {
-    let voters = nodes(cluster).filter(|node| is_voter(node));
-    let (up, down): (Vec<_>, Vec<_>) = voters.partition(|node| responds(node));
-    !down.is_empty() && up.len() <= down.len()
+    health::of(cluster).has(FindingCode::NoQuorum)
 }
 
 /// Whether the findings on the cluster already report that the node with this URL is down.
@@ -131,28 +119,11 @@ pub(super) fn measure(cluster: &Value) -> Value {
         "term": cluster["term"],
         "nodes": nodes(cluster).count(),
         "down": nodes(cluster).filter(|node| !responds(node)).count(),
-        "voters": nodes(cluster).filter(|node| is_voter(node)).count(),
-        "votersUp": nodes(cluster).filter(|node| is_voter(node) && responds(node)).count(),
+        "voters": voters(cluster).count(),
+        "votersUp": voters(cluster).filter(|node| responds(node)).count(),
         "lag": nodes(cluster).map(|node| number(node, "lag")).max(),
         "connections": nodes(cluster).map(|node| number(node, "connections")).sum::<u64>(),
     })
-}
-
-fn nodes(cluster: &Value) -> impl Iterator<Item = &Value> {
-    cluster["nodes"].as_array().into_iter().flatten()
-}
-
-fn is_voter(node: &Value) -> bool {
-    node["role"] != "learner"
-}
-
-/// A draining node still responds.
-fn responds(node: &Value) -> bool {
-    matches!(node["state"].as_str(), Some("up" | "draining"))
-}
-
-fn name(node: &Value) -> String {
-    format!("node {}", node["id"])
 }
 
 fn level(number: u64, warning: u64, critical: u64) -> Option<Level> {
@@ -172,7 +143,7 @@ mod tests {
             let lag = (*state == "up").then_some(lag);
             json!({ "id": index + 1, "role": role, "state": state, "lag": lag, "connections": 2 })
         };
-        json!({ "leader": leader, "term": 3, "nodes": nodes.iter().enumerate().map(node).collect::<Vec<_>>() })
+        json!({ "node": 1, "leader": leader, "term": 3, "nodes": nodes.iter().enumerate().map(node).collect::<Vec<_>>() })
     }
 
     #[track_caller]
@@ -186,52 +157,24 @@ mod tests {
             ..Thresholds::default()
         };
         let found = check_cluster(&cluster(leader, nodes), &limits);
-        let found: Vec<_> = found.iter().map(|finding| (finding.level, &*finding.text)).collect();
+        let found: Vec<_> =
+            found.iter().map(|finding| (finding.level, finding.text.split('.').next().expect("a sentence"))).collect();
         assert_eq!(found, expected);
     }
 
     #[test]
-    fn a_wrong_clock_is_a_warning() {
-        let mut cluster = cluster(Some(1), &[("leader", "up", 0), ("follower", "up", 0)]);
-        for (offset_ms, expected) in [
-            (9_000, None),
-            (34_560_000_000_i64, Some("the clock of node 2 is 9600h ahead of the time of the log")),
-            (-60_000, Some("the clock of node 2 is 1m behind the time of the log")),
-        ] {
-            cluster["nodes"][1]["clockOffsetMs"] = json!(offset_ms);
-            let found = check_cluster(
-                &cluster,
-                &Thresholds {
-                    lag_warning: 1,
-                    lag_critical: 1,
-                    down_warning: 1,
-                    down_critical: 1,
-                    ..Thresholds::default()
-                },
-            );
-            let expected: Vec<_> =
-                expected.map(|text| Finding::new(Level::Warning, text.to_owned())).into_iter().collect();
-            assert_eq!(found, expected);
-        }
-    }
-
-    #[test]
-    fn faults_are_found_with_their_severity() {
+    fn thresholds_apply_also_to_a_node_that_reports_no_health() {
         let up = ("follower", "up", 0);
         check(Some(1), &[("leader", "up", 0), up, ("follower", "up", 9)], &[]);
         check(Some(1), &[("leader", "up", 0), up, ("learner", "draining", 0)], &[]);
         let down = ("follower", "down", 0);
-        check(Some(1), &[("leader", "up", 0), down, up], &[(Level::Warning, "no response from node 2")]);
-        check(
-            None,
-            &[up, down, down],
-            &[(Level::Critical, "1 of 3 voters are up, but writes need 2; no response from node 2, node 3")],
-        );
-        check(None, &[up, up, up], &[(Level::Critical, "there is no leader, so writes fail")]);
+        check(Some(1), &[("leader", "up", 0), down, up], &[(Level::Warning, "Node 2 (-) is down")]);
+        check(None, &[up, down, down], &[(Level::Critical, "1 of 3 voters are up, but writes need 2")]);
+        check(None, &[up, up, up], &[(Level::Critical, "Node 1 hears from no leader")]);
         check(
             Some(1),
             &[("leader", "up", 0), ("follower", "up", 10), ("learner", "up", 100)],
-            &[(Level::Warning, "node 2 is 10 messages behind"), (Level::Critical, "node 3 is 100 messages behind")],
+            &[(Level::Warning, "Node 2 is 10 messages behind"), (Level::Critical, "Node 3 is 100 messages behind")],
         );
         check(Some(1), &[("leader", "up", 0)], &[(Level::Warning, "only 1 of 3 nodes are in the cluster")]);
         assert!(Level::Critical > Level::Warning && Level::Warning > Level::Unknown && Level::Unknown > Level::Ok);

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::cli::cluster::health;
+use crate::cli::cluster::state;
 
 #[derive(Debug, Default)]
 pub(super) struct Load {
@@ -103,6 +103,11 @@ impl Load {
         self.per_second(of_node(self.before.as_ref(), name), self.count(name))
     }
 
+    /// The load of all nodes together. Null if the server is of a version that doesn't know it.
+    pub(super) fn total(&self) -> &Value {
+        self.now.as_ref().map_or(&Value::Null, |now| &now["load"])
+    }
+
     /// The number of topics in the cluster. A sample may contain only some of them.
     pub(super) fn topic_count(&self) -> u64 {
         self.now.as_ref().and_then(|now| now["topicCount"].as_u64()).unwrap_or_default()
@@ -119,7 +124,7 @@ impl Load {
                 id: number(node, "id"),
                 role: text("role"),
                 state: text("state"),
-                health: health(node),
+                health: state(node),
                 silent_ms: node["silentMs"].as_u64(),
                 lag,
                 // Out of date if the node doesn't respond, in which case it has no lag.

@@ -1,9 +1,9 @@
 //! Renders the load as text, for the live screen or a pipe.
 
 use super::load::{Load, Node, Sort, Topic};
-use crate::cli::cluster::{advice, quorum_summary};
-use crate::cli::columns;
 use crate::cli::output::counted;
+use crate::cli::{columns, health};
+use crate::health::Severity;
 
 const BOLD: &str = "\x1b[1m";
 const REVERSE: &str = "\x1b[7m";
@@ -33,7 +33,9 @@ pub(super) fn screen(load: &Load, view: &View, (width, height): (usize, usize)) 
         };
         lines.push(styled(style, line, width));
     }
-    lines.extend(advice(load.cluster()).map(|line| styled("", &line, width)));
+    let health = health::of(load.cluster());
+    let style = if health.status == Severity::Critical { REVERSE } else { "" };
+    lines.extend(health::lines(&health).flat_map(|line| wrapped(&line, width)).map(|line| styled(style, &line, width)));
     lines.push(String::new());
     let topics = load.topics(view.sort);
     // The heading of the topics and the last line are always shown.
@@ -63,23 +65,34 @@ pub(super) fn text(load: &Load, sort: Sort, topics_max: usize) -> String {
         "{}\n\n{}{}\n{}",
         summary(load).join("\n"),
         columns::table(&node_rows(&load.nodes())),
-        advice(load.cluster()).map(|line| line + "\n").collect::<String>(),
+        health::lines(&health::of(load.cluster())).map(|line| line + "\n").collect::<String>(),
         columns::table(&topic_rows(&topics))
     )
 }
 
 fn summary(load: &Load) -> [String; 2] {
-    let cluster = load.cluster();
-    let id = cluster["cluster"].as_str().unwrap_or("-");
-    let of = format!("cluster {id}, term {}: {}", cluster["term"], quorum_summary(cluster));
-    let rates = format!(
-        "{} messages/s; node {}: {} deliveries/s, {} streams",
-        rate(load.rate("position")),
-        load.source(),
-        rate(load.rate("deliveries")),
-        load.count("streams")
-    );
-    [of, rates]
+    let total = load.total();
+    let (nodes, deliveries, streams) = match total["streams"].as_u64() {
+        Some(streams) => ("all nodes".to_owned(), total["deliveries"].as_f64(), streams),
+        None => (format!("node {}", load.source()), load.rate("deliveries"), load.count("streams")),
+    };
+    let (messages, deliveries) = (rate(load.rate("position")), rate(deliveries));
+    [
+        health::headline(load.cluster()),
+        format!("{messages} messages/s; {nodes}: {deliveries} deliveries/s, {streams} streams"),
+    ]
+}
+
+/// Breaks a text into lines, between words.
+fn wrapped(text: &str, width: usize) -> Vec<String> {
+    let mut lines: Vec<String> = Vec::new();
+    for word in text.split(' ') {
+        match lines.last_mut() {
+            Some(line) if line.chars().count() + word.chars().count() < width => line.extend([" ", word]),
+            _ => lines.push(word.to_owned()),
+        }
+    }
+    lines
 }
 
 fn node_rows(nodes: &[Node]) -> Vec<[String; 8]> {
@@ -134,17 +147,19 @@ mod tests {
     #[test]
     fn a_screen_shows_nodes_and_the_busiest_topics() {
         let view = View { server: "http://a:1".to_owned(), ..View::default() };
-        let lines: Vec<String> = screen(&load(), &view, (110, 14)).iter().map(|line| plain(line)).collect();
+        let lines: Vec<String> = screen(&load(), &view, (110, 16)).iter().map(|line| plain(line)).collect();
         let expected = [
             "repl top  http://a:1",
-            "cluster c, term 3: 1 of 2 voters are up, but writes need 2",
+            "cluster c, term 3: 1 of 2 voters are up",
             "100 messages/s; node 1: 300 deliveries/s, 3 streams",
             "",
             "NODE  ROLE      STATE           LAG  LOAD  CONNECTIONS  MSGS/S  CLIENTS",
             "1     leader    up              0    25 %  7            100     http://a:1",
             "2     follower  down for 1 min  -    -     -            -       http://b:1",
-            "node 2 is down: restart it",
-            "most voters are down, so no node can be removed: if they are lost for good, see `repl recover --help`",
+            "Nothing can be written.",
+            "1 of 2 voters are up, but writes need 2. Bring back node 2. If most voters are lost for good, see `repl",
+            "recover --help`.",
+            "Node 2 (http://b:1) is down. Start it again.",
             "",
             "MSGS/S  MESSAGES  BYTES    SUBSCRIBERS  TOPIC",
             "100     300       3000     1            a",

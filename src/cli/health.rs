@@ -1,0 +1,56 @@
+//! The health in a response of `/cluster`, for the commands that show it.
+
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::domain::{ClockOffset, NodeId};
+use crate::health::{Absence, Facts, Finding, Health, NodeFacts};
+
+/// The node's own judgement. One of an older version has none, so its facts are judged here.
+pub(super) fn of(cluster: &Value) -> Health {
+    Health::deserialize(&cluster["health"]).unwrap_or_else(|_| Health::of(&facts(cluster)))
+}
+
+/// The cluster in one line.
+pub(super) fn headline(cluster: &Value) -> String {
+    let (id, term) = (cluster["cluster"].as_str().unwrap_or("-"), &cluster["term"]);
+    let (up, voters) = (voters(cluster).filter(|node| responds(node)).count(), voters(cluster).count());
+    format!("cluster {id}, term {term}: {up} of {voters} voters are up")
+}
+
+/// The summary, and a line for each finding.
+pub(super) fn lines(health: &Health) -> impl Iterator<Item = String> {
+    [health.summary.clone()].into_iter().chain(health.findings.iter().map(Finding::line))
+}
+
+pub(super) fn nodes(cluster: &Value) -> impl Iterator<Item = &Value> {
+    cluster["nodes"].as_array().into_iter().flatten()
+}
+
+pub(super) fn voters(cluster: &Value) -> impl Iterator<Item = &Value> {
+    nodes(cluster).filter(|node| node["role"] != "learner")
+}
+
+/// A draining node still responds.
+pub(super) fn responds(node: &Value) -> bool {
+    matches!(node["state"].as_str(), Some("up" | "draining"))
+}
+
+fn facts(cluster: &Value) -> Facts {
+    let id = |id: &Value| id.as_u64().map(NodeId::new);
+    let node = |node: &Value| NodeFacts {
+        is_voter: node["role"] != "learner",
+        is_draining: node["state"] == "draining",
+        absence: (!responds(node)).then_some(Absence::Down),
+        clock_offset: node["clockOffsetMs"].as_i64().map(ClockOffset::from_millis),
+        ..NodeFacts::healthy(id(&node["id"]).unwrap_or_default(), node["clientUrl"].as_str().unwrap_or("-").to_owned())
+    };
+    let leader = id(&cluster["leader"]);
+    let has_majority = 2 * voters(cluster).filter(|node| responds(node)).count() > voters(cluster).count();
+    Facts {
+        node: id(&cluster["node"]).unwrap_or_default(),
+        leader,
+        writable: leader.is_some() && has_majority,
+        nodes: nodes(cluster).map(node).collect(),
+    }
+}

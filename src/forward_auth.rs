@@ -1,0 +1,187 @@
+//! Forward authentication (`--auth-url`): asks the application who has sent a request.
+//!
+//! The application gets the headers that carry its session, and answers with the claims of a token. It says *who* the user is,
+//! not whether one request may pass, so its answer holds for all requests with the same headers until `exp`.
+//!
+//! - The cache key covers every header that the application is sent: users never share an answer.
+//! - Requests with the same headers wait for one call.
+//! - "Not signed in" isn't cached, since a user may sign in and keep their cookie.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use reqwest::header::{ACCEPT, AUTHORIZATION, COOKIE, HeaderMap, HeaderName, HeaderValue};
+use reqwest::{Client, StatusCode, redirect};
+use thiserror::Error;
+use tokio::sync::{OnceCell, Semaphore, watch};
+use tokio::time::{Instant, timeout};
+
+use crate::auth::{Authority, Cache, ClaimError, Fingerprint, Principal, SessionError, TOKEN_BYTES_MAX};
+use crate::domain::Timestamp;
+use crate::proxy;
+use crate::text::{self, TextError};
+
+/// For a call, including its wait for a free connection.
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Concurrent calls. When a node dies, its clients all reconnect at once, and that must not take the application down.
+const CALLS_MAX: usize = 64;
+
+/// Calls that run or wait. Anyone can invent cookies.
+const PENDING_MAX: usize = 4_096;
+
+/// How long an error is reported if no call follows it.
+const ERROR_FOR: Duration = Duration::from_secs(60);
+
+/// The user, or `None` if they are not signed in.
+type Answer = Result<Option<Arc<Principal>>, Unavailable>;
+
+/// The application can't say who the user is now.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Unavailable;
+
+#[derive(Debug, Error)]
+enum CallError {
+    #[error("no response")]
+    Http(#[source] reqwest::Error),
+    #[error("no response within {} s", TIMEOUT.as_secs())]
+    Timeout,
+    #[error("the response is {0}, instead of 200, 401 or 403")]
+    Status(StatusCode),
+    #[error("the response has more than {TOKEN_BYTES_MAX} bytes")]
+    TooLarge,
+    #[error("the response can't be read")]
+    Text(#[from] TextError),
+    #[error("the response doesn't hold the claims of a valid token")]
+    Claims(#[from] SessionError),
+}
+
+impl From<reqwest::Error> for CallError {
+    fn from(error: reqwest::Error) -> Self {
+        // The URL may hold a secret.
+        Self::Http(error.without_url())
+    }
+}
+
+/// The client of the auth URL, with its cache.
+#[derive(Debug)]
+pub struct ForwardAuth {
+    url: String,
+    /// The headers that are forwarded.
+    names: Vec<HeaderName>,
+    authority: Arc<Authority>,
+    client: OnceCell<Client>,
+    calls: Semaphore,
+    cache: Cache<Principal>,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    pending: HashMap<Fingerprint, watch::Receiver<Option<Answer>>>,
+    /// When and why the last call failed, if it did.
+    error: Option<(Instant, String)>,
+}
+
+impl ForwardAuth {
+    /// Forwards `Cookie`, `Authorization`, and the headers named in `more`.
+    pub(crate) fn new<'a>(url: &str, more: impl Iterator<Item = &'a str>, authority: Arc<Authority>) -> Self {
+        Self {
+            url: url.to_owned(),
+            names: [COOKIE, AUTHORIZATION].into_iter().chain(more.filter_map(|name| name.parse().ok())).collect(),
+            authority,
+            client: OnceCell::new(),
+            calls: Semaphore::new(CALLS_MAX),
+            cache: Cache::default(),
+            state: Mutex::default(),
+        }
+    }
+
+    /// The headers of a request that the application gets. Each has one value: HTTP/2 splits `Cookie`, which must be joined
+    /// for HTTP/1.1 (RFC 9113, section 8.2.3).
+    pub(crate) fn credentials(&self, headers: &HeaderMap) -> HeaderMap {
+        let mut credentials = HeaderMap::new();
+        for name in self.names.iter().filter(|name| headers.contains_key(*name)) {
+            let values: Vec<&[u8]> = headers.get_all(name).iter().map(HeaderValue::as_bytes).collect();
+            let joined = values.join(if name == COOKIE { "; " } else { ", " }.as_bytes());
+            credentials.insert(name, HeaderValue::from_bytes(&joined).expect("made of header values"));
+        }
+        credentials
+    }
+
+    /// The user with these [credentials](Self::credentials). The application is asked again if its last answer was revoked.
+    pub(crate) async fn identify(
+        self: &Arc<Self>,
+        credentials: HeaderMap,
+        is_revoked: impl Fn(&Principal) -> bool,
+    ) -> Answer {
+        let lines = credentials.iter().map(|(name, value)| format!("{name}:{}\n", value.as_bytes().escape_ascii()));
+        let key = Fingerprint::of(&lines.collect::<String>());
+        let cached = self.cache.get(key).filter(|user| user.expires_at > Some(Timestamp::now()) && !is_revoked(user));
+        if cached.is_some() {
+            return Ok(cached);
+        }
+        let mut call = self.join_call(key, credentials)?;
+        let answer = call.wait_for(Option::is_some).await.map_err(|_| Unavailable)?;
+        answer.clone().unwrap_or(Err(Unavailable))
+    }
+
+    /// Why the last call failed, if it did, and not long ago.
+    pub(crate) fn last_error(&self) -> Option<String> {
+        self.lock().error.clone().filter(|(at, _)| at.elapsed() < ERROR_FOR).map(|(_, error)| error)
+    }
+
+    /// The pending call for a key, or a new one. It runs in its own task, since the request that started it may be dropped.
+    fn join_call(
+        self: &Arc<Self>,
+        key: Fingerprint,
+        credentials: HeaderMap,
+    ) -> Result<watch::Receiver<Option<Answer>>, Unavailable> {
+        let mut state = self.lock();
+        if let Some(call) = state.pending.get(&key) {
+            return Ok(call.clone());
+        }
+        if state.pending.len() >= PENDING_MAX {
+            return Err(Unavailable);
+        }
+        let (this, (sender, call)) = (Arc::clone(self), watch::channel(None));
+        state.pending.insert(key, call.clone());
+        tokio::spawn(async move {
+            let answer = timeout(TIMEOUT, this.call(credentials)).await.unwrap_or(Err(CallError::Timeout));
+            if let Ok(Some(user)) = &answer {
+                this.cache.insert(key, user);
+            }
+            let mut state = this.lock();
+            state.pending.remove(&key);
+            state.error = answer.as_ref().err().map(|error| (Instant::now(), text::with_causes(error)));
+            sender.send_replace(Some(answer.map_err(|_| Unavailable)));
+        });
+        Ok(call)
+    }
+
+    async fn call(&self, credentials: HeaderMap) -> Result<Option<Arc<Principal>>, CallError> {
+        let _permit = self.calls.acquire().await.expect("the semaphore is never closed");
+        // A redirect would take the user's session elsewhere.
+        let client =
+            self.client.get_or_try_init(async || proxy::client().redirect(redirect::Policy::none()).build()).await?;
+        // Before the call, so that a revocation during it covers the answer.
+        let asked_at = Timestamp::now();
+        let response = client.get(&self.url).header(ACCEPT, "application/json").headers(credentials).send().await?;
+        match response.status() {
+            StatusCode::OK => {}
+            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => return Ok(None),
+            status => return Err(CallError::Status(status)),
+        }
+        let body = proxy::body(response, TOKEN_BYTES_MAX).await?.ok_or(CallError::TooLarge)?;
+        match self.authority.accept_session(text::without_mark(&body)?, asked_at, Timestamp::now()) {
+            Err(SessionError::Claim(ClaimError::Expired)) => Ok(None),
+            accepted => Ok(Some(Arc::new(accepted?))),
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        // Nothing between lock and unlock panics.
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,88 @@
+//! What one node knows about the cluster.
+
+use std::fmt;
+
+use super::{Finding, FindingCode};
+use crate::domain::{ClockOffset, NodeId};
+
+/// What [`Health`](super::Health) is judged by.
+#[derive(Clone, Debug)]
+pub(crate) struct Facts {
+    /// The node that knows them.
+    pub(crate) node: NodeId,
+    /// The leader, if it is heard.
+    pub(crate) leader: Option<NodeId>,
+    /// Whether that leader can commit, by its own report.
+    pub(crate) writable: bool,
+    pub(crate) nodes: Vec<NodeFacts>,
+}
+
+impl Facts {
+    pub(super) fn voters(&self) -> impl Iterator<Item = &NodeFacts> {
+        self.nodes.iter().filter(|node| node.is_voter)
+    }
+
+    pub(super) fn majority(&self) -> usize {
+        self.voters().count() / 2 + 1
+    }
+}
+
+/// A member of the cluster.
+#[derive(Clone, Debug)]
+pub(crate) struct NodeFacts {
+    pub(crate) id: NodeId,
+    /// Where clients reach it.
+    pub(crate) url: String,
+    pub(crate) is_voter: bool,
+    pub(crate) is_draining: bool,
+    /// `None` if it answers.
+    pub(crate) absence: Option<Absence>,
+    pub(crate) hears_leader: bool,
+    /// The messages that it lacks, if some of them are seconds old.
+    pub(crate) lag: Option<u64>,
+    pub(crate) clock_offset: Option<ClockOffset>,
+    /// What it has found itself.
+    pub(crate) findings: Vec<Finding>,
+}
+
+impl NodeFacts {
+    /// A voter with nothing wrong.
+    pub(crate) fn healthy(id: NodeId, url: String) -> Self {
+        Self {
+            id,
+            url,
+            is_voter: true,
+            is_draining: false,
+            absence: None,
+            hears_leader: true,
+            lag: None,
+            clock_offset: None,
+            findings: Vec::new(),
+        }
+    }
+
+    /// Whether it can store entries.
+    pub(super) fn is_available(&self) -> bool {
+        self.absence.is_none() && !self.findings.iter().any(|finding| finding.code == FindingCode::DiskFull)
+    }
+}
+
+/// Its id and address: `2 (http://node2:7375)`.
+impl fmt::Display for NodeFacts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} ({})", self.id, self.url)
+    }
+}
+
+/// Why a node doesn't answer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Absence {
+    /// Its machine says that nothing listens at its port.
+    Down,
+    /// It has reported this fatal error, and exited.
+    Failed(String),
+    /// Something listens there, but the handshake fails with this error.
+    Rejected(String),
+    /// Nothing comes back. With the error, once there is one.
+    Unreachable(Option<String>),
+}

@@ -1,0 +1,237 @@
+//! Everything that can be wrong, and what to do about it.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::{Absence, Facts, NodeFacts, Severity};
+use crate::domain::{ClockOffset, NodeId, Timestamp};
+
+/// Certificates that are renewed automatically never get this close to their expiry.
+pub(crate) const CERTIFICATE_WARNING_DAYS: u64 = 7;
+
+/// The kind of a finding. More may be added; `other` is one that only a newer node knows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum FindingCode {
+    NoQuorum,
+    NoLeader,
+    NodeDown,
+    NodeCutOff,
+    DiskFull,
+    NodeLags,
+    CertificateExpired,
+    CertificateExpires,
+    ConnectionLimit,
+    IssuerUnreachable,
+    AuthUnreachable,
+    ClockSkew,
+    RemovedNode,
+    #[serde(other)]
+    Other,
+}
+
+impl FindingCode {
+    /// The name in JSON, also used in metrics and the log.
+    pub(crate) fn name(self) -> String {
+        serde_json::json!(self).as_str().unwrap_or_default().to_owned()
+    }
+
+    pub(super) fn is_outage(self) -> bool {
+        matches!(self, Self::NoQuorum | Self::NoLeader)
+    }
+
+    /// The section of `docs/operations.md`.
+    fn section(self) -> &'static str {
+        match self {
+            Self::NoQuorum | Self::NoLeader | Self::NodeCutOff => "no-leader",
+            Self::NodeDown => "a-node-does-not-answer",
+            Self::DiskFull => "the-disk-is-full-or-fails",
+            Self::NodeLags => "a-node-is-behind",
+            Self::CertificateExpired | Self::CertificateExpires => "a-certificate-expires",
+            Self::ConnectionLimit => "connections-are-turned-away",
+            Self::IssuerUnreachable | Self::AuthUnreachable => "the-token-issuer-or-the-auth-url-is-down",
+            Self::ClockSkew => "a-clock-is-wrong",
+            Self::RemovedNode => "a-removed-node-comes-back",
+            Self::Other => "where-to-look-first",
+        }
+    }
+}
+
+/// Something that is wrong.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub(crate) struct Finding {
+    pub(crate) code: FindingCode,
+    pub(crate) status: Severity,
+    /// The id of the node that it is about.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) node: Option<u64>,
+    /// What is wrong, for people.
+    pub(crate) text: String,
+    /// What to do.
+    pub(crate) advice: String,
+    /// The underlying error. Only for operators.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) cause: Option<String>,
+    /// When the answering node noticed it, in milliseconds since 1970. Absent in the first second.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) since: Option<u64>,
+    /// The section of the manual, relative to `/docs/`.
+    pub(crate) help: String,
+}
+
+/// Identifies a finding while its text changes.
+pub(super) type Key = (FindingCode, Option<u64>);
+
+impl Finding {
+    pub(super) fn no_quorum(facts: &Facts, missing: &[&NodeFacts]) -> Self {
+        let (voters, majority) = (facts.voters().count(), facts.majority());
+        let names: Vec<String> = missing.iter().map(|node| format!("node {}", node.id)).collect();
+        let (up, names) = (voters - missing.len(), names.join(" and "));
+        let text = format!("{up} of {voters} voters are up, but writes need {majority}.");
+        let advice = if missing.iter().all(|node| matches!(node.absence, Some(Absence::Unreachable(_)))) {
+            format!("Check the network: node {} is cut off from {names}, unless those machines are down.", facts.node)
+        } else if missing.iter().all(|node| node.absence.is_none()) {
+            format!("Free disk space on {names}.")
+        } else {
+            format!("Bring back {names}. If most voters are lost for good, see `repl recover --help`.")
+        };
+        Self::new(FindingCode::NoQuorum, None, text, &advice)
+    }
+
+    pub(super) fn no_leader(facts: &Facts) -> Self {
+        let text = match facts.leader {
+            Some(leader) => format!("Node {leader} leads, but no majority stores its writes."),
+            None => format!("Node {} hears from no leader.", facts.node),
+        };
+        let advice =
+            "If this lasts more than a few seconds, check the network between the nodes, and their disks and CPUs.";
+        Self::new(FindingCode::NoLeader, None, text, advice)
+    }
+
+    pub(super) fn node_down(node: &NodeFacts, absence: &Absence, writable: bool) -> Self {
+        let (state, advice, cause) = match absence {
+            Absence::Down => ("is down", "Start it again.", None),
+            Absence::Failed(cause) => {
+                ("has stopped after a storage error", "Repair or replace its disk, and start it again.", Some(cause))
+            }
+            Absence::Rejected(cause) => {
+                ("fails the handshake", "Compare the nodes' secrets, certificates and addresses.", Some(cause))
+            }
+            Absence::Unreachable(cause) => {
+                ("is unreachable", "Check its machine, and the network to its peer port.", cause.as_ref())
+            }
+        };
+        // Removing a node is a write.
+        let remove = writable.then(|| format!(" If it is lost for good, run `repl cluster remove {}`.", node.id));
+        let (text, advice) = (format!("Node {node} {state}."), format!("{advice}{}", remove.unwrap_or_default()));
+        Self { cause: cause.cloned(), ..Self::new(FindingCode::NodeDown, Some(node.id), text, &advice) }
+    }
+
+    pub(super) fn node_cut_off(node: &NodeFacts) -> Self {
+        let text = format!("Node {node} is running, but is cut off from the leader.");
+        Self::new(FindingCode::NodeCutOff, Some(node.id), text, "Check the network between the two, and its disk.")
+    }
+
+    pub(crate) fn node_lags(node: NodeId, messages: u64) -> Self {
+        let text = format!("Node {node} is {messages} {} behind.", if messages == 1 { "message" } else { "messages" });
+        let advice = "After a start it catches up by itself. Otherwise check its disk, CPU and network.";
+        Self::new(FindingCode::NodeLags, Some(node), text, advice)
+    }
+
+    pub(crate) fn disk_full(node: NodeId) -> Self {
+        let text = format!("The disk of node {node} is full.");
+        Self::new(FindingCode::DiskFull, Some(node), text, "Free some space: the node then continues by itself.")
+    }
+
+    pub(super) fn clock_skew(node: NodeId, offset: ClockOffset) -> Self {
+        let text = format!("The clock of node {node} is {offset}.");
+        Self::new(FindingCode::ClockSkew, Some(node), text, "Synchronize the clocks of all machines (NTP).")
+    }
+
+    /// `None` if it is valid for long enough. `setting` names its file.
+    pub(crate) fn certificate(node: NodeId, setting: &str, expires: Timestamp, now: Timestamp) -> Option<Self> {
+        let (code, verb) = match expires.since(now) {
+            Duration::ZERO => (FindingCode::CertificateExpired, "expired"),
+            left if left.as_secs() < CERTIFICATE_WARNING_DAYS * 86_400 => (FindingCode::CertificateExpires, "expires"),
+            _ => return None,
+        };
+        let text = format!("The certificate of node {node} ({setting}) {verb} at {}.", to_the_second(expires));
+        Some(Self::new(code, Some(node), text, "Renew it: the node reloads the files without a restart."))
+    }
+
+    pub(crate) fn connection_limit(node: NodeId) -> Self {
+        let text = format!("Node {node} is at its connection limit, and refuses new streams.");
+        let advice = "Raise `--max-connections` (behind a proxy also `--max-connections-per-address`), or add a node.";
+        Self::new(FindingCode::ConnectionLimit, Some(node), text, advice)
+    }
+
+    pub(crate) fn issuer_unreachable(node: NodeId, cause: String) -> Self {
+        let text = format!("Node {node} can't fetch the keys of the token issuer, so tokens with new keys don't work.");
+        let advice = "Check the issuer, and `--token-jwks-url`.";
+        Self { cause: Some(cause), ..Self::new(FindingCode::IssuerUnreachable, Some(node), text, advice) }
+    }
+
+    pub(crate) fn auth_unreachable(node: NodeId, cause: String) -> Self {
+        let text = format!("Node {node} gets no valid answer from the auth URL, so users can't sign in.");
+        let advice = "Check your application, and `--auth-url`.";
+        Self { cause: Some(cause), ..Self::new(FindingCode::AuthUnreachable, Some(node), text, advice) }
+    }
+
+    pub(crate) fn removed_node(node: NodeId, url: &str) -> Self {
+        let text = format!("Node {node} ({url}) was removed from the cluster, and has tried to come back.");
+        let advice = "Disable its service, or start it with an empty data directory and `--join`.";
+        Self::new(FindingCode::RemovedNode, Some(node), text, advice)
+    }
+
+    /// Says that it is over, if that is worth saying.
+    pub(super) fn resolution(&self, node: &NodeFacts) -> Option<String> {
+        let id = node.id;
+        Some(match self.code {
+            FindingCode::NodeDown => format!("Node {node} is back"),
+            FindingCode::NodeCutOff => format!("Node {id} hears the leader again"),
+            FindingCode::DiskFull => format!("Node {id} has disk space again"),
+            FindingCode::NodeLags => format!("Node {id} has caught up"),
+            FindingCode::CertificateExpired | FindingCode::CertificateExpires => {
+                format!("Node {id} has a new certificate")
+            }
+            FindingCode::ConnectionLimit => format!("Node {id} no longer refuses streams"),
+            FindingCode::IssuerUnreachable => format!("Node {id} reaches the token issuer again"),
+            FindingCode::AuthUnreachable => format!("Node {id} no longer has errors from the auth URL"),
+            FindingCode::ClockSkew => format!("The clock of node {id} is right again"),
+            FindingCode::NoQuorum | FindingCode::NoLeader | FindingCode::RemovedNode | FindingCode::Other => {
+                return None;
+            }
+        })
+    }
+
+    /// What is wrong and what to do, with the cause if there is one.
+    pub(crate) fn line(&self) -> String {
+        let cause = self.cause.as_ref().map(|cause| format!(" Cause: {cause}"));
+        format!("{} {}{}", self.text, self.advice, cause.unwrap_or_default())
+    }
+
+    pub(super) fn key(&self) -> Key {
+        (self.code, self.node)
+    }
+
+    fn new(code: FindingCode, node: Option<NodeId>, text: String, advice: &str) -> Self {
+        let is_critical = code.is_outage() || code == FindingCode::CertificateExpired;
+        Self {
+            code,
+            status: if is_critical { Severity::Critical } else { Severity::Warning },
+            node: node.map(NodeId::get),
+            text,
+            advice: advice.to_owned(),
+            cause: None,
+            since: None,
+            help: format!("operations#{}", code.section()),
+        }
+    }
+}
+
+/// RFC 3339 without a fraction.
+pub(super) fn to_the_second(time: Timestamp) -> String {
+    jiff::Timestamp::from_second((time.as_millis() / 1_000).cast_signed()).unwrap_or_default().to_string()
+}

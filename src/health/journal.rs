@@ -1,0 +1,157 @@
+//! The events of a cluster: each fault once when it begins, and once when it ends.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::mem;
+
+use jiff::SignedDuration;
+use serde::Serialize;
+
+use super::finding::{Key, to_the_second};
+use super::{Facts, Finding, FindingCode, Health, NodeFacts, Severity};
+use crate::domain::Timestamp;
+
+const EVENTS_MAX: usize = 200;
+
+/// Updates in a row that must have a finding before it is an event. A late answer is none.
+const DEBOUNCE: u32 = 2;
+
+/// The same for a missing leader: by then an election is over, or it is known which nodes are down.
+const DEBOUNCE_NO_LEADER: u32 = 4;
+
+/// Something that happened to the cluster.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Event {
+    /// Counts from 1 at each start of the node.
+    id: u64,
+    /// In milliseconds since 1970.
+    at: u64,
+    pub(crate) status: Severity,
+    pub(crate) text: String,
+    /// The finding that begins with it.
+    #[serde(skip)]
+    pub(crate) finding: Option<Finding>,
+}
+
+/// Turns successive judgements into events, and keeps the last ones.
+#[derive(Debug, Default)]
+pub(crate) struct Journal {
+    events: VecDeque<Event>,
+    open: BTreeMap<Key, OpenFinding>,
+    outage: Option<Outage>,
+    /// At the last update.
+    members: Vec<NodeFacts>,
+}
+
+#[derive(Debug)]
+struct OpenFinding {
+    finding: Finding,
+    since: Timestamp,
+    updates: u32,
+    is_recorded: bool,
+}
+
+/// A time without writes, whose reason may change.
+#[derive(Clone, Copy, Debug)]
+struct Outage {
+    since: Timestamp,
+    is_recorded: bool,
+}
+
+impl Journal {
+    /// Returns the new events.
+    pub(crate) fn update(&mut self, facts: &Facts, health: &Health, now: Timestamp) -> Vec<Event> {
+        let good_news = [self.update_members(facts), self.close(facts, health, now)].concat();
+        let mut events: Vec<Event> = good_news.into_iter().map(|text| self.record(text, None, now)).collect();
+        // Causes before their effect.
+        let (outages, others): (Vec<_>, Vec<_>) = health.findings.iter().partition(|finding| finding.code.is_outage());
+        events.extend(others.into_iter().chain(outages).filter_map(|finding| self.raise(finding, health, now)));
+        events
+    }
+
+    pub(crate) fn record(&mut self, text: String, finding: Option<Finding>, now: Timestamp) -> Event {
+        let id = self.events.back().map_or(1, |last| last.id + 1);
+        let status = finding.as_ref().map_or(Severity::Ok, |finding| finding.status);
+        let event = Event { id, at: now.as_millis(), status, text, finding };
+        if self.events.len() == EVENTS_MAX {
+            self.events.pop_front();
+        }
+        self.events.push_back(event.clone());
+        event
+    }
+
+    /// Oldest first.
+    pub(crate) fn events(&self, since: Timestamp) -> Vec<Event> {
+        self.events.iter().filter(|event| event.at >= since.as_millis()).cloned().collect()
+    }
+
+    /// When a finding began.
+    pub(crate) fn since(&self, finding: &Finding) -> Option<Timestamp> {
+        let outage = self.outage.filter(|_| finding.code.is_outage());
+        outage.map(|outage| outage.since).or_else(|| Some(self.open.get(&finding.key())?.since))
+    }
+
+    fn update_members(&mut self, facts: &Facts) -> Vec<String> {
+        let before = mem::replace(&mut self.members, facts.nodes.clone());
+        let lacks = |nodes: &[NodeFacts], node: &NodeFacts| nodes.iter().all(|other| other.id != node.id);
+        let joined = facts.nodes.iter().filter(|node| !before.is_empty() && lacks(&before, node));
+        let removed = before.iter().filter(|node| lacks(&facts.nodes, node));
+        let joined = joined.map(|node| format!("Node {node} has joined the cluster."));
+        joined.chain(removed.map(|node| format!("Node {node} was removed from the cluster."))).collect()
+    }
+
+    /// Forgets the findings that are over, and says so.
+    fn close(&mut self, facts: &Facts, health: &Health, now: Timestamp) -> Vec<String> {
+        let mut texts = Vec::new();
+        let has = |key: Key| health.findings.iter().any(|finding| finding.key() == key);
+        self.open.retain(|&(code, id), open| {
+            let node = facts.nodes.iter().find(|node| Some(node.id.get()) == id);
+            // A finding that a worse one hides is not over.
+            let is_hidden = node.is_some_and(|node| match code {
+                FindingCode::NodeLags | FindingCode::NodeCutOff => {
+                    !(health.writable && node.is_available() && node.hears_leader)
+                }
+                FindingCode::CertificateExpires if has((FindingCode::CertificateExpired, id)) => true,
+                _ => node.absence.is_some(),
+            });
+            if has((code, id)) || is_hidden && open.is_recorded {
+                return true;
+            }
+            let resolution = node.filter(|_| open.is_recorded).and_then(|node| open.finding.resolution(node));
+            texts.extend(resolution.map(|text| format!("{text}, after {}.", elapsed(open.since, now))));
+            false
+        });
+        if let Some(Outage { since, is_recorded: true }) = self.outage.take_if(|_| health.writable) {
+            texts.push(format!("Writes work again, after {}.", elapsed(since, now)));
+        }
+        texts
+    }
+
+    /// Counts a finding. Returns its event once it has lasted.
+    fn raise(&mut self, finding: &Finding, health: &Health, now: Timestamp) -> Option<Event> {
+        let outage =
+            finding.code.is_outage().then(|| self.outage.get_or_insert(Outage { since: now, is_recorded: false }));
+        let new = || OpenFinding { finding: finding.clone(), since: now, updates: 0, is_recorded: false };
+        let open = self.open.entry(finding.key()).or_insert_with(new);
+        open.updates = open.updates.saturating_add(1);
+        if open.updates != if finding.code == FindingCode::NoLeader { DEBOUNCE_NO_LEADER } else { DEBOUNCE } {
+            return None;
+        }
+        open.is_recorded = true;
+        let costs_a_node =
+            matches!(finding.code, FindingCode::NodeDown | FindingCode::NodeCutOff | FindingCode::DiskFull);
+        let text = match outage {
+            Some(outage) => {
+                outage.is_recorded = true;
+                format!("Nothing can be written since {}. {}", to_the_second(outage.since), finding.text)
+            }
+            None if costs_a_node && health.writable => format!("{} {}", finding.text, health.summary),
+            None => finding.text.clone(),
+        };
+        Some(self.record(text, Some(finding.clone()), now))
+    }
+}
+
+/// Such as `2m 5s`.
+fn elapsed(since: Timestamp, now: Timestamp) -> String {
+    format!("{:#}", SignedDuration::from_secs(now.since(since).as_secs().cast_signed()))
+}

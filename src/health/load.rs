@@ -1,0 +1,242 @@
+//! The load of the whole cluster, now and over the last hour, from the counters of its nodes.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::mem;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::Severity;
+use crate::domain::{NodeId, Timestamp};
+
+pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
+
+const SAMPLES_PER_POINT: usize = 5;
+
+pub(crate) const POINT_INTERVAL: Duration = Duration::from_secs(SAMPLE_INTERVAL.as_secs() * SAMPLES_PER_POINT as u64);
+
+/// An hour, in about 100 kB.
+const POINTS_MAX: usize = 720;
+
+/// Intervals that the current load is averaged over. Two samples in a row may hold the same report of a node.
+const CURRENT_INTERVALS: usize = 3;
+
+/// What a node has counted since its start.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct Counters {
+    pub(crate) uptime_ms: u64,
+    pub(crate) position: u64,
+    /// A histogram of successful publishes: microseconds, and how many took that long.
+    pub(crate) publishes: Vec<(u64, u64)>,
+    pub(crate) deliveries: u64,
+    pub(crate) delivered_bytes: u64,
+    /// Open now.
+    pub(crate) streams: u64,
+    /// Open now.
+    pub(crate) connections: u64,
+    /// How often a subscription fell behind and had to read from history.
+    pub(crate) behind: u64,
+    /// Connections closed because the client didn't read.
+    pub(crate) stalled: u64,
+    pub(crate) fsyncs: u64,
+    pub(crate) fsync_micros: u64,
+}
+
+/// The counters of the nodes that answer.
+type Sample = BTreeMap<NodeId, Counters>;
+
+/// The load of some nodes together. Fractions are per second.
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Load {
+    messages: f64,
+    publishes: f64,
+    deliveries: f64,
+    delivered_bytes: f64,
+    behind: f64,
+    stalled: f64,
+    streams: u64,
+    connections: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    median_micros: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    p99_micros: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    fsync_micros: Option<u64>,
+}
+
+/// The load and the worst health during one [`POINT_INTERVAL`].
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Point {
+    /// Its end, in milliseconds since 1970.
+    at: u64,
+    status: Severity,
+    #[serde(flatten)]
+    load: Load,
+}
+
+/// The last hour.
+#[derive(Debug, Default)]
+pub(crate) struct LoadHistory {
+    /// Those that span the last [`POINT_INTERVAL`], oldest first.
+    samples: VecDeque<Sample>,
+    /// Health at each sample since the last point.
+    statuses: Vec<Severity>,
+    points: VecDeque<Point>,
+}
+
+impl LoadHistory {
+    /// To be called at every [`SAMPLE_INTERVAL`].
+    pub(crate) fn add(&mut self, sample: Sample, status: Severity, now: Timestamp) {
+        if self.samples.len() > SAMPLES_PER_POINT {
+            self.samples.pop_front();
+        }
+        self.samples.push_back(sample);
+        self.statuses.push(status);
+        if self.statuses.len() == SAMPLES_PER_POINT {
+            if self.points.len() == POINTS_MAX {
+                self.points.pop_front();
+            }
+            let status = mem::take(&mut self.statuses).into_iter().max().unwrap_or_default();
+            self.points.push_back(Point { at: now.as_millis(), status, load: self.load(SAMPLES_PER_POINT, None) });
+        }
+    }
+
+    pub(crate) fn current(&self) -> Load {
+        self.load(CURRENT_INTERVALS, None)
+    }
+
+    pub(crate) fn current_by_node(&self) -> BTreeMap<u64, Load> {
+        let nodes = self.samples.back().into_iter().flat_map(Sample::keys);
+        nodes.map(|node| (node.get(), self.load(CURRENT_INTERVALS, Some(*node)))).collect()
+    }
+
+    /// Oldest first.
+    pub(crate) fn points(&self, since: Timestamp) -> Vec<Point> {
+        self.points.iter().filter(|point| point.at >= since.as_millis()).cloned().collect()
+    }
+
+    /// The newest position of a [`POINT_INTERVAL`] ago. A node that has not reached it lags.
+    pub(crate) fn overdue_position(&self) -> u64 {
+        let oldest = self.samples.front().filter(|_| self.samples.len() > SAMPLES_PER_POINT);
+        oldest.into_iter().flat_map(Sample::values).map(|counters| counters.position).max().unwrap_or_default()
+    }
+
+    /// The load during the last intervals: of one node, or of all.
+    fn load(&self, intervals: usize, only: Option<NodeId>) -> Load {
+        let window = || self.samples.iter().rev().take(intervals + 1).rev();
+        let nodes =
+            self.samples.back().into_iter().flatten().filter(|(node, _)| only.is_none_or(|only| only == **node));
+        let spans = nodes.map(|(node, end)| {
+            // Not from before a restart.
+            let start = window().filter_map(|sample| sample.get(node)).find(|start| start.uptime_ms <= end.uptime_ms);
+            Span { start: start.unwrap_or(end), end }
+        });
+        Load::of(&spans.collect::<Vec<_>>())
+    }
+}
+
+/// The counters of one node at two times.
+struct Span<'a> {
+    start: &'a Counters,
+    end: &'a Counters,
+}
+
+type Counter = fn(&Counters) -> u64;
+
+impl Span<'_> {
+    fn increase(&self, counter: Counter) -> u64 {
+        counter(self.end).saturating_sub(counter(self.start))
+    }
+
+    fn rate(&self, counter: Counter) -> f64 {
+        self.increase(counter) as f64 * 1_000.0 / self.increase(|counters| counters.uptime_ms).max(1) as f64
+    }
+}
+
+impl Load {
+    fn of(spans: &[Span<'_>]) -> Self {
+        let rounded = |rate: f64| (rate * 100.0).round() / 100.0;
+        let rate = |counter: Counter| rounded(spans.iter().fold(0.0, |sum, span| sum + span.rate(counter)));
+        let increase = |counter: Counter| spans.iter().map(|span| span.increase(counter)).sum::<u64>();
+        let mut latencies = BTreeMap::<u64, u64>::new();
+        for Span { start, end } in spans {
+            let before: BTreeMap<u64, u64> = start.publishes.iter().copied().collect();
+            for (micros, count) in &end.publishes {
+                *latencies.entry(*micros).or_default() += count.saturating_sub(*before.get(micros).unwrap_or(&0));
+            }
+        }
+        // Every node applies every message. One that catches up does so faster than they are published.
+        let measured = spans.iter().filter(|span| span.start.uptime_ms < span.end.uptime_ms);
+        let most_advanced = measured.max_by_key(|span| (span.start.position, span.end.position));
+        Self {
+            messages: most_advanced.map_or(0.0, |span| rounded(span.rate(|counters| counters.position))),
+            publishes: rate(|counters| counters.publishes.iter().map(|(_, count)| count).sum()),
+            deliveries: rate(|counters| counters.deliveries),
+            delivered_bytes: rate(|counters| counters.delivered_bytes),
+            behind: rate(|counters| counters.behind),
+            stalled: rate(|counters| counters.stalled),
+            streams: spans.iter().map(|span| span.end.streams).sum(),
+            connections: spans.iter().map(|span| span.end.connections).sum(),
+            median_micros: percentile(&latencies, 50),
+            p99_micros: percentile(&latencies, 99),
+            fsync_micros: increase(|counters| counters.fsync_micros).checked_div(increase(|counters| counters.fsyncs)),
+        }
+    }
+}
+
+/// `None` if the histogram is empty.
+fn percentile(histogram: &BTreeMap<u64, u64>, percent: u64) -> Option<u64> {
+    let rank = histogram.values().sum::<u64>().saturating_mul(percent).div_ceil(100).max(1);
+    let mut seen = 0;
+    histogram.iter().find_map(|(value, count)| {
+        seen += count;
+        (seen >= rank).then_some(*value)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A node that takes 10 publishes a second, each in `micros`, of 20 in the cluster.
+    fn node(id: u64, seconds: u64, micros: u64) -> (NodeId, Counters) {
+        let (uptime_ms, position, publishes) = (seconds * 1_000, 20 * seconds, vec![(micros, 10 * seconds)]);
+        (NodeId::new(id), Counters { uptime_ms, position, publishes, streams: id, ..Counters::default() })
+    }
+
+    fn history(seconds: u64, uptime_of_second: fn(u64) -> u64) -> LoadHistory {
+        let mut history = LoadHistory::default();
+        for second in 1..=seconds {
+            let sample = [node(1, second, 100), node(2, uptime_of_second(second), 900)].into();
+            let status = if second == 7 { Severity::Critical } else { Severity::Ok };
+            history.add(sample, status, Timestamp::from_millis(second * 1_000));
+        }
+        history
+    }
+
+    #[test]
+    fn the_loads_of_nodes_add_up_and_messages_count_once() {
+        let (median_micros, p99_micros) = (Some(100), Some(900));
+        let expected =
+            Load { messages: 20.0, publishes: 20.0, streams: 3, median_micros, p99_micros, ..Load::default() };
+        assert_eq!(history(10, |second| second).current(), expected);
+        assert_eq!(history(10, |second| second % 8).current(), expected, "after a restart");
+        assert_eq!(history(10, |second| second).current_by_node()[&2].median_micros, Some(900));
+    }
+
+    #[test]
+    fn an_hour_is_kept_with_the_worst_health_of_each_point() {
+        let points = |seconds| history(seconds, |second| second).points(Timestamp::default());
+        let statuses: Vec<_> = points(15).iter().map(|point| point.status).collect();
+        assert_eq!(statuses, [Severity::Ok, Severity::Critical, Severity::Ok]);
+        let kept = points(7_200);
+        assert_eq!((kept.len(), kept[0].at), (720, 3_605_000));
+    }
+
+    #[test]
+    fn messages_are_overdue_after_five_seconds() {
+        assert_eq!([5, 6, 10].map(|seconds| history(seconds, |_| 0).overdue_position()), [0, 20, 100]);
+    }
+}

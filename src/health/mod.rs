@@ -1,0 +1,105 @@
+//! The health of a cluster: whether it can write, how many more nodes may fail, what is wrong, and what to do.
+//!
+//! This is the only place that judges, and the only one with sentences about faults. The log, `/cluster`, the console, the
+//! metrics and the commands show its result. It is pure: the node collects the [`Facts`], and keeps the time.
+//!
+//! ```text
+//! Facts → Health ─→ Journal: what has changed, for the log and the console
+//! Counters of all nodes → Load → LoadHistory: the last hour
+//! ```
+
+mod facts;
+mod finding;
+mod journal;
+mod load;
+#[cfg(test)]
+mod tests;
+
+use std::cmp::Reverse;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+pub(crate) use self::facts::{Absence, Facts, NodeFacts};
+pub(crate) use self::finding::{CERTIFICATE_WARNING_DAYS, Finding, FindingCode};
+pub(crate) use self::journal::{Event, Journal};
+pub(crate) use self::load::{Counters, Load, LoadHistory, POINT_INTERVAL, Point, SAMPLE_INTERVAL};
+
+/// `warning`: writes work, but something needs attention. `critical`: writes fail, or a certificate has expired.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Severity {
+    #[default]
+    Ok,
+    Warning,
+    Critical,
+}
+
+/// The health of the cluster, as one node sees it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = ClusterHealth)]
+pub(crate) struct Health {
+    pub(crate) status: Severity,
+    /// Whether this node is in contact with a leader that can commit.
+    pub(crate) writable: bool,
+    /// How many more voters may fail before writes stop.
+    pub(crate) failure_tolerance: usize,
+    /// The same in words.
+    pub(crate) summary: String,
+    /// What is wrong, the worst first.
+    pub(crate) findings: Vec<Finding>,
+}
+
+impl Health {
+    pub(crate) fn of(facts: &Facts) -> Self {
+        let writable = facts.writable;
+        let outage = (!writable).then(|| outage(facts));
+        let of_nodes = facts.nodes.iter().flat_map(|node| findings_of(node, writable));
+        let mut findings: Vec<Finding> = outage.into_iter().chain(of_nodes).collect();
+        findings.sort_by_key(|finding| (Reverse(finding.status), finding.key()));
+        // Several nodes may report the same.
+        findings.dedup_by_key(|finding| finding.key());
+
+        let staying = facts.voters().filter(|node| node.is_available() && node.hears_leader && !node.is_draining);
+        let failure_tolerance = if writable { staying.count().saturating_sub(facts.majority()) } else { 0 };
+        let status = findings.first().map_or(Severity::Ok, |finding| finding.status);
+        let state = if status == Severity::Ok { "Healthy." } else { "Writes work." };
+        let summary = match failure_tolerance {
+            _ if !writable => "Nothing can be written.".to_owned(),
+            0 if facts.voters().all(NodeFacts::is_available) => format!("{state} Can't lose a node."),
+            0 => format!("{state} Can't lose another node."),
+            1 => format!("{state} Can lose 1 more node."),
+            nodes => format!("{state} Can lose {nodes} more nodes."),
+        };
+        Self { status, writable, failure_tolerance, summary, findings }
+    }
+
+    pub(crate) fn has(&self, code: FindingCode) -> bool {
+        self.findings.iter().any(|finding| finding.code == code)
+    }
+}
+
+/// Why nothing can be written.
+fn outage(facts: &Facts) -> Finding {
+    let missing: Vec<&NodeFacts> = facts.voters().filter(|node| !node.is_available()).collect();
+    if !missing.is_empty() && facts.voters().count() - missing.len() < facts.majority() {
+        Finding::no_quorum(facts, &missing)
+    } else {
+        Finding::no_leader(facts)
+    }
+}
+
+fn findings_of(node: &NodeFacts, writable: bool) -> Vec<Finding> {
+    if let Some(absence) = &node.absence {
+        return vec![Finding::node_down(node, absence, writable)];
+    }
+    // Only the cause: a node with a full disk also loses the leader, and one without a leader also lags.
+    let replication = match node.lag {
+        _ if !writable || !node.is_available() => None,
+        _ if !node.hears_leader => Some(Finding::node_cut_off(node)),
+        lag => lag.map(|lag| Finding::node_lags(node.id, lag)),
+    };
+    let clock = node.clock_offset.filter(|offset| offset.is_large()).map(|offset| Finding::clock_skew(node.id, offset));
+    node.findings.iter().cloned().chain(replication).chain(clock).collect()
+}

@@ -1,0 +1,103 @@
+//! Judgements and their events. `tests/it/health.rs` causes the faults in real clusters.
+
+use std::time::Duration;
+
+use super::*;
+use crate::domain::{NodeId, Timestamp};
+
+/// A cluster with a letter for each node: up, down, full disk, behind, cut off, stopping, or a learner that is down.
+fn facts(nodes: &str, writable: bool) -> Facts {
+    let node = |(id, state): (u64, char)| NodeFacts {
+        is_voter: state != 'l',
+        is_draining: state == 's',
+        absence: "dl".contains(state).then_some(Absence::Down),
+        hears_leader: !"cf".contains(state),
+        lag: "bcf".contains(state).then_some(7),
+        findings: (state == 'f').then(|| Finding::disk_full(NodeId::new(id))).into_iter().collect(),
+        ..NodeFacts::healthy(NodeId::new(id), format!("n{id}"))
+    };
+    let own = NodeId::new(1);
+    Facts { node: own, leader: writable.then_some(own), writable, nodes: (1..).zip(nodes.chars()).map(node).collect() }
+}
+
+/// The events of a cluster that is in each state for some seconds.
+fn events(states: &[(&str, bool, usize)]) -> Vec<String> {
+    let mut journal = Journal::default();
+    let seconds = states.iter().flat_map(|(nodes, writable, seconds)| vec![facts(nodes, *writable); *seconds]);
+    for (second, facts) in (0..).zip(seconds) {
+        journal.update(&facts, &Health::of(&facts), Timestamp::from_millis(second * 1_000));
+    }
+    journal.events(Timestamp::default()).into_iter().map(|event| event.text).collect()
+}
+
+#[test]
+fn health_names_the_causes_and_how_many_nodes_may_fail() {
+    for (nodes, writable, summary, codes) in [
+        ("u", true, "Healthy. Can't lose a node.", ""),
+        ("uuu", true, "Healthy. Can lose 1 more node.", ""),
+        ("uuuuu", true, "Healthy. Can lose 2 more nodes.", ""),
+        ("uus", true, "Healthy. Can't lose a node.", ""),
+        ("uuul", true, "Writes work. Can lose 1 more node.", "node_down"),
+        ("uud", true, "Writes work. Can't lose another node.", "node_down"),
+        ("uuf", true, "Writes work. Can't lose another node.", "disk_full"),
+        ("uuucb", true, "Writes work. Can lose 1 more node.", "node_cut_off node_lags"),
+        ("udf", false, "Nothing can be written.", "no_quorum node_down disk_full"),
+        ("ccd", false, "Nothing can be written.", "no_leader node_down"),
+        ("", false, "Nothing can be written.", "no_leader"),
+    ] {
+        let health = Health::of(&facts(nodes, writable));
+        let found: Vec<String> = health.findings.iter().map(|finding| finding.code.name()).collect();
+        assert_eq!((&*health.summary, &*found.join(" ")), (summary, codes), "{nodes}");
+    }
+}
+
+#[test]
+fn each_fault_is_one_event_when_it_begins_and_one_when_it_ends() {
+    let night = [
+        ("uuu", true, 5),
+        ("uud", true, 55),
+        ("uud", false, 2),
+        ("udd", false, 600),
+        ("uud", true, 9),
+        ("uu", true, 1),
+    ];
+    let expected = [
+        "Node 3 (n3) is down. Writes work. Can't lose another node.",
+        "Node 2 (n2) is down.",
+        "Nothing can be written since 1970-01-01T00:01:00Z. 1 of 3 voters are up, but writes need 2.",
+        "Node 2 (n2) is back, after 10m.",
+        "Writes work again, after 10m 2s.",
+        "Node 3 (n3) was removed from the cluster.",
+    ];
+    assert_eq!(events(&night), expected);
+}
+
+#[test]
+fn an_election_and_a_late_answer_are_no_events() {
+    assert_eq!(events(&[("uuu", false, 3), ("uud", true, 1), ("uuu", true, 1), ("uud", true, 1)]), [""; 0]);
+}
+
+#[test]
+fn a_fault_is_not_over_because_its_node_went_down() {
+    let events = events(&[("uub", true, 5), ("uud", true, 5), ("uub", true, 5), ("uuu", true, 1)]);
+    assert_eq!(events[2..], ["Node 3 (n3) is back, after 5s.", "Node 3 has caught up, after 15s."]);
+}
+
+#[test]
+fn only_the_last_events_are_kept() {
+    assert_eq!(events(&[("uud", true, 2), ("uuu", true, 1)].repeat(500)).len(), 200);
+}
+
+#[test]
+fn a_certificate_is_a_warning_in_its_last_week_and_critical_afterwards() {
+    let day = |day: u64| Timestamp::default().plus(Duration::from_secs(day * 86_400));
+    let status = |now| Finding::certificate(NodeId::new(1), "--tls-cert", day(10), day(now)).map(|found| found.status);
+    assert_eq!([3, 4, 11].map(status), [None, Some(Severity::Warning), Some(Severity::Critical)]);
+}
+
+#[test]
+fn a_finding_of_a_newer_version_keeps_its_text() {
+    let json = r#"{"code":"new","status":"warning","text":"New.","advice":"Act.","help":"faq","more":1}"#;
+    let finding: Finding = serde_json::from_str(json).expect("a finding");
+    assert_eq!((finding.code, &*finding.line()), (FindingCode::Other, "New. Act."));
+}

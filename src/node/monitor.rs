@@ -1,0 +1,254 @@
+//! Collects the facts for [`health`](crate::health), logs its events, and keeps the last hour.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio_util::sync::CancellationToken;
+use tracing::{error, info, warn};
+
+use super::wire::Failed;
+use super::{Node, NodeState, NodeView, Role};
+use crate::consensus::Peers;
+use crate::consensus::wire::{self, kind};
+use crate::domain::{NodeId, Timestamp};
+use crate::health::{
+    Absence, Counters, Event, Facts, Finding, Health, Journal, LoadHistory, NodeFacts, SAMPLE_INTERVAL, Severity,
+};
+use crate::rpc::{Channel, Endpoint};
+use crate::text::with_causes;
+
+/// Samples in a row without contact to a leader, after which a node reports that. Fewer are an election.
+const LEADERLESS_SAMPLES: u32 = 2;
+
+/// Samples in a row with entries that wait and none committed, after which writes count as failing: by default they have
+/// timed out.
+const STALLED_SAMPLES: u32 = 5;
+
+/// How long a removed node is reported after it has tried to come back: long enough for a monitor to see it.
+const REMOVED_NODE_FOR: Duration = Duration::from_secs(300);
+
+/// A node that is removed while it runs learns of it within this time.
+const REMOVAL_GRACE: Duration = Duration::from_secs(10);
+
+/// Delays the exit of a failed node if another one is unreachable.
+const REPORT_FAULT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// What a node tells the others about itself. Sent as JSON, so that versions can add to it.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct Report {
+    /// It is not in contact with a leader.
+    leaderless: bool,
+    /// The term in which it leads without being able to commit.
+    stalled_term: Option<u64>,
+    findings: Vec<Finding>,
+    /// `None` while it replays its log.
+    counters: Option<Counters>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Monitor(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    counters: Option<Counters>,
+    /// What the server has found.
+    probed: Vec<Finding>,
+    leaderless_samples: u32,
+    stalled_samples: u32,
+    /// The commit index at the last sample.
+    committed: Option<u64>,
+    /// When nodes were last seen as running members, within [`REMOVAL_GRACE`].
+    running: BTreeMap<NodeId, Instant>,
+    /// Removed nodes that have tried to come back, and when.
+    returned: BTreeMap<NodeId, (Instant, Finding)>,
+    journal: Journal,
+    history: LoadHistory,
+}
+
+impl Monitor {
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.lock().expect("nothing panics under this lock")
+    }
+}
+
+impl Node {
+    /// The health of the cluster, as this node sees it now.
+    pub(crate) fn health(&self) -> Health {
+        let mut health = Health::of(&self.facts());
+        let state = self.inner.monitor.lock();
+        for finding in &mut health.findings {
+            finding.since = state.journal.since(finding).map(Timestamp::as_millis);
+        }
+        health
+    }
+
+    /// Reads what [`Self::monitor`] has recorded.
+    pub(crate) fn recorded<T>(&self, read: impl FnOnce(&LoadHistory, &Journal) -> T) -> T {
+        let state = self.inner.monitor.lock();
+        read(&state.history, &state.journal)
+    }
+
+    /// Takes a sample every second, until the node begins to stop. `probe` adds what only the server knows.
+    pub(crate) async fn monitor(self, mut probe: impl FnMut() -> (Counters, Vec<Finding>)) {
+        let (started, mut ticks) = (Instant::now(), interval(SAMPLE_INTERVAL));
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        while self.inner.stop.run_until_cancelled(ticks.tick()).await.is_some() && !self.is_stopping() {
+            let (counters, findings) = probe();
+            let uptime_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
+            self.sample_node(Counters { uptime_ms, ..counters }, findings);
+            self.sample_cluster().iter().for_each(log);
+        }
+    }
+
+    /// Whether this node is in contact with a leader, and that leader can commit. Heartbeats alone don't show that: a leader
+    /// without a majority still sends them to the nodes that it reaches.
+    pub(super) fn is_writable(&self) -> bool {
+        let consensus = &self.inner.consensus;
+        let leadership = consensus.leadership();
+        let stalled_term = match leadership.leader.filter(|_| consensus.hears_leader()) {
+            None => return false,
+            Some(leader) if leader == consensus.node() => self.stalled_term(),
+            Some(leader) => self.inner.peer_health.report(leader).stalled_term,
+        };
+        stalled_term != Some(leadership.term)
+    }
+
+    pub(super) fn own_report(&self) -> Report {
+        let consensus = &self.inner.consensus;
+        let disk_full = consensus.lacks_room().then(|| Finding::disk_full(consensus.node()));
+        let (hears_leader, stalled_term) = (consensus.hears_leader(), self.stalled_term());
+        let state = self.inner.monitor.lock();
+        let returned = state.returned.values().map(|(_, finding)| finding);
+        Report {
+            leaderless: !hears_leader && state.leaderless_samples >= LEADERLESS_SAMPLES,
+            stalled_term,
+            findings: state.probed.iter().chain(returned).cloned().chain(disk_full).collect(),
+            counters: state.counters.clone(),
+        }
+    }
+
+    /// Logs an event, and keeps it for the console.
+    pub(super) fn record_event(&self, text: String) {
+        let event = self.inner.monitor.lock().journal.record(text, None, Timestamp::now());
+        log(&event);
+    }
+
+    /// Notes that a node was told that it has been removed.
+    pub(crate) fn note_removed(&self, node: NodeId, url: &str) {
+        let mut state = self.inner.monitor.lock();
+        if state.running.remove(&node).is_none() {
+            state.returned.insert(node, (Instant::now(), Finding::removed_node(node, url)));
+        }
+    }
+
+    /// Tells the other nodes of the fatal error that has stopped this one, if any: they are the ones left to report it.
+    pub(crate) async fn report_fault(&self) {
+        let Some(fault) = self.fault() else { return };
+        let consensus = &self.inner.consensus;
+        let request = wire::encode(&Failed { node: consensus.node(), error: with_causes(&fault) });
+        // The node's own connections are closed by now.
+        let peers = Peers::new(Endpoint { stop: CancellationToken::new(), ..self.endpoint().clone() });
+        let others = consensus.roles().into_iter().filter(|(id, ..)| *id != consensus.node());
+        let others: Vec<_> =
+            others.map(|(id, member, _)| peers.connect(&member.peer, Some(id), Channel::Status)).collect();
+        join_all(others.iter().map(|peer| peer.call(kind::FAILED, request.clone(), REPORT_FAULT_TIMEOUT))).await;
+    }
+
+    /// Notes the fatal error of another node.
+    pub(crate) fn note_fault(&self, Failed { node, error }: Failed) {
+        self.inner.peer_health.note_absence(node, Absence::Failed(error));
+    }
+
+    /// See [`Report::stalled_term`]. It takes some samples to begin, and ends at once.
+    fn stalled_term(&self) -> Option<u64> {
+        let consensus = &self.inner.consensus;
+        let (leadership, has_quorum, is_full) =
+            (consensus.leadership(), consensus.hears_leader(), consensus.lacks_room());
+        let state = self.inner.monitor.lock();
+        let is_stalled = is_full
+            || !has_quorum && state.leaderless_samples >= LEADERLESS_SAMPLES
+            || state.committed == leadership.committed && state.stalled_samples >= STALLED_SAMPLES;
+        (is_stalled && leadership.leader == Some(consensus.node())).then_some(leadership.term)
+    }
+
+    fn sample_node(&self, counters: Counters, probed: Vec<Finding>) {
+        let consensus = &self.inner.consensus;
+        let (leadership, hears_leader, leads) = (consensus.leadership(), consensus.hears_leader(), consensus.leads());
+        let in_a_row = |holds: bool, samples: u32| if holds { samples.saturating_add(1) } else { 0 };
+        let mut state = self.inner.monitor.lock();
+        let is_stalled = leads && leadership.last > leadership.committed && state.committed == leadership.committed;
+        state.stalled_samples = in_a_row(is_stalled, state.stalled_samples);
+        state.leaderless_samples = in_a_row(!hears_leader, state.leaderless_samples);
+        state.committed = leadership.committed;
+        state.counters = self.inner.serving.is_cancelled().then_some(counters);
+        state.probed = probed;
+        state.returned.retain(|_, (at, _)| at.elapsed() < REMOVED_NODE_FOR);
+    }
+
+    /// Returns what has happened since the last sample.
+    fn sample_cluster(&self) -> Vec<Event> {
+        let facts = self.facts();
+        // A node that joins knows nothing yet.
+        if facts.nodes.iter().all(|node| node.id != facts.node) {
+            return Vec::new();
+        }
+        let (health, now) = (Health::of(&facts), Timestamp::now());
+        let answering = || facts.nodes.iter().filter(|node| node.absence.is_none()).map(|node| node.id);
+        let counters = answering().filter_map(|node| Some((node, self.report_of(node).counters.clone()?))).collect();
+        // An election at the start is no outage.
+        let has_started = self.inner.serving.is_cancelled();
+        let mut state = self.inner.monitor.lock();
+        state.running.extend(answering().map(|node| (node, Instant::now())));
+        state.running.retain(|node, at| {
+            let is_absent = facts.nodes.iter().any(|member| member.id == *node && member.absence.is_some());
+            !is_absent && at.elapsed() < REMOVAL_GRACE
+        });
+        if has_started {
+            state.history.add(counters, health.status, now);
+        }
+        state.journal.update(&facts, &health, now)
+    }
+
+    fn facts(&self) -> Facts {
+        let view = self.cluster();
+        let overdue = self.inner.monitor.lock().history.overdue_position();
+        let facts = |node: NodeView| {
+            let report = self.report_of(node.id);
+            NodeFacts {
+                id: node.id,
+                url: node.client_url,
+                is_voter: node.role != Role::Learner,
+                is_draining: node.state == NodeState::Draining,
+                absence: (!node.state.answers()).then(|| self.inner.peer_health.absence(node.id)),
+                hears_leader: !report.leaderless,
+                lag: node.lag.filter(|lag| *lag > 0 && node.applied.get() < overdue),
+                clock_offset: node.clock_offset,
+                findings: report.findings.clone(),
+            }
+        };
+        let nodes = view.nodes.into_iter().map(facts).collect();
+        Facts { node: view.node, leader: view.leader, writable: self.is_writable(), nodes }
+    }
+
+    fn report_of(&self, node: NodeId) -> Arc<Report> {
+        if node == self.inner.consensus.node() {
+            Arc::new(self.own_report())
+        } else {
+            self.inner.peer_health.report(node)
+        }
+    }
+}
+
+fn log(Event { status, text, finding, .. }: &Event) {
+    let Some(Finding { code, advice, cause, .. }) = finding else { return info!("{text}") };
+    let (code, error) = (code.name(), cause.as_deref());
+    match status {
+        Severity::Critical => error!(code, error, "{text} {advice}"),
+        Severity::Warning | Severity::Ok => warn!(code, error, "{text} {advice}"),
+    }
+}

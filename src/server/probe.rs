@@ -1,0 +1,55 @@
+//! What the node can't find out itself about its health: certificates, connections, and the services that sign users in.
+
+use std::mem;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::domain::Timestamp;
+use crate::forward_auth::ForwardAuth;
+use crate::health::{Counters, Finding};
+use crate::http::Metrics;
+use crate::node::Node;
+use crate::tls::{Acceptor, Mutual};
+
+/// How long a node counts as full after it has refused a client. Refused streams retry within seconds.
+const FULL_FOR: Duration = Duration::from_secs(30);
+
+/// The parts of a server that can be unhealthy.
+#[derive(Debug)]
+pub(super) struct Probe {
+    pub(super) metrics: Metrics,
+    pub(super) client_tls: Option<Acceptor>,
+    pub(super) peer_tls: Option<Mutual>,
+    pub(super) issuer_error: Option<watch::Receiver<Option<String>>>,
+    pub(super) forward_auth: Option<Arc<ForwardAuth>>,
+}
+
+impl Probe {
+    /// Runs the monitor of a node.
+    pub(super) fn run(self, node: Node) -> impl Future<Output = ()> {
+        let id = node.cluster().node;
+        let (mut refused, mut refused_at) = (0, None);
+        node.clone().monitor(move || -> (Counters, Vec<Finding>) {
+            if mem::replace(&mut refused, self.metrics.refused_at_limit()) < refused {
+                refused_at = Some(Instant::now());
+            }
+            let certificate = |setting, expires: Option<jiff::Timestamp>| {
+                let expires = Timestamp::from_millis(expires?.as_millisecond().try_into().unwrap_or_default());
+                Finding::certificate(id, setting, expires, Timestamp::now())
+            };
+            let issuer_error = self.issuer_error.as_ref().and_then(|error| error.borrow().clone());
+            let auth_error = self.forward_auth.as_ref().and_then(|auth| auth.last_error());
+            let findings = [
+                certificate("--tls-cert", self.client_tls.as_ref().map(Acceptor::expires)),
+                certificate("--peer-tls-cert", self.peer_tls.as_ref().map(Mutual::expires)),
+                refused_at.filter(|at| at.elapsed() < FULL_FOR).map(|_| Finding::connection_limit(id)),
+                issuer_error.map(|error| Finding::issuer_unreachable(id, error)),
+                auth_error.map(|error| Finding::auth_unreachable(id, error)),
+            ];
+            (self.metrics.counters(&node.counts()), findings.into_iter().flatten().collect())
+        })
+    }
+}

@@ -1,0 +1,150 @@
+//! `--auth-url`: signing in with the session of an application.
+
+use std::sync::{Arc, Mutex};
+
+use axum::Router;
+use axum::http::{HeaderMap, StatusCode};
+use futures_util::future::join_all;
+use reqwest::Method;
+use serde_json::json;
+use tokio::net::TcpListener;
+
+use crate::cluster::{Answer, Cluster, until};
+
+/// A node, and an application whose sessions are the names of its users.
+struct Site {
+    cluster: Cluster,
+    application: Arc<Mutex<Application>>,
+}
+
+#[derive(Default)]
+struct Application {
+    requests: Vec<HeaderMap>,
+    /// What it answers to everybody instead. With status 408 it never answers.
+    fixed: Option<(u16, String)>,
+}
+
+impl Application {
+    fn answer(&mut self, headers: HeaderMap) -> (u16, String) {
+        let text = |name| headers.get(name).map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned());
+        let user = ["x-api-key", "authorization", "cookie"].into_iter().find_map(text).unwrap_or_default();
+        let user = user.rsplit(['=', ' ']).next().unwrap_or_default();
+        self.requests.push(headers);
+        let exp = jiff::Timestamp::now().as_second() + if user == "brief" { 4 } else { 600 };
+        let claims = json!({ "sub": user, "exp": exp, "repl": { "subscribe": ["of:{sub}"], "publish": ["of:{sub}"], "admin": user == "root" } });
+        self.fixed.clone().unwrap_or(if user == "nobody" { (401, String::new()) } else { (200, claims.to_string()) })
+    }
+}
+
+impl Site {
+    async fn start() -> Self {
+        let application = Arc::<Mutex<Application>>::default();
+        let shared = Arc::clone(&application);
+        let router = Router::new().fallback(async move |headers: HeaderMap| {
+            let (status, body) = shared.lock().unwrap().answer(headers);
+            if status == 408 {
+                std::future::pending::<()>().await;
+            }
+            (StatusCode::from_u16(status).unwrap(), [("location", "/login")], body)
+        });
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let url = format!("http://{}/auth", listener.local_addr().expect("an address"));
+        tokio::spawn(axum::serve(listener, router).into_future());
+        let mut cluster = Cluster::without_nodes(&["--auto-create", "--anonymous-subscribe", "public"]);
+        cluster.add(&["--auth-url", &url, "--auth-header", "X-Api-Key", "--cors-origin", "https://app.example"]).await;
+        Self { cluster, application }
+    }
+
+    async fn send(&self, method: Method, path: &str, headers: &[(&str, &str)]) -> Answer {
+        let client = &self.cluster.client;
+        let mut request = client.request(method.clone(), &format!("{}{path}", self.cluster.url(0)));
+        if method == Method::POST {
+            request =
+                request.json(&if path == "/revocations" { json!({ "subject": "ada" }) } else { json!({ "value": 1 }) });
+        }
+        client.send(headers.iter().fold(request, |request, (name, value)| request.header(*name, *value))).await
+    }
+
+    /// Publishes to Ada's topic from a page of the application. Returns the status.
+    async fn publish(&self, cookie: &str) -> u16 {
+        self.send(Method::POST, "/topics/of:ada", &[("cookie", cookie), ("origin", "https://app.example")]).await.status
+    }
+
+    fn calls(&self) -> usize {
+        self.application.lock().unwrap().requests.len()
+    }
+
+    fn fix(&self, answer: Option<(u16, &str)>) {
+        self.application.lock().unwrap().fixed = answer.map(|(status, body)| (status, body.to_owned()));
+    }
+}
+
+#[tokio::test]
+async fn the_application_is_asked_once_for_each_session_and_its_claims_apply() {
+    let site = Site::start().await;
+    assert_eq!(join_all((0..20).map(|_| site.publish("city=Orléans; session=ada"))).await, [201; 20]);
+    assert_eq!(site.calls(), 1);
+    assert_eq!([site.publish("session=eve").await, site.publish("session=nobody").await], [404, 401]);
+    for header in [("x-api-key", "ada"), ("authorization", "Bearer ada")] {
+        site.send(Method::POST, "/topics/of:ada", &[header]).await.expect(201);
+    }
+    let before = site.calls();
+    site.send(Method::POST, "/topics/of:ada", &[]).await.expect(401);
+    assert_eq!(site.calls(), before, "there is nothing to ask about");
+
+    let headers = [("cookie", "a=b"), ("cookie", "session=nobody"), ("x-forwarded-user", "root")];
+    site.send(Method::GET, "/topics", &headers).await.expect(200);
+    let forwarded = site.application.lock().unwrap().requests.pop().expect("a request");
+    assert!(
+        forwarded["cookie"] == "a=b; session=nobody" && !forwarded.contains_key("x-forwarded-user"),
+        "{forwarded:?}"
+    );
+}
+
+#[tokio::test]
+async fn pages_of_other_origins_can_not_use_a_session() {
+    let site = Site::start().await;
+    assert_eq!(site.publish("session=ada").await, 201);
+    for credential in [("cookie", "session=ada"), ("authorization", "Basic ada"), ("x-api-key", "ada")] {
+        for page in [("origin", "https://other.example"), ("sec-fetch-site", "cross-site")] {
+            let answer = site.send(Method::POST, "/topics/of:ada", &[credential, page]).await;
+            assert_eq!(answer.code().as_deref(), Some("origin-not-allowed"), "{credential:?} {page:?}");
+        }
+    }
+    assert_eq!(site.calls(), 1);
+}
+
+#[tokio::test]
+async fn while_the_application_fails_nothing_new_passes_and_streams_are_told_to_retry() {
+    let site = Site::start().await;
+    assert_eq!(site.publish("known=ada").await, 201);
+    let large = " ".repeat(10_000);
+    for failure in [(500, ""), (408, ""), (302, ""), (200, "<html>"), (200, &large), (200, r#"{"sub":"ada"}"#)] {
+        site.fix(Some(failure));
+        assert_eq!([site.publish("session=ada").await, site.publish("known=ada").await], [503, 201], "{}", failure.0);
+    }
+    let stream =
+        site.send(Method::GET, "/sse?topic=of:ada&after=earliest", &[("cookie", "session=ada")]).await.expect(200);
+    assert!(stream.text.contains("retry:") && !stream.text.contains("data:"), "{stream:?}");
+    site.cluster.nodes[0].logs("Node 1 gets no valid answer from the auth URL").await;
+    let status = async || site.cluster.nodes[0].admin(&["status"]).await;
+    until("the cause is named", async || status().await.contains("has no `exp`").then_some(())).await;
+    site.fix(None);
+    assert_eq!(site.publish("session=ada").await, 201);
+    assert!(!site.cluster.nodes[0].log().contains("session=ada"));
+}
+
+#[tokio::test]
+async fn the_application_is_asked_again_after_an_expiry_or_a_revocation() {
+    let site = Site::start().await;
+    let brief = [("cookie", "session=brief")];
+    let stream = site.send(Method::GET, "/sse?topic=of:brief", &brief).await.expect(200);
+    assert!(stream.text.contains("repl.auth"), "{stream:?}");
+    assert_eq!(site.publish("session=ada").await, 201);
+    site.send(Method::POST, "/revocations", &[("x-api-key", "root")]).await.expect(204);
+    site.fix(Some((403, "")));
+    assert_eq!(site.publish("session=ada").await, 401);
+    site.send(Method::GET, "/sse?topic=of:brief", &brief).await.expect(401);
+    site.fix(None);
+    until("Ada can sign in again", async || (site.publish("session=ada").await == 201).then_some(())).await;
+}

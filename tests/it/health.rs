@@ -1,0 +1,301 @@
+//! Twelve faults, as the log, `/cluster` (which the console shows), the metrics and `repl check` report them.
+
+use std::slice;
+
+use rustix::process::Signal;
+use serde_json::{Value, json};
+use tokio::task::spawn_blocking;
+
+use crate::authority::Authority;
+use crate::cli::repl;
+use crate::cluster::{Cluster, Fsync, ReservedAddress, STABLE_LEADER, WallClock, until};
+use crate::ext4::Ext4;
+
+/// A node, and the token to ask it with.
+struct Observer<'a> {
+    cluster: &'a Cluster,
+    node: usize,
+    token: &'a str,
+}
+
+fn at(cluster: &Cluster, node: usize) -> Observer<'_> {
+    Observer { cluster, node, token: "unused" }
+}
+
+impl Observer<'_> {
+    /// Waits until all four say the same: what is wrong, how bad it is, and what to do. Returns the health.
+    async fn reports(&self, code: &str, status: &str, text: &str, advice: &str) -> Value {
+        let says_both = |line: &str| line.contains(text) && line.contains(advice);
+        let (exit_code, level) = if status == "critical" { (2, " ERROR ") } else { (1, " WARN ") };
+        let health = until(&format!("/cluster says: {text}"), async || {
+            let health = self.json("/cluster").await["health"].take();
+            let is_it = |finding: &&Value| finding["code"] == code && says_both(&finding.to_string());
+            let finding = health["findings"].as_array()?.iter().find(is_it)?;
+            assert_eq!(finding["status"], status);
+            let (page, section) = finding["help"].as_str()?.split_once('#')?;
+            assert!(self.get(&format!("/docs/{page}")).await.contains(&format!("id=\"{section}\"")), "{finding}");
+            (health["status"] == status).then_some(health)
+        })
+        .await;
+        let is_logged = || self.log().lines().any(|line| line.contains(level) && says_both(line));
+        until(&format!("the log says: {text}"), async || is_logged().then_some(())).await;
+        until(&format!("the metrics have {code}"), async || {
+            let metrics = self.get("/metrics").await;
+            let series = [format!("repl_health_finding{{code=\"{code}\""), format!("repl_health_status {exit_code}")];
+            series.iter().all(|series| metrics.contains(series)).then_some(())
+        })
+        .await;
+        until(&format!("repl check says: {text}"), async || {
+            let mut check = repl(&["check", "--server", self.cluster.url(self.node)]);
+            check.env("REPL_TOKEN", self.token);
+            let output = spawn_blocking(move || check.output()).await.expect("no panic").expect("it runs");
+            (output.status.code() == Some(exit_code) && says_both(&String::from_utf8_lossy(&output.stdout)))
+                .then_some(())
+        })
+        .await;
+        health
+    }
+
+    /// Waits until the log and the console's history have an event, and three nodes are healthy.
+    async fn recovers(&self, event: &str) {
+        self.cluster.nodes[self.node].logs(event).await;
+        assert!(self.get("/console/history").await.contains(event));
+        let is_healthy = async || self.json("/cluster").await["health"]["summary"] == "Healthy. Can lose 1 more node.";
+        until("the cluster is healthy", async || is_healthy().await.then_some(())).await;
+    }
+
+    fn log(&self) -> String {
+        self.cluster.nodes[self.node].log()
+    }
+
+    async fn json(&self, path: &str) -> Value {
+        serde_json::from_str(&self.get(path).await).expect("JSON")
+    }
+
+    async fn get(&self, path: &str) -> String {
+        let (client, url) = (&self.cluster.client, self.cluster.url(self.node));
+        let request = client.request(reqwest::Method::GET, &format!("{url}{path}")).bearer_auth(self.token);
+        client.send(request).await.expect(200).text
+    }
+}
+
+fn id(cluster: &Cluster, node: usize) -> u64 {
+    cluster.nodes[node].started().node
+}
+
+/// Such as `Node 2 (http://…)`.
+fn name(cluster: &Cluster, node: usize) -> String {
+    format!("Node {} ({})", id(cluster, node), cluster.url(node))
+}
+
+/// Three nodes with a topic, of which the first leads and the last has an fsync that can be made to fail.
+async fn with_fsync() -> Option<(Cluster, Fsync)> {
+    let mut cluster = Cluster::with(2, &STABLE_LEADER).await;
+    let fsync = Fsync::new(&cluster.path(""))?;
+    cluster.prepare_next();
+    cluster.nodes[2].set_fsync(fsync.clone());
+    cluster.nodes[2].start().await;
+    cluster.all_see("three voters", |view| view.voters() == 3).await;
+    cluster.client.ensure_topic(cluster.url(0), "orders").await;
+    Some((cluster, fsync))
+}
+
+#[tokio::test]
+async fn a_killed_follower_is_a_warning_and_a_killed_majority_is_critical() {
+    let mut cluster = Cluster::of(3).await;
+    let leader = cluster.leader().await;
+    let (first, second) = ((leader + 1) % 3, (leader + 2) % 3);
+    cluster.nodes[first].kill();
+    let down = format!("{} is down.", name(&cluster, first));
+    at(&cluster, leader).reports("node_down", "warning", &down, "Start it again.").await;
+    let status = cluster.nodes[leader].admin(&["status"]).await;
+    assert!(status.contains(&down), "{status}");
+
+    cluster.nodes[second].kill();
+    let outage = "1 of 3 voters are up, but writes need 2.";
+    let health = at(&cluster, leader).reports("no_quorum", "critical", outage, "Bring back node ").await;
+    assert_eq!((&health["summary"], &health["writable"]), (&json!("Nothing can be written."), &json!(false)));
+    cluster.client.get(cluster.url(leader), "/readyz").await.expect(503);
+
+    cluster.nodes[first].start().await;
+    cluster.nodes[second].start().await;
+    at(&cluster, leader).recovers("Writes work again, after ").await;
+    at(&cluster, leader).recovers(&format!("{} is back, after ", name(&cluster, first))).await;
+    let log = at(&cluster, leader).log();
+    assert!(log.contains("Nothing can be written since 20") && !log.contains("channel"), "{log}");
+    assert_eq!(log.matches(&down).count(), 1, "{log}");
+}
+
+#[tokio::test]
+async fn the_log_says_whether_the_leader_was_killed_or_handed_over() {
+    let mut cluster = Cluster::with(3, &STABLE_LEADER).await;
+    let second = id(&cluster, 1);
+    cluster.nodes[0].admin(&["transfer-leader", &second.to_string()]).await;
+    cluster.nodes[0].logs(&format!("handing leadership to node {second}, because an operator")).await;
+    cluster.nodes[1].logs(&format!("Leadership moved from node 1 to node {second}: node 1 handed it over.")).await;
+
+    cluster.nodes[1].kill();
+    cluster.nodes[0].logs(&format!(": node {second} was no longer heard.")).await;
+    let down = format!("{} is down.", name(&cluster, 1));
+    let health = at(&cluster, 0).reports("node_down", "warning", &down, "Start it again.").await;
+    assert_eq!(health["summary"], "Writes work. Can't lose another node.");
+}
+
+#[tokio::test]
+async fn both_sides_report_a_node_that_is_cut_off() {
+    let Some(cluster) = Cluster::in_namespaces(3).await else { return };
+    cluster.network().isolate(2);
+    let unreachable = format!("{} is unreachable.", name(&cluster, 2));
+    at(&cluster, 0).reports("node_down", "warning", &unreachable, "Check its machine, and the network").await;
+    let advice = format!("Check the network: node {} is cut off from node 1 and ", id(&cluster, 2));
+    at(&cluster, 2).reports("no_quorum", "critical", "1 of 3 voters are up", &advice).await;
+    cluster.network().heal();
+    at(&cluster, 2).recovers("Writes work again").await;
+}
+
+#[tokio::test]
+async fn a_follower_is_not_ready_if_the_leader_that_it_hears_can_not_commit() {
+    let mut cluster = Cluster::with(2, &["--election-timeout", "1m"]).await;
+    let third = cluster.join().await;
+    let fourth = cluster.join().await;
+    cluster.all_see("four voters", |view| view.voters() == 4).await;
+    cluster.client.ensure_topic(cluster.url(0), "orders").await;
+    [third, fourth].into_iter().for_each(|node| cluster.nodes[node].signal(Signal::STOP));
+    cluster.client.send(cluster.client.publish_request(cluster.url(0), "orders", &json!(1))).await.expect(504);
+    cluster.client.readiness(cluster.url(1), 503).await;
+    let view = at(&cluster, 1).json("/cluster").await;
+    assert_eq!((&view["leader"], &view["health"]["status"]), (&json!(1), &json!("critical")), "{view}");
+}
+
+#[tokio::test]
+async fn other_nodes_report_a_full_disk() {
+    let Some(disk) = Ext4::new(64 << 20) else { return };
+    let cluster = Cluster::build(3, &["--checkpoint-interval", "1s"], None, slice::from_ref(&disk)).await;
+    cluster.client.ensure_topic(cluster.url(1), "orders").await;
+    disk.fill();
+    for number in 0..100 {
+        cluster.client.publish(cluster.url(1), "orders", json!(vec![number; 1_000])).await;
+    }
+    let health =
+        at(&cluster, 1).reports("disk_full", "warning", "The disk of node 1 is full.", "Free some space").await;
+    assert_eq!(health["failureTolerance"], 0);
+    disk.free();
+    at(&cluster, 1).recovers("Node 1 has disk space again").await;
+}
+
+#[tokio::test]
+async fn other_nodes_report_a_failed_disk_after_its_node_has_exited() {
+    let Some((mut cluster, fsync)) = with_fsync().await else { return };
+    fsync.fail();
+    cluster.client.publish(cluster.url(0), "orders", json!(1)).await;
+    cluster.nodes[2].exits().await;
+    let text = format!("{} has stopped after a storage error.", name(&cluster, 2));
+    let health = at(&cluster, 1).reports("node_down", "warning", &text, "Repair or replace its disk").await;
+    assert!(health.to_string().contains("Input/output error"), "{health}");
+}
+
+#[tokio::test]
+async fn a_node_whose_disk_hangs_is_reported_as_lagging() {
+    let Some((cluster, fsync)) = with_fsync().await else { return };
+    fsync.hang();
+    // More than it can take without flushing.
+    cluster.client.publish_all(cluster.url(0), "orders", 0..200).await;
+    at(&cluster, 0).reports("node_lags", "warning", " messages behind.", "check its disk, CPU and network").await;
+    fsync.restore();
+    at(&cluster, 0).recovers(&format!("Node {} has caught up", id(&cluster, 2))).await;
+}
+
+#[tokio::test]
+async fn other_nodes_report_a_wrong_clock() {
+    let mut cluster = Cluster::with(2, &STABLE_LEADER).await;
+    let Some(clock) = WallClock::new(&cluster.path("")) else { return };
+    cluster.prepare_next();
+    clock.attach(&mut cluster.nodes[2]);
+    cluster.nodes[2].start().await;
+    clock.set(9_000);
+    let subject = format!("The clock of node {}", id(&cluster, 2));
+    at(&cluster, 0).reports("clock_skew", "warning", &format!("{subject} is 2h "), "Synchronize the clocks").await;
+    clock.set(0);
+    at(&cluster, 0).recovers(&format!("{subject} is right again")).await;
+}
+
+#[tokio::test]
+async fn a_certificate_is_a_warning_before_it_expires_and_critical_afterwards() {
+    let mut cluster = Cluster::with(1, &STABLE_LEADER).await;
+    let Some(clock) = WallClock::new(&cluster.path("")) else { return };
+    let files = Authority::new().issue_until(&cluster.path(""), "node", &["127.0.0.1"], 2100);
+    let [certificate, key] = [&files.certificate, &files.key].map(|path| path.to_str().expect("UTF-8"));
+    let first = cluster.nodes[0].started().peer.clone();
+    cluster.prepare(&["--join", &first, "--learner", "--tls-cert", certificate, "--tls-key", key]);
+    clock.attach(&mut cluster.nodes[1]);
+    cluster.nodes[1].start().await;
+    let expiry = "2100-01-01T00:00:00Z";
+    let left = expiry.parse::<jiff::Timestamp>().expect("a time").duration_since(jiff::Timestamp::now()).as_secs();
+    for (days, verb, status) in [(-3, "expires", "warning"), (1, "expired", "critical")] {
+        clock.set(left + days * 86_400);
+        let text = format!("The certificate of node {} (--tls-cert) {verb} at {expiry}.", id(&cluster, 1));
+        at(&cluster, 0).reports(&format!("certificate_{verb}"), status, &text, "Renew it").await;
+    }
+}
+
+#[tokio::test]
+async fn a_node_at_its_connection_limit_says_so() {
+    let cluster = Cluster::with(1, &["--max-connections", "40"]).await;
+    let mut streams = Vec::new();
+    for _ in 0..32 {
+        let request = cluster.client.request(reqwest::Method::GET, &format!("{}/sse?topic=a", cluster.url(0)));
+        streams.push(request.send().await.expect("an answer"));
+    }
+    let text = "Node 1 is at its connection limit, and refuses new streams.";
+    at(&cluster, 0).reports("connection_limit", "warning", text, "Raise `--max-connections`").await;
+}
+
+#[tokio::test]
+async fn an_issuer_that_is_down_is_reported_and_only_operators_see_the_cause() {
+    let (mut cluster, issuer) = (Cluster::without_nodes(&[]), ReservedAddress::new());
+    let secret = cluster.path("secret");
+    std::fs::write(&secret, "0123456789abcdef0123456789abcdef").expect("written");
+    let (secret, url) = (secret.to_str().expect("UTF-8"), format!("http://{}/jwks", issuer.address));
+    cluster.add(&["--token-secret-file", secret, "--token-jwks-url", &url, "--anonymous-subscribe", "**"]).await;
+    let token = repl(&["token", "create", "--secret-file", secret, "--admin"]).output().expect("it runs").stdout;
+    let operator = Observer { cluster: &cluster, node: 0, token: std::str::from_utf8(&token).expect("UTF-8").trim() };
+    let text = "Node 1 can't fetch the keys of the token issuer";
+    let health = operator.reports("issuer_unreachable", "warning", text, "Check the issuer").await;
+    assert!(health.to_string().contains(&url), "{health}");
+    let public = cluster.client.get(cluster.url(0), "/cluster").await.expect(200).text;
+    assert!(public.contains(text) && !public.contains(&url), "{public}");
+    cluster.client.get(cluster.url(0), "/console/history").await.expect(401);
+}
+
+#[tokio::test]
+async fn a_removed_node_is_reported_when_it_comes_back() {
+    let mut cluster = Cluster::of(3).await;
+    let node = name(&cluster, 2);
+    cluster.nodes[2].kill();
+    cluster.nodes[0].logs(&format!("{node} is down.")).await;
+    cluster.nodes[0].admin(&["remove", &id(&cluster, 2).to_string()]).await;
+    cluster.nodes[1].logs(&format!("{node} was removed from the cluster.")).await;
+    assert_eq!(cluster.nodes[2].fails_to_start().await.0, Some(3));
+    let text = format!("{node} was removed from the cluster, and has tried to come back.");
+    at(&cluster, 1).reports("removed_node", "warning", &text, "start it with an empty data directory").await;
+}
+
+#[tokio::test]
+async fn every_node_keeps_the_load_of_the_whole_cluster() {
+    let cluster = Cluster::of(3).await;
+    cluster.client.ensure_topic(cluster.url(0), "orders").await;
+    let request = cluster.client.request(reqwest::Method::GET, &format!("{}/sse?topic=orders", cluster.url(1)));
+    let mut stream = request.try_clone().expect("no body").send().await.expect("a stream");
+    until("a node without clients knows of the publishes and the stream", async || {
+        cluster.client.publish(cluster.url(0), "orders", json!(1)).await;
+        if !matches!(stream.chunk().await, Ok(Some(_))) {
+            stream = request.try_clone()?.send().await.ok()?;
+        }
+        let history = at(&cluster, 2).json("/console/history").await;
+        let point = history["points"].as_array()?.last()?;
+        let is_busy =
+            ["messages", "publishes", "deliveries", "p99Micros"].iter().all(|name| point[name].as_f64() > Some(0.0));
+        (is_busy && point["streams"] == 1).then_some(())
+    })
+    .await;
+}
