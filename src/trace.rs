@@ -135,7 +135,7 @@ struct Recording {
 impl Span {
     /// The context to send to other nodes. `None` if the trace is not recorded.
     #[must_use]
-    pub fn passed_on(&self) -> Option<TraceContext> {
+    pub fn context_to_propagate(&self) -> Option<TraceContext> {
         Some(self.context).filter(|context| context.sampled)
     }
 
@@ -146,7 +146,7 @@ impl Span {
     }
 
     /// Adds an attribute.
-    pub fn note(&mut self, name: &'static str, value: impl Into<Value>) {
+    pub fn set_attribute(&mut self, name: &'static str, value: impl Into<Value>) {
         if let Some(recording) = &mut self.recording {
             recording.record.attributes.push((name, value.into()));
         }
@@ -227,8 +227,8 @@ mod tests {
         TraceContext::parse(CALLER).expect("one")
     }
 
-    fn tracer(ratio: f64, room: usize) -> (Tracer, mpsc::Receiver<Record>, Counter) {
-        let ((sender, receiver), dropped) = (mpsc::channel(room), Counter::default());
+    fn tracer(ratio: f64, capacity: usize) -> (Tracer, mpsc::Receiver<Record>, Counter) {
+        let ((sender, receiver), dropped) = (mpsc::channel(capacity), Counter::default());
         (Tracer::new(ratio, sender, dropped.clone()), receiver, dropped)
     }
 
@@ -239,7 +239,7 @@ mod tests {
         request
             .scope(async {
                 let mut part = span(Kind::Internal, "part").expect("of a request");
-                part.note("number", 7);
+                part.set_attribute("number", 7);
                 part.fail();
             })
             .await;
@@ -262,7 +262,7 @@ mod tests {
         {
             let (tracer, mut records, _) = tracer(ratio, 8);
             let request = tracer.request(caller, || "GET /".to_owned());
-            assert_eq!(request.passed_on().is_some(), is_recorded);
+            assert_eq!(request.context_to_propagate().is_some(), is_recorded);
             request.scope(async { drop(span(Kind::Client, "part")) }).await;
             drop(request);
             assert_eq!(std::iter::from_fn(|| records.try_recv().ok()).count(), if is_recorded { 2 } else { 0 });
@@ -273,10 +273,10 @@ mod tests {
     async fn a_node_that_records_nothing_passes_on_the_callers_context() {
         let request = Tracer::default().request(Some(caller()), || unreachable!("the name is not needed"));
         assert_eq!(request.scope(async { current() }).await, Some(caller()));
-        assert_eq!(request.passed_on(), Some(caller()));
+        assert_eq!(request.context_to_propagate(), Some(caller()));
         let request = Tracer::default().request(None, || unreachable!("the name is not needed"));
         assert!(request.scope(async { current() }).await.is_some(), "requests always have an id");
-        assert_eq!(request.passed_on(), None);
+        assert_eq!(request.context_to_propagate(), None);
     }
 
     #[test]

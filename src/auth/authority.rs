@@ -14,7 +14,7 @@ use super::cache::{Cache, Fingerprint};
 use super::claims::Claims;
 use super::hub::{Grants, HubClaims, HubPolicy, HubTokenError};
 use super::key::Key;
-use super::new_keys::{NewKeys, Wanted};
+use super::new_keys::{NewKeys, RequestedKeys};
 use super::{ClaimError, KeySet, Principal, Rights};
 use crate::domain::Timestamp;
 use crate::mercure::HubUrl;
@@ -131,13 +131,13 @@ impl Authority {
     }
 
     /// From now on, [`TokenError::NewKey`] puts off a token whose key may be fetched. The caller has to fetch keys when one
-    /// is [wanted](Self::key_wanted).
+    /// is [wanted](Self::unknown_key_seen).
     pub fn expect_new_keys(&self) {
         self.new_keys.get_or_init(NewKeys::default);
     }
 
     /// Completes when a token names a key that isn't known.
-    pub async fn key_wanted(&self) {
+    pub async fn unknown_key_seen(&self) {
         match self.new_keys.get() {
             Some(new_keys) => new_keys.asked().await,
             None => pending().await,
@@ -146,14 +146,14 @@ impl Authority {
 
     /// Call it before keys are fetched.
     #[must_use]
-    pub fn begin_fetch(&self) -> Wanted {
+    pub fn begin_fetch(&self) -> RequestedKeys {
         self.new_keys.get().map(NewKeys::begin_fetch).unwrap_or_default()
     }
 
     /// Call it once the fetched keys are [set](Self::set_keys): tokens whose keys are still missing are refused for a while.
-    pub fn end_fetch(&self, wanted: Wanted, now: Timestamp) {
+    pub fn end_fetch(&self, requested: RequestedKeys, now: Timestamp) {
         if let Some(new_keys) = self.new_keys.get() {
-            new_keys.end_fetch(wanted, now);
+            new_keys.end_fetch(requested, now);
         }
     }
 
@@ -259,8 +259,8 @@ impl Authority {
         let id = header.kid.as_deref();
         // Secrets are never fetched. Without an id, only the token itself can be recognized.
         header.alg != Algorithm::HS256
-            && !id.is_some_and(|id| keys.have(id))
-            && new_keys.may_come(Fingerprint::of(id.unwrap_or(token)), now)
+            && !id.is_some_and(|id| keys.contains_id(id))
+            && new_keys.request_fetch(Fingerprint::of(id.unwrap_or(token)), now)
     }
 }
 

@@ -102,10 +102,10 @@ pub(super) enum Audience {
 }
 
 impl Audience {
-    pub(super) fn names(&self, wanted: &str) -> bool {
+    pub(super) fn names(&self, requested: &str) -> bool {
         match self {
-            Self::One(one) => one == wanted,
-            Self::Several(several) => several.iter().any(|one| one == wanted),
+            Self::One(one) => one == requested,
+            Self::Several(several) => several.iter().any(|one| one == requested),
         }
     }
 }
@@ -129,8 +129,8 @@ impl Claims {
     /// Checks the claims, and returns the token's principal.
     pub(super) fn accept(self, policy: &Policy, now: Timestamp) -> Result<Principal, ClaimError> {
         let expires_at = check_times(self.exp, self.nbf, policy.life_max, now)?;
-        if let Some(wanted) = &policy.audience
-            && !self.aud.is_some_and(|audience| audience.names(wanted))
+        if let Some(requested) = &policy.audience
+            && !self.aud.is_some_and(|audience| audience.names(requested))
         {
             return Err(ClaimError::Audience);
         }

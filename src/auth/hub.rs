@@ -191,7 +191,7 @@ impl Detail {
             return Err(HubTokenError::Detail);
         }
         let parse = |topic: &TopicMatcher| -> Result<_, HubTokenError> {
-            let syntax = topic.match_type.as_deref().map_or(Some(Syntax::Exact), Syntax::of_match_type);
+            let syntax = topic.match_type.as_deref().map_or(Some(Syntax::Exact), Syntax::from_match_type);
             Ok(Selector::parse(syntax.ok_or(HubTokenError::Detail)?, &topic.r#match, hub)?)
         };
         let selectors: Vec<Selector> = self.topics.iter().map(parse).collect::<Result<_, _>>()?;

@@ -128,14 +128,14 @@ impl KeySet {
     }
 
     /// Whether one of the keys has this `kid`.
-    pub(super) fn have(&self, id: &str) -> bool {
+    pub(super) fn contains_id(&self, id: &str) -> bool {
         self.0.iter().any(|key| key.id.as_deref() == Some(id))
     }
 
     /// The keys for a token with this algorithm and `kid`.
     pub(super) fn candidates(&self, algorithm: Algorithm, id: Option<&str>) -> impl Iterator<Item = &Key> {
         let has_id = move |key: &&Key| match (&key.id, id) {
-            (Some(own), Some(wanted)) => own == wanted,
+            (Some(own), Some(requested)) => own == requested,
             (None, _) | (_, None) => true,
         };
         self.0.iter().filter(move |key| key.algorithm == algorithm).filter(has_id)

@@ -32,6 +32,20 @@ pub(crate) use self::cache::{Cache, Fingerprint};
 pub use self::claims::ClaimError;
 pub(crate) use self::hub::{DETAIL_TYPE, Grants, HubPolicy, HubTokenError};
 pub use self::key::{KeyError, KeySet};
-pub use self::new_keys::Wanted;
+pub use self::new_keys::RequestedKeys;
 pub use self::rights::{Action, Principal, Refused, Rights};
 pub use self::signing::{NewToken, SigningError, SigningKey};
+
+impl Rights {
+    #[deprecated(note = "renamed to `may_see`")]
+    #[must_use]
+    pub fn see(&self, topic: &crate::domain::TopicName) -> bool {
+        self.may_see(topic)
+    }
+
+    #[deprecated(note = "renamed to `may_see_user`")]
+    #[must_use]
+    pub fn see_user(&self, user: &crate::domain::UserId) -> bool {
+        self.may_see_user(user)
+    }
+}

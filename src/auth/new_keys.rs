@@ -16,10 +16,10 @@ use crate::domain::Timestamp;
 
 /// How long a key is known to be missing after a fetch. Longer than clients wait until they try again, so that they are
 /// told in the end.
-const MISSING_FOR: Duration = Duration::from_secs(10);
+const NEGATIVE_CACHE_TTL: Duration = Duration::from_secs(10);
 
 /// Anybody can invent key ids.
-const WANTED_MAX: usize = 1_000;
+const REQUESTED_MAX: usize = 1_000;
 
 /// Key ids to fetch, and those that the last fetch didn't bring.
 #[derive(Debug, Default)]
@@ -31,33 +31,33 @@ pub(super) struct NewKeys {
 
 #[derive(Debug, Default)]
 struct KeySearch {
-    wanted: HashSet<Fingerprint>,
+    requested: HashSet<Fingerprint>,
     missing: HashSet<Fingerprint>,
     fetched_at: Timestamp,
 }
 
 /// The keys that are looked for in one fetch.
 #[derive(Debug, Default)]
-pub struct Wanted(HashSet<Fingerprint>);
+pub struct RequestedKeys(HashSet<Fingerprint>);
 
 impl NewKeys {
     /// Whether the next fetch may bring a key. Asks for it.
-    pub(super) fn may_come(&self, id: Fingerprint, now: Timestamp) -> bool {
-        let may_come = self.with(|search| {
+    pub(super) fn request_fetch(&self, id: Fingerprint, now: Timestamp) -> bool {
+        let request_fetch = self.with(|search| {
             // Not if the fetch ended while this token was being verified, with the old keys, nor if the clock was set back.
-            let was_just_fetched = search.fetched_at < now && now < search.fetched_at.plus(MISSING_FOR);
+            let was_just_fetched = search.fetched_at < now && now < search.fetched_at.plus(NEGATIVE_CACHE_TTL);
             if was_just_fetched && search.missing.contains(&id) {
                 return false;
             }
-            if search.wanted.len() < WANTED_MAX {
-                search.wanted.insert(id);
+            if search.requested.len() < REQUESTED_MAX {
+                search.requested.insert(id);
             }
             true
         });
-        if may_come {
+        if request_fetch {
             self.asked.notify_one();
         }
-        may_come
+        request_fetch
     }
 
     /// Completes when a key is wanted.
@@ -65,13 +65,13 @@ impl NewKeys {
         self.asked.notified().await;
     }
 
-    pub(super) fn begin_fetch(&self) -> Wanted {
-        Wanted(self.with(|search| mem::take(&mut search.wanted)))
+    pub(super) fn begin_fetch(&self) -> RequestedKeys {
+        RequestedKeys(self.with(|search| mem::take(&mut search.requested)))
     }
 
-    pub(super) fn end_fetch(&self, Wanted(wanted): Wanted, now: Timestamp) {
+    pub(super) fn end_fetch(&self, RequestedKeys(requested): RequestedKeys, now: Timestamp) {
         // Those that did come are among them, but nobody asks for them again.
-        self.with(|search| (search.missing, search.fetched_at) = (wanted, now));
+        self.with(|search| (search.missing, search.fetched_at) = (requested, now));
     }
 
     fn with<T>(&self, act: impl FnOnce(&mut KeySearch) -> T) -> T {

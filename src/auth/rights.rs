@@ -43,13 +43,13 @@ impl Rights {
 
     /// Whether any action is allowed on a topic. If not, the client must not learn whether it exists.
     #[must_use]
-    pub fn see(&self, topic: &TopicName) -> bool {
+    pub fn may_see(&self, topic: &TopicName) -> bool {
         [Action::Publish, Action::Subscribe, Action::Manage].iter().any(|action| self.allow(*action, topic))
     }
 
     /// Whether the presence of a user may be seen.
     #[must_use]
-    pub fn see_user(&self, user: &UserId) -> bool {
+    pub fn may_see_user(&self, user: &UserId) -> bool {
         self.presence.iter().any(|pattern| pattern.matches_user(user))
     }
 
@@ -136,9 +136,9 @@ mod tests {
         let rights = Rights { publish: patterns(&["chat:*"]), subscribe: patterns(&["news:**"]), ..Rights::default() };
         assert!(rights.allow(Action::Publish, &name("chat:1")) && !rights.allow(Action::Subscribe, &name("chat:1")));
         assert!(rights.allow(Action::Subscribe, &name("news:a:b")) && !rights.allow(Action::Manage, &name("news:a:b")));
-        assert!(rights.see(&name("chat:1")) && rights.see(&name("news:x")) && !rights.see(&name("chat")));
+        assert!(rights.may_see(&name("chat:1")) && rights.may_see(&name("news:x")) && !rights.may_see(&name("chat")));
         let admin = Rights { admin: true, ..Rights::default() };
-        assert!(!admin.see(&name("chat:1")) && !admin.is_empty() && Rights::default().is_empty());
+        assert!(!admin.may_see(&name("chat:1")) && !admin.is_empty() && Rights::default().is_empty());
     }
 
     #[test]

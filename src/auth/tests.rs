@@ -379,9 +379,9 @@ fn a_token_waits_for_its_key_until_a_fetch_that_began_later_has_not_brought_it()
     for token in [&token, &without_id] {
         assert_eq!(verify(token, 0), Err(TokenError::NewKey));
     }
-    let wanted = authority.begin_fetch();
+    let requested = authority.begin_fetch();
     assert_eq!(verify(&named("newer"), 0), Err(TokenError::NewKey));
-    authority.end_fetch(wanted, at(100));
+    authority.end_fetch(requested, at(100));
     for token in [&token, &without_id] {
         assert_eq!(verify(token, 100), Err(TokenError::NewKey), "it may have been verified with the old keys");
         assert_eq!(verify(token, 101), Err(TokenError::Signature));

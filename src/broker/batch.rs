@@ -5,9 +5,9 @@ use crate::domain::{Position, Timestamp};
 
 /// Numbers the events of a broker. A position doesn't, since the deletion of a topic shares that of the message before it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Tick(u64);
+pub(super) struct Serial(u64);
 
-impl Tick {
+impl Serial {
     pub(super) const fn next(self) -> Self {
         Self(self.0 + 1)
     }
@@ -20,7 +20,7 @@ impl Tick {
 /// What the index keeps of a frame.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct FrameInfo {
-    pub(super) tick: Tick,
+    pub(super) serial: Serial,
     pub(super) position: Position,
     /// The time of the message, if it is one.
     pub(super) published: Option<Timestamp>,
@@ -28,13 +28,13 @@ pub(super) struct FrameInfo {
 
 #[derive(Clone, Copy, Debug)]
 struct Frame {
-    tick: Tick,
+    serial: Serial,
     position: Position,
     /// Where its bytes end.
     end: usize,
 }
 
-/// Frames in order of their ticks. Never empty once it is in a ring.
+/// Frames in order of their serial numbers. Never empty once it is in a ring.
 #[derive(Debug, Default)]
 pub(super) struct Frames<B> {
     blocks: B,
@@ -44,7 +44,7 @@ pub(super) struct Frames<B> {
 }
 
 /// A batch to which frames are still added.
-pub(super) type Draft = Frames<ChunkBuffer>;
+pub(super) type OpenBatch = Frames<ChunkBuffer>;
 /// A sealed batch, which every subscriber writes as it is.
 pub(super) type Batch = Frames<Chunk>;
 
@@ -55,8 +55,8 @@ pub(super) struct Run {
     pub(super) frames: usize,
     /// The time of the oldest message of the batch that they come from.
     pub(super) oldest: Option<Timestamp>,
-    /// Those of the last frame.
-    pub(super) tick: Tick,
+    /// The serial number and position of the last frame.
+    pub(super) serial: Serial,
     pub(super) position: Position,
 }
 
@@ -65,32 +65,32 @@ impl<B: AsRef<[u8]>> Frames<B> {
         self.index.len()
     }
 
-    /// The tick of the last frame.
-    pub(super) fn last(&self) -> Tick {
-        self.index.last().map_or_else(Tick::default, |frame| frame.tick)
+    /// The serial number of the last frame.
+    pub(super) fn last(&self) -> Serial {
+        self.index.last().map_or_else(Serial::default, |frame| frame.serial)
     }
 
-    /// The tick of the first frame after `after`.
-    pub(super) fn first_after(&self, after: Tick) -> Option<Tick> {
-        self.index.get(self.count_until(after)).map(|frame| frame.tick)
+    /// The serial number of the first frame after `after`.
+    pub(super) fn first_after(&self, after: Serial) -> Option<Serial> {
+        self.index.get(self.count_until(after)).map(|frame| frame.serial)
     }
 
     /// Copies the frames after `after`, up to and including `until`, as long as `out` stays within `bytes_max`. A larger
     /// frame is copied if `out` is empty.
-    pub(super) fn copy(&self, after: Tick, until: Tick, bytes_max: usize, out: &mut ChunkBuffer) -> Option<Copied> {
+    pub(super) fn copy(&self, after: Serial, until: Serial, bytes_max: usize, out: &mut ChunkBuffer) -> Option<Copied> {
         let skipped = self.count_until(after);
         let start = self.end_of(skipped);
-        let room = bytes_max.saturating_sub(out.len());
+        let space = bytes_max.saturating_sub(out.len());
         let rest = self.index.get(skipped..)?;
-        let fitting = rest.partition_point(|frame| frame.tick <= until && frame.end - start <= room);
+        let fitting = rest.partition_point(|frame| frame.serial <= until && frame.end - start <= space);
         let frames = if out.is_empty() { fitting.max(1) } else { fitting };
-        let last = rest.get(frames.checked_sub(1)?).filter(|frame| frame.tick <= until)?;
+        let last = rest.get(frames.checked_sub(1)?).filter(|frame| frame.serial <= until)?;
         out.push(self.blocks.as_ref().get(start..last.end)?);
-        Some(Copied { frames, oldest: self.oldest, tick: last.tick, position: last.position })
+        Some(Copied { frames, oldest: self.oldest, serial: last.serial, position: last.position })
     }
 
-    fn count_until(&self, tick: Tick) -> usize {
-        self.index.partition_point(|frame| frame.tick <= tick)
+    fn count_until(&self, serial: Serial) -> usize {
+        self.index.partition_point(|frame| frame.serial <= serial)
     }
 
     /// The offset at which the first `count` frames end.
@@ -104,16 +104,16 @@ impl<B: AsRef<[u8]>> Frames<B> {
 pub(super) struct Copied {
     pub(super) frames: usize,
     pub(super) oldest: Option<Timestamp>,
-    /// Those of the last frame.
-    pub(super) tick: Tick,
+    /// The serial number and position of the last frame.
+    pub(super) serial: Serial,
     pub(super) position: Position,
 }
 
-impl Draft {
+impl OpenBatch {
     pub(super) fn push(&mut self, at: FrameInfo, frame: &[u8]) {
-        let FrameInfo { tick, position, published } = at;
+        let FrameInfo { serial, position, published } = at;
         self.blocks.push(frame);
-        self.index.push(Frame { tick, position, end: self.blocks.len() });
+        self.index.push(Frame { serial, position, end: self.blocks.len() });
         self.oldest = self.oldest.into_iter().chain(published).min();
     }
 
@@ -135,7 +135,7 @@ impl Batch {
     }
 
     /// The frames after `after`. They are copied only if the subscriber has some of the batch already.
-    pub(super) fn after(&self, after: Tick) -> Option<Run> {
+    pub(super) fn after(&self, after: Serial) -> Option<Run> {
         let skipped = self.count_until(after);
         let frames = self.len() - skipped;
         let last = self.index.last().filter(|_| frames > 0)?;
@@ -143,6 +143,6 @@ impl Batch {
             0 => self.blocks.clone(),
             start => Chunk::from(self.blocks.as_ref().get(start..)?),
         };
-        Some(Run { chunk, frames, oldest: self.oldest, tick: last.tick, position: last.position })
+        Some(Run { chunk, frames, oldest: self.oldest, serial: last.serial, position: last.position })
     }
 }

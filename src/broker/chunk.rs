@@ -29,7 +29,7 @@ impl Chunk {
 
 impl From<&[u8]> for Chunk {
     fn from(blocks: &[u8]) -> Self {
-        let mut buffer = ChunkBuffer::with_room(blocks.len());
+        let mut buffer = ChunkBuffer::with_capacity(blocks.len());
         buffer.push(blocks);
         buffer.freeze()
     }
@@ -54,7 +54,7 @@ const SIZE_SPACE: &[u8] = b"00000000\r\n";
 impl ChunkBuffer {
     /// With capacity for `len` bytes of blocks.
     #[must_use]
-    pub fn with_room(len: usize) -> Self {
+    pub fn with_capacity(len: usize) -> Self {
         let mut bytes = Vec::with_capacity(SIZE_SPACE.len() + len + END.len());
         bytes.extend_from_slice(SIZE_SPACE);
         Self { bytes }

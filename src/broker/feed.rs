@@ -8,7 +8,7 @@ use std::task::Waker;
 use tokio::sync::mpsc::error::SendError;
 
 use super::Inner;
-use super::batch::{FrameInfo, Tick};
+use super::batch::{FrameInfo, Serial};
 use super::flush_timer::Job;
 use super::frame::{self, Control, Format};
 use super::registry::{Append, Reset, Routed};
@@ -20,7 +20,7 @@ pub struct Feed {
     inner: Arc<Inner>,
     /// The last frame, and what it encodes: an update goes to the logs of many views.
     frame: String,
-    encoded: Option<(Tick, Format)>,
+    encoded: Option<(Serial, Format)>,
 }
 
 impl Feed {
@@ -75,8 +75,8 @@ impl Feed {
         self.wake(wake);
     }
 
-    fn append(&mut self, Append { log, tick, position, event }: &Append<'_>) {
-        let wanted = (*tick, log.format());
+    fn append(&mut self, Append { log, serial, position, event }: &Append<'_>) {
+        let wanted = (*serial, log.format());
         if self.encoded.replace(wanted) != Some(wanted) {
             self.frame.clear();
             encode(event, self.inner.common.epoch, log.format(), &mut self.frame);
@@ -90,7 +90,7 @@ impl Feed {
             }
             _ => None,
         };
-        log.append(FrameInfo { tick: *tick, position: *position, published }, self.frame.as_bytes());
+        log.append(FrameInfo { serial: *serial, position: *position, published }, self.frame.as_bytes());
     }
 
     /// Call it after the frames up to here were appended, since a quiet subscription assumes that it has seen them.

@@ -5,7 +5,7 @@ use std::collections::BinaryHeap;
 use std::sync::Arc;
 use std::task::Waker;
 
-use super::batch::{Run, Tick};
+use super::batch::{Run, Serial};
 use super::chunk::ChunkBuffer;
 use super::frame::Format;
 use super::ready_list::{Input, ReadyList};
@@ -19,8 +19,8 @@ use crate::domain::Selection;
 /// batch; 16 KiB are some 50 frames, so a write costs only 0.1 µs for each.
 const MERGED_BYTES_MAX: usize = 16 * 1024;
 
-/// Reads the logs of a selection in the order of their ticks. Polling costs as much as the number of logs that changed,
-/// however many there are.
+/// Reads the logs of a selection in the order of their serial numbers. Polling costs as much as the number of logs that
+/// changed, however many there are.
 ///
 /// When a flush wakes it, it reads up to the last sealed frame of any log. Earlier frames that are still pending in other
 /// logs are read there, since it is their turn. Later frames are left, or a busy log would be read one frame at a time.
@@ -36,7 +36,7 @@ pub(super) struct Merge {
 
 impl Merge {
     /// The capacity of [`Self::ready`] that an idle merge keeps.
-    const READY_KEPT: usize = 8;
+    const IDLE_CAPACITY: usize = 8;
 
     pub(super) fn new(registry: &Registry, selection: Selection, format: Format) -> (Start, Self) {
         let ready_list = Arc::default();
@@ -50,14 +50,14 @@ impl Merge {
     }
 
     /// The next frames after `after`. If there are none, `waker` is woken when there are.
-    pub(super) fn take(&mut self, after: Tick, waker: &Waker, wake: &mut Vec<Waker>) -> Polled<Run> {
+    pub(super) fn take(&mut self, after: Serial, waker: &Waker, wake: &mut Vec<Waker>) -> Polled<Run> {
         loop {
             if self.take_ready() > after {
                 return Polled::Behind;
             }
             let mut until = None;
             for (log, _) in &self.ready {
-                match log.look(after) {
+                match log.peek(after) {
                     Polled::Behind => return Polled::Behind,
                     Polled::Ready(sealed) => until = until.max(Some(sealed)),
                     Polled::Pending => {}
@@ -78,45 +78,47 @@ impl Merge {
     }
 
     /// Whether there is anything after `after`.
-    pub(super) fn has_after(&mut self, after: Tick) -> bool {
+    pub(super) fn has_after(&mut self, after: Serial) -> bool {
         self.take_ready() > after || self.ready.iter().any(|(log, _)| log.has_after(after))
     }
 
     /// Reads frames after `after`, up to the sealed frame `until`.
-    fn read(&mut self, after: Tick, until: Tick) -> Polled<Run> {
+    fn read(&mut self, after: Serial, until: Serial) -> Polled<Run> {
         // Frames are appended in order: by now, all logs with one up to `until` are on the ready list.
         self.take_ready();
-        let head = |at: usize, tick: Option<Tick>| tick.filter(|tick| *tick <= until).map(|tick| Reverse((tick, at)));
+        let head = |at: usize, serial: Option<Serial>| {
+            serial.filter(|serial| *serial <= until).map(|serial| Reverse((serial, at)))
+        };
         let mut heads: BinaryHeap<_> =
             self.ready.iter().enumerate().filter_map(|(at, (log, _))| head(at, log.first_after(after))).collect();
 
         if heads.len() == 1
             && let Some((log, _)) = heads.peek().and_then(|Reverse((_, at))| self.ready.get(*at))
-            && let Some(run) = log.batch_after(after).filter(|run| run.tick <= until)
+            && let Some(run) = log.batch_after(after).filter(|run| run.serial <= until)
         {
             return Polled::Ready(run);
         }
 
         let (mut merged, mut frames, mut oldest, mut last) = (ChunkBuffer::default(), 0, None, None);
         while let Some(Reverse((_, at))) = heads.pop() {
-            let tick = last.map_or(after, |(tick, _)| tick);
+            let serial = last.map_or(after, |(serial, _)| serial);
             let stop = heads.peek().map_or(until, |Reverse((next, _))| next.previous());
             let Some((log, _)) = self.ready.get(at) else { break };
             // `None`: the buffer is full, or the log has dropped frames meanwhile. What has been read so far is complete.
-            let Some((copied, next)) = log.copy(tick, stop, MERGED_BYTES_MAX, &mut merged) else { break };
+            let Some((copied, next)) = log.copy(serial, stop, MERGED_BYTES_MAX, &mut merged) else { break };
             frames += copied.frames;
             oldest = oldest.into_iter().chain(copied.oldest).min();
-            last = Some((copied.tick, copied.position));
+            last = Some((copied.serial, copied.position));
             heads.extend(head(at, next));
         }
         match last {
-            Some((tick, position)) => Polled::Ready(Run { chunk: merged.freeze(), frames, oldest, tick, position }),
+            Some((serial, position)) => Polled::Ready(Run { chunk: merged.freeze(), frames, oldest, serial, position }),
             None => Polled::Behind,
         }
     }
 
     /// Parks all logs. `false` if there is something new in one of them.
-    fn park(&mut self, after: Tick, wake: &mut Vec<Waker>) -> bool {
+    fn park(&mut self, after: Serial, wake: &mut Vec<Waker>) -> bool {
         let mut is_parked = true;
         let Self { ready, inputs, .. } = self;
         ready.retain(|(log, id)| match log.park(*id, after, wake) {
@@ -132,12 +134,12 @@ impl Merge {
             }
         });
         // Only the first poll needs room for every log.
-        ready.shrink_to(Self::READY_KEPT);
+        ready.shrink_to(Self::IDLE_CAPACITY);
         is_parked
     }
 
-    /// Takes over the logs of the ready list; returns the last tick that was lost.
-    fn take_ready(&mut self) -> Tick {
+    /// Takes over the logs of the ready list; returns the last serial number that was lost.
+    fn take_ready(&mut self) -> Serial {
         self.ready_list.take(&mut self.ready, &mut self.inputs)
     }
 }
@@ -152,12 +154,12 @@ mod tests {
     fn a_log_that_becomes_ready_after_the_others_were_polled_still_gets_its_turn() {
         // Rounds are cut at once, so that `a` seals although no subscriber waits there.
         let mut world = World::with(BrokerOptions { ring_bytes_max: 1, ..without_delays() });
-        let (Start { tick, .. }, mut merge) = Merge::new(&world.broker.inner.registry, select("a x:*"), Format::Full);
+        let (Start { serial, .. }, mut merge) = Merge::new(&world.broker.inner.registry, select("a x:*"), Format::Full);
         merge.take_ready();
         world.publish(&["x:1", "a"]);
         let [(a, _)] = merge.ready.as_slice() else { panic!("only `a` is ready") };
-        let Polled::Ready(until) = a.look(tick) else { panic!("`a` has been sealed") };
-        let Polled::Ready(run) = merge.read(tick, until) else { panic!("frames") };
-        assert_eq!((run.frames, run.tick), (2, until));
+        let Polled::Ready(until) = a.peek(serial) else { panic!("`a` has been sealed") };
+        let Polled::Ready(run) = merge.read(serial, until) else { panic!("frames") };
+        assert_eq!((run.frames, run.serial), (2, until));
     }
 }

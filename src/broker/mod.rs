@@ -13,7 +13,7 @@
 //! |---|---|
 //! | `feed` | the way in: groups of applied events |
 //! | `frame` | encodes events as Server-Sent Events |
-//! | `registry` | orders events and subscriptions by *ticks* |
+//! | `registry` | orders events and subscriptions by *serial numbers* |
 //! | `subscription_index` | finds a topic's log, by name or by pattern |
 //! | `topic_log` | one log: a `ring` of `batch`es, its `subscriber_set`, and when to flush |
 //! | `subscription` | the way out: a cursor into one log, or a `merge` of several, which a `ready_list` notifies |
@@ -76,7 +76,7 @@ pub struct BrokerOptions {
     /// How long a message waits for subscribers that are still writing the last batch. A longer time makes larger batches
     /// when thousands read one topic; but a connection that stalls adds as much latency for the others, once.
     pub round_max: Duration,
-    /// The delay before the next flush, as a multiple of how long the last round took. There is none if it would exceed
+    /// The coalescing delay before a flush, as a multiple of how long the last round took. There is none if it would exceed
     /// [`Self::round_max`]. A write costs nearly the same for one frame as for a hundred, so with a hundred subscribers and
     /// thousands of messages a second it pays to wait for more of them.
     pub rest_per_round: u32,
@@ -167,7 +167,7 @@ impl Broker {
     /// As [`Self::subscribe`], for the updates of the Mercure hub that a view includes. Equal views share one log, and the copy
     /// that is returned.
     pub(crate) fn subscribe_view(&self, view: View) -> (Subscription, Arc<View>) {
-        Subscription::of_view(Arc::clone(&self.inner), view)
+        Subscription::for_view(Arc::clone(&self.inner), view)
     }
 
     /// Everything up to here is available to subscriptions.
@@ -209,3 +209,11 @@ impl fmt::Debug for Broker {
 
 #[deprecated(note = "renamed to `FlushTimer`")]
 pub type Pacer = FlushTimer;
+
+impl ChunkBuffer {
+    #[deprecated(note = "renamed to `with_capacity`")]
+    #[must_use]
+    pub fn with_room(len: usize) -> Self {
+        Self::with_capacity(len)
+    }
+}

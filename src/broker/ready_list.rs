@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Wake, Waker};
 
-use super::batch::Tick;
+use super::batch::Serial;
 use super::subscriber_set::ReaderId;
 use super::topic_log::TopicLog;
 
@@ -29,7 +29,7 @@ struct State {
     waker: Option<Waker>,
     ready: Vec<(Arc<TopicLog>, ReaderId)>,
     new_inputs: Vec<Input>,
-    lost: Tick,
+    lost: Serial,
 }
 
 impl ReadyList {
@@ -43,12 +43,12 @@ impl ReadyList {
     }
 
     /// Everything up to `lost` that the subscription has not taken is lost.
-    pub(super) fn set_lost(&self, lost: Tick) {
+    pub(super) fn set_lost(&self, lost: Serial) {
         self.lock().lost = lost;
     }
 
-    /// Moves the logs out; returns the last tick that was lost.
-    pub(super) fn take(&self, ready: &mut Vec<(Arc<TopicLog>, ReaderId)>, inputs: &mut Vec<Input>) -> Tick {
+    /// Moves the logs out; returns the last serial number that was lost.
+    pub(super) fn take(&self, ready: &mut Vec<(Arc<TopicLog>, ReaderId)>, inputs: &mut Vec<Input>) -> Serial {
         let mut state = self.lock();
         ready.append(&mut state.ready);
         inputs.append(&mut state.new_inputs);
@@ -56,7 +56,7 @@ impl ReadyList {
     }
 
     /// Sets the task to wake. `false` if there is something already for a subscription that has everything up to `after`.
-    pub(super) fn register(&self, waker: &Waker, after: Tick) -> bool {
+    pub(super) fn register(&self, waker: &Waker, after: Serial) -> bool {
         let mut state = self.lock();
         match &mut state.waker {
             Some(known) => known.clone_from(waker),

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::Waker;
 
 use super::Common;
-use super::batch::Tick;
+use super::batch::Serial;
 use super::frame::Format;
 use super::ready_list::{Input, ReadyList};
 use super::subscriber_set::ReaderId;
@@ -15,9 +15,9 @@ use crate::domain::{Position, Selection, TopicName};
 use crate::mercure::{Envelope, View, ViewIndex};
 use crate::state::Event;
 
-/// Assigns ticks to events, and adds and removes subscriptions, under one lock. So each event comes either before or after
-/// a subscription. Frames are appended later, without the lock; a subscription skips those with earlier ticks than its own.
-/// The lock is the outermost one.
+/// Assigns serial numbers to events, and adds and removes subscriptions, under one lock. So each event comes either
+/// before or after a subscription. Frames are appended later, without the lock; a subscription skips those with earlier
+/// serial numbers than its own. The lock is the outermost one.
 #[derive(Debug)]
 pub(super) struct Registry {
     state: Mutex<State>,
@@ -35,7 +35,7 @@ struct State {
 /// A subscription gets what comes after this point.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Start {
-    pub(super) tick: Tick,
+    pub(super) serial: Serial,
     pub(super) position: Position,
 }
 
@@ -43,7 +43,7 @@ pub(super) struct Start {
 #[derive(Debug)]
 pub(super) struct Append<'a> {
     pub(super) log: Arc<TopicLog>,
-    pub(super) tick: Tick,
+    pub(super) serial: Serial,
     pub(super) position: Position,
     pub(super) event: &'a Event,
 }
@@ -51,7 +51,7 @@ pub(super) struct Append<'a> {
 /// What to do for a group of events.
 #[derive(Debug)]
 pub(super) struct Routed<'a> {
-    /// In the order of their ticks.
+    /// In the order of their serial numbers.
     pub(super) appends: Vec<Append<'a>>,
     /// Logs that get no events after this group.
     pub(super) retired: Vec<Arc<TopicLog>>,
@@ -63,9 +63,9 @@ pub(super) struct Routed<'a> {
 #[derive(Debug)]
 pub(super) struct Reset {
     /// Everything up to here is lost.
-    pub(super) lost: Tick,
+    pub(super) lost: Serial,
     pub(super) logs: Vec<Arc<TopicLog>>,
-    /// Those of the logs that get no further events.
+    /// The logs that get no further events.
     pub(super) retired: Vec<Arc<TopicLog>>,
 }
 
@@ -73,7 +73,7 @@ impl Registry {
     pub(super) fn new(common: &Arc<Common>) -> Self {
         let [full, value] =
             [Format::Full, Format::Value].map(|format| SubscriptionIndex::new(format, Arc::clone(common)));
-        let now = Start { tick: Tick::default(), position: Position::ZERO };
+        let now = Start { serial: Serial::default(), position: Position::ZERO };
         Self { state: Mutex::new(State { now, full, value, views: ViewIndex::default() }) }
     }
 
@@ -151,7 +151,7 @@ impl Registry {
         }
     }
 
-    /// Assigns ticks to a group of events, and finds the logs that they go to.
+    /// Assigns serial numbers to a group of events, and finds the logs that they go to.
     pub(super) fn route<'a>(&self, events: &'a [Event]) -> Routed<'a> {
         let mut state = self.lock();
         let State { now, full, value, views } = &mut *state;
@@ -163,15 +163,20 @@ impl Registry {
                 Event::Presence { topic, .. } => Cow::Owned(topic.presence()),
                 Event::Status { user, .. } => Cow::Owned(TopicName::status_of(user)),
             };
-            *now = Start { tick: now.tick.next(), position: event.position() };
-            let Start { tick, position } = *now;
+            *now = Start { serial: now.serial.next(), position: event.position() };
+            let Start { serial, position } = *now;
             if let Event::Published(message) = event
                 && name.is_hub()
             {
                 if !views.is_empty()
                     && let Some(update) = Envelope::of(message)
                 {
-                    appends.extend(views.including(&update).cloned().map(|log| Append { log, tick, position, event }));
+                    appends.extend(views.including(&update).cloned().map(|log| Append {
+                        log,
+                        serial,
+                        position,
+                        event,
+                    }));
                 }
                 continue;
             }
@@ -185,7 +190,7 @@ impl Registry {
                     Event::Published(_) | Event::Presence { .. } | Event::Status { .. } => {}
                     Event::TopicDeleted { .. } => index.topic_deleted(name),
                 }
-                appends.extend(log.map(|log| Append { log, tick, position, event }));
+                appends.extend(log.map(|log| Append { log, serial, position, event }));
             }
         }
         Routed { appends, retired: state.take_retired(), position: state.now.position }
@@ -195,8 +200,8 @@ impl Registry {
     pub(super) fn reset(&self, position: Position, wake: &mut Vec<Waker>) -> Reset {
         let mut state = self.lock();
         let State { now, full, value, views } = &mut *state;
-        *now = Start { tick: now.tick.next(), position };
-        let lost = now.tick;
+        *now = Start { serial: now.serial.next(), position };
+        let lost = now.serial;
         let logs = full.logs().chain(value.logs()).chain(views.values()).cloned().collect();
         for ready_list in full.reset().chain(value.reset()) {
             ready_list.set_lost(lost);

@@ -2,18 +2,18 @@
 
 use std::collections::VecDeque;
 
-use super::batch::{Batch, Copied, Draft, FrameInfo, Run, Tick};
+use super::batch::{Batch, Copied, FrameInfo, OpenBatch, Run, Serial};
 use super::chunk::ChunkBuffer;
 
-/// Frames in the order of their ticks: sealed batches, then pending frames.
+/// Frames in the order of their serial numbers: sealed batches, then pending frames.
 #[derive(Debug, Default)]
 pub(super) struct Ring {
     sealed: VecDeque<Batch>,
     kept_bytes: usize,
-    pending: Vec<Draft>,
+    pending: Vec<OpenBatch>,
     pending_bytes: usize,
-    appended: Tick,
-    lost: Tick,
+    appended: Serial,
+    lost: Serial,
 }
 
 /// What [`Ring::seal`] has sealed.
@@ -29,13 +29,13 @@ impl Ring {
         match self.pending.last_mut().filter(|draft| draft.len_bytes() + frame.len() <= batch_bytes_max) {
             Some(draft) => draft.push(info, frame),
             None => {
-                let mut draft = Draft::default();
+                let mut draft = OpenBatch::default();
                 draft.push(info, frame);
                 self.pending.push(draft);
             }
         }
         self.pending_bytes += frame.len();
-        self.appended = info.tick;
+        self.appended = info.serial;
     }
 
     /// Seals the pending frames, which subscribers are about to take. Drops older batches beyond `keep_bytes_max`.
@@ -67,7 +67,7 @@ impl Ring {
     }
 
     /// Drops all frames. Subscribers that have not taken everything up to `lost` are behind.
-    pub(super) fn reset(&mut self, lost: Tick) {
+    pub(super) fn reset(&mut self, lost: Serial) {
         *self = Self { appended: lost, lost, ..Self::default() };
     }
 
@@ -80,7 +80,7 @@ impl Ring {
     }
 
     pub(super) fn pending_frames(&self) -> usize {
-        self.pending.iter().map(Draft::len).sum()
+        self.pending.iter().map(OpenBatch::len).sum()
     }
 
     pub(super) fn has_pending(&self) -> bool {
@@ -88,27 +88,27 @@ impl Ring {
     }
 
     /// The last frame.
-    pub(super) fn appended(&self) -> Tick {
+    pub(super) fn appended(&self) -> Serial {
         self.appended
     }
 
     /// The last frame that was dropped before all subscribers had taken it.
-    pub(super) fn lost(&self) -> Tick {
+    pub(super) fn lost(&self) -> Serial {
         self.lost
     }
 
     /// The last sealed frame.
-    pub(super) fn sealed(&self) -> Option<Tick> {
+    pub(super) fn sealed(&self) -> Option<Serial> {
         self.sealed.back().map(Batch::last)
     }
 
     /// The last sealed frame, if it comes after `after`.
-    pub(super) fn sealed_after(&self, after: Tick) -> Option<Tick> {
+    pub(super) fn sealed_after(&self, after: Serial) -> Option<Serial> {
         self.sealed().filter(|sealed| *sealed > after)
     }
 
     /// The first frame after `after`, sealed or not.
-    pub(super) fn first_after(&self, after: Tick) -> Option<Tick> {
+    pub(super) fn first_after(&self, after: Serial) -> Option<Serial> {
         match self.sealed.get(self.batches_until(after)) {
             Some(batch) => batch.first_after(after),
             None => self.pending.iter().find_map(|draft| draft.first_after(after)),
@@ -116,13 +116,13 @@ impl Ring {
     }
 
     /// The sealed frames after `after` that are in one batch.
-    pub(super) fn batch_after(&self, after: Tick) -> Option<Run> {
+    pub(super) fn batch_after(&self, after: Serial) -> Option<Run> {
         self.sealed.get(self.batches_until(after))?.after(after)
     }
 
     /// Copies frames after `after`, up to and including `until`, sealed or not, from one batch; see
     /// [`super::batch::Frames::copy`].
-    pub(super) fn copy(&self, after: Tick, until: Tick, bytes_max: usize, out: &mut ChunkBuffer) -> Option<Copied> {
+    pub(super) fn copy(&self, after: Serial, until: Serial, bytes_max: usize, out: &mut ChunkBuffer) -> Option<Copied> {
         match self.sealed.get(self.batches_until(after)) {
             Some(batch) => batch.copy(after, until, bytes_max, out),
             None => {
@@ -132,7 +132,7 @@ impl Ring {
         }
     }
 
-    fn batches_until(&self, tick: Tick) -> usize {
-        self.sealed.partition_point(|batch| batch.last() <= tick)
+    fn batches_until(&self, serial: Serial) -> usize {
+        self.sealed.partition_point(|batch| batch.last() <= serial)
     }
 }

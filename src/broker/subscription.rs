@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, Waker};
 
 use super::Inner;
-use super::batch::{Run, Tick};
+use super::batch::{Run, Serial};
 use super::chunk::Chunk;
 use super::frame::Format;
 use super::merge::Merge;
@@ -38,7 +38,7 @@ pub struct Subscription {
     inner: Arc<Inner>,
     source: Source,
     /// Everything up to here has been delivered, or was history.
-    tick: Tick,
+    serial: Serial,
     position: Position,
     from: Position,
     behind: bool,
@@ -75,14 +75,14 @@ impl Subscription {
         Self::starting(inner, start, source)
     }
 
-    pub(super) fn of_view(inner: Arc<Inner>, view: View) -> (Self, Arc<View>) {
+    pub(super) fn for_view(inner: Arc<Inner>, view: View) -> (Self, Arc<View>) {
         let (start, view, log, id) = inner.registry.add_view(view, &inner.common);
         (Self::starting(inner, start, Source::Topic { log, id, view: Some(Arc::clone(&view)) }), view)
     }
 
-    fn starting(inner: Arc<Inner>, Start { tick, position }: Start, source: Source) -> Self {
+    fn starting(inner: Arc<Inner>, Start { serial, position }: Start, source: Source) -> Self {
         inner.common.counters.subscriptions.fetch_add(1, Ordering::Relaxed);
-        Self { inner, source, tick, position, from: position, behind: false }
+        Self { inner, source, serial, position, from: position, behind: false }
     }
 
     /// What comes after this position is delivered; everything up to it is history.
@@ -103,8 +103,8 @@ impl Subscription {
         }
         let mut wake = Vec::new();
         let polled = match &mut self.source {
-            Source::Topic { log, id, .. } => log.take(*id, self.tick, context.waker(), &mut wake),
-            Source::Merge(merge) => merge.take(self.tick, context.waker(), &mut wake),
+            Source::Topic { log, id, .. } => log.take(*id, self.serial, context.waker(), &mut wake),
+            Source::Merge(merge) => merge.take(self.serial, context.waker(), &mut wake),
         };
         wake.into_iter().for_each(Waker::wake);
         match polled {
@@ -114,8 +114,8 @@ impl Subscription {
                 self.inner.common.counters.fell_behind();
                 Poll::Ready(Delivery::Behind)
             }
-            Polled::Ready(Run { chunk, frames, oldest, tick, position }) => {
-                self.tick = tick;
+            Polled::Ready(Run { chunk, frames, oldest, serial, position }) => {
+                self.serial = serial;
                 self.position = position;
                 self.inner.common.counters.delivered(frames, chunk.as_ref().len(), oldest);
                 Poll::Ready(Delivery::Frames { chunk, position })
@@ -129,16 +129,16 @@ impl Subscription {
         // Read first: a frame that arrives later only makes the result older than it could be.
         let arrived = self.inner.common.position();
         let has_more = match &mut self.source {
-            Source::Topic { log, .. } => log.has_after(self.tick),
-            Source::Merge(merge) => merge.has_after(self.tick),
+            Source::Topic { log, .. } => log.has_after(self.serial),
+            Source::Merge(merge) => merge.has_after(self.serial),
         };
         (!self.behind && !has_more).then(|| arrived.max(self.position))
     }
 
     /// After [`Delivery::Behind`]: continues after the returned position. Everything up to it is history.
     pub fn resubscribe(&mut self) -> Position {
-        let Start { tick, position } = self.inner.registry.now();
-        (self.tick, self.position, self.from, self.behind) = (tick, position, position, false);
+        let Start { serial, position } = self.inner.registry.now();
+        (self.serial, self.position, self.from, self.behind) = (serial, position, position, false);
         position
     }
 }

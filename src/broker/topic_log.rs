@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::batch::{Copied, FrameInfo, Run, Tick};
+use super::batch::{Copied, FrameInfo, Run, Serial};
 use super::chunk::ChunkBuffer;
 use super::flush_timer::Job;
 use super::frame::Format;
@@ -96,8 +96,8 @@ impl TopicLog {
         self.format
     }
 
-    /// Adds a frame to the pending ones. Ticks must rise over all logs, in the order of the calls: a subscription that sees
-    /// a frame of one log relies on all logs with earlier frames being on its ready list.
+    /// Adds a frame to the pending ones. Serial numbers must rise over all logs, in the order of the calls: a
+    /// subscription that sees a frame of one log relies on all logs with earlier frames being on its ready list.
     pub(super) fn append(self: &Arc<Self>, info: FrameInfo, frame: &[u8]) {
         let mut state = self.lock();
         if state.readers.is_empty() {
@@ -159,7 +159,7 @@ impl TopicLog {
     pub(super) fn take(
         self: &Arc<Self>,
         id: ReaderId,
-        after: Tick,
+        after: Serial,
         waker: &Waker,
         wake: &mut Vec<Waker>,
     ) -> Polled<Run> {
@@ -175,7 +175,7 @@ impl TopicLog {
     }
 
     /// The last sealed frame, if it comes after `after`.
-    pub(super) fn look(&self, after: Tick) -> Polled<Tick> {
+    pub(super) fn peek(&self, after: Serial) -> Polled<Serial> {
         let state = self.lock();
         if state.ring.lost() > after {
             return Polled::Behind;
@@ -184,39 +184,40 @@ impl TopicLog {
     }
 
     /// The first frame after `after`, sealed or not.
-    pub(super) fn first_after(&self, after: Tick) -> Option<Tick> {
+    pub(super) fn first_after(&self, after: Serial) -> Option<Serial> {
         self.lock().ring.first_after(after)
     }
 
     /// The sealed frames after `after` that are in one batch.
-    pub(super) fn batch_after(&self, after: Tick) -> Option<Run> {
+    pub(super) fn batch_after(&self, after: Serial) -> Option<Run> {
         let state = self.lock();
         if state.ring.lost() > after { None } else { state.ring.batch_after(after) }
     }
 
-    /// Copies frames after `after`, up to and including `until`, sealed or not. Also returns the tick of the next frame.
+    /// Copies frames after `after`, up to and including `until`, sealed or not. Also returns the serial number of the
+    /// next frame.
     pub(super) fn copy(
         &self,
-        after: Tick,
-        until: Tick,
+        after: Serial,
+        until: Serial,
         bytes_max: usize,
         out: &mut ChunkBuffer,
-    ) -> Option<(Copied, Option<Tick>)> {
+    ) -> Option<(Copied, Option<Serial>)> {
         let state = self.lock();
         if state.ring.lost() > after {
             return None;
         }
         let copied = state.ring.copy(after, until, bytes_max, out)?;
-        Some((copied, state.ring.first_after(copied.tick)))
+        Some((copied, state.ring.first_after(copied.serial)))
     }
 
     /// Whether a frame was appended after `after`, even if it has been dropped.
-    pub(super) fn has_after(&self, after: Tick) -> bool {
+    pub(super) fn has_after(&self, after: Serial) -> bool {
         self.lock().ring.appended() > after
     }
 
     /// Parks a subscription to several logs that has everything up to `after`, if there is nothing new.
-    pub(super) fn park(self: &Arc<Self>, id: ReaderId, after: Tick, wake: &mut Vec<Waker>) -> Parked {
+    pub(super) fn park(self: &Arc<Self>, id: ReaderId, after: Serial, wake: &mut Vec<Waker>) -> Parked {
         self.change(|state, common| {
             let Polled::Pending = state.poll(id, after, common, wake, |ring| ring.sealed_after(after)) else {
                 return Parked::NotYet;
@@ -244,7 +245,7 @@ impl TopicLog {
     }
 
     /// Drops all frames. Subscriptions that have not taken everything up to `lost` are behind.
-    pub(super) fn reset(self: &Arc<Self>, lost: Tick, wake: &mut Vec<Waker>) {
+    pub(super) fn reset(self: &Arc<Self>, lost: Serial, wake: &mut Vec<Waker>) {
         self.change(|state, _| {
             state.ring.reset(lost);
             state.round += 1;
@@ -259,7 +260,7 @@ impl TopicLog {
     }
 
     /// The last sealed frame, if any batch is kept.
-    pub(super) fn sealed(&self) -> Option<Tick> {
+    pub(super) fn sealed(&self) -> Option<Serial> {
         self.lock().ring.sealed()
     }
 
@@ -299,7 +300,7 @@ impl State {
     fn poll<T>(
         &mut self,
         id: ReaderId,
-        after: Tick,
+        after: Serial,
         common: &Common,
         wake: &mut Vec<Waker>,
         read: impl Fn(&Ring) -> Option<T>,

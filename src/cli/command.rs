@@ -106,8 +106,8 @@ pub(super) fn with_advice(mut error: Error) -> Error {
         let advice = mistaken.map(|(_, advice)| *advice).or(conflicts.then_some("to read a file, name it with --file"));
         let elsewhere = || {
             let option = name.strip_prefix("--").filter(|_| error.kind() == ErrorKind::UnknownArgument)?;
-            let places: Vec<_> = places(&command(), "repl", option).into_iter().take(3).collect();
-            (!places.is_empty()).then(|| format!("other commands take it, such as {}", places.join(", ")))
+            let usages: Vec<_> = usages(&command(), "repl", option).into_iter().take(3).collect();
+            (!usages.is_empty()).then(|| format!("other commands take it, such as {}", usages.join(", ")))
         };
         let advice = advice.map(str::to_owned).or_else(elsewhere);
         if let Some(advice) = advice {
@@ -120,12 +120,12 @@ pub(super) fn with_advice(mut error: Error) -> Error {
 }
 
 /// An option as the commands below this one have it: `repl dev --nodes`.
-fn places(command: &Command, path: &str, option: &str) -> Vec<String> {
+fn usages(command: &Command, path: &str, option: &str) -> Vec<String> {
     let below = command.get_subcommands().flat_map(|command| {
         let path = format!("{path} {}", command.get_name());
-        let inner = places(command, &path, option);
-        let has_it = command.get_arguments().any(|one| one.get_long() == Some(option) && !one.is_hide_set());
-        has_it.then(|| format!("`{path} --{option}`")).into_iter().chain(inner)
+        let inner = usages(command, &path, option);
+        let has_option = command.get_arguments().any(|one| one.get_long() == Some(option) && !one.is_hide_set());
+        has_option.then(|| format!("`{path} --{option}`")).into_iter().chain(inner)
     });
     below.collect()
 }

@@ -12,26 +12,26 @@ use crate::server::{Expelled, ServerError};
 pub(super) const DONE: u8 = 0;
 pub(super) const FAILED: u8 = 1;
 /// The same as clap's.
-pub(super) const MISUSED: u8 = 2;
+pub(super) const USAGE_ERROR: u8 = 2;
 /// Service managers are configured not to restart the node after this code.
 pub(super) const REMOVED: u8 = 3;
 pub(super) const UNREACHABLE: u8 = 4;
 pub(super) const NOT_FOUND: u8 = 5;
 pub(super) const NOT_ALLOWED: u8 = 6;
-pub(super) const TIME_UP: u8 = 7;
+pub(super) const TIMED_OUT: u8 = 7;
 
-/// `repl check` can't determine the state. It also uses this code in place of [`MISUSED`].
+/// `repl check` can't determine the state. It also uses this code in place of [`USAGE_ERROR`].
 pub(super) const UNKNOWN: u8 = 3;
 
 pub const EXIT_CODES: [(u8, &str); 8] = [
     (DONE, "success, or a regular stop"),
     (FAILED, "failure"),
-    (MISUSED, "invalid command line, environment variable, file or input"),
+    (USAGE_ERROR, "invalid command line, environment variable, file or input"),
     (REMOVED, "the cluster has removed this node; restarting it doesn't help"),
     (UNREACHABLE, "no server responds, or the node is not running"),
     (NOT_FOUND, "the topic doesn't exist, or the token gives no access to it"),
     (NOT_ALLOWED, "the token is missing or invalid, or doesn't allow this"),
-    (TIME_UP, "timeout"),
+    (TIMED_OUT, "timeout"),
 ];
 
 /// Invalid options or input.
@@ -47,7 +47,7 @@ impl UsageError {
 
 /// The help on exit codes: `codes`, and those that every command has.
 pub(super) fn help(codes: &[u8]) -> String {
-    let may = |code: u8| code <= MISUSED || codes.contains(&code);
+    let may = |code: u8| code <= USAGE_ERROR || codes.contains(&code);
     let mut text = "Exit codes:".to_owned();
     for (code, means) in EXIT_CODES.iter().filter(|(code, _)| may(*code)) {
         let _ = write!(text, "\n  {code}  {means}");
@@ -62,14 +62,14 @@ pub(super) fn code(error: &anyhow::Error) -> u8 {
     match (error.downcast_ref(), error.downcast_ref()) {
         (Some(ServerError::Expelled(Expelled::Removed)), _) => REMOVED,
         (_, Some(AdminError::Unreachable { .. })) => UNREACHABLE,
-        _ if is_misuse(error) || error.is::<UsageError>() => MISUSED,
+        _ if is_usage_error(error) || error.is::<UsageError>() => USAGE_ERROR,
         _ => FAILED,
     }
 }
 
 /// Whether the settings, or a file that they name, are invalid.
-pub(super) fn is_misuse(error: &anyhow::Error) -> bool {
-    let of_server = matches!(
+pub(super) fn is_usage_error(error: &anyhow::Error) -> bool {
+    let is_invalid_server_setting = matches!(
         error.downcast_ref(),
         Some(
             ServerError::Tls { .. }
@@ -79,5 +79,5 @@ pub(super) fn is_misuse(error: &anyhow::Error) -> bool {
                 | ServerError::OtherCluster(_)
         )
     );
-    of_server || error.is::<ConfigError>()
+    is_invalid_server_setting || error.is::<ConfigError>()
 }

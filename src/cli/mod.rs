@@ -62,7 +62,7 @@ fn run_with(arguments: Vec<OsString>, environment: Vec<(OsString, OsString)>) ->
                 return unknown(&error.to_string());
             }
             let _ = error.print();
-            return if error.use_stderr() { exit::MISUSED.into() } else { ExitCode::SUCCESS };
+            return if error.use_stderr() { exit::USAGE_ERROR.into() } else { ExitCode::SUCCESS };
         }
     };
     if let Some(text) = command::misplaced_setting(&matches) {
@@ -71,7 +71,7 @@ fn run_with(arguments: Vec<OsString>, environment: Vec<(OsString, OsString)>) ->
             return unknown(&text);
         }
         let _ = io::stderr().write_all(text.as_bytes());
-        return exit::MISUSED.into();
+        return exit::USAGE_ERROR.into();
     }
     let done = match matches.subcommand() {
         Some(("cluster", matches)) => cluster::run(matches, environment),
@@ -115,7 +115,7 @@ fn print(text: &str) -> io::Result<()> {
 }
 
 fn fail(error: &anyhow::Error) -> ExitCode {
-    output::write_or_leave(io::stderr(), report::report(error, exit::is_misuse(error)));
+    output::write_best_effort(io::stderr(), report::report(error, exit::is_usage_error(error)));
     exit::code(error).into()
 }
 

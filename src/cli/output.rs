@@ -61,7 +61,7 @@ pub(super) fn no(question: &str, errors: &[anyhow::Error]) -> CommandOutput {
 }
 
 /// Writes a text, unless nobody reads it. An output may be closed, or its reader may have stopped: a node doesn't wait for it.
-pub(super) fn write_or_leave(mut out: impl Write + Send + 'static, text: String) {
+pub(super) fn write_best_effort(mut out: impl Write + Send + 'static, text: String) {
     let (done, written) = mpsc::channel();
     thread::spawn(move || {
         let _ = out.write_all(text.as_bytes());

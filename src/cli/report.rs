@@ -7,7 +7,7 @@ use crate::auth::TokenError;
 use crate::client::{ClientError, TlsFault};
 
 /// An error with its causes, and advice on what to do.
-pub(super) fn report(error: &anyhow::Error, misused: bool) -> String {
+pub(super) fn report(error: &anyhow::Error, is_usage_error: bool) -> String {
     let mut text = format!("error: {error}\n");
     for cause in error.chain().skip(1) {
         let _ = writeln!(text, "  because: {cause}");
@@ -15,7 +15,7 @@ pub(super) fn report(error: &anyhow::Error, misused: bool) -> String {
     if let Some(advice) = advice(error) {
         let _ = writeln!(text, "\n{advice}");
     }
-    if misused {
+    if is_usage_error {
         text.push_str("\nSee 'repl --help' for all settings.\n");
     }
     sanitized(&text)

@@ -30,7 +30,7 @@ pub(super) fn serve(
     service.report("starting".to_owned());
     let report = move |event: ServerEvent<'_>| match event {
         ServerEvent::Serves(report) => {
-            output::write_or_leave(io::stdout(), banner(report));
+            output::write_best_effort(io::stdout(), banner(report));
             ready_file.as_deref().map_or(Ok(()), |path| ready_file::write(path, report))?;
             service.ready()
         }

@@ -27,7 +27,7 @@ To create a secret instead, which nodes need as well (--token-secret-file secret
   openssl rand -hex 32 >secret";
 
 /// The settings for the verification of tokens.
-const VERIFYING: [&str; 6] =
+const VERIFICATION_SETTINGS: [&str; 6] =
     ["token_key_file", "token_secret_file", "token_jwks_url", "token_audience", "token_issuer", "token_life_max"];
 
 pub(super) fn command() -> Command {
@@ -67,7 +67,7 @@ pub(super) fn command() -> Command {
             Command::new("verify")
                 .about("Check whether a node with these settings accepts a token, and show what it allows")
                 .arg(Arg::new("token").value_name("TOKEN").help("Token to check [default: from standard input]"))
-                .args(command::arguments(&VERIFYING))
+                .args(command::arguments(&VERIFICATION_SETTINGS))
                 .arg(output::argument()),
         )
 }

@@ -13,9 +13,9 @@ const PEER_METRIC: &str = "repl_peer_certificate_expiry_timestamp_seconds ";
 /// When the certificates of a server expire, if it has any.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Certificates {
-    /// The one for clients, which may be a proxy's.
+    /// The certificate of the client port, which may be a proxy's.
     pub of_clients: Option<Timestamp>,
-    /// The one for other nodes, which only operators can see.
+    /// The certificate of the peer port, which only operators can see.
     pub of_peers: Option<Timestamp>,
 }
 
@@ -29,8 +29,8 @@ impl Client {
             let server = self.server();
             let route = if of_peers { "/metrics" } else { "/livez" };
             let response = self.ask(Method::GET, route, |request| request).await?;
-            let shown = response.extensions().get().and_then(TlsInfo::peer_certificate);
-            let of_clients = shown.and_then(tls::expires);
+            let presented = response.extensions().get().and_then(TlsInfo::peer_certificate);
+            let of_clients = presented.and_then(tls::expires);
             let body = read_body(&server, response).await?;
             let seconds =
                 String::from_utf8_lossy(&body).lines().find_map(|line| line.strip_prefix(PEER_METRIC)?.parse().ok());

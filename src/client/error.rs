@@ -52,7 +52,7 @@ impl ClientError {
         let header = |name| response.headers().get(name).and_then(|value| value.to_str().ok());
         let seconds = header(RETRY_AFTER).and_then(|seconds| seconds.parse().ok());
         let detail = match header(LOCATION) {
-            Some(place) => format!("The server redirects to {place:?}. Use that address instead."),
+            Some(location) => format!("The server redirects to {location:?}. Use that address instead."),
             None => "The server refused the request without a reason.".to_owned(),
         };
         Some(Self::Problem {
@@ -69,8 +69,8 @@ impl ClientError {
         let text = |name: &str| body.get(name).and_then(Value::as_str).map(str::to_owned);
         let line = body.get("line").and_then(Value::as_u64).and_then(|line| usize::try_from(line).ok());
         // The caller knows the number of the line in its own input.
-        let place = line.map(|line| format!("Line {line}: ")).unwrap_or_default();
-        let what = || Some(format!("{}. {}", text("title")?, text("detail")?.trim_start_matches(&place)));
+        let location = line.map(|line| format!("Line {line}: ")).unwrap_or_default();
+        let what = || Some(format!("{}. {}", text("title")?, text("detail")?.trim_start_matches(&location)));
         match self {
             Self::Problem { status, code, detail, line: unset, retry_after } => Self::Problem {
                 status,

@@ -37,7 +37,7 @@ impl Client {
     /// Does not connect yet.
     #[must_use]
     pub fn feed(&self) -> Feed<'_> {
-        Feed { client: self, stream: None, samples: VecDeque::new(), search: ServerSearch::new(self.patience) }
+        Feed { client: self, stream: None, samples: VecDeque::new(), search: ServerSearch::new(self.retry_timeout) }
     }
 }
 
@@ -45,7 +45,7 @@ impl Feed<'_> {
     /// Waits for the next event. The feed never ends by itself.
     ///
     /// # Errors
-    /// A server refuses the request, or none responds within [`Options::patience`](super::Options::patience).
+    /// A server refuses the request, or none responds within the [retry timeout](super::Options::patience).
     pub async fn next(&mut self) -> Result<FeedEvent, ClientError> {
         loop {
             if let Some(sample) = self.samples.pop_front() {
@@ -54,7 +54,7 @@ impl Feed<'_> {
             let Some(stream) = &mut self.stream else {
                 match self.search.ask(Stream::open(self.client, ROUTE, |request| request)).await {
                     Ok(stream) => self.stream = Some(stream),
-                    Err(error) => return self.lose(Some(error)).await,
+                    Err(error) => return self.fail_over(Some(error)).await,
                 }
                 continue;
             };
@@ -65,13 +65,13 @@ impl Feed<'_> {
             match received {
                 Ok(()) if self.samples.is_empty() => {}
                 Ok(()) => self.search.found(),
-                Err(error) => return self.lose(error).await,
+                Err(error) => return self.fail_over(error).await,
             }
         }
     }
 
     /// Switches to the next server, with a pause if all have failed.
-    async fn lose(&mut self, error: Option<ClientError>) -> Result<FeedEvent, ClientError> {
+    async fn fail_over(&mut self, error: Option<ClientError>) -> Result<FeedEvent, ClientError> {
         self.stream = None;
         let (pause, error) = self.search.lost(self.client.next_server(), None, error)?;
         sleep(pause).await;

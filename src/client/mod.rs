@@ -42,7 +42,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Default deadline of a request, including retries.
-const PATIENCE: Duration = Duration::from_secs(30);
+const DEFAULT_RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long a request is retried before that is reported.
 const REPORT_RETRY_AFTER: Duration = Duration::from_secs(1);
@@ -55,8 +55,8 @@ pub struct Options {
     pub token: Option<String>,
     /// Certificates (PEM) of authorities to trust in addition to the system's.
     pub authorities: Vec<u8>,
-    /// How long to retry a request, and to look for a server of a stream. By default, one attempt per server to connect at the
-    /// start, and later 30 s for a request and no limit for a stream.
+    /// The retry timeout: how long to retry a request, and to look for a server of a stream. By default, one attempt per
+    /// server to connect at the start, and later 30 s for a request and no limit for a stream.
     pub patience: Option<Duration>,
 }
 
@@ -64,7 +64,7 @@ pub struct Options {
 pub struct Client {
     http: reqwest::Client,
     token: Option<String>,
-    patience: Option<Duration>,
+    retry_timeout: Option<Duration>,
     on_retry: fn(&ClientError),
     /// The first one is the current server.
     servers: Mutex<Vec<Server>>,
@@ -85,7 +85,7 @@ impl Client {
     /// # Errors
     /// [`ClientError::Setup`]: the certificates can't be used.
     pub fn new(options: Options) -> Result<Self, ClientError> {
-        let Options { servers, token, authorities, patience } = options;
+        let Options { servers, token, authorities, patience: retry_timeout } = options;
         let authorities = Certificate::from_pem_bundle(&authorities).map_err(ClientError::Setup)?;
         let http = proxy::client()
             .connect_timeout(CONNECT_TIMEOUT)
@@ -97,7 +97,7 @@ impl Client {
         Ok(Self {
             http,
             token,
-            patience,
+            retry_timeout,
             on_retry: |_| (),
             servers: Mutex::new(servers),
             found: AtomicBool::new(false),
@@ -106,7 +106,7 @@ impl Client {
 
     /// Sets a function that is called once for each request that is retried for longer than a second.
     #[must_use]
-    pub fn telling(self, on_retry: fn(&ClientError)) -> Self {
+    pub fn with_retry_callback(self, on_retry: fn(&ClientError)) -> Self {
         Self { on_retry, ..self }
     }
 
@@ -122,11 +122,11 @@ impl Client {
         idempotent: Idempotent,
         complete: impl Fn(RequestBuilder) -> RequestBuilder,
     ) -> Result<Value, ClientError> {
-        let patience = self.patience.unwrap_or(PATIENCE);
+        let retry_timeout = self.retry_timeout.unwrap_or(DEFAULT_RETRY_TIMEOUT);
         let (begun, mut reported) = (Instant::now(), false);
-        let deadline = begun + patience;
+        let deadline = begun + retry_timeout;
         let mut backoff = Backoff::default();
-        let mut last = ClientError::Timeout(patience);
+        let mut last = ClientError::Timeout(retry_timeout);
         loop {
             let response = async { read(self.server(), self.ask(method.clone(), route, &complete).await?).await };
             last = match timeout_at(deadline, in_time(response)).await {
@@ -137,8 +137,8 @@ impl Client {
             let servers = self.next_server();
             let pause = backoff.pause(servers).max(last.retry_after());
             // More likely the address is wrong, or no broker was started, than that all nodes are restarting.
-            let nobody_there = self.patience.is_none() && !self.found.load(Ordering::Relaxed);
-            if nobody_there && last.is_unconnected() && backoff.all_failed(servers) {
+            let never_connected = self.retry_timeout.is_none() && !self.found.load(Ordering::Relaxed);
+            if never_connected && last.is_unconnected() && backoff.all_failed(servers) {
                 return Err(last);
             }
             if Instant::now() + pause >= deadline {
@@ -162,8 +162,8 @@ impl Client {
 
     /// Applies the deadline to a request without retries.
     async fn once<T>(&self, asked: impl Future<Output = Result<T, ClientError>>) -> Result<T, ClientError> {
-        let patience = self.patience.unwrap_or(PATIENCE);
-        timeout(patience, in_time(asked)).await.unwrap_or(Err(ClientError::Timeout(patience)))
+        let retry_timeout = self.retry_timeout.unwrap_or(DEFAULT_RETRY_TIMEOUT);
+        timeout(retry_timeout, in_time(asked)).await.unwrap_or(Err(ClientError::Timeout(retry_timeout)))
     }
 
     /// Sends a request to the current server.
@@ -265,3 +265,11 @@ impl Idempotent {
 
 #[deprecated(note = "renamed to `FeedEvent`")]
 pub type Told = FeedEvent;
+
+impl Client {
+    #[deprecated(note = "renamed to `with_retry_callback`")]
+    #[must_use]
+    pub fn telling(self, on_retry: fn(&ClientError)) -> Self {
+        self.with_retry_callback(on_retry)
+    }
+}

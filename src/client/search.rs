@@ -37,7 +37,7 @@ impl Backoff {
 #[derive(Debug)]
 pub(super) struct ServerSearch {
     /// The time limit. By default one attempt per server at the start, later none.
-    patience: Option<Duration>,
+    retry_timeout: Option<Duration>,
     /// When the current search began.
     since: Option<Instant>,
     backoff: Backoff,
@@ -46,8 +46,8 @@ pub(super) struct ServerSearch {
 }
 
 impl ServerSearch {
-    pub(super) fn new(patience: Option<Duration>) -> Self {
-        Self { patience, since: None, backoff: Backoff::default(), found: false }
+    pub(super) fn new(retry_timeout: Option<Duration>) -> Self {
+        Self { retry_timeout, since: None, backoff: Backoff::default(), found: false }
     }
 
     /// Applies the time limit to an attempt.
@@ -56,13 +56,13 @@ impl ServerSearch {
         asked: impl Future<Output = Result<T, ClientError>>,
     ) -> Result<T, ClientError> {
         let since = self.since();
-        let Some(patience) = self.patience else { return asked.await };
-        timeout_at(since + patience, asked).await.unwrap_or(Err(ClientError::Timeout(patience)))
+        let Some(retry_timeout) = self.retry_timeout else { return asked.await };
+        timeout_at(since + retry_timeout, asked).await.unwrap_or(Err(ClientError::Timeout(retry_timeout)))
     }
 
     /// Ends the search.
     pub(super) fn found(&mut self) {
-        *self = Self { found: true, ..Self::new(self.patience) };
+        *self = Self { found: true, ..Self::new(self.retry_timeout) };
     }
 
     /// Registers a failed attempt or a lost connection, which has no error if the stream ended normally. Returns the pause
@@ -79,13 +79,13 @@ impl ServerSearch {
         let since = self.since();
         let pause = self.backoff.pause(servers);
         let pause = retry.filter(|_| !pause.is_zero()).unwrap_or(pause);
-        let is_over = match self.patience {
-            Some(patience) => since.elapsed() + pause >= patience,
+        let is_over = match self.retry_timeout {
+            Some(retry_timeout) => since.elapsed() + pause >= retry_timeout,
             None => !self.found && self.backoff.all_failed(servers),
         };
-        match (error, self.patience) {
+        match (error, self.retry_timeout) {
             (Some(error), _) if is_over || !error.is_temporary(Idempotent::Yes) => Err(error),
-            (None, Some(patience)) if is_over => Err(ClientError::Timeout(patience)),
+            (None, Some(retry_timeout)) if is_over => Err(ClientError::Timeout(retry_timeout)),
             (error, _) => Ok((pause, error)),
         }
     }

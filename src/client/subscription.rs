@@ -83,7 +83,7 @@ impl Client {
             cursor: None,
             stream: None,
             events: VecDeque::new(),
-            search: ServerSearch::new(self.patience),
+            search: ServerSearch::new(self.retry_timeout),
             end: None,
         }
     }
@@ -93,7 +93,7 @@ impl Subscription<'_> {
     /// Waits for the next event. The subscription never ends by itself: it reconnects when a connection is lost. Safe to cancel.
     ///
     /// # Errors
-    /// A server refuses the request, or none responds within [`Options::patience`](super::Options::patience).
+    /// A server refuses the request, or none responds within the [retry timeout](super::Options::patience).
     pub async fn next(&mut self) -> Result<Event, ClientError> {
         loop {
             if let Some(event) = self.events.pop_front() {
@@ -112,7 +112,7 @@ impl Subscription<'_> {
             match received {
                 Ok(()) => {}
                 Err(Some(error @ ClientError::Garbled(_))) => self.end = Some(error),
-                Err(error) => self.lose(error).await?,
+                Err(error) => self.fail_over(error).await?,
             }
         }
     }
@@ -129,12 +129,12 @@ impl Subscription<'_> {
                 self.stream = Some(stream);
                 Ok(())
             }
-            Err(error) => self.lose(Some(error)).await,
+            Err(error) => self.fail_over(Some(error)).await,
         }
     }
 
     /// Switches to the next server, with a pause if all have failed.
-    async fn lose(&mut self, error: Option<ClientError>) -> Result<(), ClientError> {
+    async fn fail_over(&mut self, error: Option<ClientError>) -> Result<(), ClientError> {
         let retry = self.stream.take().and_then(|stream| stream.retry());
         let (pause, error) = self.search.lost(self.client.next_server(), retry, error)?;
         self.events.push_back(Event::Away(error));

@@ -285,9 +285,9 @@ fn is_app_origin(text: &str) -> bool {
     let Some((scheme, host)) = text.split_once("://") else { return false };
     let is_misspelt = ["http", "https"].iter().any(|web| strsim::jaro_winkler(scheme, web) >= SIMILARITY_MIN);
     // Pages of special schemes have the origin of a web page, or none.
-    let is_apps = Url::parse(text).is_ok_and(|url| !url.is_special());
+    let has_app_scheme = Url::parse(text).is_ok_and(|url| !url.is_special());
     let in_host = |byte: u8| byte.is_ascii_alphanumeric() || b"-._:".contains(&byte);
-    is_apps && !is_misspelt && !host.is_empty() && host.bytes().all(in_host)
+    has_app_scheme && !is_misspelt && !host.is_empty() && host.bytes().all(in_host)
 }
 
 /// Parses an http or https URL without a user name or password.

@@ -54,7 +54,7 @@ pub(super) fn check(settings: &Settings, sources: &Sources) -> Result<(), Config
     if !is_loopback(listen.ip()) && !settings.asks_for_tokens() && !settings.insecure {
         return Err(ConfigError::OpenToAll { name: name("listen"), address: listen.to_string() });
     }
-    if !is_loopback(peer_listen.ip()) && !settings.peers_prove_themselves() {
+    if !is_loopback(peer_listen.ip()) && !settings.authenticates_peers() {
         return Err(ConfigError::PeersWithoutSecret { name: name("peer_listen"), address: peer_listen.to_string() });
     }
     if listen == peer_listen && listen.port() != 0 {

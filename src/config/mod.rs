@@ -96,3 +96,11 @@ pub type Given = Sources;
 
 #[cfg(test)]
 mod tests;
+
+impl Settings {
+    #[deprecated(note = "renamed to `authenticates_peers`")]
+    #[must_use]
+    pub fn peers_prove_themselves(&self) -> bool {
+        self.authenticates_peers()
+    }
+}

@@ -226,7 +226,7 @@ impl Settings {
     #[must_use]
     pub fn peer_listen_address(&self) -> SocketAddr {
         self.peer_listen.unwrap_or_else(|| {
-            let same_host = self.peers_prove_themselves() || is_loopback(self.listen.ip());
+            let same_host = self.authenticates_peers() || is_loopback(self.listen.ip());
             let host = if same_host { self.listen.ip() } else { Ipv4Addr::LOCALHOST.into() };
             let port = if self.listen.port() == 0 { 0 } else { self.listen.port().wrapping_add(1) };
             SocketAddr::new(host, port)
@@ -280,12 +280,12 @@ impl Settings {
     /// Whether this node belongs, or will belong, to a cluster of several nodes.
     #[must_use]
     pub fn expects_peers(&self) -> bool {
-        self.bootstrap || !self.join.is_empty() || self.peers_prove_themselves()
+        self.bootstrap || !self.join.is_empty() || self.authenticates_peers()
     }
 
     /// Whether nodes authenticate each other.
     #[must_use]
-    pub fn peers_prove_themselves(&self) -> bool {
+    pub fn authenticates_peers(&self) -> bool {
         self.cluster_secret_file.is_some() || self.peer_tls_cert.is_some()
     }
 

@@ -107,14 +107,15 @@ fn the_default_for_peers_is_the_next_port_and_loopback_unless_they_authenticate(
 fn the_advertised_address_replaces_the_bound_one() {
     let bound = "10.0.0.5:4000".parse().expect("an address");
     let everywhere = "[::]:4000".parse().expect("an address");
-    let told = |words: &str, bound| (settings("", words).client_url(bound), settings("", words).peer_address(bound));
+    let advertised =
+        |words: &str, bound| (settings("", words).client_url(bound), settings("", words).peer_address(bound));
     let pair = |client: &str, peer: &str| (client.to_owned(), peer.to_owned());
-    assert_eq!(told("", bound), pair("http://10.0.0.5:4000", "10.0.0.5:4000"));
-    assert_eq!(told("", everywhere), pair("http://[::1]:4000", "[::1]:4000"));
-    assert_eq!(told("--tls-cert=c --tls-key=k", bound), pair("https://10.0.0.5:4000", "10.0.0.5:4000"));
-    assert_eq!(told("--advertise=a --tls-cert=c --tls-key=k", bound).0, "https://a:4000");
+    assert_eq!(advertised("", bound), pair("http://10.0.0.5:4000", "10.0.0.5:4000"));
+    assert_eq!(advertised("", everywhere), pair("http://[::1]:4000", "[::1]:4000"));
+    assert_eq!(advertised("--tls-cert=c --tls-key=k", bound), pair("https://10.0.0.5:4000", "10.0.0.5:4000"));
+    assert_eq!(advertised("--advertise=a --tls-cert=c --tls-key=k", bound).0, "https://a:4000");
     assert_eq!(
-        told("--advertise=https://events.example --advertise-peer=node1", bound),
+        advertised("--advertise=https://events.example --advertise-peer=node1", bound),
         pair("https://events.example", "node1:4000")
     );
 }
@@ -186,9 +187,9 @@ fn the_template_shows_the_defaults() {
             matches!((setting.fallback, setting.kind), (Fallback::Value(_), _) | (_, Kind::Switch))
         })
     };
-    let said: Vec<&str> = template.lines().filter(has_default).map(|line| line.trim_start_matches('#')).collect();
-    assert!(said.len() > 20, "{said:?}");
-    assert_eq!(settings(&said.join("\n"), ""), Settings::default());
+    let defaults: Vec<&str> = template.lines().filter(has_default).map(|line| line.trim_start_matches('#')).collect();
+    assert!(defaults.len() > 20, "{defaults:?}");
+    assert_eq!(settings(&defaults.join("\n"), ""), Settings::default());
 }
 
 #[test]
@@ -246,8 +247,8 @@ fn clients_from_other_machines_need_tokens_or_insecure() {
          tokens (--token-key-file), listen on loopback, or use --insecure to let everyone who reaches that address publish and read",
     );
     assert!(settings("", "--listen=0.0.0.0:7375 --insecure=true").insecure);
-    for asking in ["--token-key-file=k", "--token-secret-file=s", "--anonymous-subscribe=public:**"] {
-        assert!(settings("", &format!("--listen=0.0.0.0:7375 {asking}")).asks_for_tokens());
+    for auth_flag in ["--token-key-file=k", "--token-secret-file=s", "--anonymous-subscribe=public:**"] {
+        assert!(settings("", &format!("--listen=0.0.0.0:7375 {auth_flag}")).asks_for_tokens());
     }
     assert!(try_load("", "--listen=[::ffff:127.0.0.1]:1").is_ok());
 }

@@ -19,51 +19,51 @@ pub(super) trait Value: Sized {
 
     /// # Errors
     /// The first invalid text.
-    fn read(setting: &Setting, texts: &[String]) -> Result<Self, Wrong>;
+    fn read(setting: &Setting, texts: &[String]) -> Result<Self, InvalidText>;
 }
 
 /// An invalid text, and what is wrong with it.
-pub(super) struct Wrong {
+pub(super) struct InvalidText {
     pub(super) text: String,
     pub(super) reason: String,
 }
 
-impl Wrong {
+impl InvalidText {
     fn new(text: &str, reason: impl Into<String>) -> Self {
         Self { text: text.to_owned(), reason: reason.into() }
     }
 }
 
 /// Parses one text, and checks it against the bounds of its setting.
-fn parse<T: Text>(setting: &Setting, text: &str) -> Result<T, Wrong> {
-    let value = T::parse(text).ok_or_else(|| Wrong::new(text, format!("is not {}", T::EXPECTED)))?;
+fn parse<T: Text>(setting: &Setting, text: &str) -> Result<T, InvalidText> {
+    let value = T::parse(text).ok_or_else(|| InvalidText::new(text, format!("is not {}", T::EXPECTED)))?;
     let bound = |bound: Option<&str>| bound.map(|text| T::parse(text).expect("the bounds in the table are valid"));
     if let (Some(text_of_min), Some(min)) = (setting.min, bound(setting.min))
         && value < min
     {
-        return Err(Wrong::new(text, format!("is too small: the minimum is {text_of_min}")));
+        return Err(InvalidText::new(text, format!("is too small: the minimum is {text_of_min}")));
     }
     if let (Some(text_of_max), Some(max)) = (setting.max, bound(setting.max))
         && value > max
     {
-        return Err(Wrong::new(text, format!("is too large: the maximum is {text_of_max}")));
+        return Err(InvalidText::new(text, format!("is too large: the maximum is {text_of_max}")));
     }
     Ok(value)
 }
 
 /// The text of a setting that takes one value.
-fn only(texts: &[String]) -> Result<Option<&str>, Wrong> {
+fn only(texts: &[String]) -> Result<Option<&str>, InvalidText> {
     match texts {
         [] => Ok(None),
         [text] => Ok(Some(text)),
-        [.., last] => Err(Wrong::new(last, "is one value too many: only one is allowed")),
+        [.., last] => Err(InvalidText::new(last, "is one value too many: only one is allowed")),
     }
 }
 
 impl<T: Text> Value for T {
     const KIND: Kind = Kind::One(T::NAME);
 
-    fn read(setting: &Setting, texts: &[String]) -> Result<Self, Wrong> {
+    fn read(setting: &Setting, texts: &[String]) -> Result<Self, InvalidText> {
         parse(setting, only(texts)?.unwrap_or_default())
     }
 }
@@ -71,7 +71,7 @@ impl<T: Text> Value for T {
 impl<T: Text> Value for Option<T> {
     const KIND: Kind = Kind::One(T::NAME);
 
-    fn read(setting: &Setting, texts: &[String]) -> Result<Self, Wrong> {
+    fn read(setting: &Setting, texts: &[String]) -> Result<Self, InvalidText> {
         only(texts)?.map(|text| parse(setting, text)).transpose()
     }
 }
@@ -79,7 +79,7 @@ impl<T: Text> Value for Option<T> {
 impl<T: Text> Value for Vec<T> {
     const KIND: Kind = Kind::Many(T::NAME);
 
-    fn read(setting: &Setting, texts: &[String]) -> Result<Self, Wrong> {
+    fn read(setting: &Setting, texts: &[String]) -> Result<Self, InvalidText> {
         items(texts).map(|text| parse(setting, text)).collect()
     }
 }
@@ -92,11 +92,11 @@ pub(super) fn items(texts: &[String]) -> impl Iterator<Item = &str> {
 impl Value for bool {
     const KIND: Kind = Kind::Switch;
 
-    fn read(_: &Setting, texts: &[String]) -> Result<Self, Wrong> {
+    fn read(_: &Setting, texts: &[String]) -> Result<Self, InvalidText> {
         match only(texts)? {
             Some("true" | "1") => Ok(true),
             None | Some("false" | "0") => Ok(false),
-            Some(text) => Err(Wrong::new(text, "is neither true nor false")),
+            Some(text) => Err(InvalidText::new(text, "is neither true nor false")),
         }
     }
 }

@@ -69,11 +69,11 @@ pub enum AdminCommandRefused {
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Consensus {
-    /// Carries out a command, if this node leads. Draining and rebalancing are up to the node that they name.
+    /// Executes a command, if this node leads. Draining and rebalancing are up to the node that they name.
     ///
     /// # Errors
     /// See [`AdminCommandRefused`].
-    pub(crate) async fn carry_out(&self, command: AdminCommand) -> Result<(), AdminCommandRefused> {
+    pub(crate) async fn execute_locally(&self, command: AdminCommand) -> Result<(), AdminCommandRefused> {
         if !self.leads() {
             return Err(AdminCommandRefused::NotLeader);
         }
@@ -99,7 +99,7 @@ impl Consensus {
             .await
             .map_err(|()| AdminCommandRefused::NotCaughtUp { node })?;
         let mut member = self.members().get_node(&node).cloned().ok_or(AdminCommandRefused::UnknownNode { node })?;
-        member.reads_along = false;
+        member.set_permanent_learner(false);
         let changes = [ChangeMembers::SetNodes([(node, member)].into()), ChangeMembers::AddVoterIds([node].into())];
         self.change(ChangeMembers::Batch(changes.into())).await?;
         info!(node = node.get(), "promoted to voter by an operator");
@@ -123,8 +123,8 @@ impl Consensus {
             let answering = |metrics: &Metrics| rest.iter().filter(|voter| answers(metrics, voter)).count();
             // Only answers from now on count: a voter may have died since its last one. Without a majority of the rest the
             // change would never end, and nothing else could be written meanwhile.
-            let settled = self.wait_for(|metrics| answering(metrics) > rest.len() / 2).await;
-            if settled.is_err() && !force {
+            let has_quorum = self.wait_for(|metrics| answering(metrics) > rest.len() / 2).await;
+            if has_quorum.is_err() && !force {
                 let answering = answering(&self.inner.raft.metrics().borrow_watched());
                 return Err(AdminCommandRefused::QuorumAtRisk { node, voters: rest.len(), answering });
             }
@@ -182,8 +182,8 @@ impl Consensus {
 
     /// Waits for a condition that normally holds, or soon will.
     async fn wait_for(&self, holds: impl Fn(&Metrics) -> bool + Send) -> Result<(), ()> {
-        let settled = self.wait_for_metrics(move |metrics| holds(metrics).then_some(()));
-        TypeConfig::timeout(self.contact_timeout(), settled).await.ok().flatten().ok_or(())
+        let has_quorum = self.wait_for_metrics(move |metrics| holds(metrics).then_some(()));
+        TypeConfig::timeout(self.contact_timeout(), has_quorum).await.ok().flatten().ok_or(())
     }
 
     async fn change(&self, change: ChangeMembers<NodeId, super::ClusterNode>) -> Result<(), AdminCommandRefused> {

@@ -23,7 +23,7 @@ const QUEUE_MAX: usize = 16 * 1024;
 const TURNS_MAX: usize = 16;
 
 /// In bytes. A batch of this size is worth sending: larger ones cost no less per byte.
-const ENOUGH_BYTES: usize = 64 * 1024;
+const TARGET_BYTES: usize = 64 * 1024;
 
 type Reply = oneshot::Sender<Result<Proposed, ProposeError>>;
 
@@ -75,10 +75,10 @@ async fn run<T, F>(
     F: Future<Output = Result<Proposed, ProposeError>> + Send + 'static,
 {
     let in_flight = Arc::new(Semaphore::new(in_flight_max));
-    let mut held_over = None;
+    let mut carried_over = None;
     loop {
         let permit = in_flight.clone().acquire_owned().await.expect("the semaphore is never closed");
-        let Some(first) = (match held_over.take() {
+        let Some(first) = (match carried_over.take() {
             Some(request) => Some(request),
             None => queue.recv().await,
         }) else {
@@ -86,7 +86,7 @@ async fn run<T, F>(
         };
         coalesce(&queue, first.bytes()).await;
         let (mut batch, next) = gather(first, &mut queue);
-        held_over = next;
+        carried_over = next;
         // Drop requests whose caller timed out: it was told that the outcome is unknown, so don't write them now.
         batch.retain(|request| !request.reply.is_closed());
         if batch.is_empty() {
@@ -157,7 +157,7 @@ impl Drop for Callers {
 pub async fn coalesce<T>(queue: &mpsc::Receiver<T>, first_bytes: usize) {
     let mut waiting = queue.len();
     for _ in 0..TURNS_MAX {
-        if (waiting + 1) * first_bytes >= ENOUGH_BYTES {
+        if (waiting + 1) * first_bytes >= TARGET_BYTES {
             return;
         }
         yield_now().await;
@@ -228,10 +228,10 @@ mod tests {
     async fn coalescing_does_not_wait_once_the_batch_is_large_enough() {
         let (ask, queue) = mpsc::channel(8);
         let asking = tokio::spawn(async move { ask.send(()).await });
-        coalesce(&queue, ENOUGH_BYTES).await;
+        coalesce(&queue, TARGET_BYTES).await;
         assert_eq!(queue.len(), 0);
         asking.await.expect("no panic").expect("the queue has space");
-        coalesce(&queue, ENOUGH_BYTES / 2).await;
+        coalesce(&queue, TARGET_BYTES / 2).await;
         assert_eq!(queue.len(), 1);
     }
 

@@ -40,7 +40,7 @@ impl DiskSpace {
 impl Consensus {
     /// Whether the log or a checkpoint can't be written for lack of disk space.
     #[must_use]
-    pub fn lacks_room(&self) -> bool {
+    pub fn is_disk_full(&self) -> bool {
         self.inner.log.full().borrow().is_some() || *self.inner.replica.disk_space().is_full.borrow()
     }
 
@@ -59,7 +59,7 @@ impl Consensus {
                     return;
                 }
             }
-            let is_full = self.lacks_room();
+            let is_full = self.is_disk_full();
             if is_full == was_full {
                 continue;
             }
@@ -70,7 +70,7 @@ impl Consensus {
                 let error = log.borrow_and_update().clone();
                 let error = error.unwrap_or_else(|| "can't write a checkpoint".to_owned());
                 error!(error, "disk full, not taking part until space is free");
-                self.hand_over().await;
+                self.transfer_leadership().await;
             } else {
                 info!("disk space is free again");
             }

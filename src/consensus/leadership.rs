@@ -132,22 +132,22 @@ impl Consensus {
 
     /// Transfers leadership to the voter with the most entries, if this node leads others, and waits until that one leads.
     /// Does nothing without a majority, since then no other node could become the leader.
-    pub async fn hand_over(&self) {
+    pub async fn transfer_leadership(&self) {
         if self.hears_leader() && !is_only_voter(&self.inner.raft.metrics().borrow_watched()) {
             self.step_down().await;
         }
     }
 
-    /// As [`Self::hand_over`]. This node is leaving, so it doesn't insist that its successor catches up.
+    /// As [`Self::transfer_leadership`]. This node is leaving, so it doesn't require that its successor catches up.
     pub(super) async fn step_down(&self) {
         // While the disk is full, proposals don't end.
-        let ready = if self.lacks_room() { None } else { self.catch_up(None).await };
+        let ready = if self.is_disk_full() { None } else { self.catch_up(None).await };
         let successor = match &ready {
             Some((successor, _paused)) => Some(*successor),
             None => self.successor(&self.inner.raft.metrics().borrow_watched()),
         };
         if let Some(successor) = successor {
-            let reason = if self.lacks_room() { "the disk is full" } else { "this node is leaving" };
+            let reason = if self.is_disk_full() { "the disk is full" } else { "this node is leaving" };
             self.transfer_to(successor, reason).await;
         }
     }
@@ -172,14 +172,14 @@ impl Consensus {
     /// fails to take over, the others hold an election as if this node were dead.
     pub(super) async fn transfer_to(&self, successor: NodeId, reason: &str) {
         info!("handing leadership to node {successor}, because {reason}");
-        self.note_transfer(self.leadership().term);
+        self.record_transfer(self.leadership().term);
         if self.inner.raft.trigger().transfer_leader(successor).await.is_ok() {
             let elsewhere = self.wait(|now| now.stopped || now.leader.is_some_and(|leader| leader != self.inner.node));
             let _ = TypeConfig::timeout(MAJORITY_TIMEOUT, elsewhere).await;
         }
     }
 
-    pub(super) fn note_transfer(&self, term: u64) {
+    pub(super) fn record_transfer(&self, term: u64) {
         self.inner.transferred_term.fetch_max(term, Ordering::Relaxed);
     }
 

@@ -3,8 +3,8 @@
 //! The time of the log never runs backwards. If the leader copied its machine's clock, one that is wrong for a second would
 //! date everything after it, and nothing would expire any more. So:
 //!
-//! - A jump of the clock is accepted once it has lasted for [a hundredth](PATIENCE) of its length. Until then the monotonic
-//!   clock counts, which can't be set, and continues while the machine sleeps.
+//! - A jump of the clock is accepted once it has lasted for [a hundredth](JUMP_DELAY_DIVISOR) of its length. Until then
+//!   the monotonic clock counts, which can't be set, and continues while the machine sleeps.
 //! - A leader whose clock is [far](ClockOffset::TOLERANCE) from the median of all nodes' clocks uses the median.
 //! - If the log is ahead anyway, its time advances [a tenth slower](slowed) until the clocks have caught up.
 //!
@@ -27,7 +27,7 @@ use crate::state::Machine;
 
 /// A jump is accepted after this fraction of its length: a machine that was suspended for a night keeps the old time for
 /// five more minutes, and a clock that is a year ahead for an hour has no effect.
-const PATIENCE: u32 = 100;
+const JUMP_DELAY_DIVISOR: u32 = 100;
 
 /// The clock of a node. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -53,7 +53,7 @@ struct Clocks {
 
 /// The present, by different clocks.
 #[derive(Clone, Copy, Debug)]
-struct Present {
+struct Readings {
     /// This machine's clock.
     wall: Timestamp,
     /// The time according to the clocks of all nodes.
@@ -85,7 +85,7 @@ impl LogClock {
 
     /// Whether the time of the log is far ahead of the clocks.
     pub(crate) fn is_ahead(&self) -> bool {
-        let Present { clock, log, .. } = self.present();
+        let Readings { clock, log, .. } = self.present();
         ClockOffset::between(clock, log).is_large()
     }
 
@@ -115,7 +115,7 @@ impl LogClock {
         self.clocks.lock().expect(LOCK).others.retain(|node, _| is_member(*node));
     }
 
-    fn present(&self) -> Present {
+    fn present(&self) -> Readings {
         let log = self.replica.read(Machine::time);
         let mut clocks = self.clocks.lock().expect(LOCK);
         let present = clocks.read(Timestamp::now(), monotonic(), log);
@@ -149,17 +149,17 @@ impl Clocks {
     }
 
     /// `now`: the monotonic clock's time. `log`: that of the last entry.
-    fn read(&mut self, wall: Timestamp, now: Duration, log: Timestamp) -> Present {
+    fn read(&mut self, wall: Timestamp, now: Duration, log: Timestamp) -> Readings {
         let shown = wall.minus(now);
         let jump = distance(shown, self.own);
         let jumped = *self.jumped.get_or_insert(now);
-        if jump <= ClockOffset::TOLERANCE || now.saturating_sub(jumped) >= jump / PATIENCE {
+        if jump <= ClockOffset::TOLERANCE || now.saturating_sub(jumped) >= jump / JUMP_DELAY_DIVISOR {
             self.own = shown;
             self.jumped = None;
         }
         let clock = self.trusted().plus(now);
         let log = if clock < log { self.run_slowly(log, now) } else { clock };
-        Present { wall, clock, log }
+        Readings { wall, clock, log }
     }
 
     /// This machine's clock, unless it is far from the median.
@@ -181,7 +181,7 @@ impl Clocks {
     }
 }
 
-impl Present {
+impl Readings {
     fn offset(self) -> ClockOffset {
         ClockOffset::between(self.wall, self.log)
     }
@@ -232,7 +232,7 @@ mod tests {
             Self { clocks: Clocks::new(right()), now: HOUR, log }
         }
 
-        fn read(&mut self, wrong: impl Fn(Timestamp) -> Timestamp) -> Present {
+        fn read(&mut self, wrong: impl Fn(Timestamp) -> Timestamp) -> Readings {
             self.clocks.read(wrong(right().plus(self.now)), self.now, self.log)
         }
 

@@ -45,23 +45,23 @@ pub(super) enum Change {
 impl Consensus {
     /// Starts a new cluster with these voters. Each of them may do so, as long as all name the same. Does nothing if the log
     /// has entries.
-    pub(super) async fn bootstrap(&self, founders: BTreeMap<NodeId, ClusterNode>) -> bool {
-        self.inner.raft.initialize(founders).await.is_ok()
+    pub(super) async fn bootstrap(&self, initial_members: BTreeMap<NodeId, ClusterNode>) -> bool {
+        self.inner.raft.initialize(initial_members).await.is_ok()
     }
 
-    /// Allots an id that no node has had to an empty node that wants to join.
+    /// Allocates an id that no node has had to an empty node that wants to join.
     pub(crate) async fn join(&self) -> JoinReply {
-        match self.propose(vec![Command::AllotNode.encode()]).await {
+        match self.propose(vec![Command::AllocateNodeId.encode()]).await {
             Ok(proposed) => match proposed.outcomes.first() {
                 Some(Ok(Reply::NodeAllotted(node))) => {
                     info!(node = node.get(), "allotted a node id");
                     JoinReply::Accepted { cluster: *self.inner.cluster.as_bytes(), node: *node }
                 }
-                _ => JoinReply::Elsewhere { leader: None },
+                _ => JoinReply::NotLeader { leader: None },
             },
-            // If an id was allotted anyway, it stays unused, which does no harm.
+            // If an id was allocated anyway, it stays unused, which does no harm.
             Err(ProposeError::NotLeader | ProposeError::Unknown | ProposeError::Stopping) => {
-                JoinReply::Elsewhere { leader: self.other_leader() }
+                JoinReply::NotLeader { leader: self.other_leader() }
             }
         }
     }
@@ -84,7 +84,7 @@ impl Consensus {
         }
         let leads = self.leads();
         if !leads && self.hears_leader() {
-            return AnnounceReply::Elsewhere { leader: self.other_leader() };
+            return AnnounceReply::NotLeader { leader: self.other_leader() };
         }
         let (members, peers) = (self.members(), &self.inner.peers);
         let known = members.get_node(&node);
@@ -96,14 +96,14 @@ impl Consensus {
             peers.moved(node, &member.peer);
         }
         if !leads {
-            return AnnounceReply::Elsewhere { leader: None };
+            return AnnounceReply::NotLeader { leader: None };
         }
         let change = match known {
-            Some(known) if known.is_where(&member) => return AnnounceReply::Done,
-            Some(_) if seems_to_replace(&members, node, &member) => return AnnounceReply::Elsewhere { leader: None },
+            Some(known) if known.has_same_addresses(&member) => return AnnounceReply::Done,
+            Some(_) if seems_to_replace(&members, node, &member) => return AnnounceReply::NotLeader { leader: None },
             Some(known) => {
                 // An operator may have promoted it since it joined.
-                member.reads_along = known.reads_along;
+                member.set_permanent_learner(known.is_permanent_learner());
                 ChangeMembers::SetNodes([(node, member.clone())].into())
             }
             None => ChangeMembers::AddNodes([(node, member.clone())].into()),
@@ -113,7 +113,7 @@ impl Consensus {
                 info!(node = node.get(), peer = member.peer, "node announced its address");
                 AnnounceReply::Done
             }
-            Change::NotLeader | Change::Retry => AnnounceReply::Elsewhere { leader: self.other_leader() },
+            Change::NotLeader | Change::Retry => AnnounceReply::NotLeader { leader: self.other_leader() },
         }
     }
 
@@ -216,7 +216,7 @@ pub(super) fn next_change(metrics: &Metrics) -> Option<(String, ChangeMembers<No
         let matched = replication.get(node).and_then(Option::as_ref).map(|matched| matched.index);
         matched.is_some_and(|matched| matched + CAUGHT_UP_ENTRIES >= last)
     };
-    let wants_vote = |node: &NodeId| membership.get_node(node).is_some_and(|member| !member.reads_along);
+    let wants_vote = |node: &NodeId| membership.get_node(node).is_some_and(|member| !member.is_permanent_learner());
     membership.learner_ids().filter(wants_vote).filter(caught_up).find_map(|learner| {
         let change = promotion(learner, membership, metrics.id)?;
         Some((format!("learner {learner} became a voter"), change))
@@ -267,8 +267,7 @@ mod tests {
         voters: [BTreeSet<NodeId>; C],
         nodes: [(u64, &str, u64); N],
     ) -> Option<ChangeMembers<NodeId, ClusterNode>> {
-        let member =
-            |peer: &str| ClusterNode { peer: peer.to_owned(), reads_along: peer == "reader", ..ClusterNode::default() };
+        let member = |peer: &str| ClusterNode::new(peer.to_owned(), String::new(), peer == "reader");
         let members = nodes.map(|(node, peer, _)| (NodeId::new(node), member(peer)));
         let membership = Membership::new(voters.into(), BTreeMap::from(members)).expect("valid");
         let stored = Arc::new(StoredMembership::new(Some(log_id(1)), membership));

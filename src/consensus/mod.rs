@@ -161,8 +161,8 @@ pub enum Role {
 }
 
 impl Consensus {
-    /// Starts consensus with the state that [`recover`] returned. If the log is empty, `founders`, if any, become the first
-    /// members.
+    /// Starts consensus with the state that [`recover`] returned. If the log is empty, `initial_members`, if any,
+    /// become the first members.
     ///
     /// Tasks run in `tasks` until `stop`, which a storage fault cancels too.
     ///
@@ -172,7 +172,7 @@ impl Consensus {
         options: Options,
         recovered: Recovered,
         feed: Feed,
-        founders: Option<BTreeMap<NodeId, ClusterNode>>,
+        initial_members: Option<BTreeMap<NodeId, ClusterNode>>,
         tasks: &TaskTracker,
         stop: CancellationToken,
     ) -> Result<Self, StartError> {
@@ -227,8 +227,8 @@ impl Consensus {
             transferred_term: AtomicU64::default(),
         };
         let consensus = Self { inner: Arc::new(inner) };
-        if let Some(founders) = founders {
-            consensus.bootstrap(founders).await;
+        if let Some(initial_members) = initial_members {
+            consensus.bootstrap(initial_members).await;
         }
         tasks.spawn(stop.clone().run_until_cancelled_owned(consensus.clone().manage_membership()));
         tasks.spawn(consensus.clone().watch_disk_space(stop.clone()));
@@ -250,7 +250,7 @@ impl Consensus {
     /// See [`ProposeError`]: it tells whether the commands may still be applied.
     pub async fn propose(&self, commands: Vec<EncodedCommand>) -> Result<Proposed, ProposeError> {
         // The proposal would wait for as long as the disk is full.
-        if self.lacks_room() {
+        if self.is_disk_full() {
             return Err(ProposeError::NotLeader);
         }
         self.inner.proposer.propose(commands).await
@@ -397,3 +397,24 @@ pub type RefoundError = NewClusterError;
 pub use self::batcher::coalesce as until_no_more_come;
 #[deprecated(note = "renamed to `force_new_cluster`")]
 pub use self::new_cluster::force_new_cluster as force_alone;
+
+impl Consensus {
+    #[deprecated(note = "renamed to `transfer_leadership`")]
+    pub async fn hand_over(&self) {
+        self.transfer_leadership().await;
+    }
+
+    #[deprecated(note = "renamed to `is_disk_full`")]
+    #[must_use]
+    pub fn lacks_room(&self) -> bool {
+        self.is_disk_full()
+    }
+}
+
+impl ClusterNode {
+    #[deprecated(note = "renamed to `has_same_addresses`")]
+    #[must_use]
+    pub fn is_where(&self, other: &Self) -> bool {
+        self.has_same_addresses(other)
+    }
+}

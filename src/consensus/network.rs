@@ -283,6 +283,6 @@ mod tests {
         let (stream, _) = listener.accept().await.expect("a caller");
         let mut called = rpc::Connection::accept(&other, stream, |_| None).await.expect("a node");
         assert_eq!(called.next_request().await.map(|request| request.kind), Some(kind::VOTE));
-        assert_eq!(called.hello().lane, Channel::Control);
+        assert_eq!(called.hello().channel(), Channel::Control);
     }
 }

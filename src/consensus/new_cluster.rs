@@ -160,7 +160,7 @@ pub fn force_new_cluster(
 /// Appends an entry that makes `node` the only member to a log that ends with `last`.
 fn append_sole_member(log: &Log, last: LogId, members: &Membership, node: NodeId) -> Result<(), NewClusterError> {
     let mut member = members.get_node(&node).cloned().unwrap_or_default();
-    member.reads_along = false;
+    member.set_permanent_learner(false);
     let vote: Option<Vote> = log.state().vote.map(|bytes| codec::decode(&bytes)).transpose().map_err(other)?;
     let term = vote.map_or(0, |vote| vote.leader_id.term).max(*last.leader_id) + 1;
     let alone = Membership::new(vec![[node].into()], BTreeMap::from([(node, member)])).map_err(other)?;

@@ -53,9 +53,9 @@ impl Peers {
         if connections.len() > CONNECTIONS_MAX {
             connections.clear();
         }
-        let peer = connections.entry((address.to_owned(), node, channel)).or_insert_with(|| {
-            Peer::new(self.local.clone(), Target { address: address.to_owned(), node, lane: channel })
-        });
+        let peer = connections
+            .entry((address.to_owned(), node, channel))
+            .or_insert_with(|| Peer::new(self.local.clone(), Target::new(address.to_owned(), node, channel)));
         peer.clone()
     }
 
@@ -66,7 +66,7 @@ impl Peers {
         addresses.members = members;
     }
 
-    /// Notes the address that a member has announced. It is used until the membership gives the member another one.
+    /// Records the address that a member has announced. It is used until the membership gives the member another one.
     pub(super) fn moved(&self, node: NodeId, address: &str) {
         self.lock().moved.insert(node, address.to_owned());
     }

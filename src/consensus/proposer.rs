@@ -37,10 +37,10 @@ impl Proposer {
         quotas: Quotas,
     ) -> (Self, impl Future<Output = ()> + Send) {
         let gate = Arc::<RwLock<()>>::default();
-        let entrance = gate.clone();
+        let task_gate = gate.clone();
         let propose = move |commands: Vec<EncodedCommand>, _| {
             let proposal = Proposal(Entry::join(clock(), key_window, quotas, &commands));
-            let (raft, gate) = (raft.clone(), entrance.clone());
+            let (raft, gate) = (raft.clone(), task_gate.clone());
             async move {
                 let _open = gate.read().await;
                 raft.client_write(proposal).await.map(|written| written.data).map_err(|error| classify(&error))

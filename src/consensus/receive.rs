@@ -31,7 +31,7 @@ impl Consensus {
             kind::APPEND => {
                 let (_, request) = wire::decode_append(body.clone()).ok()?;
                 let reply = append(raft, request).await?;
-                self.note_append(&reply);
+                self.record_append(&reply);
                 Some(wire::encode(&reply))
             }
             kind::VOTE => reply(raft.vote(wire::decode(body).ok()?).await),
@@ -39,7 +39,7 @@ impl Consensus {
             kind::IDENTIFY => Some(wire::encode(&self.inner.member.peer)),
             kind::TRANSFER_LEADER => {
                 let request: TransferLeaderRequest<TypeConfig> = wire::decode(body).ok()?;
-                self.note_transfer(request.from_leader().leader_id.term);
+                self.record_transfer(request.from_leader().leader_id.term);
                 reply(raft.handle_transfer_leader(request).await)
             }
             kind::INSTALL_SNAPSHOT => Some(wire::encode(&self.install_snapshot(wire::decode(body).ok()?).await)),
@@ -60,8 +60,8 @@ impl Consensus {
         Appends { consensus: self.clone(), session: None }
     }
 
-    /// Notes that the leader has sent an append, unless it was refused: then it may come from a former leader.
-    fn note_append(&self, reply: &AppendReply) {
+    /// Records that the leader has sent an append, unless it was refused: then it may come from a former leader.
+    fn record_append(&self, reply: &AppendReply) {
         if reply.is_ok() {
             *self.inner.last_append.lock().expect(LOCK) = RaftInstant::now();
         }
@@ -148,7 +148,7 @@ impl Session {
         tokio::spawn(async move {
             pin_mut!(replies);
             while let Some(Ok(reply)) = replies.next().await {
-                consensus.note_append(&reply);
+                consensus.record_append(&reply);
                 let Some(replier) = waiting.lock().expect(LOCK).pop_front() else { return };
                 let _ = replier.answer(wire::encode(&reply));
             }
@@ -179,7 +179,7 @@ mod tests {
     use crate::storage::{Log, LogOptions};
 
     /// Far longer than anything here takes.
-    const PATIENCE: Duration = Duration::from_secs(10);
+    const TEST_TIMEOUT: Duration = Duration::from_secs(10);
 
     /// A cluster of one node, which leads.
     async fn single_node(dir: &Path) -> Consensus {
@@ -201,11 +201,11 @@ mod tests {
             incoming_dir,
         };
         let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
-        let founders = [(NodeId::new(1), ClusterNode::default())].into();
+        let initial_members = [(NodeId::new(1), ClusterNode::default())].into();
         let consensus =
-            Consensus::start(options, recovered, feed, Some(founders), &tasks, stop).await.expect("it starts");
+            Consensus::start(options, recovered, feed, Some(initial_members), &tasks, stop).await.expect("it starts");
         let leads = consensus.wait(|now| now.leader == Some(NodeId::new(1)));
-        assert!(tokio::time::timeout(PATIENCE, leads).await.expect("within 10 s"));
+        assert!(tokio::time::timeout(TEST_TIMEOUT, leads).await.expect("within 10 s"));
         consensus
     }
 
@@ -254,7 +254,7 @@ mod tests {
         let applied = consensus.leadership().last;
         assert!(poll!(&mut propose).is_pending());
         drop(paused);
-        tokio::time::timeout(PATIENCE, propose).await.expect("within 10 s").expect("it leads");
+        tokio::time::timeout(TEST_TIMEOUT, propose).await.expect("within 10 s").expect("it leads");
         assert!(consensus.leadership().last > applied);
     }
 }

@@ -58,7 +58,7 @@ pub enum RecoveryError {
 }
 
 /// How often each of the other nodes is asked.
-const HEAL_ROUNDS: usize = 3;
+const REPAIR_ROUNDS: usize = 3;
 
 /// Timeout for a node to export its snapshot: it reads its whole store.
 const OFFER_TIMEOUT: Duration = Duration::from_secs(5 * 60);
@@ -103,9 +103,9 @@ pub async fn recover(
         return Ok(Recovered { log, store, machine: Machine::new(), stored: StoreMetadata::default() });
     }
     warn!(error = why, "the checkpoint is lost; asking the other nodes for a snapshot");
-    for _ in 0..HEAL_ROUNDS {
+    for _ in 0..REPAIR_ROUNDS {
         for address in addresses {
-            match heal(&store, peers, address, incoming_dir, purged).await {
+            match repair_from_peer(&store, peers, address, incoming_dir, purged).await {
                 Ok((store, machine, stored)) => {
                     info!(peer = address, "restored the checkpoint from another node's snapshot");
                     return Ok(Recovered { log, store, machine, stored });
@@ -134,7 +134,7 @@ fn set_aside(dir: &Path, why: String) -> Result<(Store, String), RecoveryError> 
     Ok((Store::open(dir).map_err(RecoveryError::Store)?, why))
 }
 
-async fn heal(
+async fn repair_from_peer(
     store: &Store,
     peers: &Peers,
     address: &str,

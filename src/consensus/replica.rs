@@ -146,7 +146,7 @@ impl Replica {
         self.inner.failure.get().cloned()
     }
 
-    /// Notes that the store can't be written. Keeps the first reason.
+    /// Records that the store can't be written. Keeps the first reason.
     pub(super) fn fail(&self, error: StoreError) -> CheckpointError {
         let error = CheckpointError(Arc::new(error));
         let _ = self.inner.failure.set(error.clone());
@@ -245,7 +245,7 @@ impl State {
                 let is_member = |node: &NodeId| membership.membership().get_node(node).is_some();
                 let left = self.membership.membership().nodes().map(|(node, _)| *node).filter(|node| !is_member(node));
                 self.departed.extend(left);
-                membership.membership().nodes().for_each(|(node, _)| self.machine.know(*node));
+                membership.membership().nodes().for_each(|(node, _)| self.machine.reserve_node_id(*node));
                 self.membership = membership;
             }
             Change::Commands(entry) => return self.machine.apply(index, entry, events),

@@ -20,7 +20,7 @@ const ROUND_TRIP_MAX: Duration = Duration::from_millis(400);
 pub(super) struct RoundTrips(BTreeMap<NodeId, VecDeque<Duration>>);
 
 impl RoundTrips {
-    fn note(&mut self, node: NodeId, round_trip: Duration) {
+    fn record(&mut self, node: NodeId, round_trip: Duration) {
         let recent = self.0.entry(node).or_default();
         recent.truncate(RECENT - 1);
         recent.push_front(round_trip.min(ROUND_TRIP_MAX));
@@ -44,17 +44,18 @@ pub(super) fn slowdown(now: u32, round_trip: Duration, heartbeat: Duration) -> u
 }
 
 impl Consensus {
-    /// Notes how long another node took to answer a small request.
-    pub fn note_round_trip(&self, node: NodeId, round_trip: Duration) {
+    /// Records how long another node took to answer a small request.
+    pub fn record_round_trip(&self, node: NodeId, round_trip: Duration) {
         let membership = self.members();
         let (voters, timing) = (membership.voter_ids().count(), self.inner.timing);
         // Also a node that will soon vote.
         let votes = |node: NodeId| {
             membership.voter_ids().any(|voter| voter == node)
-                || voters < VOTERS_MAX && membership.get_node(&node).is_some_and(|member| !member.reads_along)
+                || voters < VOTERS_MAX
+                    && membership.get_node(&node).is_some_and(|member| !member.is_permanent_learner())
         };
         let mut round_trips = self.inner.round_trips.lock().expect("nothing panics under this lock");
-        round_trips.note(node, round_trip);
+        round_trips.record(node, round_trip);
         let Some((farthest, peer)) = round_trips.farthest(votes) else { return };
         let before = runtime::slowdown();
         let now = slowdown(before, farthest, timing.heartbeat);
@@ -95,14 +96,14 @@ mod tests {
         let farthest = |trips: &RoundTrips| trips.farthest(|node| node != learner);
         assert_eq!(farthest(&trips), None);
         for trip in [2, 900, 3] {
-            trips.note(near, ms(trip));
+            trips.record(near, ms(trip));
         }
-        trips.note(learner, ms(250));
+        trips.record(learner, ms(250));
         assert_eq!(farthest(&trips), Some((ms(2), near)), "it was busy once, and learners don't vote");
-        trips.note(far, ms(100));
+        trips.record(far, ms(100));
         assert_eq!(farthest(&trips), Some((ms(100), far)));
         for _ in 0..RECENT {
-            trips.note(near, ms(900));
+            trips.record(near, ms(900));
         }
         assert_eq!(farthest(&trips), Some((ROUND_TRIP_MAX, near)));
     }

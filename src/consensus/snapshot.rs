@@ -260,7 +260,7 @@ mod tests {
                 request.replier.answer(codec::encode(&chunk)).expect("as large as may be");
             }
         });
-        Peer::new(endpoint, Target { address, node: None, lane: Channel::Snapshot })
+        Peer::new(endpoint, Target::new(address, None, Channel::Snapshot))
     }
 
     #[tokio::test]

@@ -69,14 +69,29 @@ pub struct ClusterNode {
     pub peer: String,
     /// The URL of its client listener.
     pub client: String,
-    /// Joined as a learner on purpose, so only an operator makes it a voter.
+    /// A permanent learner: it joined as one on purpose, so only an operator makes it a voter.
     pub reads_along: bool,
 }
 
 impl ClusterNode {
+    #[must_use]
+    pub fn new(peer: String, client: String, is_permanent_learner: bool) -> Self {
+        Self { peer, client, reads_along: is_permanent_learner }
+    }
+
+    /// Whether only an operator makes it a voter.
+    #[must_use]
+    pub fn is_permanent_learner(&self) -> bool {
+        self.reads_along
+    }
+
+    pub(super) fn set_permanent_learner(&mut self, is_permanent_learner: bool) {
+        self.reads_along = is_permanent_learner;
+    }
+
     /// Whether both have the same addresses.
     #[must_use]
-    pub fn is_where(&self, other: &Self) -> bool {
+    pub fn has_same_addresses(&self, other: &Self) -> bool {
         (&self.peer, &self.client) == (&other.peer, &other.client)
     }
 }

@@ -94,7 +94,7 @@ pub(crate) enum JoinReply {
     /// The identity, which the node saves before anything else.
     Accepted { cluster: [u8; 16], node: NodeId },
     /// This node doesn't lead. Contains the leader's peer address, if known.
-    Elsewhere { leader: Option<String> },
+    NotLeader { leader: Option<String> },
 }
 
 /// A node announces its addresses, and becomes a learner if it isn't a member yet.
@@ -109,7 +109,7 @@ pub(crate) enum AnnounceReply {
     /// The membership has these addresses.
     Done,
     /// This node doesn't lead. Contains the leader's peer address, if known.
-    Elsewhere {
+    NotLeader {
         leader: Option<String>,
     },
     Expelled(Expelled),

@@ -44,7 +44,7 @@ macro_rules! number {
 }
 
 number! {
-    /// A node of the cluster. Allocated by the cluster, with 1 for the founder, and never reused: a node that returned
+    /// A node of the cluster. Allocated by the cluster, with 1 for the first node, and never reused: a node that returned
     /// without its data, but with its old id, could form a second majority.
     NodeId
 }

@@ -93,8 +93,8 @@ impl fmt::Debug for JsonText {
 #[must_use]
 pub fn json_error(error: &serde_json::Error) -> String {
     let (line, column) = (error.line(), error.column());
-    let place = if line > 1 { format!(" (line {line}, column {column})") } else { format!(" (column {column})") };
-    error.to_string().replace(&format!(" at line {line} column {column}"), &place)
+    let location = if line > 1 { format!(" (line {line}, column {column})") } else { format!(" (column {column})") };
+    error.to_string().replace(&format!(" at line {line} column {column}"), &location)
 }
 
 #[cfg(test)]

@@ -76,7 +76,7 @@ pub struct Retention {
 impl Retention {
     /// Whether a message of this size can be kept. A topic that keeps nothing on purpose takes messages of any size.
     #[must_use]
-    pub fn has_room_for(self, size_bytes: usize) -> bool {
+    pub fn can_hold(self, size_bytes: usize) -> bool {
         let Self { max_messages, max_bytes, max_age_seconds } = self;
         [max_messages, max_bytes, max_age_seconds].contains(&0) || size_bytes as u64 <= max_bytes
     }

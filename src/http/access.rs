@@ -33,7 +33,7 @@ pub(super) enum Caller {
     /// No token was sent.
     Anonymous(Arc<Principal>),
     /// A valid token, ticket or session was sent.
-    Proven(Arc<Principal>),
+    Authenticated(Arc<Principal>),
 }
 
 impl FromRequestParts<Arc<App>> for Caller {
@@ -55,7 +55,7 @@ impl Caller {
         let mut untrusted = Vec::new();
         if let Some(token) = credentials::bearer(&parts.headers)? {
             match verify(app, authority, token) {
-                Ok(principal) => return Ok(Self::Proven(principal)),
+                Ok(principal) => return Ok(Self::Authenticated(principal)),
                 // A gateway may have added it for another application.
                 Err(error) if error.is_foreign() => untrusted.push(error),
                 Err(error) => return Err(error.reject(app, parts)),
@@ -78,7 +78,7 @@ impl Caller {
         }
         let Some(newest) = valid.iter().max_by_key(|principal| principal.expires_at) else {
             if let Some(user) = by_session(app, parts).await? {
-                return Ok(Self::Proven(user));
+                return Ok(Self::Authenticated(user));
             }
             // A token that may still turn out to be valid decides.
             return match untrusted.into_iter().max_by_key(Untrusted::is_temporary) {
@@ -90,7 +90,7 @@ impl Caller {
             let detail = "The cookies hold tokens of different users. Delete those of one of them.";
             return Err(Problem::new(Code::InvalidToken, detail).into());
         }
-        Ok(Self::Proven(Arc::clone(newest)))
+        Ok(Self::Authenticated(Arc::clone(newest)))
     }
 
     async fn by_ticket(app: &App, text: &str) -> Result<Self, Rejection> {
@@ -101,7 +101,7 @@ impl Caller {
             return Err(bad_ticket().into());
         };
         let Ticket { bearer, subscribe, presence, data } = ticket;
-        Ok(Self::Proven(Arc::new(Principal {
+        Ok(Self::Authenticated(Arc::new(Principal {
             bearer: Bearer { ticket: Some(id), ..bearer },
             expires_at: Some(expires_at),
             rights: Rights { subscribe, presence, ..Rights::default() },
@@ -113,10 +113,10 @@ impl Caller {
     pub(super) fn check(&self, action: Option<Action>, topic: &TopicName) -> Result<(), Problem> {
         let allows = |principal: &Principal| match action {
             Some(action) => principal.rights.allow(action, topic),
-            None => principal.rights.see(topic),
+            None => principal.rights.may_see(topic),
         };
         match self {
-            Self::Proven(principal) if !allows(principal) && !principal.rights.see(topic) => {
+            Self::Authenticated(principal) if !allows(principal) && !principal.rights.may_see(topic) => {
                 Err(Problem::topic_not_found())
             }
             _ => self.require(allows, "This isn't allowed for this topic"),
@@ -136,7 +136,7 @@ impl Caller {
 
     /// Whether the caller may know that a topic exists.
     pub(super) fn sees(&self, topic: &TopicName) -> bool {
-        self.principal().is_none_or(|principal| principal.rights.see(topic))
+        self.principal().is_none_or(|principal| principal.rights.may_see(topic))
     }
 
     /// The part of a selection that the caller may read. Topics must all be readable; patterns are narrowed.
@@ -159,7 +159,7 @@ impl Caller {
     /// Whether the caller may see a user's presence. Users may always see their own.
     pub(super) fn check_user(&self, user: &UserId) -> Result<(), Problem> {
         let is_self = |principal: &Principal| principal.bearer.subject.as_deref() == Some(user.as_str());
-        let may_see = |principal: &Principal| principal.rights.see_user(user) || is_self(principal);
+        let may_see = |principal: &Principal| principal.rights.may_see_user(user) || is_self(principal);
         self.require(may_see, "Seeing this user's presence isn't allowed")
     }
 
@@ -171,11 +171,11 @@ impl Caller {
     pub(super) fn reader(&self, name: Option<UserId>) -> Result<Option<Reader>, Problem> {
         match self {
             Self::Trusted => Ok(name.map(|user| Reader { user, data: None })),
-            Self::Anonymous(_) | Self::Proven(_) if name.is_some() => {
+            Self::Anonymous(_) | Self::Authenticated(_) if name.is_some() => {
                 Err(query::invalid("as", "this node identifies users by their tokens; leave it out"))
             }
             Self::Anonymous(_) => Ok(None),
-            Self::Proven(principal) => {
+            Self::Authenticated(principal) => {
                 let subject = principal.bearer.subject.as_deref().map(UserId::parse).transpose()?;
                 Ok(subject.map(|user| Reader { user, data: principal.data.clone() }))
             }
@@ -194,7 +194,7 @@ impl Caller {
     pub(super) fn lease(&self) -> Option<Lease> {
         match self {
             Self::Trusted | Self::Anonymous(_) => None,
-            Self::Proven(principal) => {
+            Self::Authenticated(principal) => {
                 let bearer = principal.bearer.clone();
                 principal.expires_at.map(|expires_at| Lease { bearer, expires_at })
             }
@@ -209,7 +209,9 @@ impl Caller {
         match self {
             Self::Trusted => Ok((Bearer::default(), Timestamp::MAX)),
             Self::Anonymous(_) => Err(self.refuse("This isn't allowed")),
-            Self::Proven(principal) => Ok((principal.bearer.clone(), principal.expires_at.unwrap_or(Timestamp::MAX))),
+            Self::Authenticated(principal) => {
+                Ok((principal.bearer.clone(), principal.expires_at.unwrap_or(Timestamp::MAX)))
+            }
         }
     }
 
@@ -217,7 +219,7 @@ impl Caller {
     fn principal(&self) -> Option<&Principal> {
         match self {
             Self::Trusted => None,
-            Self::Anonymous(principal) | Self::Proven(principal) => Some(principal),
+            Self::Anonymous(principal) | Self::Authenticated(principal) => Some(principal),
         }
     }
 
@@ -231,7 +233,7 @@ impl Caller {
                 Code::Unauthenticated,
                 format!("{what} without a token. Send one that allows it: `Authorization: Bearer …`."),
             ),
-            Self::Proven(_) => {
+            Self::Authenticated(_) => {
                 Problem::new(Code::Forbidden, format!("{what} with this token. Get one that allows it."))
             }
         }

@@ -89,9 +89,9 @@ impl Api {
         }
         forbid_storing(&mut answer);
         counted.answered(&answer);
-        span.note("http.request.method", method);
-        span.note("http.route", route);
-        span.note("http.response.status_code", u64::from(answer.status().as_u16()));
+        span.set_attribute("http.request.method", method);
+        span.set_attribute("http.route", route);
+        span.set_attribute("http.response.status_code", u64::from(answer.status().as_u16()));
         if answer.status().is_server_error() {
             span.fail();
         }

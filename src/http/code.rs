@@ -5,14 +5,14 @@ use axum::http::StatusCode;
 /// Makes [`Code`] from a list: when the problem occurs, what to do then, its name in Rust, status, code and title.
 macro_rules! catalogue {
     ($(
-        #[doc = $occasion:literal]
+        #[doc = $condition:literal]
         #[doc = $advice:literal]
         $code:ident: $status:ident, $text:literal, $title:literal;
     )*) => {
         /// The stable name of a problem. Clients branch on it, so its text and its meaning never change.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Code {
-            $(#[doc = $occasion] $code,)*
+            $(#[doc = $condition] $code,)*
         }
 
         impl Code {
@@ -43,9 +43,9 @@ macro_rules! catalogue {
 
             /// When it occurs, for the reference.
             #[must_use]
-            pub const fn occasion(self) -> &'static str {
+            pub const fn condition(self) -> &'static str {
                 match self {
-                    $(Self::$code => $occasion,)*
+                    $(Self::$code => $condition,)*
                 }
             }
 

@@ -139,3 +139,25 @@ pub type Front = StartupGate;
 
 #[deprecated(note = "renamed to `StreamLimit`")]
 pub type StreamPlaces = StreamLimit;
+
+impl Rates {
+    #[deprecated(note = "renamed to `for_creations`")]
+    #[must_use]
+    pub fn of_creations(per_minute: u32) -> Self {
+        Self::for_creations(per_minute)
+    }
+
+    #[deprecated(note = "renamed to `for_publishes`")]
+    #[must_use]
+    pub fn of_publishes(per_second: u32) -> Self {
+        Self::for_publishes(per_second)
+    }
+}
+
+impl Code {
+    #[deprecated(note = "renamed to `condition`")]
+    #[must_use]
+    pub const fn occasion(self) -> &'static str {
+        self.condition()
+    }
+}

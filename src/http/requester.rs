@@ -44,7 +44,7 @@ impl Requester {
     /// What limits count it by. `None`: they don't apply.
     pub(super) fn limit_key(&self) -> Option<RateLimitKey> {
         let subject = match &self.caller {
-            Caller::Proven(principal) => principal.bearer.subject.as_ref().or(principal.bearer.token.as_ref()),
+            Caller::Authenticated(principal) => principal.bearer.subject.as_ref().or(principal.bearer.token.as_ref()),
             Caller::Trusted | Caller::Anonymous(_) => None,
         };
         let ip = self.remote.and_then(|remote| remote.limited_as);

@@ -189,8 +189,8 @@ mod tests {
 
         impl Write for Disk {
             fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-                let (written, has_room) = &mut *self.0.lock().expect("no panic");
-                let fits = if *has_room { bytes.len() } else { bytes.len().min(5 - written.len()) };
+                let (written, has_space) = &mut *self.0.lock().expect("no panic");
+                let fits = if *has_space { bytes.len() } else { bytes.len().min(5 - written.len()) };
                 written.extend(bytes.iter().take(fits));
                 if fits == 0 { Err(io::ErrorKind::StorageFull.into()) } else { Ok(fits) }
             }

@@ -40,7 +40,7 @@ impl Syntax {
     }
 
     /// By its name in 1.x, which has no templates.
-    pub(crate) fn of_match_type(name: &str) -> Option<Self> {
+    pub(crate) fn from_match_type(name: &str) -> Option<Self> {
         match name {
             "exact" => Some(Self::Exact),
             "urlpattern" => Some(Self::UrlPattern),

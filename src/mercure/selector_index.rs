@@ -24,7 +24,7 @@ type Bucket = Vec<(Selector, Owners)>;
 
 impl SelectorIndex {
     pub(super) fn insert(&mut self, selector: &Selector, owner: usize) {
-        let (map, literal) = self.place(selector);
+        let (map, literal) = self.bucket_of(selector);
         let buckets = map.entry(literal.len()).or_default();
         let bucket = buckets.entry(literal.into()).or_insert_with(|| Vec::with_capacity(1));
         match bucket.iter_mut().find(|(known, _)| known == selector) {
@@ -34,7 +34,7 @@ impl SelectorIndex {
     }
 
     pub(super) fn remove(&mut self, selector: &Selector, owner: usize) {
-        let (map, literal) = self.place(selector);
+        let (map, literal) = self.bucket_of(selector);
         let Some(buckets) = map.get_mut(&literal.len()) else { return };
         let Some(bucket) = buckets.get_mut(literal) else { return };
         bucket.retain_mut(|(known, owners)| !(known == selector && owners.remove(&owner) && owners.is_empty()));
@@ -70,7 +70,7 @@ impl SelectorIndex {
         self.whole.is_empty() && self.prefixes.is_empty() && self.path_prefixes.is_empty()
     }
 
-    fn place<'a>(&mut self, selector: &'a Selector) -> (&mut ByLiteral, &'a str) {
+    fn bucket_of<'a>(&mut self, selector: &'a Selector) -> (&mut ByLiteral, &'a str) {
         match selector.literal() {
             Literal::Whole(text) => (&mut self.whole, text),
             Literal::Prefix(text) => (&mut self.prefixes, text),

@@ -141,7 +141,7 @@ impl SubscriptionsPath {
         let (is_single, named) = match self.0.as_slice() {
             [] => (false, None),
             [_] => (false, Some(Dialect::V0)),
-            [first, _] if Syntax::of_match_type(first).is_some() => (false, Some(Dialect::V1)),
+            [first, _] if Syntax::from_match_type(first).is_some() => (false, Some(Dialect::V1)),
             [_, _] => (true, Some(Dialect::V0)),
             _ => (true, Some(Dialect::V1)),
         };

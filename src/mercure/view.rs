@@ -111,7 +111,8 @@ impl<T> ViewIndex<T> {
     }
 }
 
-/// Those in both unions. Goes through the smaller one: all users may subscribe to a topic, while one of them may read it.
+/// The owners in both unions. Goes through the smaller one: all users may subscribe to a topic, while one of them may
+/// read it.
 fn intersection(mut unions: [Vec<&Owners>; 2]) -> Owners {
     unions.sort_by_key(|sets| sets.iter().map(|set| set.len()).sum::<usize>());
     let [smaller, larger] = unions;

@@ -11,7 +11,7 @@ use crate::consensus::{AdminCommand, AdminCommandRefused, Role};
 use crate::domain::NodeId;
 use crate::rpc::Channel;
 
-/// Why an operator's command was not carried out.
+/// Why an operator's command was not executed.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum AdminCommandError {
     #[error(transparent)]
@@ -33,7 +33,7 @@ const VISIBLE_TIMEOUT: Duration = Duration::from_secs(1);
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 impl Node {
-    /// Has a command carried out, by the leader or by the node that it names, and waits until its effect is visible on this
+    /// Has a command executed, by the leader or by the node that it names, and waits until its effect is visible on this
     /// node. Commands are idempotent, so this retries until `deadline`.
     ///
     /// # Errors
@@ -66,8 +66,8 @@ impl Node {
         Ok(())
     }
 
-    /// Carries out a command on this node.
-    pub(crate) async fn carry_out(&self, command: AdminCommand) -> Result<(), AdminCommandRefused> {
+    /// Executes a command on this node.
+    pub(crate) async fn execute_locally(&self, command: AdminCommand) -> Result<(), AdminCommandRefused> {
         match command {
             AdminCommand::Drain { node } if node == self.inner.consensus.node() => {
                 self.inner.drain.order();
@@ -77,7 +77,7 @@ impl Node {
                 self.rebalance_streams();
                 Ok(())
             }
-            command => self.inner.consensus.carry_out(command).await,
+            command => self.inner.consensus.execute_locally(command).await,
         }
     }
 
@@ -96,7 +96,7 @@ impl Node {
             }
         };
         if node == consensus.node() {
-            return self.carry_out(command).await.map_err(AdminCommandError::Refused);
+            return self.execute_locally(command).await.map_err(AdminCommandError::Refused);
         }
         // Not with forwarded writes, where it would wait behind megabytes.
         let peer = consensus.peers().connect(&member.peer, Some(node), Channel::Status);

@@ -18,7 +18,7 @@ const CPU_TOLERANCE: f64 = 0.15;
 const CONNECTIONS_TOLERANCE: f64 = 0.1;
 
 /// Connections per core that differ by less than this number are equal.
-const CONNECTIONS_FEW: f64 = 8.0;
+const CONNECTIONS_DIFFERENCE_MIN: f64 = 8.0;
 
 impl Node {
     /// The nodes that take streams, the best one for a new stream first. The order is random within limits, so that clients
@@ -44,8 +44,8 @@ fn for_new_stream(nodes: Vec<NodeView>) -> Vec<NodeView> {
     fastrand::shuffle(&mut left);
     let mut ordered = Vec::with_capacity(left.len());
     while let Some(one) = left.pop() {
-        let place = fastrand::usize(..left.len().max(1));
-        ordered.push(match left.get_mut(place) {
+        let index = fastrand::usize(..left.len().max(1));
+        ordered.push(match left.get_mut(index) {
             Some(other) if compare(other, &one) == Ordering::Less => std::mem::replace(other, one),
             _ => one,
         });
@@ -61,7 +61,7 @@ fn compare(one: &NodeView, other: &NodeView) -> Ordering {
         return one.total_cmp(&other);
     }
     let (one, other) = (per_core(one), per_core(other));
-    let tolerance = CONNECTIONS_FEW.max(CONNECTIONS_TOLERANCE * one.max(other));
+    let tolerance = CONNECTIONS_DIFFERENCE_MIN.max(CONNECTIONS_TOLERANCE * one.max(other));
     if (one - other).abs() > tolerance { one.total_cmp(&other) } else { Ordering::Equal }
 }
 
@@ -93,11 +93,11 @@ fn excess(view: &ClusterView) -> Option<Excess> {
     let cores: f64 = nodes().map(|node| f64::from(node.cores.max(1))).sum();
     let fair = connections / cores;
     let surplus = per_core(own) - fair;
-    if surplus <= CONNECTIONS_FEW.max(CONNECTIONS_TOLERANCE * fair) {
+    if surplus <= CONNECTIONS_DIFFERENCE_MIN.max(CONNECTIONS_TOLERANCE * fair) {
         return None;
     }
-    let takers = others.iter().filter(|node| per_core(node) < fair);
-    Some(Excess { share: surplus / per_core(own), nodes: takers.map(|node| node.client_url.clone()).collect() })
+    let underloaded = others.iter().filter(|node| per_core(node) < fair);
+    Some(Excess { share: surplus / per_core(own), nodes: underloaded.map(|node| node.client_url.clone()).collect() })
 }
 
 #[cfg(test)]

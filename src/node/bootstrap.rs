@@ -1,18 +1,19 @@
-//! Founding a cluster of several new nodes (`--bootstrap-expect`).
+//! Bootstrapping a cluster of several new nodes (`--bootstrap-expect`).
 //!
 //! Each new node asks the others whether they belong to a cluster, and answers the same question. If one does, it joins
 //! that cluster. Otherwise, as soon as the expected number of nodes see each other, the one with the lowest address, the
-//! *founder*, makes a plan: an id for the cluster, and its first voters. It asks each voter for a promise. When it has all
-//! of them, it decides by writing its identity to disk. The other voters join when they see that the cluster exists.
+//! *coordinator*, makes a plan: an id for the cluster, and its first voters. It asks each voter for a promise. When it
+//! has all of them, it decides by writing its identity to disk. The other voters join when they see that the cluster
+//! exists.
 //!
-//! Why this never founds two clusters:
+//! Why this never bootstraps two clusters:
 //! - A plan needs the promises of all its voters. A node promises only once, and not if it belongs to a cluster. A promise
-//!   is on disk before it is given. It ends only if the founder, asked *after* it was given, has not decided, and is
+//!   is on disk before it is given. It ends only if the coordinator, asked *after* it was given, has not decided, and is
 //!   collecting promises for another plan or none. (A node that lost its disk doesn't know its promise: it comes back as a
 //!   new node, and never takes its place in the plan.)
-//! - Only the founder decides, on one plan at most, and not if it has promised something itself.
-//! - Even a founder that the others gave up, and that decides late, can't do harm: all voters of the plan are voters from
-//!   the first entry on, so nothing is acknowledged without a majority of them.
+//! - Only the coordinator decides, on one plan at most, and not if it has promised something itself.
+//! - Even a coordinator that the others gave up, and that decides late, can't do harm: all voters of the plan are
+//!   voters from the first entry on, so nothing is acknowledged without a majority of them.
 //!
 //! What can't be detected is an existing cluster whose nodes can't be reached while the expected number of nodes are new. So
 //! the expected number should be that of all nodes at the start.
@@ -37,13 +38,13 @@ use crate::consensus::{ClusterNode, Peers};
 use crate::rpc::Channel;
 use crate::storage::{DataDirError, Identity, PlanFile};
 
-/// For an answer of a node that will be asked again.
+/// Timeout for the answer of a node that will be asked again.
 const RETRIED_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// For an answer of a node that is asked only once.
-const ONCE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout for the answer of a node that is asked only once.
+const SINGLE_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The part of a node that takes part in founding a cluster. Cheap to clone.
+/// The part of a node that takes part in bootstrapping a cluster. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Bootstrap {
     inner: Arc<Inner>,
@@ -111,7 +112,7 @@ impl Bootstrap {
         self.state().cluster = Some(*cluster.as_bytes());
     }
 
-    /// Answers another new node, and gives it a promise if it asks for one. `None` if this node founds no cluster.
+    /// Answers another new node, and gives it a promise if it asks for one. `None` if this node bootstraps no cluster.
     pub(crate) fn answer(&self, request: &Discover) -> Option<Discovered> {
         let mut state = self.state();
         if let Some(cluster) = state.cluster {
@@ -131,7 +132,7 @@ impl Bootstrap {
         self.inner.expected.map(|_| Discovered::Candidate(self.candidate(&state)))
     }
 
-    /// Founds a cluster with the other new nodes, and returns its plan. `None` if there is a cluster to join.
+    /// Bootstraps a cluster with the other new nodes, and returns its plan. `None` if there is a cluster to join.
     ///
     /// # Errors
     /// The directory can't be read or written.
@@ -175,7 +176,7 @@ impl Bootstrap {
     /// since all nodes may be starting; and if any belongs to `own`.
     pub(super) async fn other_cluster(&self, seeds: &[Seed], peers: &Peers, own: Uuid) -> Option<(String, Uuid)> {
         let addresses = resolve(seeds).await.into_iter().filter(|address| *address != self.inner.member.peer);
-        let ask = async |address: String| (self.ask(peers, &address, None, ONCE_TIMEOUT).await, address);
+        let ask = async |address: String| (self.ask(peers, &address, None, SINGLE_ATTEMPT_TIMEOUT).await, address);
         let mut answers: FuturesUnordered<_> = addresses.map(ask).collect();
         let mut other = None;
         while let Some((answer, address)) = answers.next().await {
@@ -208,7 +209,7 @@ impl Bootstrap {
         answers
     }
 
-    /// Returns the promised plan if its cluster exists. Drops the promise if the founder has given the plan up.
+    /// Returns the promised plan if its cluster exists. Drops the promise if the coordinator has given the plan up.
     fn evaluate(&self, answers: &Answers, asked: Instant) -> Option<Plan> {
         let mut state = self.state();
         state.seen = answers.candidates.keys().cloned().collect();
@@ -218,14 +219,14 @@ impl Bootstrap {
             state.file = None;
             return Some(plan);
         }
-        let founder = plan.founder()?;
-        let given_up = if founder == self.inner.member.peer {
-            // This node is the founder. It ended before its identity was on disk, so no other node has considered it
+        let coordinator = plan.coordinator()?;
+        let given_up = if coordinator == self.inner.member.peer {
+            // This node is the coordinator. It ended before its identity was on disk, so no other node has considered it
             // decided.
             answers.clusters.is_empty()
         } else {
             let asked_after = promised.is_none_or(|promised| promised < asked);
-            let answer = answers.candidates.get(founder);
+            let answer = answers.candidates.get(coordinator);
             asked_after && answer.is_some_and(|answer| answer.plan.as_ref() != Some(plan))
         };
         if given_up {
@@ -234,7 +235,7 @@ impl Bootstrap {
         None
     }
 
-    /// The plan of this node, if it is the founder.
+    /// The plan of this node, if it is the coordinator.
     fn make_plan(&self, answers: &Answers, expected: usize) -> Option<Plan> {
         let Inner { member, instance, .. } = &*self.inner;
         let others = answers.candidates.values();
@@ -256,8 +257,8 @@ impl Bootstrap {
             others.map(|other| &other.member).chain([member]).map(|member| (member.peer.as_str(), member)).collect();
         let voters: Vec<ClusterNode> = voters.into_values().take(expected).cloned().collect();
         let mut state = self.state();
-        let is_founder = voters.first() == Some(member);
-        if voters.len() < expected || !is_founder || state.promise.is_some() {
+        let is_coordinator = voters.first() == Some(member);
+        if voters.len() < expected || !is_coordinator || state.promise.is_some() {
             return None;
         }
         let plan = Plan { cluster: *Uuid::new_v4().as_bytes(), voters };
@@ -284,23 +285,23 @@ impl Bootstrap {
         is_free
     }
 
-    /// Whether to promise to take part in a plan. Its founder may replace an earlier plan of its own.
-    fn may_promise(&self, state: &State, plan: &Plan, founder: &Candidate) -> bool {
+    /// Whether to promise to take part in a plan. Its coordinator may replace an earlier plan of its own.
+    fn may_promise(&self, state: &State, plan: &Plan, coordinator: &Candidate) -> bool {
         let own = |voter: &ClusterNode| *voter == self.inner.member;
         let is_free = match &state.promise {
-            Some((promise, _)) => promise.founder() == plan.founder(),
+            Some((promise, _)) => promise.coordinator() == plan.coordinator(),
             None => true,
         };
         is_free
-            && plan.founder() == Some(founder.member.peer.as_str())
-            && founder.member != self.inner.member
+            && plan.coordinator() == Some(coordinator.member.peer.as_str())
+            && coordinator.member != self.inner.member
             && self.inner.expected == Some(plan.voters.len())
-            && usize::try_from(founder.expected).ok() == self.inner.expected
+            && usize::try_from(coordinator.expected).ok() == self.inner.expected
             && plan.voters.iter().any(own)
             && plan.voters.iter().all(|voter| own(voter) || state.seen.contains(&voter.peer))
     }
 
-    /// How this node describes itself. It expects 0 nodes if it founds no cluster.
+    /// How this node describes itself. It expects 0 nodes if it bootstraps no cluster.
     fn candidate(&self, state: &State) -> Candidate {
         let Inner { member, instance, expected, .. } = &*self.inner;
         let promise = state.promise.as_ref().map(|(plan, _)| plan);
@@ -312,7 +313,7 @@ impl Bootstrap {
         }
     }
 
-    /// `None` if no node answers, or one that neither founds a cluster nor belongs to one.
+    /// `None` if no node answers, or one that neither bootstraps a cluster nor belongs to one.
     async fn ask(&self, peers: &Peers, address: &str, offer: Option<&Plan>, timeout: Duration) -> Option<Discovered> {
         let request = Discover { candidate: self.candidate(&self.state()), offer: offer.cloned() };
         ask(peers, address, Channel::Join, kind::DISCOVER, &request, timeout).await.ok()
@@ -325,7 +326,7 @@ impl Bootstrap {
 
 /// The identity that a plan gives to a node.
 pub(super) fn identity(plan: &Plan, member: &ClusterNode) -> Option<Identity> {
-    Some(Identity { cluster: Uuid::from_bytes(plan.cluster), node: plan.seat(member)? })
+    Some(Identity { cluster: Uuid::from_bytes(plan.cluster), node: plan.node_id(member)? })
 }
 
 /// The plan on disk, if any.
@@ -379,9 +380,9 @@ mod tests {
         Answers { candidates, ..Answers::default() }
     }
 
-    /// Whether it promises to take part in the plan of a founder.
-    fn promises(bootstrap: &Bootstrap, founder: &str, offer: &Plan) -> bool {
-        let request = Discover { candidate: candidate(founder, Some(offer)), offer: Some(offer.clone()) };
+    /// Whether it promises to take part in the plan of a coordinator.
+    fn promises(bootstrap: &Bootstrap, coordinator: &str, offer: &Plan) -> bool {
+        let request = Discover { candidate: candidate(coordinator, Some(offer)), offer: Some(offer.clone()) };
         match bootstrap.answer(&request) {
             Some(Discovered::Candidate(answer)) => answer.plan.as_ref() == Some(offer),
             Some(Discovered::Member { .. }) | None => false,
@@ -416,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn a_promise_ends_when_the_founder_gives_the_plan_up_and_holds_once_the_cluster_exists() {
+    fn a_promise_ends_when_the_coordinator_abandons_the_plan_and_holds_once_the_cluster_exists() {
         let temporary = tempfile::tempdir().expect("a directory");
         let dir = DataDir::open(temporary.path()).expect("ours");
         let bootstrap = node(&dir);

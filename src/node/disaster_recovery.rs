@@ -21,6 +21,7 @@ pub enum DisasterRecoveryError {
     NoNode { path: PathBuf },
     #[error(transparent)]
     DataDir(#[from] DataDirError),
+    /// Forcing a new cluster has failed.
     #[error(transparent)]
     Refound(#[from] NewClusterError),
 }

@@ -27,15 +27,15 @@ impl Drain {
 
 impl Node {
     /// Completes when an operator tells this node to stop.
-    pub async fn told_to_stop(&self) {
+    pub async fn stop_requested(&self) {
         self.inner.drain.ordered.cancelled().await;
     }
 
-    /// Hands leadership over, and sends the streams to other nodes. Returns once all of them are closed, at the latest
+    /// Transfers leadership, and sends the streams to other nodes. Returns once all of them are closed, at the latest
     /// after [`Settings::move_window`](super::Settings::move_window); at once if there is no other node.
     pub async fn drain(&self) {
         self.inner.drain.begun.cancel();
-        self.inner.consensus.hand_over().await;
+        self.inner.consensus.transfer_leadership().await;
         let nodes = other_nodes(self.cluster());
         if nodes.is_empty() {
             return;

@@ -38,7 +38,7 @@ impl Forwarder {
     /// Has the leader propose a command. The answer holds the one outcome.
     pub(super) async fn propose(&self, command: EncodedCommand, deadline: Instant) -> Result<Proposed, ProposeError> {
         let mut span = trace::span(Kind::Client, "forward");
-        let trace = span.as_ref().and_then(Span::passed_on);
+        let trace = span.as_ref().and_then(Span::context_to_propagate);
         let proposed = self.0.propose(vec![command], (deadline, trace)).await;
         span.iter_mut().filter(|_| proposed.is_err()).for_each(Span::fail);
         proposed

@@ -47,7 +47,7 @@ impl Node {
                 }
             }
             let own = members.iter().find(|(id, ..)| *id == consensus.node());
-            let announced = own.is_some_and(|(_, member, _)| member.is_where(consensus.member()));
+            let announced = own.is_some_and(|(_, member, _)| member.has_same_addresses(consensus.member()));
             // A node that hears from no leader may have been removed.
             if !announced || !consensus.hears_leader() {
                 let throttle = (!announced).then_some(&mut throttle);
@@ -74,8 +74,8 @@ impl Node {
             let ask =
                 |address| ask(consensus.peers(), address, Channel::Status, kind::ANNOUNCE, &announce, JOIN_TIMEOUT);
             match ask(address).await {
-                Ok(AnnounceReply::Elsewhere { leader: None }) => {}
-                Ok(AnnounceReply::Elsewhere { leader: Some(leader) }) => {
+                Ok(AnnounceReply::NotLeader { leader: None }) => {}
+                Ok(AnnounceReply::NotLeader { leader: Some(leader) }) => {
                     if let Ok(reply) = ask(&leader).await {
                         return self.leave_if_expelled(reply);
                     }
@@ -96,7 +96,7 @@ impl Node {
                 let _ = self.inner.expelled.set(reason);
                 self.inner.stop.cancel();
             }
-            AnnounceReply::Done | AnnounceReply::Elsewhere { .. } => {}
+            AnnounceReply::Done | AnnounceReply::NotLeader { .. } => {}
         }
     }
 }
@@ -115,11 +115,11 @@ pub(super) async fn join(peers: &Peers, seeds: &[Seed], member: &ClusterNode) ->
                     info!(%cluster, node = node.get(), "joined the cluster");
                     return Identity { cluster, node };
                 }
-                Ok(JoinReply::Elsewhere { leader: Some(address) }) => {
+                Ok(JoinReply::NotLeader { leader: Some(address) }) => {
                     leader = Some(address);
                     continue;
                 }
-                Ok(JoinReply::Elsewhere { leader: None }) => "it knows of no leader".to_owned(),
+                Ok(JoinReply::NotLeader { leader: None }) => "it knows of no leader".to_owned(),
                 Err(error) => error,
             };
             if throttle.allows(address, &error) {

@@ -82,7 +82,7 @@ pub enum NotReady {
     CatchingUp { behind: u64 },
     /// It continues by itself once there is free space.
     #[error("the disk has no room for the node's log")]
-    NoRoom,
+    DiskFull,
     /// There is no leader, and none can be elected.
     #[error(
         "{} of {voters} voters answer, and {} are needed; no answer from {}",
@@ -96,7 +96,7 @@ pub enum NotReady {
 }
 
 /// The id of a cluster's first node.
-const FOUNDER: NodeId = NodeId::new(1);
+const FIRST_NODE: NodeId = NodeId::new(1);
 
 /// How often the leader looks for messages and keys that have expired.
 const TICK_INTERVAL: Duration = Duration::from_millis(500);
@@ -105,7 +105,7 @@ const TICK_INTERVAL: Duration = Duration::from_millis(500);
 const READY_LAG: u64 = 256;
 
 impl Node {
-    /// Starts the node of a data directory. If the directory is empty, the node founds or joins a cluster. Returns as soon
+    /// Starts the node of a data directory. If the directory is empty, the node bootstraps or joins a cluster. Returns as soon
     /// as the node takes part; [`Self::readiness`] tells when it serves.
     ///
     /// The peer listener must already answer at `settings.member.peer`, with the answers of `bootstrap` until this returns.
@@ -121,7 +121,7 @@ impl Node {
     ) -> Result<Self, NodeError> {
         let dir = DataDir::open(&settings.data_dir)?;
         let log_options = log_options(&settings.checkpoint);
-        let endpoint = settings.stranger(tasks.clone(), stop.clone());
+        let endpoint = settings.unidentified_endpoint(tasks.clone(), stop.clone());
         let unidentified = Peers::new(endpoint.clone());
         let identity = match dir.identity()? {
             Some(identity) if is_empty(&dir.log_dir()) => {
@@ -143,10 +143,10 @@ impl Node {
                 }
                 drop(log);
                 let identity = if settings.join.is_empty() {
-                    Identity { cluster: Uuid::new_v4(), node: FOUNDER }
+                    Identity { cluster: Uuid::new_v4(), node: FIRST_NODE }
                 } else {
                     bootstrap.open();
-                    let identity = found_or_join(&settings, &bootstrap, &unidentified, dir.plan_file());
+                    let identity = bootstrap_or_join(&settings, &bootstrap, &unidentified, dir.plan_file());
                     stop.run_until_cancelled(identity).await.ok_or(NodeError::Stopped)??
                 };
                 dir.write_identity(&identity)?;
@@ -163,12 +163,12 @@ impl Node {
         }
         // Ignore a plan of another cluster.
         let plan = bootstrap::read_plan(&dir.plan_file())?.filter(|plan| plan.cluster == *cluster.as_bytes());
-        let founders: Option<BTreeMap<NodeId, ClusterNode>> = match &plan {
+        let initial_members: Option<BTreeMap<NodeId, ClusterNode>> = match &plan {
             Some(plan) => Some(plan.nodes().collect()),
-            None => (node == FOUNDER).then(|| [(node, settings.member.clone())].into()),
+            None => (node == FIRST_NODE).then(|| [(node, settings.member.clone())].into()),
         };
-        let healers: Vec<String> = dir.peers().into_iter().chain(resolve(&settings.join).await).collect();
-        let recovered = recover(log, &dir.state_dir(), &dir.incoming_dir(), &peers, &healers).await?;
+        let repair_peers: Vec<String> = dir.peers().into_iter().chain(resolve(&settings.join).await).collect();
+        let recovered = recover(log, &dir.state_dir(), &dir.incoming_dir(), &peers, &repair_peers).await?;
 
         let epoch = Epoch::from_seed(*cluster.as_bytes());
         let (broker, feed, timer) = Broker::new(epoch, BrokerOptions::default());
@@ -185,7 +185,7 @@ impl Node {
             export_dir: dir.export_dir(),
             incoming_dir: dir.incoming_dir(),
         };
-        let consensus = Consensus::start(options, recovered, feed, founders, &tasks, stop.clone()).await?;
+        let consensus = Consensus::start(options, recovered, feed, initial_members, &tasks, stop.clone()).await?;
         // Now that the log has its first entry, the plan is no longer needed.
         if let Some(plan) = plan {
             let others = plan.nodes().filter(|(id, _)| *id != node);
@@ -243,8 +243,8 @@ impl Node {
         if !self.inner.serving.is_cancelled() {
             return Err(NotReady::Starting);
         }
-        if self.inner.consensus.lacks_room() {
-            return Err(NotReady::NoRoom);
+        if self.inner.consensus.is_disk_full() {
+            return Err(NotReady::DiskFull);
         }
         if !is_writable {
             return Err(NotReady::NoLeader);
@@ -387,8 +387,8 @@ impl Node {
     }
 }
 
-/// Founds a cluster together with other new nodes, or joins an existing one.
-async fn found_or_join(
+/// Bootstraps a cluster together with other new nodes, or joins an existing one.
+async fn bootstrap_or_join(
     settings: &Settings,
     bootstrap: &Bootstrap,
     peers: &Peers,

@@ -119,7 +119,7 @@ mod tests {
 
     const WINDOW: Duration = Duration::from_secs(10);
 
-    fn count_going(streams: &mut [MigrationListener], migrations: &StreamMigrations) -> usize {
+    fn count_migrating(streams: &mut [MigrationListener], migrations: &StreamMigrations) -> usize {
         streams.iter_mut().filter_map(|stream| stream.take(migrations)).count()
     }
 
@@ -127,15 +127,15 @@ mod tests {
     fn a_share_of_the_streams_goes_and_each_is_asked_once() {
         let migrations = StreamMigrations::default();
         let mut streams: Vec<_> = (0..1_000).map(|_| migrations.listen()).collect();
-        assert_eq!(count_going(&mut streams, &migrations), 0);
+        assert_eq!(count_migrating(&mut streams, &migrations), 0);
         migrations.begin(Vec::new(), 0.25, WINDOW);
         // Nine standard deviations on either side.
-        let going = count_going(&mut streams, &migrations);
+        let going = count_migrating(&mut streams, &migrations);
         assert!((127..373).contains(&going), "{going} of 1,000");
-        assert_eq!(count_going(&mut streams, &migrations), 0);
+        assert_eq!(count_migrating(&mut streams, &migrations), 0);
         assert!(migrations.listen().take(&migrations).is_none(), "it was opened later");
         migrations.begin(Vec::new(), 1.0, WINDOW);
-        assert_eq!(count_going(&mut streams, &migrations), 1_000);
+        assert_eq!(count_migrating(&mut streams, &migrations), 1_000);
     }
 
     #[test]

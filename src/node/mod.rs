@@ -6,7 +6,7 @@
 //! | file | content |
 //! |---|---|
 //! | `lifecycle` | start, readiness and end of a node |
-//! | `seeds`, `bootstrap`, `join` | finding other nodes, founding a cluster with them, or joining theirs |
+//! | `seeds`, `bootstrap`, `join` | finding other nodes, bootstrapping a cluster with them, or joining theirs |
 //! | `write`, `forward`, `admin_command` | send writes and an operator's commands to the leader |
 //! | `topics`, `history`, `stream` | reads |
 //! | `hub` | the Mercure hub |
@@ -223,3 +223,24 @@ pub use crate::consensus::{Member, Order, OrderRefused, RefoundError, Refounded}
 pub type OrderError = AdminCommandError;
 #[deprecated(note = "renamed to `DisasterRecoveryError`")]
 pub type DisasterError = DisasterRecoveryError;
+
+impl Node {
+    #[deprecated(note = "renamed to `stop_requested`")]
+    pub async fn told_to_stop(&self) {
+        self.stop_requested().await;
+    }
+}
+
+impl NotReady {
+    #[deprecated(note = "renamed to `DiskFull`")]
+    #[expect(non_upper_case_globals, reason = "the old name of a variant")]
+    pub const NoRoom: Self = Self::DiskFull;
+}
+
+impl Settings {
+    #[deprecated(note = "renamed to `unidentified_endpoint`")]
+    #[must_use]
+    pub fn stranger(&self, tasks: TaskTracker, stop: CancellationToken) -> Endpoint {
+        self.unidentified_endpoint(tasks, stop)
+    }
+}

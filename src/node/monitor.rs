@@ -120,7 +120,7 @@ impl Node {
 
     pub(super) fn own_report(&self) -> Report {
         let consensus = &self.inner.consensus;
-        let disk_full = consensus.lacks_room().then(|| Finding::disk_full(consensus.node()));
+        let disk_full = consensus.is_disk_full().then(|| Finding::disk_full(consensus.node()));
         let (hears_leader, stalled_term) = (consensus.hears_leader(), self.stalled_term());
         let state = self.inner.monitor.lock();
         let returned = state.returned.values().map(|(_, finding)| finding);
@@ -139,7 +139,7 @@ impl Node {
     }
 
     /// Notes that a node was told that it has been removed.
-    pub(crate) fn note_removed(&self, node: NodeId, url: &str) {
+    pub(crate) fn record_removed(&self, node: NodeId, url: &str) {
         let mut state = self.inner.monitor.lock();
         if state.running.remove(&node).is_none() {
             state.returned.insert(node, (Instant::now(), Finding::removed_node(node, url)));
@@ -160,15 +160,15 @@ impl Node {
     }
 
     /// Notes the fatal error of another node.
-    pub(crate) fn note_fault(&self, Failed { node, error }: Failed) {
-        self.inner.peer_health.note_absence(node, Absence::Failed(error));
+    pub(crate) fn record_fault(&self, Failed { node, error }: Failed) {
+        self.inner.peer_health.record_absence(node, Absence::Failed(error));
     }
 
     /// See [`Report::stalled_term`]. It takes some samples to begin, and ends at once.
     fn stalled_term(&self) -> Option<u64> {
         let consensus = &self.inner.consensus;
         let (leadership, has_quorum, is_full) =
-            (consensus.leadership(), consensus.hears_leader(), consensus.lacks_room());
+            (consensus.leadership(), consensus.hears_leader(), consensus.is_disk_full());
         let state = self.inner.monitor.lock();
         let is_stalled = is_full
             || !has_quorum && state.leaderless_samples >= LEADERLESS_SAMPLES

@@ -20,7 +20,7 @@ use tracing::{info, warn};
 use super::status::DOWN_AFTER;
 use super::{Node, WriteError};
 use crate::domain::{MemberData, NodeId, Timestamp, TopicName, UserId};
-use crate::state::{Attendee, Command, Machine, Reply, Roster, UserStatus};
+use crate::state::{Command, Machine, PresenceEntry, Reply, Roster, UserStatus};
 
 /// How often changes are reported.
 const REPORT_INTERVAL: Duration = Duration::from_millis(250);
@@ -78,7 +78,7 @@ struct LocalMembers {
     members: BTreeMap<Membership, LocalMember>,
     /// Members without a stream, by when their grace period ends.
     expiring: BTreeSet<(Instant, Membership)>,
-    /// Those to report, if the state doesn't agree.
+    /// The memberships to report, if the state doesn't agree.
     changed: BTreeSet<Membership>,
 }
 
@@ -223,8 +223,9 @@ impl Node {
             let resets = replica.read(Machine::presence_resets);
             if compared.is_none_or(|(seen, at)| seen != resets || now.duration_since(at) >= COMPARE_INTERVAL) {
                 compared = Some((resets, now));
-                let known = replica
-                    .read(|machine| machine.attendees(id).map(|(topic, user)| (topic.clone(), user.clone())).collect());
+                let known = replica.read(|machine| {
+                    machine.presence_entries(id).map(|(topic, user)| (topic.clone(), user.clone())).collect()
+                });
                 self.inner.presence.lock().compare(&known, now + self.inner.settings.presence_grace);
             }
             self.inner.presence.lock().expire(now);
@@ -235,7 +236,7 @@ impl Node {
                 }
                 match self.report(&changes).await {
                     Ok(0) => self.inner.presence_reports.send_replace(()),
-                    Ok(passed_over) => warn!(passed_over, "presence limit reached, users not recorded"),
+                    Ok(skipped) => warn!(passed_over = skipped, "presence limit reached, users not recorded"),
                     // Reported again at the next tick, which does no harm if it was written.
                     Err(_) => {
                         let changed = changes.into_iter().map(|(membership, _)| membership);
@@ -254,9 +255,9 @@ impl Node {
         if joined.is_empty() && left.is_empty() {
             return Ok(0);
         }
-        let command = Command::Attend { node, joined, left };
+        let command = Command::update_presence(node, joined, left);
         match self.write(&command, true, Instant::now() + WRITE_TIMEOUT).await? {
-            Reply::Attended { passed_over } => Ok(passed_over),
+            Reply::Attended { passed_over: skipped } => Ok(skipped),
             reply => unreachable!("a presence report is not answered {reply:?}"),
         }
     }
@@ -277,7 +278,7 @@ impl Node {
             if !consensus.leads() {
                 continue;
             }
-            let nodes: Vec<NodeId> = consensus.replica().read(|machine| machine.attended_nodes().collect());
+            let nodes: Vec<NodeId> = consensus.replica().read(|machine| machine.nodes_with_presence().collect());
             removed.retain(|node, _| nodes.contains(node));
             for node in nodes.into_iter().filter(|node| *node != consensus.node()) {
                 let silence = self.inner.peer_health.silence(node);
@@ -286,7 +287,8 @@ impl Node {
                     continue;
                 }
                 // Not repeated, since the node may be back by then. If it fails, the next tick tries again.
-                let cleared = self.write(&Command::Dismiss { node }, false, Instant::now() + WRITE_TIMEOUT).await;
+                let cleared =
+                    self.write(&Command::clear_node_presence(node), false, Instant::now() + WRITE_TIMEOUT).await;
                 if let Ok(Reply::Dismissed { members }) = cleared {
                     info!(peer = node.get(), members, "removed the members of a lost node");
                 }
@@ -296,13 +298,13 @@ impl Node {
 }
 
 /// The changes that the state doesn't have: members that joined, and that left.
-fn not_in_state(machine: &Machine, node: NodeId, changes: &[Change]) -> (Vec<Attendee>, Vec<Membership>) {
+fn not_in_state(machine: &Machine, node: NodeId, changes: &[Change]) -> (Vec<PresenceEntry>, Vec<Membership>) {
     let (mut joined, mut left) = (Vec::new(), Vec::new());
     for ((topic, user), data) in changes {
-        let known = machine.attendee(topic, user, node);
+        let known = machine.presence_entry(topic, user, node);
         match data {
             Some(data) if machine.has_presence(topic) && known != Some(data.as_ref()) => {
-                joined.push(Attendee { topic: topic.clone(), user: user.clone(), data: data.clone() });
+                joined.push(PresenceEntry { topic: topic.clone(), user: user.clone(), data: data.clone() });
             }
             None if known.is_some() => left.push((topic.clone(), user.clone())),
             Some(_) | None => {}

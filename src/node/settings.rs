@@ -23,7 +23,7 @@ pub struct Settings {
     pub data_dir: PathBuf,
     /// The addresses of this node.
     pub member: ClusterNode,
-    /// Where to look for a cluster to join, and later for its other nodes. If empty, a new node founds a cluster.
+    /// Where to look for a cluster to join, and later for its other nodes. If empty, a new node bootstraps a cluster.
     pub join: Vec<Seed>,
     /// How many new nodes found a cluster together if there is none to join.
     pub expected: Option<usize>,
@@ -56,7 +56,7 @@ pub struct Settings {
 impl Settings {
     /// The endpoint of this node while it belongs to no cluster.
     #[must_use]
-    pub fn stranger(&self, tasks: TaskTracker, stop: CancellationToken) -> Endpoint {
+    pub fn unidentified_endpoint(&self, tasks: TaskTracker, stop: CancellationToken) -> Endpoint {
         Endpoint { secret: self.secret.clone(), tls: self.tls.clone(), tasks, stop, ..Endpoint::default() }
     }
 }

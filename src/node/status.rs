@@ -203,7 +203,7 @@ impl PeerHealth {
     }
 
     /// A fatal error is kept until the node answers again.
-    pub(super) fn note_absence(&self, node: NodeId, absence: Absence) {
+    pub(super) fn record_absence(&self, node: NodeId, absence: Absence) {
         if let Some(reply) = self.peers.lock().expect(LOCK).nodes.get_mut(&node)
             && !matches!(reply.absence, Some(Absence::Failed(_)))
         {
@@ -293,7 +293,7 @@ impl Node {
     /// have never said anything to this node. One that is down counts with what it said before.
     pub(super) async fn nodes_without(&self, format: Format, deadline: Instant) -> Vec<NodeId> {
         // A node that was just upgraded is asked again soon.
-        let patience = deadline.min(Instant::now() + 2 * POLL_INTERVAL);
+        let upgrade_deadline = deadline.min(Instant::now() + 2 * POLL_INTERVAL);
         loop {
             let members = self.inner.consensus.roles().into_iter().map(|(id, ..)| id);
             let others = members.filter(|id| *id != self.inner.consensus.node());
@@ -305,7 +305,7 @@ impl Node {
                 return Vec::new();
             }
             let next = Instant::now() + NEW_NODES_INTERVAL;
-            if next >= deadline || !older.is_empty() && next >= patience {
+            if next >= deadline || !older.is_empty() && next >= upgrade_deadline {
                 return older.into_iter().chain(silent).collect();
             }
             sleep(NEW_NODES_INTERVAL).await;
@@ -354,7 +354,7 @@ impl Node {
         let answer = async { peer.send(kind::STATUS, Bytes::new(), POLL_TIMEOUT).await?.timed_answer().await };
         let (reply, round_trip) = match answer.await {
             Ok(answer) => answer,
-            Err(error) => return health.note_absence(id, absence(&error)),
+            Err(error) => return health.record_absence(id, absence(&error)),
         };
         let Ok(status) = consensus.clock().decode::<Status>(id, &reply) else { return };
         let (format, rest) = wire::decode_first::<(Status, Timestamp, u8)>(&reply)
@@ -364,7 +364,7 @@ impl Node {
         let (report, status) = (Arc::new(report.unwrap_or_default()), Some(Status { format, ..status }));
         let reply = LastReply { report, newest, ..LastReply::new(Instant::now(), status) };
         health.peers.lock().expect(LOCK).nodes.insert(id, reply);
-        consensus.note_round_trip(id, round_trip);
+        consensus.record_round_trip(id, round_trip);
     }
 }
 

@@ -30,27 +30,27 @@ impl Node {
     ///
     /// # Errors
     /// Refused if there are too many; see [`WriteError`] for the rest.
-    pub async fn revoke(&self, whom: Revoked, until: Timestamp, deadline: Instant) -> Result<(), WriteError> {
+    pub async fn revoke(&self, revoked: Revoked, until: Timestamp, deadline: Instant) -> Result<(), WriteError> {
         // Repeated for a subject, it would also revoke the tokens issued between the two.
-        let repeatable = !matches!(whom, Revoked::Subject(_));
+        let repeatable = !matches!(revoked, Revoked::Subject(_));
         let until = self.inner.consensus.clock().to_log_time(until);
-        self.write(&Command::Revoke { whom, until }, repeatable, deadline).await.map(|_| ())
+        self.write(&Command::Revoke { whom: revoked, until }, repeatable, deadline).await.map(|_| ())
     }
 
     /// A ticket, and when it expires. `Some(None)` if there is none, `None` if that can't be determined now. A ticket that
     /// this node doesn't know may have been created elsewhere a moment ago, so it first catches up with the leader.
     pub async fn ticket(&self, id: TicketId) -> Option<Option<(Ticket, Timestamp)>> {
-        let look = || {
+        let peek = || {
             let consensus = &self.inner.consensus;
             let found = consensus.replica().read(|machine| machine.ticket(id).map(|(ticket, at)| (ticket.clone(), at)));
             found.map(|(ticket, expires_at)| (ticket, consensus.clock().to_wall_time(expires_at)))
         };
-        if let Some(found) = look() {
+        if let Some(found) = peek() {
             return Some(Some(found));
         }
         let committed = self.committed().await?;
         timeout(LEADER_TIMEOUT, self.applied(committed.index)).await.ok()?;
-        Some(look())
+        Some(peek())
     }
 
     /// Whether the token or ticket of a bearer has been revoked.

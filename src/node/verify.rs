@@ -1,7 +1,8 @@
 //! Checks that all nodes hold the same data.
 //!
-//! A [`Command::Mark`] goes through the log like a publish, so each node records its digest at the same entry, even while
-//! other writes continue. If the digests differ, those of the topics are compared, then the messages of one topic.
+//! A [`Command::TakeDigest`] goes through the log like a publish, so each node records its digest at the same entry,
+//! even while other writes continue. If the digests differ, those of the topics are compared, then the messages of one
+//! topic.
 
 use futures_util::future::join_all;
 use tokio::time::{Duration, Instant, timeout};
@@ -45,7 +46,7 @@ impl Node {
     /// # Errors
     /// The mark was not written; see [`WriteError`].
     pub async fn verify(&self, deadline: Instant) -> Result<Verification, WriteError> {
-        let entry = match self.write(&Command::Mark, true, deadline).await? {
+        let entry = match self.write(&Command::TakeDigest, true, deadline).await? {
             Reply::Marked { entry } => entry,
             reply => unreachable!("a mark is not answered {reply:?}"),
         };
@@ -107,7 +108,7 @@ impl Node {
     pub(crate) async fn inspect(&self, Inspect { entry, part }: Inspect) -> Option<Inspected> {
         self.applied(Some(entry)).await;
         self.inner.consensus.replica().read(|machine| {
-            let mark = machine.marked(entry)?;
+            let mark = machine.digest_checkpoint(entry)?;
             Some(match part {
                 Part::Whole => Inspected::Whole(mark.digest),
                 Part::Topics => Inspected::Topics(mark.topics.clone()),

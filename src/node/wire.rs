@@ -34,7 +34,8 @@ impl Propose {
 /// The leader's answer to [`Propose`].
 pub(crate) type ProposeReply = Result<Proposed, ProposeError>;
 
-/// Asks a node for a digest of its state at a [`Command::Mark`](crate::state::Command::Mark), once it has applied that.
+/// Asks a node for a digest of its state at a [`Command::TakeDigest`](crate::state::Command::TakeDigest), once it has
+/// applied that.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Inspect {
     /// The entry of the mark.
@@ -48,7 +49,7 @@ pub(crate) enum Part {
     Whole,
     /// The digest of each topic.
     Topics,
-    /// Those of the messages of a topic.
+    /// The digests of the messages of a topic.
     Messages { topic: TopicId },
 }
 
@@ -108,18 +109,18 @@ pub(crate) struct Candidate {
 #[serde(deny_unknown_fields)]
 pub(crate) struct Plan {
     pub(crate) cluster: [u8; 16],
-    /// Sorted by peer address. Their ids are 1, 2, 3 …. The first one decides whether the plan is carried out.
+    /// Sorted by peer address. Their ids are 1, 2, 3 …. The first one decides whether the plan is executed.
     pub(crate) voters: Vec<ClusterNode>,
 }
 
 impl Plan {
     /// The peer address of the first node.
-    pub(crate) fn founder(&self) -> Option<&str> {
+    pub(crate) fn coordinator(&self) -> Option<&str> {
         self.voters.first().map(|member| member.peer.as_str())
     }
 
     /// The id of a node in this plan.
-    pub(crate) fn seat(&self, member: &ClusterNode) -> Option<NodeId> {
+    pub(crate) fn node_id(&self, member: &ClusterNode) -> Option<NodeId> {
         self.nodes().find_map(|(node, voter)| (voter == *member).then_some(node))
     }
 
@@ -160,7 +161,7 @@ mod tests {
     /// An authenticated node can be of another version, or broken.
     #[test]
     fn fuzz_requests_between_nodes() {
-        let member = ClusterNode { peer: "a:7376".to_owned(), client: "http://a:7375".to_owned(), reads_along: false };
+        let member = ClusterNode::new("a:7376".to_owned(), "http://a:7375".to_owned(), false);
         let plan = Plan { cluster: [7; 16], voters: vec![member.clone(); 3] };
         let candidate = Candidate { member: member.clone(), instance: [8; 16], expected: 3, plan: Some(plan.clone()) };
         let command = crate::state::Command::Tick.encode().as_bytes().clone();

@@ -298,7 +298,7 @@ impl Node {
         match consensus.leader() {
             None => Err(ProposeError::NotLeader),
             // The command could be written, but not applied on this node.
-            Some(_) if consensus.lacks_room() => Err(ProposeError::NotLeader),
+            Some(_) if consensus.is_disk_full() => Err(ProposeError::NotLeader),
             Some((leader, _)) if leader == consensus.node() => {
                 self.commit(vec![command], trace::span(Kind::Internal, COMMIT).as_mut_slice()).await
             }
@@ -321,7 +321,7 @@ impl Node {
         let proposed = self.inner.consensus.propose(commands).await;
         for span in spans {
             match &proposed {
-                Ok(proposed) => span.note("repl.entry", proposed.index.get()),
+                Ok(proposed) => span.set_attribute("repl.entry", proposed.index.get()),
                 Err(_) => span.fail(),
             }
         }

@@ -7,7 +7,7 @@ use prometheus_client::registry::Registry;
 
 #[derive(Clone, Debug)]
 pub struct Metrics {
-    turned_away: Family<ReasonLabels, Counter>,
+    rejected: Family<ReasonLabels, Counter>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -28,9 +28,9 @@ pub(super) enum Rejection {
 
 impl Metrics {
     pub fn register(registry: &mut Registry) -> Self {
-        let metrics = Self { turned_away: Family::default() };
+        let metrics = Self { rejected: Family::default() };
         let help = "Callers at the nodes' port that were not served, by reason";
-        registry.sub_registry_with_prefix("peer").register("callers_turned_away", help, metrics.turned_away.clone());
+        registry.sub_registry_with_prefix("peer").register("callers_turned_away", help, metrics.rejected.clone());
         metrics
     }
 
@@ -40,6 +40,6 @@ impl Metrics {
             Rejection::Evicted => "crowded_out",
             Rejection::Full => "full",
         };
-        self.turned_away.get_or_create(&ReasonLabels { reason }).inc();
+        self.rejected.get_or_create(&ReasonLabels { reason }).inc();
     }
 }

@@ -69,8 +69,8 @@ pub async fn serve_bootstrap(listener: &TcpListener, bootstrap: &Bootstrap, endp
 async fn answer_bootstrap_peers(mut connection: Connection, bootstrap: &Bootstrap) {
     while let Some(request) = connection.next_request().await {
         let answer = match request.kind {
-            kind::JOIN => Some(wire::encode(&JoinReply::Elsewhere { leader: None })),
-            kind::DISCOVER if may_ask(&connection, &request) => wire::decode(&request.payload)
+            kind::JOIN => Some(wire::encode(&JoinReply::NotLeader { leader: None })),
+            kind::DISCOVER if is_authorized(&connection, &request) => wire::decode(&request.payload)
                 .ok()
                 .and_then(|ask| bootstrap.answer(&ask))
                 .map(|found| wire::encode(&found)),
@@ -143,7 +143,7 @@ pub async fn serve(listener: TcpListener, node: Node, endpoint: Endpoint, metric
 impl Service {
     /// Answers a peer until the connection ends.
     async fn serve(&self, mut connection: Connection, endpoint: &Endpoint) {
-        let channel = connection.hello().lane;
+        let channel = connection.hello().channel();
         debug!(peer = %connection.address(), ?channel, "peer connected");
         let mut appends = self.consensus.appends();
         let workers = Arc::new(Semaphore::new(REQUESTS_MAX));
@@ -154,7 +154,7 @@ impl Service {
                 }
                 continue;
             }
-            if !may_ask(&connection, &request) {
+            if !is_authorized(&connection, &request) {
                 warn!(peer = %connection.address(), "ignored a request: the caller's certificate is for another address");
                 continue;
             }
@@ -186,11 +186,13 @@ impl Service {
                 let (node, url) = (announce.node, announce.member.client.clone());
                 let reply = self.consensus.announce(announce).await;
                 if matches!(reply, AnnounceReply::Expelled(Expelled::Removed)) {
-                    self.node.note_removed(node, &url);
+                    self.node.record_removed(node, &url);
                 }
                 Some(wire::encode(&reply))
             }
-            (_, kind::ADMIN_COMMAND) => Some(wire::encode(&self.node.carry_out(wire::decode(payload).ok()?).await)),
+            (_, kind::ADMIN_COMMAND) => {
+                Some(wire::encode(&self.node.execute_locally(wire::decode(payload).ok()?).await))
+            }
             (_, kind::INSPECT) => {
                 let inspected = timeout_at(deadline, self.node.inspect(wire::decode(payload).ok()?)).await.ok()?;
                 Some(wire::encode(&inspected))
@@ -199,7 +201,7 @@ impl Service {
             (_, kind::OCCUPANCY) => Some(wire::encode(&self.node.streams_of(&wire::decode(payload).ok()?))),
             (_, kind::STATUS) => Some(self.node.status_answer()),
             (_, kind::FAILED) => {
-                self.node.note_fault(wire::decode(payload).ok()?);
+                self.node.record_fault(wire::decode(payload).ok()?);
                 Some(Bytes::new())
             }
             (_, kind) => self.consensus.answer(kind, payload).await,
@@ -217,14 +219,14 @@ impl Service {
 
 /// Whether the caller's certificate, if nodes have them, allows a request. It must be for any address that the caller
 /// announces as its own, and for all other requests for the address that the caller's id has.
-fn may_ask(connection: &Connection, request: &Request) -> bool {
+fn is_authorized(connection: &Connection, request: &Request) -> bool {
     let announced = match request.kind {
         kind::JOIN => wire::decode(&request.payload).ok().map(|join: Join| join.member),
         kind::ANNOUNCE => wire::decode(&request.payload).ok().map(|announce: Announce| announce.member),
-        kind::DISCOVER => wire::decode(&request.payload).ok().map(|meet: Discover| meet.candidate.member),
-        _ => return connection.hello().is_at_home,
+        kind::DISCOVER => wire::decode(&request.payload).ok().map(|discover: Discover| discover.candidate.member),
+        _ => return connection.hello().certificate_matches(),
     };
-    announced.is_some_and(|member| connection.may_be_at(&member.peer))
+    announced.is_some_and(|member| connection.may_advertise(&member.peer))
 }
 
 #[deprecated(note = "renamed to `serve_bootstrap`")]

@@ -20,7 +20,7 @@ pub enum CallError {
     /// The peer refuses this node, and will until its configuration changes. The call was not sent.
     #[error("the peer refuses this node")]
     Refused(#[source] Refusal),
-    /// The call may or may not have been carried out.
+    /// The call may or may not have been executed.
     #[error("the call was not answered; it may have been carried out")]
     Unanswered(#[source] Unanswered),
     /// The payload is larger than [`PAYLOAD_BYTES_MAX`]. The call was not sent.

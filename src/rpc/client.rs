@@ -19,7 +19,7 @@ use super::calls::{Answer, Call, Calls, Expired};
 use super::endpoint::{Endpoint, Target, host};
 use super::frame::{Frame, PAYLOAD_BYTES_MAX};
 use super::handshake::{self, FrameMacs, HANDSHAKE_MAX, HandshakeError};
-use super::heard::HeardFrom;
+use super::last_contact::ContactRecorder;
 use super::link::{FrameReader, FrameWriter, InFlightBytes, LinkError};
 use crate::tls;
 
@@ -124,7 +124,7 @@ impl Inner {
     }
 }
 
-/// A call that is queued or sent. The peer may carry it out even after this is dropped.
+/// A call that is queued or sent. The peer may execute it even after this is dropped.
 #[must_use = "a call may never be sent if its answer isn't awaited"]
 pub struct Pending {
     calls: Arc<Calls>,
@@ -170,7 +170,7 @@ impl fmt::Debug for Pending {
 
 /// Makes a connection and runs it until it ends.
 async fn run(route: Arc<Route>, calls: Arc<Calls>, released: CancellationToken) {
-    let (peer, channel) = (&route.target.address, route.target.lane);
+    let (peer, channel) = (&route.target.address, route.target.channel());
     let error = match released.run_until_cancelled(connect(&route.local, &route.target)).await {
         None => LinkError::Released,
         Some(Ok((socket, macs))) => {
@@ -214,13 +214,13 @@ async fn connect(local: &Endpoint, target: &Target) -> Result<(Socket, FrameMacs
     // Frames are already written together.
     stream.set_nodelay(true).map_err(ConnectError::Socket)?;
     let Some(tls) = &local.tls else {
-        let macs = handshake::call(&mut stream, local, target.lane, target.node).await?;
+        let macs = handshake::call(&mut stream, local, target.channel(), target.node).await?;
         return Ok((Socket::Plain(stream), macs));
     };
     let connecting = timeout(HANDSHAKE_MAX, Box::pin(tls.connect(stream, host(&target.address)))).await;
     let connected = connecting.unwrap_or(Err(io::ErrorKind::TimedOut.into()));
     let mut stream = Box::new(connected.map_err(HandshakeError::Tls)?);
-    let macs = handshake::call(&mut stream, local, target.lane, target.node).await?;
+    let macs = handshake::call(&mut stream, local, target.channel(), target.node).await?;
     Ok((Socket::Tls(stream), macs))
 }
 
@@ -229,7 +229,7 @@ pub(super) async fn exchange<R, W>(
     read: R,
     write: W,
     macs: FrameMacs,
-    heard: HeardFrom,
+    heard: ContactRecorder,
     calls: &Calls,
     released: &CancellationToken,
 ) -> LinkError

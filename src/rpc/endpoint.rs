@@ -7,7 +7,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use uuid::Uuid;
 
-use super::heard::Heard;
+use super::last_contact::LastContact;
 use super::secret::Secret;
 use crate::domain::NodeId;
 use crate::tls::Mutual;
@@ -27,7 +27,7 @@ pub struct Endpoint {
     /// Number of connections that this side closed because the other was silent, stalled or sent something else than
     /// frames.
     pub given_up: Arc<AtomicU64>,
-    pub heard: Heard,
+    pub heard: LastContact,
     /// Runs every task of a connection, so that stopping can wait for them.
     pub tasks: TaskTracker,
     /// Closes all connections.
@@ -41,7 +41,20 @@ pub struct Target {
     pub address: String,
     /// The node expected there, if known: another one may have the address now.
     pub node: Option<NodeId>,
+    /// The channel to open.
     pub lane: Channel,
+}
+
+impl Target {
+    #[must_use]
+    pub fn new(address: String, node: Option<NodeId>, channel: Channel) -> Self {
+        Self { address, node, lane: channel }
+    }
+
+    #[must_use]
+    pub fn channel(&self) -> Channel {
+        self.lane
+    }
 }
 
 /// What a connection is for. Each channel has its own connection, so that a snapshot never delays a heartbeat.

@@ -1,7 +1,7 @@
 //! Frames: the format of everything on a connection after the handshake.
 //!
 //! ```text
-//! mark u8 | type u8 | kind u8 | id u64 | time left in ms u32 | payload length u32 | payload | tag, 16 bytes
+//! magic u8 | type u8 | kind u8 | id u64 | time left in ms u32 | payload length u32 | payload | tag, 16 bytes
 //! ```
 //!
 //! Numbers are big-endian. The tag is present if the nodes share a secret.
@@ -16,7 +16,7 @@ use super::mac::FrameMac;
 pub const PAYLOAD_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// First byte of every frame. Not ASCII, so that text sent here by mistake is noticed at once.
-const MARK: u8 = 0xb1;
+const MAGIC: u8 = 0xb1;
 
 const HEADER_BYTES: usize = 1 + 1 + 1 + 8 + 4 + 4;
 
@@ -46,7 +46,8 @@ pub(super) enum Frame {
 /// The bytes are not a frame. The connection can't be used any more.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum FrameError {
-    #[error("a frame starts with {MARK:#04x}, these bytes with {0:#04x}")]
+    /// The magic byte is wrong.
+    #[error("a frame starts with {MAGIC:#04x}, these bytes with {0:#04x}")]
     Mark(u8),
     #[error("frames of type {0} are unknown")]
     Type(u8),
@@ -67,7 +68,7 @@ impl Frame {
         };
         let start = out.len();
         out.reserve(HEADER_BYTES + payload.len() + FrameMac::TAG_BYTES);
-        out.put_u8(MARK);
+        out.put_u8(MAGIC);
         out.put_u8(code);
         out.put_u8(kind);
         out.put_u64(id);
@@ -126,9 +127,9 @@ impl Decoder {
             return Ok(None);
         };
         let mut header = header.as_slice();
-        let mark = header.get_u8();
-        if mark != MARK {
-            return Err(FrameError::Mark(mark));
+        let magic = header.get_u8();
+        if magic != MAGIC {
+            return Err(FrameError::Mark(magic));
         }
         let (code, kind, id, left_ms) = (header.get_u8(), header.get_u8(), header.get_u64(), header.get_u32());
         let bytes = header.get_u32();
@@ -226,7 +227,7 @@ mod tests {
             prop::collection::vec(any::<u8>(), 0..300),
         )
             .prop_map(|(code, length, rest)| {
-                let mut bytes = vec![MARK, code % 6];
+                let mut bytes = vec![MAGIC, code % 6];
                 bytes.extend([0; 13]);
                 bytes.extend(length.to_be_bytes());
                 bytes.extend(rest);
@@ -283,16 +284,16 @@ mod tests {
 
     #[test]
     fn bytes_that_are_no_frame_are_refused_with_the_reason() {
-        let header = |mark: u8, code: u8, length: u32| {
-            let mut bytes = vec![mark, code];
+        let header = |magic: u8, code: u8, length: u32| {
+            let mut bytes = vec![magic, code];
             bytes.extend([0; 13]);
             bytes.extend(length.to_be_bytes());
             decode([bytes.as_slice()], false).1
         };
         assert_eq!(header(b'G', 1, 0), Some(FrameError::Mark(b'G')));
-        assert_eq!(header(MARK, 9, 0), Some(FrameError::Type(9)));
-        assert_eq!(header(MARK, 1, 16 << 20), None);
-        assert_eq!(header(MARK, 1, (16 << 20) + 1), Some(FrameError::TooLarge { bytes: (16 << 20) + 1 }));
+        assert_eq!(header(MAGIC, 9, 0), Some(FrameError::Type(9)));
+        assert_eq!(header(MAGIC, 1, 16 << 20), None);
+        assert_eq!(header(MAGIC, 1, (16 << 20) + 1), Some(FrameError::TooLarge { bytes: (16 << 20) + 1 }));
     }
 
     #[test]

@@ -72,13 +72,37 @@ impl From<io::Error> for HandshakeError {
 /// The caller, and what it wants. With a secret it has proven to be a node of this cluster or one that may join it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerHello {
+    /// The channel that it has opened.
     pub lane: Channel,
     /// The same as this node's; `None` only on [`Channel::Join`].
     pub cluster: Option<Uuid>,
     /// The caller's id, if it has one yet.
     pub from: Option<NodeId>,
-    /// Whether its certificate, if nodes have them, is for the address of that member. If not, it may only announce itself.
+    /// Whether its certificate, if nodes have them, matches the address of that member. If not, it may only announce
+    /// itself.
     pub is_at_home: bool,
+}
+
+impl PeerHello {
+    pub(super) fn new(
+        channel: Channel,
+        cluster: Option<Uuid>,
+        from: Option<NodeId>,
+        certificate_matches: bool,
+    ) -> Self {
+        Self { lane: channel, cluster, from, is_at_home: certificate_matches }
+    }
+
+    #[must_use]
+    pub fn channel(&self) -> Channel {
+        self.lane
+    }
+
+    /// Whether the caller's certificate, if nodes have them, matches the address of the member that it claims to be.
+    #[must_use]
+    pub fn certificate_matches(&self) -> bool {
+        self.is_at_home
+    }
 }
 
 /// What authenticates the frames of a connection in each direction, if the nodes share a secret.
@@ -102,16 +126,16 @@ where
         .unwrap_or(Err(HandshakeError::Timeout))
 }
 
-/// The called node's side. `is_at_home` tells whether the caller's certificate fits a node's address.
+/// The called node's side. `certificate_matches` tells whether the caller's certificate fits a node's address.
 pub(super) async fn answer<S>(
     stream: &mut S,
     local: &Endpoint,
-    is_at_home: impl Fn(NodeId) -> bool,
+    certificate_matches: impl Fn(NodeId) -> bool,
 ) -> Result<(PeerHello, FrameMacs), HandshakeError>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    timeout(HANDSHAKE_MAX, answer_without_timeout(stream, local, is_at_home))
+    timeout(HANDSHAKE_MAX, answer_without_timeout(stream, local, certificate_matches))
         .await
         .unwrap_or(Err(HandshakeError::Timeout))
 }
@@ -151,7 +175,7 @@ where
 async fn answer_without_timeout<S>(
     stream: &mut S,
     local: &Endpoint,
-    is_at_home: impl Fn(NodeId) -> bool,
+    certificate_matches: impl Fn(NodeId) -> bool,
 ) -> Result<(PeerHello, FrameMacs), HandshakeError>
 where
     S: AsyncRead + AsyncWrite + Unpin,
@@ -170,11 +194,11 @@ where
     let challenge = Challenge::new(Ok(()));
     stream.write_all(&challenge.encode()).await?;
 
-    let is_at_home = hello.from.is_none_or(is_at_home);
+    let certificate_matches = hello.from.is_none_or(certificate_matches);
     let transcript = Transcript::new(local, &[prefix.as_slice(), &rest].concat(), &challenge);
     let proof: [u8; 32] = read(stream).await?;
     let welcome = if transcript.proves_caller(&proof) {
-        transcript.welcome(check_caller(local, channel, &hello, is_at_home))
+        transcript.welcome(check_caller(local, channel, &hello, certificate_matches))
     } else {
         // With a proof of this node, the caller could test guesses at the secret.
         Welcome { verdict: Err(Refusal::SecretMismatch), proof: [0; 32] }
@@ -184,7 +208,7 @@ where
     }
     stream.write_all(&welcome.encode()).await?;
     let macs = transcript.frame_macs(local, Transcript::CALLED_FRAMES, Transcript::CALLER_FRAMES);
-    Ok((PeerHello { lane: channel, cluster: hello.cluster, from: hello.from, is_at_home }, macs))
+    Ok((PeerHello::new(channel, hello.cluster, hello.from, certificate_matches), macs))
 }
 
 /// Refuses what can be refused before the caller has proven anything, without telling it more than it may know.
@@ -192,12 +216,12 @@ fn check_hello(local: &Endpoint, hello: &Hello) -> Result<Channel, Refusal> {
     match (hello.secret, local.secret.is_some()) {
         (false, true) => Err(Refusal::SecretMissing),
         (true, false) => Err(Refusal::SecretUnexpected),
-        (false, false) | (true, true) => Channel::from_code(hello.channel).ok_or(Refusal::Lane),
+        (false, false) | (true, true) => Channel::from_code(hello.channel).ok_or(Refusal::UnknownChannel),
     }
 }
 
 /// Whether a caller that knows the secret has reached the right node, under its own id.
-fn check_caller(local: &Endpoint, channel: Channel, hello: &Hello, is_at_home: bool) -> Verdict {
+fn check_caller(local: &Endpoint, channel: Channel, hello: &Hello, certificate_matches: bool) -> Verdict {
     match hello.cluster {
         None if channel != Channel::Join => return Err(Refusal::NotMember),
         Some(_) if hello.cluster != local.cluster => return Err(Refusal::ForeignCluster { actual: local.cluster }),
@@ -207,7 +231,7 @@ fn check_caller(local: &Endpoint, channel: Channel, hello: &Hello, is_at_home: b
         return Err(Refusal::WrongNode { actual: local.node });
     }
     // A node with a new address announces it on this channel.
-    if !is_at_home && channel != Channel::Status {
+    if !certificate_matches && channel != Channel::Status {
         return Err(Refusal::Certificate);
     }
     Ok(())

@@ -16,7 +16,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout, timeout_at};
 
 use super::frame::{Decoder, Frame, FrameError};
-use super::heard::HeardFrom;
+use super::last_contact::ContactRecorder;
 use super::mac::FrameMac;
 
 /// Between two heartbeats. Shorter than a client waits for a publish, so that on a healthy connection at least one arrives
@@ -62,11 +62,11 @@ pub(super) struct FrameReader<R> {
     io: R,
     decoder: Decoder,
     last_received: Instant,
-    heard: HeardFrom,
+    heard: ContactRecorder,
 }
 
 impl<R: AsyncRead + Unpin> FrameReader<R> {
-    pub(super) fn new(io: R, mac: Option<FrameMac>, heard: HeardFrom) -> Self {
+    pub(super) fn new(io: R, mac: Option<FrameMac>, heard: ContactRecorder) -> Self {
         Self { io, decoder: Decoder::new(mac), last_received: Instant::now(), heard }
     }
 

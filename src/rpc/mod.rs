@@ -7,7 +7,7 @@
 //!
 //! - Every wait has a timeout: connecting, the handshake, a call, silence, a write. A partition that sends no reset is
 //!   noticed when the first call times out, and on an idle connection within [`SILENCE_MAX`].
-//! - A failed call says whether it was certainly not sent or may have been carried out ([`CallError`]). Nothing is
+//! - A failed call says whether it was certainly not sent or may have been executed ([`CallError`]). Nothing is
 //!   retried here.
 //! - Calls arrive in the order in which they were sent. Answers come in any order.
 //! - Both sides know how much may be in flight ([`IN_FLIGHT_BYTES_MAX`]), so every queue is bounded.
@@ -24,8 +24,8 @@ mod client;
 mod endpoint;
 mod frame;
 mod handshake;
-mod heard;
 mod hello;
+mod last_contact;
 mod link;
 mod mac;
 mod refusal;
@@ -39,7 +39,7 @@ pub use client::{CONNECT_MAX, Peer, Pending};
 pub use endpoint::{Channel, Endpoint, Target};
 pub use frame::{FrameError, PAYLOAD_BYTES_MAX};
 pub use handshake::{HANDSHAKE_MAX, HandshakeError, PeerHello};
-pub use heard::Heard;
+pub use last_contact::LastContact;
 pub use link::{HEARTBEAT_INTERVAL, IN_FLIGHT_BYTES_MAX, IN_FLIGHT_BYTES_MIN, LinkError, SILENCE_MAX, STALL_MAX};
 pub use refusal::Refusal;
 pub use secret::{Secret, SecretError};
@@ -49,3 +49,17 @@ pub use server::{AnswerTooLarge, Connection, Replier, Request};
 pub type Lane = Channel;
 #[deprecated(note = "renamed to `HEARTBEAT_INTERVAL`")]
 pub const PULSE: std::time::Duration = HEARTBEAT_INTERVAL;
+
+impl Refusal {
+    #[deprecated(note = "renamed to `UnknownChannel`")]
+    #[expect(non_upper_case_globals, reason = "the old name of a variant")]
+    pub const Lane: Self = Self::UnknownChannel;
+}
+
+impl Connection {
+    #[deprecated(note = "renamed to `may_advertise`")]
+    #[must_use]
+    pub fn may_be_at(&self, address: &str) -> bool {
+        self.may_advertise(address)
+    }
+}

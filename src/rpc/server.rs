@@ -16,7 +16,7 @@ use tracing::debug;
 use super::endpoint::{Endpoint, host};
 use super::frame::{Frame, PAYLOAD_BYTES_MAX};
 use super::handshake::{self, FrameMacs, HANDSHAKE_MAX, HandshakeError, PeerHello};
-use super::heard::HeardFrom;
+use super::last_contact::ContactRecorder;
 use super::link::{FrameReader, FrameWriter, InFlightBytes, LinkError, Outbox, Permit};
 use crate::domain::NodeId;
 use crate::tls::{Mutual, PeerCertificate};
@@ -76,8 +76,8 @@ impl Connection {
             }
             Err(_) => return Err(HandshakeError::Timeout),
         };
-        let is_at_home = |node| member_address(node).is_none_or(|address| certificate.is_for(host(&address)));
-        let (hello, macs) = handshake::answer(&mut stream, local, is_at_home).await?;
+        let certificate_matches = |node| member_address(node).is_none_or(|address| certificate.is_for(host(&address)));
+        let (hello, macs) = handshake::answer(&mut stream, local, certificate_matches).await?;
         let (read, write) = tokio::io::split(stream);
         Ok(Self::open(local, Caller { hello, address, certificate: Some(certificate) }, macs, read, write))
     }
@@ -90,10 +90,10 @@ impl Connection {
         let (sender, requests) = mpsc::unbounded_channel();
         let (stop, Caller { hello, address, .. }) = (local.stop.clone(), caller.clone());
         let given_up = Arc::clone(&local.given_up);
-        let heard = local.heard.from(hello.from.filter(|_| hello.is_at_home));
+        let heard = local.heard.from(hello.from.filter(|_| hello.certificate_matches()));
         local.tasks.spawn(async move {
             let ended = stop.run_until_cancelled(exchange(read, write, macs, heard, sender)).await;
-            let channel = hello.lane;
+            let channel = hello.channel();
             match ended {
                 None | Some(Ok(()) | Err(LinkError::Closed | LinkError::Io(_))) => {
                     debug!(peer = %address, ?channel, ?ended, "connection closed");
@@ -114,7 +114,7 @@ impl Connection {
 
     /// Whether the caller's certificate, if it has one, allows it to announce this peer address as its own.
     #[must_use]
-    pub fn may_be_at(&self, address: &str) -> bool {
+    pub fn may_advertise(&self, address: &str) -> bool {
         self.caller.certificate.as_ref().is_none_or(|certificate| certificate.is_for(host(address)))
     }
 
@@ -197,7 +197,7 @@ async fn exchange<R, W>(
     read: R,
     write: W,
     macs: FrameMacs,
-    heard: HeardFrom,
+    heard: ContactRecorder,
     requests: mpsc::UnboundedSender<Request>,
 ) -> Result<(), LinkError>
 where

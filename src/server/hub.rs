@@ -22,7 +22,7 @@ pub(super) fn load(settings: &Settings) -> Result<Option<Loaded>, KeysError> {
         return Ok(None);
     }
     let verifier = |paths: &[PathBuf], setting| -> Result<Verifier, KeysError> {
-        let keys = Keys::of_hub(paths, setting)?;
+        let keys = Keys::for_hub(paths, setting)?;
         let policy = Policy { life_max: settings.token_life_max, ..Policy::default() };
         Ok((Arc::new(Authority::new(keys.all()?, policy, Rights::default())), keys))
     };

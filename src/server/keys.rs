@@ -96,7 +96,7 @@ pub async fn authority(settings: &Settings) -> Result<Option<Arc<Authority>>, Ke
 /// # Errors
 /// A file can't be used.
 pub(super) fn check(settings: &Settings) -> Result<(), KeysError> {
-    Keys::of_files(key_files(settings)).map(drop)
+    Keys::from_files(key_files(settings)).map(drop)
 }
 
 /// Creates what verifies tokens, and loads its keys.
@@ -123,7 +123,7 @@ pub(super) async fn load(settings: &Settings) -> Result<Option<(Arc<Authority>, 
 }
 
 impl Keys {
-    fn of_files(files: Vec<KeyFile>) -> Result<Self, KeysError> {
+    fn from_files(files: Vec<KeyFile>) -> Result<Self, KeysError> {
         let file_contents = read(&files)?;
         let file_keys = parse(&files, &file_contents)?;
         Ok(Self {
@@ -138,13 +138,13 @@ impl Keys {
     }
 
     /// Keys of the Mercure hub. Each file holds a secret or public keys.
-    pub(super) fn of_hub(paths: &[PathBuf], setting: &'static str) -> Result<Self, KeysError> {
+    pub(super) fn for_hub(paths: &[PathBuf], setting: &'static str) -> Result<Self, KeysError> {
         let file = |path: &PathBuf| KeyFile { path: path.clone(), setting, parse: KeySet::secret_or_keys };
-        Self::of_files(paths.iter().map(file).collect())
+        Self::from_files(paths.iter().map(file).collect())
     }
 
     async fn load(settings: &Settings) -> Result<Self, KeysError> {
-        let mut keys = Self { url: settings.token_jwks_url.clone(), ..Self::of_files(key_files(settings))? };
+        let mut keys = Self { url: settings.token_jwks_url.clone(), ..Self::from_files(key_files(settings))? };
         keys.refresh().await;
         Ok(keys)
     }
@@ -204,14 +204,14 @@ impl Keys {
     async fn keep_current(mut self, authority: Arc<Authority>, interval: Duration, asked: Arc<Notify>) {
         let (mut fetched_at, mut logged) = (Instant::now(), None);
         loop {
-            let key_wanted = async {
+            let unknown_key_seen = async {
                 sleep_until(fetched_at + FETCH_INTERVAL_MIN).await;
-                authority.key_wanted().await;
+                authority.unknown_key_seen().await;
             };
             let is_asked = async {
                 tokio::select! {
                     () = asked.notified() => {}
-                    () = key_wanted => {}
+                    () = unknown_key_seen => {}
                 }
             };
             let is_asked = timeout(interval, is_asked).await.is_ok();

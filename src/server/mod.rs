@@ -1,7 +1,7 @@
 //! Runs a node: creates its parts, and starts and stops them in order.
 //!
 //! The port for clients opens first, and answers that the node is starting, so that an `EventSource` that reconnects too
-//! early tries again. On shutdown, the node hands over leadership and moves its streams to other nodes while it still serves.
+//! early tries again. On shutdown, the node transfers leadership and moves its streams to other nodes while it still serves.
 //! Then the remaining streams end between two events, consensus stops, and the state is saved.
 
 mod admin;
@@ -87,6 +87,7 @@ pub enum ServerError {
     OtherCluster(NodeError),
     #[error(transparent)]
     Node(NodeError),
+    /// The callback for status reports has failed.
     #[error("can't report the node's status")]
     Tell(#[source] io::Error),
     #[error("can't set up the export of traces (--otlp-endpoint)")]
@@ -164,11 +165,7 @@ pub async fn run(
     let tls = tls::for_clients(&settings)?;
     let (clients, listen) = bind(settings.listen, Port::Clients)?;
     let (peers, peer_listen) = bind(settings.peer_listen_address(), Port::Peers)?;
-    let member = ClusterNode {
-        peer: settings.peer_address(peer_listen),
-        client: settings.client_url(listen),
-        reads_along: settings.learner,
-    };
+    let member = ClusterNode::new(settings.peer_address(peer_listen), settings.client_url(listen), settings.learner);
 
     let peer_tls = tls::for_peers(&settings, peer_listen)?;
 
@@ -223,11 +220,11 @@ pub async fn run(
     let bootstrap = Bootstrap::new(&node_settings);
     // Nodes that connected during the bootstrap have to reconnect once it is done.
     let bootstrapped = stopping.child_token();
-    let stranger = node_settings.stranger(tasks.clone(), bootstrapped.clone());
+    let unidentified_endpoint = node_settings.unidentified_endpoint(tasks.clone(), bootstrapped.clone());
     let starting = Node::start(node_settings, bootstrap.clone(), tasks.clone(), stopping.clone());
     let node = tokio::select! {
         node = starting => node,
-        never = peer::serve_bootstrap(&peers, &bootstrap, &stranger) => match never {},
+        never = peer::serve_bootstrap(&peers, &bootstrap, &unidentified_endpoint) => match never {},
         () = &mut stop => Err(NodeError::Stopped),
     };
     bootstrapped.cancel();
@@ -362,8 +359,11 @@ impl Reporter {
                 }
                 _ = status.tick() => report(ServerEvent::Condition(condition(node))),
                 () = &mut stop => break,
-                () = node.told_to_stop() => break,
-                () = stopping.cancelled() => { node.report_fault().await; return Err(failure(node)); }
+                () = node.stop_requested() => break,
+                () = stopping.cancelled() => {
+                    node.report_fault().await;
+                    return Err(failure(node));
+                }
             };
             reported.map_err(ServerError::Tell)?;
         }

@@ -66,12 +66,12 @@ impl Machine {
             Command::Publish { topic, messages, create } => {
                 self.publish(&topic, messages, create, window, quotas, events)
             }
-            Command::AllotNode => {
+            Command::AllocateNodeId => {
                 self.last_node = self.last_node.next();
                 Ok(Reply::NodeAllotted(self.last_node))
             }
             Command::Tick => Ok(Reply::Ticked),
-            Command::Mark => {
+            Command::TakeDigest => {
                 self.checkpoint_digest();
                 Ok(Reply::Marked { entry: self.applied })
             }
@@ -102,13 +102,13 @@ impl Machine {
                 Err(Refusal::TopicExists { existing: settings })
             };
         }
-        self.check_room_for_topic(name, quotas)?;
+        self.check_topic_quota(name, quotas)?;
         let new = self.new_topic(name, default);
         let new = NewTopic { settings: wanted.applied_to(new.settings), expiry: expiry.unwrap_or(new.expiry) };
         Ok(Reply::TopicCreated(self.create(name, new, events).info()))
     }
 
-    fn check_room_for_topic(&self, name: &TopicName, quotas: Quotas) -> Result<(), Refusal> {
+    fn check_topic_quota(&self, name: &TopicName, quotas: Quotas) -> Result<(), Refusal> {
         if name.is_hub() || (self.topic_count() as u64) < quotas.topics { Ok(()) } else { Err(Refusal::TopicsFull) }
     }
 
@@ -141,7 +141,7 @@ impl Machine {
                 topic.expiry = expiry;
                 topic.expiry_since = now;
             }
-            topic.evict_surplus(payloads);
+            topic.evict_excess(payloads);
             topic.evict_expired(now, usize::MAX, payloads);
             topic.info()
         });
@@ -180,7 +180,7 @@ impl Machine {
             Some(topic) => Target::Existing(topic),
             None => {
                 let default = create.ok_or(Refusal::TopicNotFound)?;
-                self.check_room_for_topic(name, quotas)?;
+                self.check_topic_quota(name, quotas)?;
                 Target::New(self.new_topic(name, default))
             }
         };
@@ -214,7 +214,7 @@ impl Machine {
                     }
                 });
             }
-            topic.keys.forget_surplus(window);
+            topic.keys.forget_excess(window);
             published
         });
         Ok(Reply::Published(published.expect("the topic was there, or was created")))

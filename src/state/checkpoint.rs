@@ -45,7 +45,7 @@ struct ChangedTopic {
 
 impl Machine {
     /// Begins a checkpoint. Write all of its [`Checkpoint::changes`] to the store in one commit, then call
-    /// [`Self::end_checkpoint`]. `None` if one is under way.
+    /// [`Self::end_checkpoint`]. `None` if one is in progress.
     ///
     /// It can't be cancelled: if the changes can't be written, the node must restart from the store and the log.
     pub fn begin_checkpoint(&mut self) -> Option<Checkpoint> {
@@ -79,7 +79,7 @@ impl Machine {
     /// To be called when the checkpoint is in the store. Its payloads are freed when it is dropped, which keeps this call
     /// short.
     pub fn end_checkpoint(&mut self, checkpoint: &Checkpoint) {
-        debug_assert!(checkpoint.applied() <= self.applied, "the checkpoint under way");
+        debug_assert!(checkpoint.applied() <= self.applied, "the checkpoint in progress");
         self.payloads.thaw();
     }
 
@@ -170,8 +170,8 @@ impl Checkpoint {
         let revocations = numbered(&self.revocations, RowKey::Revocation);
         let members = numbered(&self.members, RowKey::Member);
         let policies = numbered(&self.policies, RowKey::Policy);
-        let of_topics = std::iter::once(meta).chain(topics).chain(deleted).chain(messages);
-        of_topics.chain(tombstones).chain(tickets).chain(revocations).chain(members).chain(policies)
+        let topic_rows = std::iter::once(meta).chain(topics).chain(deleted).chain(messages);
+        topic_rows.chain(tombstones).chain(tickets).chain(revocations).chain(members).chain(policies)
     }
 }
 

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::codec::{self, CodecError};
-use super::{Attendee, Format, Ticket};
+use super::{Format, PresenceEntry, Ticket};
 use crate::domain::{
     Expiry, NewMessage, NodeId, Pattern, Revoked, SettingsChange, TicketId, Timestamp, TopicName, TopicPolicy,
     TopicSettings, UserId,
@@ -38,11 +38,13 @@ pub enum Command {
         create: Option<TopicSettings>,
     },
     /// Allocates the id of a new node.
-    AllotNode,
+    #[serde(rename = "AllotNode")]
+    AllocateNodeId,
     /// Does nothing itself, but its entry advances the log's time, so that old messages expire.
     Tick,
     /// Takes a [`DigestCheckpoint`](super::DigestCheckpoint) on each node, so that nodes can be compared at this entry.
-    Mark,
+    #[serde(rename = "Mark")]
+    TakeDigest,
     /// Creates a ticket, or replaces the one with this id.
     CreateTicket {
         id: TicketId,
@@ -51,6 +53,7 @@ pub enum Command {
     },
     /// Revokes access that was granted before.
     Revoke {
+        /// The token, subject or ticket to revoke.
         whom: Revoked,
         /// When everything it revokes has expired anyway, so that the revocation can be forgotten.
         until: Timestamp,
@@ -59,7 +62,7 @@ pub enum Command {
     Attend {
         node: NodeId,
         /// Users who are new there, or whose data has changed.
-        joined: Vec<Attendee>,
+        joined: Vec<PresenceEntry>,
         left: Vec<(TopicName, UserId)>,
     },
     /// Clears the presence of all users who read through a node.
@@ -90,6 +93,18 @@ pub enum Command {
 }
 
 impl Command {
+    /// Reports which users have begun and stopped reading topics through a node.
+    #[must_use]
+    pub fn update_presence(node: NodeId, joined: Vec<PresenceEntry>, left: Vec<(TopicName, UserId)>) -> Self {
+        Self::Attend { node, joined, left }
+    }
+
+    /// Clears the presence of all users who read through a node.
+    #[must_use]
+    pub fn clear_node_presence(node: NodeId) -> Self {
+        Self::Dismiss { node }
+    }
+
     #[must_use]
     pub fn encode(&self) -> EncodedCommand {
         EncodedCommand(codec::encode(self.format().get(), self).into())
@@ -109,9 +124,9 @@ impl Command {
             | Self::ChangeTopic { .. }
             | Self::DeleteTopic { .. }
             | Self::Publish { .. }
-            | Self::AllotNode
+            | Self::AllocateNodeId
             | Self::Tick
-            | Self::Mark
+            | Self::TakeDigest
             | Self::CreateTicket { .. }
             | Self::Revoke { .. }
             | Self::Attend { .. }

@@ -138,7 +138,7 @@ impl Machine {
 
     /// The digest checkpoint at an entry, if it is still kept.
     #[must_use]
-    pub fn marked(&self, entry: LogIndex) -> Option<&DigestCheckpoint> {
+    pub fn digest_checkpoint(&self, entry: LogIndex) -> Option<&DigestCheckpoint> {
         self.digest_checkpoints.iter().rev().find(|checkpoint| checkpoint.entry == entry)
     }
 

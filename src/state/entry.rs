@@ -112,7 +112,7 @@ mod tests {
         Bearer, Expiry, Headers, IdempotencyKey, JsonText, MemberData, NewMessage, NodeId, Pattern, Revoked,
         SettingsChange, TicketId, TopicName, TopicPolicy, TopicSettings, UserId,
     };
-    use crate::state::{Attendee, Ticket};
+    use crate::state::{PresenceEntry, Ticket};
 
     fn entry() -> Entry {
         let topic = TopicName::parse("orders:1").expect("a name");
@@ -132,9 +132,9 @@ mod tests {
                     default: TopicSettings::default(),
                 },
                 Command::Publish { topic: topic.clone(), messages: vec![message], create: None },
-                Command::AllotNode,
+                Command::AllocateNodeId,
                 Command::Tick,
-                Command::Mark,
+                Command::TakeDigest,
                 Command::CreateTicket {
                     id: TicketId::of("t"),
                     ticket: Ticket {
@@ -146,12 +146,12 @@ mod tests {
                     expires_at: Timestamp::from_millis(9_000),
                 },
                 Command::Revoke { whom: Revoked::Subject("eve".to_owned()), until: Timestamp::from_millis(9_000) },
-                Command::Attend {
-                    node: NodeId::new(2),
-                    joined: vec![Attendee { topic: topic.clone(), user: user.clone(), data: Some(data) }],
-                    left: vec![(topic, user)],
-                },
-                Command::Dismiss { node: NodeId::new(2) },
+                Command::update_presence(
+                    NodeId::new(2),
+                    vec![PresenceEntry { topic: topic.clone(), user: user.clone(), data: Some(data) }],
+                    vec![(topic, user)],
+                ),
+                Command::clear_node_presence(NodeId::new(2)),
             ],
         }
     }

@@ -43,7 +43,7 @@ pub struct Located {
 }
 
 /// How many messages a reader of few topics locates in advance, and one of many.
-const LOCATED: RangeInclusive<usize> = 256..=64 * 1024;
+const LOCATE_AHEAD: RangeInclusive<usize> = 256..=64 * 1024;
 
 /// The maximum size of a page. It ends before the message that would exceed it, but has at least one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -195,7 +195,7 @@ impl Machine {
 }
 
 fn located(unread: Vec<(&Topic, Position)>, up_to: Position) -> VecDeque<Located> {
-    let count = unread.len().clamp(*LOCATED.start(), *LOCATED.end());
+    let count = unread.len().clamp(*LOCATE_AHEAD.start(), *LOCATE_AHEAD.end());
     let located =
         |(topic, kept): (&Topic, &MessageMeta)| Located { topic: topic.name.clone(), position: kept.position };
     merge(unread, up_to).take(count).map(located).collect()

@@ -65,7 +65,7 @@ impl Machine {
 
     /// The selected topics whose first messages were evicted.
     #[must_use]
-    pub fn shortened(&self, selection: &Selection) -> Vec<TopicName> {
+    pub fn truncated_topics(&self, selection: &Selection) -> Vec<TopicName> {
         let topics = self.topics.selected(selection).into_iter();
         topics.filter(|topic| topic.evicted.position > Position::ZERO).map(|topic| topic.name.clone()).collect()
     }

@@ -48,7 +48,7 @@ pub(super) struct Keys {
     records: Queue<KeyRecord>,
     numbers: BTreeMap<Arc<IdempotencyKey>, u64>,
     digest: Digest,
-    /// The numbers in the store, including the checkpoint under way.
+    /// The numbers in the store, including the checkpoint in progress.
     stored: Range<u64>,
 }
 
@@ -108,7 +108,7 @@ impl Keys {
     }
 
     /// Forgets the oldest keys beyond [`KeyWindow::max_keys`].
-    pub(super) fn forget_surplus(&mut self, window: KeyWindow) {
+    pub(super) fn forget_excess(&mut self, window: KeyWindow) {
         while self.records.len() > window.max_keys {
             self.forget_oldest();
         }

@@ -32,8 +32,8 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// The id of the node that founds a cluster. It is never allocated.
-    const FOUNDER: NodeId = NodeId::new(1);
+    /// The id of the node that bootstraps a cluster. It is never allocated.
+    const FIRST_NODE: NodeId = NodeId::new(1);
 
     /// The state of a new cluster.
     #[must_use]
@@ -43,7 +43,7 @@ impl Machine {
             applied: LogIndex::default(),
             time: Timestamp::default(),
             position: Position::ZERO,
-            last_node: Self::FOUNDER,
+            last_node: Self::FIRST_NODE,
             topics: TopicMap::new(TopicId::new(1)),
             payloads: Payloads::default(),
             tombstones: Tombstones::new(0, Position::ZERO),
@@ -56,7 +56,7 @@ impl Machine {
 
     /// Reserves the id of a node, so that only higher ones are allocated. For nodes that found a cluster together: they have
     /// ids from the start.
-    pub fn know(&mut self, node: NodeId) {
+    pub fn reserve_node_id(&mut self, node: NodeId) {
         self.last_node = self.last_node.max(node);
     }
 
@@ -124,8 +124,7 @@ impl Machine {
         let is_repeated = |message: &NewMessage| {
             message.key.as_ref().is_some_and(|(key, _)| topic.is_some_and(|topic| topic.keys.contains(key)))
         };
-        let is_too_large =
-            |message: &NewMessage| !retention.has_room_for(message.size_bytes()) && !is_repeated(message);
+        let is_too_large = |message: &NewMessage| !retention.can_hold(message.size_bytes()) && !is_repeated(message);
         messages.iter().position(is_too_large).map(|line| (line, retention.max_bytes))
     }
 

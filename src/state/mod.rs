@@ -71,12 +71,14 @@ pub use machine::Machine;
 pub use outcome::{Event, Outcome, Published, Refusal, Reply, decode_outcome, encode_outcome};
 pub use policies::POLICIES_MAX;
 pub use presence::{
-    Attendee, MEMBERS_MAX, MEMBERS_PER_TOPIC_MAX, MEMBERSHIPS_PER_USER_MAX, PresentUser, Roster, RosterChange,
+    MEMBERS_MAX, MEMBERS_PER_TOPIC_MAX, MEMBERSHIPS_PER_USER_MAX, PresenceEntry, PresentUser, Roster, RosterChange,
     UserStatus,
 };
 pub use restore::{Contradiction, RestoreError};
 pub use tombstones::TOMBSTONES_MAX;
 pub use topic::{TopicId, TopicInfo};
+
+use crate::domain::{LogIndex, MemberData, NodeId, TopicName, UserId};
 
 #[deprecated(note = "renamed to `DigestCheckpoint`")]
 pub type Mark = DigestCheckpoint;
@@ -86,3 +88,45 @@ pub type Holding = TopicDigest;
 
 #[deprecated(note = "renamed to `PresentUser`")]
 pub type Member = PresentUser;
+
+#[deprecated(note = "renamed to `PresenceEntry`")]
+pub type Attendee = PresenceEntry;
+
+impl Command {
+    #[deprecated(note = "renamed to `AllocateNodeId`")]
+    #[expect(non_upper_case_globals, reason = "the old name of a variant")]
+    pub const AllotNode: Self = Self::AllocateNodeId;
+
+    #[deprecated(note = "renamed to `TakeDigest`")]
+    #[expect(non_upper_case_globals, reason = "the old name of a variant")]
+    pub const Mark: Self = Self::TakeDigest;
+}
+
+impl Machine {
+    #[deprecated(note = "renamed to `nodes_with_presence`")]
+    pub fn attended_nodes(&self) -> impl Iterator<Item = NodeId> {
+        self.nodes_with_presence()
+    }
+
+    #[deprecated(note = "renamed to `presence_entry`")]
+    #[must_use]
+    pub fn attendee(&self, topic: &TopicName, user: &UserId, node: NodeId) -> Option<Option<&MemberData>> {
+        self.presence_entry(topic, user, node)
+    }
+
+    #[deprecated(note = "renamed to `presence_entries`")]
+    pub fn attendees(&self, node: NodeId) -> impl Iterator<Item = (&TopicName, &UserId)> {
+        self.presence_entries(node)
+    }
+
+    #[deprecated(note = "renamed to `reserve_node_id`")]
+    pub fn know(&mut self, node: NodeId) {
+        self.reserve_node_id(node);
+    }
+
+    #[deprecated(note = "renamed to `digest_checkpoint`")]
+    #[must_use]
+    pub fn marked(&self, entry: LogIndex) -> Option<&DigestCheckpoint> {
+        self.digest_checkpoint(entry)
+    }
+}

@@ -26,9 +26,10 @@ pub enum Reply {
     TopicDeleted,
     /// One for each message, in order.
     Published(Vec<Published>),
+    /// The id that was allocated for a new node.
     NodeAllotted(NodeId),
     Ticked,
-    /// See [`Machine::marked`](super::Machine::marked).
+    /// A digest was taken. See [`Machine::digest_checkpoint`](super::Machine::digest_checkpoint).
     Marked {
         entry: LogIndex,
     },
@@ -38,7 +39,7 @@ pub enum Reply {
     Revoked,
     /// A node's presence was updated.
     Attended {
-        /// Users who were not added because a limit was reached.
+        /// Users who were skipped because a limit was reached.
         passed_over: u64,
     },
     /// A node's presence was cleared.

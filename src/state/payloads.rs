@@ -69,7 +69,7 @@ impl Generation {
 pub(super) struct Payloads {
     current: Generation,
     frozen: Option<Arc<Generation>>,
-    /// Topics with evicted messages that are in the store, or in the checkpoint under way.
+    /// Topics with evicted messages that are in the store, or in the checkpoint in progress.
     evicted: BTreeSet<TopicId>,
     evictions: u64,
 }

@@ -1,9 +1,9 @@
 //! Presence: which users read which topics, through which nodes.
 //!
 //! A *member* of a topic is a user who reads it through at least one node. Nodes report changes of their own readers in
-//! batches ([`super::Command::Attend`]), and the leader clears the presence of a node that is gone
-//! ([`super::Command::Dismiss`]). So a user who moves from one node to another stays a member. Nothing here depends on
-//! time: timeouts are applied before a command is proposed.
+//! batches ([`super::Command::update_presence`]), and the leader clears the presence of a node that is gone
+//! ([`super::Command::clear_node_presence`]). So a user who moves from one node to another stays a member. Nothing here
+//! depends on time: timeouts are applied before a command is proposed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -34,7 +34,7 @@ const MEMBERS_PER_EVENT_MAX: usize = 256;
 
 /// A user who reads a topic through some node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Attendee {
+pub struct PresenceEntry {
     pub topic: TopicName,
     pub user: UserId,
     pub data: Option<MemberData>,
@@ -108,7 +108,7 @@ pub(super) struct Presence {
 struct Changes {
     topics: BTreeMap<TopicId, RosterChange>,
     /// Users who were offline before.
-    came: BTreeSet<UserId>,
+    arrived: BTreeSet<UserId>,
     /// Users who may be offline now.
     left: BTreeSet<UserId>,
     /// The data of members who have left, by topic.
@@ -152,9 +152,16 @@ impl Presence {
         Some(self.rows.get(*number)?.online_since)
     }
 
-    /// Notes that a user reads a topic through a node. `false` if a limit is reached.
-    fn join(&mut self, topic: TopicId, attendee: Attendee, node: NodeId, now: Timestamp, to: &mut Changes) -> bool {
-        let Attendee { topic: name, user, data } = attendee;
+    /// Records that a user reads a topic through a node. `false` if a limit is reached.
+    fn join(
+        &mut self,
+        topic: TopicId,
+        presence_entry: PresenceEntry,
+        node: NodeId,
+        now: Timestamp,
+        to: &mut Changes,
+    ) -> bool {
+        let PresenceEntry { topic: name, user, data } = presence_entry;
         if let Some(number) = self.number(topic, &user) {
             let Some(row) = self.rows.get_mut(number) else { return true };
             let is_new_here = row.nodes.insert(node);
@@ -169,14 +176,14 @@ impl Presence {
             self.nodes.entry(node).or_default().insert(number);
             return true;
         }
-        let of_user = self.users.get(&user).map_or(0, BTreeSet::len);
+        let user_memberships = self.users.get(&user).map_or(0, BTreeSet::len);
         let members_max = if name.is_hub() { HUB_MEMBERS_MAX } else { MEMBERS_PER_TOPIC_MAX };
         let is_full = self.members(topic) >= members_max || self.rows.len() >= MEMBERS_MAX;
-        if is_full || of_user >= MEMBERSHIPS_PER_USER_MAX {
+        if is_full || user_memberships >= MEMBERSHIPS_PER_USER_MAX {
             return false;
         }
         let online_since = self.online_since(&user).unwrap_or_else(|| {
-            to.came.insert(user.clone());
+            to.arrived.insert(user.clone());
             now
         });
         let row = MemberRow { topic, user, since: now, online_since, data, nodes: BTreeSet::from([node]) };
@@ -186,7 +193,7 @@ impl Presence {
         true
     }
 
-    /// Notes that a user no longer reads a topic through a node.
+    /// Records that a user no longer reads a topic through a node.
     fn leave(&mut self, number: u64, node: NodeId, to: &mut Changes) {
         let Some(row) = self.rows.get_mut(number) else { return };
         if !row.nodes.remove(&node) {
@@ -238,17 +245,17 @@ impl Machine {
     pub(super) fn update_presence(
         &mut self,
         node: NodeId,
-        joined: Vec<Attendee>,
+        joined: Vec<PresenceEntry>,
         left: Vec<(TopicName, UserId)>,
         window: KeyWindow,
         events: &mut Vec<Event>,
     ) -> Outcome {
         let mut changes = Changes::default();
-        let mut passed_over = 0;
-        for attendee in joined {
-            let Some(topic) = self.topics.get(&attendee.topic).filter(|topic| topic.presence) else { continue };
-            if !self.presence.join(topic.id, attendee, node, self.time, &mut changes) {
-                passed_over += 1;
+        let mut skipped = 0;
+        for presence_entry in joined {
+            let Some(topic) = self.topics.get(&presence_entry.topic).filter(|topic| topic.presence) else { continue };
+            if !self.presence.join(topic.id, presence_entry, node, self.time, &mut changes) {
+                skipped += 1;
             }
         }
         for (topic, user) in left {
@@ -259,7 +266,7 @@ impl Machine {
         }
         self.record_hub_members(&mut changes, window, events);
         self.emit_presence(changes, events);
-        Ok(Reply::Attended { passed_over })
+        Ok(Reply::Attended { passed_over: skipped })
     }
 
     /// Removes a node's readers.
@@ -318,9 +325,9 @@ impl Machine {
             }
         }
         let is_online = |user: &UserId| self.presence.users.contains_key(user);
-        let came = changes.came.iter().filter(|user| is_online(user));
-        let gone = changes.left.iter().filter(|user| !is_online(user) && !changes.came.contains(user));
-        for user in came.chain(gone).cloned().collect::<Vec<_>>() {
+        let arrived = changes.arrived.iter().filter(|user| is_online(user));
+        let gone = changes.left.iter().filter(|user| !is_online(user) && !changes.arrived.contains(user));
+        for user in arrived.chain(gone).cloned().collect::<Vec<_>>() {
             self.presence.version += 1;
             let (since, version) = (self.presence.online_since(&user), self.presence.version);
             events.push(Event::Status { user, position, version, since });
@@ -372,20 +379,20 @@ impl Machine {
 
     /// The data of a user who reads a topic through a node. `None` if the user isn't known to do so.
     #[must_use]
-    pub fn attendee(&self, topic: &TopicName, user: &UserId, node: NodeId) -> Option<Option<&MemberData>> {
+    pub fn presence_entry(&self, topic: &TopicName, user: &UserId, node: NodeId) -> Option<Option<&MemberData>> {
         let row = self.presence.get(self.topics.get(topic)?.id, user)?;
         row.nodes.contains(&node).then_some(row.data.as_ref())
     }
 
     /// The users who read topics through a node.
-    pub fn attendees(&self, node: NodeId) -> impl Iterator<Item = (&TopicName, &UserId)> {
+    pub fn presence_entries(&self, node: NodeId) -> impl Iterator<Item = (&TopicName, &UserId)> {
         let numbers = self.presence.nodes.get(&node).into_iter().flatten();
         let rows = numbers.filter_map(|number| self.presence.rows.get(*number));
         rows.filter_map(|row| Some((&self.topics.by_id(row.topic)?.name, &row.user)))
     }
 
     /// The nodes that have readers.
-    pub fn attended_nodes(&self) -> impl Iterator<Item = NodeId> {
+    pub fn nodes_with_presence(&self) -> impl Iterator<Item = NodeId> {
         self.presence.nodes.keys().copied()
     }
 

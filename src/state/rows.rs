@@ -69,7 +69,7 @@ pub enum RowChange {
 /// Which records of a topic to delete from the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Deletion {
-    /// Those with numbers below an existing one.
+    /// The rows with numbers below an existing one.
     Before(u64),
     All,
 }

@@ -209,7 +209,7 @@ impl Topic {
         }
         self.retain(MessageMeta::of(&message));
         payloads.push(self.id, Arc::clone(&message));
-        self.evict_surplus(payloads);
+        self.evict_excess(payloads);
         message
     }
 
@@ -221,7 +221,7 @@ impl Topic {
     }
 
     /// Evicts the oldest messages until number and bytes are within their limits.
-    pub(super) fn evict_surplus(&mut self, payloads: &mut Payloads) {
+    pub(super) fn evict_excess(&mut self, payloads: &mut Payloads) {
         while self.retained.len() > self.retention.max_messages || self.bytes > self.retention.max_bytes {
             self.evict_oldest(payloads);
         }

@@ -202,7 +202,7 @@ fn mark_changed(changed: &mut Vec<TopicId>, topic: &mut Topic) {
 /// The prefix that all names matched by the pattern have.
 fn literal_prefix(pattern: &Pattern) -> &str {
     let text = pattern.as_str();
-    let is_wild = |level: &str| matches!(level, "*" | "**");
-    let literal: usize = text.split(':').take_while(|level| !is_wild(level)).map(|level| level.len() + 1).sum();
+    let is_wildcard = |level: &str| matches!(level, "*" | "**");
+    let literal: usize = text.split(':').take_while(|level| !is_wildcard(level)).map(|level| level.len() + 1).sum();
     text.get(..literal).unwrap_or(text)
 }

@@ -49,7 +49,7 @@ pub struct DataDir {
 /// The identity of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// Generated when the cluster is founded.
+    /// Generated when the cluster is bootstrapped.
     pub cluster: Uuid,
     pub node: NodeId,
 }
@@ -75,6 +75,7 @@ pub enum DataDirError {
     Damaged { file: PathBuf, what: String },
     #[error("{}: {doing}", path.display())]
     Io {
+        /// The action that failed.
         doing: &'static str,
         path: PathBuf,
         #[source]
@@ -278,10 +279,10 @@ fn decode(file: &Path, text: &str) -> Result<Identity, DataDirError> {
     if format != FORMAT_VERSION {
         return Err(DataDirError::Version { file: file.to_owned(), found: format });
     }
-    let said: NodeFile = serde_json::from_str(text).map_err(not_json)?;
-    let cluster = Uuid::try_parse(&said.cluster).map_err(|error| damaged(file, error.to_string()))?;
-    let identity = Identity { cluster, node: said.node };
-    if NodeFile::new(&identity).crc32c == said.crc32c {
+    let node_file: NodeFile = serde_json::from_str(text).map_err(not_json)?;
+    let cluster = Uuid::try_parse(&node_file.cluster).map_err(|error| damaged(file, error.to_string()))?;
+    let identity = Identity { cluster, node: node_file.node };
+    if NodeFile::new(&identity).crc32c == node_file.crc32c {
         Ok(identity)
     } else {
         Err(damaged(file, "cluster and node don't match their checksum".into()))

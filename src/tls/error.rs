@@ -29,6 +29,7 @@ pub enum TlsError {
     Expired { path: PathBuf, at: Timestamp },
     #[error("the certificate in {} is not valid before {from}: is this machine's clock right?", path.display())]
     NotYetValid { path: PathBuf, from: Timestamp },
+    /// The node's own certificate is not trusted.
     #[error(
         "other nodes would not accept the certificate in {}: it must be signed by the authority in {}, be valid for {host}, \
          the address that this node advertises, and allow client and server authentication",
@@ -70,7 +71,7 @@ impl TlsFault {
     pub fn of(error: &(dyn Error + 'static)) -> Option<Self> {
         match error.downcast_ref() {
             Some(rustls::Error::InvalidMessage(_)) => return Some(Self::Plain),
-            Some(rustls::Error::InvalidCertificate(wrong)) => return Some(Self::of_certificate(wrong)),
+            Some(rustls::Error::InvalidCertificate(wrong)) => return Some(Self::from_certificate_error(wrong)),
             _ => {}
         }
         let below = match error.downcast_ref::<io::Error>() {
@@ -81,7 +82,7 @@ impl TlsFault {
         below.and_then(Self::of)
     }
 
-    fn of_certificate(wrong: &CertificateError) -> Self {
+    fn from_certificate_error(wrong: &CertificateError) -> Self {
         match wrong {
             CertificateError::Expired | CertificateError::ExpiredContext { .. } => Self::Expired,
             CertificateError::Other(OtherError(other))

@@ -12,12 +12,12 @@ use super::TlsError;
 use super::pem::Pem;
 
 /// Makes the value from the content of the files.
-type Make<T, const N: usize> = Box<dyn Fn(&[Pem; N]) -> Result<T, TlsError> + Send + Sync>;
+type Build<T, const N: usize> = Box<dyn Fn(&[Pem; N]) -> Result<T, TlsError> + Send + Sync>;
 
 /// A value that is made from files, and replaced when they change.
 pub(super) struct Reloaded<T, const N: usize> {
     paths: [PathBuf; N],
-    make: Make<T, N>,
+    build: Build<T, N>,
     current: RwLock<Arc<T>>,
     /// The digest of the files when they were last read, valid or not. `None` if they could not be read.
     seen: Mutex<Option<[u8; 32]>>,
@@ -25,10 +25,10 @@ pub(super) struct Reloaded<T, const N: usize> {
 
 impl<T, const N: usize> Reloaded<T, N> {
     /// Blocks.
-    pub(super) fn new(paths: [PathBuf; N], make: Make<T, N>) -> Result<Self, TlsError> {
+    pub(super) fn new(paths: [PathBuf; N], build: Build<T, N>) -> Result<Self, TlsError> {
         let files = read(&paths)?;
-        let current = RwLock::new(Arc::new(make(&files)?));
-        Ok(Self { paths, make, current, seen: Mutex::new(Some(digest(&files))) })
+        let current = RwLock::new(Arc::new(build(&files)?));
+        Ok(Self { paths, build, current, seen: Mutex::new(Some(digest(&files))) })
     }
 
     pub(super) fn current(&self) -> Arc<T> {
@@ -44,9 +44,9 @@ impl<T, const N: usize> Reloaded<T, N> {
             return;
         }
         let certificate = self.paths.first().map(|path| path.display().to_string()).unwrap_or_default();
-        match files.and_then(|files| (self.make)(&files)) {
-            Ok(made) => {
-                *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(made);
+        match files.and_then(|files| (self.build)(&files)) {
+            Ok(value) => {
+                *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(value);
                 info!("reloaded the certificate in {certificate}");
             }
             Err(error) => {

@@ -41,11 +41,11 @@ impl Ext4 {
 
     /// Uses up the free space.
     pub(crate) fn fill(&self) {
-        self.fill_but(0);
+        self.fill_leaving(0);
     }
 
     /// Uses up the free space except for `bytes`.
-    pub(crate) fn fill_but(&self, bytes: u64) {
+    pub(crate) fn fill_leaving(&self, bytes: u64) {
         let mut filler = File::create(self.mounted_at.join("filler")).expect("a file");
         for chunk in [1 << 16, 1 << 10, 1] {
             while filler.write_all(&vec![1; chunk]).is_ok() {}
@@ -56,13 +56,13 @@ impl Ext4 {
         let _ = filler.sync_all();
     }
 
-    /// Undoes [`Self::fill`] and [`Self::fill_but`].
+    /// Undoes [`Self::fill`] and [`Self::fill_leaving`].
     pub(crate) fn free(&self) {
         fs::remove_file(self.mounted_at.join("filler")).expect("it was filled");
     }
 
     /// Prepares a power cut, so that it happens without a delay.
-    pub(crate) fn cutter(&self) -> Cutter {
+    pub(crate) fn power_switch(&self) -> PowerSwitch {
         // EXT4_IOC_SHUTDOWN with EXT4_GOING_FLAGS_NOLOGFLUSH, from the kernel's fs/ext4/ext4.h: no more data reaches the
         // disk, not even the journal in memory. In Rust, an ioctl would need `unsafe`.
         let shutdown = r#"
@@ -81,7 +81,7 @@ impl Ext4 {
             .expect("perl was found before");
         let mut ready = [0; 6];
         perl.stdout.take().expect("piped").read_exact(&mut ready).expect("it opens the directory");
-        Cutter { perl }
+        PowerSwitch { perl }
     }
 
     /// Mounts the disk after a power cut. No process may still use it.
@@ -95,11 +95,11 @@ impl Ext4 {
 }
 
 /// Cuts the power of a disk.
-pub(crate) struct Cutter {
+pub(crate) struct PowerSwitch {
     perl: Child,
 }
 
-impl Cutter {
+impl PowerSwitch {
     pub(crate) fn cut_power(mut self) {
         drop(self.perl.stdin.take());
         assert!(self.perl.wait().expect("it ends").success(), "ext4 can be shut down");

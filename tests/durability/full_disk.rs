@@ -35,13 +35,13 @@ fn a_log_on_a_full_disk_can_be_opened_and_continues_when_there_is_space() {
     let mut running = Running::start::<LogWorkload>(&dir, 1, Fsync::Done, &[]);
     running.wait_for(100);
     disk.fill();
-    let acknowledged = running.go_on_for(Duration::from_millis(500));
+    let acknowledged = running.run_for(Duration::from_millis(500));
     running.kill();
     workload.verify(&dir, 1, acknowledged).expect("all there");
 
     // It waits for space and doesn't end.
     let mut running = Running::start::<LogWorkload>(&dir, 2, Fsync::Done, &[]);
-    running.go_on_for(Duration::from_millis(500));
+    running.run_for(Duration::from_millis(500));
     disk.free();
     running.wait_for(200);
     let acknowledged = running.kill();

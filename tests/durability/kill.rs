@@ -15,7 +15,7 @@ fn check_kills<W: Workload>(kills: u64) {
     for seed in 0..kills {
         let mut running = Running::start::<W>(dir.path(), seed, Fsync::Done, &[]);
         running.wait_for(rng.u64(..W::STEPS));
-        running.go_on_for(W::STEP_TIME_MAX.mul_f64(rng.f64()));
+        running.run_for(W::STEP_TIME_MAX.mul_f64(rng.f64()));
         let acknowledged = running.kill();
         steps += acknowledged.unwrap_or(0);
         let beyond = workload.verify(dir.path(), seed, acknowledged);

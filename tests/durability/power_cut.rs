@@ -31,13 +31,13 @@ fn cut<W: Workload>(
     moment: &Moment,
 ) -> Result<u64, String> {
     let dir = disk.path().join(name);
-    let cutter = disk.cutter();
+    let power_switch = disk.power_switch();
     let mut running = Running::start::<W>(&dir, seed, fsync, &[]);
     running.wait_for(moment.steps);
     // Acknowledgements during the cut don't count: an fsync that runs while ext4 is shut down may report success although its
     // transaction is dropped (seen on Linux 6.18). In a real power cut no process would see that.
-    let acknowledged = running.go_on_for(moment.later);
-    cutter.cut_power();
+    let acknowledged = running.run_for(moment.later);
+    power_switch.cut_power();
     running.kill();
     assert!(acknowledged >= Some(moment.steps), "the workload stopped early, after {acknowledged:?}");
     disk.restart();

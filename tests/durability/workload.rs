@@ -105,14 +105,14 @@ impl Running {
             .spawn()
             .expect("the child starts");
         let output = BufReader::new(child.stdout.take().expect("piped"));
-        let (tell, steps) = mpsc::channel();
+        let (sender, steps) = mpsc::channel();
         thread::spawn(move || {
             // A kill may leave an incomplete line, which must be ignored.
             let whole = output.split(b'\n').map_while(Result::ok);
             let lines = whole.filter_map(|line| String::from_utf8(line).ok());
             lines
                 .filter_map(|line| line.strip_prefix(ACKNOWLEDGED)?.strip_suffix('.')?.parse().ok())
-                .try_for_each(|step| tell.send(step))
+                .try_for_each(|step| sender.send(step))
         });
         Self { child, steps, acknowledged: None }
     }
@@ -129,7 +129,7 @@ impl Running {
     }
 
     /// Lets the child continue for a while. Returns the last acknowledged step.
-    pub(crate) fn go_on_for(&mut self, time: Duration) -> Option<u64> {
+    pub(crate) fn run_for(&mut self, time: Duration) -> Option<u64> {
         let end = Instant::now() + time;
         while let Ok(step) = self.steps.recv_timeout(end.saturating_duration_since(Instant::now())) {
             self.acknowledged = self.acknowledged.max(Some(step));

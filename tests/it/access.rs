@@ -99,16 +99,16 @@ async fn token_keys_are_fetched_from_the_issuer_when_a_token_names_a_new_one_and
     assert_eq!(publish(&client, &url, &good).await, 201);
 
     document.send_replace(jwks(directory.path(), "next"));
-    let put_off_until = async |status: u16, token: &str| {
-        let settled = async || {
+    let retry_until = async |status: u16, token: &str| {
+        let has_status = async || {
             let found = publish(&client, &url, token).await;
             assert!(found == 503 || found == status, "{found}");
             (found == status).then_some(())
         };
-        until("the issuer's keys are fetched", settled).await;
+        until("the issuer's keys are fetched", has_status).await;
     };
-    put_off_until(201, &next).await;
-    put_off_until(401, &good).await;
+    retry_until(201, &next).await;
+    retry_until(401, &good).await;
 
     document.send_replace(jwks(directory.path(), "key"));
     node.signal(Signal::HUP);
@@ -151,12 +151,12 @@ async fn a_ticket_is_valid_on_every_node_until_it_is_revoked_on_any() {
     let (writer, reader, admin) = (make("--publish a"), make("--subscribe a --subject eve"), make("--admin"));
     let publish = async |node: usize, value: u64| {
         let request = client.publish_request(&urls[node], "a", &value.into()).bearer_auth(&writer);
-        let answer = client.send_until_settled(request.header("Idempotency-Key", value.to_string())).await;
+        let answer = client.send_with_retries(request.header("Idempotency-Key", value.to_string())).await;
         serde_json::from_value::<Message>(answer.json()).expect("a message")
     };
     let send = async |node: usize, path: &str, token: &str, body: serde_json::Value| {
         let request = client.request(Method::POST, &format!("{}{path}", urls[node])).bearer_auth(token).json(&body);
-        client.send_until_settled(request).await
+        client.send_with_retries(request).await
     };
     let first = publish(0, 1).await;
     let ticket = async |node: usize| {
@@ -233,7 +233,7 @@ async fn secrets_and_payloads_never_reach_the_log() {
     for url in cluster.urls() {
         let send = async |method: Method, path: &str, header: &str, value: &str, body: String| {
             let request = client.request(method, &format!("{url}{path}")).header(header, value).body(body);
-            client.send_until_settled(request.header("content-type", "application/json")).await
+            client.send_with_retries(request.header("content-type", "application/json")).await
         };
         let bearer = format!("Bearer {good}");
         let ask =
@@ -312,27 +312,28 @@ fn tokens_are_created_and_verified_on_the_command_line() {
     for (private, public) in
         [("--key-file key.pem", "--token-key-file key.pub.pem"), ("--secret-file secret", "--token-secret-file secret")]
     {
-        let made = create(directory.path(), &format!("{private} {rights}"));
-        let judged = token(directory.path(), &format!("verify {made} {public} --token-issuer i --token-audience a"));
-        assert!(judged.status.success(), "{judged:?}");
-        let text = String::from_utf8(judged.stdout).expect("UTF-8");
+        let created = create(directory.path(), &format!("{private} {rights}"));
+        let verified =
+            token(directory.path(), &format!("verify {created} {public} --token-issuer i --token-audience a"));
+        assert!(verified.status.success(), "{verified:?}");
+        let text = String::from_utf8(verified.stdout).expect("UTF-8");
         for line in
             ["subject    ada", "id         t1", "publish    chat:ada", "subscribe  news:* chat:**", "admin      yes"]
         {
             assert!(text.contains(line), "{line} in\n{text}");
         }
-        let judged = token(directory.path(), &format!("verify {made} {public} --token-issuer other"));
-        assert_eq!(judged.status.code(), Some(1));
-        let text = String::from_utf8(judged.stderr).expect("UTF-8");
-        assert!(text.contains("`iss`") && !text.contains(&made), "{text}");
+        let verified = token(directory.path(), &format!("verify {created} {public} --token-issuer other"));
+        assert_eq!(verified.status.code(), Some(1));
+        let text = String::from_utf8(verified.stderr).expect("UTF-8");
+        assert!(text.contains("`iss`") && !text.contains(&created), "{text}");
     }
     let long = token(directory.path(), "create --secret-file secret --expires-in 30d");
     let warning = String::from_utf8(long.stderr).expect("UTF-8");
     assert!(long.status.success() && warning.contains("unless their --token-life-max is longer"), "{warning}");
     fs::write(directory.path().join("other"), [b'x'; 32]).expect("written");
-    let made = create(directory.path(), "--secret-file secret");
-    let judged = token(directory.path(), &format!("verify {made} --token-secret-file other"));
-    let text = String::from_utf8(judged.stderr).expect("UTF-8");
+    let created = create(directory.path(), "--secret-file secret");
+    let verified = token(directory.path(), &format!("verify {created} --token-secret-file other"));
+    let text = String::from_utf8(verified.stderr).expect("UTF-8");
     assert!(text.contains("with another key or secret") && text.contains("the same bytes"), "{text}");
     let mismatched = token(directory.path(), "create --key-file key.pub.pem");
     assert_eq!(mismatched.status.code(), Some(1), "{mismatched:?}");

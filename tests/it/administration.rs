@@ -96,7 +96,7 @@ async fn a_removed_node_stops_and_is_refused_until_it_joins_as_a_new_one() {
         assert!(cluster.nodes[gone].start().await.node > 3);
     }
     cluster.all_see("three voters", |view| view.voters() == 3 && view.nodes.len() == 3).await;
-    cluster.all_keep("orders", &messages).await;
+    cluster.all_store("orders", &messages).await;
 }
 
 #[tokio::test]
@@ -112,7 +112,7 @@ async fn a_leader_that_is_removed_transfers_leadership_first() {
     messages.extend(client.publish_all(cluster.url(by), "orders", 10..20).await);
     for node in [by, (leader + 2) % 3] {
         client.sees(cluster.url(node), "two voters", |view| view.voters() == 2 && view.nodes.len() == 2).await;
-        client.keeps(cluster.url(node), "orders", &messages).await;
+        client.stores(cluster.url(node), "orders", &messages).await;
     }
 }
 
@@ -139,7 +139,7 @@ async fn changes_that_would_cost_the_majority_are_refused_and_dead_nodes_are_rep
         messages.push(client.publish(cluster.url(node), "orders", json!(node)).await);
     }
     for node in [leader, alive, new] {
-        client.keeps(cluster.url(node), "orders", &messages).await;
+        client.stores(cluster.url(node), "orders", &messages).await;
     }
     assert_eq!(cluster.nodes[dead].fails_to_start().await.0, REMOVED);
 }
@@ -154,7 +154,7 @@ async fn a_learner_replicates_without_a_vote_until_it_is_promoted() {
     let learner = cluster.add(&line.split(' ').collect::<Vec<_>>()).await;
     let learner_id = id(&cluster, learner);
     let messages = client.publish_all(cluster.url(learner), "orders", 0..100).await;
-    cluster.all_keep("orders", &messages).await;
+    cluster.all_store("orders", &messages).await;
     // A node that isn't a learner would have a vote by now.
     let is_learner = |view: &View| view.nodes.len() == 2 && view.voters() == 1;
     cluster.all_see("a learner", is_learner).await;
@@ -206,7 +206,7 @@ async fn a_copy_of_a_node_does_not_start_while_the_original_runs() {
     assert!(code == Some(1) && text.contains(&format!("another process runs as this node, at {}", now.peer)), "{text}");
     messages.push(client.publish(cluster.url(twin), "orders", json!("in its place")).await);
     for node in others.into_iter().chain([twin]) {
-        client.keeps(cluster.url(node), "orders", &messages).await;
+        client.stores(cluster.url(node), "orders", &messages).await;
     }
 }
 
@@ -216,10 +216,10 @@ async fn a_cluster_grows_to_five_nodes_and_shrinks_to_one_under_load() {
     cluster.add(&["--bootstrap"]).await;
     let client = cluster.client.clone();
     client.ensure_topic_keeping(cluster.url(0), "orders", 1_000_000).await;
-    let (founder, stays) = (cluster.url(0).to_owned(), ReservedAddress::new());
-    let both = [founder.clone(), format!("http://{}", stays.address)];
+    let (first_node, stays) = (cluster.url(0).to_owned(), ReservedAddress::new());
+    let both = [first_node.clone(), format!("http://{}", stays.address)];
     let both = both.each_ref().map(String::as_str);
-    let of_founder = Subscriber::start(&client, Subscription::new(both, "/topics/orders/sse?after=earliest"));
+    let first_subscriber = Subscriber::start(&client, Subscription::new(both, "/topics/orders/sse?after=earliest"));
     let mut publishers: Vec<_> = (0..3).map(|_| Publisher::start(&client, cluster.urls(), "orders")).collect();
 
     let peer = cluster.nodes[0].started().peer.clone();
@@ -234,9 +234,9 @@ async fn a_cluster_grows_to_five_nodes_and_shrinks_to_one_under_load() {
             publisher.publishes(20).await;
         }
     }
-    let of_last = Subscription::new([cluster.url(4), both[1]], "/sse?match=**&after=earliest");
-    let of_last = Subscriber::start(&client, of_last);
-    of_last.event("repl.ready").await;
+    let last_subscriber = Subscription::new([cluster.url(4), both[1]], "/sse?match=**&after=earliest");
+    let last_subscriber = Subscriber::start(&client, last_subscriber);
+    last_subscriber.event("repl.ready").await;
     for gone in [4, 3, 2, 0] {
         cluster.nodes[1].admin(&["remove", &id(&cluster, gone)]).await;
         assert_eq!(cluster.nodes[gone].exits().await.0, REMOVED);
@@ -251,8 +251,8 @@ async fn a_cluster_grows_to_five_nodes_and_shrinks_to_one_under_load() {
         acknowledged.extend(publisher.stop().await);
     }
     acknowledged.sort_by_key(|message| message.seq);
-    client.keeps(cluster.url(1), "orders", &acknowledged).await;
-    for subscriber in [of_founder, of_last] {
+    client.stores(cluster.url(1), "orders", &acknowledged).await;
+    for subscriber in [first_subscriber, last_subscriber] {
         subscriber.has_seen(&acknowledged).await;
         let opened = subscriber.seen().iter().filter(|seen| **seen == Seen::Opened).count();
         assert_eq!(opened, 2, "one reconnect, when its node had to go");

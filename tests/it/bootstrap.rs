@@ -56,7 +56,7 @@ impl Peers {
         let client = self.cluster.client.clone();
         client.ensure_topic(self.cluster.url(0), "orders").await;
         let message = client.publish(self.cluster.url(0), "orders", json!("first")).await;
-        self.cluster.all_keep("orders", &[message]).await;
+        self.cluster.all_store("orders", &[message]).await;
     }
 }
 

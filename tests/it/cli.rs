@@ -137,7 +137,7 @@ fn invalid_arguments_are_explained_and_exit_with_2() {
     let secret = tempfile::NamedTempFile::new().expect("a temporary file");
     let secret = secret.path().to_str().expect("a path of ASCII");
     let long = format!("/run/{}.sock", "x".repeat(100));
-    let misuses: [&[&str]; 22] = [
+    let usage_errors: [&[&str]; 22] = [
         &["--lisen", "127.0.0.1:1"],
         &["serve"],
         &["server", "--listen", "127.0.0.1:1"],
@@ -162,7 +162,7 @@ fn invalid_arguments_are_explained_and_exit_with_2() {
         &["token", "create", "--secret-file", secret, "--data-dir", "here"],
     ];
     let mut texts = String::new();
-    for arguments in misuses {
+    for arguments in usage_errors {
         let output = repl(arguments).output().expect("it runs");
         assert_eq!(output.status.code(), Some(2), "{arguments:?}");
         texts += &format!("$ repl {}\n{}\n", arguments.join(" "), printed(output));
@@ -297,7 +297,7 @@ async fn keys_add_and_kill_nodes_of_a_development_cluster() {
     messages.push(client.publish(&url(3), "orders", json!(2)).await);
     press("1");
     cluster.read_until(&format!("node 1 is ready at {}", url(1)));
-    client.keeps(&url(1), "orders", &messages).await;
+    client.stores(&url(1), "orders", &messages).await;
     press("7");
     cluster.read_until("there is no node 7");
     press("q");

@@ -88,7 +88,7 @@ async fn damage_all(cluster: &mut Cluster, node: usize, messages: &mut Vec<Messa
         for value in 0..5 {
             messages.push(client.publish(cluster.url(by), "orders", json!([value, "x".repeat(1_000)])).await);
         }
-        client.keeps(cluster.url(node), "orders", messages).await;
+        client.stores(cluster.url(node), "orders", messages).await;
         cluster.nodes[node].kill();
         copy_dir(&data_dir, &whole);
         let Some(file) = kinds(&data_dir).remove(&kind) else {
@@ -111,7 +111,7 @@ async fn damage_all(cluster: &mut Cluster, node: usize, messages: &mut Vec<Messa
         };
         let _ = fs::remove_dir_all(&whole);
         outcomes.insert(format!("{damage:?} of {kind}"), outcome);
-        client.keeps(cluster.url(node), "orders", messages).await;
+        client.stores(cluster.url(node), "orders", messages).await;
     }
     outcomes
 }
@@ -128,7 +128,7 @@ async fn one_of_three_nodes_with_any_file_damaged_heals_or_refuses_to_start_and_
     let node = cluster.follower().await;
     let outcomes = damage_all(&mut cluster, node, &mut messages).await;
     assert!(outcomes.len() >= 30 && outcomes.values().any(|outcome| *outcome == "refuses"), "{outcomes:#?}");
-    cluster.all_keep("orders", &messages).await;
+    cluster.all_store("orders", &messages).await;
     cluster.nodes[0].admin(&["verify"]).await;
 }
 

@@ -33,7 +33,7 @@ async fn replicas_are_identical_during_writes_and_after_restarts_and_replacement
     }
     publishing.await.expect("all was published");
     let deletion = client.request(Method::DELETE, &format!("{}/topics/gone", cluster.url(0)));
-    let deleted = client.send_until_settled(deletion).await;
+    let deleted = client.send_with_retries(deletion).await;
     assert!(matches!(deleted.status, 204 | 404), "{deleted:?}");
     // Node 1 recovers from its checkpoint and log, node 2 from a snapshot, and node 0 stays.
     cluster.nodes[1].kill();

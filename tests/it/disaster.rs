@@ -92,7 +92,7 @@ async fn a_backup_taken_under_load_restores_as_a_new_cluster() {
     let kept = client.messages(cluster.url(number), "orders").await.expect("the topic is there");
     let joined = cluster.add(&["--join", &peer]).await;
     client.sees(cluster.url(joined), "two voters", |view| view.voters() == 2 && view.nodes.len() == 2).await;
-    client.keeps(cluster.url(joined), "orders", &kept).await;
+    client.stores(cluster.url(joined), "orders", &kept).await;
     cluster.nodes[joined].admin(&["verify"]).await;
 }
 
@@ -161,7 +161,7 @@ async fn the_survivor_of_a_lost_majority_recovers_alone_and_grows_again() {
     let client = cluster.client.clone();
     client.ensure_topic(cluster.url(0), "orders").await;
     let messages = client.publish_all(cluster.url(0), "orders", 0..200).await;
-    cluster.all_keep("orders", &messages).await;
+    cluster.all_store("orders", &messages).await;
     let survivor = cluster.follower().await;
     let data_dir = cluster.nodes[survivor].data_dir();
     let recover = || repl(&["recover", "--force-new-cluster"], &data_dir);
@@ -203,7 +203,7 @@ async fn the_survivor_of_a_lost_majority_recovers_alone_and_grows_again() {
     cluster.nodes[other].start().await;
     client.sees(&url, "two voters", |view| view.voters() == 2).await;
     let kept = client.messages(&url, "orders").await.expect("the topic is there");
-    client.keeps(cluster.url(other), "orders", &kept).await;
+    client.stores(cluster.url(other), "orders", &kept).await;
     cluster.nodes[other].admin(&["verify"]).await;
 }
 

@@ -124,7 +124,7 @@ async fn a_rolling_restart_under_load_loses_nothing() {
         acknowledged.extend(publisher.stop().await);
     }
     acknowledged.sort_by_key(|message| message.seq);
-    cluster.all_keep("orders", &acknowledged).await;
+    cluster.all_store("orders", &acknowledged).await;
     for subscriber in &subscribers {
         subscriber.has_seen(&acknowledged).await;
         assert!(subscriber.seen().iter().all(closed_between_events));

@@ -58,6 +58,6 @@ async fn writes_continue_when_the_fsync_of_the_leader_fails() {
     cluster.nodes[0].start().await;
     let kept = client.messages(cluster.url(1), "orders").await.expect("a page");
     assert!(messages.iter().all(|message| kept.contains(message)));
-    cluster.all_keep("orders", &kept).await;
+    cluster.all_store("orders", &kept).await;
     cluster.nodes[0].admin(&["verify"]).await;
 }

@@ -29,7 +29,7 @@ enum Fault {
     /// Cut off from the others in both directions. Packets are lost without a reset.
     Isolate,
     /// It can send, but receives nothing.
-    Deafen,
+    DropInbound,
     /// It and one follower can't reach each other. The other follower reaches both.
     Bridge,
 }
@@ -66,7 +66,9 @@ impl Trial {
             Fault::Pause => self.cluster.nodes[leader].signal(Signal::STOP),
             Fault::Stop => self.cluster.nodes[leader].signal(Signal::TERM),
             Fault::Isolate => self.cluster.network().isolate(leader),
-            Fault::Deafen => [one, other].iter().for_each(|node| self.cluster.network().cut_one_way(*node, leader)),
+            Fault::DropInbound => {
+                [one, other].iter().for_each(|node| self.cluster.network().cut_one_way(*node, leader))
+            }
             Fault::Bridge => self.cluster.network().cut(leader, one),
         }
         let urls = [one, other].map(|node| self.cluster.url(node).to_owned());
@@ -97,7 +99,7 @@ impl Trial {
                 client.readiness(&url, 503).await;
                 self.cluster.network().heal();
             }
-            Fault::Deafen | Fault::Bridge => {
+            Fault::DropInbound | Fault::Bridge => {
                 // Whichever node leads now keeps doing so, and writes continue.
                 for _ in 0..5 {
                     let url = self.cluster.url((one + 1) % 3);
@@ -119,7 +121,7 @@ impl Trial {
             });
             kept = all.await;
         }
-        self.cluster.all_keep("orders", &kept).await;
+        self.cluster.all_store("orders", &kept).await;
         self.cluster.all_see("three voters", |view: &View| view.voters() == 3 && view.leader.is_some()).await;
     }
 
@@ -167,7 +169,7 @@ async fn writes_continue_without_an_isolated_leader_which_acknowledges_nothing()
 #[tokio::test]
 async fn writes_continue_without_a_leader_that_receives_nothing() {
     let Some(cluster) = Cluster::in_namespaces(3).await else { return };
-    Trial::run(cluster, Fault::Deafen).await;
+    Trial::run(cluster, Fault::DropInbound).await;
 }
 
 #[tokio::test]

@@ -49,17 +49,17 @@ async fn writes_continue_while_one_disk_is_full_and_its_node_recovers_by_itself(
         disk.free();
         client.readiness(cluster.url(0), 200).await;
         messages.push(client.publish(cluster.url(0), "orders", json!("there is room")).await);
-        cluster.all_keep("orders", &messages).await;
+        cluster.all_store("orders", &messages).await;
         cluster.nodes[0].admin(&["verify"]).await;
     }
     // A message fits into the preallocated end of the log, and the checkpoint at shutdown into its reserved space.
     disk.fill();
     messages.push(client.publish(cluster.url(2), "orders", json!("last")).await);
-    cluster.all_keep("orders", &messages).await;
+    cluster.all_store("orders", &messages).await;
     assert_eq!(cluster.nodes[0].stop().await, Some(0));
     disk.free();
     cluster.nodes[0].start().await;
-    cluster.all_keep("orders", &messages).await;
+    cluster.all_store("orders", &messages).await;
 }
 
 #[tokio::test]
@@ -72,7 +72,7 @@ async fn a_checkpoint_waits_for_disk_space_while_the_log_still_has_some() {
     client.ensure_topic(cluster.url(1), "orders").await;
     let to = cluster.nodes[0].started().node;
     cluster.nodes[2].admin(&["transfer-leader", &to.to_string()]).await;
-    disk.fill_but(6 << 20);
+    disk.fill_leaving(6 << 20);
     let mut messages = Vec::new();
     for number in 0..100 {
         messages.push(client.publish(cluster.url(2), "orders", json!(vec![number; 10_000])).await);
@@ -81,12 +81,12 @@ async fn a_checkpoint_waits_for_disk_space_while_the_log_still_has_some() {
     client.sees(cluster.url(2), "another node leads", |view: &View| view.leader.is_some_and(|id| id != to)).await;
     reports_full_disk(&client, cluster.url(0)).await;
     messages.push(client.publish(cluster.url(2), "orders", json!("the log has room")).await);
-    cluster.all_keep("orders", &messages).await;
+    cluster.all_store("orders", &messages).await;
 
     disk.free();
     client.readiness(cluster.url(0), 200).await;
     cluster.nodes[0].kill();
     cluster.nodes[0].start().await;
-    cluster.all_keep("orders", &messages).await;
+    cluster.all_store("orders", &messages).await;
     cluster.nodes[0].admin(&["verify"]).await;
 }

@@ -141,7 +141,7 @@ async fn no_input_stops_a_node() {
         for (path, body) in bodies {
             let request = cluster.client.request(Method::POST, &format!("{url}{path}"));
             let request = request.header("content-type", "application/json").body(body.to_vec());
-            let answer = cluster.client.send_until_settled(request).await;
+            let answer = cluster.client.send_with_retries(request).await;
             assert!((400..500).contains(&answer.status) && answer.code().is_some(), "{path}: {answer:?}");
         }
         for path in paths {
@@ -160,7 +160,7 @@ async fn no_input_stops_a_node() {
         cluster.nodes[node].start().await;
     }
     let message = cluster.client.publish(cluster.url(1), "orders", json!("fine")).await;
-    cluster.all_keep("orders", &[message]).await;
+    cluster.all_store("orders", &[message]).await;
 }
 
 /// Sends garbage to a port, and asserts that the node closes the connection.

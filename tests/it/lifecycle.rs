@@ -46,7 +46,7 @@ async fn a_killed_node_restarts_with_its_data_and_its_identity() {
             let now = cluster.nodes[0].start().await;
             assert_eq!((now.node, &now.cluster, &now.url), (before.node, &before.cluster, &before.url));
         }
-        cluster.all_keep("orders", &messages).await;
+        cluster.all_store("orders", &messages).await;
         let seqs: Vec<u64> = messages.iter().map(|message| message.seq).collect();
         assert_eq!(seqs, (1..=30).collect::<Vec<_>>());
     }
@@ -72,7 +72,7 @@ async fn acknowledged_messages_survive_killing_all_nodes_at_once() {
         acknowledged.extend(publisher.stop().await);
     }
     acknowledged.sort_by_key(|message| message.seq);
-    cluster.all_keep("orders", &acknowledged).await;
+    cluster.all_store("orders", &acknowledged).await;
 }
 
 #[tokio::test]
@@ -108,7 +108,7 @@ async fn a_data_directory_of_an_unknown_version_is_refused_and_left_alone() {
         fs::write(&file, before).expect("written");
     }
     node.start().await;
-    cluster.all_keep("orders", &messages).await;
+    cluster.all_store("orders", &messages).await;
 }
 
 #[tokio::test]
@@ -242,8 +242,8 @@ async fn a_signal_stops_a_node_and_ends_its_streams_between_events() {
 #[tokio::test]
 async fn a_browser_that_connects_too_early_retries_until_it_is_served() {
     let mut cluster = Cluster::without_nodes(&[]);
-    let (listen, founder) = (ReservedAddress::new(), ReservedAddress::new());
-    let early = cluster.prepare(&["--listen", &listen.address, "--join", &founder.address]);
+    let (listen, first_node) = (ReservedAddress::new(), ReservedAddress::new());
+    let early = cluster.prepare(&["--listen", &listen.address, "--join", &first_node.address]);
     cluster.nodes[early].spawn();
     let (client, url) = (cluster.client.clone(), format!("http://{}", listen.address));
 
@@ -260,7 +260,7 @@ async fn a_browser_that_connects_too_early_retries_until_it_is_served() {
     let subscriber = Subscriber::of(&client, &url, "/sse?topic=orders");
     subscriber.opened(3).await;
 
-    cluster.add(&["--bootstrap", "--peer-listen", &founder.address]).await;
+    cluster.add(&["--bootstrap", "--peer-listen", &first_node.address]).await;
     cluster.nodes[early].serves().await;
     client.readiness(&url, 200).await;
     subscriber.event("repl.ready").await;
@@ -279,7 +279,7 @@ async fn without_a_majority_nothing_is_acknowledged_and_a_pending_write_is_not_r
     let others: Vec<usize> = (0..3).filter(|node| *node != leader).collect();
     let url = cluster.url(leader).to_owned();
     client.ensure_topic(&url, "orders").await;
-    cluster.all_keep("orders", &[]).await;
+    cluster.all_store("orders", &[]).await;
     let subscriber = Subscriber::live(&client, &url, "/topics/orders/sse").await;
 
     others.iter().for_each(|node| cluster.nodes[*node].signal(Signal::STOP));
@@ -299,7 +299,7 @@ async fn without_a_majority_nothing_is_acknowledged_and_a_pending_write_is_not_r
         Some(client.send(publish()).await).filter(|answer| matches!(answer.status, 200 | 201))
     });
     let stored: Message = serde_json::from_value(answer.await.json()).expect("a message");
-    cluster.all_keep("orders", std::slice::from_ref(&stored)).await;
+    cluster.all_store("orders", std::slice::from_ref(&stored)).await;
     subscriber.has_seen(&[stored]).await;
     assert_eq!(subscriber.streams(), 1, "the open stream stays");
 }
@@ -353,10 +353,10 @@ async fn a_paused_leader_returns_as_a_follower() {
     let messages = client.publish_all(cluster.url(other), "orders", 0..20).await;
     cluster.nodes[old].signal(Signal::CONT);
 
-    cluster.all_keep("orders", &messages).await;
+    cluster.all_store("orders", &messages).await;
     subscriber.has_seen(&messages).await;
     let message = client.publish(cluster.url(old), "orders", json!("through the old leader")).await;
-    cluster.all_keep("orders", &[messages, vec![message]].concat()).await;
+    cluster.all_store("orders", &[messages, vec![message]].concat()).await;
 }
 
 #[tokio::test]

@@ -23,8 +23,8 @@ const STATUS: u8 = 11;
 async fn idle_connections_that_exhaust_descriptors_block_neither_publishes_nor_other_nodes() {
     let mut cluster = Cluster::without_nodes(&[]);
     for number in 0..3 {
-        let founder = cluster.nodes.first().map(|founder| founder.started().peer.clone());
-        cluster.prepare(&founder.as_ref().map_or(vec!["--bootstrap"], |founder| vec!["--join", founder]));
+        let first_node = cluster.nodes.first().map(|first_node| first_node.started().peer.clone());
+        cluster.prepare(&first_node.as_ref().map_or(vec!["--bootstrap"], |first_node| vec!["--join", first_node]));
         cluster.nodes[number].limit_descriptors(DESCRIPTORS);
         cluster.nodes[number].start().await;
     }
@@ -42,7 +42,7 @@ async fn idle_connections_that_exhaust_descriptors_block_neither_publishes_nor_o
     cluster.nodes[2].kill();
     messages.extend(client.publish_all(cluster.url(0), "orders", 20..25).await);
     cluster.nodes[2].start().await;
-    client.keeps(cluster.url(2), "orders", &messages).await;
+    client.stores(cluster.url(2), "orders", &messages).await;
     for node in &cluster.nodes {
         assert!(!node.log().contains("can't accept"), "descriptors are reserved for this");
     }
@@ -51,7 +51,7 @@ async fn idle_connections_that_exhaust_descriptors_block_neither_publishes_nor_o
     let newcomer = Client::new();
     newcomer.readiness(cluster.url(0), 200).await;
     messages.push(newcomer.publish(cluster.url(0), "orders", json!("below the limit")).await);
-    cluster.all_keep("orders", &messages).await;
+    cluster.all_store("orders", &messages).await;
 }
 
 #[tokio::test]
@@ -60,7 +60,7 @@ async fn a_node_out_of_descriptors_serves_open_connections_and_later_accepts_new
     let cluster = Cluster::with(1, &["--checkpoint-interval", "1h"]).await;
     let (client, node) = (cluster.client.clone(), &cluster.nodes[0]);
     client.ensure_topic(node.url(), "orders").await;
-    node.leave_descriptors(2);
+    node.limit_free_descriptors(2);
     let idle = [IdleConnections::open(node.url(), 5), IdleConnections::open(&node.started().peer, 5)];
     node.logs("can't accept connections").await;
     node.logs("can't accept peers").await;
@@ -71,7 +71,7 @@ async fn a_node_out_of_descriptors_serves_open_connections_and_later_accepts_new
     newcomer.readiness(node.url(), 200).await;
     node.logs("accepting connections again").await;
     messages.push(newcomer.publish(node.url(), "orders", json!("again")).await);
-    newcomer.keeps(node.url(), "orders", &messages).await;
+    newcomer.stores(node.url(), "orders", &messages).await;
 }
 
 #[tokio::test]
@@ -101,7 +101,7 @@ async fn peer_connections_beyond_the_limit_are_closed() {
     client.ensure_topic(node.url(), "orders").await;
     let id = node.started().cluster.parse().expect("an id");
     let member = Endpoint { cluster: Some(id), node: Some(NodeId::new(2)), ..Endpoint::default() };
-    let target = Target { address: node.started().peer.clone(), node: None, lane: Channel::Status };
+    let target = Target::new(node.started().peer.clone(), None, Channel::Status);
     let answers = async |peer: &Peer| peer.call(STATUS, Bytes::new(), DEADLINE).await.is_ok();
     let connected = async || {
         let peer = Peer::new(member.clone(), target.clone());
@@ -112,8 +112,8 @@ async fn peer_connections_beyond_the_limit_are_closed() {
         peers.push(connected().await.expect("below the limit"));
     }
     assert!(connected().await.is_none());
-    let turned_away = r#"repl_peer_callers_turned_away_total{reason="full"}"#;
-    assert_eq!(client.metric(node.url(), turned_away).await, Some(1));
+    let rejected = r#"repl_peer_callers_turned_away_total{reason="full"}"#;
+    assert_eq!(client.metric(node.url(), rejected).await, Some(1));
     assert!(answers(&peers[0]).await, "open connections keep working");
     client.publish(node.url(), "orders", json!("still accepted")).await;
 

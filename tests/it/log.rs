@@ -12,7 +12,7 @@ use crate::cli::repl;
 use crate::cluster::{Client, until};
 
 /// Runs a node that writes its log there until lines are lost. It must serve all the time, and stop when asked to.
-async fn loses_lines_and_serves_on(log: impl Into<Stdio>, output: impl Into<Stdio>) {
+async fn loses_lines_and_keeps_serving(log: impl Into<Stdio>, output: impl Into<Stdio>) {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = |name: &str| directory.path().join(name).to_str().expect("a path of ASCII").to_owned();
     let (data, ready) = (path("data"), path("ready.json"));
@@ -38,22 +38,22 @@ async fn loses_lines_and_serves_on(log: impl Into<Stdio>, output: impl Into<Stdi
 }
 
 #[tokio::test]
-async fn a_node_serves_on_when_the_reader_of_its_output_has_ended() {
+async fn a_node_keeps_serving_when_the_reader_of_its_output_has_ended() {
     let (reader, writer) = io::pipe().expect("a pipe");
     drop(reader);
-    loses_lines_and_serves_on(writer.try_clone().expect("a descriptor"), writer).await;
+    loses_lines_and_keeps_serving(writer.try_clone().expect("a descriptor"), writer).await;
 }
 
 #[tokio::test]
-async fn a_node_serves_on_when_the_reader_of_its_output_has_stopped() {
+async fn a_node_keeps_serving_when_the_reader_of_its_output_has_stopped() {
     let (_reader, writer) = io::pipe().expect("a pipe");
-    loses_lines_and_serves_on(writer.try_clone().expect("a descriptor"), writer).await;
+    loses_lines_and_keeps_serving(writer.try_clone().expect("a descriptor"), writer).await;
 }
 
 #[tokio::test]
-async fn a_node_serves_on_when_the_disk_of_its_log_is_full() {
+async fn a_node_keeps_serving_when_the_disk_of_its_log_is_full() {
     let full = File::options().write(true).open("/dev/full").expect("Linux has it");
-    loses_lines_and_serves_on(full, Stdio::null()).await;
+    loses_lines_and_keeps_serving(full, Stdio::null()).await;
 }
 
 #[tokio::test]

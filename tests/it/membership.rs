@@ -43,7 +43,7 @@ async fn a_single_node_grows_to_three_and_the_cluster_survives_its_first_node() 
         messages.extend(client.publish_all(cluster.url(0), "orders", 20..30).await);
     }
     cluster.all_see("three voters", |view| view.voters() == 3).await;
-    cluster.all_keep("orders", &messages).await;
+    cluster.all_store("orders", &messages).await;
     subscriber.has_seen(&messages).await;
     assert_eq!(subscriber.streams(), 1);
 
@@ -51,7 +51,7 @@ async fn a_single_node_grows_to_three_and_the_cluster_survives_its_first_node() 
     let survivor = cluster.leader().await;
     messages.push(client.publish(cluster.url(survivor), "orders", json!("without it")).await);
     cluster.nodes[0].start().await;
-    cluster.all_keep("orders", &messages).await;
+    cluster.all_store("orders", &messages).await;
 }
 
 #[tokio::test]
@@ -86,7 +86,7 @@ async fn the_sixth_node_is_a_learner() {
     messages.extend(client.publish_all(&url, "orders", 10..20).await);
     messages.extend(client.publish_all(cluster.url(2), "orders", 20..30).await);
     subscriber.has_seen(&messages).await;
-    cluster.all_keep("orders", &messages).await;
+    cluster.all_store("orders", &messages).await;
 
     let id = cluster.nodes[sixth].started().node;
     cluster.nodes[sixth].kill();
@@ -116,7 +116,7 @@ async fn the_same_command_starts_a_new_node_and_an_existing_one() {
             messages.push(client.publish(cluster.url(node), "orders", json!(node)).await);
         }
     }
-    cluster.all_keep("orders", &messages).await;
+    cluster.all_store("orders", &messages).await;
     cluster.all_see("three voters", |view| view.nodes.len() == 3 && view.voters() == 3).await;
 }
 
@@ -243,7 +243,7 @@ async fn a_killed_node_catches_up_after_its_restart() {
         let alive = cluster.leader().await;
         messages.extend(client.publish_all(cluster.url(alive), "orders", 10..20).await);
         cluster.nodes[dead].start().await;
-        cluster.all_keep("orders", &messages).await;
+        cluster.all_store("orders", &messages).await;
     }
 }
 
@@ -256,7 +256,7 @@ async fn a_node_that_missed_purged_entries_catches_up_by_snapshot() {
     client.ensure_topic_keeping(&url, "busy", 10).await;
     client.ensure_topic(&url, "calm").await;
     let mut calm = client.publish_all(&url, "calm", 0..20).await;
-    cluster.all_keep("calm", &calm).await;
+    cluster.all_store("calm", &calm).await;
     let last = client.metric(cluster.url(away), "repl_raft_last_log_index").await.expect("a number");
     cluster.nodes[away].kill();
     let topics = |topic: usize| format!("while-away-{topic}");
@@ -275,10 +275,10 @@ async fn a_node_that_missed_purged_entries_catches_up_by_snapshot() {
     let subscriber = Subscriber::start(&client, before);
     cluster.nodes[away].start().await;
     cluster.nodes[away].logs("installed a snapshot").await;
-    cluster.all_keep("busy", &kept).await;
-    cluster.all_keep("calm", &calm).await;
+    cluster.all_store("busy", &kept).await;
+    cluster.all_store("calm", &calm).await;
     for topic in 0..5 {
-        cluster.all_keep(&topics(topic), &[]).await;
+        cluster.all_store(&topics(topic), &[]).await;
     }
     // A stream that resumes from before gets a gap event, and the remaining messages in order.
     subscriber.has_seen(&[calm[20..].to_vec(), kept.clone()].concat()).await;
@@ -290,8 +290,8 @@ async fn a_node_that_missed_purged_entries_catches_up_by_snapshot() {
     cluster.nodes[away].kill();
     cluster.nodes[away].start().await;
     calm.push(client.publish(cluster.url(away), "calm", json!("again")).await);
-    cluster.all_keep("busy", &kept).await;
-    cluster.all_keep("calm", &calm).await;
+    cluster.all_store("busy", &kept).await;
+    cluster.all_store("calm", &calm).await;
 }
 
 #[tokio::test]
@@ -311,7 +311,7 @@ async fn a_starting_node_serves_no_stream_before_it_has_caught_up() {
     client.ensure_topic(&leader, "calm").await;
     client.ensure_topic_keeping(&leader, "busy", 10).await;
     let mut calm = client.publish_all(&leader, "calm", 0..10).await;
-    cluster.all_keep("calm", &calm).await;
+    cluster.all_store("calm", &calm).await;
     let last = client.metric(&behind, "repl_raft_last_log_index").await.expect("a number");
     cluster.nodes[2].kill();
     calm.extend(client.publish_all(&leader, "calm", 10..20).await);
@@ -348,7 +348,7 @@ async fn a_node_that_returns_at_another_address_rejoins_from_there() {
     let (moved, other) = ((leader + 1) % 3, (leader + 2) % 3);
     client.ensure_topic(cluster.url(leader), "orders").await;
     let mut messages = client.publish_all(cluster.url(moved), "orders", 0..10).await;
-    cluster.all_keep("orders", &messages).await;
+    cluster.all_store("orders", &messages).await;
 
     let before = cluster.nodes[moved].started().clone();
     cluster.nodes[moved].kill();
@@ -367,11 +367,11 @@ async fn a_node_that_returns_at_another_address_rejoins_from_there() {
     };
     cluster.all_see("the new addresses", |view| view.voters() == 3 && addresses(view)).await;
     client.readiness(cluster.url(moved), 200).await;
-    cluster.all_keep("orders", &messages).await;
+    cluster.all_store("orders", &messages).await;
     // Without the third node, its vote is needed for every write.
     cluster.nodes[other].kill();
     messages.push(client.publish(cluster.url(moved), "orders", json!("from there")).await);
-    client.keeps(cluster.url(leader), "orders", &messages).await;
+    client.stores(cluster.url(leader), "orders", &messages).await;
     assert_eq!(cluster.leader().await, leader);
 }
 
@@ -396,7 +396,7 @@ async fn a_node_that_lost_its_disk_joins_under_a_new_id_and_the_old_one_is_remov
             })
             .await;
         messages.push(client.publish(cluster.url(lost), "orders", json!(new)).await);
-        cluster.all_keep("orders", &messages).await;
+        cluster.all_store("orders", &messages).await;
     }
 }
 
@@ -413,8 +413,8 @@ async fn a_lost_checkpoint_is_restored_from_other_nodes_or_keeps_a_single_node_f
     fs::remove_dir_all(cluster.nodes[lost].data_dir().join("state")).expect("there was a checkpoint");
     cluster.nodes[lost].start().await;
     cluster.nodes[lost].logs("restored the checkpoint from another node's snapshot").await;
-    cluster.all_keep("orders", &calm).await;
-    cluster.all_keep("busy", &busy[busy.len() - 10..]).await;
+    cluster.all_store("orders", &calm).await;
+    cluster.all_store("busy", &busy[busy.len() - 10..]).await;
 
     // Now no other node can help.
     cluster.nodes.iter_mut().for_each(|node| node.kill());
@@ -431,13 +431,13 @@ async fn a_node_restored_from_an_older_copy_catches_up() {
     client.ensure_topic(cluster.url(0), "orders").await;
     let mut messages = client.publish_all(cluster.url(0), "orders", 0..10).await;
     let restored = cluster.follower().await;
-    cluster.all_keep("orders", &messages).await;
+    cluster.all_store("orders", &messages).await;
     cluster.nodes[restored].kill();
     let (data, copy) = (cluster.nodes[restored].data_dir(), cluster.path("copy"));
     copy_dir(&data, &copy);
     cluster.nodes[restored].start().await;
     messages.extend(client.publish_all(cluster.url(restored), "orders", 10..30).await);
-    cluster.all_keep("orders", &messages).await;
+    cluster.all_store("orders", &messages).await;
 
     // It has lost entries that it acknowledged, and gets them from the leader.
     cluster.nodes[restored].kill();
@@ -445,7 +445,7 @@ async fn a_node_restored_from_an_older_copy_catches_up() {
     fs::rename(&copy, &data).expect("the copy takes its place");
     cluster.nodes[restored].start().await;
     messages.extend(client.publish_all(cluster.url(restored), "orders", 30..40).await);
-    cluster.all_keep("orders", &messages).await;
+    cluster.all_store("orders", &messages).await;
     assert!(cluster.nodes.iter_mut().all(|node| node.is_running()));
 }
 
@@ -474,7 +474,7 @@ async fn nodes_join_by_snapshot_one_by_one() {
         .await;
     }
     cluster.all_see("three voters", |view| view.voters() == 3).await;
-    cluster.all_keep("calm", &calm).await;
+    cluster.all_store("calm", &calm).await;
     let kept = client.messages(cluster.url(0), "busy").await.expect("a page");
-    cluster.all_keep("busy", &kept).await;
+    cluster.all_store("busy", &kept).await;
 }

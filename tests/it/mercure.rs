@@ -14,7 +14,7 @@ const TOPIC: &str = "https://example.com/books/1";
 /// Publishes an update whose data is also its id.
 async fn publish(cluster: &Cluster, id: &str) {
     let request = hub::publish_request(&cluster.client, cluster.url(0), &[("topic", TOPIC), ("id", id), ("data", id)]);
-    let answer = cluster.client.send_until_settled(request.header("Idempotency-Key", id)).await;
+    let answer = cluster.client.send_with_retries(request.header("Idempotency-Key", id)).await;
     assert_eq!(answer.expect(200).text, id);
 }
 

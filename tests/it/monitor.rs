@@ -154,10 +154,10 @@ async fn check_warns_of_certificates_that_expire() {
     let trusted = path(&authority.publish(&directory, "authority"));
     let files = authority.issue(&directory, "node", &["127.0.0.1"]);
     let (certificate, key) = (path(&files.certificate), path(&files.key));
-    let of_clients = ["--tls-cert", &certificate, "--tls-key", &key];
-    let of_peers = ["--peer-tls-cert", &certificate, "--peer-tls-key", &key, "--peer-tls-ca", &trusted];
-    let secure = cluster.add(&[&of_clients[..], &of_peers].concat()).await;
-    let plain = cluster.add(&of_peers).await;
+    let client_tls = ["--tls-cert", &certificate, "--tls-key", &key];
+    let peer_tls = ["--peer-tls-cert", &certificate, "--peer-tls-key", &key, "--peer-tls-ca", &trusted];
+    let secure = cluster.add(&[&client_tls[..], &peer_tls].concat()).await;
+    let plain = cluster.add(&peer_tls).await;
     let (secure, plain) = (cluster.url(secure).to_owned(), cluster.url(plain).to_owned());
 
     let words = ["--ca-file", &trusted, "--certificate-warning"];

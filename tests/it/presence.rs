@@ -70,7 +70,7 @@ async fn lists(client: &Client, node: &str, members: &BTreeSet<String>) {
     .await;
 }
 
-async fn make_room(cluster: &Cluster) {
+async fn create_room(cluster: &Cluster) {
     cluster.client.ensure_topic_with(cluster.url(0), &json!({"name": "room", "presence": true})).await;
 }
 
@@ -91,7 +91,7 @@ async fn users_stay_present_when_the_node_of_one_is_killed() {
     let mut cluster = Cluster::with(3, &["--presence-grace", "12s"]).await;
     let client = cluster.client.clone();
     let urls = cluster.urls();
-    make_room(&cluster).await;
+    create_room(&cluster).await;
     for inbox in ["inbox:ada", "inbox:bob"] {
         client.ensure_topic(&urls[0], inbox).await;
     }
@@ -160,7 +160,7 @@ async fn every_watcher_sees_a_thousand_users_of_a_killed_node_leave_once() {
     let mut cluster = Cluster::with(3, &["--presence-grace", "30s"]).await;
     let client = cluster.client.clone();
     let urls = cluster.urls();
-    make_room(&cluster).await;
+    create_room(&cluster).await;
     let victim = cluster.follower().await;
     let others = [(victim + 1) % 3, (victim + 2) % 3];
     let mut watchers = Vec::new();
@@ -195,7 +195,7 @@ async fn after_a_restart_of_all_nodes_exactly_the_users_who_reconnect_are_presen
     let mut cluster = Cluster::with(3, &["--presence-grace", "12s"]).await;
     let client = cluster.client.clone();
     let urls = cluster.urls();
-    make_room(&cluster).await;
+    create_room(&cluster).await;
     let ada = reader(&client, "ada", &[&urls[0], &urls[1]]);
     let bob = reader(&client, "bob", &[&urls[2]]);
     for url in &urls {
@@ -225,7 +225,7 @@ async fn a_node_that_was_presumed_dead_registers_its_users_again() {
     let mut cluster = Cluster::with(3, &["--presence-grace", "3s"]).await;
     let client = cluster.client.clone();
     let urls = cluster.urls();
-    make_room(&cluster).await;
+    create_room(&cluster).await;
     let paused = cluster.follower().await;
     let other = (paused + 1) % 3;
     let watcher = Subscriber::live(&client, &urls[other], "/sse?presence=room").await;
@@ -247,7 +247,7 @@ async fn a_resumed_stream_gets_the_current_members_and_continues_from_its_last_i
     let cluster = Cluster::with(3, &["--presence-grace", "100ms"]).await;
     let client = cluster.client.clone();
     let urls = cluster.urls();
-    make_room(&cluster).await;
+    create_room(&cluster).await;
     let path = "/sse?topic=room&presence=room";
     let nodes = urls.iter().map(String::as_str);
     let watcher = Subscriber::start(&client, Subscription::new(nodes, path));
@@ -361,7 +361,7 @@ async fn users_of_a_removed_node_have_the_grace_period_to_reconnect() {
     let mut cluster = Cluster::with(3, &["--presence-grace", "8s"]).await;
     let client = cluster.client.clone();
     let urls = cluster.urls();
-    make_room(&cluster).await;
+    create_room(&cluster).await;
     let leader = cluster.leader().await;
     let (removed, stays) = ((leader + 1) % 3, (leader + 2) % 3);
     let watcher = Subscriber::live(&client, &urls[stays], "/sse?presence=room").await;
@@ -381,7 +381,7 @@ async fn a_user_whose_network_is_gone_is_no_longer_present() {
     let Some(network) = Network::new(2) else { return };
     let arguments = ["--keep-alive", "1s", "--presence-grace", "1s"];
     let cluster = Cluster::build(1, &arguments, Some(network), &[]).await;
-    make_room(&cluster).await;
+    create_room(&cluster).await;
     let (client, node) = (&cluster.client, cluster.url(0));
     // A phone, in the place of a second node.
     let mut phone = Command::new("ip");

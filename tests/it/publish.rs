@@ -19,7 +19,7 @@ async fn a_publish_to_a_follower_is_readable_there_at_once_and_stored_on_all_nod
             published.push(message);
         }
     }
-    cluster.all_keep("orders", &published).await;
+    cluster.all_store("orders", &published).await;
 }
 
 #[tokio::test]
@@ -29,7 +29,7 @@ async fn a_publish_retried_with_its_idempotency_key_is_stored_once() {
     client.ensure_topic(cluster.url(0), "orders").await;
     let publish = |cluster: &Cluster, node: usize, value: Value| {
         let request = client.publish_request(cluster.url(node), "orders", &value).header("Idempotency-Key", "order-1");
-        client.send_until_settled(request)
+        client.send_with_retries(request)
     };
     let first = publish(&cluster, 0, json!("paid")).await;
     assert!(matches!(first.status, 200 | 201), "{first:?}");
@@ -44,7 +44,7 @@ async fn a_publish_retried_with_its_idempotency_key_is_stored_once() {
     assert_eq!(after.text, first.text, "through a change of leader too");
     cluster.nodes[leader].start().await;
     let stored: Message = serde_json::from_value(first.json()).expect("a message");
-    cluster.all_keep("orders", &[stored]).await;
+    cluster.all_store("orders", &[stored]).await;
 }
 
 #[tokio::test]

@@ -38,7 +38,7 @@ async fn a_node_that_lags_behind_a_cursor_catches_up_before_it_streams() {
     let follower = (leader + 1) % 3;
     let client = cluster.client.clone();
     client.ensure_topic(cluster.url(leader), "orders").await;
-    cluster.all_keep("orders", &[]).await;
+    cluster.all_store("orders", &[]).await;
     let urls = [cluster.url(leader), cluster.url(follower)];
     let subscriber = Subscriber::start(&client, Subscription::new(urls, "/topics/orders/sse"));
     subscriber.event("repl.ready").await;
@@ -76,7 +76,7 @@ async fn after_a_restart_old_messages_are_not_sent_as_new() {
         subscriber.has_seen(std::slice::from_ref(&new)).await;
     }
     let kept: Vec<Message> = old.into_iter().chain([new]).collect();
-    cluster.all_keep("orders", &kept).await;
+    cluster.all_store("orders", &kept).await;
 }
 
 #[tokio::test]
@@ -125,7 +125,7 @@ async fn messages_lost_to_retention_are_reported_before_the_next_message() {
     client.publish_all(cluster.url(0), "orders", 0..20).await;
     let kept = client.messages(cluster.url(0), "orders").await.expect("a page");
     assert_eq!(kept.len(), 5);
-    cluster.all_keep("orders", &kept).await;
+    cluster.all_store("orders", &kept).await;
 
     for node in 0..3 {
         let subscription = Subscription::new([cluster.url(node)], "/topics/orders/sse").after(&first.id);
@@ -194,13 +194,15 @@ async fn a_stream_from_the_earliest_message_reports_what_has_expired_before_it()
 
     let foreign = "00000000-1";
     for topics in ["topic=whole&topic=short&topic=gone", "match=*"] {
-        for (after, reason, shortened) in [("earliest", "retention", json!(["short"])), (foreign, "epoch", json!([]))] {
+        for (after, reason, truncated_topics) in
+            [("earliest", "retention", json!(["short"])), (foreign, "epoch", json!([]))]
+        {
             let subscriber = Subscriber::live(client, node, &format!("/sse?{topics}&after={after}")).await;
             subscriber.has_seen(&kept).await;
             let own: Vec<_> = subscriber.events().into_iter().filter(|event| event.kind.starts_with("repl.")).collect();
             let [gap, ready] = own.as_slice() else { panic!("{own:?}") };
             assert_eq!((gap.kind.as_str(), ready.kind.as_str()), ("repl.gap", "repl.ready"));
-            assert_eq!((&gap.json()["reason"], &gap.json()["topics"]), (&json!(reason), &shortened));
+            assert_eq!((&gap.json()["reason"], &gap.json()["topics"]), (&json!(reason), &truncated_topics));
             assert_eq!(gap.json()["firstAvailable"], kept[0].id.as_str());
         }
     }

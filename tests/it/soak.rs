@@ -45,14 +45,14 @@ fn goal(variable: &str, default: u64) -> (u64, bool) {
 
 /// What each node uses, in the course of a test.
 struct Samples {
-    of_nodes: Vec<Vec<Usage>>,
+    by_node: Vec<Vec<Usage>>,
     are_printed: bool,
 }
 
 impl Samples {
     fn new(cluster: &Cluster, are_printed: bool) -> Self {
-        let samples = Self { of_nodes: vec![Vec::new(); cluster.nodes.len()], are_printed };
-        samples.say("done       node  memory KiB  descriptors  disk KiB");
+        let samples = Self { by_node: vec![Vec::new(); cluster.nodes.len()], are_printed };
+        samples.print_progress("done       node  memory KiB  descriptors  disk KiB");
         samples
     }
 
@@ -60,21 +60,24 @@ impl Samples {
         for (number, node) in cluster.nodes.iter().enumerate() {
             let usage = node.usage();
             let Usage { memory_kib, descriptors, disk_kib } = usage;
-            self.say(&format!("{done:<10} {:>4} {memory_kib:>11} {descriptors:>12} {disk_kib:>9}", number + 1));
-            self.of_nodes[number].push(usage);
+            self.print_progress(&format!(
+                "{done:<10} {:>4} {memory_kib:>11} {descriptors:>12} {disk_kib:>9}",
+                number + 1
+            ));
+            self.by_node[number].push(usage);
         }
     }
 
     /// Not `eprintln`, which the test harness would keep to itself.
-    fn say(&self, text: &str) {
+    fn print_progress(&self, text: &str) {
         if self.are_printed {
             let _ = writeln!(std::io::stderr(), "{text}");
         }
     }
 
     /// Asserts that the nodes use no more in the last quarter than in the second. In the first, their caches fill.
-    fn are_flat(&self) {
-        for (number, samples) in self.of_nodes.iter().enumerate() {
+    fn assert_no_growth(&self) {
+        for (number, samples) in self.by_node.iter().enumerate() {
             let node = number + 1;
             let grows = |of: fn(&Usage) -> u64, slack: u64| {
                 let [early, late] = [1, 3].map(|quarter| {
@@ -97,7 +100,12 @@ impl Samples {
 struct Reader(JoinHandle<()>);
 
 impl Reader {
-    fn start(client: &Client, nodes: Vec<String>, path: String, mut see: impl FnMut(&Event) + Send + 'static) -> Self {
+    fn start(
+        client: &Client,
+        nodes: Vec<String>,
+        path: String,
+        mut on_event: impl FnMut(&Event) + Send + 'static,
+    ) -> Self {
         let client = client.clone();
         Self(tokio::spawn(async move {
             let (mut last_id, mut attempts) = (String::new(), interval(POLL_INTERVAL));
@@ -108,7 +116,7 @@ impl Reader {
                 let mut parser = Parser::default();
                 while let Ok(Some(bytes)) = response.chunk().await {
                     for event in parser.feed(&bytes) {
-                        see(&event);
+                        on_event(&event);
                         last_id = event.id;
                     }
                 }
@@ -155,7 +163,7 @@ async fn publish(client: &Client, node: &str, batch: u64) {
     let lines: Vec<String> = (0..BATCH).map(|number| line(number).to_string()).collect();
     let request = client.request(Method::POST, &format!("{node}/topics/soak:{topic}"));
     let request = request.header("Content-Type", "application/x-ndjson").body(lines.join("\n"));
-    let answer = client.send_until_settled(request).await;
+    let answer = client.send_with_retries(request).await;
     assert!(matches!(answer.status, 200 | 201), "{answer:?}");
 }
 
@@ -175,8 +183,8 @@ async fn resources_stay_bounded_under_sustained_load() {
         nodes.rotate_left(number % 3);
         let count = Arc::new(AtomicU64::new(0));
         let path = format!("/topics/{topic}/sse?after=earliest");
-        let see = count_messages(topic.clone(), Arc::clone(&count));
-        readers.push((Reader::start(&client, nodes, path, see), count));
+        let on_event = count_messages(topic.clone(), Arc::clone(&count));
+        readers.push((Reader::start(&client, nodes, path, on_event), count));
     }
 
     let mut samples = Samples::new(&cluster, is_printed);
@@ -196,7 +204,7 @@ async fn resources_stay_bounded_under_sustained_load() {
         assert_eq!(kept.last().map(|message| message.seq), Some(published), "no message is lost or duplicated");
     }
     cluster.nodes[0].admin(&["verify"]).await;
-    samples.are_flat();
+    samples.assert_no_growth();
 }
 
 #[tokio::test]
@@ -213,7 +221,7 @@ async fn resources_stay_bounded_while_topics_come_and_go() {
     for node in cluster.urls() {
         let (published, expired) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
         let counts = (Arc::clone(&published), Arc::clone(&expired));
-        let see = move |event: &Event| match event.kind.as_str() {
+        let on_event = move |event: &Event| match event.kind.as_str() {
             "message" => _ = counts.0.fetch_add(1, Ordering::Relaxed),
             "repl.topic" => _ = counts.1.fetch_add(1, Ordering::Relaxed),
             // It was slow, and many topics have expired meanwhile.
@@ -221,7 +229,7 @@ async fn resources_stay_bounded_while_topics_come_and_go() {
             _ => {}
         };
         let path = "/sse?match=orders:*&after=earliest&format=value".to_owned();
-        readers.push((Reader::start(&client, vec![node], path, see), published, expired));
+        readers.push((Reader::start(&client, vec![node], path, on_event), published, expired));
     }
 
     let mut samples = Samples::new(&cluster, is_printed);
@@ -251,5 +259,5 @@ async fn resources_stay_bounded_while_topics_come_and_go() {
         .await;
     }
     cluster.nodes[0].admin(&["verify"]).await;
-    samples.are_flat();
+    samples.assert_no_growth();
 }

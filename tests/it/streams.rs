@@ -127,7 +127,7 @@ async fn a_node_without_subscribers_of_a_topic_does_no_fan_out_for_it() {
     for reader in &readers {
         reader.has_seen(&messages).await;
     }
-    cluster.all_keep("busy", &messages).await;
+    cluster.all_store("busy", &messages).await;
     let metric = async |node: usize, name: &str| client.metric(&urls[node], name).await.expect("a number");
     assert_eq!(metric(0, "repl_fanout_frames_total").await, MESSAGES, "encoded once for all subscribers");
     for node in [1, 2] {

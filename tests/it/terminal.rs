@@ -58,8 +58,8 @@ impl Terminal {
     pub(crate) async fn shows(&self, parts: &[&str]) -> String {
         until(&format!("{parts:?} on the screen"), async || {
             let seen = self.seen();
-            let picture = seen.rsplit("\x1b[H").find(|picture| picture.ends_with("\x1b[J"))?;
-            parts.iter().all(|part| picture.contains(part)).then(|| picture.to_owned())
+            let screen = seen.rsplit("\x1b[H").find(|screen| screen.ends_with("\x1b[J"))?;
+            parts.iter().all(|part| screen.contains(part)).then(|| screen.to_owned())
         })
         .await
     }

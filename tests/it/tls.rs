@@ -134,8 +134,8 @@ fn with<'a>(words: &[&'a str], files: &'a PeerFiles) -> Vec<&'a str> {
 async fn nodes_with_certificates_form_a_cluster_and_others_are_refused() {
     let mut cluster = Cluster::without_nodes(&[]);
     let (authority, directory) = (Authority::new(), cluster.path(""));
-    let founder = peer_files(&authority, &directory, "founder", "127.0.0.1");
-    cluster.add(&with(&["--bootstrap"], &founder)).await;
+    let first_node = peer_files(&authority, &directory, "founder", "127.0.0.1");
+    cluster.add(&with(&["--bootstrap"], &first_node)).await;
     let peer = cluster.nodes[0].started().peer.clone();
 
     let untrusted = peer_files(&Authority::new(), &directory, "untrusted", "127.0.0.1");
@@ -143,11 +143,11 @@ async fn nodes_with_certificates_form_a_cluster_and_others_are_refused() {
         (vec!["--join", &peer], "the other side speaks TLS, and this node does not", "received corrupt message"),
         (with(&["--join", &peer], &untrusted), "invalid peer certificate", "received fatal alert"),
     ];
-    for (arguments, of_caller, of_called) in cases {
+    for (arguments, caller_error, callee_error) in cases {
         let node = cluster.prepare(&arguments);
         cluster.nodes[node].spawn();
-        cluster.nodes[node].logs(of_caller).await;
-        cluster.nodes[0].logs(of_called).await;
+        cluster.nodes[node].logs(caller_error).await;
+        cluster.nodes[0].logs(callee_error).await;
         assert_eq!(cluster.nodes[node].stop().await, Some(1));
         let right = peer_files(&authority, &directory, &format!("node-{node}"), "127.0.0.1");
         cluster.nodes[node].set_arguments(&with(&["--join", &peer], &right));
@@ -163,7 +163,7 @@ async fn nodes_with_certificates_form_a_cluster_and_others_are_refused() {
     let other = cluster.leader().await;
     messages.extend(client.publish_all(cluster.url(other), "orders", 10..20).await);
     cluster.nodes[leader].start().await;
-    cluster.all_keep("orders", &messages).await;
+    cluster.all_store("orders", &messages).await;
 }
 
 #[tokio::test]
@@ -188,8 +188,8 @@ async fn a_node_of_another_cluster_of_the_same_authority_is_refused() {
         ..Endpoint::default()
     };
     let actual = Some(ours.parse().expect("a UUID"));
-    for lane in [Channel::Append, Channel::Control, Channel::Snapshot, Channel::Forward] {
-        let target = Target { address: peer.clone(), node: None, lane };
+    for channel in [Channel::Append, Channel::Control, Channel::Snapshot, Channel::Forward] {
+        let target = Target::new(peer.clone(), None, channel);
         let refused = Peer::new(endpoint.clone(), target).call(1, Bytes::new(), DEADLINE).await;
         assert!(
             matches!(refused, Err(CallError::Refused(Refusal::ForeignCluster { actual: found })) if found == actual),
@@ -203,8 +203,8 @@ async fn a_node_of_another_cluster_of_the_same_authority_is_refused() {
 async fn a_certificate_for_another_address_does_not_authenticate_a_node() {
     let mut cluster = Cluster::without_nodes(&[]);
     let (authority, directory) = (Authority::new(), cluster.path(""));
-    let founder = peer_files(&authority, &directory, "founder", "127.0.0.1");
-    cluster.add(&with(&["--bootstrap"], &founder)).await;
+    let first_node = peer_files(&authority, &directory, "founder", "127.0.0.1");
+    cluster.add(&with(&["--bootstrap"], &first_node)).await;
     let node = cluster.nodes[0].started().clone();
 
     // The program refuses to start with such a certificate.
@@ -220,12 +220,12 @@ async fn a_certificate_for_another_address_does_not_authenticate_a_node() {
         tls: Some(Mutual::new(elsewhere.files, "127.0.0.2".to_owned()).expect("files of use")),
         ..Endpoint::default()
     };
-    let ask = async |endpoint: Endpoint, lane: Channel, kind: u8, request: &[u8]| {
-        let target = Target { address: node.peer.clone(), node: None, lane };
+    let ask = async |endpoint: Endpoint, channel: Channel, kind: u8, request: &[u8]| {
+        let target = Target::new(node.peer.clone(), None, channel);
         Peer::new(endpoint, target).call(kind, Bytes::copy_from_slice(request), DEADLINE).await
     };
-    for lane in [Channel::Append, Channel::Control, Channel::Snapshot, Channel::Forward] {
-        let refused = ask(endpoint.clone(), lane, 1, b"").await;
+    for channel in [Channel::Append, Channel::Control, Channel::Snapshot, Channel::Forward] {
+        let refused = ask(endpoint.clone(), channel, 1, b"").await;
         assert!(matches!(refused, Err(CallError::Refused(Refusal::Certificate))), "{refused:?}");
     }
 }

@@ -21,15 +21,15 @@ async fn top_switches_to_another_node_when_its_own_dies() {
     terminal.shows(&[&url, "3 of 3 voters are up", "leader", " busy", " calm", "2 topics, by rate"]).await;
     assert!(!terminal.echoes());
     terminal.press("\x1b[B");
-    let picture = terminal.shows(&[" calm", "by rate"]).await;
-    assert!(picture.lines().count() == 20, "{picture}");
+    let screen = terminal.shows(&[" calm", "by rate"]).await;
+    assert!(screen.lines().count() == 20, "{screen}");
     until("the list is scrolled", async || (!terminal.shows(&[" calm"]).await.contains(" busy")).then_some(())).await;
     terminal.press("\x1b[A\x1b[D");
     terminal.shows(&[" busy", " calm", "2 topics, by name"]).await;
 
     cluster.nodes[gone].kill();
-    let picture = terminal.shows(&["down", "2 of 3 voters are up"]).await;
-    assert!(!picture.contains(&format!("repl top\x1b[0m  {url}")), "{picture}");
+    let screen = terminal.shows(&["down", "2 of 3 voters are up"]).await;
+    assert!(!screen.contains(&format!("repl top\x1b[0m  {url}")), "{screen}");
     assert!(terminal.seen().contains("connection lost: ") && terminal.seen().contains("now connected to http://"));
     drop(publisher);
 

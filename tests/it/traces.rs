@@ -102,12 +102,12 @@ impl Collector {
 fn spans(body: &[u8]) -> Vec<Span> {
     let mut request: Value = serde_json::from_slice(body).expect("JSON");
     let mut all = Vec::new();
-    for of_resource in request["resourceSpans"].as_array_mut().expect("resources") {
-        let attributes = of_resource["resource"]["attributes"].as_array().expect("attributes").clone();
+    for resource_spans in request["resourceSpans"].as_array_mut().expect("resources") {
+        let attributes = resource_spans["resource"]["attributes"].as_array().expect("attributes").clone();
         assert_eq!(attribute(&attributes, "service.name"), json!({"stringValue": "repl"}));
         let node = attribute(&attributes, "service.instance.id")["stringValue"].as_str().expect("an id").to_owned();
-        for of_scope in of_resource["scopeSpans"].as_array_mut().expect("scopes") {
-            let spans: Vec<Span> = serde_json::from_value(of_scope["spans"].take()).expect("spans");
+        for scope_spans in resource_spans["scopeSpans"].as_array_mut().expect("scopes") {
+            let spans: Vec<Span> = serde_json::from_value(scope_spans["spans"].take()).expect("spans");
             all.extend(spans.into_iter().map(|span| Span { node: node.clone(), ..span }));
         }
     }

@@ -10,7 +10,13 @@ import {request} from './request.js'
 import {check} from './schema.js'
 import type {ConnectionState} from './state.js'
 import {createStreams} from './streams.js'
-import {subscribe, type MessageStream, type SubscribeOptions, type Subscription, type Wanted} from './subscription.js'
+import {
+  subscribe,
+  type MessageStream,
+  type SubscribeOptions,
+  type Subscription,
+  type TopicSelection,
+} from './subscription.js'
 import {
   schemaOf,
   type InputOf,
@@ -51,13 +57,13 @@ export interface Client<Map extends TopicMap = TopicMap> {
    */
   now(): number
   /** Calls `handler` with each message. */
-  subscribe<const W extends Wanted<TopicOf<Map>, PatternOf<Map>>>(
+  subscribe<const W extends TopicSelection<TopicOf<Map>, PatternOf<Map>>>(
     wanted: W,
     handler: (message: MessageOf<Map, NamedIn<W>>) => void,
     options?: SubscribeOptions,
   ): Subscription
   /** Returns messages to read with `for await`. A slow reader slows down the whole stream; no message is lost. */
-  subscribe<const W extends Wanted<TopicOf<Map>, PatternOf<Map>>>(
+  subscribe<const W extends TopicSelection<TopicOf<Map>, PatternOf<Map>>>(
     wanted: W,
     options?: SubscribeOptions,
   ): MessageStream<MessageOf<Map, NamedIn<W>>>
@@ -110,13 +116,13 @@ export function assemble({topics, onGap}: ClientOptions, context: Context, feed:
     onState: context.states.listen,
     now: () => context.clock.date() + context.states.aheadMs,
     subscribe: (
-      wanted: Wanted,
+      wanted: TopicSelection,
       handler?: ((message: never) => void) | SubscribeOptions,
       options?: SubscribeOptions,
     ) => {
-      const isCalledBack = typeof handler === 'function'
-      const take = isCalledBack ? (handler as (message: Message) => void) : undefined
-      return subscribe(common, wanted, take, (isCalledBack ? options : handler) ?? {}) as never
+      const hasHandler = typeof handler === 'function'
+      const take = hasHandler ? (handler as (message: Message) => void) : undefined
+      return subscribe(common, wanted, take, (hasHandler ? options : handler) ?? {}) as never
     },
     presence: (topic, options) => watchTopic(common, topic, options as PresenceOptions) as never,
     status: (users, handler, options) => watchUsers(common, [users].flat(), handler, options),

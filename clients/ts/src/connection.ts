@@ -13,7 +13,7 @@ const DATE_ERROR_MS = 500
 export interface ConnectionSink {
   event(event: StreamEvent): void
   /** Called after the events of each chunk. Returns a promise if the reader has to pause until it settles. */
-  heard(): Promise<unknown> | undefined
+  afterChunk(): Promise<unknown> | undefined
 }
 
 /** One HTTP stream from one node, until it breaks. */
@@ -39,14 +39,14 @@ export function connect(
   const abort = new AbortController()
   const close = (): void => abort.abort()
   let [heardAt, retryMs] = [clock.now(), 0]
-  let [isHeard, isPaused, isSilent] = [false, false, false]
+  let [hasReceived, isPaused, isSilent] = [false, false, false]
   let cancelWatch: () => void
 
   const silenceMs = (): number => (isPaused ? 0 : clock.now() - heardAt)
 
   /** Closes the stream after too long a silence. */
   const watch = (): void => {
-    const leftMs = (isHeard ? KEEP_ALIVES_MISSED_MAX * keepAliveMs : answerMs) - silenceMs()
+    const leftMs = (hasReceived ? KEEP_ALIVES_MISSED_MAX * keepAliveMs : answerMs) - silenceMs()
     isSilent = leftMs <= 0
     if (isSilent) close()
     else cancelWatch = clock.after(leftMs, watch)
@@ -86,15 +86,15 @@ export function connect(
       // A custom `fetch` may ignore the signal.
       if (done || abort.signal.aborted) return
       heardAt = clock.now()
-      if (!isHeard) {
-        isHeard = true
+      if (!hasReceived) {
+        hasReceived = true
         cancelWatch()
         watch()
       }
       feed(value)
       // Back-pressure: while this waits, buffers fill up and the broker stops sending.
       isPaused = true
-      await sink.heard()
+      await sink.afterChunk()
       isPaused = false
       heardAt = clock.now()
     }
@@ -102,7 +102,7 @@ export function connect(
 
   /** Finds out why the stream is silent. */
   const silence = async (): Promise<UnavailableError> => {
-    if (isHeard) return new UnavailableError('stalled', 'the stream fell silent')
+    if (hasReceived) return new UnavailableError('stalled', 'the stream fell silent')
     const answers = await ask(context, url, token, {path: '/livez'}).then(
       () => true,
       (error) => error instanceof RefusedError,

@@ -15,7 +15,7 @@ export interface Request {
   readonly method?: string
   readonly headers?: Readonly<Record<string, string>>
   readonly body?: string
-  /** Aborts the request. It may have taken effect all the same. */
+  /** Aborts the request. It may have taken effect anyway. */
   readonly signal?: AbortSignal | undefined
   /** How long to retry, in milliseconds. Default 30,000: longer than a cluster needs to elect a leader. */
   readonly patienceMs?: number | undefined

@@ -22,7 +22,7 @@ export {createPublisher, type Publisher, type PublisherOptions} from './publishe
 export type {Schema, SchemaResult} from './schema.js'
 export type {From} from './selection.js'
 export type {ConnectionState} from './state.js'
-export type {MessageStream, SubscribeOptions, Subscription, Wanted} from './subscription.js'
+export type {MessageStream, SubscribeOptions, Subscription, TopicSelection, Wanted} from './subscription.js'
 export type {TokenReason, TokenSource} from './token.js'
 export {
   changeTopic,

@@ -43,7 +43,7 @@ export interface Nodes {
 }
 
 /** How long the list of nodes counts as fresh while nothing fails. */
-const LEARNED_MS = 5 * 60_000
+const NODE_LIST_TTL_MS = 5 * 60_000
 
 export function createNodes(source: UrlSource, clock: Clock, backoffMs: (failures: number) => number): Nodes {
   let known: Node[] = []
@@ -93,7 +93,7 @@ export function createNodes(source: UrlSource, clock: Clock, backoffMs: (failure
     served(node) {
       node.failures = node.notBefore = 0
       const isStale = staleAt <= clock.now()
-      if (isStale) staleAt = clock.now() + LEARNED_MS
+      if (isStale) staleAt = clock.now() + NODE_LIST_TTL_MS
       return isStale
     },
     avoid(url) {

@@ -5,7 +5,7 @@ import type {Acknowledgement} from './message.js'
  * How long a publish is retried by default. The broker remembers idempotency keys for ten minutes; retrying for longer
  * could store a message twice.
  */
-export const PUBLISH_PATIENCE_MS = 9 * 60_000
+export const PUBLISH_RETRY_TIMEOUT_MS = 9 * 60_000
 
 /** What is sent along with a value. */
 export interface MessageOptions {
@@ -23,7 +23,7 @@ export interface MessageOptions {
 }
 
 export interface PublishOptions extends MessageOptions {
-  /** Aborts the publish. The message may be stored all the same. */
+  /** Aborts the publish. The message may be stored anyway. */
   readonly signal?: AbortSignal
   /** How long to retry, in milliseconds. Default: nine minutes, since the broker remembers keys for ten. */
   readonly patienceMs?: number
@@ -34,7 +34,7 @@ export async function publish(
   request: (request: Request) => Promise<Answer>,
   topic: string,
   value: unknown,
-  {key = randomKey(), headers, type, end, signal, patienceMs = PUBLISH_PATIENCE_MS}: PublishOptions = {},
+  {key = randomKey(), headers, type, end, signal, patienceMs = PUBLISH_RETRY_TIMEOUT_MS}: PublishOptions = {},
 ): Promise<Acknowledgement> {
   const {status, body} = await request({
     method: 'POST',

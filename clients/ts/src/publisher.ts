@@ -1,7 +1,7 @@
 import type {Client} from './client.js'
 import {RefusedError, ReplError} from './error.js'
 import type {Acknowledgement} from './message.js'
-import {messageJson, PUBLISH_PATIENCE_MS, randomKey, topicPath, type MessageOptions} from './publish.js'
+import {messageJson, PUBLISH_RETRY_TIMEOUT_MS, randomKey, topicPath, type MessageOptions} from './publish.js'
 import type {InputOf, TopicMap, TopicOf} from './topic-map.js'
 
 /** The broker's limits for a batch. The bytes leave room for line ends. */
@@ -18,7 +18,7 @@ export interface PublisherOptions {
   readonly queueMax?: number
   /** How long to retry a batch, in milliseconds. Default: nine minutes, since the broker remembers keys for ten. */
   readonly patienceMs?: number
-  /** Aborts unacknowledged publishes. The messages may be stored all the same. */
+  /** Aborts unacknowledged publishes. The messages may be stored anyway. */
   readonly signal?: AbortSignal
 }
 
@@ -50,7 +50,7 @@ export function createPublisher<Map extends TopicMap, Name extends TopicOf<Map>>
     batchMax = BATCH_LINES_MAX,
     lingerMs = 0,
     queueMax = 100_000,
-    patienceMs = PUBLISH_PATIENCE_MS,
+    patienceMs = PUBLISH_RETRY_TIMEOUT_MS,
     signal,
   }: PublisherOptions = {},
 ): Publisher<InputOf<Map, Name>> {

@@ -7,7 +7,7 @@ import {abortable, sleep} from './signal.js'
  * Sends a request until a node answers, to another one each time.
  *
  * @throws {RefusedError} Retrying can't help.
- * @throws {UnavailableError} No node answered in time. The request may have taken effect all the same.
+ * @throws {UnavailableError} No node answered in time. The request may have taken effect anyway.
  * @throws The signal's reason.
  */
 export function request(context: Context, {patienceMs = 30_000, ...wanted}: Request): Promise<Answer> {

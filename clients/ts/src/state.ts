@@ -37,7 +37,7 @@ export interface States {
 export function createStates(clock: Clock): States {
   const listeners = new Set<(state: ConnectionState) => void>()
   let present: ConnectionState = {kind: 'idle'}
-  let isSaid = false
+  let isReported = false
   /** Since when there is no stream; `undefined` if there is one. */
   let offlineAt: number | undefined
 
@@ -60,8 +60,8 @@ export function createStates(clock: Clock): States {
       return () => listeners.delete(listener)
     },
     failing(ms, error) {
-      if (isSaid || listeners.size > 0 || ms < QUIET_MS) return
-      isSaid = true
+      if (isReported || listeners.size > 0 || ms < QUIET_MS) return
+      isReported = true
       console.warn(`repl: still trying: ${error.message}`)
     },
   }

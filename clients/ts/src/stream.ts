@@ -77,8 +77,8 @@ export function openStream(context: Context, owner: StreamOwner, from: From, rep
     for (const source of [stream, ...stream.replaces]) {
       for (const subscriber of source.subscribers) {
         served.add(subscriber)
-        const place = subscriber.floor ?? source.dispatcher.cursor
-        if (place && (!least || isAfter(least, place))) least = place
+        const position = subscriber.floor ?? source.dispatcher.cursor
+        if (position && (!least || isAfter(least, position))) least = position
       }
     }
     return streamPath(dispatcher.begin(served, least), least ? {after: least} : from, context.as)
@@ -104,7 +104,7 @@ export function openStream(context: Context, owner: StreamOwner, from: From, rep
         if (type === 'repl.ready') setState({kind: 'live', url: stream.url})
         dispatcher.dispatch(type, data, id)
       },
-      heard() {
+      afterChunk() {
         if (hasOpened) served()
         return dispatcher.drained()
       },

@@ -12,7 +12,7 @@ import {schemaOf, type Schemas} from './topic-map.js'
  * What to subscribe to: a topic, several, or patterns over topics, in which `*` matches one level and a final `**` the
  * rest.
  */
-export type Wanted<Name extends string = string, Pattern extends string = string> =
+export type TopicSelection<Name extends string = string, Pattern extends string = string> =
   Name | readonly Name[] | {readonly topics?: Name | readonly Name[]; readonly match: Pattern | readonly Pattern[]}
 
 export interface SubscribeOptions {
@@ -70,7 +70,7 @@ export interface Ended {
 
 export function subscribe(
   {feed, schemas, onGap = warn}: SubscriptionContext,
-  wanted: Wanted,
+  wanted: TopicSelection,
   handler: ((message: Message) => void) | undefined,
   options: SubscribeOptions,
   watch?: PresenceWatch,
@@ -215,3 +215,6 @@ function validate(schema: Schema, message: Message, onError: (error: ReplError) 
 function warn(gap: Gap): void {
   console.warn('repl: messages are missing, and there is no onGap', gap)
 }
+
+/** @deprecated Renamed to {@link TopicSelection}. */
+export type Wanted<Name extends string = string, Pattern extends string = string> = TopicSelection<Name, Pattern>

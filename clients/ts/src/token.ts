@@ -28,13 +28,13 @@ export function createTokens(source: TokenSource | undefined, clock: Clock): Tok
   let token = isFetched ? undefined : source
   /** The reason for the next request. */
   let reason: TokenReason = 'first'
-  let coming: Promise<string | undefined> | undefined
+  let pending: Promise<string | undefined> | undefined
   let cancel = (): void => {}
   let isClosed = false
 
   const renew = (): Promise<string | undefined> =>
-    (coming ??= ask().finally(() => {
-      coming = undefined
+    (pending ??= ask().finally(() => {
+      pending = undefined
       plan()
     }))
 

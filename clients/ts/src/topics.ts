@@ -5,7 +5,7 @@ import {topicPath} from './publish.js'
 
 /** Options of a request. */
 export interface RequestOptions {
-  /** Aborts the request. It may have taken effect all the same. */
+  /** Aborts the request. It may have taken effect anyway. */
   readonly signal?: AbortSignal
   /** How long to retry, in milliseconds. Default 30,000. */
   readonly patienceMs?: number

@@ -10,8 +10,8 @@ export function onWakeup(onChange: (isNew: boolean) => void): () => void {
   const {addEventListener, removeEventListener} = globalThis as Partial<typeof globalThis>
   const listener = ({type, persisted}: Event & {persisted?: boolean}): void => {
     // Ignore pages that are being loaded or hidden.
-    const isBack = type === 'pageshow' ? persisted : type === 'online' || document.visibilityState === 'visible'
-    if (isBack) onChange(type !== 'visibilitychange')
+    const isResumed = type === 'pageshow' ? persisted : type === 'online' || document.visibilityState === 'visible'
+    if (isResumed) onChange(type !== 'visibilitychange')
   }
   for (const change of CHANGES) addEventListener?.(change, listener)
   return () => {

@@ -1,8 +1,8 @@
 import {describe, expect, onTestFinished, test} from 'vitest'
 
-import type {Client, Wanted} from '../src/index.js'
+import type {Client, TopicSelection} from '../src/index.js'
 import {createMessageStore} from '../src/react/message-store.js'
-import {createLatest} from '../src/react/shown.js'
+import {createLatest} from '../src/react/message-list.js'
 import {connect} from './support/client.js'
 import {until} from './support/cluster.js'
 import {frame, message, ready, Scripted} from './support/scripted.js'
@@ -27,7 +27,7 @@ async function start() {
   return {client, write, finish}
 }
 
-function record(client: Client, wanted: Wanted): unknown[] {
+function record(client: Client, wanted: TopicSelection): unknown[] {
   const seen: unknown[] = []
   client.subscribe(wanted, ({value}) => seen.push(value), {
     onGap: () => seen.push('gap'),

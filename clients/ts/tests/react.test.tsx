@@ -13,7 +13,7 @@ import {
 } from '../src/index.js'
 import {ReplProvider, useConnection, useTopic, useTopics} from '../src/react/index.js'
 import {createMessageStore} from '../src/react/message-store.js'
-import {createLast, createLatest} from '../src/react/shown.js'
+import {createLast, createLatest} from '../src/react/message-list.js'
 import {bundle} from './support/bundle.js'
 import {Chromium, isMissing, openScript, showsItems} from './support/chromium.js'
 import {startNode, until} from './support/cluster.js'

@@ -7,14 +7,14 @@ use super::*;
 #[test]
 fn an_idle_topic_flushes_at_once() {
     let mut world = World::new();
-    let alarm = Arc::new(Alarm::default());
+    let wakes = Arc::new(WakeCounter::default());
     let mut single = world.subscribe("a");
     let mut several = world.subscribe("a b");
     for subscription in [&mut single, &mut several] {
-        alarm.wait(subscription);
+        wakes.wait(subscription);
     }
     world.publish(&["a"]);
-    assert_eq!(alarm.count(), 2);
+    assert_eq!(wakes.count(), 2);
     assert_eq!(drain(&mut single), ["1"]);
     assert_eq!(drain(&mut several), ["1"]);
 }
@@ -181,18 +181,18 @@ async fn a_delay_ends_when_the_bound_of_the_round_has_passed() {
 fn a_subscriber_that_leaves_does_not_delay_the_round() {
     for leaving in ["a", "a b", "a *"] {
         let mut world = World::new();
-        let alarm = Arc::new(Alarm::default());
+        let wakes = Arc::new(WakeCounter::default());
         let mut stays = world.subscribe("a");
         let mut leaves = world.subscribe(leaving);
         drain(&mut leaves);
         drain(&mut stays);
         world.publish(&["a"]);
         assert_eq!(drain(&mut stays), ["1"]);
-        alarm.wait(&mut stays);
+        wakes.wait(&mut stays);
         world.publish(&["a"]);
-        assert_eq!(alarm.count(), 0);
+        assert_eq!(wakes.count(), 0);
         drop(leaves);
-        assert_eq!(alarm.count(), 1);
+        assert_eq!(wakes.count(), 1);
         assert_eq!(drain(&mut stays), ["2"]);
     }
 }
@@ -236,14 +236,14 @@ fn a_round_is_cut_when_too_many_bytes_are_pending() {
 #[tokio::test(start_paused = true)]
 async fn many_subscribers_are_woken_by_the_timer_and_few_at_once() {
     let mut world = World::new();
-    let alarm = Arc::new(Alarm::default());
+    let wakes = Arc::new(WakeCounter::default());
     let mut subscriptions: Vec<_> = (0..100).map(|_| world.subscribe("a")).collect();
-    subscriptions.iter_mut().for_each(|subscription| alarm.wait(subscription));
+    subscriptions.iter_mut().for_each(|subscription| wakes.wait(subscription));
     world.publish(&["a"]);
-    assert_eq!(alarm.count(), 0, "not on the path of a publish");
+    assert_eq!(wakes.count(), 0, "not on the path of a publish");
     world.run_timer();
     tokio::task::yield_now().await;
-    assert_eq!(alarm.count(), 100);
+    assert_eq!(wakes.count(), 100);
 }
 
 #[test]

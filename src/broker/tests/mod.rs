@@ -130,9 +130,9 @@ fn drain(subscription: &mut Subscription) -> Vec<String> {
 
 /// A waker that counts.
 #[derive(Default)]
-struct Alarm(AtomicUsize);
+struct WakeCounter(AtomicUsize);
 
-impl Alarm {
+impl WakeCounter {
     fn wait(self: &Arc<Self>, subscription: &mut Subscription) {
         let waker = Waker::from(Arc::clone(self));
         assert_eq!(subscription.poll_next(&mut Context::from_waker(&waker)), Poll::Pending);
@@ -143,7 +143,7 @@ impl Alarm {
     }
 }
 
-impl Wake for Alarm {
+impl Wake for WakeCounter {
     fn wake(self: Arc<Self>) {
         self.0.fetch_add(1, Ordering::SeqCst);
     }

@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use super::*;
 
 #[derive(Clone, Copy, Debug)]
-enum What {
+enum EventKind {
     Message,
     Creation,
     Deletion,
@@ -17,7 +17,7 @@ enum What {
 enum Step {
     Subscribe(&'static str, Format),
     /// One group.
-    Deliver(Vec<(usize, What)>),
+    Deliver(Vec<(usize, EventKind)>),
     /// One call of `next` by one of the subscriptions.
     Poll(prop::sample::Index),
     Drop(prop::sample::Index),
@@ -34,7 +34,8 @@ const TOPICS: [&str; 5] = ["a", "b", "c:1", "c:2", "d"];
 fn step() -> impl Strategy<Value = Step> {
     let selection = prop::sample::select(vec!["a", "b", "a b", "a c:1 d", "c:*", "*", "**", "a c:*", "c:1"]);
     let format = prop_oneof![3 => Just(Format::Full), 1 => Just(Format::Value)];
-    let what = prop_oneof![8 => Just(What::Message), 1 => Just(What::Creation), 1 => Just(What::Deletion)];
+    let what =
+        prop_oneof![8 => Just(EventKind::Message), 1 => Just(EventKind::Creation), 1 => Just(EventKind::Deletion)];
     let event = (0..TOPICS.len(), what);
     prop_oneof![
         2 => (selection, format).prop_map(|(selection, format)| Step::Subscribe(selection, format)),
@@ -93,9 +94,9 @@ async fn run(steps: Vec<Step>) {
                 for (topic, what) in group {
                     let topic = TOPICS[topic];
                     let (event, mark) = match what {
-                        What::Message => (world.message(topic, 10), Some("")),
-                        What::Creation => (world.created(topic), None),
-                        What::Deletion => (world.deleted(topic), Some("!")),
+                        EventKind::Message => (world.message(topic, 10), Some("")),
+                        EventKind::Creation => (world.created(topic), None),
+                        EventKind::Deletion => (world.deleted(topic), Some("!")),
                     };
                     events.push(event);
                     let Some(mark) = mark else { continue };

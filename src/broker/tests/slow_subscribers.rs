@@ -123,7 +123,7 @@ async fn many_topics_with_one_stalled_subscriber_each_stay_within_the_budget() {
 #[test]
 fn a_reset_makes_every_subscription_fall_behind() {
     let mut world = World::new();
-    let alarm = Arc::new(Alarm::default());
+    let wakes = Arc::new(WakeCounter::default());
     let mut subscriptions = ["a", "a b", "*", "x:*", "a *"].map(|selection| world.subscribe(selection));
     subscriptions.iter_mut().for_each(|subscription| {
         drain(subscription);
@@ -132,12 +132,12 @@ fn a_reset_makes_every_subscription_fall_behind() {
     // Some have taken the message, some have not; one waits.
     for subscription in &mut subscriptions[..3] {
         assert_eq!(drain(subscription), ["1"]);
-        alarm.wait(subscription);
+        wakes.wait(subscription);
     }
-    alarm.wait(&mut subscriptions[3]);
+    wakes.wait(&mut subscriptions[3]);
     world.feed.reset(Position::new(50));
     world.last = 50;
-    assert_eq!(alarm.count(), 4);
+    assert_eq!(wakes.count(), 4);
     assert_eq!(world.broker.position(), Position::new(50));
     for subscription in &mut subscriptions {
         assert_eq!(drain(subscription), ["behind"]);

@@ -72,12 +72,12 @@ pub(super) fn verdict(verification: &Value) -> anyhow::Result<String> {
     }
     let difference = &verification["difference"];
     if let Some([one, other]) = difference["nodes"].as_array().map(Vec::as_slice) {
-        let place = match (&difference["topic"], &difference["position"]) {
+        let location = match (&difference["topic"], &difference["position"]) {
             (Value::Null, _) => "not in an existing topic".to_owned(),
             (topic, Value::Null) => format!("first in the settings, keys or deleted messages of topic {topic}"),
             (topic, position) => format!("first in topic {topic}, at position {position}"),
         };
-        bail!("nodes {one} and {other} have different data at entry {entry}: they differ {place}\n{text}");
+        bail!("nodes {one} and {other} have different data at entry {entry}: they differ {location}\n{text}");
     }
     if verification["equal"] == true {
         return Ok(format!("all nodes have the same data at entry {entry}\n{text}"));

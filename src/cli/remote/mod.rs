@@ -27,11 +27,11 @@ use crate::client::{Client, ClientError};
 use crate::config;
 
 /// Exit codes in addition to those that every command has.
-const CODES: [u8; 4] = [exit::UNREACHABLE, exit::NOT_FOUND, exit::NOT_ALLOWED, exit::TIME_UP];
+const CODES: [u8; 4] = [exit::UNREACHABLE, exit::NOT_FOUND, exit::NOT_ALLOWED, exit::TIMED_OUT];
 
 #[derive(Debug, Error)]
 #[error("{0}")]
-pub(super) struct TimeUp(String);
+pub(super) struct TimedOut(String);
 
 pub(super) fn commands() -> impl Iterator<Item = Command> {
     let codes = exit::help(&CODES);
@@ -103,7 +103,7 @@ pub(super) fn run(
     if name == "check" {
         return Ok(check::run(matches, options));
     }
-    let client = Client::new(options?)?.telling(lines::report_retry);
+    let client = Client::new(options?)?.with_retry_callback(lines::report_retry);
     let runtime = Builder::new_current_thread().enable_all().build()?;
     let done = runtime.block_on(async {
         match name {
@@ -124,13 +124,13 @@ pub(super) fn run(
 
 /// The exit code for an error of a client. `None` for other errors.
 pub(super) fn exit_code(error: &anyhow::Error) -> Option<u8> {
-    if error.is::<TimeUp>() {
-        return Some(exit::TIME_UP);
+    if error.is::<TimedOut>() {
+        return Some(exit::TIMED_OUT);
     }
     Some(match error.downcast_ref::<ClientError>()? {
-        ClientError::Setup(_) => exit::MISUSED,
+        ClientError::Setup(_) => exit::USAGE_ERROR,
         ClientError::Unanswered { .. } => exit::UNREACHABLE,
-        ClientError::Timeout(_) => exit::TIME_UP,
+        ClientError::Timeout(_) => exit::TIMED_OUT,
         ClientError::Ended(_) => exit::NOT_ALLOWED,
         ClientError::Problem { status, .. } => match status.as_u16() {
             401 | 403 => exit::NOT_ALLOWED,

@@ -124,10 +124,11 @@ impl KnownUsers {
             let now: BTreeMap<_, _> = all("members").map(|one| (text(one, "id"), one.clone())).collect();
             let before = self.members.replace(now.clone());
             self.version = version;
-            let Some(before) = before else { return now.values().map(|one| of_member("present", one)).collect() };
-            let came = now.iter().filter(|(id, _)| !before.contains_key(*id)).map(|(_, one)| of_member("joined", one));
+            let Some(before) = before else { return now.values().map(|one| member_line("present", one)).collect() };
+            let arrived =
+                now.iter().filter(|(id, _)| !before.contains_key(*id)).map(|(_, one)| member_line("joined", one));
             let left = before.keys().filter(|id| !now.contains_key(*id)).map(|id| line(&["left", id]));
-            return left.chain(came).collect();
+            return left.chain(arrived).collect();
         }
         // The last list already contains this change.
         if version <= self.version {
@@ -139,7 +140,7 @@ impl KnownUsers {
         for (word, name) in [("joined", "joined"), ("changed", "updated")] {
             for one in all(name) {
                 members.insert(text(one, "id"), one.clone());
-                lines.push(of_member(word, one));
+                lines.push(member_line(word, one));
             }
         }
         for id in all("left").filter_map(Value::as_str) {
@@ -150,7 +151,7 @@ impl KnownUsers {
     }
 }
 
-fn of_member(word: &str, one: &Value) -> String {
+fn member_line(word: &str, one: &Value) -> String {
     line(&[word, &text(one, "id"), &text(one, "since"), &data(one)])
 }
 

@@ -26,7 +26,7 @@ const BATCH_LINES_MAX: usize = 1_000;
 const BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// What a message has only once it is stored: `repl sub --output json` prints it.
-const GIVEN_BY_SERVER: [&str; 4] = ["id", "topic", "seq", "createdAt"];
+const SERVER_ASSIGNED: [&str; 4] = ["id", "topic", "seq", "createdAt"];
 
 const LINES_AHEAD: usize = 2 * BATCH_LINES_MAX;
 
@@ -82,7 +82,7 @@ pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result
     if template.mode == InputMode::Whole {
         let value = matches.get_one::<String>("value");
         let message = match value {
-            Some(value) => template.message(value).map_err(|error| file_meant(value).unwrap_or(error)),
+            Some(value) => template.message(value).map_err(|error| file_name_error(value).unwrap_or(error)),
             None => template.message(&read_whole(input(matches)?).context("can't read the input")?),
         }?;
         let stored = client
@@ -120,7 +120,7 @@ pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result
 }
 
 /// The error for a value that is no JSON, but the name of a file.
-fn file_meant(value: &str) -> Option<UsageError> {
+fn file_name_error(value: &str) -> Option<UsageError> {
     let is_file = Path::new(value).is_file();
     is_file.then(|| UsageError::new(format!("{value} is a file, not a message: did you mean `--file {value}`?")))
 }
@@ -216,11 +216,11 @@ impl Template {
 fn with_key(text: &str) -> Result<String, UsageError> {
     let mut members: BTreeMap<String, &RawValue> =
         serde_json::from_str(text).map_err(|error| invalid_json(&error, ""))?;
-    if GIVEN_BY_SERVER.iter().all(|name| members.contains_key(*name)) {
+    if SERVER_ASSIGNED.iter().all(|name| members.contains_key(*name)) {
         // Publishing it again stores nothing twice, for example after a move to another cluster was interrupted.
         let id = members.remove("id").filter(|_| !members.contains_key("key"));
         members.extend(id.map(|id| ("key".to_owned(), id)));
-        members.retain(|name, _| !GIVEN_BY_SERVER.contains(&name.as_str()));
+        members.retain(|name, _| !SERVER_ASSIGNED.contains(&name.as_str()));
         return serde_json::to_string(&members).map_err(|error| invalid_json(&error, ""));
     }
     if members.get("key").is_some_and(|key| key.get() == "null") {

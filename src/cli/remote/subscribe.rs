@@ -8,7 +8,7 @@ use anyhow::bail;
 use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command, value_parser};
 use tokio::time::{Instant, sleep_until};
 
-use super::TimeUp;
+use super::TimedOut;
 use super::lines::{ConnectionNotice, print};
 use crate::cli::arguments::{option, switch};
 use crate::cli::output::is_json;
@@ -95,7 +95,7 @@ pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result
         done = follow(matches, client) => done.map(|()| String::new()),
         () = time_up => {
             if waits {
-                Err(TimeUp(format!("not all expected messages arrived within {:?}", timeout.unwrap_or_default())).into())
+                Err(TimedOut(format!("not all expected messages arrived within {:?}", timeout.unwrap_or_default())).into())
             } else {
                 Ok(String::new())
             }

@@ -8,7 +8,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::history::{Attempt, Clock, Message, Outcome, Seen, Subscriber};
-use super::wires::Wires;
+use super::net::SimNetwork;
 use super::world::{Answer, Process};
 use crate::broker::{Delivery, Format};
 use crate::domain::{
@@ -32,7 +32,7 @@ pub(super) struct Record {
 
 /// A publisher that uses random nodes.
 pub(super) struct Publisher {
-    pub(super) wires: Wires,
+    pub(super) net: SimNetwork,
     pub(super) record: Record,
     pub(super) rng: fastrand::Rng,
     pub(super) name: String,
@@ -74,7 +74,7 @@ impl Publisher {
     }
 
     async fn attempt(&mut self, topic: &str, key: &str) -> Outcome {
-        let node = self.rng.choice(self.wires.wanted()).expect("a node");
+        let node = self.rng.choice(self.net.wanted()).expect("a node");
         let value = JsonText::parse(&format!("\"{key}\"")).expect("JSON");
         let idempotency_key = IdempotencyKey::parse(key).expect("a key");
         let message = NewMessage::new(value, Headers::default(), None, Some(idempotency_key));
@@ -82,7 +82,7 @@ impl Publisher {
         let retention = Retention { max_messages: u64::MAX, max_bytes: u64::MAX, ..Retention::default() };
         let command = Command::Publish { topic: name, messages: vec![message], create: Some(retention.into()) };
         let begun = self.record.clock.now();
-        let outcome = match self.wires.write(node, &command).await {
+        let outcome = match self.net.write(node, &command).await {
             Answer::Done(Reply::Published(published)) => {
                 let Published { position, seq, .. } = published.first().expect("one for each message");
                 Outcome::Acknowledged(message_of(topic, *position, seq.get(), key))
@@ -99,7 +99,7 @@ impl Publisher {
 }
 
 /// Publishes to topics that end and expire, and changes their policy. What comes of it is in the digest of each node.
-pub(super) async fn answer(wires: Wires, mut rng: fastrand::Rng, stop: CancellationToken) {
+pub(super) async fn answer(net: SimNetwork, mut rng: fastrand::Rng, stop: CancellationToken) {
     let pattern = Pattern::parse("answers:*").expect("a pattern");
     while !stop.is_cancelled() {
         let topic = TopicName::parse(&format!("answers:{}", rng.u32(..5))).expect("a name");
@@ -115,8 +115,8 @@ pub(super) async fn answer(wires: Wires, mut rng: fastrand::Rng, stop: Cancellat
             2 => publish(token.ending()),
             _ => publish(token),
         };
-        let node = rng.choice(wires.wanted()).expect("a node");
-        wires.write(node, &command).await;
+        let node = rng.choice(net.wanted()).expect("a node");
+        net.write(node, &command).await;
         sleep(Duration::from_millis(rng.u64(..200))).await;
     }
 }
@@ -146,7 +146,7 @@ pub(super) fn kept(process: &Process, selection: &Selection, after: Position, up
 /// A subscriber that reads topics from their first message on, at one node after another, like a stream of the node layer: it
 /// registers, reads the history up to there, and then live messages.
 pub(super) struct Reader {
-    pub(super) wires: Wires,
+    pub(super) net: SimNetwork,
     pub(super) rng: fastrand::Rng,
     pub(super) topics: BTreeSet<String>,
     /// Number of final messages that it has to see.
@@ -160,8 +160,8 @@ impl Reader {
         let (mut cursor, mut seen) = (Position::ZERO, Vec::new());
         let is_last = |seen: &&Message| seen.key.starts_with("last-");
         while seen.iter().filter(is_last).count() < self.lasts {
-            let node = self.rng.choice(self.wires.wanted()).expect("a node");
-            match self.wires.process(node) {
+            let node = self.rng.choice(self.net.wanted()).expect("a node");
+            match self.net.process(node) {
                 Some(process) => self.stream(node, &process, &selection, &mut cursor, &mut seen).await,
                 None => sleep(POLL_INTERVAL).await,
             }
@@ -192,9 +192,9 @@ impl Reader {
         }
         let begun = seen.len();
         while seen.len() < begun + MESSAGES_PER_STREAM {
-            let is_there = self.wires.process(node).is_some_and(|now| now.boot == process.boot);
+            let is_alive = self.net.process(node).is_some_and(|now| now.boot == process.boot);
             match timeout(POLL_INTERVAL, subscription.next()).await {
-                _ if !is_there => return,
+                _ if !is_alive => return,
                 Ok(Delivery::Frames { chunk, position }) => {
                     let blocks = chunk.blocks();
                     let text = str::from_utf8(&blocks).expect("UTF-8");

@@ -19,20 +19,20 @@ use super::super::types::{LogId, RaftEntry, TypeConfig, Vote};
 const FLUSH_MICROS_MAX: u64 = 10_000;
 
 /// Writes that a lying disk keeps in its cache.
-const LIES_MAX: usize = 200;
+const VOLATILE_WRITES_MAX: usize = 200;
 
 /// A node's disk, which survives its crashes.
 #[derive(Clone, Debug)]
-pub(super) struct Disk(Arc<Mutex<Platter>>);
+pub(super) struct Disk(Arc<Mutex<DiskState>>);
 
 #[derive(Debug)]
-struct Platter {
+struct DiskState {
     rng: fastrand::Rng,
     /// Whether it reports a flush before it is done.
     lies: bool,
     durable: Content,
     /// Written, but not durable yet.
-    under_way: VecDeque<Change>,
+    in_flight: VecDeque<Change>,
     /// Number of power failures. Processes from before the last one can't write any more.
     boots: u64,
 }
@@ -73,27 +73,27 @@ impl Content {
 impl Disk {
     pub(super) fn new(seed: u64, lies: bool) -> Self {
         let (rng, durable) = (fastrand::Rng::with_seed(seed), Content::default());
-        Self(Arc::new(Mutex::new(Platter { rng, lies, durable, under_way: VecDeque::new(), boots: 0 })))
+        Self(Arc::new(Mutex::new(DiskState { rng, lies, durable, in_flight: VecDeque::new(), boots: 0 })))
     }
 
-    fn lock(&self) -> MutexGuard<'_, Platter> {
+    fn lock(&self) -> MutexGuard<'_, DiskState> {
         self.0.lock().expect("nothing panics under this lock")
     }
 
     pub(super) fn cut_power(&self) {
-        let platter = &mut *self.lock();
-        platter.boots += 1;
-        let written = platter.rng.usize(..=platter.under_way.len());
-        let changes: Vec<Change> = platter.under_way.drain(..).take(written).collect();
-        changes.into_iter().for_each(|change| platter.durable.apply(change));
+        let disk_state = &mut *self.lock();
+        disk_state.boots += 1;
+        let written = disk_state.rng.usize(..=disk_state.in_flight.len());
+        let changes: Vec<Change> = disk_state.in_flight.drain(..).take(written).collect();
+        changes.into_iter().for_each(|change| disk_state.durable.apply(change));
     }
 
     /// The log as a starting process finds it.
     pub(super) fn open(&self) -> Log {
         let (writer, work) = mpsc::unbounded_channel();
         let (boot, cached) = {
-            let platter = self.lock();
-            (platter.boots, platter.durable.clone())
+            let disk_state = self.lock();
+            (disk_state.boots, disk_state.durable.clone())
         };
         tokio::spawn(self.clone().write(boot, work));
         Log { cached: Arc::new(Mutex::new(cached)), writer }
@@ -104,13 +104,13 @@ impl Disk {
         let mut group = Vec::new();
         while work.recv_many(&mut group, usize::MAX).await > 0 {
             let (takes, lied) = {
-                let platter = &mut *self.lock();
-                if platter.boots != boot {
+                let disk_state = &mut *self.lock();
+                if disk_state.boots != boot {
                     return;
                 }
-                platter.under_way.extend(group.iter().flat_map(|(changes, _)| changes.iter().cloned()));
-                let takes = Duration::from_micros(platter.rng.u64(..FLUSH_MICROS_MAX));
-                (takes, platter.lies && platter.under_way.len() < LIES_MAX)
+                disk_state.in_flight.extend(group.iter().flat_map(|(changes, _)| changes.iter().cloned()));
+                let takes = Duration::from_micros(disk_state.rng.u64(..FLUSH_MICROS_MAX));
+                (takes, disk_state.lies && disk_state.in_flight.len() < VOLATILE_WRITES_MAX)
             };
             if lied {
                 group.drain(..).for_each(|(_, done)| done());
@@ -118,12 +118,12 @@ impl Disk {
             }
             sleep(takes).await;
             {
-                let platter = &mut *self.lock();
-                if platter.boots != boot {
+                let disk_state = &mut *self.lock();
+                if disk_state.boots != boot {
                     return;
                 }
-                let changes: Vec<Change> = platter.under_way.drain(..).collect();
-                changes.into_iter().for_each(|change| platter.durable.apply(change));
+                let changes: Vec<Change> = disk_state.in_flight.drain(..).collect();
+                changes.into_iter().for_each(|change| disk_state.durable.apply(change));
             }
             group.drain(..).for_each(|(_, done)| done());
         }
@@ -143,10 +143,10 @@ impl Log {
 
     async fn flushed(&self, change: Change) -> io::Result<()> {
         let (done, wait) = oneshot::channel();
-        let tell = move || {
+        let notify = move || {
             let _ = done.send(());
         };
-        self.queue(vec![change], tell);
+        self.queue(vec![change], notify);
         wait.await.map_err(io::Error::other)
     }
 

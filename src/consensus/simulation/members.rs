@@ -9,7 +9,7 @@ use tokio::time::sleep;
 
 use super::super::membership::next_change;
 use super::super::types::{ClusterNode, Metrics, Raft};
-use super::wires::Wires;
+use super::net::SimNetwork;
 use super::world::Process;
 use crate::domain::NodeId;
 
@@ -23,18 +23,18 @@ pub(super) fn member(node: NodeId) -> ClusterNode {
 
 /// Changes the membership to the wanted one, while the node leads. The real code handles learners and the unfinished changes of
 /// a previous leader.
-pub(super) async fn tend(node: NodeId, raft: Raft, wires: Wires) {
+pub(super) async fn manage_membership(node: NodeId, raft: Raft, net: SimNetwork) {
     loop {
         sleep(POLL_INTERVAL).await;
         let next = {
             let metrics = raft.metrics();
             let metrics = metrics.borrow_watched();
-            next_change(&metrics).map(|(_, change)| change).or_else(|| next_step(&wires.wanted(), &metrics))
+            next_change(&metrics).map(|(_, change)| change).or_else(|| next_step(&net.wanted(), &metrics))
         };
         match next {
             Some(ChangeMembers::RemoveVoters(gone)) if gone.contains(&node) => {
                 // The next leader removes it.
-                if let Some(successor) = wires.wanted().into_iter().find(|other| *other != node) {
+                if let Some(successor) = net.wanted().into_iter().find(|other| *other != node) {
                     let _ = raft.trigger().transfer_leader(successor).await;
                 }
             }
@@ -56,14 +56,14 @@ fn next_step(wanted: &BTreeSet<NodeId>, metrics: &Metrics) -> Option<ChangeMembe
     if let Some(comes) = wanted.difference(&members).next() {
         return Some(ChangeMembers::AddNodes([(*comes, member(*comes))].into()));
     }
-    let goes = BTreeSet::from([*members.difference(wanted).next()?]);
-    let votes = membership.voter_ids().any(|voter| goes.contains(&voter));
-    Some(if votes { ChangeMembers::RemoveVoters(goes) } else { ChangeMembers::RemoveNodes(goes) })
+    let leaving = BTreeSet::from([*members.difference(wanted).next()?]);
+    let votes = membership.voter_ids().any(|voter| leaving.contains(&voter));
+    Some(if votes { ChangeMembers::RemoveVoters(leaving) } else { ChangeMembers::RemoveNodes(leaving) })
 }
 
-impl Wires {
+impl SimNetwork {
     /// Whether the members are the wanted ones, and all of them vote.
-    pub(super) fn settled(&self) -> bool {
+    pub(super) fn has_converged(&self) -> bool {
         let newest = |process: Process| process.raft.metrics().borrow_watched().committed_membership_config.clone();
         let newest = self.processes().into_iter().map(newest).max_by_key(|stored| *stored.log_id());
         newest.is_some_and(|stored| {

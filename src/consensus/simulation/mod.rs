@@ -2,7 +2,7 @@
 //! simulate` runs a hundred seeds.
 //!
 //! Three to five nodes run in one thread with paused time. Consensus, proposer, state machine and broker are the real code.
-//! Simulated are the network ([`wires`]), which delays and loses messages and is partitioned, and the [`disk`], which is slow
+//! Simulated are the network ([`net`]), which delays and loses messages and is partitioned, and the [`disk`], which is slow
 //! and loses what was not flushed. Nodes crash and restart, join as new [`members`], and leave for good. At the end, the
 //! [checker](checker) that also checks real processes verifies the history.
 //!
@@ -20,7 +20,7 @@ mod disk;
 #[path = "../../../tests/it/chaos/history.rs"]
 mod history;
 mod members;
-mod wires;
+mod net;
 mod world;
 
 use std::collections::BTreeSet;
@@ -36,7 +36,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::checker::check;
 use self::clients::{Publisher, Reader, Record, answer, kept};
-use self::history::{History, Isolation, Kept};
+use self::history::{History, Isolation, StoredState};
 use self::world::{Answer, World};
 use super::options::Timing;
 use super::round_trips::slowdown;
@@ -48,7 +48,7 @@ const PUBLISHERS: usize = 4;
 
 const READERS: usize = 4;
 
-/// The smallest cluster in which one node can be spared, and the largest.
+/// The smallest cluster in which one node may fail, and the largest.
 const MEMBERS_MIN: usize = 3;
 const MEMBERS_MAX: usize = 5;
 
@@ -88,23 +88,18 @@ async fn simulate(seed: u64, seconds: u64, dir: PathBuf) -> (History, usize) {
     world.found().await;
     let topics = ["a", "b", "c"].map(str::to_owned);
     let (record, stop) = (Record::default(), CancellationToken::new());
-    let wires = world.wires.clone();
-    let publisher = |name: String, rng| Publisher {
-        wires: wires.clone(),
-        record: record.clone(),
-        rng,
-        name,
-        topics: topics.to_vec(),
-    };
+    let net = world.net.clone();
+    let publisher =
+        |name: String, rng| Publisher { net: net.clone(), record: record.clone(), rng, name, topics: topics.to_vec() };
     let publishers: Vec<_> = (0..PUBLISHERS)
         .map(|number| tokio::spawn(publisher(number.to_string(), rng.fork()).run(stop.clone())))
         .collect();
-    let answers = tokio::spawn(answer(world.wires.clone(), rng.fork(), stop.clone()));
+    let answers = tokio::spawn(answer(world.net.clone(), rng.fork(), stop.clone()));
     let readers: Vec<_> = (0..READERS)
         .map(|number| {
             let topics: BTreeSet<String> = topics[..1 + number % topics.len()].iter().cloned().collect();
-            let (wires, lasts) = (world.wires.clone(), topics.len());
-            tokio::spawn(Reader { wires, rng: rng.fork(), topics, lasts }.run(format!("reader {number}")))
+            let (net, lasts) = (world.net.clone(), topics.len());
+            tokio::spawn(Reader { net, rng: rng.fork(), topics, lasts }.run(format!("reader {number}")))
         })
         .collect();
 
@@ -114,7 +109,7 @@ async fn simulate(seed: u64, seconds: u64, dir: PathBuf) -> (History, usize) {
         sleep(Duration::from_millis(rng.u64(200..3_000))).await;
         world.stop_removed();
         // The next fault comes while this one is still being handled.
-        if world.wires.settled() && rng.u32(..3) == 0 {
+        if world.net.has_converged() && rng.u32(..3) == 0 {
             change_members(&mut world, &mut rng).await;
         }
         let nodes = shuffled(&world, &mut rng);
@@ -125,24 +120,24 @@ async fn simulate(seed: u64, seconds: u64, dir: PathBuf) -> (History, usize) {
             1 => down(&mut world, &[one, two], lasts).await,
             2 => down(&mut world, &nodes, lasts).await,
             3 => {
-                world.wires.cut_off(one);
+                world.net.cut_off(one);
                 let begun = record.clock.now();
                 sleep(lasts).await;
                 isolations.push(Isolation { node: one.to_string(), begun, ended: record.clock.now() });
-                world.wires.heal();
+                world.net.heal();
             }
             4 => {
                 // It can send, but not receive.
-                nodes[1..].iter().for_each(|other| world.wires.cut_one_way(*other, one));
+                nodes[1..].iter().for_each(|other| world.net.cut_one_way(*other, one));
                 sleep(lasts).await;
-                world.wires.heal();
+                world.net.heal();
             }
             5 => {
                 // With three nodes, the third one connects the other two.
-                world.wires.cut_one_way(one, two);
-                world.wires.cut_one_way(two, one);
+                world.net.cut_one_way(one, two);
+                world.net.cut_one_way(two, one);
                 sleep(lasts).await;
-                world.wires.heal();
+                world.net.heal();
             }
             _ => {
                 // A removed node starts an election.
@@ -159,11 +154,11 @@ async fn simulate(seed: u64, seconds: u64, dir: PathBuf) -> (History, usize) {
         publisher.await.expect("no panic");
     }
     answers.await.expect("no panic");
-    while !world.wires.settled() {
+    while !world.net.has_converged() {
         sleep(Duration::from_millis(100)).await;
     }
     world.stop_removed();
-    let nodes = world.wires.wanted();
+    let nodes = world.net.wanted();
     let mut last = publisher("last".to_owned(), rng.fork());
     for topic in &topics {
         last.publish(topic, &format!("last-{topic}"), false).await;
@@ -174,7 +169,7 @@ async fn simulate(seed: u64, seconds: u64, dir: PathBuf) -> (History, usize) {
     }
     let mark = loop {
         let any = *nodes.first().expect("there are three at least");
-        if let Answer::Done(Reply::Marked { entry }) = world.wires.write(any, &state::Command::Mark).await {
+        if let Answer::Done(Reply::Marked { entry }) = world.net.write(any, &state::Command::TakeDigest).await {
             break entry;
         }
     };
@@ -187,11 +182,11 @@ async fn simulate(seed: u64, seconds: u64, dir: PathBuf) -> (History, usize) {
 
 /// Adds a new node, or removes a member for good.
 async fn change_members(world: &mut World, rng: &mut fastrand::Rng) {
-    let members = world.wires.wanted();
+    let members = world.net.wanted();
     if members.len() == MEMBERS_MIN || members.len() < MEMBERS_MAX && rng.bool() {
         world.add().await;
     } else if let Some(node) = rng.choice(members) {
-        world.wires.want_no_more(node);
+        world.net.remove_desired(node);
     }
 }
 
@@ -204,22 +199,23 @@ async fn down(world: &mut World, nodes: &[NodeId], lasts: Duration) {
 }
 
 fn shuffled(world: &World, rng: &mut fastrand::Rng) -> Vec<NodeId> {
-    let mut nodes: Vec<NodeId> = world.wires.wanted().into_iter().collect();
+    let mut nodes: Vec<NodeId> = world.net.wanted().into_iter().collect();
     rng.shuffle(&mut nodes);
     nodes
 }
 
 /// The messages and the digest of a node at the mark.
-async fn all(world: &World, node: NodeId, topics: &[String], mark: LogIndex) -> Kept {
-    let process = world.wires.process(node).expect("it runs");
+async fn all(world: &World, node: NodeId, topics: &[String], mark: LogIndex) -> StoredState {
+    let process = world.net.process(node).expect("it runs");
     let mut progress = process.replica.progress();
     progress.wait_for(|progress| progress.index >= Some(mark)).await.expect("it runs");
     let of = |topic: &String| {
         let selection = Selection::topic(TopicName::parse(topic).expect("a name"));
         (topic.clone(), kept(&process, &selection, Position::ZERO, Position::new(u64::MAX)))
     };
-    let digest = process.replica.read(|machine| machine.marked(mark).map(|mark| format!("{:?}", mark.digest)));
-    Kept { topics: topics.iter().map(of).collect(), digest: digest.expect("it is remembered") }
+    let digest =
+        process.replica.read(|machine| machine.digest_checkpoint(mark).map(|mark| format!("{:?}", mark.digest)));
+    StoredState { topics: topics.iter().map(of).collect(), digest: digest.expect("it is remembered") }
 }
 
 /// Runs one seed in a child process. Does nothing in the parent.
@@ -248,7 +244,7 @@ fn one_seed() {
 
 /// The result of a seed.
 #[derive(Debug, PartialEq, Eq)]
-struct Ran {
+struct RunResult {
     /// Identifies the history.
     history: String,
     acknowledged: u64,
@@ -261,7 +257,7 @@ struct Ran {
 ///
 /// # Errors
 /// The output of that process, if a guarantee was broken or something else went wrong.
-fn run(library: &Path, seed: u64, seconds: u64, conditions: &[&str]) -> Result<Ran, String> {
+fn run(library: &Path, seed: u64, seconds: u64, conditions: &[&str]) -> Result<RunResult, String> {
     let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).expect("a directory");
     let mut command = Command::new(env::current_exe().expect("this binary has a path"));
     command.args(["--exact", CHILD, "--nocapture", "--test-threads=1"]).env("LD_PRELOAD", library);
@@ -275,7 +271,7 @@ fn run(library: &Path, seed: u64, seconds: u64, conditions: &[&str]) -> Result<R
     let text = String::from_utf8_lossy(&output.stdout);
     let found = text.lines().find_map(|line| line.split_once("history ")).map(|(_, found)| found.split(' '));
     match found.map(Iterator::collect::<Vec<_>>).as_deref() {
-        Some([history, acknowledged, attempts, changes]) => Ok(Ran {
+        Some([history, acknowledged, attempts, changes]) => Ok(RunResult {
             history: (*history).to_owned(),
             acknowledged: acknowledged.parse().expect("a number"),
             attempts: attempts.parse().expect("a number"),

@@ -18,15 +18,15 @@ use super::super::snapshot::Exports;
 use super::super::state_machine::StateMachine;
 use super::super::types::{ProposeError, Proposed, Raft};
 use super::disk::Disk;
-use super::members::{member, tend};
-use super::wires::{Network, Wires};
+use super::members::{manage_membership, member};
+use super::net::{Network, SimNetwork};
 use crate::broker::{Broker, BrokerOptions};
 use crate::domain::{Epoch, NodeId, Timestamp};
 use crate::state::{Command, EncodedCommand, KeyWindow, Machine, Outcome, Quotas, Refusal, Reply};
 use crate::storage::Store;
 
 /// The first members. Others join later.
-const FOUNDERS: [NodeId; 3] = [NodeId::new(1), NodeId::new(2), NodeId::new(3)];
+const INITIAL_MEMBERS: [NodeId; 3] = [NodeId::new(1), NodeId::new(2), NodeId::new(3)];
 
 /// No checkpoints are taken: sled is tested on real disks.
 const NO_CHECKPOINTS: CheckpointOptions = CheckpointOptions {
@@ -62,7 +62,7 @@ pub(super) enum Answer {
 
 /// The simulated cluster.
 pub(super) struct World {
-    pub(super) wires: Wires,
+    pub(super) net: SimNetwork,
     seed: u64,
     disks_lie: bool,
     /// The disk of every node that ever existed.
@@ -75,17 +75,17 @@ pub(super) struct World {
 impl World {
     /// Needs an empty directory.
     pub(super) fn new(seed: u64, disks_lie: bool, far_apart: bool, dir: PathBuf) -> Self {
-        Self { wires: Wires::new(seed, far_apart), seed, disks_lie, disks: BTreeMap::new(), dir, boots: 0 }
+        Self { net: SimNetwork::new(seed, far_apart), seed, disks_lie, disks: BTreeMap::new(), dir, boots: 0 }
     }
 
     pub(super) async fn found(&mut self) {
-        for node in FOUNDERS {
-            self.wires.want(node);
+        for node in INITIAL_MEMBERS {
+            self.net.add_desired(node);
             self.start(node).await;
         }
-        let members = FOUNDERS.map(|node| (node, member(node)));
-        let founder = self.wires.process(FOUNDERS[0]).expect("it has started");
-        founder.raft.initialize(BTreeMap::from(members)).await.expect("its disk is empty");
+        let members = INITIAL_MEMBERS.map(|node| (node, member(node)));
+        let first_node = self.net.process(INITIAL_MEMBERS[0]).expect("it has started");
+        first_node.raft.initialize(BTreeMap::from(members)).await.expect("its disk is empty");
     }
 
     /// Starts a node with the content of its disk.
@@ -99,7 +99,7 @@ impl World {
         let replica = Replica::new(Machine::new(), StoreMetadata::default(), store);
         let machine = StateMachine::new(replica.clone(), exports, NO_CHECKPOINTS, feed, dir);
         let config = options::config(Uuid::from_u128(7), Timing::default()).expect("it makes sense");
-        let network = Network { wires: self.wires.clone(), own: node };
+        let network = Network { net: self.net.clone(), own: node };
         let disk = self.disks.entry(node).or_insert_with(|| Disk::new(self.seed ^ node.get(), self.disks_lie));
         let log = disk.open();
         let raft = Raft::new(node, Arc::new(config), network, log, machine).await.expect("the log is whole");
@@ -109,61 +109,61 @@ impl World {
         let stop = CancellationToken::new();
         tokio::spawn(stop.clone().run_until_cancelled_owned(proposing));
         tokio::spawn(stop.clone().run_until_cancelled_owned(timer.run()));
-        tokio::spawn(stop.clone().run_until_cancelled_owned(tend(node, raft.clone(), self.wires.clone())));
+        tokio::spawn(stop.clone().run_until_cancelled_owned(manage_membership(node, raft.clone(), self.net.clone())));
         let process = Process { boot, raft, replica, broker, proposer, _alive: Arc::new(stop.drop_guard()) };
-        self.wires.connect(node, process);
+        self.net.connect(node, process);
     }
 
     /// Adds a new node with an empty disk.
     pub(super) async fn add(&mut self) {
         let newest = self.disks.keys().next_back().expect("there are founders").get();
         let node = NodeId::new(newest + 1);
-        self.wires.want(node);
+        self.net.add_desired(node);
         self.start(node).await;
     }
 
     /// Stops former members.
     pub(super) fn stop_removed(&self) {
-        if self.wires.settled() {
+        if self.net.has_converged() {
             self.unwanted().for_each(|node| self.crash(node));
         }
     }
 
     /// The former members that were stopped.
     pub(super) fn departed(&self) -> Vec<NodeId> {
-        self.unwanted().filter(|node| self.wires.process(*node).is_none()).collect()
+        self.unwanted().filter(|node| self.net.process(*node).is_none()).collect()
     }
 
     fn unwanted(&self) -> impl Iterator<Item = NodeId> {
-        let wanted = self.wires.wanted();
+        let wanted = self.net.wanted();
         self.disks.keys().copied().filter(move |node| !wanted.contains(node))
     }
 
     /// How many nodes have joined or left.
     pub(super) fn changes(&self) -> usize {
-        self.disks.len() - FOUNDERS.len() + self.unwanted().count()
+        self.disks.len() - INITIAL_MEMBERS.len() + self.unwanted().count()
     }
 
     /// Simulates a power failure. The tasks of the node may run for another moment, but can neither write nor send.
     pub(super) fn crash(&self, node: NodeId) {
-        if let Some(process) = self.wires.disconnect(node) {
+        if let Some(process) = self.net.disconnect(node) {
             self.disks[&node].cut_power();
             tokio::spawn(async move { drop(process.raft.shutdown().await) });
         }
     }
 }
 
-impl Wires {
+impl SimNetwork {
     /// Sends a command to a node, which proposes it if it leads, and else forwards it to the leader that it knows.
     pub(super) async fn write(&self, node: NodeId, command: &Command) -> Answer {
         let Some(process) = self.process(node) else { return Answer::Refused };
-        let written = timeout(PUBLISH_TIMEOUT, self.write_by(node, &process, command.encode())).await;
+        let written = timeout(PUBLISH_TIMEOUT, self.write_through(node, &process, command.encode())).await;
         // A crashed node doesn't answer.
-        let is_there = self.process(node).is_some_and(|now| now.boot == process.boot);
-        written.ok().filter(|_| is_there).unwrap_or(Answer::Unknown)
+        let is_alive = self.process(node).is_some_and(|now| now.boot == process.boot);
+        written.ok().filter(|_| is_alive).unwrap_or(Answer::Unknown)
     }
 
-    async fn write_by(&self, node: NodeId, process: &Process, command: EncodedCommand) -> Answer {
+    async fn write_through(&self, node: NodeId, process: &Process, command: EncodedCommand) -> Answer {
         let leader = process.raft.metrics().borrow_watched().current_leader;
         let proposed = match leader {
             None => Err(ProposeError::NotLeader),

@@ -17,12 +17,12 @@ use crate::mercure::{HubUrl, PATH};
 
 /// The hub, and the URL at which a request has reached it.
 #[derive(Debug)]
-pub(super) struct Addressed {
+pub(super) struct HubContext {
     pub(super) hub: Arc<Hub>,
     pub(super) url: HubUrl,
 }
 
-impl FromRequestParts<Arc<App>> for Addressed {
+impl FromRequestParts<Arc<App>> for HubContext {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, app: &Arc<App>) -> Result<Self, Problem> {
@@ -38,7 +38,7 @@ impl FromRequestParts<Arc<App>> for Addressed {
     }
 }
 
-impl Addressed {
+impl HubContext {
     /// What the token of a request allows, if it has one: in the header, else in the URL, else in a cookie.
     pub(super) fn grants(&self, app: &App, keys: &Authority, parts: &Parts) -> Result<Option<Arc<Grants>>, Rejection> {
         let verify = |token: &str| keys.verify_for_hub(token, &self.hub.policy, &self.url, Timestamp::now());

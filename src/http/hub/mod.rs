@@ -19,7 +19,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, get};
 use serde::Serialize;
 
-use self::access::Addressed;
+use self::access::HubContext;
 use super::body::Json;
 use super::{App, Code, Problem};
 use crate::auth::{Authority, DETAIL_TYPE, HubPolicy};
@@ -94,7 +94,7 @@ struct Metadata<'a> {
     mercure_subscriptions: bool,
 }
 
-async fn metadata(Addressed { hub, url }: Addressed) -> Response {
+async fn metadata(HubContext { hub, url }: HubContext) -> Response {
     Json(Metadata {
         resource: url.as_str(),
         bearer_methods_supported: ["header"],

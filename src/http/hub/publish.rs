@@ -6,7 +6,7 @@ use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
 use uuid::Uuid;
 
-use super::access::Addressed;
+use super::access::HubContext;
 use crate::domain::{Cursor, IdempotencyKey};
 use crate::http::access::Rejection;
 use crate::http::requester::Requester;
@@ -22,13 +22,13 @@ const BODY_BYTES_MAX: usize = 1024 * 1024;
 /// As JSON, a control character takes six bytes. Only a body that has them unescaped can exceed this.
 const STORED_BYTES_MAX: usize = 3 * BODY_BYTES_MAX;
 
-pub(super) async fn publish(State(app): State<Arc<App>>, addressed: Addressed, request: Request) -> Response {
-    addressed.respond(store(&app, &addressed, request).await)
+pub(super) async fn publish(State(app): State<Arc<App>>, context: HubContext, request: Request) -> Response {
+    context.respond(store(&app, &context, request).await)
 }
 
-async fn store(app: &App, addressed: &Addressed, request: Request) -> Result<Response, Rejection> {
+async fn store(app: &App, context: &HubContext, request: Request) -> Result<Response, Rejection> {
     let (parts, body) = request.into_parts();
-    let grants = addressed.required_grants(app, &addressed.hub.publishers, &parts)?;
+    let grants = context.required_grants(app, &context.hub.publishers, &parts)?;
     if body::media_type(&parts.headers)? != FORM {
         return Err(body::unsupported(FORM).with_code(Code::InvalidBody).into());
     }
@@ -44,7 +44,7 @@ async fn store(app: &App, addressed: &Addressed, request: Request) -> Result<Res
     if message.size_bytes() > STORED_BYTES_MAX {
         return Err(Problem::new(Code::TooLarge, "Send fewer control characters: each is stored as six bytes.").into());
     }
-    let stored = app.node.publish_update(message, addressed.hub.topic, app.write_deadline()).await?;
+    let stored = app.node.publish_update(message, context.hub.topic, app.write_deadline()).await?;
     app.metrics.messages_published(usize::from(!stored.repeated), usize::from(stored.repeated));
     let cursor = Cursor { epoch: app.node.epoch(), position: stored.message.position };
     Ok(update.id(cursor).into_owned().into_response())

@@ -9,7 +9,7 @@ use axum::http::request::Parts;
 use axum::response::Response;
 use uuid::Uuid;
 
-use super::access::Addressed;
+use super::access::HubContext;
 use crate::auth::Grants;
 use crate::broker::frame;
 use crate::domain::{Bearer, MemberData, UserId};
@@ -34,16 +34,16 @@ const LAST_EVENT_ID_NAMES: [&str; 4] = ["lastEventId", "last_event_id", "lastEve
 
 type Parameter<'a> = (Cow<'a, str>, Cow<'a, str>);
 
-pub(super) async fn subscribe(State(app): State<Arc<App>>, addressed: Addressed, parts: Parts) -> Response {
-    addressed.respond(open(&app, &addressed, &parts).await)
+pub(super) async fn subscribe(State(app): State<Arc<App>>, context: HubContext, parts: Parts) -> Response {
+    context.respond(open(&app, &context, &parts).await)
 }
 
-async fn open(app: &Arc<App>, addressed: &Addressed, parts: &Parts) -> Result<Response, Rejection> {
-    let Addressed { hub, url } = addressed;
+async fn open(app: &Arc<App>, context: &HubContext, parts: &Parts) -> Result<Response, Rejection> {
+    let HubContext { hub, url } = context;
     let grants = if hub.anonymous {
-        addressed.grants(app, &hub.subscribers, parts)?
+        context.grants(app, &hub.subscribers, parts)?
     } else {
-        Some(addressed.required_grants(app, &hub.subscribers, parts)?)
+        Some(context.required_grants(app, &hub.subscribers, parts)?)
     };
     let query: Vec<_> = form_urlencoded::parse(parts.uri.query().unwrap_or_default().as_bytes()).collect();
     let selectors = selectors(&query, url)?;
@@ -78,7 +78,7 @@ fn selectors(query: &[Parameter<'_>], hub: &HubUrl) -> Result<Vec<Selector>, Pro
             "topic" => Some(Syntax::Template),
             "match" => Some(Syntax::Exact),
             name if name.to_ascii_lowercase().starts_with("match") => {
-                name.strip_prefix("match_").and_then(Syntax::of_match_type)
+                name.strip_prefix("match_").and_then(Syntax::from_match_type)
             }
             _ => continue,
         };

@@ -8,23 +8,23 @@ use axum::http::header::{CONTENT_TYPE, ETAG, IF_NONE_MATCH, LINK};
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 
-use super::access::Addressed;
+use super::access::HubContext;
 use crate::http::access::Rejection;
 use crate::http::body::JSON;
 use crate::http::{App, Code, Problem};
 use crate::mercure::{ActiveSubscription, Dialect, PATH, SubscriptionsPath, Topic, event_id};
 
-pub(super) async fn get(State(app): State<Arc<App>>, addressed: Addressed, parts: Parts) -> Response {
-    addressed.respond(document(&app, &addressed, &parts).await)
+pub(super) async fn get(State(app): State<Arc<App>>, context: HubContext, parts: Parts) -> Response {
+    context.respond(document(&app, &context, &parts).await)
 }
 
-async fn document(app: &App, addressed: &Addressed, parts: &Parts) -> Result<Response, Rejection> {
-    if !addressed.hub.topic.presence {
+async fn document(app: &App, context: &HubContext, parts: &Parts) -> Result<Response, Rejection> {
+    if !context.hub.topic.presence {
         return Err(
             Problem::new(Code::RouteNotFound, "Subscriptions are listed only with --mercure-subscriptions.").into()
         );
     }
-    let grants = addressed.required_grants(app, &addressed.hub.subscribers, parts)?;
+    let grants = context.required_grants(app, &context.hub.subscribers, parts)?;
     let path = SubscriptionsPath::parse(parts.uri.path());
     let id = path.id();
     if !grants.readable().any(|selector| selector.matches(&Topic::new(&id))) {

@@ -30,13 +30,13 @@ pub struct Rates(Option<Arc<TokenBuckets<RateLimitKey>>>);
 impl Rates {
     /// Messages that a client may publish per second. Allows a burst of ten seconds' worth.
     #[must_use]
-    pub fn of_publishes(per_second: u32) -> Self {
+    pub fn for_publishes(per_second: u32) -> Self {
         Self::new(f64::from(per_second), f64::from(per_second) * f64::from(PUBLISH_BURST_SECONDS))
     }
 
     /// Topics and tickets that a client may create per minute. Allows a burst of one minute's worth.
     #[must_use]
-    pub fn of_creations(per_minute: u32) -> Self {
+    pub fn for_creations(per_minute: u32) -> Self {
         Self::new(f64::from(per_minute) / 60.0, f64::from(per_minute))
     }
 

@@ -113,7 +113,7 @@ pub(crate) struct UserTopic {
 #[utoipa::path(get, path = "/topics/{topic}/presence", operation_id = "listMembers", tag = "presence",
     params(TopicPath, MembersQuery),
     responses((status = 200, description = "A page of members", body = RosterBody)))]
-pub(crate) async fn of_topic(
+pub(crate) async fn topic_presence(
     State(app): State<Arc<App>>,
     Topic { name: topic, .. }: Topic<access::Subscribe>,
     QueryString(query): QueryString<MembersQuery>,
@@ -152,7 +152,7 @@ pub(crate) async fn occupancy(
 #[utoipa::path(get, path = "/users/{user}/presence", operation_id = "getUserPresence", tag = "presence",
     params(UserPath),
     responses((status = 200, description = "Whether the user is online, and in which topics", body = UserBody)))]
-pub(crate) async fn of_user(State(app): State<Arc<App>>, caller: Caller, User(user): User) -> Json<UserBody> {
+pub(crate) async fn user_presence(State(app): State<Arc<App>>, caller: Caller, User(user): User) -> Json<UserBody> {
     let Some(status) = app.node.user_status(&user) else {
         return Json(UserBody { id: user.into(), online: false, since: None, topics: Vec::new() });
     };

@@ -95,9 +95,9 @@ impl Quota {
     }
 
     fn acquire(&self, ip: Option<ClientIp>) -> Result<Permits, CloseReason> {
-        let one_of_all = Arc::clone(&self.all).try_acquire_owned().map_err(|_| CloseReason::TooManyConnections)?;
-        let one_of_ip = ip.map(|ip| self.per_ip.acquire(ip).ok_or(CloseReason::TooManyFromAddress)).transpose()?;
-        Ok((one_of_all, one_of_ip))
+        let global_permit = Arc::clone(&self.all).try_acquire_owned().map_err(|_| CloseReason::TooManyConnections)?;
+        let ip_permit = ip.map(|ip| self.per_ip.acquire(ip).ok_or(CloseReason::TooManyFromAddress)).transpose()?;
+        Ok((global_permit, ip_permit))
     }
 
     fn is_short(&self) -> bool {

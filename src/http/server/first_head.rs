@@ -52,8 +52,8 @@ fn is_enough(bytes: &[u8], checked: usize) -> bool {
     let new = bytes.get(checked.saturating_sub(2)..).unwrap_or_default();
     let is_whole = new.windows(2).any(|pair| pair == b"\n\n") || new.windows(3).any(|three| three == b"\n\r\n");
     // TLS, or another node that connected to the wrong port.
-    let is_something_else = new.iter().any(|byte| byte.is_ascii_control() && !matches!(byte, b'\t' | b'\r' | b'\n'));
-    is_whole || is_something_else || bytes.len() >= HEAD_BYTES_MAX
+    let is_not_http = new.iter().any(|byte| byte.is_ascii_control() && !matches!(byte, b'\t' | b'\r' | b'\n'));
+    is_whole || is_not_http || bytes.len() >= HEAD_BYTES_MAX
 }
 
 #[cfg(test)]

@@ -198,7 +198,7 @@ async fn a_stream_reads_no_more_than_its_token_allows() {
 #[tokio::test]
 async fn a_stream_ends_with_an_event_when_its_token_expires() {
     let api = Api::with_auth(&["a"]).await;
-    let expires_at = Timestamp::now().plus(SOON_OVER);
+    let expires_at = Timestamp::now().plus(SHORT_TIMEOUT);
     let short = sign(&NewToken { subscribe: patterns(&["a"]), expires_at, ..new_token() });
     let mut request = request(Method::GET, "/topics/a/sse", "");
     request.headers_mut().insert("authorization", format!("Bearer {short}").parse().expect("a value"));
@@ -339,7 +339,7 @@ async fn code_of_stream(api: &Api, path: &str, headers: &[(&'static str, &str)])
 async fn other_cookies_beside_a_valid_one_do_not_end_a_stream() {
     let api = Api::with_auth(&["a"]).await;
     let cookie = format!("__Secure-repl_token={}", token(&[], &["a"], &[], false));
-    let of_gateway = {
+    let gateway_token = {
         let key = SigningKey::from_secret(b"a-secret-of-a-gateway-that-nobody-here-knows").expect("a secret");
         format!("Bearer {}", key.sign(&new_token()).expect("signed"))
     };
@@ -347,7 +347,7 @@ async fn other_cookies_beside_a_valid_one_do_not_end_a_stream() {
         ("cookie", "city=Orléans; quoted=\"a; b\"; =; \u{1f36a}"),
         ("authorization", "Basic c3RhZ2luZzpzZWNyZXQ="),
         ("authorization", "Bearer undefined"),
-        ("authorization", &of_gateway),
+        ("authorization", &gateway_token),
     ];
     for other in others {
         for headers in [[other, ("cookie", &cookie)], [("cookie", &cookie), other]] {

@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::http::routes::routes;
 
-/// All cases share a node, so that later ones also meet what earlier ones have created.
+/// All cases share a node, so that later ones also see what earlier ones have created.
 fn check(cases: impl Strategy<Value = Request<Body>>) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let api = runtime.block_on(Api::with_topics(&["t"]));

@@ -33,7 +33,7 @@ async fn the_address_of_a_node_is_a_page_for_browsers_and_leads_others_to_the_co
     assert!(page.status() == StatusCode::OK && page.headers().contains_key("content-security-policy"));
     let answer = api.answer(request(Method::GET, "/", "")).await;
     assert_eq!(answer.status(), StatusCode::SEE_OTHER);
-    assert_eq!(answer.headers().get("location").map(|place| place.as_bytes()), Some(&b"console"[..]));
+    assert_eq!(answer.headers().get("location").map(|location| location.as_bytes()), Some(&b"console"[..]));
 }
 
 #[tokio::test]

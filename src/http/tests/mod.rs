@@ -44,19 +44,15 @@ use crate::trace::Tracer;
 /// How long a test waits for something that must happen.
 const SOON: Duration = Duration::from_secs(60);
 
-/// For what has to expire in real time. Longer than a busy machine may pause.
-const SOON_OVER: Duration = Duration::from_secs(5);
+/// A timeout that has to expire in real time. Longer than a busy machine may pause.
+const SHORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A single node that serves. It ends with the test's runtime, and its directory is removed.
 async fn node() -> Node {
     let dir = tempfile::tempdir().expect("a directory");
     let settings = Settings {
         data_dir: dir.path().to_owned(),
-        member: ClusterNode {
-            peer: "127.0.0.1:7376".to_owned(),
-            client: "http://127.0.0.1:7375".to_owned(),
-            reads_along: false,
-        },
+        member: ClusterNode::new("127.0.0.1:7376".to_owned(), "http://127.0.0.1:7375".to_owned(), false),
         join: Vec::new(),
         expected: None,
         secret: None,

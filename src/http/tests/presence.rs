@@ -155,18 +155,18 @@ async fn tokens_identify_members_and_decide_who_sees_them() {
     );
 
     // Users may see their own presence, and with a right that of others. They see only topics that they may read.
-    let of_ada = || request(Method::GET, "/users/ada/presence", "");
-    let herself = api.send_as(&own, of_ada()).await;
-    assert_eq!((herself.at("/topics/0/topic"), herself.at("/topics/0/nodes")), (json!("room"), Value::Null));
+    let ada_presence = || request(Method::GET, "/users/ada/presence", "");
+    let own_presence = api.send_as(&own, ada_presence()).await;
+    assert_eq!((own_presence.at("/topics/0/topic"), own_presence.at("/topics/0/nodes")), (json!("room"), Value::Null));
     let friend = sign(&NewToken { presence: patterns(&["*"]), ..token("bob", &["inbox:bob"]) });
-    let seen = api.send_as(&friend, of_ada()).await;
+    let seen = api.send_as(&friend, ada_presence()).await;
     assert_eq!((seen.at("/online"), seen.at("/topics")), (json!(true), json!([])));
-    let stranger = sign(&token("eve", &["inbox:eve"]));
-    assert_eq!(api.send_as(&stranger, of_ada()).await.code(), "forbidden");
-    assert_eq!(api.send_as(&stranger, request(Method::GET, "/sse?user=ada", "")).await.code(), "forbidden");
-    assert_eq!(api.send_as(&stranger, request(Method::GET, "/sse?presence=room", "")).await.code(), "forbidden");
+    let outsider = sign(&token("eve", &["inbox:eve"]));
+    assert_eq!(api.send_as(&outsider, ada_presence()).await.code(), "forbidden");
+    assert_eq!(api.send_as(&outsider, request(Method::GET, "/sse?user=ada", "")).await.code(), "forbidden");
+    assert_eq!(api.send_as(&outsider, request(Method::GET, "/sse?presence=room", "")).await.code(), "forbidden");
     assert_eq!(
-        api.send_as(&stranger, request(Method::GET, "/topics/room/presence", "")).await.code(),
+        api.send_as(&outsider, request(Method::GET, "/topics/room/presence", "")).await.code(),
         "topic-not-found"
     );
     assert_eq!(api.get("/users/ada/presence").await.code(), "unauthenticated");

@@ -280,7 +280,7 @@ async fn a_head_may_have_64_kib_and_beyond_that_the_answer_names_the_way_out() {
 
     // Also after other requests on the same connection.
     for is_first in [true, false] {
-        for (head, status, way_out) in
+        for (head, status, advice) in
             [(head(&topics(2_000), ""), "414 ", "a pattern"), (head("topic=t", &large(100_000)), "431 ", "cookies")]
         {
             let mut client = server.connect().await;
@@ -291,7 +291,7 @@ async fn a_head_may_have_64_kib_and_beyond_that_the_answer_names_the_way_out() {
             client.write(&head).await;
             let answer = client.rest().await;
             let answer = answer.rsplit_once("HTTP/1.1 ").map(|(_, answer)| answer).expect("an answer");
-            assert!(answer.starts_with(status) && answer.contains(way_out), "{answer}");
+            assert!(answer.starts_with(status) && answer.contains(advice), "{answer}");
         }
     }
     let mut client = server.connect().await;
@@ -372,7 +372,7 @@ async fn publish_too_much(server: &Server) {
 
 #[tokio::test]
 async fn only_the_connection_of_a_client_that_does_not_read_is_closed() {
-    let server = Server::with(Limits { write_stall_timeout: SOON_OVER, ..Limits::default() }).await;
+    let server = Server::with(Limits { write_stall_timeout: SHORT_TIMEOUT, ..Limits::default() }).await;
     server.api.post("/topics", r#"{"name":"t"}"#).await;
     let mut clients = [server.connect().await, server.connect().await];
     for client in &mut clients {

@@ -102,7 +102,7 @@ async fn a_ticket_never_allows_more_or_lives_longer_than_its_token() {
 #[tokio::test]
 async fn a_stream_ends_when_its_ticket_expires_and_the_ticket_is_invalid() {
     let api = Api::with_auth(&["a"]).await;
-    let body = serde_json::json!({ "topics": ["a"], "lifeSeconds": SOON_OVER.as_secs() }).to_string();
+    let body = serde_json::json!({ "topics": ["a"], "lifeSeconds": SHORT_TIMEOUT.as_secs() }).to_string();
     let text = ticket(&api, &token(&[], &["a"], &[], false), &body).await;
     let path = format!("/sse?topic=a&ticket={text}");
     let seen = rest(live(&api, &path, None).await).await;

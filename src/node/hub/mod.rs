@@ -72,7 +72,8 @@ impl Node {
     /// Waits until a subscription of this node is listed, so that its subscriber finds itself; but not for an election.
     pub(crate) async fn subscription_listed(&self, member: &UserId) {
         let consensus = &self.inner.consensus;
-        let is_listed = |machine: &Machine| machine.attendee(&TopicName::hub(), member, consensus.node()).is_some();
+        let is_listed =
+            |machine: &Machine| machine.presence_entry(&TopicName::hub(), member, consensus.node()).is_some();
         let mut reports = self.inner.presence_reports.subscribe();
         let listed = async { while !consensus.replica().read(is_listed) && reports.changed().await.is_ok() {} };
         let _ = timeout(LEADER_TIMEOUT, listed).await;

@@ -48,7 +48,7 @@ impl BlockCache {
     pub(super) fn page(&self, format: Format, positions: impl Iterator<Item = Position>) -> Option<(Chunk, usize)> {
         let ring = self.ring(format).lock().unwrap_or_else(PoisonError::into_inner);
         let blocks: Vec<&[u8]> = positions.map_while(|position| ring.find(position)).collect();
-        let mut page = ChunkBuffer::with_room(blocks.iter().map(|block| block.len()).sum());
+        let mut page = ChunkBuffer::with_capacity(blocks.iter().map(|block| block.len()).sum());
         for block in &blocks {
             page.push(block);
         }

@@ -282,10 +282,10 @@ impl Stream {
                 None => self.go_live(),
             },
             Start::Earliest => {
-                let shortened = self.start_before_first(from);
-                if !shortened.is_empty() {
+                let truncated_topics = self.start_before_first(from);
+                if !truncated_topics.is_empty() {
                     let beginning = Cursor { epoch: self.node.epoch(), position: Position::ZERO };
-                    self.announce_gap(beginning, GapReason::Retention, &shortened, None);
+                    self.announce_gap(beginning, GapReason::Retention, &truncated_topics, None);
                 }
             }
             Start::Since(time) => {
@@ -305,16 +305,16 @@ impl Stream {
     /// Starts with the oldest stored message. Returns the topics that have lost older ones, for the caller to report.
     fn start_before_first(&mut self, from: Position) -> Vec<TopicName> {
         let selection = &self.selection;
-        let shortened;
-        (self.position, self.announced, shortened) = self.node.inner.consensus.replica().read(|machine| {
+        let truncated_topics;
+        (self.position, self.announced, truncated_topics) = self.node.inner.consensus.replica().read(|machine| {
             // No further than `from`: later messages may be applied already, but will come from the broker.
             let position = machine.first(selection, Position::ZERO, from).map_or(from, before);
             // Other topics may have lost messages after that one.
             let holes = machine.holes(selection, position).map(|(name, hole)| (name.clone(), hole)).collect();
-            (position, holes, machine.shortened(selection))
+            (position, holes, machine.truncated_topics(selection))
         });
         self.forgotten_announced = true;
-        shortened
+        truncated_topics
     }
 
     /// The next events: whole, and never empty. `None` if the stream has ended, and the client should resume. Not
@@ -351,7 +351,7 @@ impl Stream {
         if self.pending.len() < 2 {
             return self.pending.pop_front();
         }
-        let mut all = ChunkBuffer::with_room(self.pending.iter().map(|chunk| chunk.as_ref().len()).sum());
+        let mut all = ChunkBuffer::with_capacity(self.pending.iter().map(|chunk| chunk.as_ref().len()).sum());
         self.pending.drain(..).for_each(|chunk| all.push(chunk.as_ref()));
         Some(all.freeze())
     }

@@ -19,7 +19,7 @@ use crate::node::Node;
 const SLOW_AFTER: Duration = Duration::from_secs(1);
 
 /// Records that are looked up under one lock, for which streams that open and close have to wait.
-const LOOKED_UP_MAX: usize = 1_000;
+const LOOKUPS_PER_LOCK_MAX: usize = 1_000;
 
 /// All open streams, numbered as they were opened, and some counters.
 #[derive(Debug, Default)]
@@ -45,7 +45,7 @@ struct Record {
     position: AtomicU64,
     bytes: AtomicU64,
     /// When the client got what it has not taken yet: 1 plus the milliseconds since `opened`. 0 if it has taken everything.
-    given_ms: AtomicU64,
+    pending_since_ms: AtomicU64,
 }
 
 /// What is known of a stream when it is opened.
@@ -137,7 +137,7 @@ impl StreamRegistry {
             phase: AtomicU8::new(StreamPhase::Live as u8),
             position: AtomicU64::new(position.get()),
             bytes: AtomicU64::default(),
-            given_ms: AtomicU64::default(),
+            pending_since_ms: AtomicU64::default(),
         });
         let mut entries = self.lock();
         entries.newest += 1;
@@ -166,7 +166,7 @@ impl StreamRegistry {
 
     fn after(&self, id: u64) -> Vec<(u64, Arc<Record>)> {
         let entries = self.lock();
-        let later = entries.records.range((Bound::Excluded(id), Bound::Unbounded)).take(LOOKED_UP_MAX);
+        let later = entries.records.range((Bound::Excluded(id), Bound::Unbounded)).take(LOOKUPS_PER_LOCK_MAX);
         later.map(|(id, record)| (*id, Arc::clone(record))).collect()
     }
 
@@ -179,7 +179,7 @@ impl Record {
     fn view(&self, id: u64, newest: Position, now: Instant) -> StreamView {
         let read = |number: &AtomicU64| number.load(Ordering::Relaxed);
         let phase = StreamPhase::from_code(self.phase.load(Ordering::Relaxed));
-        let given = read(&self.given_ms).checked_sub(1).map(|ms| self.opened + Duration::from_millis(ms));
+        let given = read(&self.pending_since_ms).checked_sub(1).map(|ms| self.opened + Duration::from_millis(ms));
         let has_all = phase == StreamPhase::Waiting || phase == StreamPhase::Live && given.is_none();
         StreamView {
             id,
@@ -212,17 +212,17 @@ impl Registration {
     /// The client has taken what it was given, and the stream looks for more.
     pub(super) fn record_polled(&self, phase: StreamPhase) {
         self.record.phase.store(phase as u8, Ordering::Relaxed);
-        self.record.given_ms.store(0, Ordering::Relaxed);
+        self.record.pending_since_ms.store(0, Ordering::Relaxed);
     }
 
     /// The client is given this much, up to a position.
     pub(super) fn record_given(&self, bytes: usize, position: Position, now: Instant) {
-        let Record { opened, position: reached, bytes: sum, given_ms, .. } = &*self.record;
+        let Record { opened, position: reached, bytes: sum, pending_since_ms, .. } = &*self.record;
         reached.store(position.get(), Ordering::Relaxed);
         // Only this stream writes to it.
         sum.store(sum.load(Ordering::Relaxed) + bytes as u64, Ordering::Relaxed);
         let ms = u64::try_from(now.duration_since(*opened).as_millis()).unwrap_or(u64::MAX);
-        given_ms.store(ms.saturating_add(1), Ordering::Relaxed);
+        pending_since_ms.store(ms.saturating_add(1), Ordering::Relaxed);
     }
 }
 

@@ -101,7 +101,7 @@ async fn counting() -> (String, mpsc::UnboundedReceiver<usize>) {
 /// Enough for a call, if nothing is wrong; a length that was increased is noticed only by this timeout.
 const TIME: Duration = Duration::from_secs(8);
 
-/// Makes three calls at once through `change`. Returns how many were carried out, and how many answered.
+/// Makes three calls at once through `change`. Returns how many were executed, and how many answered.
 async fn call_thrice(change: Change) -> (usize, usize) {
     let (address, mut asked) = counting().await;
     let peer = peer(&between(address, change).await, Some(SECRET));
@@ -135,7 +135,7 @@ async fn a_handshake_with_one_changed_byte_leads_to_no_call() {
     for (to_called, bytes) in [(true, TO_CALLED_BYTES), (false, TO_CALLER_BYTES)] {
         for at in 0..bytes {
             let between = between(address.clone(), Change::flip(to_called, at)).await;
-            let called = soon(peer(&between, Some(SECRET)).call(7, payload(TEXT), PATIENCE)).await;
+            let called = soon(peer(&between, Some(SECRET)).call(7, payload(TEXT), TEST_TIMEOUT)).await;
             assert!(matches!(called, Err(CallError::NotSent(_) | CallError::Refused(_))), "{at}: {called:?}");
         }
     }
@@ -153,7 +153,7 @@ async fn a_request_with_one_changed_byte_is_not_carried_out() {
 #[tokio::test]
 async fn an_answer_with_one_changed_byte_is_refused() {
     let outcomes = join_all((0..FRAME_BYTES).map(|at| call_thrice(Change::flip(false, TO_CALLER_BYTES + at)))).await;
-    // They were carried out, hence the name of the error.
+    // They were executed, hence the name of the error.
     assert_eq!(outcomes, [(3, 0); FRAME_BYTES]);
 }
 

@@ -21,7 +21,7 @@ async fn many_calls_at_once_each_get_their_own_answer() {
         // More than may be in flight at once.
         let calls = (0..3000).map(|n| {
             let peer = peer.clone();
-            async move { peer.call(0, payload(&n.to_string()), PATIENCE).await.map(|answer| (n, answer)) }
+            async move { peer.call(0, payload(&n.to_string()), TEST_TIMEOUT).await.map(|answer| (n, answer)) }
         });
         for answered in soon(join_all(calls)).await {
             let (n, answer) = answered.expect("answered");
@@ -34,14 +34,14 @@ async fn many_calls_at_once_each_get_their_own_answer() {
 async fn a_request_arrives_with_what_the_caller_gave_and_its_time_left() {
     let (address, mut connections) = listen(node(2, Some(SECRET))).await;
     let peer = peer(&address, Some(SECRET));
-    let time = PATIENCE * 2;
+    let time = TEST_TIMEOUT * 2;
     let sent = peer.send(42, payload("hello"), time).await.expect("queued");
     let mut connection = accepted(&mut connections).await;
     assert_eq!(connection.hello().from, Some(NodeId::new(1)));
     let request = request(&mut connection).await;
     assert_eq!((request.kind, &request.payload), (42, &payload("hello")));
     let left = request.deadline.saturating_duration_since(tokio::time::Instant::now());
-    assert!(left > time - PATIENCE && left <= time, "{left:?}");
+    assert!(left > time - TEST_TIMEOUT && left <= time, "{left:?}");
     request.replier.answer(payload("there")).expect("small");
     assert_eq!(soon(sent.answer()).await.expect("answered"), payload("there"));
 }
@@ -52,7 +52,7 @@ async fn both_sides_of_a_connection_hear_each_other() {
     let before = tokio::time::Instant::now();
     let peer = Peer::new(own.clone(), target(&echo(other.clone()).await));
     assert_eq!(own.heard.last(NodeId::new(2)), None);
-    soon(peer.call(0, payload("hello"), PATIENCE)).await.expect("answered");
+    soon(peer.call(0, payload("hello"), TEST_TIMEOUT)).await.expect("answered");
     for (endpoint, heard) in [(&own, 2), (&other, 1)] {
         assert!(endpoint.heard.last(NodeId::new(heard)).is_some_and(|at| at >= before));
     }
@@ -66,7 +66,7 @@ async fn calls_arrive_in_order_and_may_be_answered_in_any() {
     let peer = peer(&address, Some(SECRET));
     let mut pending = Vec::new();
     for n in 0..500_u32 {
-        pending.push(soon(peer.send(0, payload(&n.to_string()), PATIENCE)).await.expect("queued"));
+        pending.push(soon(peer.send(0, payload(&n.to_string()), TEST_TIMEOUT)).await.expect("queued"));
     }
     let mut connection = accepted(&mut connections).await;
     let mut requests = Vec::new();
@@ -88,7 +88,7 @@ async fn the_largest_payload_passes_both_ways_and_a_larger_one_is_not_sent() {
     let (address, mut connections) = listen(node(2, Some(SECRET))).await;
     let peer = peer(&address, Some(SECRET));
     let largest = Bytes::from(vec![7; PAYLOAD_BYTES_MAX]);
-    let sent = peer.send(0, largest.clone(), PATIENCE).await.expect("queued");
+    let sent = peer.send(0, largest.clone(), TEST_TIMEOUT).await.expect("queued");
     let mut connection = accepted(&mut connections).await;
     let request = request(&mut connection).await;
     assert!(request.payload == largest);
@@ -96,10 +96,10 @@ async fn the_largest_payload_passes_both_ways_and_a_larger_one_is_not_sent() {
     assert!(soon(sent.answer()).await.expect("answered") == largest);
 
     let larger = Bytes::from(vec![7; PAYLOAD_BYTES_MAX + 1]);
-    let refused = peer.send(0, larger.clone(), PATIENCE).await.map(drop);
+    let refused = peer.send(0, larger.clone(), TEST_TIMEOUT).await.map(drop);
     assert!(matches!(refused, Err(CallError::TooLarge { bytes }) if bytes == larger.len()), "{refused:?}");
 
-    let sent = peer.send(0, payload("small"), PATIENCE).await.expect("queued");
+    let sent = peer.send(0, payload("small"), TEST_TIMEOUT).await.expect("queued");
     let request = soon(connection.next_request()).await.expect("a request");
     assert_eq!(request.replier.answer(larger.clone()), Err(AnswerTooLarge { bytes: larger.len() }));
     let answer = soon(sent.answer()).await;
@@ -111,7 +111,7 @@ async fn many_large_answers_all_arrive() {
     let peer = peer(&echo(node(2, Some(SECRET))).await, Some(SECRET));
     let calls = (0..60_u8).map(|n| {
         let peer = peer.clone();
-        async move { (n, peer.call(0, vec![n; 150_000].into(), PATIENCE).await) }
+        async move { (n, peer.call(0, vec![n; 150_000].into(), TEST_TIMEOUT).await) }
     });
     for (n, answer) in soon(join_all(calls)).await {
         assert!(answer.expect("answered") == vec![n; 150_000]);
@@ -123,7 +123,7 @@ async fn a_call_to_an_address_where_nobody_listens_was_certainly_not_sent() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("bound").to_string();
     drop(listener);
-    match soon(peer(&address, None).call(0, payload("x"), PATIENCE)).await {
+    match soon(peer(&address, None).call(0, payload("x"), TEST_TIMEOUT)).await {
         Err(CallError::NotSent(NotSent::Connect(error))) => match &*error {
             ConnectError::Socket(error) => assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused),
             other => panic!("{other:?}"),
@@ -135,13 +135,13 @@ async fn a_call_to_an_address_where_nobody_listens_was_certainly_not_sent() {
 #[tokio::test]
 async fn a_refused_caller_is_told_why() {
     let (address, mut connections) = listen(node(2, Some(SECRET))).await;
-    let refused = soon(peer(&address, None).call(0, payload("x"), PATIENCE)).await;
+    let refused = soon(peer(&address, None).call(0, payload("x"), TEST_TIMEOUT)).await;
     assert!(matches!(refused, Err(CallError::Refused(Refusal::SecretMissing))), "{refused:?}");
     let accepted = soon(connections.recv()).await.expect("listening");
     assert!(matches!(accepted, Err(HandshakeError::Refused(Refusal::SecretMissing))));
 
     let other = Target { node: Some(NodeId::new(3)), ..target(&address) };
-    let refused = soon(Peer::new(node(1, Some(SECRET)), other).call(0, payload("x"), PATIENCE)).await;
+    let refused = soon(Peer::new(node(1, Some(SECRET)), other).call(0, payload("x"), TEST_TIMEOUT)).await;
     let actual = Some(NodeId::new(2));
     assert!(matches!(refused, Err(CallError::Refused(Refusal::WrongNode { actual: found })) if found == actual));
 }
@@ -161,8 +161,8 @@ async fn calls_whose_caller_has_given_up_are_not_sent() {
     let peer = peer(&listener.local_addr().expect("bound").to_string(), None);
     let expired = soon(peer.call(0, payload("expired"), Duration::from_millis(20))).await;
     assert!(matches!(expired, Err(CallError::NotSent(_))), "{expired:?}");
-    drop(peer.send(0, payload("dropped"), PATIENCE).await.expect("queued"));
-    let wanted = peer.send(0, payload("wanted"), PATIENCE).await.expect("queued");
+    drop(peer.send(0, payload("dropped"), TEST_TIMEOUT).await.expect("queued"));
+    let wanted = peer.send(0, payload("wanted"), TEST_TIMEOUT).await.expect("queued");
 
     let (stream, _) = listener.accept().await.expect("a caller");
     let mut connection = soon(Connection::accept(&node(2, None), stream, |_| None)).await.expect("admitted");
@@ -176,7 +176,7 @@ async fn calls_whose_caller_has_given_up_are_not_sent() {
 async fn a_call_to_a_silent_peer_times_out_and_fails_the_others_and_the_next_one_reconnects() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let peer = peer(&listener.local_addr().expect("bound").to_string(), Some(SECRET));
-    let other = peer.send(0, payload("other"), PATIENCE).await.expect("queued");
+    let other = peer.send(0, payload("other"), TEST_TIMEOUT).await.expect("queued");
     // Does the handshake and then sends nothing, not even heartbeats.
     let called = node(2, Some(SECRET));
     let (mut stream, _) = listener.accept().await.expect("a caller");
@@ -191,7 +191,7 @@ async fn a_call_to_a_silent_peer_times_out_and_fails_the_others_and_the_next_one
     assert_eq!(request(&mut first).await.payload, payload("x"));
     assert!(soon(first.next_request()).await.is_none(), "the caller closed it");
 
-    let again = peer.send(0, payload("again"), PATIENCE).await.expect("queued");
+    let again = peer.send(0, payload("again"), TEST_TIMEOUT).await.expect("queued");
     let (stream, _) = listener.accept().await.expect("a caller");
     let mut second = soon(Connection::accept(&called, stream, |_| None)).await.expect("admitted");
     let request = request(&mut second).await;
@@ -207,14 +207,14 @@ async fn one_slow_answer_does_not_cost_the_connection() {
     let slow = peer.send(0, payload("slow"), EXPIRING).await.expect("queued");
     let mut connection = accepted(&mut connections).await;
     let kept = request(&mut connection).await;
-    let quick = peer.send(0, payload("quick"), PATIENCE).await.expect("queued");
+    let quick = peer.send(0, payload("quick"), TEST_TIMEOUT).await.expect("queued");
     request(&mut connection).await.replier.answer(payload("done")).expect("small");
     soon(quick.answer()).await.expect("answered");
 
     let expired = soon(slow.answer()).await;
     assert!(matches!(expired, Err(CallError::Unanswered(Unanswered::Expired { .. }))), "{expired:?}");
     kept.replier.answer(payload("too late")).expect("small");
-    let next = peer.send(0, payload("next"), PATIENCE).await.expect("queued");
+    let next = peer.send(0, payload("next"), TEST_TIMEOUT).await.expect("queued");
     request(&mut connection).await.replier.answer(payload("on the same connection")).expect("small");
     assert_eq!(soon(next.answer()).await.expect("answered"), payload("on the same connection"));
 }
@@ -235,11 +235,11 @@ async fn dropping_the_last_clone_of_a_peer_closes_its_connection_and_ends_its_ta
     let local = node(1, None);
     let peer = Peer::new(local.clone(), target(&address));
     let clone = peer.clone();
-    let sent = peer.send(0, payload("x"), PATIENCE).await.expect("queued");
+    let sent = peer.send(0, payload("x"), TEST_TIMEOUT).await.expect("queued");
     let mut connection = accepted(&mut connections).await;
     let kept = request(&mut connection).await;
     drop(peer);
-    let more = clone.send(0, payload("y"), PATIENCE).await.expect("queued");
+    let more = clone.send(0, payload("y"), TEST_TIMEOUT).await.expect("queued");
     assert_eq!(request(&mut connection).await.payload, payload("y"));
 
     drop(clone);
@@ -256,7 +256,7 @@ async fn stopping_a_node_ends_all_its_connections_and_tasks() {
     let (caller, called) = (node(1, None), node(2, None));
     let (address, mut connections) = listen(called.clone()).await;
     let peer = Peer::new(caller.clone(), target(&address));
-    let sent = peer.send(0, payload("x"), PATIENCE).await.expect("queued");
+    let sent = peer.send(0, payload("x"), TEST_TIMEOUT).await.expect("queued");
     let mut connection = accepted(&mut connections).await;
     let kept = request(&mut connection).await;
     called.stop.cancel();
@@ -264,7 +264,7 @@ async fn stopping_a_node_ends_all_its_connections_and_tasks() {
     assert_lost(soon(sent.answer()).await, |error| matches!(error, LinkError::Closed));
 
     caller.stop.cancel();
-    let stopped = soon(peer.call(0, payload("y"), PATIENCE)).await;
+    let stopped = soon(peer.call(0, payload("y"), TEST_TIMEOUT)).await;
     assert!(matches!(stopped, Err(CallError::NotSent(NotSent::Lost(_)))), "{stopped:?}");
     for node in [caller, called] {
         node.tasks.close();
@@ -277,7 +277,7 @@ async fn stopping_a_node_ends_all_its_connections_and_tasks() {
 async fn requests_of_a_dropped_connection_can_still_be_answered_and_the_next_call_reconnects() {
     let (address, mut connections) = listen(node(2, None)).await;
     let peer = peer(&address, None);
-    let sent = peer.send(0, payload("x"), PATIENCE).await.expect("queued");
+    let sent = peer.send(0, payload("x"), TEST_TIMEOUT).await.expect("queued");
     let mut connection = accepted(&mut connections).await;
     let kept = request(&mut connection).await;
     drop(connection);
@@ -292,7 +292,7 @@ async fn requests_of_a_dropped_connection_can_still_be_answered_and_the_next_cal
     };
     let call = async {
         loop {
-            if let Ok(answer) = peer.call(0, payload("y"), PATIENCE).await {
+            if let Ok(answer) = peer.call(0, payload("y"), TEST_TIMEOUT).await {
                 return answer;
             }
         }
@@ -314,9 +314,9 @@ async fn connections_are_logged_for_debugging_and_never_with_the_secret() {
     // Refused four times for one reason, then for another, then accepted.
     let calling = async {
         for _ in 0..5 {
-            assert!(matches!(peer.call(0, payload("x"), PATIENCE).await, Err(CallError::Refused(_))));
+            assert!(matches!(peer.call(0, payload("x"), TEST_TIMEOUT).await, Err(CallError::Refused(_))));
         }
-        peer.send(0, payload("x"), PATIENCE).await.expect("queued").answer().await
+        peer.send(0, payload("x"), TEST_TIMEOUT).await.expect("queued").answer().await
     };
     let accepting = async {
         let other = node(3, Some(SECRET));
@@ -351,7 +351,7 @@ proptest! {
             let peer = peer(&echo(node(2, secret)).await, secret);
             for size in sizes {
                 let sent: Bytes = (0..size).map(|at| u8::try_from(at % 251).expect("small")).collect();
-                assert!(soon(peer.call(0, sent.clone(), PATIENCE)).await.expect("answered") == sent);
+                assert!(soon(peer.call(0, sent.clone(), TEST_TIMEOUT)).await.expect("answered") == sent);
             }
         });
     }

@@ -14,16 +14,21 @@ use super::*;
 type Called = Result<(), HandshakeError>;
 type Answered = Result<PeerHello, HandshakeError>;
 
-async fn shake(caller: &Endpoint, called: &Endpoint, lane: Channel, to: Option<NodeId>) -> (Called, Answered) {
+async fn run_handshake(
+    caller: &Endpoint,
+    called: &Endpoint,
+    channel: Channel,
+    to: Option<NodeId>,
+) -> (Called, Answered) {
     let (mut near, mut far) = duplex(1024);
-    let calling = async move { call(&mut near, caller, lane, to).await.map(drop) };
+    let calling = async move { call(&mut near, caller, channel, to).await.map(drop) };
     let answering = async move { answer(&mut far, called, |_| true).await.map(|(hello, _)| hello) };
     soon(async { tokio::join!(calling, answering) }).await
 }
 
 /// Checks that both sides report the same refusal.
-async fn check_refused(caller: &Endpoint, called: &Endpoint, lane: Channel, to: Option<NodeId>, expected: Refusal) {
-    let (called, answered) = shake(caller, called, lane, to).await;
+async fn check_refused(caller: &Endpoint, called: &Endpoint, channel: Channel, to: Option<NodeId>, expected: Refusal) {
+    let (called, answered) = run_handshake(caller, called, channel, to).await;
     assert!(matches!(called, Err(HandshakeError::Refused(refusal)) if refusal == expected), "{called:?}");
     assert!(matches!(answered, Err(HandshakeError::Refused(refusal)) if refusal == expected), "{answered:?}");
 }
@@ -31,13 +36,13 @@ async fn check_refused(caller: &Endpoint, called: &Endpoint, lane: Channel, to: 
 #[tokio::test]
 async fn a_caller_is_accepted_if_both_sides_have_the_same_secret_or_none() {
     for secret in [None, Some(SECRET)] {
-        for lane in
+        for channel in
             [Channel::Append, Channel::Control, Channel::Snapshot, Channel::Forward, Channel::Status, Channel::Join]
         {
             let to = Some(NodeId::new(2));
-            let (called, answered) = shake(&node(1, secret), &node(2, secret), lane, to).await;
+            let (called, answered) = run_handshake(&node(1, secret), &node(2, secret), channel, to).await;
             called.expect("admitted");
-            let expected = PeerHello { lane, cluster: Some(CLUSTER), from: Some(NodeId::new(1)), is_at_home: true };
+            let expected = PeerHello::new(channel, Some(CLUSTER), Some(NodeId::new(1)), true);
             assert_eq!(answered.expect("admitted"), expected);
         }
     }
@@ -76,14 +81,11 @@ async fn another_cluster_is_refused_by_name() {
 async fn a_caller_without_a_cluster_may_only_join() {
     for secret in [None, Some(SECRET)] {
         let fresh = Endpoint { cluster: None, node: None, ..node(1, secret) };
-        let (called, answered) = shake(&fresh, &node(2, secret), Channel::Join, None).await;
+        let (called, answered) = run_handshake(&fresh, &node(2, secret), Channel::Join, None).await;
         called.expect("admitted");
-        assert_eq!(
-            answered.expect("admitted"),
-            PeerHello { lane: Channel::Join, cluster: None, from: None, is_at_home: true }
-        );
-        for lane in [Channel::Append, Channel::Control, Channel::Snapshot, Channel::Forward, Channel::Status] {
-            check_refused(&fresh, &node(2, secret), lane, None, Refusal::NotMember).await;
+        assert_eq!(answered.expect("admitted"), PeerHello::new(Channel::Join, None, None, true));
+        for channel in [Channel::Append, Channel::Control, Channel::Snapshot, Channel::Forward, Channel::Status] {
+            check_refused(&fresh, &node(2, secret), channel, None, Refusal::NotMember).await;
         }
     }
 }
@@ -100,9 +102,10 @@ async fn a_call_to_another_node_than_expected_is_refused_with_its_id() {
 
 #[tokio::test]
 async fn an_unknown_channel_and_another_version_are_refused_by_name() {
-    for (at, value, expected) in
-        [(PREFIX_BYTES + 1, 99, Refusal::Lane), (PREFIX_BYTES - 1, VERSION + 1, Refusal::Version { called: VERSION })]
-    {
+    for (at, value, expected) in [
+        (PREFIX_BYTES + 1, 99, Refusal::UnknownChannel),
+        (PREFIX_BYTES - 1, VERSION + 1, Refusal::Version { called: VERSION }),
+    ] {
         let (mut near, mut far) = duplex(1024);
         let mut hello = Hello::new(false, Channel::Append, Some(CLUSTER), None, None).encode();
         hello[at] = value;
@@ -210,10 +213,10 @@ async fn the_secret_is_never_sent() {
 #[tokio::test(start_paused = true)]
 async fn a_handshake_times_out_if_either_side_falls_silent() {
     let prefix = [MAGIC.as_slice(), &[VERSION]].concat();
-    for said in [b"".as_slice(), b"re", &prefix, &[prefix.as_slice(), &[0; 40]].concat()] {
+    for sent in [b"".as_slice(), b"re", &prefix, &[prefix.as_slice(), &[0; 40]].concat()] {
         let started = Instant::now();
         let (mut near, mut far) = duplex(1024);
-        near.write_all(said).await.expect("sent");
+        near.write_all(sent).await.expect("sent");
         assert!(matches!(answer(&mut far, &node(2, None), |_| true).await.map(drop), Err(HandshakeError::Timeout)));
         assert_eq!(started.elapsed(), HANDSHAKE_MAX);
     }

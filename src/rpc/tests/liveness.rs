@@ -8,7 +8,7 @@ use super::super::calls::{Answer, Call, Calls};
 use super::super::client::exchange;
 use super::super::frame::Frame;
 use super::super::handshake::FrameMacs;
-use super::super::heard::HeardFrom;
+use super::super::last_contact::ContactRecorder;
 use super::super::link::InFlightBytes;
 use super::*;
 
@@ -18,8 +18,7 @@ fn no_macs() -> FrameMacs {
 
 /// The called node's end of a pipe.
 fn open(far: DuplexStream) -> Connection {
-    let hello =
-        PeerHello { lane: Channel::Append, cluster: Some(CLUSTER), from: Some(NodeId::new(1)), is_at_home: true };
+    let hello = PeerHello::new(Channel::Append, Some(CLUSTER), Some(NodeId::new(1)), true);
     let (read, write) = split(far);
     Connection::open(&node(2, None), Caller::of(hello), no_macs(), read, write)
 }
@@ -28,12 +27,12 @@ fn open(far: DuplexStream) -> Connection {
 async fn call(near: DuplexStream) -> (oneshot::Receiver<Answer>, oneshot::Receiver<LinkError>) {
     let (answer, answered) = oneshot::channel();
     let permit = InFlightBytes::new().acquire(1).await;
-    let call = Call { kind: 0, payload: payload("x"), deadline: Instant::now() + PATIENCE, answer, permit };
+    let call = Call { kind: 0, payload: payload("x"), deadline: Instant::now() + TEST_TIMEOUT, answer, permit };
     let (calls, _) = Calls::starting_with(call);
     let (end, ended) = oneshot::channel();
     tokio::spawn(async move {
         let (read, write) = split(near);
-        let error = exchange(read, write, no_macs(), HeardFrom::default(), &calls, &Default::default()).await;
+        let error = exchange(read, write, no_macs(), ContactRecorder::default(), &calls, &Default::default()).await;
         end.send(error).expect("the test waits");
     });
     (answered, ended)
@@ -77,14 +76,14 @@ async fn bytes_that_never_complete_a_frame_count_as_silence() {
     header.extend([0; 12]);
     header.extend(1_000_000_u32.to_be_bytes());
     near.write_all(&header).await.expect("open");
-    let drip = async {
+    let trickle = async {
         while near.write_all(&[0]).await.is_ok() {
             sleep(Duration::from_secs(1)).await;
         }
     };
     tokio::select! {
         request = connection.next_request() => assert!(request.is_none()),
-        () = drip => {}
+        () = trickle => {}
     }
     assert!(started.elapsed() <= SILENCE_MAX + Duration::from_secs(1));
 }
@@ -93,28 +92,28 @@ async fn bytes_that_never_complete_a_frame_count_as_silence() {
 async fn the_connection_to_a_peer_that_does_not_read_is_closed() {
     // Heartbeats in, nothing out: the pipe fills, and the answer never fits.
     let (near, far) = duplex(64);
-    let (_deaf, mut speaking) = split(near);
+    let (_reader, mut writer) = split(near);
     let mut connection = open(far);
     let mut bytes = bytes::BytesMut::new();
     Frame::Request { id: 0, kind: 0, left_ms: 1, payload: payload("x") }.encode(None, &mut bytes);
-    speaking.write_all(&bytes).await.expect("open");
+    writer.write_all(&bytes).await.expect("open");
     let request = connection.next_request().await.expect("a request");
     request.replier.answer(vec![7; 1000].into()).expect("small");
 
     let started = Instant::now();
-    let speak = async {
+    let write = async {
         let mut heartbeat = bytes::BytesMut::new();
         Frame::Heartbeat.encode(None, &mut heartbeat);
         loop {
             sleep(HEARTBEAT_INTERVAL).await;
-            if speaking.write_all(&heartbeat).await.is_err() {
+            if writer.write_all(&heartbeat).await.is_err() {
                 return;
             }
         }
     };
     tokio::select! {
         request = connection.next_request() => assert!(request.is_none()),
-        () = speak => {}
+        () = write => {}
     }
     assert_eq!(started.elapsed(), STALL_MAX);
 }
@@ -122,13 +121,13 @@ async fn the_connection_to_a_peer_that_does_not_read_is_closed() {
 #[tokio::test(start_paused = true)]
 async fn a_caller_that_has_too_much_in_flight_is_not_read_until_it_is_answered() {
     let (near, far) = duplex(64 * 1024);
-    let (_near, mut speaking) = split(near);
+    let (_near, mut writer) = split(near);
     let mut connection = open(far);
     let mut bytes = bytes::BytesMut::new();
     Frame::Request { id: 0, kind: 0, left_ms: 1, payload: Bytes::new() }.encode(None, &mut bytes);
     let requests_max = IN_FLIGHT_BYTES_MAX / IN_FLIGHT_BYTES_MIN;
     for _ in 0..=requests_max {
-        speaking.write_all(&bytes).await.expect("open");
+        writer.write_all(&bytes).await.expect("open");
     }
     let mut requests = Vec::new();
     while let Ok(request) = timeout(SILENCE_MAX * 2, connection.next_request()).await {
@@ -139,7 +138,7 @@ async fn a_caller_that_has_too_much_in_flight_is_not_read_until_it_is_answered()
     requests.truncate(requests_max - 2);
     requests.push(connection.next_request().await.expect("read again"));
     sleep(HEARTBEAT_INTERVAL).await;
-    speaking.write_all(&bytes).await.expect("still open");
+    writer.write_all(&bytes).await.expect("still open");
     requests.push(connection.next_request().await.expect("still open"));
 }
 

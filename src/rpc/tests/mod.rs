@@ -24,7 +24,7 @@ const CLUSTER: Uuid = Uuid::from_u128(0x1234);
 const SECRET: &str = "correct horse battery staple";
 
 /// Longer than anything here takes.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// For calls that are meant to time out after they were sent: longer than a busy machine stalls.
 const EXPIRING: Duration = Duration::from_secs(4);
@@ -40,7 +40,7 @@ fn node(number: u64, secret: Option<&str>) -> Endpoint {
 }
 
 fn target(address: &str) -> Target {
-    Target { address: address.to_owned(), node: Some(NodeId::new(2)), lane: Channel::Append }
+    Target::new(address.to_owned(), Some(NodeId::new(2)), Channel::Append)
 }
 
 /// Node 1's connection to a listener at `address`.
@@ -49,7 +49,7 @@ fn peer(address: &str, secret: Option<&str>) -> Peer {
 }
 
 async fn soon<F: Future>(future: F) -> F::Output {
-    timeout(PATIENCE, future).await.expect("within a minute")
+    timeout(TEST_TIMEOUT, future).await.expect("within a minute")
 }
 
 type Accepted = Result<Connection, HandshakeError>;

@@ -27,11 +27,11 @@ impl Cluster {
 }
 
 /// Makes a call. Returns the caller's hello, or the errors of both sides.
-async fn call(caller: Endpoint, called: Endpoint, lane: Channel) -> Result<PeerHello, [String; 2]> {
+async fn call(caller: Endpoint, called: Endpoint, channel: Channel) -> Result<PeerHello, [String; 2]> {
     let (address, mut connections) = listen(called).await;
-    let to = Target { lane, ..target(&address) };
+    let to = Target::new(address, Some(NodeId::new(2)), channel);
     let peer = Peer::new(caller, to);
-    let asked = tokio::spawn(async move { peer.call(1, payload("?"), PATIENCE).await });
+    let asked = tokio::spawn(async move { peer.call(1, payload("?"), TEST_TIMEOUT).await });
     match soon(connections.recv()).await.expect("listening") {
         Ok(mut connection) => {
             let request = request(&mut connection).await;
@@ -58,7 +58,7 @@ async fn nodes_with_certificates_of_one_authority_need_no_secret_and_may_have_on
         let [caller, called] =
             [1, 2].map(|number| Endpoint { secret: node(1, secret).secret, ..cluster.node(number, "127.0.0.1") });
         let hello = call(caller, called, Channel::Append).await.expect("admitted");
-        assert_eq!((hello.from, hello.is_at_home), (Some(NodeId::new(1)), true));
+        assert_eq!((hello.from, hello.certificate_matches()), (Some(NodeId::new(1)), true));
     }
 }
 
@@ -105,14 +105,14 @@ async fn the_called_node_must_have_a_certificate_for_the_address_that_is_called(
 async fn a_member_must_have_a_certificate_for_its_address() {
     let cluster = Cluster::new();
     let called = || cluster.node(2, "127.0.0.1");
-    for lane in [Channel::Append, Channel::Control, Channel::Snapshot, Channel::Forward] {
-        let refused = call(cluster.node(1, "127.0.0.2"), called(), lane).await.expect_err("not node 1");
+    for channel in [Channel::Append, Channel::Control, Channel::Snapshot, Channel::Forward] {
+        let refused = call(cluster.node(1, "127.0.0.2"), called(), channel).await.expect_err("not node 1");
         let expected = Refusal::Certificate.to_string();
         assert!(refused.iter().all(|reason| reason.contains(&expected)), "{refused:?}");
     }
     // There it may announce its new address.
     let hello = call(cluster.node(1, "127.0.0.2"), called(), Channel::Status).await.expect("admitted");
-    assert!(!hello.is_at_home);
+    assert!(!hello.certificate_matches());
     let hello = call(cluster.node(3, "127.0.0.2"), called(), Channel::Append).await.expect("a new node");
-    assert!(hello.is_at_home);
+    assert!(hello.certificate_matches());
 }

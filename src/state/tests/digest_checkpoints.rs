@@ -31,15 +31,15 @@ fn replica(commands: &[Command]) -> Replica {
 }
 
 fn checkpoint(replica: &Replica) -> &DigestCheckpoint {
-    replica.machine.marked(replica.machine.applied()).expect("the last entry takes a digest checkpoint")
+    replica.machine.digest_checkpoint(replica.machine.applied()).expect("the last entry takes a digest checkpoint")
 }
 
 /// Replaces a command that one of two nodes applies. Returns the first topic in which they differ, and the first message
 /// there.
 fn difference(at: usize, other: Command) -> (Option<TopicName>, Option<Position>) {
     let mut commands =
-        vec![publish("a", "1", None), publish("b", "2", Some("k")), publish("b", "3", None), Command::AllotNode];
-    commands.push(Command::Mark);
+        vec![publish("a", "1", None), publish("b", "2", Some("k")), publish("b", "3", None), Command::AllocateNodeId];
+    commands.push(Command::TakeDigest);
     let one = replica(&commands);
     commands[at] = other;
     let two = replica(&commands);
@@ -64,7 +64,7 @@ fn the_first_difference_is_found() {
 
 #[test]
 fn only_the_last_digest_checkpoints_are_kept() {
-    let replica = replica(&vec![Command::Mark; 100]);
-    let is_kept = |entry: &u64| replica.machine.marked(LogIndex::new(*entry)).is_some();
+    let replica = replica(&vec![Command::TakeDigest; 100]);
+    let is_kept = |entry: &u64| replica.machine.digest_checkpoint(LogIndex::new(*entry)).is_some();
     assert_eq!((1..=100).filter(is_kept).collect::<Vec<_>>(), [97, 98, 99, 100]);
 }

@@ -12,8 +12,8 @@ use crate::domain::{
     TopicSettings, UserId,
 };
 use crate::state::{
-    Attendee, Command, EXPIRY_STEPS_PER_ENTRY_MAX, Entry, Event, HistoryRange, KeyWindow, MEMBERS_PER_TOPIC_MAX,
-    MEMBERSHIPS_PER_USER_MAX, Machine, Missed, PageLimit, PresentUser, Quotas, Reply, Ticket,
+    Command, EXPIRY_STEPS_PER_ENTRY_MAX, Entry, Event, HistoryRange, KeyWindow, MEMBERS_PER_TOPIC_MAX,
+    MEMBERSHIPS_PER_USER_MAX, Machine, Missed, PageLimit, PresenceEntry, PresentUser, Quotas, Reply, Ticket,
 };
 
 /// An event in the life of a node.
@@ -57,7 +57,7 @@ fn command() -> impl Strategy<Value = Command> {
         1 => name().prop_map(|name| Command::DeleteTopic { name }),
         8 => (name(), prop::collection::vec(message(), 0..4), prop::option::of(settings()))
             .prop_map(|(topic, messages, create)| Command::Publish { topic, messages, create }),
-        1 => Just(Command::AllotNode),
+        1 => Just(Command::AllocateNodeId),
         1 => Just(Command::Tick),
         1 => (bearer(), 0..20_000_u64).prop_map(|(bearer, until)| Command::CreateTicket {
             id: TicketId::of(bearer.subject.as_deref().unwrap_or_default()),
@@ -67,9 +67,9 @@ fn command() -> impl Strategy<Value = Command> {
         1 => (revoked(), 0..20_000_u64).prop_map(|(whom, until)| {
             Command::Revoke { whom, until: Timestamp::from_millis(until) }
         }),
-        4 => (node(), prop::collection::vec(attendee(), 0..4), prop::collection::vec((name(), user()), 0..3))
-            .prop_map(|(node, joined, left)| Command::Attend { node, joined, left }),
-        1 => node().prop_map(|node| Command::Dismiss { node }),
+        4 => (node(), prop::collection::vec(presence_entry(), 0..4), prop::collection::vec((name(), user()), 0..3))
+            .prop_map(|(node, joined, left)| Command::update_presence(node, joined, left)),
+        1 => node().prop_map(Command::clear_node_presence),
     ]
 }
 
@@ -118,9 +118,9 @@ fn user() -> impl Strategy<Value = UserId> {
     "[uvw]".prop_map(|user| UserId::parse(&user).expect("a user"))
 }
 
-fn attendee() -> impl Strategy<Value = Attendee> {
+fn presence_entry() -> impl Strategy<Value = PresenceEntry> {
     let data = "[0-2]".prop_map(|data| MemberData::new(JsonText::parse(&data).expect("JSON")).expect("small"));
-    (name(), user(), prop::option::of(data)).prop_map(|(topic, user, data)| Attendee { topic, user, data })
+    (name(), user(), prop::option::of(data)).prop_map(|(topic, user, data)| PresenceEntry { topic, user, data })
 }
 
 fn settings() -> impl Strategy<Value = TopicSettings> {
@@ -167,7 +167,7 @@ struct Model {
 }
 
 impl Model {
-    fn note(&mut self, events: &[Event]) {
+    fn observe(&mut self, events: &[Event]) {
         for event in events {
             match event {
                 Event::TopicCreated { name, position } => {
@@ -223,7 +223,7 @@ impl Model {
     }
 }
 
-const WHOLE: PageLimit = PageLimit { messages: usize::MAX, bytes: u64::MAX };
+const NO_LIMIT: PageLimit = PageLimit { messages: usize::MAX, bytes: u64::MAX };
 
 /// Checks everything that a reader can query against the model.
 fn check(replica: &Replica, model: &Model, published_before_this_entry: usize) {
@@ -233,7 +233,7 @@ fn check(replica: &Replica, model: &Model, published_before_this_entry: usize) {
     for name in NAMES {
         let name = TopicName::parse(name).expect("a name");
         let range = HistoryRange { after: Position::ZERO, before: None, reverse: false };
-        let slots = machine.history(&name, range, WHOLE).map(|page| page.slots);
+        let slots = machine.history(&name, range, NO_LIMIT).map(|page| page.slots);
         let info = machine.topic(&name);
         assert_eq!(slots.is_some(), model.topics.contains_key(&name));
         assert_eq!(info.is_some(), model.topics.contains_key(&name));
@@ -282,10 +282,10 @@ fn check(replica: &Replica, model: &Model, published_before_this_entry: usize) {
     check_presence(machine, model);
     retained.sort_by_key(|message| message.position);
     let everything = Selection { patterns: [Pattern::parse("**").expect("a pattern")].into(), ..Selection::default() };
-    let read = machine.read(&everything, Position::ZERO, machine.position(), WHOLE);
+    let read = machine.read(&everything, Position::ZERO, machine.position(), NO_LIMIT);
     assert_eq!(read.slots.iter().map(|slot| replica.fetch(slot)).collect::<Vec<_>>(), retained);
     let located = machine.locate(&everything, Position::ZERO, machine.position());
-    assert_eq!(machine.read_located(&located, WHOLE), read);
+    assert_eq!(machine.read_located(&located, NO_LIMIT), read);
     for time in retained.iter().map(|message| message.created_at) {
         let since = machine.since(&everything, time);
         assert!(retained.iter().all(|message| message.created_at < time || message.position > since));
@@ -315,7 +315,7 @@ fn check_presence(machine: &Machine, model: &Model) {
         let nodes = status.topics.iter().flat_map(|(.., nodes)| nodes);
         assert!(
             nodes.clone().next().is_some()
-                && nodes.clone().all(|node| machine.attendees(*node).any(|(_, on)| on == user))
+                && nodes.clone().all(|node| machine.presence_entries(*node).any(|(_, on)| on == user))
         );
     }
 }
@@ -332,31 +332,31 @@ proptest! {
 
     #[test]
     fn restarts_and_checkpoints_change_nothing(steps in prop::collection::vec(step(), 0..60)) {
-        let (mut straight, mut stopping, mut model) = (Replica::default(), Replica::default(), Model::default());
+        let (mut uninterrupted, mut stopping, mut model) = (Replica::default(), Replica::default(), Model::default());
         for step in steps {
             match step {
                 Step::Apply(entry) => {
                     let before = model.published.len();
-                    let result = straight.apply(&entry);
+                    let result = uninterrupted.apply(&entry);
                     prop_assert_eq!(&stopping.apply(&entry), &result);
-                    model.note(&result.1);
-                    check(&straight, &model, before);
+                    model.observe(&result.1);
+                    check(&uninterrupted, &model, before);
                     check(&stopping, &model, before);
                 }
                 Step::BeginCheckpoint => stopping.begin_checkpoint(),
                 Step::EndCheckpoint => stopping.end_checkpoint(),
                 Step::Restart => stopping.restart(),
             }
-            prop_assert_eq!(stopping.machine.next_expiry(), straight.machine.next_expiry());
+            prop_assert_eq!(stopping.machine.next_expiry(), uninterrupted.machine.next_expiry());
         }
         let (key_window, quotas) = (KeyWindow::default(), Quotas::default());
-        let take_digest = Entry { time: Timestamp::default(), key_window, quotas, commands: vec![Command::Mark] };
-        straight.apply(&take_digest);
+        let take_digest = Entry { time: Timestamp::default(), key_window, quotas, commands: vec![Command::TakeDigest] };
+        uninterrupted.apply(&take_digest);
         stopping.apply(&take_digest);
-        let entry = straight.machine.applied();
-        prop_assert!(straight.machine.marked(entry).is_some());
-        prop_assert_eq!(stopping.machine.marked(entry), straight.machine.marked(entry));
-        prop_assert_eq!(records_after_checkpoint(stopping), records_after_checkpoint(straight));
+        let entry = uninterrupted.machine.applied();
+        prop_assert!(uninterrupted.machine.digest_checkpoint(entry).is_some());
+        prop_assert_eq!(stopping.machine.digest_checkpoint(entry), uninterrupted.machine.digest_checkpoint(entry));
+        prop_assert_eq!(records_after_checkpoint(stopping), records_after_checkpoint(uninterrupted));
     }
 
     #[test]
@@ -449,24 +449,24 @@ fn the_number_of_members_is_limited_by_topic_and_by_user() {
     let settings = SettingsChange { presence: Some(true), ..SettingsChange::default() };
     let topic = |number: usize| TopicName::parse(&format!("room:{number}")).expect("a name");
     let create = |number| Command::CreateTopic { name: topic(number), settings, default: TopicSettings::default() };
-    let attendee = |room: usize, user: usize| Attendee {
+    let presence_entry = |room: usize, user: usize| PresenceEntry {
         topic: topic(room),
         user: UserId::parse(&format!("user-{user}")).expect("a user"),
         data: None,
     };
     let mut replica = Replica::default();
     replica.apply(&entry((0..=MEMBERSHIPS_PER_USER_MAX).map(create).collect()));
-    let mut attend = |joined| {
-        let (outcomes, _) = replica.apply(&entry(vec![Command::Attend { node: NodeId::new(1), joined, left: vec![] }]));
-        let passed_over = outcomes.into_iter().map(|outcome| match outcome {
-            Ok(Reply::Attended { passed_over }) => passed_over,
+    let mut join_all = |joined| {
+        let (outcomes, _) = replica.apply(&entry(vec![Command::update_presence(NodeId::new(1), joined, vec![])]));
+        let skipped = outcomes.into_iter().map(|outcome| match outcome {
+            Ok(Reply::Attended { passed_over: skipped }) => skipped,
             other => panic!("{other:?}"),
         });
-        (passed_over.sum::<u64>(), replica.machine.member_count())
+        (skipped.sum::<u64>(), replica.machine.member_count())
     };
-    let crowd: Vec<_> = (0..MEMBERS_PER_TOPIC_MAX + 2).map(|user| attendee(0, user)).collect();
-    assert_eq!(attend(crowd.clone()), (2, MEMBERS_PER_TOPIC_MAX));
-    assert_eq!(attend(crowd), (2, MEMBERS_PER_TOPIC_MAX), "existing members stay");
-    let everywhere = (0..=MEMBERSHIPS_PER_USER_MAX).map(|room| attendee(room, 0)).collect();
-    assert_eq!(attend(everywhere), (1, MEMBERS_PER_TOPIC_MAX + MEMBERSHIPS_PER_USER_MAX - 1));
+    let crowd: Vec<_> = (0..MEMBERS_PER_TOPIC_MAX + 2).map(|user| presence_entry(0, user)).collect();
+    assert_eq!(join_all(crowd.clone()), (2, MEMBERS_PER_TOPIC_MAX));
+    assert_eq!(join_all(crowd), (2, MEMBERS_PER_TOPIC_MAX), "existing members stay");
+    let everywhere = (0..=MEMBERSHIPS_PER_USER_MAX).map(|room| presence_entry(room, 0)).collect();
+    assert_eq!(join_all(everywhere), (1, MEMBERS_PER_TOPIC_MAX + MEMBERSHIPS_PER_USER_MAX - 1));
 }

@@ -11,7 +11,7 @@ use crate::domain::{
 };
 use crate::state::rows::{self, RESERVED_CONSENSUS, RowKey};
 use crate::state::{
-    Attendee, CodecError, Command, Contradiction, Entry, KeyWindow, Machine, Quotas, RestoreError, Ticket,
+    CodecError, Command, Contradiction, Entry, KeyWindow, Machine, PresenceEntry, Quotas, RestoreError, Ticket,
 };
 
 fn name(name: &str) -> TopicName {
@@ -36,7 +36,7 @@ pub(super) fn commands() -> Vec<Command> {
         data: None,
     };
     let user = UserId::parse("ada").expect("a user");
-    let attendee = Attendee { topic: name("orders"), user, data: None };
+    let presence_entry = PresenceEntry { topic: name("orders"), user, data: None };
     vec![
         publish("orders"),
         publish("billing"),
@@ -44,7 +44,7 @@ pub(super) fn commands() -> Vec<Command> {
         Command::DeleteTopic { name: name("gone") },
         Command::CreateTicket { id: TicketId::of("t"), ticket, expires_at: Timestamp::from_millis(9) },
         Command::Revoke { whom: Revoked::Subject("eve".to_owned()), until: Timestamp::from_millis(9) },
-        Command::Attend { node: NodeId::new(1), joined: vec![attendee], left: Vec::new() },
+        Command::update_presence(NodeId::new(1), vec![presence_entry], Vec::new()),
         Command::SetPolicy { pattern: Pattern::parse("orders:*").expect("a pattern"), policy: TopicPolicy::default() },
     ]
 }
@@ -146,7 +146,7 @@ fn rows_of_the_previous_version_can_be_read() {
     let (restored, expected) = [restored, expected]
         .map(|mut machine| {
             machine.checkpoint_digest();
-            machine.marked(machine.applied()).cloned().expect("just taken")
+            machine.digest_checkpoint(machine.applied()).cloned().expect("just taken")
         })
         .into();
     assert_eq!(restored, expected);

@@ -13,7 +13,7 @@ use crate::domain::{
     UserId,
 };
 use crate::state::{
-    Attendee, Command, Entry, Event, HistoryRange, Hole, KeyWindow, Missed, Outcome, Page, PageLimit, PresentUser,
+    Command, Entry, Event, HistoryRange, Hole, KeyWindow, Missed, Outcome, Page, PageLimit, PresenceEntry, PresentUser,
     Published, Quotas, Refusal, Reply, Roster, RosterChange, Slot, Ticket, TopicInfo, UserStatus,
 };
 
@@ -150,9 +150,9 @@ fn parse_command(name: &str, args: &mut Args<'_>) -> Fallible<Option<Command>> {
             };
             Command::Revoke { whom, until: args.time("until")? }
         }
-        "attend" => attend(args)?,
-        "dismiss" => Command::Dismiss { node: args.node()? },
-        "allot-node" => Command::AllotNode,
+        "update-presence" => update_presence(args)?,
+        "clear-presence" => Command::clear_node_presence(args.node()?),
+        "allocate-node-id" => Command::AllocateNodeId,
         "tick" => Command::Tick,
         _ => return Ok(None),
     };
@@ -160,7 +160,7 @@ fn parse_command(name: &str, args: &mut Args<'_>) -> Fallible<Option<Command>> {
 }
 
 /// Joining is +topic@user or +topic@user=data, leaving is -topic@user.
-fn attend(args: &mut Args<'_>) -> Fallible<Command> {
+fn update_presence(args: &mut Args<'_>) -> Fallible<Command> {
     let node = args.node()?;
     let (mut joined, mut left) = (Vec::new(), Vec::new());
     for arg in args.0 {
@@ -171,12 +171,12 @@ fn attend(args: &mut Args<'_>) -> Fallible<Command> {
         let (topic, user) = member.get(1..).and_then(|member| member.split_once('@')).ok_or("which topic?")?;
         let (topic, user) = (TopicName::parse(topic)?, UserId::parse(user)?);
         if member.starts_with('+') {
-            joined.push(Attendee { topic, user, data });
+            joined.push(PresenceEntry { topic, user, data });
         } else {
             left.push((topic, user));
         }
     }
-    Ok(Command::Attend { node, joined, left })
+    Ok(Command::update_presence(node, joined, left))
 }
 
 impl Runner {
@@ -203,7 +203,9 @@ impl Runner {
                 let status = machine.user_status(&UserId::parse(&args.text()?)?);
                 status.as_ref().map_or("offline".into(), describe_status)
             }
-            "attendees" => lines(machine.attendees(args.node()?).map(|(topic, user)| format!("{topic}@{user}"))),
+            "presence-entries" => {
+                lines(machine.presence_entries(args.node()?).map(|(topic, user)| format!("{topic}@{user}")))
+            }
             "rows" => lines(self.replica.rows.keys().map(|key| describe_row_key(key))),
             "row-bytes" => {
                 let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
@@ -392,13 +394,13 @@ fn describe_outcome(outcome: &Outcome) -> String {
         Ok(Reply::Published(published)) => {
             format!("published: {}", published.iter().map(describe_published).collect::<Vec<_>>().join(", "))
         }
-        Ok(Reply::NodeAllotted(node)) => format!("allotted node {node}"),
+        Ok(Reply::NodeAllotted(node)) => format!("allocated node {node}"),
         Ok(Reply::Marked { entry }) => format!("marked {entry}"),
         Ok(Reply::Ticked) => "ticked".into(),
         Ok(Reply::TicketCreated) => "ticket created".into(),
         Ok(Reply::Revoked) => "revoked".into(),
-        Ok(Reply::Attended { passed_over }) => format!("attended, {passed_over} passed over"),
-        Ok(Reply::Dismissed { members }) => format!("dismissed, {members} left"),
+        Ok(Reply::Attended { passed_over: skipped }) => format!("presence updated, {skipped} skipped"),
+        Ok(Reply::Dismissed { members }) => format!("presence cleared, {members} left"),
         Ok(Reply::PolicySet { is_new }) => if *is_new { "policy created" } else { "policy replaced" }.into(),
         Ok(Reply::PolicyDeleted) => "policy deleted".into(),
         Err(Refusal::TopicExists { existing: TopicSettings { retention, presence } }) => format!(

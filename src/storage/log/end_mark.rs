@@ -29,15 +29,15 @@ pub(super) struct LogOffset {
 
 impl LogOffset {
     fn line(self) -> String {
-        let place = format!("{:016x} {:016x}", self.segment, self.bytes);
-        let crc = crc32c::crc32c(place.as_bytes());
-        format!("{place} {crc:08x}\n")
+        let offset = format!("{:016x} {:016x}", self.segment, self.bytes);
+        let crc = crc32c::crc32c(offset.as_bytes());
+        format!("{offset} {crc:08x}\n")
     }
 
     fn parse(line: &[u8]) -> Option<Self> {
         let mut fields = str::from_utf8(line).ok()?.split(' ').map(|field| u64::from_str_radix(field, 16));
-        let place = Self { segment: fields.next()?.ok()?, bytes: fields.next()?.ok()? };
-        (place.line().as_bytes() == line).then_some(place)
+        let offset = Self { segment: fields.next()?.ok()?, bytes: fields.next()?.ok()? };
+        (offset.line().as_bytes() == line).then_some(offset)
     }
 }
 
@@ -64,33 +64,33 @@ impl EndMark {
         };
         let bytes = fs::read(&path).map_err(LogError::io("read", &path))?;
         let lines = bytes.chunks(LINE_BYTES).take(2).enumerate();
-        let places = lines.filter_map(|(number, line)| Some((LogOffset::parse(line)?, number)));
-        let Some((place, number)) = places.max() else {
+        let offsets = lines.filter_map(|(number, line)| Some((LogOffset::parse(line)?, number)));
+        let Some((offset, number)) = offsets.max() else {
             return Err(LogError::Damaged { file: path, offset: 0, what: "neither line is valid" });
         };
-        Ok(Some((Self { file, path, next: 1 - number }, place)))
+        Ok(Some((Self { file, path, next: 1 - number }, offset)))
     }
 
     /// Creates the file, durably.
-    pub(super) fn create(dir: &Path, place: LogOffset) -> Result<Self, LogError> {
+    pub(super) fn create(dir: &Path, offset: LogOffset) -> Result<Self, LogError> {
         let path = Self::path(dir);
-        let write = |out: &mut File| -> io::Result<()> { write!(out, "{0}{0}", place.line()) };
+        let write = |out: &mut File| -> io::Result<()> { write!(out, "{0}{0}", offset.line()) };
         write_atomically(&path, write).map_err(LogError::io("write", &path))?;
         let file = OpenOptions::new().write(true).open(&path).map_err(LogError::io("open", &path))?;
         Ok(Self { file, path, next: 0 })
     }
 
     /// Records that the log is on disk up to this offset.
-    pub(super) fn note(&mut self, place: LogOffset) -> Result<(), LogError> {
+    pub(super) fn record(&mut self, offset: LogOffset) -> Result<(), LogError> {
         let at = self.next * LINE_BYTES;
-        self.file.write_all_at(place.line().as_bytes(), at as u64).map_err(LogError::io("write", &self.path))?;
+        self.file.write_all_at(offset.line().as_bytes(), at as u64).map_err(LogError::io("write", &self.path))?;
         self.next = 1 - self.next;
         Ok(())
     }
 
-    /// As [`Self::note`], durably.
-    pub(super) fn note_durably(&mut self, place: LogOffset) -> Result<(), LogError> {
-        self.note(place)?;
+    /// As [`Self::record`], durably.
+    pub(super) fn record_durably(&mut self, offset: LogOffset) -> Result<(), LogError> {
+        self.record(offset)?;
         self.file.sync_data().map_err(LogError::io("sync", &self.path))
     }
 }
@@ -99,30 +99,30 @@ impl EndMark {
 mod tests {
     use super::*;
 
-    fn place(segment: u64, bytes: u64) -> LogOffset {
+    fn offset(segment: u64, bytes: u64) -> LogOffset {
         LogOffset { segment, bytes }
     }
 
-    fn noted(dir: &Path) -> Option<LogOffset> {
-        EndMark::open(dir).expect("one line is valid").map(|(_, place)| place)
+    fn recorded(dir: &Path) -> Option<LogOffset> {
+        EndMark::open(dir).expect("one line is valid").map(|(_, offset)| offset)
     }
 
     #[test]
     fn the_last_offset_is_read_or_the_previous_one_if_it_is_damaged() {
         let dir = tempfile::tempdir().expect("a directory");
         let (dir, path) = (dir.path(), EndMark::path(dir.path()));
-        assert_eq!(noted(dir), None);
-        drop(EndMark::create(dir, place(1, 64)).expect("created"));
-        for next in [place(1, 100), place(1, 200), place(2, 64), place(2, 300)] {
+        assert_eq!(recorded(dir), None);
+        drop(EndMark::create(dir, offset(1, 64)).expect("created"));
+        for next in [offset(1, 100), offset(1, 200), offset(2, 64), offset(2, 300)] {
             let (mut mark, before) = EndMark::open(dir).expect("readable").expect("there");
-            mark.note(next).expect("noted");
-            assert_eq!(noted(dir), Some(next));
+            mark.record(next).expect("noted");
+            assert_eq!(recorded(dir), Some(next));
             let whole = fs::read(&path).expect("a file");
             for at in 0..whole.len() {
                 let mut flipped = whole.clone();
                 flipped[at] ^= 1;
                 fs::write(&path, flipped).expect("written");
-                let found = noted(dir);
+                let found = recorded(dir);
                 assert!(found == Some(before) || found == Some(next), "byte {at}: {found:?}");
             }
             fs::write(&path, whole).expect("written");

@@ -12,16 +12,16 @@ fn log() -> (tempfile::TempDir, std::path::PathBuf) {
     let dir = in_memory();
     let log = Log::open(dir.path(), LogOptions::default()).expect("a log");
     let (done, is_done) = mpsc::channel();
-    let tell = || {
+    let on_durable = || {
         let done = done.clone();
         move |outcome: io::Result<()>| done.send(outcome.is_ok()).expect("the test waits")
     };
     let entry = |index: u64| (LogIndex::new(index), Bytes::from(format!("entry {index}")));
-    log.append((1..9).map(entry).collect(), tell());
-    log.save_vote(Bytes::from_static(b"a vote"), tell());
-    log.truncate_from(LogIndex::new(8), tell());
-    log.purge(LogIndex::new(2), Bytes::from_static(b"a mark"), tell());
-    log.append(vec![entry(8)], tell());
+    log.append((1..9).map(entry).collect(), on_durable());
+    log.save_vote(Bytes::from_static(b"a vote"), on_durable());
+    log.truncate_from(LogIndex::new(8), on_durable());
+    log.purge(LogIndex::new(2), Bytes::from_static(b"a mark"), on_durable());
+    log.append(vec![entry(8)], on_durable());
     assert!((0..5).all(|_| is_done.recv().expect("it is told")));
     drop(log);
     let segment = segment::path(dir.path(), 1);

@@ -36,17 +36,17 @@ pub(super) fn recover(dir: &Path, options: &LogOptions) -> Result<(Recovered, En
     }
     let numbers = segment::list(dir)?;
     let mark = EndMark::open(dir)?;
-    let noted = mark.as_ref().map(|(_, noted)| *noted);
-    let found = match (numbers.last(), noted) {
-        (Some(&last), _) => read(dir, options, &numbers, last, noted)?,
+    let recorded = mark.as_ref().map(|(_, recorded)| *recorded);
+    let found = match (numbers.last(), recorded) {
+        (Some(&last), _) => read(dir, options, &numbers, last, recorded)?,
         (None, None) => begin(dir)?,
-        (None, Some(noted)) => return Err(LogError::Missing { file: segment::path(dir, noted.segment) }),
+        (None, Some(recorded)) => return Err(LogError::Missing { file: segment::path(dir, recorded.segment) }),
     };
     let segment = *found.segments.keys().next_back().expect("a log has a segment");
     let end = LogOffset { segment, bytes: found.end };
     let mark = match mark {
         Some((mut mark, _)) => {
-            mark.note(end)?;
+            mark.record(end)?;
             mark
         }
         None => EndMark::create(dir, end)?,
@@ -68,16 +68,16 @@ fn begin(dir: &Path) -> Result<Recovered, LogError> {
     })
 }
 
-/// Reads the segments with these numbers. `noted` is the offset of the end mark.
+/// Reads the segments with these numbers. `recorded` is the offset of the end mark.
 fn read(
     dir: &Path,
     options: &LogOptions,
     numbers: &[u64],
     last: u64,
-    noted: Option<LogOffset>,
+    recorded: Option<LogOffset>,
 ) -> Result<Recovered, LogError> {
-    if let Some(noted) = noted.filter(|noted| noted.segment > last) {
-        return Err(LogError::Missing { file: segment::path(dir, noted.segment) });
+    if let Some(recorded) = recorded.filter(|recorded| recorded.segment > last) {
+        return Err(LogError::Missing { file: segment::path(dir, recorded.segment) });
     }
     let mut log: Option<Recovered> = None;
     for &number in numbers {
@@ -92,8 +92,8 @@ fn read(
             return Err(segment.damaged(scan.end as u64, "no intact record begins here"));
         }
         if number == last {
-            match noted {
-                Some(noted) if noted > (LogOffset { segment: number, bytes: scan.end as u64 }) => {
+            match recorded {
+                Some(recorded) if recorded > (LogOffset { segment: number, bytes: scan.end as u64 }) => {
                     return Err(segment.damaged(scan.end as u64, "what follows was on disk and is damaged"));
                 }
                 // A crash may leave the first segment without an end mark, but only before anything was written.

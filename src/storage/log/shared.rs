@@ -54,7 +54,7 @@ const DISK_FULL_RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 enum Work {
     Write(Record),
-    Tell(Done),
+    Notify(Done),
 }
 
 /// The records of one write.
@@ -124,7 +124,7 @@ impl Shared {
                         state.queue.push_back(Work::Write(record));
                     }
                     state.awaited += usize::from(is_awaited);
-                    state.queue.extend(done.map(Work::Tell));
+                    state.queue.extend(done.map(Work::Notify));
                     None
                 }
             }
@@ -237,7 +237,7 @@ impl Shared {
                     bytes += record.encoded_bytes();
                     batch.records.push(record);
                 }
-                Work::Tell(done) => {
+                Work::Notify(done) => {
                     state.awaited -= 1;
                     batch.waiting.push_back(done);
                 }
@@ -247,7 +247,7 @@ impl Shared {
     }
 
     /// Records what was written.
-    pub(super) fn note(&self, written: &Written<'_>) {
+    pub(super) fn record_written(&self, written: &Written<'_>) {
         let mut state = self.lock();
         let state = &mut *state;
         for (record, location) in written.records.iter().zip(written.locations) {
@@ -312,7 +312,7 @@ impl Shared {
             std::mem::take(&mut state.queue)
         };
         let queued = queue.into_iter().filter_map(|work| match work {
-            Work::Tell(done) => Some(done),
+            Work::Notify(done) => Some(done),
             Work::Write(_) => None,
         });
         for done in waiting.into_iter().chain(queued) {

@@ -78,8 +78,8 @@ impl<E> LogView<E> {
     }
 
     pub(super) fn get(&self, index: LogIndex) -> Option<&E> {
-        let place = index.get().checked_sub(self.known_from().get())?;
-        self.entries.get(usize::try_from(place).ok()?)
+        let slot = index.get().checked_sub(self.known_from().get())?;
+        self.entries.get(usize::try_from(slot).ok()?)
     }
 
     /// Applies the next record, which must not be [refused](LogState::refusal). `about` makes the `E` of an entry.

@@ -101,7 +101,7 @@ impl Writer {
         self.preallocate();
         self.buffer.shrink_to(Self::BATCH_BYTES_MAX);
         let fsync = if self.waiting.is_empty() { None } else { self.sync()? };
-        self.shared.note(&Written { records, locations: &locations, fsync });
+        self.shared.record_written(&Written { records, locations: &locations, fsync });
         Ok(())
     }
 
@@ -142,7 +142,7 @@ impl Writer {
         (self.options.sync)(&self.segment.file).map_err(LogError::io("sync", &self.segment.path))?;
         self.confirmed = self.end;
         let took = start.elapsed();
-        match self.mark.note(LogOffset { segment: self.segment.number, bytes: self.end }) {
+        match self.mark.record(LogOffset { segment: self.segment.number, bytes: self.end }) {
             // An old end mark is still valid, and what is on disk now must not be written again.
             Err(error) if !error.is_disk_full() => Err(error),
             Ok(()) | Err(_) => Ok(Some(took)),
@@ -152,12 +152,12 @@ impl Writer {
     /// Begins a new segment. Syncs the old one first, so that only the newest can have a torn end.
     fn roll(&mut self) -> Result<(), LogError> {
         if let Some(took) = self.sync()? {
-            self.shared.note(&Written { records: &[], locations: &[], fsync: Some(took) });
+            self.shared.record_written(&Written { records: &[], locations: &[], fsync: Some(took) });
         }
         self.trim()?;
         let state = self.shared.written_state();
         let (segment, body) = Segment::create(&self.dir, self.segment.number + 1, self.end, &state)?;
-        self.mark.note_durably(LogOffset { segment: segment.number, bytes: body })?;
+        self.mark.record_durably(LogOffset { segment: segment.number, bytes: body })?;
         self.segment = Arc::new(segment);
         self.end = body;
         self.confirmed = body;

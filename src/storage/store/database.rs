@@ -36,7 +36,7 @@ pub(super) enum Flush {
     /// syncs the length of the file. Simulated power cuts then lost acknowledged commits nearly every time.
     Synced,
     /// Only does what sled does. For tests that show that a missing sync is detected.
-    AsSledDoes,
+    SledOnly,
     /// As `Synced`, then calls this function. For tests that cut the power between syncs.
     Notify(Box<dyn Fn() + Send + Sync>),
 }
@@ -104,7 +104,7 @@ impl Database {
         Ok((database, checksum))
     }
 
-    /// Applies a batch, atomically. It is not durable yet. Call [`Self::settle`] after it is synced.
+    /// Applies a batch, atomically. It is not durable yet. Call [`Self::rebalance`] after it is synced.
     pub(super) fn apply(&mut self, batch: Batch) -> Result<(), StoreError> {
         self.guard(|| self.db.apply_batch(batch.0))
     }
@@ -113,14 +113,14 @@ impl Database {
     /// even a read: outside of any batch, and not synced before the next batch overwrites what those nodes were made from.
     /// Power cuts then lost rows of old commits. Applying the same batch again changes no rows, so that sled only writes the
     /// changed nodes, as one batch.
-    pub(super) fn settle(&mut self, batch: Batch) -> Result<(), StoreError> {
+    pub(super) fn rebalance(&mut self, batch: Batch) -> Result<(), StoreError> {
         self.apply(batch)
     }
 
     /// Makes everything that was applied durable.
     pub(super) fn sync(&self) -> Result<(), StoreError> {
         self.guard(|| self.db.flush())?;
-        if !matches!(self.flush, Flush::AsSledDoes) {
+        if !matches!(self.flush, Flush::SledOnly) {
             self.file.sync_data().map_err(StoreError::io("cannot sync", &self.dir))?;
         }
         if let Flush::Notify(synced) = &self.flush {
@@ -428,13 +428,13 @@ mod tests {
     }
 
     #[test]
-    fn reading_a_database_that_was_settled_writes_nothing() {
+    fn reading_a_rebalanced_database_writes_nothing() {
         let read_all_then_flush = |database: &Database| {
             database.db.iter().for_each(|row| drop(row.expect("reads")));
             database.db.flush()
         };
         after_each_batch(|database, batch| {
-            database.settle(batch).expect("settles");
+            database.rebalance(batch).expect("settles");
             database.sync().expect("syncs");
             assert_eq!(read_all_then_flush(database), Ok(0));
         });

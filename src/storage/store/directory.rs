@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use super::error::StoreError;
 use crate::storage::durable::{DirectoryLock, create_directory, parent, sync_directory};
 
-const BUILDING: &str = "building";
+const STAGING: &str = "building";
 const STATE: &str = "state-";
 
 /// A locked directory. Dropping it unlocks it.
@@ -49,15 +49,15 @@ impl Directory {
     }
 
     /// The path for a new database. Nothing exists there.
-    pub(super) fn building(&self) -> Result<PathBuf, StoreError> {
-        let building = self.path.join(BUILDING);
-        remove(&building).map_err(StoreError::io("cannot remove", &building))?;
-        Ok(building)
+    pub(super) fn staging(&self) -> Result<PathBuf, StoreError> {
+        let staging = self.path.join(STAGING);
+        remove(&staging).map_err(StoreError::io("cannot remove", &staging))?;
+        Ok(staging)
     }
 
     /// Makes the new database, which must be synced, the current one. It may be open: sled keeps its files open.
     pub(super) fn install(&self, number: u64) -> Result<(), StoreError> {
-        fs::rename(self.path.join(BUILDING), self.state(number))
+        fs::rename(self.path.join(STAGING), self.state(number))
             .and_then(|()| sync_directory(&self.path))
             .map_err(StoreError::io("cannot put the new database in place", &self.path))
     }
@@ -65,7 +65,7 @@ impl Directory {
     /// Removes all databases except the current one.
     pub(super) fn remove_leftovers(&self, store: u64) -> Result<(), StoreError> {
         let remove_all = || {
-            remove(&self.path.join(BUILDING))?;
+            remove(&self.path.join(STAGING))?;
             for number in self.numbers()?.into_iter().filter(|number| *number != store) {
                 remove(&self.state(number))?;
             }

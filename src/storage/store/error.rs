@@ -39,6 +39,7 @@ pub enum StoreError {
     /// opened again.
     #[error("{}: {doing}", path.display())]
     Io {
+        /// The action that failed.
         doing: &'static str,
         path: PathBuf,
         #[source]

@@ -270,9 +270,9 @@ mod tests {
         writer.finish(&path).expect("an end");
         let corpus = vec![fs::read(&path).expect("an export")];
         Target { cost: 10, ..Target::new("exports and backups", corpus) }.run(|input| {
-            for checksum_fits in [false, true] {
+            for checksum_matches in [false, true] {
                 let mut bytes = input.to_vec();
-                if checksum_fits
+                if checksum_matches
                     && let Some((header, rest)) = bytes.split_first_chunk_mut::<20>()
                     && let Some((crc, rest)) = rest.split_first_chunk_mut::<4>()
                 {

@@ -83,7 +83,7 @@ pub struct Store {
 struct Inner {
     database: RwLock<Database>,
     /// Locked during commits, exports and imports.
-    writer: Mutex<Writing>,
+    writer: Mutex<WriteState>,
     number: u64,
     /// The last field, so that the directory is unlocked after the database is closed.
     directory: Arc<Directory>,
@@ -91,7 +91,7 @@ struct Inner {
 
 /// Whether commits are possible.
 #[derive(Clone, Copy, Debug)]
-enum Writing {
+enum WriteState {
     Open(StoreChecksum),
     /// A commit has failed. What is on disk is unknown until the store is opened again.
     Failed,
@@ -113,7 +113,7 @@ impl Store {
     /// As [`Self::open`].
     #[doc(hidden)]
     pub fn open_without_sync(dir: &Path) -> Result<Self, StoreError> {
-        Self::open_with(dir, Flush::AsSledDoes)
+        Self::open_with(dir, Flush::SledOnly)
     }
 
     /// Opens a store that calls `synced` after each sync of its file, for tests that cut the power in between.
@@ -121,7 +121,7 @@ impl Store {
     /// # Errors
     /// As [`Self::open`].
     #[doc(hidden)]
-    pub fn open_told(dir: &Path, synced: impl Fn() + Send + Sync + 'static) -> Result<Self, StoreError> {
+    pub fn open_with_sync_hook(dir: &Path, synced: impl Fn() + Send + Sync + 'static) -> Result<Self, StoreError> {
         Self::open_with(dir, Flush::Notify(Box::new(synced)))
     }
 
@@ -131,7 +131,7 @@ impl Store {
             let (database, checksum) = Database::open(&directory.state(number), flush)?;
             (database, checksum, number)
         } else {
-            let mut database = Database::create(&directory.building()?, flush)?;
+            let mut database = Database::create(&directory.staging()?, flush)?;
             directory.install(1)?;
             database.moved_to(directory.state(1));
             (database, StoreChecksum::default(), 1)
@@ -141,7 +141,7 @@ impl Store {
     }
 
     fn new(database: Database, checksum: StoreChecksum, number: u64, directory: Arc<Directory>) -> Self {
-        let (database, writer) = (RwLock::new(database), Mutex::new(Writing::Open(checksum)));
+        let (database, writer) = (RwLock::new(database), Mutex::new(WriteState::Open(checksum)));
         Self { inner: Arc::new(Inner { database, writer, number, directory }) }
     }
 
@@ -191,14 +191,14 @@ impl Store {
             }
         }
         batch.set_checksum(checksum);
-        *writer = Writing::Failed;
+        *writer = WriteState::Failed;
         let mut database = self.inner.database.write().unwrap_or_else(PoisonError::into_inner);
         database.apply(batch.clone())?;
         database.sync()?;
-        database.settle(batch)?;
+        database.rebalance(batch)?;
         drop(database);
         self.database().sync()?;
-        *writer = Writing::Open(checksum);
+        *writer = WriteState::Open(checksum);
         Ok(())
     }
 
@@ -283,21 +283,21 @@ impl Store {
     pub fn import(&self, file: &Path) -> Result<Self, StoreError> {
         let (mut writer, _) = self.write()?;
         let directory = &self.inner.directory;
-        let building = directory.building()?;
+        let staging = directory.staging()?;
         let number = self.inner.number + 1;
-        let filled = fill(&building, file);
+        let filled = fill(&staging, file);
         let (mut database, checksum) = match filled {
             Ok(filled) => filled,
             Err(error) => {
                 // If this fails, the leftovers only cost disk space until the next import or start.
-                let _ = directory.building();
+                let _ = directory.staging();
                 return Err(error);
             }
         };
-        *writer = Writing::Failed;
+        *writer = WriteState::Failed;
         directory.install(number)?;
         database.moved_to(directory.state(number));
-        *writer = Writing::Replaced;
+        *writer = WriteState::Replaced;
         // The import is complete. What can't be removed now is removed when the store is opened again.
         let _ = directory.remove_leftovers(number);
         Ok(Self::new(database, checksum, number, Arc::clone(directory)))
@@ -308,15 +308,15 @@ impl Store {
         self.inner.database.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn write(&self) -> Result<(MutexGuard<'_, Writing>, StoreChecksum), StoreError> {
+    fn write(&self) -> Result<(MutexGuard<'_, WriteState>, StoreChecksum), StoreError> {
         let writer = self.inner.writer.lock().unwrap_or_else(PoisonError::into_inner);
         match *writer {
-            Writing::Open(checksum) => Ok((writer, checksum)),
-            Writing::Failed => {
+            WriteState::Open(checksum) => Ok((writer, checksum)),
+            WriteState::Failed => {
                 let error = io::Error::other("an earlier commit failed");
                 Err(StoreError::io("no further commits are possible", self.inner.directory.path())(error))
             }
-            Writing::Replaced => Err(StoreError::Replaced),
+            WriteState::Replaced => Err(StoreError::Replaced),
         }
     }
 }
@@ -350,7 +350,7 @@ fn fill(dir: &Path, file: &Path) -> Result<(Database, StoreChecksum), StoreError
         }
         batch.set_checksum(checksum);
         database.apply(batch.clone())?;
-        database.settle(batch)?;
+        database.rebalance(batch)?;
     }
     database.sync()?;
     Ok((database, checksum))

@@ -80,10 +80,10 @@ impl Recorded {
                 self.states.push(model.clone());
             }
             let waits = !matches!(step, Step::Committed(_));
-            let (tell, told) = mpsc::channel();
-            step.queue(log, move |outcome| tell.send(outcome.is_ok()).expect("the test waits"));
+            let (sender, receiver) = mpsc::channel();
+            step.queue(log, move |outcome| sender.send(outcome.is_ok()).expect("the test waits"));
             if waits {
-                assert!(told.recv().expect("called"));
+                assert!(receiver.recv().expect("called"));
                 return;
             }
         }
@@ -122,17 +122,17 @@ fn a_truncated_newest_segment_has_what_was_acknowledged_at_that_length() {
         let whole = fs::read(&path).expect("a segment");
         for length in 0..=whole.len() {
             let (end, state) = recorded.acknowledged_at(length);
-            for room in [0, 100] {
-                let content = [&whole[..length], &vec![0; room]].concat();
+            for padding in [0, 100] {
+                let content = [&whole[..length], &vec![0; padding]].concat();
                 match recorded.open_with(&path, &content) {
                     Ok(found) => {
                         assert!(
                             recorded.states[state..].contains(&found),
-                            "seed {seed}, {length} bytes and {room} zeros: not what was written"
+                            "seed {seed}, {length} bytes and {padding} zeros: not what was written"
                         );
                     }
                     // Segments get their name when their beginning is complete, so an incomplete one is damage.
-                    Err(error) => assert_eq!(end, 0, "seed {seed}, {length} bytes and {room} zeros: {error}"),
+                    Err(error) => assert_eq!(end, 0, "seed {seed}, {length} bytes and {padding} zeros: {error}"),
                 }
             }
         }
@@ -150,13 +150,13 @@ fn a_flipped_bit_is_detected_unless_it_is_in_the_last_write() {
         let (last_write, state) = recorded.acknowledged_at(whole - 1);
         for path in segments(recorded.dir.path()) {
             let whole = fs::read(&path).expect("a segment");
-            for place in 0..whole.len() {
+            for byte in 0..whole.len() {
                 let mut flipped = whole.clone();
-                flipped[place] ^= 1 << rng.u32(..8);
+                flipped[byte] ^= 1 << rng.u32(..8);
                 let Ok(found) = recorded.open_with(&path, &flipped) else { continue };
-                assert!(path == newest, "seed {seed}: byte {place} of {} was not detected", path.display());
-                assert!(place >= last_write, "seed {seed}: byte {place} of the newest segment was not detected");
-                assert!(recorded.states[state..].contains(&found), "seed {seed}, byte {place}: not what was written");
+                assert!(path == newest, "seed {seed}: byte {byte} of {} was not detected", path.display());
+                assert!(byte >= last_write, "seed {seed}: byte {byte} of the newest segment was not detected");
+                assert!(recorded.states[state..].contains(&found), "seed {seed}, byte {byte}: not what was written");
             }
         }
     }
@@ -174,10 +174,10 @@ fn with_a_current_end_mark_all_damage_is_detected() {
             assert!(outcome.is_err(), "seed {seed}: {length} of {end} bytes was not detected");
         }
         let mut rng = Rng::with_seed(seed);
-        for place in 0..end {
+        for byte in 0..end {
             let mut flipped = whole.clone();
-            flipped[place] ^= 1 << rng.u32(..8);
-            assert!(recorded.open_with(&path, &flipped).is_err(), "seed {seed}: byte {place} was not detected");
+            flipped[byte] ^= 1 << rng.u32(..8);
+            assert!(recorded.open_with(&path, &flipped).is_err(), "seed {seed}: byte {byte} was not detected");
         }
     }
 }

@@ -17,10 +17,10 @@ pub(crate) struct LogWorkload {
 }
 
 /// The maximum number of calls with a callback that are not durable yet.
-const WAITED_FOR_MAX: u64 = 32;
+const PENDING_CALLBACKS_MAX: u64 = 32;
 
 /// How far the child may be ahead of the last acknowledgement that was read.
-const STEPS_BEYOND_MAX: u64 = 2_000;
+const STEPS_AHEAD_MAX: u64 = 2_000;
 
 fn options(fsync: Fsync) -> LogOptions {
     let small = LogOptions { segment_bytes: 64 * 1024, cache_bytes: 16 * 1024, ..LogOptions::default() };
@@ -35,30 +35,30 @@ impl Workload for LogWorkload {
     const STEPS: u64 = 400;
     const STEP_TIME_MAX: Duration = Duration::from_millis(10);
     // One in ten has no callback.
-    const IN_FLIGHT_MAX: u64 = 4 * WAITED_FOR_MAX;
+    const IN_FLIGHT_MAX: u64 = 4 * PENDING_CALLBACKS_MAX;
 
     fn run(dir: &Path, seed: u64, fsync: Fsync, acknowledge: impl Fn(u64) + Clone + Send + 'static) {
         let log = Log::open(dir, options(fsync)).expect("opens");
         let mut model = Model::of(&log);
         let mut rng = Rng::with_seed(seed);
-        let (tell, told) = mpsc::channel();
-        let mut under_way = 0;
+        let (sender, receiver) = mpsc::channel();
+        let mut in_flight = 0;
         for number in 0.. {
             let step = model.random_step(&mut rng);
             model.apply(&step);
             if !matches!(step, Step::Committed(_)) {
-                under_way += 1;
+                in_flight += 1;
             }
-            let (tell, acknowledge) = (tell.clone(), acknowledge.clone());
+            let (sender, acknowledge) = (sender.clone(), acknowledge.clone());
             step.queue(&log, move |outcome| {
                 if outcome.is_ok() {
                     acknowledge(number);
                 }
-                let _ = tell.send(outcome);
+                let _ = sender.send(outcome);
             });
-            while under_way >= WAITED_FOR_MAX {
-                under_way -= 1;
-                if told.recv().expect("the log calls back").is_err() {
+            while in_flight >= PENDING_CALLBACKS_MAX {
+                in_flight -= 1;
+                if receiver.recv().expect("the log calls back").is_err() {
                     return;
                 }
             }
@@ -74,7 +74,7 @@ impl Workload for LogWorkload {
             let step = self.model.random_step(&mut rng);
             self.model.apply(&step);
         }
-        for beyond in 0..STEPS_BEYOND_MAX {
+        for beyond in 0..STEPS_AHEAD_MAX {
             if self.model == found {
                 return Ok(beyond);
             }

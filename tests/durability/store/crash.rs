@@ -11,7 +11,7 @@ use std::{fs, mem};
 use fastrand::Rng;
 use repl::storage::{Store, StoreError};
 
-use super::files::{self, DB, settled};
+use super::files::{self, DB, read_when_stable};
 use super::generations::{self, varied_changes};
 use crate::directory_in_memory;
 
@@ -63,10 +63,10 @@ impl Synced {
         let add = move || {
             // While a store is being created, its file has another name.
             if db.exists() {
-                synced.lock().expect("not poisoned").push(settled(&db));
+                synced.lock().expect("not poisoned").push(read_when_stable(&db));
             }
         };
-        Store::open_told(dir, add).expect("opens")
+        Store::open_with_sync_hook(dir, add).expect("opens")
     }
 
     fn take(&self) -> Vec<Vec<u8>> {
@@ -79,7 +79,7 @@ impl Synced {
 fn each_sync(dir: &Path, generations: u64, mut crash: impl FnMut(u64, &[u8], &[u8])) {
     let synced = Synced::default();
     let mut store = synced.open(dir);
-    let mut files = vec![settled(&dir.join(DB))];
+    let mut files = vec![read_when_stable(&dir.join(DB))];
     for generation in 1..=generations {
         store.commit(varied_changes(generation)).expect("commits");
         files.extend(synced.take());

@@ -35,7 +35,7 @@ pub(crate) fn rows(store: &Store) -> Rows {
 }
 
 /// sled's file, after its threads have truncated it.
-pub(crate) fn settled(db: &Path) -> Vec<u8> {
+pub(crate) fn read_when_stable(db: &Path) -> Vec<u8> {
     let read = || fs::read(db).expect("reads");
     let (mut last, mut again) = (read(), read());
     while last != again {

@@ -132,7 +132,7 @@ fn sled_truncates_its_file_under_the_bulky_workload() {
     // The timing depends on sled's threads.
     for generation in 1..=60 {
         store = Bulky::advance(store, dir.path(), generation);
-        sizes.push(files::settled(&dir.path().join(files::DB)).len());
+        sizes.push(files::read_when_stable(&dir.path().join(files::DB)).len());
         if sizes.iter().max() > sizes.last() {
             return;
         }

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::history::{History, HubHistory, Kept, Message, Moment, Outcome, Seen, Subscriber};
+use super::history::{History, HubHistory, Message, Moment, Outcome, Seen, StoredState, Subscriber};
 
 /// A broken guarantee.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,18 +21,18 @@ pub(crate) enum Violation {
         nodes: [String; 2],
     },
     /// A deleted topic exists.
-    Returned {
+    Resurrected {
         node: String,
         topic: String,
     },
     /// The positions of a topic don't increase, or its seqs aren't consecutive.
-    Disordered {
+    OutOfOrder {
         node: String,
         topic: String,
         id: String,
     },
     /// A stored message was never published, or was refused each time.
-    Invented {
+    Phantom {
         node: String,
         key: String,
     },
@@ -51,7 +51,7 @@ pub(crate) enum Violation {
         ids: [String; 2],
     },
     /// A message is ordered after one whose publish began only when the first was already acknowledged.
-    Overtaken {
+    RealTimeOrder {
         key: String,
         by: String,
     },
@@ -104,7 +104,7 @@ pub(crate) fn check(history: &History) -> Vec<Violation> {
 fn check_agreement(history: &History) -> Vec<Violation> {
     let mut nodes = history.nodes.iter();
     let Some((first, expected)) = nodes.next() else { return Vec::new() };
-    let differ = |(other, kept): (&String, &Kept)| {
+    let differ = |(other, kept): (&String, &StoredState)| {
         let nodes = || [first.clone(), other.clone()];
         let names: BTreeSet<&String> = expected.topics.keys().chain(kept.topics.keys()).collect();
         let differing = names.into_iter().filter(|name| expected.topics.get(*name) != kept.topics.get(*name));
@@ -115,18 +115,18 @@ fn check_agreement(history: &History) -> Vec<Violation> {
     nodes.flat_map(differ).collect()
 }
 
-fn check_deletions(history: &History, node: &str, kept: &Kept) -> Vec<Violation> {
+fn check_deletions(history: &History, node: &str, kept: &StoredState) -> Vec<Violation> {
     let back = history.deleted.iter().filter(|topic| kept.topics.contains_key(*topic));
-    back.map(|topic| Violation::Returned { node: node.to_owned(), topic: topic.clone() }).collect()
+    back.map(|topic| Violation::Resurrected { node: node.to_owned(), topic: topic.clone() }).collect()
 }
 
-fn check_order(node: &str, kept: &Kept) -> Vec<Violation> {
+fn check_order(node: &str, kept: &StoredState) -> Vec<Violation> {
     let mut violations = Vec::new();
     for (topic, messages) in &kept.topics {
         for pair in messages.windows(2) {
             let (one, next) = (&pair[0], &pair[1]);
             if next.position <= one.position || next.seq != one.seq + 1 {
-                violations.push(Violation::Disordered {
+                violations.push(Violation::OutOfOrder {
                     node: node.to_owned(),
                     topic: topic.clone(),
                     id: next.id.clone(),
@@ -138,7 +138,7 @@ fn check_order(node: &str, kept: &Kept) -> Vec<Violation> {
 }
 
 /// The message of a key is stored exactly once if it was acknowledged, and otherwise at most once.
-fn check_keys(history: &History, node: &str, kept: &Kept) -> Vec<Violation> {
+fn check_keys(history: &History, node: &str, kept: &StoredState) -> Vec<Violation> {
     let node = || node.to_owned();
     let possible = history.attempts.iter().filter(|attempt| attempt.outcome != Outcome::Refused);
     let possible: BTreeSet<&String> = possible.map(|attempt| &attempt.key).collect();
@@ -146,7 +146,7 @@ fn check_keys(history: &History, node: &str, kept: &Kept) -> Vec<Violation> {
     let mut stored = BTreeMap::new();
     for message in kept.topics.values().flatten() {
         if !possible.contains(&message.key) {
-            violations.push(Violation::Invented { node: node(), key: message.key.clone() });
+            violations.push(Violation::Phantom { node: node(), key: message.key.clone() });
         }
         if stored.insert(&message.key, message).is_some() {
             violations.push(Violation::Duplicated { node: node(), key: message.key.clone() });
@@ -207,7 +207,7 @@ fn check_real_time(history: &History) -> Vec<Violation> {
             last = last.filter(|last| last.position > before.position).or(Some(before));
         }
         if let Some(last) = last.filter(|last| last.position > message.position) {
-            violations.push(Violation::Overtaken { key: last.key.clone(), by: message.key.clone() });
+            violations.push(Violation::RealTimeOrder { key: last.key.clone(), by: message.key.clone() });
         }
     }
     violations
@@ -228,7 +228,7 @@ fn check_isolations(history: &History) -> Vec<Violation> {
 }
 
 /// What subscribers should receive: stored messages, and those that were evicted. By topic and position.
-fn deliverable<'a>(history: &'a History, kept: &'a Kept) -> BTreeMap<&'a str, BTreeMap<u64, &'a Message>> {
+fn deliverable<'a>(history: &'a History, kept: &'a StoredState) -> BTreeMap<&'a str, BTreeMap<u64, &'a Message>> {
     let evicted = history
         .acknowledged()
         .map(|(_, acknowledged)| acknowledged)
@@ -249,13 +249,14 @@ fn check_subscriber(
     let own = subscriber.topics.iter().filter_map(|topic| topics.get(topic.as_str()));
     let mut expected: Vec<&Message> = own.flat_map(BTreeMap::values).copied().collect();
     expected.sort_unstable_by_key(|message| message.position);
-    let places: BTreeMap<u64, usize> = expected.iter().enumerate().map(|(place, one)| (one.position, place)).collect();
+    let indexes: BTreeMap<u64, usize> = expected.iter().enumerate().map(|(index, one)| (one.position, index)).collect();
 
     let mut violations = Vec::new();
     let gap = |from: usize, to: usize, announced: u64| {
-        // A gap event only excuses messages of topics that retention applies to.
-        let is_excused = |message: &Message| message.position < announced && history.bounded.contains(&message.topic);
-        let silent = expected[from..to].iter().filter(|message| !is_excused(message));
+        // A gap event only covers messages of topics that retention applies to.
+        let is_covered_by_gap =
+            |message: &Message| message.position < announced && history.bounded.contains(&message.topic);
+        let silent = expected[from..to].iter().filter(|message| !is_covered_by_gap(message));
         let missing: Vec<String> = silent.map(|message| message.id.clone()).collect();
         (!missing.is_empty()).then(|| Violation::SilentGap { subscriber: name(), missing })
     };
@@ -268,12 +269,12 @@ fn check_subscriber(
             }
             Seen::Message(message) => message,
         };
-        let place = places.get(&message.position).copied().filter(|place| expected[*place] == message);
-        match place {
+        let index = indexes.get(&message.position).copied().filter(|index| expected[*index] == message);
+        match index {
             None => violations.push(Violation::Unknown { subscriber: name(), id: message.id.clone() }),
-            Some(place) if place >= next => {
-                violations.extend(gap(next, place, announced));
-                next = place + 1;
+            Some(index) if index >= next => {
+                violations.extend(gap(next, index, announced));
+                next = index + 1;
             }
             Some(_) if had.contains(&message.position) => {
                 violations.push(Violation::DuplicateDelivery { subscriber: name(), id: message.id.clone() });
@@ -291,7 +292,7 @@ fn check_hub(history: &HubHistory) -> Vec<Violation> {
     let pairs = history.publishers.iter().flat_map(|updates| updates.windows(2));
     let mut violations: Vec<Violation> = pairs
         .filter(|pair| pair[1].id <= pair[0].id)
-        .map(|pair| Violation::Overtaken { key: pair[0].data.clone(), by: pair[1].data.clone() })
+        .map(|pair| Violation::RealTimeOrder { key: pair[0].data.clone(), by: pair[1].data.clone() })
         .collect();
     let acknowledged: BTreeSet<_> = history.publishers.iter().flatten().collect();
     for (name, updates) in &history.subscribers {

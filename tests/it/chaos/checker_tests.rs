@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::checker::{Violation, check};
 use super::history::{
-    Attempt, History, HubHistory, Isolation, Kept, Message, Moment, Outcome, Seen, Subscriber, Update,
+    Attempt, History, HubHistory, Isolation, Message, Moment, Outcome, Seen, StoredState, Subscriber, Update,
 };
 
 fn message(topic: &str, position: u64, seq: u64) -> Message {
@@ -39,7 +39,7 @@ fn correct() -> History {
     let subscriber = Subscriber { name: reader(), topics: topics.keys().cloned().collect(), seen };
     let acknowledged =
         |message: &Message| attempt(message, message.position * 10, Outcome::Acknowledged(message.clone()));
-    let kept = Kept { topics, digest: "same".to_owned() };
+    let kept = StoredState { topics, digest: "same".to_owned() };
     History {
         attempts: messages.iter().map(acknowledged).collect(),
         nodes: BTreeMap::from(["one", "two"].map(|node| (node.to_owned(), kept.clone()))),
@@ -86,8 +86,8 @@ fn nodes_that_keep_different_messages_have_diverged() {
     check_planted(|history| drop(on(history, "two", "b").pop()), &[diverged.clone(), lost(9)]);
     let renamed = |history: &mut History| on(history, "two", "b")[2].topic = "c".to_owned();
     check_planted(renamed, &[diverged.clone(), lost(5)]);
-    let swapped = Violation::Disordered { node: "two".to_owned(), topic: "b".to_owned(), id: id(1) };
-    let back = Violation::Disordered { node: "two".to_owned(), topic: "b".to_owned(), id: id(5) };
+    let swapped = Violation::OutOfOrder { node: "two".to_owned(), topic: "b".to_owned(), id: id(1) };
+    let back = Violation::OutOfOrder { node: "two".to_owned(), topic: "b".to_owned(), id: id(5) };
     check_planted(|history| on(history, "two", "b").swap(0, 1), &[diverged, swapped, back]);
     let digest = |history: &mut History| history.nodes.get_mut("two").expect("a node").digest = "other".to_owned();
     check_planted(digest, &[Violation::DigestsDiffer { nodes: nodes() }]);
@@ -106,10 +106,10 @@ fn a_message_that_is_stored_twice_is_a_duplicate() {
 }
 
 #[test]
-fn a_stored_message_that_was_never_published_or_was_refused_is_invented() {
-    let invented = both(|node| Violation::Invented { node, key: key(3) });
-    check_planted(|history| drop(history.attempts.remove(2)), &invented);
-    check_planted(|history| history.attempts[2].outcome = Outcome::Refused, &invented);
+fn a_stored_message_that_was_never_published_or_was_refused_is_a_phantom() {
+    let phantom = both(|node| Violation::Phantom { node, key: key(3) });
+    check_planted(|history| drop(history.attempts.remove(2)), &phantom);
+    check_planted(|history| history.attempts[2].outcome = Outcome::Refused, &phantom);
     check_planted(|history| history.attempts[2].outcome = Outcome::Unknown, &[]);
 }
 
@@ -141,9 +141,9 @@ fn messages_evicted_by_retention_are_not_lost_but_a_hole_among_the_others_is() {
         evict(history);
         on_both(history, "a", |messages| drop(messages.remove(1)));
     };
-    let disordered = both(|node| Violation::Disordered { node, topic: "a".to_owned(), id: id(10) });
+    let out_of_order = both(|node| Violation::OutOfOrder { node, topic: "a".to_owned(), id: id(10) });
     let lost = both(|node| Violation::Lost { node, key: key(8) });
-    check_planted(remove_one, &[disordered[0].clone(), lost[0].clone(), disordered[1].clone(), lost[1].clone()]);
+    check_planted(remove_one, &[out_of_order[0].clone(), lost[0].clone(), out_of_order[1].clone(), lost[1].clone()]);
     let unbounded = |history: &mut History| {
         evict(history);
         history.bounded.clear();
@@ -156,7 +156,7 @@ fn messages_evicted_by_retention_are_not_lost_but_a_hole_among_the_others_is() {
 #[test]
 fn a_deleted_topic_that_still_exists_has_returned() {
     let delete = |history: &mut History| history.deleted = BTreeSet::from(["a".to_owned()]);
-    check_planted(delete, &both(|node| Violation::Returned { node, topic: "a".to_owned() }));
+    check_planted(delete, &both(|node| Violation::Resurrected { node, topic: "a".to_owned() }));
     let gone = |history: &mut History| {
         delete(history);
         history.nodes.values_mut().for_each(|kept| drop(kept.topics.remove("a")));
@@ -179,12 +179,12 @@ fn a_key_that_is_answered_with_different_messages_has_moved() {
 }
 
 #[test]
-fn a_message_ordered_after_one_that_began_later_is_overtaken() {
+fn a_message_ordered_after_one_that_began_later_violates_real_time_order() {
     let late = |history: &mut History| {
         history.attempts[6].begun = 200;
         history.attempts[6].ended = 201;
     };
-    check_planted(late, &[Violation::Overtaken { key: key(10), by: key(7) }]);
+    check_planted(late, &[Violation::RealTimeOrder { key: key(10), by: key(7) }]);
     // Concurrent publishes may be ordered either way.
     let together = |history: &mut History| {
         late(history);
@@ -300,5 +300,5 @@ fn lost_doubled_and_reordered_updates_of_the_hub_are_found() {
     let stored_twice = [update(1), update(2), update(3), Update { id: id(4), ..update(3) }];
     check_planted(hub(all, &stored_twice), &[Violation::Unknown { subscriber: reader(), id: id(4) }]);
     check_planted(hub(all, &[1, 3, 2].map(update)), &[Violation::Reordered { subscriber: reader(), id: id(2) }]);
-    check_planted(hub([1, 3, 2], &all.map(update)), &[Violation::Overtaken { key: key(3), by: key(2) }]);
+    check_planted(hub([1, 3, 2], &all.map(update)), &[Violation::RealTimeOrder { key: key(3), by: key(2) }]);
 }

@@ -4,13 +4,13 @@ use fastrand::Rng;
 use rustix::process::Signal;
 
 use super::history::{Clock, Isolation};
-use super::load::{Draft, Load, Publisher, Topics};
+use super::load::{Load, PublishRequest, Publisher, Topics};
 use super::testbed::{NODES_MAX, Testbed, VOTERS};
 use crate::cluster::{Cluster, View};
 use crate::damage::{Damage, kinds};
 
 /// Messages that have to be acknowledged during a fault that leaves a majority.
-const MEANWHILE: usize = 20;
+const ACKS_DURING_FAULT: usize = 20;
 
 /// Each ends with all voters running again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -80,7 +80,7 @@ impl Fault {
         Self::Stall,
     ];
 
-    /// Those that can be injected on this machine.
+    /// The faults that can be injected on this machine.
     pub(super) fn possible(testbed: &Testbed) -> Vec<Self> {
         let is_possible = |fault: &Self| match fault {
             Self::IsolateLeader | Self::IsolateFollower | Self::DeafenLeader | Self::Bridge => testbed.has_network,
@@ -134,21 +134,21 @@ impl Injector<'_> {
             Fault::FullDisk => {
                 let node = self.rng.usize(..VOTERS);
                 self.testbed.disks[node].fill();
-                self.load.acknowledges(5 * MEANWHILE).await;
+                self.load.acknowledges(5 * ACKS_DURING_FAULT).await;
                 self.testbed.disks[node].free();
             }
             Fault::DamageLog => self.damage(follower, "log/.seg, the newest").await,
             Fault::DamageCheckpoint => self.damage(follower, "state/db").await,
             Fault::LoseDisk => {
                 self.cluster().nodes[follower].kill();
-                self.load.acknowledges(MEANWHILE).await;
+                self.load.acknowledges(ACKS_DURING_FAULT).await;
                 self.rejoins(follower).await;
             }
             Fault::Remove => {
                 let node = self.rng.usize(..VOTERS);
                 let [by, _] = self.testbed.others(node);
                 self.remove(node, by).await;
-                self.load.acknowledges(MEANWHILE).await;
+                self.load.acknowledges(ACKS_DURING_FAULT).await;
                 self.rejoins(node).await;
             }
             Fault::GrowAndShrink => self.grow_and_shrink(leader).await,
@@ -156,14 +156,14 @@ impl Injector<'_> {
                 for node in [one, other, leader] {
                     let id = self.cluster().nodes[node].started().node.to_string();
                     self.cluster().nodes[follower].admin(&["transfer-leader", &id]).await;
-                    self.load.acknowledges(MEANWHILE).await;
+                    self.load.acknowledges(ACKS_DURING_FAULT).await;
                 }
             }
             Fault::Backup => self.back_up(follower).await,
             Fault::Stall => {
                 for number in 0..Self::BURST {
                     let (topic, key) = (self.topics.bounded.clone(), format!("burst-{number}"));
-                    let draft = Draft { topic, key, bytes: Self::BURST_BYTES, gives_up: false };
+                    let draft = PublishRequest { topic, key, bytes: Self::BURST_BYTES, gives_up: false };
                     self.publisher.publish(&draft).await;
                 }
             }
@@ -182,7 +182,7 @@ impl Injector<'_> {
         self.cluster().nodes[node].kill();
         // Sometimes it restarts before the others notice.
         if self.rng.bool() {
-            self.load.acknowledges(MEANWHILE).await;
+            self.load.acknowledges(ACKS_DURING_FAULT).await;
         }
         self.cluster().nodes[node].start().await;
     }
@@ -194,20 +194,20 @@ impl Injector<'_> {
 
     async fn pause(&mut self, node: usize) {
         self.cluster().nodes[node].signal(Signal::STOP);
-        self.load.acknowledges(MEANWHILE).await;
+        self.load.acknowledges(ACKS_DURING_FAULT).await;
         self.cluster().nodes[node].signal(Signal::CONT);
     }
 
     async fn stop(&mut self, node: usize) {
         assert_eq!(self.cluster().nodes[node].stop().await, Some(0));
-        self.load.acknowledges(MEANWHILE).await;
+        self.load.acknowledges(ACKS_DURING_FAULT).await;
         self.cluster().nodes[node].start().await;
     }
 
     async fn isolate(&mut self, node: usize) {
         self.cluster().network().isolate(node);
         let begun = self.clock.now();
-        self.load.acknowledges(MEANWHILE).await;
+        self.load.acknowledges(ACKS_DURING_FAULT).await;
         let ended = self.clock.now();
         self.cluster().network().heal();
         let node = self.cluster().url(node).to_owned();
@@ -215,7 +215,7 @@ impl Injector<'_> {
     }
 
     async fn continues_and_heals(&mut self) {
-        self.load.acknowledges(MEANWHILE).await;
+        self.load.acknowledges(ACKS_DURING_FAULT).await;
         self.cluster().network().heal();
     }
 
@@ -226,7 +226,7 @@ impl Injector<'_> {
         if let Some(file) = files.remove(kind) {
             Damage::BitInMiddle.apply(&file);
         }
-        self.load.acknowledges(MEANWHILE).await;
+        self.load.acknowledges(ACKS_DURING_FAULT).await;
         if !self.cluster().nodes[node].tries_to_start().await {
             self.rejoins(node).await;
         } else {
@@ -254,7 +254,7 @@ impl Injector<'_> {
             assert_eq!(self.cluster().join().await, node);
         }
         self.cluster().all_see("all vote", |view: &View| view.voters() == NODES_MAX).await;
-        self.load.acknowledges(MEANWHILE).await;
+        self.load.acknowledges(ACKS_DURING_FAULT).await;
         for node in VOTERS..NODES_MAX {
             self.remove(node, by).await;
             self.cluster().nodes[node].wipe();

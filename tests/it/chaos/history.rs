@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 pub(crate) struct History {
     /// In any order.
     pub(crate) attempts: Vec<Attempt>,
-    pub(crate) nodes: BTreeMap<String, Kept>,
+    pub(crate) nodes: BTreeMap<String, StoredState>,
     pub(crate) subscribers: Vec<Subscriber>,
     /// Topics whose oldest messages may have been evicted. All publishes to them were retried until acknowledged.
     pub(crate) bounded: BTreeSet<String>,
@@ -69,7 +69,7 @@ pub(crate) struct Message {
 
 /// What a node stores.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Kept {
+pub(crate) struct StoredState {
     pub(crate) topics: BTreeMap<String, Vec<Message>>,
     /// The digest of its whole state.
     pub(crate) digest: String,

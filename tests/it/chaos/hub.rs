@@ -12,7 +12,7 @@ use crate::cluster::{Client, POLL_INTERVAL, Subscriber, Subscription, within};
 
 const PUBLISHERS: usize = 2;
 
-/// Of one publisher in one round.
+/// Updates per publisher and round.
 const UPDATES_MAX: usize = 1_000;
 
 /// Holds all updates of a round, and keeps a long run from filling the disks.

@@ -17,7 +17,7 @@ use crate::cluster::{self, Answer, Client, Event, POLL_INTERVAL, Seen, Subscribe
 const PUBLISHERS: usize = 8;
 
 /// One in this many messages is given up when its outcome is unknown.
-const GIVES_UP: usize = 8;
+const GIVE_UP_ONE_IN: usize = 8;
 
 /// After one in this many messages, an acknowledged one is published again with its key.
 const REPEATED: usize = 20;
@@ -57,7 +57,7 @@ impl Topics {
 
 /// A message to publish.
 #[derive(Clone, Debug)]
-pub(super) struct Draft {
+pub(super) struct PublishRequest {
     pub(super) topic: String,
     pub(super) key: String,
     /// Padding beside the key.
@@ -78,11 +78,11 @@ pub(super) struct Publisher {
 
 impl Publisher {
     /// Retries until the message is acknowledged or given up. Returns whether it was acknowledged.
-    pub(super) async fn publish(&mut self, draft: &Draft) -> bool {
-        let mut looks = interval(POLL_INTERVAL);
-        let settled = async {
+    pub(super) async fn publish(&mut self, draft: &PublishRequest) -> bool {
+        let mut polls = interval(POLL_INTERVAL);
+        let outcome = async {
             loop {
-                looks.tick().await;
+                polls.tick().await;
                 match self.attempt(draft).await {
                     Outcome::Acknowledged(_) => return true,
                     Outcome::Unknown if draft.gives_up => return false,
@@ -90,11 +90,11 @@ impl Publisher {
                 }
             }
         };
-        within("an acknowledgement", settled).await
+        within("an acknowledgement", outcome).await
     }
 
-    async fn attempt(&mut self, draft: &Draft) -> Outcome {
-        let Draft { topic, key, bytes, .. } = draft;
+    async fn attempt(&mut self, draft: &PublishRequest) -> Outcome {
+        let PublishRequest { topic, key, bytes, .. } = draft;
         let node = self.rng.choice(&self.nodes).cloned().expect("a node");
         let value = json!({ "key": key, "padding": "x".repeat(*bytes) });
         let begun = self.clock.now();
@@ -119,14 +119,15 @@ impl Publisher {
         mut stop: watch::Receiver<bool>,
     ) -> Vec<Attempt> {
         let topics_all: Vec<&String> = topics.all().collect();
-        let mut acknowledged: Vec<Draft> = Vec::new();
+        let mut acknowledged: Vec<PublishRequest> = Vec::new();
         for number in 0.. {
             if *stop.borrow_and_update() {
                 break;
             }
             let topic = String::clone(self.rng.choice(&topics_all).expect("a topic"));
-            let gives_up = topic != topics.bounded && self.rng.usize(..GIVES_UP) == 0;
-            let draft = Draft { topic, key: format!("{name}-{number}"), bytes: self.rng.usize(BYTES), gives_up };
+            let gives_up = topic != topics.bounded && self.rng.usize(..GIVE_UP_ONE_IN) == 0;
+            let draft =
+                PublishRequest { topic, key: format!("{name}-{number}"), bytes: self.rng.usize(BYTES), gives_up };
             if self.publish(&draft).await {
                 acknowledged.push(draft);
                 count.send_modify(|count| *count += 1);
@@ -227,7 +228,7 @@ pub(super) struct RoamingSubscriber {
     name: String,
     subscriber: Subscriber,
     /// How much of what it has seen was already returned.
-    looked: usize,
+    consumed: usize,
 }
 
 impl RoamingSubscriber {
@@ -242,22 +243,22 @@ impl RoamingSubscriber {
             last_id: None,
             messages_per_stream: Some(rng.usize(MESSAGES_PER_STREAM)),
         };
-        Self { name: path.to_owned(), subscriber: Subscriber::start(client, subscription), looked: 0 }
+        Self { name: path.to_owned(), subscriber: Subscriber::start(client, subscription), consumed: 0 }
     }
 
     /// Waits until it has seen the last message of each of these topics. Returns what it has seen since the previous call.
-    pub(super) async fn sees_the_last_of(&mut self, topics: &BTreeSet<String>) -> history::Subscriber {
+    pub(super) async fn wait_for_last_messages(&mut self, topics: &BTreeSet<String>) -> history::Subscriber {
         let lasts: BTreeSet<String> = topics.iter().map(|topic| last_key(topic)).collect();
-        let from = self.looked;
-        let all_lasts = |seen: &[Seen]| {
+        let from = self.consumed;
+        let has_last_messages = |seen: &[Seen]| {
             let events = || seen[from..].iter().filter_map(Seen::as_event);
             let texts = events().filter(|event| event.data.contains(r#""last-"#));
             let keys: BTreeSet<String> = texts.map(|event| text(&event.json()["value"]["key"])).collect();
             lasts.is_subset(&keys).then(|| (seen.len(), events().cloned().collect::<Vec<_>>()))
         };
         let what = format!("the last messages, by {}", self.name);
-        let (looked, events) = self.subscriber.until(&what, all_lasts).await;
-        self.looked = looked;
+        let (consumed, events) = self.subscriber.until(&what, has_last_messages).await;
+        self.consumed = consumed;
         recorded(&self.name, topics, &events)
     }
 

@@ -32,7 +32,7 @@ fn setting(name: &str, default: u64) -> u64 {
 }
 
 /// Prints to standard error. Not `eprintln`, which the test harness captures.
-fn say(text: &str) {
+fn print_progress(text: &str) {
     let _ = writeln!(std::io::stderr(), "{text}");
 }
 
@@ -48,19 +48,19 @@ async fn a_cluster_keeps_its_guarantees_under_faults() {
         |fault: &Fault| wanted.as_ref().is_none_or(|wanted| wanted.split(',').any(|name| name == format!("{fault:?}")));
     let kinds: Vec<Fault> = Fault::possible(&testbed).into_iter().filter(is_wanted).collect();
     assert!(!kinds.is_empty(), "no such kind, or not on this machine");
-    say(&format!("seed {seed}: {rounds} rounds of {} kinds", kinds.len()));
+    print_progress(&format!("seed {seed}: {rounds} rounds of {} kinds", kinds.len()));
 
     let mut run = Run::new(testbed, rng.fork(), messages);
-    let mut tally: BTreeMap<Fault, Stats> = BTreeMap::new();
-    let mut deck = Vec::new();
+    let mut stats_by_fault: BTreeMap<Fault, Stats> = BTreeMap::new();
+    let mut remaining = Vec::new();
     for round in 1..=rounds {
-        if deck.is_empty() {
-            deck.clone_from(&kinds);
-            rng.shuffle(&mut deck);
+        if remaining.is_empty() {
+            remaining.clone_from(&kinds);
+            rng.shuffle(&mut remaining);
         }
-        let fault = deck.pop().expect("it was just filled");
+        let fault = remaining.pop().expect("it was just filled");
         let (stats, violations) = run.round(fault).await;
-        tally.entry(fault).or_default().add(stats);
+        stats_by_fault.entry(fault).or_default().add(stats);
         assert!(
             violations.is_empty(),
             "seed {seed}, round {round}, {fault:?}: {} violations, among them {:#?}",
@@ -68,10 +68,10 @@ async fn a_cluster_keeps_its_guarantees_under_faults() {
             &violations[..violations.len().min(10)]
         );
     }
-    report(seed, &tally);
+    report(seed, &stats_by_fault);
 }
 
-fn report(seed: u64, tally: &BTreeMap<Fault, Stats>) {
+fn report(seed: u64, stats_by_fault: &BTreeMap<Fault, Stats>) {
     let row = |name: &str, stats: &Stats| {
         let Stats { rounds, acknowledged, unknown, refused, reconnects, hub_updates } = stats;
         format!(
@@ -81,10 +81,10 @@ fn report(seed: u64, tally: &BTreeMap<Fault, Stats>) {
     let mut total = Stats::default();
     let mut table =
         format!("{:<17} rounds acknowledged  unknown  refused reconnects hub-updates\n", format!("seed {seed}"));
-    for (fault, stats) in tally {
+    for (fault, stats) in stats_by_fault {
         table += &row(&format!("{fault:?}"), stats);
         total.add(*stats);
     }
     table += &row("all", &total);
-    say(&format!("{table}no violation"));
+    print_progress(&format!("{table}no violation"));
 }

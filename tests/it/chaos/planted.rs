@@ -8,7 +8,7 @@ use fastrand::Rng;
 use super::checker::{Violation, check};
 use super::fault::Fault;
 use super::history::{Clock, History};
-use super::load::{Draft, Publisher, last_key};
+use super::load::{PublishRequest, Publisher, last_key};
 use super::round::Run;
 use super::testbed::{Testbed, VOTERS};
 use crate::cluster::{Bug, BuggyProxy, Cluster, Fsync, Node, until};
@@ -67,7 +67,7 @@ async fn violations_after_power_cut(testbed: &mut Testbed, topic: &str) -> Optio
         rng: Rng::new(),
         attempts: Vec::new(),
     };
-    let draft = |key: String| Draft { topic: topic.to_owned(), key, bytes: 0, gives_up: false };
+    let draft = |key: String| PublishRequest { topic: topic.to_owned(), key, bytes: 0, gives_up: false };
     for number in 0..MESSAGES {
         publisher.publish(&draft(format!("{topic}-{number}"))).await;
     }

@@ -10,14 +10,14 @@ use super::checker::{Violation, check};
 use super::fault::{Fault, Injector};
 use super::history::{self, Clock, History, Outcome};
 use super::hub::HubLoad;
-use super::load::{Draft, Load, Publisher, RoamingSubscriber, Topics, last_key, recorded};
+use super::load::{Load, PublishRequest, Publisher, RoamingSubscriber, Topics, last_key, recorded};
 use super::testbed::Testbed;
 use crate::cluster::{Event, Seen, StalledSubscriber, Subscriber, Subscription};
 
 /// Common to the topics of all rounds, for subscribers that read all rounds.
 const PREFIX: &str = "chaos";
 
-/// So many that nothing is evicted.
+/// Retention that is large enough to evict nothing.
 const WHOLE_MESSAGES: u64 = 1_000_000;
 
 /// What is shared by all rounds.
@@ -115,16 +115,16 @@ impl Run {
             history.hub = hub.stop().await;
         }
         for topic in topics.all() {
-            let draft = Draft { topic: topic.clone(), key: last_key(topic), bytes: 0, gives_up: false };
+            let draft = PublishRequest { topic: topic.clone(), key: last_key(topic), bytes: 0, gives_up: false };
             publisher.publish(&draft).await;
         }
         history.attempts.extend(publisher.attempts);
 
         for (subscriber, topics) in &mut subscribers {
-            history.subscribers.push(subscriber.sees_the_last_of(topics).await);
+            history.subscribers.push(subscriber.wait_for_last_messages(topics).await);
         }
         for start in &mut self.long_lived {
-            history.subscribers.push(start.sees_the_last_of(&names).await);
+            history.subscribers.push(start.wait_for_last_messages(&names).await);
         }
         for stalled in stalled {
             history.subscribers.push(resumes(&self.testbed, stalled, &topics.bounded).await);
@@ -178,7 +178,7 @@ impl Run {
     async fn delete(&mut self, topic: &str) {
         let client = &self.testbed.cluster.client;
         let url = format!("{}/topics/{topic}", self.testbed.cluster.url(0));
-        let answer = client.send_until_settled(client.request(Method::DELETE, &url)).await;
+        let answer = client.send_with_retries(client.request(Method::DELETE, &url)).await;
         assert!(matches!(answer.status, 204 | 404), "{answer:?}");
         self.deleted.insert(topic.to_owned());
     }

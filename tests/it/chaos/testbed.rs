@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::fs;
 
-use super::history::{Kept, Message};
+use super::history::{Message, StoredState};
 use super::hub::HISTORY_UPDATES;
 use super::load;
 use crate::cluster::{Cluster, Network, Node, View, hub, until};
-use crate::ext4::{Cutter, Ext4};
+use crate::ext4::{Ext4, PowerSwitch};
 use rustix::process::Signal;
 
 /// Nodes of the cluster between faults.
@@ -84,13 +84,13 @@ impl Testbed {
     /// Discards what was written without an fsync, on all nodes at once. All processes are suspended first, so that no node
     /// acknowledges an fsync that another disk has already lost.
     pub(super) async fn cut_power(&mut self) {
-        let cutters: Vec<_> = self.disks.iter().map(Ext4::cutter).collect();
+        let switches: Vec<_> = self.disks.iter().map(Ext4::power_switch).collect();
         let nodes = &mut self.cluster.nodes;
         nodes.iter().for_each(|node| node.signal(Signal::STOP));
         for node in &*nodes {
             node.is_suspended().await;
         }
-        cutters.into_iter().for_each(Cutter::cut_power);
+        switches.into_iter().for_each(PowerSwitch::cut_power);
         nodes.iter_mut().for_each(Node::kill);
         self.disks.iter().for_each(Ext4::restart);
     }
@@ -104,11 +104,11 @@ impl Testbed {
     }
 
     /// What every node stores, once it has the last message of each of these topics.
-    pub(super) async fn kept(&self, topics: &[&String]) -> BTreeMap<String, Kept> {
+    pub(super) async fn kept(&self, topics: &[&String]) -> BTreeMap<String, StoredState> {
         let digests = self.digests().await;
         let mut nodes = BTreeMap::new();
         for node in &self.cluster.nodes {
-            let mut kept = Kept { digest: digests[&node.started().node].clone(), ..Kept::default() };
+            let mut kept = StoredState { digest: digests[&node.started().node].clone(), ..StoredState::default() };
             for topic in self.topics(node.url()).await {
                 let last = load::last_key(&topic);
                 let is_awaited = topics.contains(&&topic);

@@ -10,7 +10,7 @@ use serde_json::json;
 use super::fault::Fault;
 use super::round::Run;
 use super::testbed::{ARGUMENTS, Testbed, VOTERS};
-use super::{say, setting};
+use super::{print_progress, setting};
 use crate::cluster::Cluster;
 
 /// `REPL_UPGRADE_FROM` names the old program (`make upgrade`). Without it both are the current build, so this tests a rolling
@@ -21,7 +21,7 @@ async fn a_rolling_upgrade_keeps_the_guarantees() {
     let before = env::var_os("REPL_UPGRADE_FROM").map_or_else(|| next.clone(), PathBuf::from);
     let messages = setting("REPL_CHAOS_MESSAGES", 100).try_into().expect("a number");
     let seed = setting("REPL_CHAOS_SEED", fastrand::u64(..1_000_000));
-    say(&format!("seed {seed}: from {} to {}", before.display(), next.display()));
+    print_progress(&format!("seed {seed}: from {} to {}", before.display(), next.display()));
 
     let mut cluster = Cluster::without_nodes(&ARGUMENTS);
     for _ in 0..VOTERS {

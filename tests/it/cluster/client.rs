@@ -149,7 +149,7 @@ impl Client {
 
     /// As [`Self::ensure_topic`], with the body of the request.
     pub(crate) async fn ensure_topic_with(&self, node: &str, topic: &Value) {
-        let answer = self.send_until_settled(self.request(Method::POST, &format!("{node}/topics")).json(topic)).await;
+        let answer = self.send_with_retries(self.request(Method::POST, &format!("{node}/topics")).json(topic)).await;
         assert!(matches!(answer.status, 200 | 201), "{answer:?}");
     }
 
@@ -159,14 +159,14 @@ impl Client {
         let key = format!("{:032x}", fastrand::u128(..));
         async move {
             let request = client.publish_request(&node, &topic, &value).header("Idempotency-Key", &key);
-            let answer = client.send_until_settled(request).await;
+            let answer = client.send_with_retries(request).await;
             assert!(matches!(answer.status, 200 | 201), "{answer:?}");
             serde_json::from_value(answer.json()).expect("a message")
         }
     }
 
     /// Sends an idempotent request again while the answer is 503 or 504.
-    pub(crate) async fn send_until_settled(&self, request: RequestBuilder) -> Answer {
+    pub(crate) async fn send_with_retries(&self, request: RequestBuilder) -> Answer {
         let mut attempts = interval(POLL_INTERVAL);
         let answer = async {
             loop {
@@ -233,7 +233,7 @@ impl Client {
     }
 
     /// Waits until a node stores exactly these messages of a topic.
-    pub(crate) async fn keeps(&self, node: &str, topic: &str, expected: &[Message]) {
+    pub(crate) async fn stores(&self, node: &str, topic: &str, expected: &[Message]) {
         let what = format!("{node} keeps {} messages of {topic}", expected.len());
         until(&what, async || self.messages(node, topic).await.filter(|messages| messages == expected)).await;
     }

@@ -192,9 +192,9 @@ impl Cluster {
     }
 
     /// Waits until every node stores exactly these messages of a topic.
-    pub(crate) async fn all_keep(&self, topic: &str, messages: &[Message]) {
+    pub(crate) async fn all_store(&self, topic: &str, messages: &[Message]) {
         for node in &self.nodes {
-            self.client.keeps(node.url(), topic, messages).await;
+            self.client.stores(node.url(), topic, messages).await;
         }
     }
 }

@@ -304,7 +304,7 @@ impl Node {
     }
 
     /// Lets the running process open this many more files than it has open. Takes effect at once.
-    pub(crate) fn leave_descriptors(&self, count: u64) {
+    pub(crate) fn limit_free_descriptors(&self, count: u64) {
         let maximum = getrlimit(Resource::Nofile).maximum;
         let limit = Rlimit { current: Some(self.usage().descriptors + count), maximum };
         prlimit(Some(self.pid()), Resource::Nofile, limit).expect("it is our child");

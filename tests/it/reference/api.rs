@@ -22,7 +22,7 @@ pub(super) fn problems(api: &Value, old: &str) -> String {
     for code in Code::ALL {
         let name = code.as_str();
         let _ = write!(text, "\n## {name}\n\n{}: {}.\n\n", code.status().as_u16(), code.title());
-        text += &wrapped(&format!("- **When**: {}", code.occasion().trim()), "  ");
+        text += &wrapped(&format!("- **When**: {}", code.condition().trim()), "  ");
         text += &wrapped(&format!("- **What to do**: {}", code.advice().trim()), "  ");
         if let Some(seconds) = code.retry_after_seconds() {
             text += &format!("- **Retry**: after {seconds} s (`Retry-After`).\n");
@@ -74,7 +74,7 @@ fn described_operations(api: &Value) -> Vec<Operation<'_>> {
 }
 
 /// Problems that any operation may answer with.
-const EVERYWHERE: [&str; 6] =
+const COMMON_PROBLEMS: [&str; 6] =
     ["host-not-allowed", "internal", "unauthenticated", "invalid-token", "forbidden", "origin-not-allowed"];
 
 /// Tags and headings, in the order of the page.
@@ -90,7 +90,7 @@ const PARTS: [(&str, &str); 7] = [
 
 /// A section for each operation and each schema.
 pub(super) fn operations(api: &Value) -> String {
-    let everywhere = EVERYWHERE.map(problem_link).join(", ");
+    let everywhere = COMMON_PROBLEMS.map(problem_link).join(", ");
     let about = [
         "Bodies are JSON. This page is also available as OpenAPI 3.1: [openapi.json](openapi.json), or `/openapi.json` of a \
          node. Members with a `?` are optional, and unknown ones are refused. See [the protocol](../protocol.md) for the events of \
@@ -130,12 +130,12 @@ fn section(operation: &Operation<'_>) -> String {
         parameters.map(|parameter| {
             let name =
                 format!("`{}`{}", text_of(parameter, "name"), if parameter["required"] == true { "" } else { "?" });
-            let place = match text_of(parameter, "in") {
+            let location = match text_of(parameter, "in") {
                 "query" => String::new(),
-                place => format!(", in the {place}"),
+                location => format!(", in the {location}"),
             };
             let meaning = text_of(parameter, "description");
-            (name, kind(&parameter["schema"]) + &place, sentence(meaning, &parameter["schema"]))
+            (name, kind(&parameter["schema"]) + &location, sentence(meaning, &parameter["schema"]))
         }),
     );
     text.push('\n');
@@ -155,7 +155,8 @@ fn section(operation: &Operation<'_>) -> String {
             text += &wrapped(&line, "  ");
         }
     }
-    let own: Vec<_> = codes.iter().filter(|code| !EVERYWHERE.contains(code)).map(|code| problem_link(code)).collect();
+    let own: Vec<_> =
+        codes.iter().filter(|code| !COMMON_PROBLEMS.contains(code)).map(|code| problem_link(code)).collect();
     if !own.is_empty() {
         text += &wrapped(&format!("- Problems: {}", own.join(", ")), "  ");
     }

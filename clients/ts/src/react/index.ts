@@ -24,11 +24,11 @@ import type {
   TopicMap,
   TopicOf,
   ValueOf,
-  Wanted,
+  TopicSelection,
 } from '../index.js'
 import {createMessageStore, type MessageStore} from './message-store.js'
 import {createPresenceStore, type PresenceStore} from './presence-store.js'
-import {createLast, createLatest} from './shown.js'
+import {createLast, createLatest} from './message-list.js'
 
 /** Maximum number of past messages that the broker returns per topic. */
 const LAST_MAX = 1_000
@@ -160,24 +160,25 @@ export function useTopics<
   Map extends TopicMap = TopicMap,
   Key extends TopicOf<Map> | PatternOf<Map> = TopicOf<Map> | PatternOf<Map>,
 >(
-  wanted: Wanted<Key, Key>,
+  wanted: TopicSelection<Key, Key>,
   options: InitialOptions<ValueOf<Map, NamesOf<Key>>>,
 ): TopicsView<TopicRow<MessageOf<Map, NamesOf<Key>>>>
 export function useTopics<
   Map extends TopicMap = TopicMap,
   Key extends TopicOf<Map> | PatternOf<Map> = TopicOf<Map> | PatternOf<Map>,
 >(
-  wanted: Wanted<Key, Key>,
+  wanted: TopicSelection<Key, Key>,
   options?: TopicsOptions<ValueOf<Map, NamesOf<Key>>>,
 ): TopicsView<MessageOf<Map, NamesOf<Key>>>
 export function useTopics(
-  wanted: Wanted,
+  wanted: TopicSelection,
   {initial = [], version, ...options}: TopicsOptions<never> & {readonly initial?: InitialOptions['initial']} = {},
 ): TopicsView<unknown> {
   const client = useClient()
   const [selection, start] = [JSON.stringify(wanted), JSON.stringify(options.from ?? {last: 1})]
   const store: MessageStore = useMemo(
-    () => createMessageStore(client, JSON.parse(selection) as Wanted, start, createLatest(initial, version), true),
+    () =>
+      createMessageStore(client, JSON.parse(selection) as TopicSelection, start, createLatest(initial, version), true),
     [client, selection, start],
   )
   useEffect(() => store.setOptions(options))

@@ -1,6 +1,6 @@
-import type {Client, Cursor, From, Gap, ReplError, SubscribeOptions, Subscription, Wanted} from '../index.js'
-import {createAudience, type Audience} from './audience.js'
-import type {Row, Shown} from './shown.js'
+import type {Client, Cursor, From, Gap, ReplError, SubscribeOptions, Subscription, TopicSelection} from '../index.js'
+import {createListeners, type Listeners} from './listeners.js'
+import type {Row, MessageList} from './message-list.js'
 
 /** Immutable: React compares it by identity. */
 export interface View {
@@ -11,7 +11,7 @@ export interface View {
 }
 
 /** Messages of one subscription, as a store for `useSyncExternalStore`. */
-export interface MessageStore extends Pick<Audience, 'subscribe'> {
+export interface MessageStore extends Pick<Listeners, 'subscribe'> {
   /** Replaces the callbacks. */
   setOptions(options: SubscribeOptions): void
   view(): View
@@ -22,9 +22,9 @@ export interface MessageStore extends Pick<Audience, 'subscribe'> {
 /** `start` is a {@link From} as JSON. With `isWhole`, past messages are only shown once all have arrived. */
 export function createMessageStore(
   client: Client,
-  wanted: Wanted,
+  wanted: TopicSelection,
   start: string,
-  shown: Shown,
+  shown: MessageList,
   isWhole: boolean,
 ): MessageStore {
   let options: SubscribeOptions = {}
@@ -36,14 +36,14 @@ export function createMessageStore(
 
   const change = (next: Partial<View>): void => {
     view = {...view, ...next}
-    audience.changed()
+    listeners.changed()
   }
   const changeMessages = (): void => {
     isStale = true
-    audience.changed()
+    listeners.changed()
   }
 
-  const audience = createAudience(() => {
+  const listeners = createListeners(() => {
     // Resume where it was: React mounts components again in strict mode, or when they were hidden.
     cursor = subscription?.cursor ?? cursor
     subscription = client.subscribe(
@@ -81,7 +81,7 @@ export function createMessageStore(
     setOptions(next) {
       options = next
     },
-    subscribe: audience.subscribe,
+    subscribe: listeners.subscribe,
     view() {
       if (isStale && (view.isReady || !isWhole)) {
         view = {...view, messages: shown.list()}

@@ -1,5 +1,5 @@
 import type {Client, Member} from '../index.js'
-import {createAudience, type Audience} from './audience.js'
+import {createListeners, type Listeners} from './listeners.js'
 
 /** Immutable: React compares it by identity. */
 export interface PresenceState {
@@ -9,7 +9,7 @@ export interface PresenceState {
 }
 
 /** The members of one topic, as a store for `useSyncExternalStore`. */
-export interface PresenceStore extends Pick<Audience, 'subscribe'> {
+export interface PresenceStore extends Pick<Listeners, 'subscribe'> {
   view(): PresenceState
   firstView(): PresenceState
 }
@@ -21,8 +21,8 @@ export function createPresenceStore(client: Client, topic: string): PresenceStor
   const show = (members: ReadonlyMap<string, Member>): void => {
     const inOrder = [...members.values()].sort((one, other) => (one.since < other.since ? -1 : 1))
     view = {members: inOrder, isReady: true}
-    audience.changed()
+    listeners.changed()
   }
-  const audience = createAudience(() => client.presence(topic, {onChange: show}))
-  return {subscribe: audience.subscribe, view: () => view, firstView: () => EMPTY}
+  const listeners = createListeners(() => client.presence(topic, {onChange: show}))
+  return {subscribe: listeners.subscribe, view: () => view, firstView: () => EMPTY}
 }

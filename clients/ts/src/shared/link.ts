@@ -80,16 +80,16 @@ export function link(remote: Remote, {name, worker, closed}: LinkOptions): void 
 
   const linkTabs = (tab: string, steal: boolean, signal: AbortSignal): void => {
     const channel = new BroadcastChannel(name)
-    const say = (message: ToHub): void => channel.postMessage({from: tab, message} satisfies ChannelMessage)
+    const post = (message: ToHub): void => channel.postMessage({from: tab, message} satisfies ChannelMessage)
     channel.onmessage = ({data}: MessageEvent<ChannelMessage>) => {
-      if (data === 'anybody') remote.attach(say)
+      if (data === 'anybody') remote.attach(post)
       else if ('to' in data && data.to === tab) remote.receive(data.message)
     }
     void aborted(signal).then(() => channel.close())
     // Rejects when the session ends, or when another tab takes the lock away.
     const request = navigator.locks.request(name, steal ? {steal} : {signal}, () => runHub(name, signal))
     request.catch(() => void (signal.aborted || start()))
-    remote.attach(say)
+    remote.attach(post)
   }
 
   // Missing on servers.

@@ -95,12 +95,12 @@ impl Load {
 
     /// A counter of the node that sends the samples.
     pub(super) fn count(&self, name: &str) -> u64 {
-        of_node(self.now.as_ref(), name)
+        node_metric(self.now.as_ref(), name)
     }
 
     /// The same counter's increase per second.
     pub(super) fn rate(&self, name: &str) -> Option<f64> {
-        self.per_second(of_node(self.before.as_ref(), name), self.count(name))
+        self.per_second(node_metric(self.before.as_ref(), name), self.count(name))
     }
 
     /// The load of all nodes together. Null if the server is of a version that doesn't know it.
@@ -214,7 +214,7 @@ impl Load {
     }
 }
 
-fn of_node(sample: Option<&Value>, name: &str) -> u64 {
+fn node_metric(sample: Option<&Value>, name: &str) -> u64 {
     sample.map_or(0, |sample| number(&sample["node"], name))
 }
 

@@ -33,9 +33,9 @@ fn payload(index: u64, bytes: usize) -> Bytes {
 
 /// Queues a change and waits for its `done`.
 fn outcome(queue: impl FnOnce(Box<dyn FnOnce(io::Result<()>) + Send>)) -> io::Result<()> {
-    let (tell, told) = mpsc::channel();
-    queue(Box::new(move |outcome| tell.send(outcome).expect("the test waits")));
-    told.recv_timeout(DEADLINE).expect("`done` is called")
+    let (sender, receiver) = mpsc::channel();
+    queue(Box::new(move |outcome| sender.send(outcome).expect("the test waits")));
+    receiver.recv_timeout(DEADLINE).expect("`done` is called")
 }
 
 fn append(log: &Log, range: std::ops::Range<u64>, bytes: usize) {
@@ -116,14 +116,14 @@ fn entries_can_be_read_before_they_are_durable() {
     let dir = TempDir::new().expect("a directory");
     let log = Log::open(dir.path(), options).expect("a new log");
     GATE.permit(0);
-    let (tell, told) = mpsc::channel();
-    log.append(entries(0..20, 256), move |_| tell.send(()).expect("the test waits"));
+    let (sender, receiver) = mpsc::channel();
+    log.append(entries(0..20, 256), move |_| sender.send(()).expect("the test waits"));
     GATE.wait_for_arrival(1);
     assert_eq!(read_all(&log), entries(0..20, 256));
     assert_eq!(log.metrics().cached_bytes, 20 * 256, "what is not durable stays in memory");
-    assert!(told.try_recv().is_err(), "nothing is durable yet");
+    assert!(receiver.try_recv().is_err(), "nothing is durable yet");
     GATE.permit(u64::MAX);
-    told.recv_timeout(DEADLINE).expect("durable");
+    receiver.recv_timeout(DEADLINE).expect("durable");
     assert_eq!(log.metrics().cached_bytes, 1024);
     assert_eq!(read_all(&log), entries(0..20, 256), "partly from disk");
 }
@@ -166,17 +166,17 @@ fn changes_queued_during_an_fsync_share_the_next_one() {
     let dir = TempDir::new().expect("a directory");
     let log = Log::open(dir.path(), options).expect("a new log");
     GATE.permit(0);
-    let (tell, told) = mpsc::channel();
+    let (sender, receiver) = mpsc::channel();
     for i in 0..100 {
-        let tell = tell.clone();
-        log.append(entries(i..i + 1, 256), move |_| tell.send(i).expect("the test waits"));
+        let sender = sender.clone();
+        log.append(entries(i..i + 1, 256), move |_| sender.send(i).expect("the test waits"));
         if i == 0 {
             GATE.wait_for_arrival(1);
         }
     }
-    log.save_vote(Bytes::from_static(b"vote"), move |_| tell.send(100).expect("the test waits"));
+    log.save_vote(Bytes::from_static(b"vote"), move |_| sender.send(100).expect("the test waits"));
     GATE.permit(u64::MAX);
-    assert_eq!(told.iter().collect::<Vec<_>>(), (0..=100).collect::<Vec<_>>(), "in order");
+    assert_eq!(receiver.iter().collect::<Vec<_>>(), (0..=100).collect::<Vec<_>>(), "in order");
     let metrics = log.metrics();
     assert_eq!((metrics.entries, metrics.fsyncs.count(), metrics.queued_records), (100, 2, 0));
 }
@@ -219,16 +219,16 @@ fn after_a_failed_fsync_all_callers_get_the_error_and_it_is_not_retried() {
     };
     let dir = TempDir::new().expect("a directory");
     let log = Log::open(dir.path(), options).expect("a new log");
-    let (tell, told) = mpsc::channel();
+    let (sender, receiver) = mpsc::channel();
     GATE.permit(0);
     for i in 0..3 {
-        let tell = tell.clone();
-        log.append(entries(i..i + 1, 16), move |outcome| tell.send(outcome).expect("the test waits"));
+        let sender = sender.clone();
+        log.append(entries(i..i + 1, 16), move |outcome| sender.send(outcome).expect("the test waits"));
         GATE.wait_for_arrival(1);
     }
     GATE.permit(u64::MAX);
     for _ in 0..3 {
-        let error = told.recv_timeout(DEADLINE).expect("told").expect_err("not durable");
+        let error = receiver.recv_timeout(DEADLINE).expect("called").expect_err("not durable");
         assert_eq!(error.kind(), io::ErrorKind::StorageFull);
     }
     assert!(log.failed().borrow().is_some());
@@ -350,16 +350,16 @@ fn a_callback_may_drop_the_last_handle() {
     let dir = TempDir::new().expect("a directory");
     let log = Log::open(dir.path(), small()).expect("a new log");
     let last = log.clone();
-    let (tell, told) = mpsc::channel();
+    let (sender, receiver) = mpsc::channel();
     let (go, gone) = mpsc::channel();
     log.append(entries(0..1, 16), move |_| {
         gone.recv_timeout(DEADLINE).expect("the test goes on");
         drop(last);
-        tell.send(()).expect("the test waits");
+        sender.send(()).expect("the test waits");
     });
     drop(log);
     go.send(()).expect("`done` waits");
-    told.recv_timeout(DEADLINE).expect("not stuck");
+    receiver.recv_timeout(DEADLINE).expect("not stuck");
 }
 
 #[test]

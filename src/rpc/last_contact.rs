@@ -1,4 +1,4 @@
-//! When other nodes were last heard.
+//! When other nodes were last heard from.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -8,11 +8,11 @@ use tokio::time::Instant;
 use crate::domain::NodeId;
 
 /// When something was last received from each node: on any connection, whichever side has opened it. So a node that is too
-/// busy to answer some calls is told from one that is gone. Clones share it.
+/// busy to answer some calls can be told apart from one that is gone. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub struct Heard(Arc<Mutex<BTreeMap<NodeId, Instant>>>);
+pub struct LastContact(Arc<Mutex<BTreeMap<NodeId, Instant>>>);
 
-impl Heard {
+impl LastContact {
     #[must_use]
     pub fn last(&self, node: NodeId) -> Option<Instant> {
         self.lock().get(&node).copied()
@@ -23,9 +23,9 @@ impl Heard {
         self.lock().retain(|node, _| is_member(*node));
     }
 
-    /// For a connection to a node. Nothing is noted of one that has no id yet.
-    pub(super) fn from(&self, node: Option<NodeId>) -> HeardFrom {
-        HeardFrom { nodes: self.clone(), node }
+    /// For a connection to a node. Nothing is recorded for one that has no id yet.
+    pub(super) fn from(&self, node: Option<NodeId>) -> ContactRecorder {
+        ContactRecorder { nodes: self.clone(), node }
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Instant>> {
@@ -33,14 +33,14 @@ impl Heard {
     }
 }
 
-/// Notes when something is received over a connection.
+/// Records when something is received over a connection.
 #[derive(Debug, Default)]
-pub(super) struct HeardFrom {
-    nodes: Heard,
+pub(super) struct ContactRecorder {
+    nodes: LastContact,
     node: Option<NodeId>,
 }
 
-impl HeardFrom {
+impl ContactRecorder {
     pub(super) fn now(&self) {
         if let Some(node) = self.node {
             self.nodes.lock().insert(node, Instant::now());

@@ -7,8 +7,8 @@ export type Row = Pick<Message, 'topic' | 'value'> & Partial<Message>
 /** Something that the messages of a topic are ordered by, such as the version of a row in a database. */
 export type VersionOf = (value: never) => number | string
 
-/** Those of all messages that a hook shows. */
-export interface Shown {
+/** The messages that a hook shows. */
+export interface MessageList {
   add(message: Message): void
   /** A topic was deleted. */
   delete(topic: string): void
@@ -17,7 +17,7 @@ export interface Shown {
 }
 
 /** The last `keep` messages, oldest first. */
-export function createLast(keep: number): Shown {
+export function createLast(keep: number): MessageList {
   let messages: readonly Message[] = []
   return {
     add: (message) => (messages = [...messages, message].slice(-keep)),
@@ -30,7 +30,7 @@ export function createLast(keep: number): Shown {
  * The latest message of each topic, by the topic's name. A change costs a lookup; `list` copies once for all changes
  * since the last call, and compares only the names that have changed.
  */
-export function createLatest(initial: Iterable<Row>, version?: VersionOf): Shown {
+export function createLatest(initial: Iterable<Row>, version?: VersionOf): MessageList {
   const rows = new Map<string, Row>()
   const changed = new Set<string>()
   let sorted: readonly Row[] = []
@@ -59,8 +59,8 @@ export function createLatest(initial: Iterable<Row>, version?: VersionOf): Shown
       const next: Row[] = []
       let at = 0
       for (const topic of [...changed].sort()) {
-        const place = find(sorted, topic, at)
-        while (at < place) next.push(sorted[at++] as Row)
+        const index = find(sorted, topic, at)
+        while (at < index) next.push(sorted[at++] as Row)
         if (sorted[at]?.topic === topic) at++
         const row = rows.get(topic)
         if (row) next.push(row)
@@ -72,7 +72,7 @@ export function createLatest(initial: Iterable<Row>, version?: VersionOf): Shown
   }
 }
 
-/** The place of a topic in a sorted list, not before `low`. */
+/** The index of a topic in a sorted list, not before `low`. */
 function find(sorted: readonly Row[], topic: string, low: number): number {
   let high = sorted.length
   while (low < high) {

@@ -1,22 +1,22 @@
 /** The components that show a store. Its source is open while there are any. */
-export interface Audience {
+export interface Listeners {
   /** For `useSyncExternalStore`. */
   subscribe(onChange: () => void): () => void
   /** Renders once for all changes of a tick. */
   changed(): void
 }
 
-export function createAudience(open: () => {unsubscribe(): void}): Audience {
-  const listeners = new Set<() => void>()
+export function createListeners(open: () => {unsubscribe(): void}): Listeners {
+  const callbacks = new Set<() => void>()
   let source: {unsubscribe(): void} | undefined
   let isNotified = true
   return {
     subscribe(onChange) {
-      listeners.add(onChange)
+      callbacks.add(onChange)
       source ??= open()
       return () => {
-        listeners.delete(onChange)
-        if (listeners.size > 0) return
+        callbacks.delete(onChange)
+        if (callbacks.size > 0) return
         source?.unsubscribe()
         source = undefined
       }
@@ -26,7 +26,7 @@ export function createAudience(open: () => {unsubscribe(): void}): Audience {
       isNotified = false
       queueMicrotask(() => {
         isNotified = true
-        for (const listener of listeners) listener()
+        for (const callback of callbacks) callback()
       })
     },
   }

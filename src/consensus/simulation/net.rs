@@ -31,23 +31,23 @@ const LOST: u32 = 200;
 
 /// The network and its nodes. Cheap to clone.
 #[derive(Clone)]
-pub(super) struct Wires(Arc<Mutex<Inner>>);
+pub(super) struct SimNetwork(Arc<Mutex<Inner>>);
 
 struct Inner {
     rng: fastrand::Rng,
-    travel_micros: Range<u64>,
+    latency_micros: Range<u64>,
     cut: BTreeSet<(NodeId, NodeId)>,
     processes: BTreeMap<NodeId, Process>,
     /// The nodes that should be members.
     wanted: BTreeSet<NodeId>,
 }
 
-impl Wires {
+impl SimNetwork {
     pub(super) fn new(seed: u64, far_apart: bool) -> Self {
         let rng = fastrand::Rng::with_seed(seed);
         Self(Arc::new(Mutex::new(Inner {
             rng,
-            travel_micros: if far_apart { FAR_MICROS } else { NEAR_MICROS },
+            latency_micros: if far_apart { FAR_MICROS } else { NEAR_MICROS },
             cut: BTreeSet::new(),
             processes: BTreeMap::new(),
             wanted: BTreeSet::new(),
@@ -74,11 +74,11 @@ impl Wires {
         self.lock().processes.values().cloned().collect()
     }
 
-    pub(super) fn want(&self, node: NodeId) {
+    pub(super) fn add_desired(&self, node: NodeId) {
         self.lock().wanted.insert(node);
     }
 
-    pub(super) fn want_no_more(&self, node: NodeId) {
+    pub(super) fn remove_desired(&self, node: NodeId) {
         self.lock().wanted.remove(&node);
     }
 
@@ -102,10 +102,10 @@ impl Wires {
     }
 
     /// Delays one message. Returns whether it arrives.
-    async fn travel(&self, from: NodeId, to: NodeId) -> bool {
+    async fn transmit(&self, from: NodeId, to: NodeId) -> bool {
         let (takes, lost) = {
             let inner = &mut *self.lock();
-            (Duration::from_micros(inner.rng.u64(inner.travel_micros.clone())), inner.rng.u32(..LOST) == 0)
+            (Duration::from_micros(inner.rng.u64(inner.latency_micros.clone())), inner.rng.u32(..LOST) == 0)
         };
         sleep(takes).await;
         !lost && !self.lock().cut.contains(&(from, to))
@@ -118,22 +118,22 @@ impl Wires {
         to: NodeId,
         ask: impl FnOnce(Process) -> A,
     ) -> Option<T> {
-        if !self.travel(from, to).await {
+        if !self.transmit(from, to).await {
             return pending().await;
         }
         let asked = self.process(to)?;
         let boot = asked.boot;
         let answer = ask(asked).await;
         // If it has crashed in the meantime, there is no answer.
-        let is_there = self.process(to).is_some_and(|process| process.boot == boot);
-        if is_there && self.travel(to, from).await { Some(answer) } else { pending().await }
+        let is_alive = self.process(to).is_some_and(|process| process.boot == boot);
+        if is_alive && self.transmit(to, from).await { Some(answer) } else { pending().await }
     }
 }
 
 /// The network of one node.
 #[derive(Clone)]
 pub(super) struct Network {
-    pub(super) wires: Wires,
+    pub(super) net: SimNetwork,
     pub(super) own: NodeId,
 }
 
@@ -160,9 +160,9 @@ impl Connection {
         option: &RPCOption,
         ask: impl FnOnce(Process) -> A + Send,
     ) -> Result<T, RpcError> {
-        let Network { wires, own } = &self.network;
+        let Network { net, own } = &self.network;
         let limit = real(option.soft_ttl());
-        match timeout(limit, wires.ask(*own, self.target, ask)).await {
+        match timeout(limit, net.ask(*own, self.target, ask)).await {
             Ok(Some(answer)) => answer.map_err(|error| NetworkError::new(&error).into()),
             Ok(None) => Err(Unreachable::from_string("no such node").into()),
             Err(_) => Err(Timeout { action, id: *own, target: self.target, timeout: limit }.into()),
