@@ -6,78 +6,117 @@ import test from 'node:test'
 import {Broker} from './support/broker.js'
 import {browse, skip} from './support/page.js'
 
-test('everybody can read the manual: light on a desktop, dark on a phone', {skip}, async (t) => {
-  const node = await Broker.start(t)
-  const axe = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8')
-  const urls = []
-  const page = await browse(t, `${node.url}/livez`)
-  page.on('request', (request) => urls.push(request.url()))
-  await page.goto(`${node.url}/docs`)
-  const pages = await page.locator('header nav a').evaluateAll((links) => links.map(({href}) => href))
-  assert.ok(pages.length > 10)
-  for (const [colorScheme, width, height] of [['light', 1280, 800], ['dark', 390, 844]]) {
-    await page.emulateMedia({colorScheme})
-    await page.setViewportSize({width, height})
+const DESKTOP = {colorScheme: 'light', viewport: {width: 1280, height: 800}}
+const PHONE = {colorScheme: 'dark', viewport: {width: 390, height: 844}}
+
+/** @param {import('playwright-core').Page} page */
+async function assertAccessible(page) {
+  await page.evaluate(readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8'))
+  const {violations} = await page.evaluate(() => window.axe.run({resultTypes: ['violations']}))
+  assert.deepEqual(violations.map(({id, nodes}) => `${id}: ${nodes.map(({html}) => html)}`), [], page.url())
+  const overflow = await page.evaluate(() => document.documentElement.scrollWidth - innerWidth)
+  assert.ok(overflow <= 0, `${page.url()} is ${overflow} too wide`)
+}
+
+for (const [name, device] of Object.entries({'light on a desktop': DESKTOP, 'dark on a phone': PHONE})) {
+  test(`everybody can read the manual: ${name}`, {skip}, async (t) => {
+    const node = await Broker.start(t)
+    const page = await browse(t, `${node.url}/docs`, device)
+    const faults = []
+    page.on('request', (request) => request.url().startsWith(node.url) || faults.push(request.url()))
+    page.on('pageerror', (error) => faults.push(error.message))
+    await page.getByRole('searchbox').fill('private channel')
+    await page.locator('mark').first().waitFor()
+    await assertAccessible(page)
+    const pages = await page.locator('#menu a').evaluateAll((links) => links.map(({href}) => href))
+    assert.ok(pages.length > 10)
     for (const url of pages) {
       await page.goto(url)
-      await page.evaluate(axe)
-      const {violations} = await page.evaluate(() => window.axe.run())
-      assert.deepEqual(violations.map(({id, nodes}) => `${id}: ${nodes.map(({html}) => html)}`), [], `${url}, ${colorScheme}`)
-      const overflow = await page.evaluate(() => document.documentElement.scrollWidth - innerWidth)
-      assert.ok(overflow <= 0, `${url} at ${width} is ${overflow} too wide`)
+      await assertAccessible(page)
     }
-  }
-  assert.deepEqual(urls.filter((url) => !url.startsWith(node.url)), [])
-})
+    assert.deepEqual(faults, [])
+  })
+}
 
-test('the manual is searched by keyboard, and read without scripts', {skip}, async (t) => {
+test('the search puts the right section first', {skip}, async (t) => {
+  const lines = readFileSync(new URL('manual-queries.txt', import.meta.url), 'utf8').split('\n')
+  const queries = lines.filter((line) => line && !line.startsWith('#')).map((line) => line.split(' → '))
   const node = await Broker.start(t)
-  const axe = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8')
   const page = await browse(t, `${node.url}/docs`)
-  const field = page.getByRole('searchbox', {name: 'Search'})
-  await field.waitFor()
-  await page.keyboard.press('/')
-  await page.keyboard.type('stream reconnect')
-  const first = page.getByRole('region', {name: 'Search results'}).getByRole('link').first()
-  await first.waitFor()
-  assert.equal(await first.textContent(), 'Questions: Why does my stream reconnect?')
-  await page.evaluate(axe)
-  const {violations} = await page.evaluate(() => window.axe.run())
-  assert.deepEqual(violations.map(({id, nodes}) => `${id}: ${nodes.map(({html}) => html)}`), [])
-  await page.keyboard.press('Escape')
-  await page.getByRole('region', {name: 'Search results'}).waitFor({state: 'hidden'})
-  await page.keyboard.type('stream reconnect')
-  await first.waitFor()
-  await page.keyboard.press('ArrowDown')
-  await page.keyboard.press('Enter')
-  await page.getByRole('heading', {name: 'Why does my stream reconnect?'}).waitFor()
-
-  await page.reload()
-  await page.route('**/docs/search.json', (route) => route.abort())
-  await field.fill('stream')
-  await page.getByText('No search: the node doesn’t answer.').waitFor()
-  await page.unroute('**/docs/search.json')
-  await field.fill('stream reconnect')
-  await first.waitFor()
-
-  const plain = await browse(t, `${node.url}/docs/faq`, {javaScriptEnabled: false})
-  await plain.getByRole('heading', {level: 1, name: 'Questions'}).waitFor()
-  assert.equal(await plain.getByRole('searchbox').count(), 0)
+  const field = page.getByRole('searchbox')
+  // Once the index is loaded, results are there as soon as the field has changed.
+  await field.fill('<qqqq> (*')
+  await page.getByText('Nothing found.').waitFor()
+  const wrong = []
+  for (const [query, expected] of queries) {
+    await field.fill(query)
+    const first = await page.evaluate(() => document.querySelector('#search a')?.href.split('/docs/')[1] ?? 'nothing')
+    if (!expected.split(' ').some((right) => first === right || first.startsWith(`${right}#`))) wrong.push(`${query} → ${first}`)
+  }
+  assert.deepEqual(wrong, [])
 })
 
-test('the manual is used by keyboard alone, and a problem leads into it', {skip}, async (t) => {
+test('the manual is searched by keyboard', {skip}, async (t) => {
   const node = await Broker.start(t)
-  const page = await browse(t, `${node.url}/problems/no-leader`)
-  await page.getByRole('heading', {name: 'no-leader'}).waitFor()
-  assert.ok(page.url().endsWith('/docs/problems#no-leader'))
-  await page.goto(`${node.url}/docs`)
-  const focused = () => page.evaluate(() => document.activeElement.textContent)
-  await page.keyboard.press('Tab')
-  assert.equal(await focused(), 'Skip to content')
-  for (const name of ['Documentation', 'repl', 'Publish and subscribe']) {
-    await page.keyboard.press('Tab')
-    assert.equal(await focused(), name)
-  }
+  const page = await browse(t, `${node.url}/docs`)
+  const results = page.getByRole('region', {name: 'Search results'})
+  await page.keyboard.press('/')
+  await page.keyboard.type('CORS error')
   await page.keyboard.press('Enter')
+  await page.waitForURL('**/faq#the-browser-reports-a-cors-error')
+
+  const place = await page.evaluate(() => scrollY)
+  await page.keyboard.press('/')
+  await page.keyboard.type('proxy')
+  await results.waitFor()
+  await page.keyboard.press('Escape')
+  await results.waitFor({state: 'hidden'})
+  assert.equal(await page.evaluate(() => scrollY), place)
+
+  await page.keyboard.type('stream reconnect')
+  await results.waitFor()
+  for (const key of ['ArrowDown', 'ArrowDown', 'ArrowUp', 'Enter']) await page.keyboard.press(key)
+  await page.waitForURL('**/faq#why-does-my-stream-reconnect')
+  await results.waitFor({state: 'hidden'})
+  const [bar, heading] = [await page.getByRole('banner').boundingBox(), await page.locator(':target').boundingBox()]
+  assert.ok(heading.y >= bar.y + bar.height, 'the bar covers the heading')
+})
+
+test('the search says when the node is away, and works when it is back', {skip}, async (t) => {
+  const node = await Broker.start(t)
+  const page = await browse(t, `${node.url}/docs`)
+  await node.kill()
+  await page.getByRole('searchbox').fill('stream')
+  await page.getByText('No search: the node doesn’t answer.').waitFor()
+  await node.run()
+  await page.getByRole('searchbox').fill('stream reconnect')
+  await page.getByRole('link', {name: 'Why does my stream reconnect?'}).waitFor()
+})
+
+test('the menu of a phone works by keyboard, and without scripts', {skip}, async (t) => {
+  const node = await Broker.start(t)
+  const page = await browse(t, `${node.url}/docs`, {...PHONE, javaScriptEnabled: false})
+  assert.equal(await page.getByRole('searchbox').count(), 0)
+  for (const stops of [['Skip to content', 'repl', 'Console', 'Manual', 'Menu'], ['Overview', 'Quick start', 'Publish and subscribe']]) {
+    for (const name of stops) {
+      await page.keyboard.press('Tab')
+      assert.equal(await page.locator(':focus').textContent(), name)
+    }
+    await page.keyboard.press('Enter')
+  }
   await page.getByRole('heading', {level: 1, name: 'Publish and subscribe'}).waitFor()
+})
+
+test('a problem leads into the manual, and the manual to the console, in the same colours', {skip}, async (t) => {
+  const node = await Broker.start(t)
+  const page = await browse(t, `${node.url}/problems/no-leader`, DESKTOP)
+  assert.equal(await page.locator(':target').textContent(), 'no-leader')
+  const ground = () => page.evaluate(() => getComputedStyle(document.documentElement).backgroundColor)
+  const light = await ground()
+  await page.getByRole('button', {name: 'Switch to dark colours'}).click()
+  const dark = await ground()
+  assert.notEqual(dark, light)
+  await page.getByRole('banner').getByRole('link', {name: 'Console'}).click()
+  await page.waitForURL(`${node.url}/console`)
+  assert.equal(await ground(), dark)
 })

@@ -1,36 +1,62 @@
 //! The index for the manual's search: every section of every page.
 
 use pulldown_cmark::{Event, Tag, TagEnd};
-use serde_json::{Value, json};
+use serde::Serialize;
 
-use super::all;
-use super::page::{FROM_HOME, parsed, title, url};
+use super::contents::{CHAPTERS, Chapter, Page};
+use super::markdown::parsed;
+use super::page::FROM_HOME;
 
-/// A section for each heading, with its URL and its text.
-pub(super) fn sections() -> Value {
-    all().flat_map(|(name, file, text)| of_page(&url(name), file, text)).collect()
+/// A heading, and what follows it up to the next one.
+#[derive(Default, Serialize)]
+pub(super) struct Section {
+    url: String,
+    chapter: &'static str,
+    page: &'static str,
+    heading: String,
+    /// A line for each paragraph, list item and table row. ` · ` separates cells.
+    text: String,
+    /// The code blocks.
+    code: String,
 }
 
-fn of_page(url: &str, file: &str, text: &str) -> Vec<Value> {
-    let mut sections: Vec<(String, String, String)> = Vec::new();
-    let mut in_heading = false;
-    for event in parsed(file, text, FROM_HOME).0 {
+/// Leaves out the first page, which only leads to the others, and headings that only group sections.
+pub(super) fn sections() -> Vec<Section> {
+    let pages = CHAPTERS.iter().flat_map(|chapter| chapter.pages.iter().map(move |page| (chapter, page)));
+    pages
+        .filter(|(_, page)| !page.name.is_empty())
+        .flat_map(|(chapter, page)| of_page(chapter, page))
+        .filter(|section| !section.text.is_empty() || !section.code.is_empty())
+        .collect()
+}
+
+fn of_page(chapter: &Chapter, page: &Page) -> Vec<Section> {
+    let mut sections: Vec<Section> = Vec::new();
+    let mut read = String::new();
+    for event in parsed(page, FROM_HOME).0 {
         match (event, sections.last_mut()) {
-            (Event::Start(Tag::Heading { id, .. }), _) => {
-                in_heading = true;
-                sections.push((id.map(String::from).unwrap_or_default(), String::new(), String::new()));
+            (Event::Start(Tag::Heading { id: Some(anchor), .. }), _) => {
+                let url = format!("{}#{anchor}", page.url());
+                sections.push(Section { url, chapter: chapter.title, page: page.label, ..Section::default() });
             }
-            (Event::End(TagEnd::Heading(_)), _) => in_heading = false,
-            (Event::Text(part) | Event::Code(part), Some((_, heading, said))) => {
-                if in_heading { heading } else { said }.push_str(&part);
-            }
-            // Keeps the words of two lines, cells or paragraphs apart.
-            (Event::SoftBreak | Event::HardBreak | Event::End(_), Some((.., said))) if !said.ends_with(' ') => {
-                said.push(' ');
+            (Event::Text(part) | Event::Code(part), _) => read.push_str(&part),
+            (Event::SoftBreak | Event::HardBreak | Event::Start(Tag::Item), _) => read.push(' '),
+            (Event::Start(Tag::TableCell), _) if !read.is_empty() => read.push_str(" · "),
+            (Event::End(TagEnd::Heading(_)), Some(section)) => move_line(&mut read, &mut section.heading),
+            (Event::End(TagEnd::CodeBlock), Some(section)) => move_line(&mut read, &mut section.code),
+            (Event::End(TagEnd::Paragraph | TagEnd::Item | TagEnd::TableHead | TagEnd::TableRow), Some(section)) => {
+                move_line(&mut read, &mut section.text);
             }
             _ => {}
         }
     }
-    let section = |(anchor, heading, said): (String, String, String)| json!({ "url": format!("{url}#{anchor}"), "page": title(text), "heading": heading, "text": said.trim() });
-    sections.into_iter().map(section).collect()
+    sections
+}
+
+fn move_line(line: &mut String, to: &mut String) {
+    if !to.is_empty() {
+        to.push('\n');
+    }
+    to.push_str(line.trim());
+    line.clear();
 }

@@ -1,79 +1,111 @@
-// The manual's search. Without scripts, the pages have no search field.
+// The manual's search field and its results. Without scripts, the pages have neither.
 
-const RESULTS_MAX = 20
-const SNIPPET = 160
+import {Index} from './ranking.js'
+import {split, stem, terms} from './words.js'
 
-const label = make('label', {className: 'search'}, 'Search ')
-const field = make('input', {type: 'search', autocomplete: 'off', placeholder: 'press /'})
-const results = make('section', {className: 'results', hidden: true, ariaLabel: 'Search results'})
-const count = make('p', {role: 'status'})
-const list = make('ol', {})
-label.append(field)
-document.querySelector('header').append(label)
-results.append(count, list)
-document.querySelector('main').prepend(results)
+const RESULTS_MAX = 12
+/** In parts of `split`, of which two are a word and a space. */
+const [EXCERPT_PARTS, EXCERPT_LEAD] = [56, 20]
 
-/** Fetched at the first search, and again after a failure. */
-let sections
+const box = document.getElementById('search')
+const [field, results, status, list] = ['input', 'section', 'p', 'ol'].map((name) => box.querySelector(name))
 
-field.addEventListener('focus', load)
+/** @type {Promise<Index | undefined> | undefined} Fetched at the first search, and again after a failure. */
+let loading
+
+box.hidden = false
+field.addEventListener('focus', search)
 field.addEventListener('input', search)
+box.addEventListener('keydown', steer)
+// The result may be on this page: make it visible.
+list.addEventListener('click', () => {
+  document.activeElement.blur()
+  results.hidden = true
+})
+for (const type of ['pointerdown', 'focusin']) {
+  addEventListener(type, ({target}) => (results.hidden ||= !box.contains(target)))
+}
 addEventListener('keydown', (event) => {
-  if (event.key === '/' && document.activeElement !== field && !event.ctrlKey && !event.metaKey && !event.altKey) {
-    event.preventDefault()
-    field.focus()
-  } else if (event.key === 'Escape' && !results.hidden) {
+  if (event.key !== '/' || event.target === field || event.ctrlKey || event.metaKey || event.altKey) return
+  event.preventDefault()
+  field.focus()
+  field.select()
+})
+
+// The menu may be longer than the window.
+const menu = document.getElementById('menu')
+const {offsetTop, offsetHeight} = menu.querySelector('[aria-current]')
+if (offsetTop + offsetHeight > menu.clientHeight) menu.scrollTop = offsetTop - menu.clientHeight / 2
+
+/** @param {KeyboardEvent} event */
+async function steer(event) {
+  if (event.isComposing) return
+  if (event.key === 'Escape') {
     field.value = ''
     field.focus()
-    search()
-  } else if ((event.key === 'ArrowDown' || event.key === 'ArrowUp') && !results.hidden) {
-    const stops = [field, ...list.querySelectorAll('a')]
-    const at = stops.indexOf(document.activeElement)
-    if (at < 0) return
+    results.hidden = true
+  } else if (event.key === 'Enter' && event.target === field) {
+    await search()
+    list.querySelector('a')?.click()
+  } else if (event.key === 'ArrowDown' || event.key === 'ArrowUp') {
     event.preventDefault()
-    stops[at + (event.key === 'ArrowDown' ? 1 : -1)]?.focus()
+    const stops = [field, ...list.querySelectorAll('a')]
+    stops[stops.indexOf(event.target) + (event.key === 'ArrowDown' ? 1 : -1)]?.focus()
   }
-})
-// The result may be on this page: make it visible.
-list.addEventListener('click', () => (results.hidden = true))
-
-function load() {
-  sections ??= fetch(new URL('search.json', import.meta.url))
-    .then((answer) => answer.json())
-    .catch(() => (sections = undefined))
-  return sections
 }
 
 async function search() {
-  const words = field.value.toLowerCase().split(/\s+/).filter(Boolean)
-  const all = await load()
-  results.hidden = words.length === 0
-  if (!all) {
-    count.textContent = 'No search: the node doesn’t answer.'
-    return list.replaceChildren()
-  }
-  const found = all.filter(({heading, text}) => has(`${heading} ${text}`, words))
-  // Matches in headings come first.
-  found.sort((a, b) => has(b.heading, words) - has(a.heading, words))
-  count.textContent = found.length === 1 ? '1 section' : `${found.length} sections`
-  list.replaceChildren(...found.slice(0, RESULTS_MAX).map((section) => entry(section, words[0])))
+  loading ??= fetch(new URL('search.json', import.meta.url))
+    .then(async (answer) => new Index(await answer.json()))
+    .catch(() => (loading = undefined))
+  const found = (await loading)?.search(field.value)
+  const shown = found?.sections.slice(0, RESULTS_MAX) ?? []
+  results.hidden = field.value.trim() === '' || !box.contains(document.activeElement)
+  status.textContent = found ? counted(found.sections.length) : 'No search: the node doesn’t answer.'
+  list.replaceChildren(...shown.map((section) => entry(section, found.terms)))
+  results.scrollTop = 0
 }
 
-function has(text, words) {
-  const lower = text.toLowerCase()
-  return words.every((word) => lower.includes(word))
+/** @param {number} count */
+function counted(count) {
+  if (count === 0) return 'Nothing found. Try other words.'
+  if (count > RESULTS_MAX) return `The best ${RESULTS_MAX} of ${count} sections`
+  return count === 1 ? '1 section' : `${count} sections`
 }
 
-function entry({url, page, heading, text}, word) {
-  const at = Math.max(0, text.toLowerCase().indexOf(word) - SNIPPET / 3)
-  const snippet = (at > 0 ? '…' : '') + text.slice(at, at + SNIPPET)
-  const item = make('li', {})
-  item.append(make('a', {href: new URL(`..${url}`, import.meta.url)}, heading === page ? page : `${page}: ${heading}`), make('p', {}, snippet))
-  return item
+/**
+ * @param {import('./ranking.js').Section} section
+ * @param {Set<string>} sought
+ */
+function entry({url, page, heading, text, code}, sought) {
+  const link = make('a', make('strong', heading), ' ', make('small', page), excerpt(`${text}\n${code}`.trim(), sought))
+  link.href = new URL(`..${url}`, import.meta.url)
+  return make('li', link)
 }
 
-function make(name, properties, text = '') {
-  const element = Object.assign(document.createElement(name), properties)
-  element.textContent = text
+/**
+ * The line with most of the sought terms, from shortly before the first one, with all of them marked.
+ *
+ * @param {string} text
+ * @param {Set<string>} sought
+ */
+function excerpt(text, sought) {
+  const lines = text.split('\n')
+  const counts = lines.map((line) => new Set(terms(line).filter((term) => sought.has(term))).size)
+  const parts = split(lines[counts.indexOf(Math.max(...counts))])
+  const isSought = (part) => sought.has(stem(part.toLowerCase()))
+  const start = Math.max(0, Math.min(parts.findIndex(isSought) - EXCERPT_LEAD, parts.length - EXCERPT_PARTS))
+  const end = start + EXCERPT_PARTS
+  const marked = parts.slice(start, end).map((part) => (isSought(part) ? make('mark', part) : part))
+  return make('p', start > 0 ? '…' : '', ...marked, end < parts.length ? '…' : '')
+}
+
+/**
+ * @param {string} name
+ * @param {...(Node | string)} children
+ */
+function make(name, ...children) {
+  const element = document.createElement(name)
+  element.append(...children)
   return element
 }

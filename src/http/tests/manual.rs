@@ -41,8 +41,19 @@ async fn every_page_exists_and_so_does_every_heading_that_it_links_to() {
         }
     }
     assert_eq!(api.get("/docs/none").await.code(), "route-not-found");
-    assert_eq!(api.answer(request(Method::GET, "/docs/manual.js", "")).await.status(), StatusCode::OK);
-    assert_eq!(api.answer(request(Method::GET, "/docs/manual.css", "")).await.status(), StatusCode::OK);
+    for file in ["manual.css", "manual.js", "ranking.js", "words.js"] {
+        assert_eq!(api.answer(request(Method::GET, &format!("/docs/{file}"), "")).await.status(), StatusCode::OK);
+    }
+}
+
+#[tokio::test]
+async fn the_first_page_leads_to_every_page_of_the_menu() {
+    let index = page(&Api::start().await, "/docs").await;
+    let (menu, text) = index.split_once("<main").expect("a text");
+    let linked = targets(text, "./");
+    for path in targets(menu, "./").iter().filter(|link| link.starts_with("/docs/") && !link.contains('.')) {
+        assert!(linked.contains(path), "docs/README.md lacks {path}");
+    }
 }
 
 #[tokio::test]
@@ -59,6 +70,7 @@ async fn the_search_index_links_to_every_section() {
     let why = why.expect("a section of the questions");
     assert_eq!((&*why["page"], &*why["heading"]), ("Questions", "Why does my stream reconnect?"));
     assert!(why["text"].contains("raise the proxy's timeout beyond that."), "{why:?}");
+    assert!(sections.iter().any(|section| section["url"] == "/docs/settings#--cors-origin"));
 }
 
 #[tokio::test]

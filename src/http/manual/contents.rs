@@ -1,0 +1,117 @@
+//! The pages of the manual, in the order in which a reader needs them.
+
+/// A group of pages in the menu.
+pub(super) struct Chapter {
+    pub(super) title: &'static str,
+    pub(super) pages: &'static [Page],
+}
+
+/// A Markdown file of the repository.
+pub(super) struct Page {
+    /// In its URL. Empty for the first page.
+    pub(super) name: &'static str,
+    /// In the menu and in search results.
+    pub(super) label: &'static str,
+    pub(super) file: &'static str,
+    pub(super) text: &'static str,
+}
+
+impl Page {
+    pub(super) fn url(&self) -> String {
+        if self.name.is_empty() { "/docs".to_owned() } else { format!("/docs/{}", self.name) }
+    }
+}
+
+macro_rules! page {
+    ($name:literal, $label:literal, $file:literal) => {
+        Page { name: $name, label: $label, file: $file, text: include_str!(concat!("../../../", $file)) }
+    };
+}
+
+pub(super) const HOME: Page = page!("", "Overview", "docs/README.md");
+
+/// `docs/README.md` has the same chapters, and `ranking.js` names some of them.
+pub(super) static CHAPTERS: &[Chapter] = &[
+    Chapter {
+        title: "Start",
+        pages: &[
+            HOME,
+            page!("readme", "Quick start", "README.md"),
+            page!("messages", "Publish and subscribe", "docs/messages.md"),
+            page!("faq", "Questions", "docs/faq.md"),
+        ],
+    },
+    Chapter {
+        title: "Build",
+        pages: &[
+            page!("typescript", "TypeScript client", "clients/ts/README.md"),
+            page!("backends", "Backends", "docs/backends.md"),
+            page!("access", "Authentication", "docs/access.md"),
+            page!("sessions", "Sessions", "docs/sessions.md"),
+            page!("presence", "Presence", "docs/presence.md"),
+            page!("mercure", "Mercure hub", "docs/mercure.md"),
+            page!("guarantees", "Guarantees", "docs/guarantees.md"),
+        ],
+    },
+    Chapter {
+        title: "Frameworks",
+        pages: &[
+            page!("react", "React", "docs/frameworks/react.md"),
+            page!("vue", "Vue", "docs/frameworks/vue.md"),
+            page!("svelte", "Svelte", "docs/frameworks/svelte.md"),
+            page!("django", "Django", "docs/frameworks/django.md"),
+            page!("fastapi", "FastAPI", "docs/frameworks/fastapi.md"),
+            page!("laravel", "Laravel", "docs/frameworks/laravel.md"),
+            page!("symfony", "Symfony", "docs/frameworks/symfony.md"),
+        ],
+    },
+    Chapter {
+        title: "Examples",
+        pages: &[
+            page!("chat", "Chat", "docs/chat.md"),
+            page!("dashboard", "Live dashboard", "examples/dashboard/README.md"),
+            page!("answers", "Answers of a model", "examples/answers/README.md"),
+        ],
+    },
+    Chapter {
+        title: "Deploy",
+        pages: &[
+            page!("install", "Installation", "docs/install.md"),
+            page!("cluster", "Cluster", "docs/cluster.md"),
+            page!("reverse-proxy", "Reverse proxy", "docs/reverse-proxy.md"),
+            page!("security", "Security", "docs/security.md"),
+        ],
+    },
+    Chapter {
+        title: "Operate",
+        pages: &[
+            page!("console", "The console", "docs/console.md"),
+            page!("operations", "Troubleshooting", "docs/operations.md"),
+        ],
+    },
+    Chapter {
+        title: "Reference",
+        pages: &[
+            page!("http", "HTTP API", "docs/reference/http.md"),
+            page!("protocol", "Stream protocol", "docs/protocol.md"),
+            page!("problems", "Error codes", "docs/reference/problems.md"),
+            page!("settings", "Settings", "docs/reference/settings.md"),
+            page!("commands", "Commands", "docs/reference/commands.md"),
+            page!("output", "JSON output", "docs/reference/output.md"),
+            page!("metrics", "Metrics", "docs/reference/metrics.md"),
+        ],
+    },
+    Chapter {
+        title: "Evaluate",
+        pages: &[
+            page!("comparison", "Brokers compared", "docs/comparison.md"),
+            page!("clients", "Clients compared", "docs/clients.md"),
+            page!("performance", "Performance", "docs/performance.md"),
+            page!("reliability", "Reliability tests", "docs/reliability.md"),
+        ],
+    },
+];
+
+pub(super) fn pages() -> impl Iterator<Item = &'static Page> {
+    CHAPTERS.iter().flat_map(|chapter| chapter.pages)
+}

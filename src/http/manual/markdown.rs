@@ -1,0 +1,134 @@
+//! Parses a page, and adapts its links and headings to the manual.
+
+use std::path::{Component, Path, PathBuf};
+
+use pulldown_cmark::{Event, HeadingLevel, Options, Parser, Tag, TagEnd};
+
+use super::contents::{Page, pages};
+
+/// The level, the text, and the anchor for links.
+pub(super) type Heading = (HeadingLevel, String, String);
+
+/// The parsed text and its headings. `root` is where its links begin.
+pub(super) fn parsed(page: &Page, root: &str) -> (Vec<Event<'static>>, Vec<Heading>) {
+    let mut events: Vec<_> = with_links(page.file, root, Parser::new_ext(page.text, Options::ENABLE_TABLES)).collect();
+    if page.name == "settings" {
+        bold_to_headings(&mut events);
+    }
+    let headings = add_anchors(&mut events);
+    (events, headings)
+}
+
+/// A link to this node as a relative one. Others stay.
+pub(super) fn relative(link: String, root: &str) -> String {
+    match link.strip_prefix('/') {
+        Some(path) => format!("{root}{path}"),
+        None => link,
+    }
+}
+
+/// Adapts links to the manual. Links to other files of the repository become plain text.
+fn with_links<'a>(file: &str, root: &str, events: impl Iterator<Item = Event<'a>>) -> impl Iterator<Item = Event<'a>> {
+    let mut is_removed = false;
+    events.filter_map(move |event| match event {
+        Event::Start(Tag::Link { link_type, dest_url, title, id }) => {
+            let target = target(file, &dest_url);
+            is_removed = target.is_none();
+            target.map(|target| {
+                let dest_url = relative(target, root).into();
+                Event::Start(Tag::Link { link_type, dest_url, title, id })
+            })
+        }
+        Event::End(TagEnd::Link) if is_removed => None,
+        // Leaves the alternative text.
+        Event::Start(Tag::Image { .. }) | Event::End(TagEnd::Image) => None,
+        // Comments mark generated sections.
+        Event::Html(text) if text.trim_start().starts_with("<!--") => None,
+        // Anything else that looks like HTML is text.
+        Event::Html(text) | Event::InlineHtml(text) => Some(Event::Text(text)),
+        event => Some(event),
+    })
+}
+
+fn target(file: &str, link: &str) -> Option<String> {
+    // Examples use the default address. Link to this node instead.
+    if let Some(path) = link.strip_prefix("http://127.0.0.1:7375/") {
+        return Some(format!("/{path}"));
+    }
+    // Other servers, and anchors on the same page.
+    if link.contains(':') || link.starts_with('#') {
+        return Some(link.to_owned());
+    }
+    let (path, anchor) = link.split_at(link.find('#').unwrap_or(link.len()));
+    let mut found = PathBuf::new();
+    for part in Path::new(file).with_file_name(path).components() {
+        match part {
+            Component::ParentDir => drop(found.pop()),
+            part => found.push(part),
+        }
+    }
+    Some(pages().find(|page| Path::new(page.file) == found)?.url() + anchor)
+}
+
+/// Makes each setting a section, so that the search can lead to it.
+fn bold_to_headings(events: &mut [Event<'_>]) {
+    let level = HeadingLevel::H3;
+    for event in events {
+        match event {
+            Event::Start(Tag::Strong) => {
+                *event = Event::Start(Tag::Heading { level, id: None, classes: Vec::new(), attrs: Vec::new() });
+            }
+            Event::End(TagEnd::Strong) => *event = Event::End(TagEnd::Heading(level)),
+            _ => {}
+        }
+    }
+}
+
+/// Gives each heading the anchor that it has on GitHub, which the links in these pages rely on.
+fn add_anchors(events: &mut [Event<'_>]) -> Vec<Heading> {
+    let mut headings: Vec<Heading> = Vec::new();
+    let mut events = events.iter_mut();
+    while let Some(event) = events.next() {
+        let Event::Start(Tag::Heading { level, id, .. }) = event else { continue };
+        let mut text = String::new();
+        for event in events.by_ref().take_while(|event| !matches!(event, Event::End(TagEnd::Heading(_)))) {
+            if let Event::Text(part) | Event::Code(part) = event {
+                text.push_str(part);
+            }
+        }
+        let kept = text.chars().filter(|letter| letter.is_alphanumeric() || " -_".contains(*letter));
+        let plain = kept.collect::<String>().to_lowercase().replace(' ', "-");
+        let anchor = match headings.iter().filter(|(_, earlier, _)| *earlier == text).count() {
+            0 => plain,
+            repeats => format!("{plain}-{repeats}"),
+        };
+        *id = Some(anchor.clone().into());
+        headings.push((*level, text, anchor));
+    }
+    headings
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn links_lead_to_the_manual_or_are_removed() {
+        let file = "docs/reference/http.md";
+        for (link, leads) in [
+            ("problems.md", Some("/docs/problems")),
+            ("problems.md#no-leader", Some("/docs/problems#no-leader")),
+            ("../README.md", Some("/docs")),
+            ("../presence.md#inboxes", Some("/docs/presence#inboxes")),
+            ("../performance.md", Some("/docs/performance")),
+            ("#publish", Some("#publish")),
+            ("http://127.0.0.1:7375/console", Some("/console")),
+            ("https://example.com/", Some("https://example.com/")),
+            ("../../README.md#limits", Some("/docs/readme#limits")),
+            ("../../ARCHITECTURE.md", None),
+            ("../../src/http/mod.rs", None),
+        ] {
+            assert_eq!(target(file, link).as_deref(), leads, "{link}");
+        }
+    }
+}
