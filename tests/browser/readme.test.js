@@ -87,6 +87,8 @@ const ELSEWHERE = [
   ['clients/ts/README.md', undefined, 'ts', 'clients/ts/tests/package.test.ts'],
   ['clients/ts/README.md', undefined, 'tsx', 'clients/ts/tests/package.test.ts'],
   ['docs/reference/output.md', undefined, 'json', 'tests/it/reference/output.rs'],
+  ['docs/backends.md', undefined, 'sh', 'tests/guides'],
+  ...readdirSync(new URL('docs/frameworks', ROOT)).map((page) => [`docs/frameworks/${page}`, undefined, 'sh', 'tests/guides']),
   ['docs/performance.md', '', 'sh', 'measures for minutes'],
   ['examples/nginx/README.md', '', 'sh', 'proxies.test.js, with nodes of its own'],
 ]

@@ -1,0 +1,71 @@
+import assert from 'node:assert/strict'
+import test from 'node:test'
+
+import {Document} from '../browser/support/document.js'
+import {browse, skip as noBrowser} from '../browser/support/page.js'
+import {TIMEOUT_MS as timeout, Workspace} from './support/workspace.js'
+
+const {NO_PYTHON, NO_PHP, NO_GO, NO_JAVA, NO_RUBY, NO_DOTNET} = process.env
+
+/** Python serves the page. */
+const skip = noBrowser || NO_PYTHON
+
+/** Each language, and the reason to skip it. */
+const LANGUAGES = {Python: NO_PYTHON, PHP: NO_PHP, Go: NO_GO, Java: NO_JAVA, Ruby: NO_RUBY, 'C#': NO_DOTNET, 'Node.js': false}
+
+/** Longer than the buffers of readers, with characters that a buffer's end can split. */
+const LONG = 'Grüße '.repeat(7_000)
+
+const GUIDE = Document.of('docs/backends.md')
+const SETUP = GUIDE.take('A broker and a page', 'sh', 'broker', 'page')
+const GENERATED = GUIDE.take('A generated client', 'sh', 'program')
+
+for (const [language, missing] of Object.entries(LANGUAGES)) {
+  const {program} = GUIDE.take(language, 'sh', 'program')
+
+  test(`${language} signs a token, publishes once for its key, and reads live`, {skip: skip || missing, timeout}, async (t) => {
+    const {workspace, page} = await setUp(t)
+    const greeting = `Hello from ${language}`
+    const first = workspace.paste(program)
+    await first.shows(`"value":"${greeting}"`)
+    await first.close()
+
+    const second = workspace.paste(program)
+    await second.shows('{"cursor":')
+    for (const value of [LONG, 'The end']) {
+      await workspace.paste(publish(value)).succeeds()
+      await second.shows(`"value":"${value}"`)
+    }
+    await page.getByText('The end').waitFor()
+    assert.equal(await page.locator('pre').textContent(), `${greeting}\n${LONG}\nThe end\n`)
+  })
+}
+
+test('a generated client publishes and reads history', {skip, timeout}, async (t) => {
+  const {workspace, page} = await setUp(t)
+  const terminal = workspace.paste(GENERATED.program)
+  await terminal.succeeds()
+  assert.match(terminal.output, /^1 Hello from a generated client$/m)
+  await page.getByText('Hello from a generated client').waitFor()
+})
+
+test('every block of the guide for backends has a test', () => {
+  assert.deepEqual(GUIDE.left(), [])
+})
+
+/** @param {import('node:test').TestContext} t */
+async function setUp(t) {
+  const workspace = await Workspace.create(t)
+  await workspace.startBroker(SETUP.broker)
+  return {workspace, page: await browse(t, await workspace.serve(SETUP.page))}
+}
+
+/**
+ * The command that publishes a text.
+ *
+ * @param {string} value
+ */
+function publish(value) {
+  const auth = 'Authorization: Bearer $(repl token create --secret-file secret --publish news)'
+  return `curl --fail-with-body -H "${auth}" --json '${JSON.stringify({value})}' http://127.0.0.1:7375/topics/news`
+}

@@ -1,0 +1,98 @@
+import {mkdirSync, mkdtempSync, rmSync, symlinkSync} from 'node:fs'
+import {tmpdir} from 'node:os'
+import {delimiter, join, resolve} from 'node:path'
+import {fileURLToPath} from 'node:url'
+
+import {freePorts, PATIENT, PROGRAM} from '../../browser/support/broker.js'
+import {replaced} from '../../browser/support/document.js'
+import {until} from '../../browser/support/until.js'
+import {Terminal} from './terminal.js'
+
+/** Longest time for one guide, with its installations. Generous: only a failure takes that long. */
+export const TIMEOUT_MS = 900_000
+
+const REPOSITORY = new URL('../../..', import.meta.url).href
+
+const ENV = {
+  ...PATIENT,
+  PROJECTS: fileURLToPath(new URL('../projects', import.meta.url)),
+  // The guides install the latest versions. These two pin them.
+  npm_config_before: '2026-12-20',
+  PIP_CONSTRAINT: new URL('../constraints.txt', import.meta.url).href,
+  npm_config_audit: 'false',
+  PIP_COMPILE: 'false',
+  DOTNET_CLI_TELEMETRY_OPTOUT: '1',
+  DOTNET_CLI_WORKLOAD_UPDATE_NOTIFY_DISABLE: 'true',
+  DOTNET_GENERATE_ASPNET_CERTIFICATE: 'false',
+  // No compiler that outlives the test.
+  UseSharedCompilation: 'false',
+  // Servers print their address at once, and as plain text.
+  PYTHONUNBUFFERED: '1',
+  NO_COLOR: '1',
+}
+
+/** An empty directory in which a guide is followed, with free ports in place of 7375 and 8000. */
+export class Workspace {
+  #root = mkdtempSync(join(tmpdir(), 'repl-guide-'))
+  /** @type {Terminal[]} */
+  #terminals = []
+  #brokerPort = 0
+  #pagePort = 0
+
+  /** @param {import('node:test').TestContext} t */
+  static async create(t) {
+    const workspace = new Workspace()
+    t.after(() => workspace.#remove())
+    workspace.#brokerPort = await freePorts()
+    workspace.#pagePort = await freePorts()
+    for (const name of ['bin', 'work']) mkdirSync(join(workspace.#root, name))
+    symlinkSync(resolve(PROGRAM), join(workspace.#root, 'bin/repl'))
+    return workspace
+  }
+
+  /**
+   * Pastes commands into a new terminal.
+   *
+   * @param {string} commands
+   */
+  paste(commands) {
+    const PATH = join(this.#root, 'bin') + delimiter + process.env.PATH
+    const env = {...process.env, ...ENV, PATH, REPL_LISTEN: `127.0.0.1:${this.#brokerPort}`}
+    const here = replaced(commands, {7375: this.#brokerPort, 8000: this.#pagePort, 'file:///path/to/repl': REPOSITORY})
+    const terminal = new Terminal(here, {cwd: join(this.#root, 'work'), env})
+    this.#terminals.push(terminal)
+    return terminal
+  }
+
+  /** @param {string} commands The last one runs the broker. */
+  async startBroker(commands) {
+    const terminal = this.paste(commands)
+    await terminal.shows(`:${this.#brokerPort}`)
+    await until('a broker', async () => (await get(`http://127.0.0.1:${this.#brokerPort}/readyz`))?.ok)
+    return terminal
+  }
+
+  /**
+   * Starts a web server, and returns the URL of its page.
+   *
+   * @param {string} commands The last one runs the server.
+   */
+  async serve(commands, host = '127.0.0.1') {
+    const url = `http://${host}:${this.#pagePort}`
+    const terminal = this.paste(commands)
+    await terminal.shows(url)
+    const response = await until('a web server', () => get(url))
+    if (!response.ok) throw new Error(`${response.status} ${await response.text()}\n${terminal.output}`)
+    return url
+  }
+
+  async #remove() {
+    await Promise.all(this.#terminals.map((terminal) => terminal.close()))
+    rmSync(this.#root, {recursive: true})
+  }
+}
+
+/** @param {string} url */
+function get(url) {
+  return fetch(url).catch(() => undefined)
+}
