@@ -87,6 +87,7 @@ export function chart(title, lines, format) {
     frame = newest
     const step = roundUp(highest(frame, lines) / PARTS)
     write(values, ...Array.from({length: PARTS + 1}, (_, n) => h('span', {}, n ? format(n * step) : '0')))
+    if (frame.points.some((point) => lines.some(({of}) => point[of] > PARTS * step))) values.lastChild.prepend('≥ ')
     write(times, ...ticks(frame))
     write(picture, ...bands(frame), ...lines.map((line) => curve(frame, line, PARTS * step)))
     point(pointed)
@@ -137,12 +138,16 @@ function averaged(frame, {of}) {
   return {...frame, intervalMs, points}
 }
 
+/** The highest value to make room for. Rare peaks of latency are cut off: one would flatten all the rest for an hour. */
 function highest({points}, lines) {
-  return Math.max(0, ...points.flatMap((point) => lines.map(({of}) => point[of] ?? 0)))
+  return Math.max(...lines.map(({of}) => {
+    const values = points.flatMap((point) => point[of] ?? []).sort((one, other) => other - one)
+    return Math.min(values[0], of.endsWith('Micros') ? 3 * values[Math.floor(values.length / 20)] : Infinity) || 0
+  }))
 }
 
 function curve(frame, {of, colour}, top) {
-  const place = (point) => `${frame.x(point.at)} ${(100 - (100 * point[of]) / top).toFixed(1)}`
+  const place = (point) => `${frame.x(point.at)} ${Math.max(0, 100 - (100 * point[of]) / top).toFixed(1)}`
   const known = runs(frame, (point) => point[of] === undefined).filter(([first]) => first[of] !== undefined)
   // `h0` makes a dot of a single point.
   const line = (run) => `M${run.map(place).join('L')}h0`
@@ -168,7 +173,7 @@ function runs({points, intervalMs}, kindOf) {
 }
 
 function ticks({start, end, span, x}) {
-  const step = STEPS_MS.find((step) => span / step <= PARTS)
+  const step = STEPS_MS.find((step) => span / step <= PARTS + (step < MINUTE_MS ? 0 : 1))
   const labels = []
   for (let at = Math.ceil(start / step) * step; at < end - span / 25; at += step) {
     labels.push(h('span', {'--x': `${x(at)}%`}, clock(at).slice(0, step < MINUTE_MS ? 8 : 5)))
@@ -178,6 +183,6 @@ function ticks({start, end, span, x}) {
 
 /** Rounds up to a figure that looks round. */
 function roundUp(value) {
-  const round = [1, 2, 3, 5, 10, 15, 20, 25, 30, 40, 50, 75].find((bound) => bound >= value)
+  const round = [1, 2, 3, 5, 10, 15, 20, 25, 30, 40, 50, 60, 80].find((bound) => bound >= value)
   return round ?? 10 * roundUp(value / 10)
 }

@@ -2,7 +2,7 @@
 
 import {chart, spark, timeRange, timeline} from './chart.js'
 import {Rows, h, write} from './dom.js'
-import {age, bytes, count, duration, moment, plural, rate} from './format.js'
+import {age, bytes, count, duration, inLocalTime, moment, plural, rate} from './format.js'
 import {sign} from './health.js'
 import {isUp, map, standing} from './map.js'
 import {badge, heading, panel, prose, tile} from './parts.js'
@@ -48,7 +48,7 @@ export function clusterView() {
   const nodes = table('Nodes', COLUMNS, ({id}) => id)
   const story = h('ol', {class: 'events', tabindex: '0', 'aria-label': 'Events, newest first', 'data-empty': 'Nothing has happened yet.'})
   const events = new Rows(story, () => ({element: h('li')}), ({element}, {at, status, text}) =>
-    write(element, sign(status), h('p', {}, ...prose(text)), h('time', {}, moment(at))))
+    write(element, sign(status), h('p', {}, ...prose(inLocalTime(text))), h('time', {}, moment(at))))
 
   return {
     title: 'Cluster',

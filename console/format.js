@@ -70,3 +70,8 @@ export function clock(at) {
 export function moment(at) {
   return new Date(at).toDateString() === new Date().toDateString() ? clock(at) : `${day.format(at)} ${clock(at)}`
 }
+
+/** A sentence of a node, with its times as the rest of the page shows them. @param {string} text */
+export function inLocalTime(text) {
+  return text.replace(/\d{4}-\d\d-\d\dT[\d:]{8}Z/g, (time) => moment(Date.parse(time)))
+}

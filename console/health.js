@@ -9,7 +9,7 @@ import {prose} from './parts.js'
  * @typedef {'ok' | 'warning' | 'critical'} Status
  * @typedef {{code: string, node?: number, text: string, advice: string, cause?: string, since?: number, help?: string,
  *   links?: [string, string][]}} Finding
- * @typedef {{status: Status, summary: string, findings: Finding[]}} Health
+ * @typedef {{status: Status, writable?: boolean, summary: string, findings: Finding[]}} Health
  */
 
 /** The title has a mark of its own, since no icon can be loaded while the page's node is down. */
@@ -35,7 +35,7 @@ export function showHealth(health, title, now) {
   const look = STATUSES[health?.status ?? 'ok']
   const href = `${HOME}/console/${look.icon}.svg`
   if (icon.href !== href) icon.href = href
-  document.title = `${look.mark ? `${look.mark} ${health.summary}` : title} · repl`
+  document.title = `${look.mark ? `${look.mark} ${health.writable ? health.findings[0].text : health.summary}` : title} · repl`
   set(banner, {hidden: !health, class: health?.status})
   set(state, {class: `badge ${health?.status ?? ''}`})
   if (!health) return

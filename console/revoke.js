@@ -4,9 +4,9 @@ import {ask, session} from './api.js'
 import {dialog, field, input} from './form.js'
 import {button} from './parts.js'
 
-/** A button for this user, or for any. None where nodes ask for no tokens. @param {string} [user] */
+/** A button for this user, or for any. @param {string} [user] */
 export function revokeButton(user) {
-  return session.token && button(user ? 'Revoke…' : 'Revoke a user…', () => revoke(user), {'aria-label': user && `Revoke ${user}`})
+  return button(user ? 'Revoke…' : 'Revoke a user…', () => revoke(user), {'aria-label': user && `Revoke ${user}`})
 }
 
 function revoke(user) {
@@ -18,6 +18,14 @@ function revoke(user) {
     verb: 'Revoke',
     isDanger: true,
     done: 'Revoked.',
-    action: () => ask('POST', '/revocations', {body: JSON.stringify({subject: subject.value})}),
+    async action() {
+      if (await admitsEverybody()) throw new Error('This node asks for no tokens, so there are none to revoke.')
+      await ask('POST', '/revocations', {body: JSON.stringify({subject: subject.value})})
+    },
   })
+}
+
+/** A page without a token may be signed in by a cookie, so it tries an operator's route without any. */
+async function admitsEverybody() {
+  return !session.token && fetch(`${session.url}/streams?limit=1`, {credentials: 'omit', cache: 'no-store'}).then(({ok}) => ok, () => false)
 }

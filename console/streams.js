@@ -1,6 +1,5 @@
 // The open streams of the node that feeds the page.
 
-import {session} from './api.js'
 import {Rows, h, set, write} from './dom.js'
 import {age, bytes, count, plural} from './format.js'
 import {pages} from './pages.js'
@@ -44,7 +43,7 @@ export function streamsView() {
     content: [
       heading('Streams', summary, filter, revokeButton()), nodes,
       h('div', {class: 'panel'}, streams.element, list.element),
-      h('small', {}, 'A slow stream delays no other. ', !session.token && "Where nodes ask for tokens, you can end a user's streams here by revoking them."),
+      h('small', {}, 'A stream is slow if its client reads too slowly. It delays no other.'),
     ],
     update(sample) {
       const {cluster, load, nodeLoads} = sample

@@ -1,0 +1,97 @@
+// What the tests of the console share.
+
+import assert from 'node:assert/strict'
+import {execFileSync} from 'node:child_process'
+import {randomUUID} from 'node:crypto'
+import {mkdtempSync, readFileSync, rmSync, writeFileSync} from 'node:fs'
+import {createRequire} from 'node:module'
+import {tmpdir} from 'node:os'
+import {join} from 'node:path'
+
+import {PROGRAM} from './broker.js'
+import {browse} from './page.js'
+import {until} from './until.js'
+
+/** Not UTC, so that tests notice a local time that is taken for one in UTC. */
+export const TIME_ZONE = 'Asia/Tokyo'
+
+/** Opens a console, and waits until it has data or asks for a token. Errors on the page fail the test. */
+export async function open(t, node, hash = '', prepare = () => {}) {
+  const page = await browse(t, 'about:blank', {timezoneId: TIME_ZONE})
+  await page.setViewportSize({width: 1280, height: 800})
+  const errors = []
+  page.on('pageerror', (error) => errors.push(error.message))
+  page.on('console', (message) => /Content Security Policy|TrustedHTML/.test(message.text()) && errors.push(message.text()))
+  t.after(() => assert.deepEqual(errors, []))
+  prepare(page)
+  await page.goto(`${node.url}/console${hash}`)
+  await page.locator('#state:not(:text("Connecting…"))').waitFor()
+  return page
+}
+
+/** Presses the button of this name in a page, or in a part of one. */
+export function press(within, name) {
+  return within.getByRole('button', {name, exact: true}).click()
+}
+
+export async function signIn(page, token) {
+  await page.getByLabel('Token').fill(token)
+  await press(page, 'Sign in')
+}
+
+/** A directory that is removed after the test. */
+export function scratch(t) {
+  const dir = mkdtempSync(join(tmpdir(), 'repl-console-'))
+  t.after(() => rmSync(dir, {recursive: true}))
+  return dir
+}
+
+/** The flags of a node that asks for tokens, and a function that makes them. */
+export function issuer(t) {
+  const secret = join(scratch(t), 'secret')
+  writeFileSync(secret, 'a-secret-of-more-than-32-bytes-without-spaces', {mode: 0o600})
+  const token = (subject, ...rights) =>
+    execFileSync(PROGRAM, ['token', 'create', '--secret-file', secret, '--subject', subject, ...rights]).toString().trim()
+  return {flags: ['--token-secret-file', secret], token}
+}
+
+/** Checks a page with axe, and that nothing is too wide for it: on a phone and on a desktop, in light and dark. */
+export async function checkAccess(page, what) {
+  if (await page.evaluate(() => !window.axe)) {
+    await page.evaluate(readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8'))
+  }
+  for (const width of [360, 1280]) {
+    await page.setViewportSize({width, height: 800})
+    for (const scheme of ['dark', 'light']) {
+      await useScheme(page, scheme)
+      const {violations} = await page.evaluate(() => window.axe.run({resultTypes: ['violations']}))
+      const faults = violations.flatMap(({id, nodes}) => nodes.map(({html, failureSummary}) => `${id}: ${html} ${failureSummary}`))
+      assert.deepEqual(faults, [], `${what}, ${width} wide, ${scheme}: ${faults.join('\n')}`)
+    }
+    const tooWide = await page.locator('html, .panel, .table, .tail, dialog').evaluateAll((all) =>
+      all.filter((each) => each.scrollWidth > each.clientWidth).map((each) => each.outerHTML.slice(0, 80)))
+    assert.deepEqual(tooWide, [], `${what}, ${width} wide: ${tooWide}`)
+  }
+}
+
+export async function useScheme(page, colorScheme) {
+  await page.emulateMedia({colorScheme})
+  await page.locator(`html[data-theme=${colorScheme}]`).waitFor()
+}
+
+/**
+ * Stops reading a stream, and publishes until its node has noticed: more than the kernel buffers on both sides. In
+ * batches that a busy node can store in time, and no more than needed, since the node closes the stream after 25
+ * seconds.
+ */
+export async function stall(node, reader, topic) {
+  reader.socket.pause()
+  const line = () => JSON.stringify({value: 'x'.repeat(60_000), key: randomUUID()})
+  await until('a stream that takes nothing', async () => {
+    const body = Array.from({length: 10}, line).join('\n')
+    const answer = await fetch(`${node.url}/topics/${topic}`, {method: 'POST', headers: {'Content-Type': 'application/x-ndjson'}, body})
+    assert.equal(answer.status, 201)
+    const {streams} = await node.get('/streams?slow=true')
+    return streams.some(({address}) => address === `127.0.0.1:${reader.socket.localPort}`)
+  })
+}
