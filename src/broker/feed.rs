@@ -23,6 +23,19 @@ pub struct Feed {
     encoded: Option<(Serial, Format)>,
 }
 
+/// Subscribers that have something new. Dropping it wakes them.
+#[derive(Debug)]
+pub(crate) struct Staged<'a> {
+    feed: &'a Feed,
+    wake: Vec<Waker>,
+}
+
+impl Drop for Staged<'_> {
+    fn drop(&mut self) {
+        self.feed.wake(std::mem::take(&mut self.wake));
+    }
+}
+
 impl Feed {
     /// Waking this many tasks takes a few µs. More are left to [`super::FlushTimer`], off the path of a publish.
     const WAKE_INLINE_MAX: usize = 32;
@@ -36,8 +49,13 @@ impl Feed {
     ///
     /// An event without subscribers here costs a look-up, others an encoding for each format in use. Never waits.
     pub fn deliver(&mut self, events: &[Event]) {
+        drop(self.stage(events));
+    }
+
+    /// As [`Self::deliver`], but subscribers that wait are woken only when the result is dropped.
+    pub(crate) fn stage(&mut self, events: &[Event]) -> Option<Staged<'_>> {
         if events.is_empty() {
-            return;
+            return None;
         }
         let Routed { appends, retired, position } = self.inner.registry.route(events);
         for append in &appends {
@@ -57,7 +75,7 @@ impl Feed {
         if self.inner.common.is_over_budget() {
             self.send(Job::Trim);
         }
-        self.wake(wake);
+        (!wake.is_empty()).then(|| Staged { feed: self, wake })
     }
 
     /// Jumps to a position, after recovery or when a snapshot has replaced the state. Every subscription becomes

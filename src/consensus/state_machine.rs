@@ -86,12 +86,17 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 entries.push(entry);
             }
             let (outcomes, events) = self.replica.apply(entries)?;
-            self.feed.deliver(&events);
+            let subscribers = self.feed.stage(&events);
             self.replica.publish_progress();
             for ((index, responder), outcomes) in responders.into_iter().zip(outcomes) {
                 if let Some(responder) = responder {
                     responder.send(Proposed { index, outcomes });
                 }
+            }
+            if let Some(subscribers) = subscribers {
+                // Lets this thread answer the publishers first. Once the streams run, it may wait milliseconds for a core.
+                tokio::task::yield_now().await;
+                drop(subscribers);
             }
         }
         Ok(())

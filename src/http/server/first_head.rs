@@ -32,6 +32,13 @@ pub(super) async fn read<S, I: AsyncRead + Unpin>(
     }
 }
 
+/// Whether a request accepts an event stream, as that of every `EventSource` does. Only a hint, for scheduling.
+pub(super) fn asks_for_stream(head: &[u8]) -> bool {
+    let mut lines = head.split(|byte| *byte == b'\n');
+    head.starts_with(b"GET ")
+        && lines.any(|line| line.trim_ascii_end().eq_ignore_ascii_case(b"accept: text/event-stream"))
+}
+
 /// `None`: the client closed the connection first.
 async fn read_head<I: AsyncRead + Unpin>(socket: &mut I) -> Option<Vec<u8>> {
     let mut bytes = Vec::with_capacity(BUFFER_BYTES);
@@ -88,6 +95,14 @@ mod tests {
         }
         let with_body = b"POST / HTTP/1.1\r\n\r\nbody";
         assert_eq!(read_in_pieces(with_body, 64).await.as_deref(), Some(&with_body[..]));
+    }
+
+    #[test]
+    fn a_request_for_a_stream_is_recognized_by_what_it_accepts() {
+        let asks = |method: &str, accept: &str| {
+            asks_for_stream(format!("{method} / HTTP/1.1\r\nAccept: {accept}\r\n\r\n").as_bytes())
+        };
+        assert!(asks("GET", "text/event-stream") && !asks("GET", "*/*") && !asks("POST", "text/event-stream"));
     }
 
     #[tokio::test]

@@ -263,7 +263,10 @@ impl<S: Service> Connection<S> {
             Err(reason) => self.close(reason),
             Ok(first_bytes) => {
                 let server = Arc::clone(&self.server);
-                server.tasks.spawn_on(self.serve_requests(socket, first_bytes), &server.request_runtime);
+                // When thousands of streams reconnect at once, publishes must not queue behind their requests.
+                let is_stream = first_head::asks_for_stream(&first_bytes);
+                let runtime = if is_stream { &server.stream_runtime } else { &server.request_runtime };
+                server.tasks.spawn_on(self.serve_requests(socket, first_bytes), runtime);
             }
         }
     }
