@@ -17,12 +17,15 @@ use thiserror::Error;
 use tokio::sync::{OnceCell, Semaphore, watch};
 use tokio::time::{Instant, timeout};
 
-use crate::auth::{Authority, Cache, ClaimError, Fingerprint, Principal, SessionError, TOKEN_BYTES_MAX};
+use crate::auth::{Authority, Cache, Fingerprint, Principal, SessionError, TOKEN_BYTES_MAX};
 use crate::domain::Timestamp;
 use crate::proxy;
 use crate::text::{self, TextError};
 
-/// For a call, including its wait for a free connection.
+/// For the wait until a call may start. It is apart from the call's own: under overload, calls would otherwise start just
+/// before their deadline, and none would succeed.
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(1);
+
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Concurrent calls. When a node dies, its clients all reconnect at once, and that must not take the application down.
@@ -31,7 +34,7 @@ const CALLS_MAX: usize = 64;
 /// Calls that run or wait. Anyone can invent cookies.
 const PENDING_MAX: usize = 4_096;
 
-/// How long an error is reported if no call follows it.
+/// How long an error is reported if nobody signs in after it.
 const ERROR_FOR: Duration = Duration::from_secs(60);
 
 /// The user, or `None` if they are not signed in.
@@ -45,8 +48,8 @@ pub(crate) struct Unavailable;
 enum CallError {
     #[error("no response")]
     Http(#[source] reqwest::Error),
-    #[error("no response within {} s", TIMEOUT.as_secs())]
-    Timeout,
+    #[error("more sessions are waiting than the application can check")]
+    Overloaded,
     #[error("the response is {0}, instead of 200, 401 or 403")]
     Status(StatusCode),
     #[error("the response has more than {TOKEN_BYTES_MAX} bytes")]
@@ -80,7 +83,7 @@ pub struct ForwardAuth {
 #[derive(Debug, Default)]
 struct State {
     pending: HashMap<Fingerprint, watch::Receiver<Option<Answer>>>,
-    /// When and why the last call failed, if it did.
+    /// The last error since a user was identified.
     error: Option<(Instant, String)>,
 }
 
@@ -118,16 +121,19 @@ impl ForwardAuth {
     ) -> Answer {
         let lines = credentials.iter().map(|(name, value)| format!("{name}:{}\n", value.as_bytes().escape_ascii()));
         let key = Fingerprint::of(&lines.collect::<String>());
-        let cached = self.cache.get(key).filter(|user| user.expires_at > Some(Timestamp::now()) && !is_revoked(user));
-        if cached.is_some() {
-            return Ok(cached);
-        }
-        let mut call = self.join_call(key, credentials)?;
+        let mut call = {
+            // Under the lock, or a call could end between the two, and be made again.
+            let mut state = self.lock();
+            match self.cache.get(key).filter(|user| user.expires_at > Some(Timestamp::now()) && !is_revoked(user)) {
+                Some(user) => return Ok(Some(user)),
+                None => self.join_call(&mut state, key, credentials)?,
+            }
+        };
         let answer = call.wait_for(Option::is_some).await.map_err(|_| Unavailable)?;
         answer.clone().unwrap_or(Err(Unavailable))
     }
 
-    /// Why the last call failed, if it did, and not long ago.
+    /// Why calls fail, if they do.
     pub(crate) fn last_error(&self) -> Option<String> {
         self.lock().error.clone().filter(|(at, _)| at.elapsed() < ERROR_FOR).map(|(_, error)| error)
     }
@@ -135,10 +141,10 @@ impl ForwardAuth {
     /// The pending call for a key, or a new one. It runs in its own task, since the request that started it may be dropped.
     fn join_call(
         self: &Arc<Self>,
+        state: &mut State,
         key: Fingerprint,
         credentials: HeaderMap,
     ) -> Result<watch::Receiver<Option<Answer>>, Unavailable> {
-        let mut state = self.lock();
         if let Some(call) = state.pending.get(&key) {
             return Ok(call.clone());
         }
@@ -148,23 +154,26 @@ impl ForwardAuth {
         let (this, (sender, call)) = (Arc::clone(self), watch::channel(None));
         state.pending.insert(key, call.clone());
         tokio::spawn(async move {
-            let answer = timeout(TIMEOUT, this.call(credentials)).await.unwrap_or(Err(CallError::Timeout));
-            if let Ok(Some(user)) = &answer {
-                this.cache.insert(key, user);
-            }
+            let answer = this.call(credentials).await;
             let mut state = this.lock();
             state.pending.remove(&key);
-            state.error = answer.as_ref().err().map(|error| (Instant::now(), text::with_causes(error)));
+            match &answer {
+                Ok(Some(user)) => {
+                    this.cache.insert(key, user);
+                    state.error = None;
+                }
+                // That says nothing about users who are signed in.
+                Ok(None) => {}
+                Err(error) => state.error = Some((Instant::now(), text::with_causes(error))),
+            }
             sender.send_replace(Some(answer.map_err(|_| Unavailable)));
         });
         Ok(call)
     }
 
     async fn call(&self, credentials: HeaderMap) -> Result<Option<Arc<Principal>>, CallError> {
-        let _permit = self.calls.acquire().await.expect("the semaphore is never closed");
-        // A redirect would take the user's session elsewhere.
-        let client =
-            self.client.get_or_try_init(async || proxy::client().redirect(redirect::Policy::none()).build()).await?;
+        let _permit = timeout(QUEUE_TIMEOUT, self.calls.acquire()).await.map_err(|_| CallError::Overloaded)?;
+        let client = self.client.get_or_try_init(async || self.build_client()).await?;
         // Before the call, so that a revocation during it covers the answer.
         let asked_at = Timestamp::now();
         let response = client.get(&self.url).header(ACCEPT, "application/json").headers(credentials).send().await?;
@@ -174,10 +183,13 @@ impl ForwardAuth {
             status => return Err(CallError::Status(status)),
         }
         let body = proxy::body(response, TOKEN_BYTES_MAX).await?.ok_or(CallError::TooLarge)?;
-        match self.authority.accept_session(text::without_mark(&body)?, asked_at, Timestamp::now()) {
-            Err(SessionError::Claim(ClaimError::Expired)) => Ok(None),
-            accepted => Ok(Some(Arc::new(accepted?))),
-        }
+        Ok(Some(Arc::new(self.authority.accept_session(text::without_mark(&body)?, asked_at, Timestamp::now())?)))
+    }
+
+    /// Neither a redirect nor a proxy may get to see a session.
+    fn build_client(&self) -> reqwest::Result<Client> {
+        let builder = if self.url.starts_with("https:") { proxy::client() } else { Client::builder().no_proxy() };
+        builder.redirect(redirect::Policy::none()).timeout(TIMEOUT).build()
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {

@@ -221,6 +221,9 @@ impl Authority {
         let policy = Policy { audience: None, issuer: None, ..self.policy };
         let mut principal = serde_json::from_slice::<Claims>(json)?.accept(&policy, now)?;
         principal.bearer.issued_at.get_or_insert(asked_at);
+        // A page can leave out a token, but not its cookie: signing in must not take public topics away.
+        principal.rights.subscribe.extend_from_slice(&self.anonymous.rights.subscribe);
+        principal.rights.publish.extend_from_slice(&self.anonymous.rights.publish);
         Ok(principal)
     }
 

@@ -54,7 +54,7 @@ impl Consensus {
         match self.propose(vec![Command::AllocateNodeId.encode()]).await {
             Ok(proposed) => match proposed.outcomes.first() {
                 Some(Ok(Reply::NodeAllotted(node))) => {
-                    info!(node = node.get(), "allotted a node id");
+                    info!(node = node.get(), "allocated a node id");
                     JoinReply::Accepted { cluster: *self.inner.cluster.as_bytes(), node: *node }
                 }
                 _ => JoinReply::NotLeader { leader: None },

@@ -61,6 +61,11 @@ impl NodeFacts {
         }
     }
 
+    /// Whether writes can rely on it if another node fails.
+    pub(super) fn is_in_sync(&self) -> bool {
+        self.is_available() && self.hears_leader && self.lag.is_none() && !self.is_draining
+    }
+
     /// Whether it can store entries.
     pub(super) fn is_available(&self) -> bool {
         self.absence.is_none() && !self.findings.iter().any(|finding| finding.code == FindingCode::DiskFull)
@@ -83,6 +88,8 @@ pub(crate) enum Absence {
     Failed(String),
     /// Something listens there, but the handshake fails with this error.
     Rejected(String),
+    /// It is still heard, but doesn't answer in time.
+    Slow,
     /// Nothing comes back. With the error, once there is one.
     Unreachable(Option<String>),
 }

@@ -113,6 +113,7 @@ impl Finding {
     pub(super) fn node_down(node: &NodeFacts, absence: &Absence, writable: bool) -> Self {
         let (state, advice, cause) = match absence {
             Absence::Down => ("is down", "Start it again.", None),
+            Absence::Slow => ("is slow to answer", "If this lasts, check its CPU and its network.", None),
             Absence::Failed(cause) => {
                 ("has stopped after a storage error", "Repair or replace its disk, and start it again.", Some(cause))
             }
@@ -124,7 +125,8 @@ impl Finding {
             }
         };
         // Removing a node is a write.
-        let remove = writable.then(|| format!(" If it is lost for good, run `repl cluster remove {}`.", node.id));
+        let remove = (writable && *absence != Absence::Slow)
+            .then(|| format!(" If it is lost for good, run `repl cluster remove {}`.", node.id));
         let (text, advice) = (format!("Node {node} {state}."), format!("{advice}{}", remove.unwrap_or_default()));
         Self { cause: cause.cloned(), ..Self::new(FindingCode::NodeDown, Some(node.id), text, &advice) }
     }

@@ -105,12 +105,14 @@ impl Journal {
         let has = |key: Key| health.findings.iter().any(|finding| finding.key() == key);
         self.open.retain(|&(code, id), open| {
             let node = facts.nodes.iter().find(|node| Some(node.id.get()) == id);
+            if code == FindingCode::CertificateExpires && has((FindingCode::CertificateExpired, id)) {
+                return false;
+            }
             // A finding that a worse one hides is not over.
             let is_hidden = node.is_some_and(|node| match code {
                 FindingCode::NodeLags | FindingCode::NodeCutOff => {
                     !(health.writable && node.is_available() && node.hears_leader)
                 }
-                FindingCode::CertificateExpires if has((FindingCode::CertificateExpired, id)) => true,
                 _ => node.absence.is_some(),
             });
             if has((code, id)) || is_hidden && open.is_recorded {

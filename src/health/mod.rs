@@ -61,8 +61,8 @@ impl Health {
         // Several nodes may report the same.
         findings.dedup_by_key(|finding| finding.key());
 
-        let staying = facts.voters().filter(|node| node.is_available() && node.hears_leader && !node.is_draining);
-        let failure_tolerance = if writable { staying.count().saturating_sub(facts.majority()) } else { 0 };
+        let in_sync = facts.voters().filter(|node| node.is_in_sync());
+        let failure_tolerance = if writable { in_sync.count().saturating_sub(facts.majority()) } else { 0 };
         let status = findings.first().map_or(Severity::Ok, |finding| finding.status);
         let state = if status == Severity::Ok { "Healthy." } else { "Writes work." };
         let summary = match failure_tolerance {
@@ -94,11 +94,11 @@ fn findings_of(node: &NodeFacts, writable: bool) -> Vec<Finding> {
     if let Some(absence) = &node.absence {
         return vec![Finding::node_down(node, absence, writable)];
     }
-    // Only the cause: a node with a full disk also loses the leader, and one without a leader also lags.
+    // Only the cause: a node with a full disk also loses the leader, and lags.
     let replication = match node.lag {
         _ if !writable || !node.is_available() => None,
-        _ if !node.hears_leader => Some(Finding::node_cut_off(node)),
-        lag => lag.map(|lag| Finding::node_lags(node.id, lag)),
+        Some(lag) => Some(Finding::node_lags(node.id, lag)),
+        None => (!node.hears_leader).then(|| Finding::node_cut_off(node)),
     };
     let clock = node.clock_offset.filter(|offset| offset.is_large()).map(|offset| Finding::clock_skew(node.id, offset));
     node.findings.iter().cloned().chain(replication).chain(clock).collect()

@@ -12,7 +12,7 @@ fn facts(nodes: &str, writable: bool) -> Facts {
         is_draining: state == 's',
         absence: "dl".contains(state).then_some(Absence::Down),
         hears_leader: !"cf".contains(state),
-        lag: "bcf".contains(state).then_some(7),
+        lag: "bf".contains(state).then_some(7),
         findings: (state == 'f').then(|| Finding::disk_full(NodeId::new(id))).into_iter().collect(),
         ..NodeFacts::healthy(NodeId::new(id), format!("n{id}"))
     };
@@ -40,7 +40,7 @@ fn health_names_the_causes_and_how_many_nodes_may_fail() {
         ("uuul", true, "Writes work. Can lose 1 more node.", "node_down"),
         ("uud", true, "Writes work. Can't lose another node.", "node_down"),
         ("uuf", true, "Writes work. Can't lose another node.", "disk_full"),
-        ("uuucb", true, "Writes work. Can lose 1 more node.", "node_cut_off node_lags"),
+        ("uuuuucb", true, "Writes work. Can lose 1 more node.", "node_cut_off node_lags"),
         ("udf", false, "Nothing can be written.", "no_quorum node_down disk_full"),
         ("ccd", false, "Nothing can be written.", "no_leader node_down"),
         ("", false, "Nothing can be written.", "no_leader"),

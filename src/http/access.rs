@@ -332,7 +332,7 @@ async fn by_session(app: &App, parts: &Parts) -> Result<Option<Arc<Principal>>, 
     if credentials.is_empty() {
         return Ok(None);
     }
-    origin::check_session(&app.options, parts, &credentials)?;
+    origin::check_session(&app.options, parts)?;
     let is_revoked = |user: &Principal| app.node.is_revoked(&user.bearer);
     // Boxed, so that it doesn't make the future of every request larger.
     match Box::pin(forward_auth.identify(credentials, is_revoked)).await {

@@ -142,11 +142,10 @@ pub(super) fn check_cookie(options: &Options, parts: &Parts) -> Result<(), Probl
 }
 
 /// The same for the credentials that go to the auth URL. Browsers add cookies and passwords by themselves, and proxies add
-/// headers for them; only a bearer token comes from the page.
-pub(super) fn check_session(options: &Options, parts: &Parts, credentials: &HeaderMap) -> Result<(), Problem> {
-    let is_only_token = credentials.len() == 1 && super::credentials::bearer(credentials)?.is_some();
+/// headers for them.
+pub(super) fn check_session(options: &Options, parts: &Parts) -> Result<(), Problem> {
     let is_from_browser = [COOKIE, ORIGIN, SEC_FETCH_SITE].iter().any(|name| parts.headers.contains_key(name));
-    if is_from_browser && !is_only_token { check_cookie(options, parts) } else { Ok(()) }
+    if is_from_browser { check_cookie(options, parts) } else { Ok(()) }
 }
 
 /// Whether the page has the origin that the request goes to.

@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
 use super::wire::Failed;
-use super::{Node, NodeState, NodeView, Role};
+use super::{ClusterView, Fault, Node, NodeState, NodeView, Role};
 use crate::consensus::Peers;
 use crate::consensus::wire::{self, kind};
 use crate::domain::{NodeId, Timestamp};
@@ -44,7 +44,7 @@ pub(super) struct Report {
     /// It is not in contact with a leader.
     leaderless: bool,
     /// The term in which it leads without being able to commit.
-    stalled_term: Option<u64>,
+    pub(super) stalled_term: Option<u64>,
     findings: Vec<Finding>,
     /// `None` while it replays its log.
     counters: Option<Counters>,
@@ -77,9 +77,9 @@ impl Monitor {
 }
 
 impl Node {
-    /// The health of the cluster, as this node sees it now.
-    pub(crate) fn health(&self) -> Health {
-        let mut health = Health::of(&self.facts());
+    /// The health of the cluster, by a view that was just taken.
+    pub(crate) fn health(&self, view: &ClusterView) -> Health {
+        let mut health = Health::of(&self.facts(view.clone()));
         let state = self.inner.monitor.lock();
         for finding in &mut health.findings {
             finding.since = state.journal.since(finding).map(Timestamp::as_millis);
@@ -113,7 +113,10 @@ impl Node {
         let stalled_term = match leadership.leader.filter(|_| consensus.hears_leader()) {
             None => return false,
             Some(leader) if leader == consensus.node() => self.stalled_term(),
-            Some(leader) => self.inner.peer_health.report(leader).stalled_term,
+            Some(leader) => match self.inner.peer_health.report(leader) {
+                Some(report) => report.stalled_term,
+                None => return self.cluster().lost_majority().is_none(),
+            },
         };
         stalled_term != Some(leadership.term)
     }
@@ -146,9 +149,9 @@ impl Node {
         }
     }
 
-    /// Tells the other nodes of the fatal error that has stopped this one, if any: they are the ones left to report it.
+    /// Tells the other nodes of the storage error that has stopped this one, if any: they are the ones left to report it.
     pub(crate) async fn report_fault(&self) {
-        let Some(fault) = self.fault() else { return };
+        let Some(fault @ (Fault::Log(_) | Fault::Checkpoint(_))) = self.fault() else { return };
         let consensus = &self.inner.consensus;
         let request = wire::encode(&Failed { node: consensus.node(), error: with_causes(&fault) });
         // The node's own connections are closed by now.
@@ -169,11 +172,17 @@ impl Node {
         let consensus = &self.inner.consensus;
         let (leadership, has_quorum, is_full) =
             (consensus.leadership(), consensus.hears_leader(), consensus.is_disk_full());
+        if leadership.leader != Some(consensus.node()) {
+            return None;
+        }
+        // With a long election timeout, this is known before Raft gives up.
+        let is_alone = self.is_majority_down();
         let state = self.inner.monitor.lock();
         let is_stalled = is_full
+            || is_alone
             || !has_quorum && state.leaderless_samples >= LEADERLESS_SAMPLES
             || state.committed == leadership.committed && state.stalled_samples >= STALLED_SAMPLES;
-        (is_stalled && leadership.leader == Some(consensus.node())).then_some(leadership.term)
+        is_stalled.then_some(leadership.term)
     }
 
     fn sample_node(&self, counters: Counters, probed: Vec<Finding>) {
@@ -192,7 +201,7 @@ impl Node {
 
     /// Returns what has happened since the last sample.
     fn sample_cluster(&self) -> Vec<Event> {
-        let facts = self.facts();
+        let facts = self.facts(self.cluster());
         // A node that joins knows nothing yet.
         if facts.nodes.iter().all(|node| node.id != facts.node) {
             return Vec::new();
@@ -200,7 +209,7 @@ impl Node {
         let (health, now) = (Health::of(&facts), Timestamp::now());
         let answering = || facts.nodes.iter().filter(|node| node.absence.is_none()).map(|node| node.id);
         let counters = answering().filter_map(|node| Some((node, self.report_of(node).counters.clone()?))).collect();
-        // An election at the start is no outage.
+        // The charts begin after the election that follows a start.
         let has_started = self.inner.serving.is_cancelled();
         let mut state = self.inner.monitor.lock();
         state.running.extend(answering().map(|node| (node, Instant::now())));
@@ -214,8 +223,7 @@ impl Node {
         state.journal.update(&facts, &health, now)
     }
 
-    fn facts(&self) -> Facts {
-        let view = self.cluster();
+    fn facts(&self, view: ClusterView) -> Facts {
         let overdue = self.inner.monitor.lock().history.overdue_position();
         let facts = |node: NodeView| {
             let report = self.report_of(node.id);
@@ -239,7 +247,7 @@ impl Node {
         if node == self.inner.consensus.node() {
             Arc::new(self.own_report())
         } else {
-            self.inner.peer_health.report(node)
+            self.inner.peer_health.report(node).unwrap_or_default()
         }
     }
 }

@@ -30,7 +30,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// closed before the first answer, and each one after it.
 const POLL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How often nodes are asked that have never answered.
+/// How often nodes are asked that have never answered, and a leader that can't commit.
 const NEW_NODES_INTERVAL: Duration = Duration::from_millis(200);
 
 /// After this time without an answer a node is suspect: it has missed two requests.
@@ -177,8 +177,8 @@ struct LastReply {
     /// When anything was received from it last. A busy node may fail to answer in time, and still take part.
     heard: Instant,
     status: Option<Status>,
-    /// Empty if its version sends none.
-    report: Arc<Report>,
+    /// `None` if its version sends none.
+    report: Option<Arc<Report>>,
     /// The newest position in the cluster when it was asked. Its lag is measured by that, since its answer ages.
     newest: Position,
     /// What has gone wrong since.
@@ -187,19 +187,30 @@ struct LastReply {
 
 impl LastReply {
     fn new(at: Instant, status: Option<Status>) -> Self {
-        Self { at, heard: at, status, report: Arc::default(), newest: Position::ZERO, absence: None }
+        Self { at, heard: at, status, report: Some(Arc::default()), newest: Position::ZERO, absence: None }
     }
 }
 
 impl PeerHealth {
-    pub(super) fn report(&self, node: NodeId) -> Arc<Report> {
-        self.peers.lock().expect(LOCK).nodes.get(&node).map(|reply| Arc::clone(&reply.report)).unwrap_or_default()
+    /// `None` if the node's version sends none.
+    pub(super) fn report(&self, node: NodeId) -> Option<Arc<Report>> {
+        self.peers
+            .lock()
+            .expect(LOCK)
+            .nodes
+            .get(&node)
+            .map_or_else(|| Some(Arc::default()), |reply| reply.report.clone())
     }
 
     /// Why a node doesn't answer.
     pub(super) fn absence(&self, node: NodeId) -> Absence {
         let known = self.peers.lock().expect(LOCK).nodes.get(&node).and_then(|reply| reply.absence.clone());
-        known.unwrap_or(Absence::Unreachable(None))
+        match known.unwrap_or(Absence::Unreachable(None)) {
+            Absence::Unreachable(_) if self.silence(node).is_none_or(|silence| silence < POLL_INTERVAL) => {
+                Absence::Slow
+            }
+            absence => absence,
+        }
     }
 
     /// A fatal error is kept until the node answers again.
@@ -267,6 +278,14 @@ impl Node {
             term: consensus.leadership().term,
             nodes: members.into_iter().map(view).collect(),
         }
+    }
+
+    /// Whether so many voters are down that the rest is no majority.
+    pub(super) fn is_majority_down(&self) -> bool {
+        let voters = self.inner.consensus.roles().into_iter().filter(|(.., role)| *role != Role::Learner);
+        let (down, up): (Vec<_>, Vec<_>) =
+            voters.partition(|(id, ..)| self.inner.peer_health.silence(*id) >= Some(DOWN_AFTER));
+        down.len() >= up.len()
     }
 
     /// What this node reports about itself.
@@ -338,7 +357,9 @@ impl Node {
             heard.retain(is_member);
             for (id, member, _) in members.into_iter().filter(|(id, ..)| *id != consensus.node()) {
                 let reply = peers.nodes.entry(id).or_insert_with(|| LastReply::new(now, None));
-                if poll_all || reply.status.is_none() {
+                let is_stalled = reply.absence.is_none()
+                    && reply.report.as_ref().is_some_and(|report| report.stalled_term.is_some());
+                if poll_all || reply.status.is_none() || is_stalled {
                     self.inner.tasks.spawn(self.clone().poll_peer(id, member));
                 }
             }
@@ -361,7 +382,7 @@ impl Node {
             .map(|((.., format), rest)| (format, rest))
             .unwrap_or_default();
         let report = wire::decode::<String>(rest).ok().and_then(|json| serde_json::from_str(&json).ok());
-        let (report, status) = (Arc::new(report.unwrap_or_default()), Some(Status { format, ..status }));
+        let (report, status) = (report.map(Arc::new), Some(Status { format, ..status }));
         let reply = LastReply { report, newest, ..LastReply::new(Instant::now(), status) };
         health.peers.lock().expect(LOCK).nodes.insert(id, reply);
         consensus.record_round_trip(id, round_trip);

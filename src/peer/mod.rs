@@ -158,6 +158,10 @@ impl Service {
                 warn!(peer = %connection.address(), "ignored a request: the caller's certificate is for another address");
                 continue;
             }
+            // Heartbeats wait for the disk. If it hangs, they must leave room for the requests that would tell why.
+            if request.kind == kind::APPEND && workers.available_permits() <= REQUESTS_MAX / 2 {
+                continue;
+            }
             let worker = workers.clone().acquire_owned().await.expect("the semaphore is never closed");
             let service = self.clone();
             endpoint.tasks.spawn(async move {

@@ -35,8 +35,9 @@ impl Collector for NodeCollector {
         let mut page = Page(&mut encoder);
         raft(&counts, &mut page)?;
         clock(&counts, &mut page)?;
-        members(&self.node.cluster(), &mut page)?;
-        health(&self.node.health(), &mut page)?;
+        let view = self.node.cluster();
+        members(&view, &mut page)?;
+        health(&self.node.health(&view), &mut page)?;
         log(&counts, &mut page)?;
         broker(&counts, &mut page)?;
         streams(&counts, &mut page)?;

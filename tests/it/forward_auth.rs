@@ -84,6 +84,7 @@ async fn the_application_is_asked_once_for_each_session_and_its_claims_apply() {
     let site = Site::start().await;
     assert_eq!(join_all((0..20).map(|_| site.publish("city=Orléans; session=ada"))).await, [201; 20]);
     assert_eq!(site.calls(), 1);
+    site.send(Method::HEAD, "/sse?topic=public", &[("cookie", "session=ada")]).await.expect(200);
     assert_eq!([site.publish("session=eve").await, site.publish("session=nobody").await], [404, 401]);
     for header in [("x-api-key", "ada"), ("authorization", "Bearer ada")] {
         site.send(Method::POST, "/topics/of:ada", &[header]).await.expect(201);
@@ -105,7 +106,7 @@ async fn the_application_is_asked_once_for_each_session_and_its_claims_apply() {
 async fn pages_of_other_origins_can_not_use_a_session() {
     let site = Site::start().await;
     assert_eq!(site.publish("session=ada").await, 201);
-    for credential in [("cookie", "session=ada"), ("authorization", "Basic ada"), ("x-api-key", "ada")] {
+    for credential in [("cookie", "session=ada"), ("authorization", "Bearer ada"), ("x-api-key", "ada")] {
         for page in [("origin", "https://other.example"), ("sec-fetch-site", "cross-site")] {
             let answer = site.send(Method::POST, "/topics/of:ada", &[credential, page]).await;
             assert_eq!(answer.code().as_deref(), Some("origin-not-allowed"), "{credential:?} {page:?}");

@@ -200,7 +200,9 @@ async fn a_node_whose_disk_hangs_is_reported_as_lagging() {
     fsync.hang();
     // More than it can take without flushing.
     cluster.client.publish_all(cluster.url(0), "orders", 0..200).await;
-    at(&cluster, 0).reports("node_lags", "warning", " messages behind.", "check its disk, CPU and network").await;
+    let health =
+        at(&cluster, 0).reports("node_lags", "warning", " messages behind.", "check its disk, CPU and network").await;
+    assert_eq!(health["failureTolerance"], 0);
     fsync.restore();
     at(&cluster, 0).recovers(&format!("Node {} has caught up", id(&cluster, 2))).await;
 }
@@ -241,13 +243,17 @@ async fn a_certificate_is_a_warning_before_it_expires_and_critical_afterwards() 
 #[tokio::test]
 async fn a_node_at_its_connection_limit_says_so() {
     let cluster = Cluster::with(1, &["--max-connections", "40"]).await;
+    let open =
+        async || cluster.client.request(reqwest::Method::GET, &format!("{}/sse?topic=a", cluster.url(0))).send().await;
     let mut streams = Vec::new();
-    for _ in 0..32 {
-        let request = cluster.client.request(reqwest::Method::GET, &format!("{}/sse?topic=a", cluster.url(0)));
-        streams.push(request.send().await.expect("an answer"));
+    for _ in 0..30 {
+        streams.push(open().await.expect("an answer"));
     }
-    let text = "Node 1 is at its connection limit, and refuses new streams.";
-    at(&cluster, 0).reports("connection_limit", "warning", text, "Raise `--max-connections`").await;
+    let (node, text) = (at(&cluster, 0), "Node 1 is at its connection limit, and refuses new streams.");
+    tokio::select! {
+        _ = node.reports("connection_limit", "warning", text, "Raise `--max-connections`") => {}
+        () = until("a client retries until it is reported", async || open().await.ok().and(None)) => {}
+    }
 }
 
 #[tokio::test]

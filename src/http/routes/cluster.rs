@@ -145,7 +145,8 @@ pub(crate) async fn list(
 
 impl ClusterBody {
     pub(crate) fn new(node: &Node, for_operator: bool) -> Self {
-        let (view, mut health) = (node.cluster(), node.health());
+        let view = node.cluster();
+        let mut health = node.health(&view);
         if !for_operator {
             health.findings.iter_mut().for_each(|finding| finding.cause = None);
         }

@@ -18,7 +18,7 @@ pub(super) fn check(server: &Server, shown: Certificates, days_min: u64, now: Ti
         match u64::try_from(days_left(expires, now)) {
             Err(_) => Some(expired(whose)),
             Ok(days) if days < days_min => {
-                Some(Finding::new(Level::Warning, format!("the certificate of {whose} expires at {expires}")))
+                Some(Finding::new(Level::Warning, format!("the certificate of {whose} expires at {expires}: renew it")))
             }
             Ok(_) => None,
         }
@@ -56,7 +56,7 @@ mod tests {
         };
         assert_found([None, None], &[]);
         assert_found([Some(48), Some(1_000)], &[]);
-        let soon = "the certificate of https://a expires at 2001-09-11T00:46:40Z";
+        let soon = "the certificate of https://a expires at 2001-09-11T00:46:40Z: renew it";
         assert_found([Some(47), None], &[(Level::Warning, soon)]);
         let over = "the certificate of https://a's port for other nodes has expired";
         assert_found([Some(48), Some(-1)], &[(Level::Critical, over)]);

@@ -4,17 +4,18 @@ mod certificates;
 mod verdict;
 
 use anyhow::{Context, bail};
+use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, value_parser};
 use futures_util::future::join_all;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use tokio::runtime::Builder;
 
-use self::verdict::{Finding, LAG_WARNING, Level, Thresholds, check_cluster};
+use self::verdict::{Finding, Level, Thresholds, check_cluster};
 use crate::cli::health;
 use crate::cli::output::{self, CommandOutput};
 use crate::client::{Certificates, Client, ClientError, Options, Server, TlsFault};
-use crate::health::{CERTIFICATE_WARNING_DAYS, Health, Severity};
+use crate::health::{CERTIFICATE_WARNING_DAYS, FindingCode, Health, Severity};
 
 pub(super) const EXIT_CODES: &str = "\
 Exit codes, as in Nagios and similar monitors:
@@ -27,8 +28,9 @@ Exit codes, as in Nagios and similar monitors:
      state of the cluster";
 
 const AFTER_HELP: &str = "\
-Asks each server whether it is ready (/readyz: it has caught up, knows a leader, and has free disk space), and one of them \
-for the state of the cluster (/cluster). Also checks the certificate of each server and, with an `admin` token, that of its \
+Asks each server whether it is ready (/readyz: it has caught up, has a leader that can commit, and has free disk space), and one of them \
+for the health of the cluster (/cluster). Without --lag-warning, a node that is five seconds behind is a warning, too. \
+Also checks the certificate of each server and, with an `admin` token, that of its \
 port for other nodes (/metrics). Prints one line, with measurements after a bar (|). It is always critical if most voters are \
 down.
 
@@ -43,10 +45,7 @@ pub(super) fn command() -> Command {
     Command::new("check")
         .about("Check the health of the cluster, for monitors")
         .after_help(AFTER_HELP)
-        .arg(
-            number("lag-warning", "Warning if a node is this many messages behind")
-                .default_value(LAG_WARNING.to_string()),
-        )
+        .arg(number("lag-warning", "Warning if a node is this many messages behind").default_value("1000"))
         .arg(number("lag-critical", "Critical if a node is this many messages behind").default_value("10000"))
         .arg(number("down-warning", "Warning if this many nodes don't respond").default_value("1"))
         .arg(number("down-critical", "Critical if this many nodes don't respond"))
@@ -84,7 +83,10 @@ struct Report {
 
 async fn inspect(matches: &ArgMatches, options: Options) -> anyhow::Result<Report> {
     let number = |name: &str| matches.get_one::<u64>(name).copied();
-    let thresholds = Thresholds {
+    let is_given = |name: &str| matches.value_source(name) == Some(ValueSource::CommandLine);
+    let overrides = [("lag-warning", FindingCode::NodeLags), ("certificate-warning", FindingCode::CertificateExpires)];
+    let mut thresholds = Thresholds {
+        overridden: overrides.into_iter().filter_map(|(name, code)| is_given(name).then_some(code)).collect(),
         lag_warning: number("lag-warning").unwrap_or(u64::MAX),
         lag_critical: number("lag-critical").unwrap_or(u64::MAX),
         down_warning: number("down-warning").unwrap_or(u64::MAX),
@@ -132,7 +134,9 @@ async fn inspect(matches: &ArgMatches, options: Options) -> anyhow::Result<Repor
     let level = if ready.iter().any(Result::is_ok) { Level::Warning } else { Level::Critical };
     for ((client, answer), shown) in clients.iter().zip(&ready).zip(&shown) {
         let server = client.server();
-        findings.extend(certificates::check(&server, *shown, thresholds.certificate_days, now));
+        let expiring = certificates::check(&server, *shown, thresholds.certificate_days, now);
+        thresholds.overridden.extend((!expiring.is_empty()).then_some(FindingCode::CertificateExpires));
+        findings.extend(expiring);
         let error = answer.as_ref().err();
         findings.extend(error.and_then(|error| check_error(&server, error, level, &cluster, &thresholds)));
     }

@@ -5,10 +5,7 @@ use serde_json::{Value, json};
 use crate::cli::exit;
 use crate::cli::health::{self, nodes, responds, voters};
 use crate::domain::NodeId;
-use crate::health::{CERTIFICATE_WARNING_DAYS, Finding as HealthFinding, FindingCode, Severity};
-
-/// The default of `--lag-warning`.
-pub(super) const LAG_WARNING: u64 = 1_000;
+use crate::health::{Finding as HealthFinding, FindingCode, Severity};
 
 /// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -62,9 +59,11 @@ pub(super) struct Thresholds {
     pub(super) nodes: u64,
     /// Minimum time until a certificate expires.
     pub(super) certificate_days: u64,
+    /// Kinds of findings for which the cluster's own judgement doesn't count, since this command has its own.
+    pub(super) overridden: Vec<FindingCode>,
 }
 
-/// The findings of a response of `/cluster`. A threshold that is more lenient than its default silences those of its kind.
+/// The findings of a response of `/cluster`.
 pub(super) fn check_cluster(cluster: &Value, thresholds: &Thresholds) -> Vec<Finding> {
     let health = health::of(cluster);
     let down = nodes(cluster).filter(|node| !responds(node)).count() as u64;
@@ -78,9 +77,8 @@ pub(super) fn check_cluster(cluster: &Value, thresholds: &Thresholds) -> Vec<Fin
         // That finding names them.
         FindingCode::NodeDown if health.has(FindingCode::NoQuorum) && finding.cause.is_none() => None,
         FindingCode::NodeDown => level(down, thresholds.down_warning, thresholds.down_critical),
-        FindingCode::NodeLags if thresholds.lag_warning > LAG_WARNING => None,
+        code if thresholds.overridden.contains(&code) => None,
         FindingCode::NodeLags if lagging.iter().any(|(_, other)| other.node == finding.node) => None,
-        FindingCode::CertificateExpires if thresholds.certificate_days < CERTIFICATE_WARNING_DAYS => None,
         _ => Some(if finding.status == Severity::Critical { Level::Critical } else { Level::Warning }),
     };
     let reported = health.findings.iter().filter_map(|finding| Some(Finding::new(level_of(finding)?, finding.line())));
