@@ -8,7 +8,7 @@ use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 
 use crate::load::message::Values;
 use crate::modes::delivery::{self, Drive};
-use crate::modes::{failover, idle, publish, resume, slowloris, targets, topics};
+use crate::modes::{failover, idle, publish, replay, resume, scale, slowloris, targets, topics};
 use crate::report::Output;
 use crate::systems::{Lineup, Setup, System};
 
@@ -28,19 +28,24 @@ pub(crate) enum Mode {
     Resume(resume::Options),
     Slowloris(slowloris::Options),
     Topics(topics::Options),
+    Scale(scale::Options),
+    Replay(replay::Options),
     Failover(failover::Options),
     Targets(targets::Options),
     /// Serves as the axum system under test.
     ServeAxum(SocketAddr),
+    /// Serves as the floor.
+    ServeFloor(SocketAddr),
 }
 
 /// Parses the arguments of this process, or exits with an error.
 pub(crate) fn parse() -> Invocation {
     let matches = command().get_matches();
     let (name, matches) = matches.subcommand().expect("a mode is required");
-    if name == SERVE_AXUM {
+    if matches!(name, SERVE_AXUM | SERVE_FLOOR) {
         let address = *matches.get_one("address").expect("the address is required");
-        return Invocation { mode: Mode::ServeAxum(address), output: Output { json: false, page: None } };
+        let mode = if name == SERVE_AXUM { Mode::ServeAxum(address) } else { Mode::ServeFloor(address) };
+        return Invocation { mode, output: Output { json: false, page: None } };
     }
     let delivery = |drive, batch| delivery::Options {
         lineup: lineup(matches, |system| system.fans_out() && system.takes_batches_of(batch)),
@@ -100,15 +105,27 @@ pub(crate) fn parse() -> Invocation {
             seconds: one(matches, "seconds"),
             warm_up_seconds: one(matches, "warm-up"),
         }),
+        "scale" => Mode::Scale(scale::Options {
+            lineup: Lineup { systems: vec![System::Repl], setup: setup(matches) },
+            topics: many(matches, "topics"),
+            history: one(matches, "history"),
+            value_bytes: one(matches, "value-bytes"),
+            seconds: one(matches, "seconds"),
+        }),
+        "replay" => Mode::Replay(replay::Options {
+            lineup: Lineup { systems: vec![System::ReplHub], setup: setup(matches) },
+            others: one(matches, "others"),
+            behind: one(matches, "behind"),
+            value_bytes: one(matches, "value-bytes"),
+        }),
         "failover" => Mode::Failover(failover::Options {
             setup: setup(matches),
             rounds: one(matches, "rounds"),
             value_bytes: one(matches, "value-bytes"),
         }),
         _ => Mode::Targets(targets::Options {
-            lineup: lineup(matches, |system| !system.is_hub()),
+            lineup: lineup(matches, |_| true),
             seconds: one(matches, "seconds"),
-            architecture_seconds: one(matches, "battery-seconds"),
             repeat: one(matches, "repeat"),
             rounds: one(matches, "rounds"),
             divide: one(matches, "divide"),
@@ -119,6 +136,7 @@ pub(crate) fn parse() -> Invocation {
 }
 
 const SERVE_AXUM: &str = "serve-axum";
+const SERVE_FLOOR: &str = "serve-floor";
 
 fn command() -> Command {
     let warm_up = || seconds("warm-up", "1", "Seconds of load before measuring");
@@ -192,6 +210,17 @@ fn command() -> Command {
             measure(),
             warm_up(),
         ]),
+        Command::new("scale").about("Start time, memory, checkpoints and publishes of a node that keeps much").args([
+            list("topics", "100000,1000000", "Number of topics"),
+            count("history", "10", "Messages that each topic keeps, up to 1000"),
+            value_bytes("80"),
+            measure(),
+        ]),
+        Command::new("replay").about("A subscriber of the hub resumes after many updates to other topics").args([
+            count("others", "100000", "Updates to other topics"),
+            count("behind", "100", "Updates that the subscriber has missed"),
+            value_bytes("200"),
+        ]),
         Command::new("failover")
             .about("Time from killing the leader to the next acknowledgement")
             .args([count("rounds", "20", "Number of leaders to kill"), value_bytes("150")]),
@@ -199,11 +228,7 @@ fn command() -> Command {
             which("all"),
             seconds("seconds", "2", "Seconds to measure each load"),
             count("repeat", "3", "Runs of each load; the table shows the median"),
-            seconds(
-                "battery-seconds",
-                "10",
-                "Seconds to measure each audience size of the four application architectures",
-            ),
+            seconds("battery-seconds", "10", "Ignored").hide(true),
             count("rounds", "10", "Number of leaders to kill"),
             count("divide", "1", "Divide all counts of publishers, subscribers, topics and messages, for a quick test"),
         ]),
@@ -214,14 +239,14 @@ fn command() -> Command {
         .subcommand_required(true)
         .max_term_width(120)
         .subcommands(modes.map(|mode| mode.args(common())))
-        .subcommand(
-            Command::new(SERVE_AXUM)
+        .subcommands([SERVE_AXUM, SERVE_FLOOR].map(|name| {
+            Command::new(name)
                 .hide(true)
-                .arg(Arg::new("address").required(true).value_parser(value_parser!(SocketAddr))),
-        )
+                .arg(Arg::new("address").required(true).value_parser(value_parser!(SocketAddr)))
+        }))
 }
 
-fn common() -> [Arg; 6] {
+fn common() -> [Arg; 7] {
     [
         file("repl", "The repl program [default: `repl` beside this one]"),
         file("dir", "Where to create data directories, on the disk to measure [default: the temporary directory]"),
@@ -231,7 +256,8 @@ fn common() -> [Arg; 6] {
             .long("pin")
             .value_name("CORE")
             .value_parser(value_parser!(usize))
-            .help("Pin all servers to this core, with taskset"),
+            .help("Pin all servers to this core, with taskset, and keep the load off it"),
+        flag("announce", "For bench/profile: say when a measurement begins and ends, and wait for a line to begin"),
         flag("json", "Print JSON instead of a table"),
     ]
 }
@@ -244,6 +270,8 @@ fn setup(matches: &ArgMatches) -> Setup {
         dir: said("dir").unwrap_or(beside.dir),
         peers: said("peers").unwrap_or(beside.peers),
         pin: matches.get_one("pin").copied(),
+        announce: matches.get_flag("announce"),
+        ..beside
     }
 }
 

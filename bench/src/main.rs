@@ -33,7 +33,9 @@ use anyhow::Result;
 use tokio::runtime::Runtime;
 
 use self::cli::{Invocation, Mode};
-use self::modes::{delivery, failover, fanout, idle, latency, publish, resume, slowloris, targets, topics};
+use self::modes::{
+    delivery, failover, fanout, idle, latency, publish, replay, resume, scale, slowloris, targets, topics,
+};
 
 /// Exit status after a failed measurement.
 const FAILED: u8 = 1;
@@ -59,8 +61,11 @@ async fn run(Invocation { mode, output }: &Invocation) -> Result<()> {
         Mode::Resume(options) => resume::run(options).await?.finish(output),
         Mode::Slowloris(options) => slowloris::run(options).await?.finish(output),
         Mode::Topics(options) => topics::run(options).await?.finish(output),
+        Mode::Scale(options) => scale::run(options).await?.finish(output),
+        Mode::Replay(options) => replay::run(options).await?.finish(output),
         Mode::Failover(options) => failover::run(options).await?.finish(output),
         Mode::Targets(options) => targets::run(options, output).await,
+        Mode::ServeFloor(address) => systems::serve_floor(*address).await,
         Mode::ServeAxum(address) => systems::serve_axum(*address).await,
     }
 }

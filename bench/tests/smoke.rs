@@ -7,18 +7,23 @@
     reason = "clippy allows these in tests, but doesn't treat the helpers of an integration test as test code"
 )]
 
-use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
+use std::{env, fs};
 
 use serde_json::{Value, json};
 
-/// Runs the benchmark with the server built beside it.
+/// Runs the benchmark with the server that `PROGRAM` names, or the one built beside it.
 fn bench(arguments: &str) -> Output {
     let bench = Path::new(env!("CARGO_BIN_EXE_repl-bench"));
-    let repl = bench.with_file_name("repl");
+    let repl = env::var_os("PROGRAM").map_or_else(|| bench.with_file_name("repl"), PathBuf::from);
     assert!(repl.is_file(), "no server at {}: test the whole workspace, or build it first", repl.display());
-    Command::new(bench).args(arguments.split(' ')).output().expect("it starts")
+    let mut command = Command::new(bench);
+    command.args(arguments.split(' '));
+    if !arguments.contains("--repl ") {
+        command.arg("--repl").arg(repl);
+    }
+    command.output().expect("it starts")
 }
 
 /// The rows of the report. Systems that are not installed have none.
@@ -61,6 +66,7 @@ fn every_publish_is_counted_once_on_one_node_and_on_three() {
         assert!(count(row, "acknowledged") > 0, "{row}");
         assert_eq!(count(row, "stored"), count(row, "acknowledged"), "{row}");
         assert_positive(row, &["acks_per_second", "messages_per_fsync", "entries_per_fsync"]);
+        assert_eq!(row["follower_us_per_entry"].is_number(), row["system"] == "repl-3", "{row}");
         assert_positive(&row["ack"], &["p50_us"]);
     }
 }
@@ -129,6 +135,34 @@ fn the_cost_of_publishes_and_deliveries_is_measured() {
 }
 
 #[test]
+fn a_filled_node_is_measured_and_restarted() {
+    let rows = rows("scale --topics 300 --history 3 --seconds 0.1");
+    assert_eq!(count(&rows[0], "messages"), 900);
+    assert_positive(&rows[0], &["server_us_per_publish", "pss_mib", "start_seconds", "started_pss_mib"]);
+    assert!(rows[0]["checkpoint_ms"].is_number(), "{rows:?}");
+}
+
+#[test]
+fn a_subscriber_of_the_hub_gets_only_what_it_missed() {
+    let rows = rows("replay --others 500 --behind 7");
+    assert_eq!(count(&rows[0], "replayed"), 7);
+}
+
+#[test]
+fn a_failure_does_not_lose_the_results_of_other_systems() {
+    let Output { status, stdout, .. } =
+        bench("targets --systems repl,floor --repl /bin/false --divide 100 --seconds 0.1 --repeat 1 --json");
+    assert_eq!(status.code(), Some(1));
+    let found: Value = serde_json::from_slice(&stdout).expect("JSON");
+    assert!(found["failures"].to_string().contains("scale: repl"), "the last part was tried: {found}");
+    let paced = &found["findings"]["paced"];
+    assert!(paced["pin"].is_number(), "{paced}");
+    assert_eq!(paced["rows"][0]["system"], "floor");
+    assert_positive(&paced["rows"][0], &["deliveries_per_second"]);
+    assert_complete(&paced["rows"][0]);
+}
+
+#[test]
 fn a_cluster_recovers_each_time_its_leader_is_killed() {
     let rows = rows("failover --rounds 2");
     for row in &rows {
@@ -141,7 +175,9 @@ fn a_cluster_recovers_each_time_its_leader_is_killed() {
 #[test]
 fn other_systems_are_measured_under_the_same_load() {
     let load = "--publishers 4 --in-flight 16 --seconds 0.3 --warm-up 0.1";
-    for row in rows(&format!("fanout --systems nchan,node,node-redis,node-repl,axum,nats --subscribers 20 {load}")) {
+    for row in
+        rows(&format!("fanout --systems centrifugo,nchan,node,node-redis,node-repl,axum,nats --subscribers 20 {load}"))
+    {
         assert!(count(&row, "acknowledged") > 0, "{row}");
         // Other systems may lose messages, but the parser must read all streams correctly.
         assert_eq!(count(&row["faults"], "damaged"), 0, "{row}");
@@ -201,7 +237,7 @@ fn all_targets_are_judged_and_written_into_a_page() {
     let template = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/performance.md");
     fs::copy(template, &page).expect("a page with marks");
     let Output { status, stdout, stderr } = bench(&format!(
-        "targets --systems repl,repl-3 --divide 20000 --seconds 0.1 --repeat 2 --battery-seconds 0.1 --rounds 1 --json --report {}",
+        "targets --systems repl,repl-3,repl-hub --divide 20000 --seconds 0.1 --repeat 2 --rounds 1 --json --report {}",
         page.display()
     ));
     assert!(status.success(), "{}", String::from_utf8_lossy(&stderr));
@@ -210,12 +246,14 @@ fn all_targets_are_judged_and_written_into_a_page() {
     let text = |target: &Value, field: &str| target[field].as_str().expect("a text").to_owned();
     // Only `repl` was measured, so targets that need another system are open.
     let (open, own): (Vec<_>, Vec<_>) = targets.iter().partition(|target| {
-        ["nchan", "node", "etcd", "jetstream", "redis-streams"].iter().any(|name| text(target, "what").ends_with(name))
+        ["nchan", "node", "etcd", "jetstream", "redis-streams", "mercure"]
+            .iter()
+            .any(|name| text(target, "what").ends_with(name))
     });
     assert!(!open.is_empty() && open.iter().all(|target| target["met"].is_null()), "{open:?}");
     assert!(own.iter().any(|target| target["met"].is_boolean() && text(target, "measured") != "–"), "{own:?}");
     let page = fs::read_to_string(&page).expect("a page");
-    assert!(page.contains("| saturated fan-out to 1, deliveries / CPU-s |"), "{page}");
+    assert!(page.contains("against nchan | – |") && page.contains("| repl-hub | "), "{page}");
     let plot = fs::read_to_string(dir.path().join("performance/deliveries.svg")).expect("a plot");
     // On a busy machine, a tenth of a second may be too short for any CPU time to be counted.
     assert!(plot.contains("Deliveries per second of server CPU"), "{plot}");

@@ -1,10 +1,11 @@
 //! Publishing connections: each sends a request, waits for the response, and sends the next.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -31,6 +32,8 @@ pub(crate) struct Load {
     pub(crate) publishers: usize,
     /// Number of topics, used in turn.
     pub(crate) topics: usize,
+    /// The numbers of the requests to send, which select their topics.
+    pub(crate) turns: Range<usize>,
     /// Messages per request.
     pub(crate) batch: usize,
     /// Prefix of idempotency keys, if messages have them.
@@ -92,6 +95,14 @@ impl Publishers {
         Ok(Self { tasks, shared, stopping, _threads: threads })
     }
 
+    /// Sends all requests of a load.
+    ///
+    /// # Errors
+    /// One was not acknowledged.
+    pub(crate) async fn complete(load: Load) -> Result<()> {
+        Self::start(load)?.join().await?.ensure_all_acknowledged()
+    }
+
     pub(crate) fn acknowledged(&self) -> u64 {
         self.shared.acknowledged.load(Ordering::Relaxed)
     }
@@ -105,24 +116,29 @@ impl Publishers {
     ///
     /// # Errors
     /// A publisher has given up.
-    pub(crate) async fn stop(mut self) -> Result<Totals> {
+    pub(crate) async fn stop(self) -> Result<Totals> {
         self.stopping.store(true, Ordering::Relaxed);
         if let Pace::Window(window) = &self.shared.load.pace {
             window.close();
         }
+        timeout(STOP_TIMEOUT, self.join()).await.context("the last responses did not arrive")?
+    }
+
+    async fn join(mut self) -> Result<Totals> {
         let mut sum = Totals::new(self.shared.load.publishers);
-        let all = async {
-            while let Some(totals) = self.tasks.join_next().await {
-                sum.add(&totals.context("a publisher panicked")??);
-            }
-            anyhow::Ok(())
-        };
-        timeout(STOP_TIMEOUT, all).await.context("the last responses did not arrive")??;
+        while let Some(totals) = self.tasks.join_next().await {
+            sum.add(&totals.context("a publisher panicked")??);
+        }
         Ok(sum)
     }
 }
 
 impl Totals {
+    pub(crate) fn ensure_all_acknowledged(&self) -> Result<()> {
+        ensure!(self.refused + self.unknown == 0, "{} messages refused, {} unknown", self.refused, self.unknown);
+        Ok(())
+    }
+
     fn new(publishers: usize) -> Self {
         Self { acknowledged: 0, unknown: 0, refused: 0, last: vec![0; publishers], latencies: Latencies::new() }
     }
@@ -145,9 +161,9 @@ async fn publish(
     let Shared { load, .. } = &*shared;
     let mut totals = Totals::new(load.publishers);
     let (mut draft, mut connection) = (Draft::default(), None);
-    let (mut sent, mut turn, mut failures) = (0, number, 0);
+    let (mut sent, mut turn, mut failures) = (0, load.turns.start + number, 0);
     let count = u64::try_from(load.batch)?;
-    while !stopping.load(Ordering::Relaxed) {
+    while turn < load.turns.end && !stopping.load(Ordering::Relaxed) {
         if let Pace::Window(window) = &load.pace
             && window.enter(load.batch).await.is_err()
         {
@@ -218,7 +234,17 @@ impl Load {
     /// Single messages without keys, to one topic.
     pub(crate) fn new(publish_endpoint: PublishEndpoint, publishers: usize, value_bytes: usize, pace: Pace) -> Self {
         let (values, clock) = (Values::new(value_bytes), Clock::start());
-        Self { publish_endpoint, publishers, topics: 1, batch: 1, keys: None, values, clock, pace }
+        Self {
+            publish_endpoint,
+            publishers,
+            topics: 1,
+            turns: 0..usize::MAX,
+            batch: 1,
+            keys: None,
+            values,
+            clock,
+            pace,
+        }
     }
 
     /// Writes a publisher's next messages.

@@ -86,7 +86,7 @@ pub(crate) async fn run<R: Row + From<Measurement>>(
     // Systems take turns at each size, so that compared figures are measured close together.
     for subscribers in &options.subscribers {
         let load = format!("{subscribers} subscribers");
-        let measure = async |running: &Running| measure(running, *subscribers, options).await.map(R::from);
+        let measure = async |running: &mut Running| measure(running, *subscribers, options).await.map(R::from);
         measure_each(&mut report, &options.lineup, subscribers + options.publishers, &load, measure).await?;
     }
     Ok(report)
@@ -109,14 +109,14 @@ pub(crate) async fn measure(running: &Running, subscribers: usize, options: &Opt
     let load = Publishers::start(Load { batch: options.batch, ..load })?;
     sleep_seconds(options.warm_up_seconds).await;
     let progress = || (load.acknowledged(), window.deliveries(), readers.reads());
-    let (before, (published, delivered, reads)) = (running.snapshot().await?, progress());
+    let (before, (published, delivered, reads)) = (running.begin().await?, progress());
     readers.measure(true);
     load.measure(true);
     sleep_until_measured(options.seconds, || load.acknowledged() > published && window.deliveries() > delivered).await;
     readers.measure(false);
     load.measure(false);
     let (published_after, delivered_after, reads_after) = progress();
-    let interval = before.until(running.snapshot().await?);
+    let interval = running.end(before, "delivery", delivered_after - delivered).await?;
     let (published, delivered) = (published_after - published, delivered_after - delivered);
 
     let totals = load.stop().await?;

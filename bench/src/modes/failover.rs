@@ -69,7 +69,7 @@ pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement
         cluster.wait_until_complete().await?;
     }
     let (rounds, down, stored) = (options.rounds, down.summary(), cluster.stored("bench", 1).await?);
-    report.add(System::Repl3, Ok(Measurement { system: System::Repl3, rounds, down, rounds_us, sent, stored }))?;
+    report.add(System::Repl3, Ok(Measurement { system: System::Repl3, rounds, down, rounds_us, sent, stored }));
     Ok(report)
 }
 

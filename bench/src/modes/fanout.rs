@@ -4,7 +4,7 @@ use serde::Serialize;
 
 use super::delivery;
 use crate::report::plot::{Plot, lines};
-use crate::report::{self, Repeatable, Row, latency, ms, number, of_repl};
+use crate::report::{self, Row, latency, ms, number, of_repl};
 
 /// The result of a saturated load.
 #[derive(Clone, Debug, Serialize)]
@@ -82,15 +82,5 @@ impl Row for Measurement {
                 by(|row| row.publishes_per_second),
             ),
         ]
-    }
-}
-
-impl Repeatable for Measurement {
-    fn load(&self) -> String {
-        format!("{} {}", self.0.system.name(), self.0.subscribers)
-    }
-
-    fn figure(&self) -> f64 {
-        self.0.deliveries_per_server_cpu_second
     }
 }

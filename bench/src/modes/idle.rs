@@ -38,7 +38,7 @@ pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement
     let mut report = Report::begin("idle", &options.lineup.setup, options.clone())?;
     for subscribers in &options.subscribers {
         let load = format!("{subscribers} subscribers");
-        let measure = async |running: &Running| measure(running, *subscribers, options.seconds).await;
+        let measure = async |running: &mut Running| measure(running, *subscribers, options.seconds).await;
         measure_each(&mut report, &options.lineup, *subscribers, &load, measure).await?;
     }
     Ok(report)

@@ -5,7 +5,7 @@ use serde::Serialize;
 
 use super::delivery;
 use crate::report::plot::Plot;
-use crate::report::{self, Repeatable, Row, latency, ms, number};
+use crate::report::{self, Row, latency, ms, number};
 
 /// The result of a load at a fixed rate.
 #[derive(Clone, Debug, Serialize)]
@@ -69,15 +69,5 @@ impl Row for Measurement {
                 bars(|row| row.delivery.p99_us as f64 / 1_000.0),
             ),
         ]
-    }
-}
-
-impl Repeatable for Measurement {
-    fn load(&self) -> String {
-        format!("{} {}", self.0.system.name(), self.0.subscribers)
-    }
-
-    fn figure(&self) -> f64 {
-        self.0.server_us_per_delivery
     }
 }

@@ -6,7 +6,9 @@ pub(crate) mod fanout;
 pub(crate) mod idle;
 pub(crate) mod latency;
 pub(crate) mod publish;
+pub(crate) mod replay;
 pub(crate) mod resume;
+pub(crate) mod scale;
 pub(crate) mod slowloris;
 pub(crate) mod targets;
 pub(crate) mod topics;
@@ -15,8 +17,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use serde::Serialize;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
+use crate::meter::affinity;
 use crate::report::{Report, Row};
 use crate::say;
 use crate::systems::{Lineup, Running};
@@ -28,18 +31,19 @@ async fn measure_each<P: Serialize, R: Row>(
     lineup: &Lineup,
     connections: usize,
     load: &str,
-    measure: impl AsyncFn(&Running) -> Result<R>,
+    measure: impl AsyncFn(&mut Running) -> Result<R>,
 ) -> Result<()> {
+    let _vacated = lineup.setup.pin.map(affinity::vacate).transpose()?;
     for system in report.present(lineup) {
         let what = format!("{}: {}, {load}", report.mode, system.name());
         say(format_args!("{what}"));
         let measured = async {
-            let running = system.start(&lineup.setup, connections).await?;
+            let mut running = system.start(&lineup.setup, connections).await?;
             report.version(&running);
-            measure(&running).await
+            measure(&mut running).await
         };
-        let found = measured.await.context(what);
-        report.add(system, found)?;
+        let found = timeout(lineup.setup.timeout, measured).await.context("it takes too long").and_then(|found| found);
+        report.add(system, found.context(what));
     }
     Ok(())
 }

@@ -1,5 +1,7 @@
 //! `publish`: throughput and cost of acknowledged messages, which are durable for `repl`.
 
+use std::time::Duration;
+
 use anyhow::Result;
 use serde::Serialize;
 
@@ -8,8 +10,9 @@ use crate::load::pace::Pace;
 use crate::load::publishers::{Load, Publishers};
 use crate::meter::counts::{ratio, real};
 use crate::meter::histogram::Summary;
+use crate::meter::process;
 use crate::report::plot::{Plot, lines};
-use crate::report::{self, Repeatable, Report, Row, latency, number, of_repl};
+use crate::report::{self, Report, Row, latency, number, of_repl};
 use crate::systems::{Lineup, Running, System};
 
 #[derive(Clone, Debug, Serialize)]
@@ -45,6 +48,8 @@ pub(crate) struct Measurement {
     entries_per_fsync: f64,
     messages_per_entry: f64,
     fsync_ms: f64,
+    /// CPU time of one follower.
+    pub(crate) follower_us_per_entry: Option<f64>,
     elections: f64,
     /// Cores used by the load generator.
     load_cores: f64,
@@ -62,7 +67,7 @@ pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement
     let mut report = Report::begin("publish", &options.lineup.setup, options.clone())?;
     for publishers in &options.publishers {
         let load = format!("{publishers} publishers");
-        let measure = async |running: &Running| measure(options, running, *publishers).await;
+        let measure = async |running: &mut Running| measure(options, running, *publishers).await;
         measure_each(&mut report, &options.lineup, *publishers, &load, measure).await?;
     }
     Ok(report)
@@ -78,6 +83,8 @@ async fn measure(options: &Options, running: &Running, publishers: usize) -> Res
             publish_endpoint = cluster.leader_endpoint(publish_endpoint).await?;
         }
     }
+    let followers = running.followers().await?;
+    let follower_time = || followers.iter().copied().map(process::cpu_time).sum::<Result<Duration>>();
     let begin = running.snapshot().await?;
     let load = Publishers::start(Load {
         topics: options.topics,
@@ -86,18 +93,21 @@ async fn measure(options: &Options, running: &Running, publishers: usize) -> Res
         ..Load::new(publish_endpoint, publishers, options.value_bytes, Pace::Responses)
     })?;
     sleep_seconds(options.warm_up_seconds).await;
-    let (before, acknowledged_before) = (running.snapshot().await?, load.acknowledged());
+    let (before, acknowledged_before) = (running.begin().await?, load.acknowledged());
+    let follower_before = follower_time()?;
     load.measure(true);
     sleep_until_measured(options.seconds, || load.acknowledged() > acknowledged_before).await;
     load.measure(false);
     let acknowledged = load.acknowledged() - acknowledged_before;
-    let interval = before.until(running.snapshot().await?);
+    let follower_us = follower_time()?.saturating_sub(follower_before).as_secs_f64() * 1e6;
+    let interval = running.end(before, "publish", acknowledged).await?;
     let totals = load.stop().await?;
 
     let nodes = running.system.repl_nodes().unwrap_or(1);
     let (fsyncs, entries) =
         (interval.increase("log_fsync_duration_seconds_count"), interval.increase("log_entries_total"));
     let messages_of_all_nodes = real(acknowledged) * real(nodes as u64);
+    let follower_entries = entries * real(followers.len() as u64) / real(nodes as u64);
     Ok(Measurement {
         system: running.system,
         publishers,
@@ -110,6 +120,7 @@ async fn measure(options: &Options, running: &Running, publishers: usize) -> Res
         entries_per_fsync: ratio(entries, fsyncs),
         messages_per_entry: ratio(messages_of_all_nodes, entries),
         fsync_ms: ratio(interval.increase("log_fsync_duration_seconds_sum") * 1_000.0, fsyncs),
+        follower_us_per_entry: (follower_entries > 0.0).then(|| follower_us / follower_entries),
         elections: interval.elections(nodes),
         load_cores: interval.load_cores(),
         acknowledged: totals.acknowledged,
@@ -148,6 +159,7 @@ impl Row for Measurement {
         "entries/fsync",
         "fsync ms",
         "elections",
+        "follower µs/entry",
         "load cores",
         "errors",
     ];
@@ -159,8 +171,9 @@ impl Row for Measurement {
         let figures = [self.server_cores, self.acks_per_server_cpu_second].map(number);
         let own = [self.messages_per_fsync, self.entries_per_fsync, self.fsync_ms, self.elections];
         let own = own.map(|figure| of_repl(self.system, figure));
+        let follower = report::optional(self.follower_us_per_entry);
         let errors = self.errors().unwrap_or_else(|| "–".to_owned());
-        start.chain(figures).chain(own).chain([number(self.load_cores), errors]).collect()
+        start.chain(figures).chain(own).chain([follower, number(self.load_cores), errors]).collect()
     }
 
     fn wrong(&self) -> Option<String> {
@@ -190,15 +203,5 @@ impl Row for Measurement {
                 by(|row| row.acks_per_second),
             ),
         ]
-    }
-}
-
-impl Repeatable for Measurement {
-    fn load(&self) -> String {
-        format!("{} {} {}", self.system.name(), self.publishers, self.batch)
-    }
-
-    fn figure(&self) -> f64 {
-        self.acks_per_server_cpu_second
     }
 }

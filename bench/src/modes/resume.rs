@@ -15,7 +15,7 @@ use crate::load::sequence::{Faults, Sequences};
 use crate::load::subscribers::{ensure_descriptors, source};
 use crate::meter::counts::real;
 use crate::meter::histogram::{Latencies, Summary};
-use crate::report::{self, Repeatable, Report, Row, ms, number};
+use crate::report::{self, Report, Row, ms, number};
 use crate::systems::{Lineup, Running, System};
 use crate::wire::{Draft, Event, Stream, SubscribeEndpoint};
 
@@ -74,7 +74,7 @@ pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement
     for subscribers in &options.subscribers {
         ensure_descriptors(*subscribers)?;
         let load = format!("{subscribers} subscribers");
-        let measure = async |running: &Running| measure(options, running, *subscribers).await;
+        let measure = async |running: &mut Running| measure(options, running, *subscribers).await;
         measure_each(&mut report, &options.lineup, subscribers + PUBLISHERS, &load, measure).await?;
     }
     Ok(report)
@@ -103,7 +103,7 @@ async fn measure(options: &Options, running: &Running, count: usize) -> Result<M
     let calm = calm.stop().await?;
 
     let storm = publish(options, running).await?;
-    let before = running.snapshot().await?;
+    let before = running.begin().await?;
     let began = Instant::now();
     let subscribe_endpoint = cluster.subscribe_endpoint("missed");
     let mut streams = JoinSet::new();
@@ -125,11 +125,11 @@ async fn measure(options: &Options, running: &Running, count: usize) -> Result<M
     };
     timeout(TIMEOUT, all).await.with_context(|| format!("not caught up after {} s", TIMEOUT.as_secs()))??;
     let took = began.elapsed();
-    let interval = before.until(running.snapshot().await?);
+    let messages = u64::try_from(count * options.behind)?;
+    let interval = running.end(before, "delivery", messages).await?;
     let storm = storm.stop().await?;
     ensure!(open.len() == count, "only {} streams are open", open.len());
 
-    let messages = u64::try_from(count * options.behind)?;
     Ok(Measurement {
         system: running.system,
         subscribers: count,
@@ -179,14 +179,14 @@ async fn reconnect(
     let began = Instant::now();
     let (mut sequences, mut last, mut reconnects) = (Sequences::new(1), cursor, 0);
     loop {
-        let mut stream = subscribe_endpoint.after(&last).open(source(number)?, number).await?;
+        let mut stream = subscribe_endpoint.with("after", &last).open(source(number)?, number).await?;
         let read = stream.until_live(|event| {
             let Event::Message(lines) = event else { return };
             match values.tag(lines) {
                 Some(tag) => sequences.record(tag),
                 None => sequences.damaged(),
             }
-            if let Some(id) = id(lines) {
+            if let Some(id) = event.id() {
                 id.clone_into(&mut last);
             }
         });
@@ -204,12 +204,6 @@ async fn reconnect(
         }
         sleep_seconds(PAUSE_SECONDS).await;
     }
-}
-
-/// The id of an event.
-fn id(lines: &[u8]) -> Option<&str> {
-    let lines = lines.split(|byte| *byte == b'\n');
-    lines.filter_map(|line| line.strip_prefix(b"id: ")).find_map(|id| str::from_utf8(id).ok())
 }
 
 impl Row for Measurement {
@@ -252,15 +246,5 @@ impl Row for Measurement {
                 self.subscribers, self.refused, self.unknown
             )
         })
-    }
-}
-
-impl Repeatable for Measurement {
-    fn load(&self) -> String {
-        format!("{} {}", self.system.name(), self.subscribers)
-    }
-
-    fn figure(&self) -> f64 {
-        self.caught_up_seconds
     }
 }

@@ -57,7 +57,7 @@ pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement
     let mut report = Report::begin("slowloris", &options.lineup.setup, options.clone())?;
     let Options { heads, streams, publishers, .. } = options;
     let load = format!("{heads} heads, {streams} streams");
-    let measure = async |running: &Running| measure(running, options).await;
+    let measure = async |running: &mut Running| measure(running, options).await;
     measure_each(&mut report, &options.lineup, heads + streams + publishers, &load, measure).await?;
     Ok(report)
 }

@@ -10,7 +10,7 @@ use crate::load::pace::Pace;
 use crate::load::publishers::{Load, Publishers};
 use crate::meter::counts::real;
 use crate::report::plot::{Plot, lines};
-use crate::report::{self, Repeatable, Report, Row, number};
+use crate::report::{self, Report, Row, number};
 use crate::systems::{Lineup, Running, System};
 
 /// Messages per batch when filling a topic.
@@ -54,7 +54,7 @@ pub(crate) struct Measurement {
     pub(crate) server_us_per_publish: f64,
     /// Only measured when varying topics.
     pub(crate) server_us_per_delivery: Option<f64>,
-    pss_mib: f64,
+    pub(crate) pss_mib: f64,
     refused: u64,
     unknown: u64,
     wrong: Option<String>,
@@ -71,7 +71,7 @@ pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement
     for (growing, count) in cases.concat() {
         let connections = options.publishers + options.subscribers;
         let load = format!("{count} {}", growing.name());
-        let measure = async |running: &Running| measure(options, running, growing, count).await;
+        let measure = async |running: &mut Running| measure(options, running, growing, count).await;
         measure_each(&mut report, &options.lineup, connections, &load, measure).await?;
     }
     Ok(report)
@@ -94,10 +94,10 @@ async fn measure(options: &Options, running: &Running, growing: Growing, count: 
     }
     let load = Publishers::start(load)?;
     sleep_seconds(options.warm_up_seconds).await;
-    let (before, acknowledged) = (running.snapshot().await?, load.acknowledged());
+    let (before, acknowledged) = (running.begin().await?, load.acknowledged());
     sleep_seconds(options.seconds).await;
     let published = load.acknowledged() - acknowledged;
-    let interval = before.until(running.snapshot().await?);
+    let interval = running.end(before, "publish", published).await?;
     let totals = load.stop().await?;
 
     let delivery = delivery::Options {
@@ -153,7 +153,7 @@ impl Row for Measurement {
         &["system", "with", "of", "publishes/s", "CPU µs/publish", "CPU µs/delivery", "PSS MiB"];
 
     fn cells(&self) -> Vec<String> {
-        let delivery = self.server_us_per_delivery.map_or_else(|| "–".to_owned(), number);
+        let delivery = report::optional(self.server_us_per_delivery);
         vec![
             self.system.name().to_owned(),
             report::count(self.count),
@@ -175,15 +175,5 @@ impl Row for Measurement {
         let points = lines(rows.iter().map(|row| (row.growing.name(), row.count as f64, row.server_us_per_publish)));
         let axes = ("how many there are", "µs / publish");
         vec![Plot::lines("growth", "Server CPU of one publish, as there is more of everything", axes, points)]
-    }
-}
-
-impl Repeatable for Measurement {
-    fn load(&self) -> String {
-        format!("{} {} {}", self.system.name(), self.count, self.growing.name())
-    }
-
-    fn figure(&self) -> f64 {
-        self.server_us_per_publish
     }
 }

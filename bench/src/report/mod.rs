@@ -36,15 +36,6 @@ pub(crate) trait Row: Serialize {
     }
 }
 
-/// A row that can be measured repeatedly.
-pub(crate) trait Repeatable: Row {
-    /// Identifies the system and its load.
-    fn load(&self) -> String;
-
-    /// The figure that determines the median row.
-    fn figure(&self) -> f64;
-}
-
 /// The results of a mode.
 #[derive(Debug, Serialize)]
 pub(crate) struct Report<P, R> {
@@ -61,6 +52,8 @@ pub(crate) struct Report<P, R> {
     pub(crate) rows: Vec<R>,
     /// Systems that are not installed or failed, with the reason.
     pub(crate) skipped: BTreeMap<&'static str, String>,
+    /// Why `repl` could not be measured.
+    failures: Vec<String>,
 }
 
 #[derive(Clone, Debug)]
@@ -83,6 +76,7 @@ impl<P: Serialize, R: Row> Report<P, R> {
             parameters,
             rows: Vec::new(),
             skipped: BTreeMap::new(),
+            failures: Vec::new(),
         })
     }
 
@@ -100,17 +94,13 @@ impl<P: Serialize, R: Row> Report<P, R> {
         self.versions.insert(running.system.name(), running.version.clone());
     }
 
-    /// Adds the result of a system.
-    ///
-    /// # Errors
-    /// `repl` could not be measured. Other systems are skipped from then on.
-    pub(crate) fn add(&mut self, system: System, found: Result<R>) -> Result<()> {
+    /// Adds the result of a system. A failure of `repl` fails the check; another system is skipped from then on.
+    pub(crate) fn add(&mut self, system: System, found: Result<R>) {
         match found {
             Ok(row) => self.rows.push(row),
-            Err(error) if system.repl_nodes().is_some() => return Err(error),
+            Err(error) if system.repl_nodes().is_some() => self.failures.push(format!("{error:#}")),
             Err(error) => self.skip(system, format!("{error:#}")),
         }
-        Ok(())
     }
 
     fn skip(&mut self, system: System, reason: String) {
@@ -134,9 +124,9 @@ impl<P: Serialize, R: Row> Report<P, R> {
         self.check()
     }
 
-    /// A row has an error.
+    /// Fails if a row has an error, or `repl` could not be measured.
     pub(crate) fn check(&self) -> Result<()> {
-        let wrong: Vec<String> = self.rows.iter().filter_map(Row::wrong).collect();
+        let wrong: Vec<String> = self.rows.iter().filter_map(Row::wrong).chain(self.failures.clone()).collect();
         ensure!(wrong.is_empty(), "{}", wrong.join("; "));
         Ok(())
     }
@@ -184,26 +174,14 @@ impl fmt::Display for Machine {
     }
 }
 
-impl<P, R: Repeatable> Report<P, R> {
-    /// Adds the rows of another run.
-    pub(crate) fn merge(&mut self, again: Self) {
+impl<P, R> Report<P, R> {
+    /// Adds the results of another run.
+    pub(crate) fn merge(mut self, again: Self) -> Self {
+        self.versions.extend(again.versions);
         self.rows.extend(again.rows);
         self.skipped.extend(again.skipped);
-    }
-
-    /// Keeps the median row of each load.
-    pub(crate) fn keep_median(&mut self) {
-        let mut loads: Vec<Vec<R>> = Vec::new();
-        for row in self.rows.drain(..) {
-            match loads.iter_mut().find(|rows| rows.iter().all(|other| other.load() == row.load())) {
-                Some(rows) => rows.push(row),
-                None => loads.push(vec![row]),
-            }
-        }
-        self.rows.extend(loads.into_iter().map(|mut rows| {
-            rows.sort_by(|one, other| one.figure().total_cmp(&other.figure()));
-            rows.swap_remove((rows.len() - 1) / 2)
-        }));
+        self.failures.extend(again.failures);
+        self
     }
 }
 
@@ -261,6 +239,11 @@ pub(crate) fn number(value: f64) -> String {
     grouped(&format!("{value:.decimals$}"))
 }
 
+/// Formats a figure that may be missing.
+pub(crate) fn optional(value: Option<f64>) -> String {
+    value.map_or_else(|| "–".to_owned(), number)
+}
+
 /// Formats a figure that is only known for `repl`.
 pub(crate) fn of_repl(system: System, value: f64) -> String {
     if system.repl_nodes().is_some() { number(value) } else { "–".to_owned() }
@@ -303,45 +286,6 @@ mod tests {
         let shown = [0.0, 0.128, 9.5, 12.34, 99.0, 123.4, 1_234.0, 12_345_678.9].map(number);
         assert_eq!(shown, ["0.00", "0.13", "9.50", "12.3", "99.0", "123", "1,234", "12,345,679"]);
         assert_eq!([0, 7, 64, 1_000, 20_000].map(count), ["0", "7", "64", "1,000", "20,000"]);
-    }
-
-    #[derive(Serialize)]
-    struct Timed(&'static str, f64);
-
-    impl Row for Timed {
-        const COLUMNS: &'static [&'static str] = &["load", "time"];
-
-        fn cells(&self) -> Vec<String> {
-            vec![self.0.to_owned(), number(self.1)]
-        }
-
-        fn wrong(&self) -> Option<String> {
-            None
-        }
-    }
-
-    impl Repeatable for Timed {
-        fn load(&self) -> String {
-            self.0.to_owned()
-        }
-
-        fn figure(&self) -> f64 {
-            self.1
-        }
-    }
-
-    #[test]
-    fn the_median_of_repeated_runs_is_kept_in_the_original_order() {
-        let report = |rows: [(&'static str, f64); 2]| {
-            let mut report = Report::begin("test", &Setup::beside(), ()).expect("a machine");
-            report.rows.extend(rows.map(|(load, figure)| Timed(load, figure)));
-            report
-        };
-        let mut kept = report([("many", 9.0), ("few", 1.0)]);
-        kept.merge(report([("many", 7.0), ("few", 3.0)]));
-        kept.merge(report([("many", 8.0), ("few", 2.0)]));
-        kept.keep_median();
-        assert_eq!(kept.table().text(), "load  time\nmany  8.00\n few  2.00\n");
     }
 
     #[test]

@@ -7,15 +7,19 @@ use std::path::Path;
 use anyhow::{Context, Result};
 
 use super::plot::Plot;
+use crate::say;
 
 /// Replaces the text between the markers of each name. Plots go to the folder named like the page.
 ///
 /// # Errors
-/// A marker is missing, or the page can't be written.
+/// The page can't be read or written.
 pub(crate) fn fill(file: &Path, parts: &[(&str, String)], plots: &[Plot]) -> Result<()> {
     let mut page = fs::read_to_string(file).with_context(|| format!("can't read {}", file.display()))?;
     for (name, text) in parts {
-        page = replace(&page, name, text).with_context(|| format!("{} has no {name}", file.display()))?;
+        match replace(&page, name, text) {
+            Some(filled) => page = filled,
+            None => say(format_args!("{} has no markers for {name}:\n{text}", file.display())),
+        }
     }
     let folder = file.with_extension("");
     fs::create_dir_all(&folder).with_context(|| format!("can't make {}", folder.display()))?;

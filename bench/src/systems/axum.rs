@@ -2,9 +2,7 @@
 //! process of this program.
 
 use std::convert::Infallible;
-use std::env;
 use std::net::SocketAddr;
-use std::path::Path;
 
 use anyhow::{Context, Result};
 use axum::Router;
@@ -19,22 +17,10 @@ use tokio::sync::broadcast;
 use tokio_stream::wrappers::BroadcastStream;
 use tokio_stream::{Stream, StreamExt};
 
-use super::server::{Server, free_address};
-use super::{Setup, Started};
-
 /// Messages that a subscriber may lag behind. More than are ever in flight.
 const CAPACITY: usize = 4096;
 
 type Sender = broadcast::Sender<String>;
-
-pub(super) async fn start(setup: &Setup, dir: &Path) -> Result<Started> {
-    let address = free_address()?;
-    let mut command = setup.command(&env::current_exe().context("can't find this program")?);
-    command.args(["serve-axum", &address.to_string()]);
-    let mut server = Server::start(command, &dir.join("log"))?;
-    server.wait_for_port(address).await?;
-    Ok(Started::sse("0.8".to_owned(), address, ["/bench"; 2], vec![server]))
-}
 
 pub(crate) async fn serve(address: SocketAddr) -> Result<()> {
     let listener = TcpListener::bind(address).await.with_context(|| format!("can't listen on {address}"))?;

@@ -6,7 +6,9 @@
 //! in `bench/peers`.
 
 mod axum;
+mod centrifugo;
 mod etcd;
+mod floor;
 mod mercure;
 mod nats;
 mod nchan;
@@ -16,20 +18,23 @@ mod repl;
 mod server;
 
 use std::env;
+use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use serde::{Serialize, Serializer};
 use tempfile::TempDir;
 
 pub(crate) use self::axum::serve as serve_axum;
+pub(crate) use self::floor::serve as serve_floor;
 pub(crate) use self::repl::Cluster;
-use self::server::Server;
-use crate::meter::counts::{Counters, Snapshot};
+use self::server::{Server, free_address};
+use crate::meter::counts::{Counters, Interval, Snapshot};
 use crate::meter::process::{self, Memory};
+use crate::say;
 use crate::wire::http::{self, Body};
 use crate::wire::{Live, PublishEndpoint, SubscribeEndpoint};
 
@@ -40,11 +45,13 @@ pub(crate) enum System {
     ReplHub,
     ReplHub3,
     Mercure,
+    Centrifugo,
     Nchan,
     Node,
     NodeRedis,
     NodeRepl,
     Axum,
+    Floor,
     Nats,
     JetstreamSync,
     Jetstream,
@@ -63,6 +70,12 @@ pub(crate) struct Setup {
     pub(crate) peers: PathBuf,
     /// The core that all servers are pinned to.
     pub(crate) pin: Option<usize>,
+    /// Whether to say when each measurement begins and ends, for `bench/profile`.
+    pub(crate) announce: bool,
+    /// Further flags of `repl`.
+    pub(crate) flags: Vec<String>,
+    /// Limit for starting and measuring one system under one load.
+    pub(crate) timeout: Duration,
 }
 
 /// The systems to measure in turn.
@@ -83,21 +96,24 @@ pub(crate) struct Running {
     /// The `repl` cluster that the system is, or uses.
     pub(crate) cluster: Option<Cluster>,
     servers: Vec<Server>,
+    announce: bool,
     _dir: TempDir,
 }
 
 impl System {
-    pub(crate) const ALL: [Self; 15] = [
+    pub(crate) const ALL: [Self; 17] = [
         Self::Repl,
         Self::Repl3,
         Self::ReplHub,
         Self::ReplHub3,
         Self::Mercure,
+        Self::Centrifugo,
         Self::Nchan,
         Self::Node,
         Self::NodeRedis,
         Self::NodeRepl,
         Self::Axum,
+        Self::Floor,
         Self::Nats,
         Self::JetstreamSync,
         Self::Jetstream,
@@ -113,11 +129,13 @@ impl System {
             Self::ReplHub => "repl-hub",
             Self::ReplHub3 => "repl-hub-3",
             Self::Mercure => "mercure",
+            Self::Centrifugo => "centrifugo",
             Self::Nchan => "nchan",
             Self::Node => "node",
             Self::NodeRedis => "node-redis",
             Self::NodeRepl => "node-repl",
             Self::Axum => "axum",
+            Self::Floor => "floor",
             Self::Nats => "nats",
             Self::JetstreamSync => "jetstream-sync",
             Self::Jetstream => "jetstream",
@@ -133,11 +151,13 @@ impl System {
             Self::ReplHub => "one node, as a Mercure hub",
             Self::ReplHub3 => "three nodes, as a Mercure hub",
             Self::Mercure => "the reference Mercure hub, with Bolt",
+            Self::Centrifugo => "one node, memory engine, no history, unidirectional SSE",
             Self::Nchan => "nginx with Nchan, one worker, EventSource",
             Self::Node => "Node.js, one process, SSE by hand",
             Self::NodeRedis => "Node.js with Redis Pub/Sub, SSE by hand",
             Self::NodeRepl => "Node.js publishes to one node of repl, which its subscribers read",
             Self::Axum => "axum `Sse` over a tokio broadcast channel, TCP_NODELAY",
+            Self::Floor => "answers, then only writes the same bytes to each socket",
             Self::Nats => "NATS core, one server, its own protocol; acknowledged by PONG",
             Self::JetstreamSync => "three servers, R3, files, `sync_interval: always`",
             Self::Jetstream => "three servers, R3, files, default `sync_interval` (2 min: not durable)",
@@ -187,7 +207,8 @@ impl System {
     /// Why it can't be measured, if something is missing.
     pub(crate) fn absent(self, setup: &Setup) -> Option<String> {
         let needs: &[&str] = match self {
-            Self::Repl | Self::Repl3 | Self::ReplHub | Self::ReplHub3 | Self::Axum => &[],
+            Self::Repl | Self::Repl3 | Self::ReplHub | Self::ReplHub3 | Self::Axum | Self::Floor => &[],
+            Self::Centrifugo => centrifugo::NEEDS,
             Self::Mercure => mercure::NEEDS,
             Self::Nchan => nchan::NEEDS,
             Self::Node | Self::NodeRepl => node::NEEDS,
@@ -224,7 +245,9 @@ impl System {
             Self::Nchan => nchan::start(setup, dir.path()).await,
             Self::Node => node::start(setup, dir.path()).await,
             Self::NodeRedis => node::start_with_redis(setup, dir.path()).await,
-            Self::Axum => axum::start(setup, dir.path()).await,
+            Self::Axum => Started::own(setup, dir.path(), "serve-axum", "0.8").await,
+            Self::Floor => Started::own(setup, dir.path(), "serve-floor", env!("CARGO_PKG_VERSION")).await,
+            Self::Centrifugo => centrifugo::start(setup, dir.path()).await,
             Self::Nats => nats::start_core(setup, dir.path()).await,
             Self::JetstreamSync => nats::start_jetstream(setup, dir.path(), true).await,
             Self::Jetstream => nats::start_jetstream(setup, dir.path(), false).await,
@@ -233,7 +256,16 @@ impl System {
         };
         let Started { version, publish_endpoint, subscribe_endpoint, cluster, servers } =
             started.with_context(|| format!("{} does not start", self.name()))?;
-        Ok(Running { system: self, version, publish_endpoint, subscribe_endpoint, cluster, servers, _dir: dir })
+        Ok(Running {
+            system: self,
+            version,
+            publish_endpoint,
+            subscribe_endpoint,
+            cluster,
+            servers,
+            announce: setup.announce,
+            _dir: dir,
+        })
     }
 }
 
@@ -274,6 +306,16 @@ impl Started {
         }
     }
 
+    /// Starts a server that is part of this program.
+    async fn own(setup: &Setup, dir: &Path, mode: &str, version: &str) -> Result<Self> {
+        let address = free_address()?;
+        let mut command = setup.command(&env::current_exe().context("can't find this program")?);
+        command.args([mode, &address.to_string()]);
+        let mut server = Server::start(command, &dir.join("log"))?;
+        server.wait_for_port(address).await?;
+        Ok(Self::sse(version.to_owned(), address, ["/bench"; 2], vec![server]))
+    }
+
     fn repl(cluster: Cluster) -> Self {
         Self {
             version: cluster.version().to_owned(),
@@ -299,6 +341,43 @@ impl Running {
         let counters = self.counters().await?;
         let cpu_time: Result<Duration> = self.pids().into_iter().map(process::cpu_time).sum();
         Snapshot::new(cpu_time?, counters)
+    }
+
+    /// Begins a measurement.
+    pub(crate) async fn begin(&self) -> Result<Snapshot> {
+        if self.announce {
+            let followers = self.followers().await?;
+            let name = |pid| format!("{}={pid}", if followers.contains(&pid) { "follower" } else { "server" });
+            say(format_args!("begin {}", self.pids().into_iter().map(name).collect::<Vec<_>>().join(" ")));
+            // Blocks only this thread: the load runs on others.
+            io::stdin().read_line(&mut String::new()).context("can't wait for the profiler")?;
+        }
+        self.snapshot().await
+    }
+
+    /// Ends a measurement, in which an operation was done this many times.
+    pub(crate) async fn end(&self, begin: Snapshot, operation: &str, count: u64) -> Result<Interval> {
+        let interval = begin.until(self.snapshot().await?);
+        if self.announce {
+            say(format_args!("end {operation} {} {}", interval.per_second(count), interval.server_us_per(count)));
+        }
+        Ok(interval)
+    }
+
+    /// Kills the first node of `repl`, and starts it again. Returns how long it took to be ready.
+    pub(crate) async fn restart(&mut self) -> Result<Duration> {
+        let cluster = self.cluster.as_mut().context("only repl can be restarted")?;
+        cluster.kill(0);
+        let began = Instant::now();
+        cluster.restart(0).await?;
+        Ok(began.elapsed())
+    }
+
+    /// The processes of `repl`'s followers.
+    pub(crate) async fn followers(&self) -> Result<Vec<u32>> {
+        let Some(cluster) = &self.cluster else { return Ok(Vec::new()) };
+        let leader = cluster.leader().await?;
+        Ok(cluster.pids().enumerate().filter(|(node, _)| *node != leader).map(|(_, pid)| pid).collect())
     }
 
     /// Memory of all its processes.
@@ -333,12 +412,29 @@ impl Running {
     }
 }
 
+impl Lineup {
+    /// The same, with further flags of `repl`.
+    pub(crate) fn with_flags(&self, flags: &[&str]) -> Self {
+        let mut lineup = self.clone();
+        lineup.setup.flags.extend(flags.iter().map(|flag| (*flag).to_owned()));
+        lineup
+    }
+}
+
 impl Setup {
     /// Defaults relative to this program.
     pub(crate) fn beside() -> Self {
         let program = env::current_exe().unwrap_or_default();
         let target = program.parent().and_then(Path::parent).unwrap_or(Path::new("."));
-        Self { repl: program.with_file_name("repl"), dir: env::temp_dir(), peers: target.join("peers"), pin: None }
+        Self {
+            repl: program.with_file_name("repl"),
+            dir: env::temp_dir(),
+            peers: target.join("peers"),
+            pin: None,
+            announce: false,
+            flags: Vec::new(),
+            timeout: Duration::MAX,
+        }
     }
 
     /// Finds a program or file of another system, installed by `bench/peers/install` or Debian.

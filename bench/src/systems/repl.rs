@@ -151,6 +151,13 @@ impl Cluster {
         Ok(sum)
     }
 
+    /// How long each checkpoint of the first node took, if its log level shows them.
+    pub(crate) fn checkpoints_ms(&self) -> Vec<f64> {
+        let log = self.nodes.first().and_then(|node| fs::read_to_string(node.dir.join("log")).ok()).unwrap_or_default();
+        let words = log.lines().filter(|line| line.contains("checkpoint")).flat_map(str::split_whitespace);
+        words.filter_map(|word| word.strip_prefix("elapsed_ms=")?.parse().ok()).collect()
+    }
+
     /// Where to publish to topics of this name, on all running nodes.
     pub(crate) fn publish_endpoint(&self, name: &str) -> PublishEndpoint {
         PublishEndpoint::Http(http::PublishEndpoint {
@@ -291,8 +298,8 @@ async fn run(setup: &Setup, dir: &Path, flags: &[String]) -> Result<(Server, Rea
         command.env_remove(name);
     }
     command.arg("--data-dir").arg(dir.join("data")).arg("--ready-file").arg(&ready_file);
-    command.args(["--log-format", "text", "--log-level", "warn"]).args(flags);
-    // For the `topics` mode.
+    command.env("REPL_LOG_LEVEL", "warn").args(["--log-format", "text"]).args(flags).args(&setup.flags);
+    // For the `topics` and `scale` modes.
     command.args(["--max-topics", "10000000"]);
     let mut server = Server::start(command, &dir.join("log"))?;
     let ready = server.wait_for("ready file", async || fs::read(&ready_file).ok()).await?;

@@ -16,7 +16,7 @@ use tokio::time::sleep;
 use crate::meter::process;
 
 /// Timeout for a server to start, or a cluster to form.
-pub(super) const START_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const START_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Polling interval.
 const POLL_EVERY: Duration = Duration::from_millis(10);

@@ -34,6 +34,8 @@ pub(crate) enum Body {
     Repl,
     /// Only the value.
     Bare,
+    /// The value between two pieces of JSON.
+    Within { before: &'static str, after: &'static str },
     /// The value as Base64, between two pieces of JSON.
     Base64Within { before: String, after: &'static str },
     /// A form, with a bearer token. The topic is the prefix, which is already encoded, and the topic's number.
@@ -88,6 +90,7 @@ impl Body {
                 }
             }
             Self::Bare => body.push_str(value),
+            Self::Within { before, after } => body.extend([*before, value, *after]),
             Self::Mercure { topic_prefix, .. } => {
                 let _ = write!(body, "topic={topic_prefix}{}&data=", draft.topic);
                 for byte in value.bytes() {
@@ -108,7 +111,7 @@ impl Body {
         headers.clear();
         let content_type = match self {
             Self::Repl if draft.values.len() > 1 => "application/x-ndjson",
-            Self::Repl | Self::Bare | Self::Base64Within { .. } => "application/json",
+            Self::Repl | Self::Bare | Self::Within { .. } | Self::Base64Within { .. } => "application/json",
             Self::Mercure { token, .. } => {
                 headers.extend(["authorization: Bearer ", token, "\r\n"]);
                 if let Some(key) = draft.keys.first() {

@@ -22,6 +22,12 @@ pub(crate) enum Event<'a> {
 impl Event<'_> {
     /// The stream is live from here on.
     pub(crate) const LIVE: Self = Self::Control(b"ready");
+
+    /// The id of a message.
+    pub(crate) fn id(&self) -> Option<&str> {
+        let Self::Message(lines) = self else { return None };
+        str::from_utf8(lines.split(|byte| *byte == b'\n').find_map(|line| line.strip_prefix(b"id: "))?).ok()
+    }
 }
 
 /// Parses the events of a stream from the chunks of its body.
@@ -142,6 +148,8 @@ fn event(mut block: &[u8]) -> Event<'_> {
     match block.strip_prefix(b"event: repl.") {
         Some(name) => Event::Control(name.split(|byte| *byte == b'\n').next().unwrap_or_default()),
         None if block.trim_ascii().is_empty() => Event::Control(b""),
+        // Centrifugo's ping.
+        None if block == b"data: {}\n\n" => Event::Control(b""),
         None => Event::Message(block),
     }
 }

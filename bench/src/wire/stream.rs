@@ -43,6 +43,8 @@ pub(crate) enum Live {
     Response,
     /// With a `repl.ready` event.
     Ready,
+    /// With the first message, which confirms the connection.
+    FirstMessage,
 }
 
 #[derive(Debug)]
@@ -86,12 +88,12 @@ impl SubscribeEndpoint {
         Ok(Stream { socket, frames, live })
     }
 
-    /// The same, starting after a cursor.
-    pub(crate) fn after(&self, cursor: &str) -> Self {
+    /// The same, with one more query parameter.
+    pub(crate) fn with(&self, name: &str, value: &str) -> Self {
         let mut subscribe_endpoint = self.clone();
         if let Self::Sse { path, .. } = &mut subscribe_endpoint {
-            path.push_str("?after=");
-            path.push_str(cursor);
+            path.push(if path.contains('?') { '&' } else { '?' });
+            path.extend([name, "=", value]);
         }
         subscribe_endpoint
     }
@@ -100,10 +102,10 @@ impl SubscribeEndpoint {
 impl Stream {
     /// Reads until the stream is live, and passes the events before that to `each`.
     pub(crate) async fn until_live(&mut self, mut each: impl FnMut(Event<'_>)) -> Result<()> {
-        let mut live = false;
+        let (mut live, with_message) = (false, self.live == Live::FirstMessage);
         while !live {
             self.read(|event| {
-                live |= event == Event::LIVE;
+                live |= event == Event::LIVE || (with_message && matches!(event, Event::Message(_)));
                 each(event);
             })
             .await?;

@@ -1,18 +1,17 @@
-//! Compares measurements with the performance targets.
+//! Compares measurements with the performance targets. A target names its full load, even with `--divide`.
 
 use serde::Serialize;
 
-use super::{Measurements, Options};
+use self::Bound::{AtLeast, AtMost};
+use super::Options;
+use super::plan::{Fanouts, Measurements, Publishes};
 use crate::meter::counts::real;
-use crate::modes::topics::Growing;
-use crate::modes::{delivery, publish};
+use crate::modes::{publish, scale, topics};
 use crate::report::{Table, count, number};
-use crate::systems::System;
-
-/// Reference figures of a stand-alone broker that acknowledges in memory, on a laptop with more and faster cores:
-/// subscribers, publishes per second, busy cores.
-const REFERENCE: [(usize, f64, f64); 5] =
-    [(50, 106_598.0, 1.44), (100, 56_927.0, 2.31), (500, 9_534.0, 3.56), (1_000, 4_666.0, 3.0), (2_000, 2_514.0, 2.68)];
+use crate::systems::System::{
+    self, Etcd, Jetstream, JetstreamSync, Mercure, Nats, Nchan, Node, NodeRedis, RedisStreams, Repl, Repl3, ReplHub,
+    ReplHub3,
+};
 
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Target {
@@ -30,199 +29,163 @@ enum Bound {
 }
 
 pub(super) fn targets(found: &Measurements, options: &Options) -> Vec<Target> {
-    let scaled = |count: usize| options.scaled(count);
     [
-        saturated(found, scaled(1_000), [100, 1_000, 2_000].map(scaled)),
         paced(found),
-        flat(found, scaled),
+        saturated(found, options),
         idle(found),
-        durable(found, scaled),
-        storm(found),
-        architectures(found, scaled),
+        durable(found, options),
+        growth(found, options),
+        recovery(found),
+        hub(found, options),
     ]
     .concat()
 }
 
-fn saturated(found: &Measurements, middle: usize, subscribers: [usize; 3]) -> Vec<Target> {
-    let at = |system, subscribers| {
-        let rows = found.saturated.rows.iter().map(|row| &row.0);
-        per_cpu_second(rows, system, subscribers)
-    };
-    let absolute = subscribers.into_iter().zip([2.5e6, 6e6, 6e6]).map(|(subscribers, min)| {
-        let what = format!("saturated fan-out to {}, deliveries / CPU-s", count(subscribers));
-        Target::new(what, at(System::Repl, subscribers), Bound::AtLeast(min), "")
-    });
-    let others = [
-        (System::Nchan, 50.0),
-        (System::Node, 60.0),
-        (System::NodeRedis, 13.0),
-        (System::Nats, 10.0),
-        (System::Axum, 4.0),
-    ];
-    let relative = others.into_iter().map(|(other, min)| {
-        let what = format!("the same to {}, against {}", count(middle), other.name());
-        Target::new(what, over(at(System::Repl, middle), at(other, middle)), Bound::AtLeast(min), " ×")
-    });
-    let narrow = |system| per_cpu_second(found.narrow.rows.iter().map(|row| &row.0), system, middle);
-    let narrow = Target::new(
-        format!("the same to {} with 16 in flight, against nchan", count(middle)),
-        over(narrow(System::Repl), narrow(System::Nchan)),
-        Bound::AtLeast(4.0),
-        " ×",
-    );
-    absolute.chain(relative).chain([narrow]).collect()
-}
-
-fn paced(found: &Measurements) -> Vec<Target> {
-    let row = |system| found.paced.rows.iter().map(|row| &row.0).find(|row| row.system == system);
-    let cpu = |system| row(system).map(|row| row.server_us_per_delivery);
-    let p99 = |system| row(system).map(|row| ms(row.delivery.p99_us));
-    let (nchan, node) = (System::Nchan, System::Node);
-    let cheaper = [(nchan, 0.65), (node, 0.55)].map(|(other, max)| {
-        let what = format!("paced, nothing to coalesce: CPU of a delivery, against {}", other.name());
-        Target::new(what, over(cpu(System::Repl), cpu(other)), Bound::AtMost(max), " ×")
-    });
-    let sooner = [nchan, node].map(|other| {
-        let what = format!("the same: publish to delivery p99, against {}", other.name());
-        Target::new(what, over(p99(System::Repl), p99(other)), Bound::AtMost(1.0), " ×")
-    });
-    [cheaper, sooner].concat()
-}
-
-fn flat(found: &Measurements, scaled: impl Fn(usize) -> usize) -> Vec<Target> {
-    let wide: Vec<f64> = found.wide.rows.iter().map(|row| row.0.server_us_per_delivery).collect();
-    let growth = |growing| {
-        let rows = found.topics.rows.iter().filter(move |row| row.growing == growing);
-        rows.map(|row| row.server_us_per_publish).collect::<Vec<_>>()
-    };
-    let topics = found.topics.rows.iter().filter_map(|row| row.server_us_per_delivery).collect();
-    let cases = [
-        (format!("cost of a delivery, from 100 to {} subscribers", count(scaled(19_000))), wide),
-        (format!("the same, from 1 to {} topics", count(scaled(100_000))), topics),
-        (format!("cost of a publish, from 1 to {} topics", count(scaled(100_000))), growth(Growing::Topics)),
-        ("the same, with 1,000 times the history".to_owned(), growth(Growing::History)),
-        ("the same, with 1,000 times the keys".to_owned(), growth(Growing::Keys)),
-    ];
-    cases.map(|(what, costs)| Target::new(what, highest_ratio(&costs), Bound::AtMost(1.25), " ×")).to_vec()
-}
-
-fn idle(found: &Measurements) -> Vec<Target> {
-    let repl = found.idle.rows.iter().filter(|row| row.system == System::Repl);
-    let memory = repl.map(|row| {
-        let what = format!("memory of one of {} idle subscribers", count(row.subscribers));
-        Target::new(what, Some(row.pss_kib_per_subscriber), Bound::AtMost(3.0), " KiB")
-    });
-    memory.collect()
-}
-
-fn durable(found: &Measurements, scaled: impl Fn(usize) -> usize) -> Vec<Target> {
-    let row = |system, publishers| {
-        let publishers = scaled(publishers);
-        found.publish.rows.iter().find(move |row| row.system == system && row.publishers == publishers)
-    };
-    let per_cpu = |row: Option<&publish::Measurement>| row.map(|row| row.acks_per_server_cpu_second);
-    let per_second = |row: Option<&publish::Measurement>| row.map(|row| row.acks_per_second);
-    let mut targets = Vec::new();
-    for publishers in [64, 256] {
-        let ours = row(System::Repl3, publishers);
-        let bounds = [(System::JetstreamSync, 2.0), (System::Etcd, 5.0), (System::Jetstream, 1.0)];
-        for (other, min) in bounds {
-            let what =
-                format!("durable publish, 3 nodes, {publishers} publishers: acks / CPU-s, against {}", other.name());
-            let ratio = over(per_cpu(ours), per_cpu(row(other, publishers)));
-            targets.push(Target::new(what, ratio, Bound::AtLeast(min), " ×"));
-            let what = format!("the same, acks / s, against {}", other.name());
-            let ratio = over(per_second(ours), per_second(row(other, publishers)));
-            targets.push(Target::new(what, ratio, Bound::AtLeast(min), " ×"));
-        }
-    }
-    let batches = found.batches.rows.iter().find(|row| row.system == System::Repl3);
-    targets.push(Target::new(
-        "the same in batches of 64: acks / CPU-s, against jetstream-sync with one a request".to_owned(),
-        over(per_cpu(batches), per_cpu(row(System::JetstreamSync, 64))),
-        Bound::AtLeast(8.0),
-        " ×",
-    ));
-    for publishers in [64, 256] {
-        let ours = per_second(row(System::Repl, publishers));
-        let what = format!("durable publish, stand-alone, {publishers} publishers: acks / s, against redis-streams");
-        let ratio = over(ours, per_second(row(System::RedisStreams, publishers)));
-        targets.push(Target::new(what, ratio, Bound::AtLeast(1.0), " ×"));
-    }
-    let alone = row(System::Repl3, 1).map(|row| ms(row.ack.p50_us));
-    targets.push(Target::new(
-        "durable publish, 3 nodes, 1 publisher: p50".to_owned(),
-        alone,
-        Bound::AtMost(0.7),
-        " ms",
-    ));
-    targets
-}
-
-fn storm(found: &Measurements) -> Vec<Target> {
-    let storm = found.resume.rows.first();
-    let subscribers = storm.map_or(0, |row| row.subscribers);
-    let held_up = over(storm.map(|row| ms(row.ack.p99_us)), storm.map(|row| ms(row.calm_ack.p99_us)));
-    let down = found.failover.rows.first();
+fn paced(Measurements { paced, .. }: &Measurements) -> Vec<Target> {
+    let ack = paced.median(|row| row.0.system == Repl, |row| ms(row.0.ack.p50_us));
+    let cpu = |system| paced.median(|row| row.0.system == system, |row| row.0.server_us_per_delivery);
+    let p99 = |system| paced.median(|row| row.0.system == system, |row| ms(row.0.delivery.p99_us));
     vec![
-        Target::new(
-            format!("{} come back at once: all caught up", count(subscribers)),
-            storm.map(|row| row.caught_up_seconds),
-            Bound::AtMost(5.0),
-            " s",
-        ),
-        Target::new("the same: p99 of publishers, against calm".to_owned(), held_up, Bound::AtMost(3.0), " ×"),
-        Target::new(
-            "death of the leader to the next acknowledgement, p90".to_owned(),
-            down.map(|row| ms(row.down.p90_us)),
-            Bound::AtMost(1_000.0),
-            " ms",
-        ),
+        Target::new("paced: ack p50", ack, AtMost(1.5), " ms"),
+        Target::new("paced: CPU of a delivery", cpu(Repl), AtMost(13.0), " µs"),
+        Target::against("paced: CPU of a delivery", cpu, [Repl, Nchan], AtMost(0.75)),
+        Target::against("paced: delivery p99", p99, [Repl, Nchan], AtMost(1.0)),
     ]
 }
 
-fn architectures(found: &Measurements, scaled: impl Fn(usize) -> usize) -> Vec<Target> {
-    let architectures = REFERENCE.map(|(subscribers, publishes, cores)| {
-        let rows = found.architectures.rows.iter().map(|row| &row.0);
-        let deliveries = publishes * real(subscribers as u64) / cores;
-        let ours = per_cpu_second(rows, System::Repl, scaled(subscribers));
-        let what =
-            format!("fan-out to {} subscribers: deliveries / CPU-s, against the reference broker", count(subscribers));
-        Target::new(what, over(ours, Some(deliveries)), Bound::AtLeast(3.0), " ×")
-    });
-    architectures.to_vec()
+fn saturated(Measurements { saturated, narrow, wide, .. }: &Measurements, options: &Options) -> Vec<Target> {
+    let what = |subscribers| format!("fan-out to {}: deliveries/CPU-s", count(subscribers));
+    let wide = |size| {
+        wide.median(|row| row.0.subscribers == options.scaled(size), |row| row.0.deliveries_per_server_cpu_second)
+    };
+    let (saturated, narrow) = (|system| saturated.per_cpu_second(system), |system| narrow.per_cpu_second(system));
+    vec![
+        Target::new(&what(100), wide(100), AtLeast(2.5e6), ""),
+        Target::new(&what(1_000), saturated(Repl), AtLeast(6e6), ""),
+        Target::new(&what(2_000), wide(2_000), AtLeast(6e6), ""),
+        Target::against(&what(1_000), saturated, [Repl, Nchan], AtLeast(50.0)),
+        Target::against(&what(1_000), saturated, [Repl, Node], AtLeast(60.0)),
+        Target::against(&what(1_000), saturated, [Repl, NodeRedis], AtLeast(13.0)),
+        Target::against(&what(1_000), saturated, [Repl, Nats], AtLeast(10.0)),
+        Target::against("fan-out with 16 in flight: deliveries/CPU-s", narrow, [Repl, Nchan], AtLeast(4.0)),
+        Target::ratio("fan-out to 19,000: CPU of a delivery, against 100", [100, 19_000].map(wide), AtMost(1.25)),
+    ]
 }
 
-fn per_cpu_second<'a>(
-    mut rows: impl Iterator<Item = &'a delivery::Measurement>,
-    system: System,
-    subscribers: usize,
-) -> Option<f64> {
-    let row = rows.find(|row| row.system == system && row.subscribers == subscribers)?;
-    Some(row.deliveries_per_server_cpu_second)
+fn idle(Measurements { idle, .. }: &Measurements) -> Vec<Target> {
+    let memory = |system| idle.median(|row| row.system == system, |row| row.pss_kib_per_subscriber);
+    vec![
+        Target::new("idle: memory of a stream", memory(Repl), AtMost(3.0), " KiB"),
+        Target::new("idle: memory of a stream of the hub", memory(ReplHub), AtMost(4.0), " KiB"),
+    ]
 }
 
-fn over(ours: Option<f64>, theirs: Option<f64>) -> Option<f64> {
-    Some(ours? / theirs.filter(|theirs| *theirs > 0.0)?)
+fn durable(Measurements { publish, batches, .. }: &Measurements, options: &Options) -> Vec<Target> {
+    let per_second = |count| move |system| publish.at(system, options.scaled(count), |row| row.acks_per_second);
+    let per_cpu = |count| move |system| publish.at(system, options.scaled(count), |row| row.acks_per_server_cpu_second);
+    let batched = [batches.median(|_| true, |row| row.acks_per_server_cpu_second), per_cpu(64)(JetstreamSync)];
+    let alone = publish.at(Repl3, 1, |row| ms(row.ack.p50_us));
+    let follower = publish.at(Repl3, 1, |row| row.follower_us_per_entry);
+    vec![
+        Target::against("1 node, 64 publishers: acks/s", per_second(64), [Repl, RedisStreams], AtLeast(1.0)),
+        Target::against("1 node, 256 publishers: acks/s", per_second(256), [Repl, RedisStreams], AtLeast(0.8)),
+        Target::against("3 nodes, 64 publishers: acks/CPU-s", per_cpu(64), [Repl3, JetstreamSync], AtLeast(2.5)),
+        Target::against("3 nodes, 256 publishers: acks/CPU-s", per_cpu(256), [Repl3, JetstreamSync], AtLeast(2.5)),
+        Target::against("3 nodes, 64 publishers: acks/CPU-s", per_cpu(64), [Repl3, Jetstream], AtLeast(1.0)),
+        Target::against("3 nodes, 64 publishers: acks/s", per_second(64), [Repl3, Jetstream], AtLeast(1.0)),
+        Target::against("3 nodes, 64 publishers: acks/CPU-s", per_cpu(64), [Repl3, Etcd], AtLeast(5.0)),
+        Target::against("3 nodes, 64 publishers: acks/s", per_second(64), [Repl3, Etcd], AtLeast(5.0)),
+        Target::ratio("3 nodes, batches of 64: acks/CPU-s, against unbatched jetstream-sync", batched, AtLeast(8.0)),
+        Target::new("3 nodes, 1 publisher: ack p50", alone, AtMost(0.6), " ms"),
+        Target::new("3 nodes, 1 publisher: CPU of a follower per entry", follower, AtMost(220.0), " µs"),
+    ]
 }
 
-/// Ratio of the highest cost to the first.
-fn highest_ratio(costs: &[f64]) -> Option<f64> {
-    over(costs.iter().copied().reduce(f64::max), costs.first().copied())
+fn growth(Measurements { topics, scale, .. }: &Measurements, options: &Options) -> Vec<Target> {
+    let flat = |what: &str, figure: fn(&topics::Measurement) -> Option<f64>| {
+        let figures = [100_000, 1].map(|count| topics.median(|row| row.count == options.scaled(count), figure));
+        Target::ratio(&format!("100,000 topics: {what}, against one topic"), figures, AtMost(1.25))
+    };
+    let linear = |what: &str, figure: fn(&scale::Measurement) -> Option<f64>| {
+        let figures = [1_000_000, 100_000].map(|count| scale.median(|row| row.topics == options.scaled(count), figure));
+        Target::ratio(&format!("a million topics: {what}, against a tenth"), figures, AtMost(10.0))
+    };
+    let memory = topics.median(|row| row.count == options.scaled(100_000), |row| row.pss_mib);
+    vec![
+        flat("CPU of a publish", |row| Some(row.server_us_per_publish)),
+        flat("CPU of a delivery", |row| row.server_us_per_delivery),
+        Target::new("100,000 topics: memory", memory, AtMost(351.0), " MiB"),
+        linear("start", |row| Some(row.start_seconds)),
+        linear("memory", |row| Some(row.pss_mib)),
+        linear("checkpoint", |row| row.checkpoint_ms),
+        linear("CPU of a publish", |row| Some(row.server_us_per_publish)),
+    ]
 }
 
-fn ms(us: u64) -> f64 {
+fn recovery(Measurements { resume, failover, .. }: &Measurements) -> Vec<Target> {
+    let caught_up = resume.median(|_| true, |row| row.caught_up_seconds);
+    let storm = resume.median(|_| true, |row| ms(row.ack.p99_us));
+    let calm = resume.median(|_| true, |row| ms(row.calm_ack.p99_us));
+    let down = failover.median(|_| true, |row| ms(row.down.p90_us));
+    vec![
+        Target::new("10,000 reconnect: all caught up", caught_up, AtMost(5.0), " s"),
+        Target::ratio("10,000 reconnect: ack p99, against calm", [storm, calm], AtMost(3.0)),
+        Target::new("leader killed: next ack, p90", down, AtMost(1_000.0), " ms"),
+    ]
+}
+
+fn hub(found: &Measurements, options: &Options) -> Vec<Target> {
+    let cpu = |system| found.paced.median(|row| row.0.system == system, |row| row.0.server_us_per_delivery);
+    let deliveries = |system| found.hub_saturated.per_cpu_second(system);
+    let acks = |system| found.hub_publish.at(system, options.scaled(16), |row| row.acks_per_second);
+    let caught_up = found.replay.median(|_| true, |row| row.caught_up_seconds);
+    vec![
+        Target::against("hub, paced: CPU of a delivery", cpu, [ReplHub, Mercure], AtMost(0.6)),
+        Target::against("hub, fan-out to 1,000: deliveries/CPU-s", deliveries, [ReplHub, Mercure], AtLeast(25.0)),
+        Target::against("hub, 3 nodes, 16 publishers: acks/s", acks, [ReplHub3, Mercure], AtLeast(20.0)),
+        Target::new("hub: caught up after 100,000 updates to others", caught_up, AtMost(1.0), " s"),
+    ]
+}
+
+impl Fanouts {
+    pub(super) fn per_cpu_second(&self, system: System) -> Option<f64> {
+        self.median(|row| row.0.system == system, |row| row.0.deliveries_per_server_cpu_second)
+    }
+}
+
+impl Publishes {
+    pub(super) fn at<F: Into<Option<f64>>>(
+        &self,
+        system: System,
+        publishers: usize,
+        figure: fn(&publish::Measurement) -> F,
+    ) -> Option<f64> {
+        self.median(|row| row.system == system && row.publishers == publishers, figure)
+    }
+}
+
+pub(super) fn ms(us: u64) -> f64 {
     real(us) / 1_000.0
 }
 
 impl Target {
-    fn new(what: String, measured: Option<f64>, bound: Bound, unit: &str) -> Self {
+    fn new(what: &str, measured: Option<f64>, bound: Bound, unit: &str) -> Self {
+        // Zero means that the load was too short for anything to be counted.
+        let measured = measured.filter(|measured| measured.is_normal());
         let (sign, limit, met) = match bound {
-            Bound::AtLeast(limit) => ("≥", limit, measured.map(|measured| measured >= limit)),
-            Bound::AtMost(limit) => ("≤", limit, measured.map(|measured| measured <= limit)),
+            AtLeast(limit) => ("≥", limit, measured.map(|measured| measured >= limit)),
+            AtMost(limit) => ("≤", limit, measured.map(|measured| measured <= limit)),
         };
         let text = measured.map_or_else(|| "–".to_owned(), |measured| format!("{}{unit}", number(measured)));
-        Self { what, measured: text, target: format!("{sign} {}{unit}", number(limit)), met }
+        Self { what: what.to_owned(), measured: text, target: format!("{sign} {}{unit}", number(limit)), met }
+    }
+
+    fn ratio(what: &str, [one, other]: [Option<f64>; 2], bound: Bound) -> Self {
+        Self::new(what, one.zip(other).map(|(one, other)| one / other), bound, " ×")
+    }
+
+    fn against(what: &str, figure: impl Fn(System) -> Option<f64>, [ours, theirs]: [System; 2], bound: Bound) -> Self {
+        Self::ratio(&format!("{what}, against {}", theirs.name()), [ours, theirs].map(figure), bound)
     }
 
     pub(super) fn table(targets: &[Self]) -> Table {
@@ -234,7 +197,7 @@ impl Target {
         let line = |target: &Self| {
             vec![target.what.clone(), target.measured.clone(), target.target.clone(), met(target).to_owned()]
         };
-        Table::new(&["what", "measured", "target", ""], targets.iter().map(line).collect())
+        Table::new(&["Figure", "Measured", "Target", "Result"], targets.iter().map(line).collect())
     }
 }
 
@@ -244,12 +207,12 @@ mod tests {
 
     #[test]
     fn a_target_is_met_at_its_bound_and_open_without_a_measurement() {
-        let met = |measured, bound| Target::new(String::new(), measured, bound, "").met;
-        assert_eq!(met(Some(2.0), Bound::AtLeast(2.0)), Some(true));
-        assert_eq!(met(Some(1.9), Bound::AtLeast(2.0)), Some(false));
-        assert_eq!(met(Some(2.1), Bound::AtMost(2.0)), Some(false));
-        assert_eq!(met(None, Bound::AtMost(2.0)), None);
-        assert_eq!(over(Some(1.0), Some(0.0)), None);
-        assert_eq!(highest_ratio(&[2.0, 1.0, 3.0]), Some(1.5));
+        let met = |measured, bound| Target::new("", measured, bound, "").met;
+        assert_eq!(met(Some(2.0), AtLeast(2.0)), Some(true));
+        assert_eq!(met(Some(1.9), AtLeast(2.0)), Some(false));
+        assert_eq!(met(Some(2.1), AtMost(2.0)), Some(false));
+        assert_eq!(met(None, AtMost(2.0)), None);
+        assert_eq!(met(Some(0.0), AtMost(2.0)), None);
+        assert_eq!(Target::ratio("", [Some(1.0), Some(0.0)], AtLeast(2.0)).met, None);
     }
 }

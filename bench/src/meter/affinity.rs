@@ -1,0 +1,46 @@
+//! Keeps the load generator off the core that servers are pinned to.
+
+use std::fs;
+
+use anyhow::{Context, Result};
+use rustix::thread::{CpuSet, Pid, sched_getaffinity, sched_setaffinity};
+
+/// Gives this process its cores back when dropped.
+#[derive(Debug)]
+pub(crate) struct Vacated(CpuSet);
+
+/// Moves this process off a core, unless it has no other.
+pub(crate) fn vacate(core: usize) -> Result<Vacated> {
+    let before = allowed()?;
+    let mut others = before;
+    if before.count() > 1 && core < CpuSet::MAX_CPU {
+        others.unset(core);
+    }
+    run_on(&others);
+    Ok(Vacated(before))
+}
+
+/// The last core that this process may run on.
+pub(crate) fn last_core() -> Result<usize> {
+    let cores = allowed()?;
+    (0..CpuSet::MAX_CPU).rfind(|core| cores.is_set(*core)).context("this process has no core")
+}
+
+impl Drop for Vacated {
+    fn drop(&mut self) {
+        run_on(&self.0);
+    }
+}
+
+fn allowed() -> Result<CpuSet> {
+    sched_getaffinity(None).context("can't read the cores of this process")
+}
+
+/// Affinity is set per thread, and new threads inherit it.
+fn run_on(cores: &CpuSet) {
+    let threads = fs::read_dir("/proc/self/task").into_iter().flatten().flatten();
+    for thread in threads.filter_map(|thread| Pid::from_raw(thread.file_name().to_str()?.parse().ok()?)) {
+        // Fails if the thread has ended.
+        let _ = sched_setaffinity(Some(thread), cores);
+    }
+}

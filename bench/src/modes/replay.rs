@@ -1,0 +1,127 @@
+//! `replay`: a subscriber of the hub comes back, and its few updates lie among many to other topics. The node restarts
+//! in between, so that nothing is cached for it.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result};
+use serde::Serialize;
+use tokio::time::timeout;
+
+use super::measure_each;
+use crate::load::message::{Tag, Values};
+use crate::load::pace::Pace;
+use crate::load::publishers::{Load, Publishers};
+use crate::load::sequence::{Faults, Sequences};
+use crate::load::subscribers::source;
+use crate::report::{self, Report, Row, number};
+use crate::systems::{Lineup, Running, System};
+use crate::wire::{Draft, Event, Stream};
+
+/// Connections that publish to the other topics.
+const PUBLISHERS: usize = 64;
+
+/// Timeout for the next update.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Options {
+    #[serde(skip)]
+    pub(crate) lineup: Lineup,
+    /// Updates to others, each with a topic of its own.
+    pub(crate) others: usize,
+    /// Updates that the subscriber has missed, spread evenly among them.
+    pub(crate) behind: usize,
+    pub(crate) value_bytes: usize,
+}
+
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Measurement {
+    system: System,
+    others: usize,
+    replayed: u64,
+    pub(crate) caught_up_seconds: f64,
+    faults: Faults,
+}
+
+pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement>> {
+    let mut report = Report::begin("replay", &options.lineup.setup, options.clone())?;
+    let lineup = options.lineup.with_flags(&[&format!("--mercure-history={}", 2 * (options.others + options.behind))]);
+    let measure = async |running: &mut Running| measure(options, running).await;
+    measure_each(&mut report, &lineup, 4 * PUBLISHERS, &format!("{} other updates", options.others), measure).await?;
+    Ok(report)
+}
+
+async fn measure(options: &Options, running: &mut Running) -> Result<Measurement> {
+    let Options { others, behind, .. } = *options;
+    let load = Load::new(running.publish_endpoint.clone(), PUBLISHERS, options.value_bytes, Pace::Responses);
+    let mut reader = Reader { values: load.values.clone(), sequences: Sequences::new(1), last_id: String::new() };
+    let mut stream = running.subscribe_endpoint()?.open(source(0)?, 0).await?;
+    stream.until_live(|_| ()).await?;
+    let mut published = 1;
+    publish_own(&load, published).await?;
+    reader.read_until(&mut stream, published).await?;
+    drop(stream);
+
+    // Topic 0 is the subscriber's.
+    let first_topic = |round: usize| 1 + round * others / behind;
+    for round in 0..behind {
+        let turns = first_topic(round)..first_topic(round + 1);
+        Publishers::complete(Load { topics: others + 1, turns, ..load.clone() }).await?;
+        published += 1;
+        publish_own(&load, published).await?;
+    }
+    running.restart().await?;
+
+    let began = Instant::now();
+    let mut stream = running.subscribe_endpoint()?.with("lastEventID", &reader.last_id).open(source(0)?, 0).await?;
+    reader.read_until(&mut stream, published).await?;
+    let (caught_up_seconds, replayed) = (began.elapsed().as_secs_f64(), reader.sequences.count() - 1);
+    // Anything that is sent twice comes before this one.
+    published += 1;
+    publish_own(&load, published).await?;
+    reader.read_until(&mut stream, published).await?;
+    let faults = reader.sequences.faults(&[published]);
+    Ok(Measurement { system: running.system, others, replayed, caught_up_seconds, faults })
+}
+
+async fn publish_own(load: &Load, number: u64) -> Result<()> {
+    let mut value = String::new();
+    load.values.write(Tag { publisher: 0, number }, 0, &mut value);
+    let draft = Draft { values: vec![value], ..Draft::default() };
+    load.publish_endpoint.open(0).await?.publish(&draft).await.into_result()
+}
+
+/// What the subscriber has seen, over both its streams.
+struct Reader {
+    values: Values,
+    sequences: Sequences,
+    last_id: String,
+}
+
+impl Reader {
+    async fn read_until(&mut self, stream: &mut Stream, number: u64) -> Result<()> {
+        while !self.sequences.has_all(&[number]) {
+            let read = stream.read(|event| {
+                let Event::Message(lines) = event else { return };
+                let Some(tag) = self.values.tag(lines) else { return self.sequences.damaged() };
+                self.sequences.record(tag);
+                event.id().unwrap_or_default().clone_into(&mut self.last_id);
+            });
+            timeout(TIMEOUT, read).await.with_context(|| format!("update {number} did not arrive"))??;
+        }
+        Ok(())
+    }
+}
+
+impl Row for Measurement {
+    const COLUMNS: &'static [&'static str] = &["system", "other updates", "replayed", "caught up s"];
+
+    fn cells(&self) -> Vec<String> {
+        let Self { system, others, replayed, caught_up_seconds, .. } = *self;
+        vec![system.name().to_owned(), report::count(others), replayed.to_string(), number(caught_up_seconds)]
+    }
+
+    fn wrong(&self) -> Option<String> {
+        (self.faults != Faults::default()).then(|| format!("after {} other updates: {:?}", self.others, self.faults))
+    }
+}

@@ -1,0 +1,141 @@
+//! The tables and plots of the page: few columns, and the median of each figure.
+
+use std::collections::BTreeSet;
+
+use super::Options;
+use super::judge::ms;
+use super::part::Part;
+use super::plan::{Fanouts, Measurements, Publishes};
+use crate::report::plot::Plot;
+use crate::report::{Row, Table, count, optional};
+use crate::systems::System;
+
+/// A head, and the figure below it.
+type Column<R> = (&'static str, fn(&R) -> Option<f64>);
+
+/// Tables by the name of their marker.
+pub(super) fn tables(found: &Measurements) -> Vec<(&'static str, Table)> {
+    let paced = table(
+        &found.paced,
+        &["System"],
+        |row| vec![name(row.0.system)],
+        &[
+            ("CPU µs/delivery", |row| Some(row.0.server_us_per_delivery)),
+            ("Ack p50 ms", |row| Some(ms(row.0.ack.p50_us))),
+            ("Delivery p50 ms", |row| Some(ms(row.0.delivery.p50_us))),
+            ("Delivery p99 ms", |row| Some(ms(row.0.delivery.p99_us))),
+        ],
+    );
+    let resume = table(
+        &found.resume,
+        &["Subscribers"],
+        |row| vec![count(row.subscribers)],
+        &[
+            ("All caught up, s", |row| Some(row.caught_up_seconds)),
+            ("Ack p99 before, ms", |row| Some(ms(row.calm_ack.p99_us))),
+            ("Ack p99 during, ms", |row| Some(ms(row.ack.p99_us))),
+        ],
+    );
+    let failover = table(
+        &found.failover,
+        &["Leaders killed"],
+        |row| vec![count(row.rounds)],
+        &[("Median ms", |row| Some(ms(row.down.p50_us))), ("Longest ms", |row| Some(ms(row.down.max_us)))],
+    );
+    let scale = table(
+        &found.scale,
+        &["Topics"],
+        |row| vec![count(row.topics)],
+        &[
+            ("Start s", |row| Some(row.start_seconds)),
+            ("Memory MiB", |row| Some(row.pss_mib)),
+            ("Checkpoint ms", |row| row.checkpoint_ms),
+            ("CPU µs/publish", |row| Some(row.server_us_per_publish)),
+        ],
+    );
+    vec![
+        ("latency", paced),
+        ("wide", fanouts(&found.wide)),
+        ("publish", publishes(&found.publish)),
+        ("batches", publishes(&found.batches)),
+        ("hub-fanout", fanouts(&found.hub_saturated)),
+        ("hub-publish", publishes(&found.hub_publish)),
+        ("resume", resume),
+        ("failover", failover),
+        ("scale", scale),
+    ]
+}
+
+pub(super) fn plots(found: &Measurements, options: &Options) -> Vec<Plot> {
+    let Measurements { paced, saturated, idle, publish, .. } = found;
+    let cpu = bars(|system| paced.median(|row| row.0.system == system, |row| row.0.server_us_per_delivery));
+    let deliveries = bars(|system| saturated.per_cpu_second(system));
+    let memory = bars(|system| idle.median(|row| row.system == system, |row| row.pss_kib_per_subscriber));
+    let acks = bars(|system| publish.at(system, options.scaled(64), |row| row.acks_per_server_cpu_second));
+    vec![
+        Plot::bars("paced-cpu", "Server CPU of one delivery (less is better)", "µs", cpu),
+        Plot::bars(
+            "deliveries",
+            "Deliveries per second of server CPU (more is better)",
+            "deliveries / CPU-s",
+            deliveries,
+        ),
+        Plot::bars("idle", "Server memory per idle subscriber (less is better)", "KiB", memory),
+        Plot::bars(
+            "acks-per-cpu",
+            "Publishes per second of server CPU, 64 publishers (more is better)",
+            "acks / CPU-s",
+            acks,
+        ),
+    ]
+}
+
+fn fanouts(part: &Fanouts) -> Table {
+    table(
+        part,
+        &["System", "Subscribers"],
+        |row| vec![name(row.0.system), count(row.0.subscribers)],
+        &[
+            ("Publishes/s", |row| Some(row.0.publishes_per_second)),
+            ("Deliveries/CPU-s", |row| Some(row.0.deliveries_per_server_cpu_second)),
+            ("p99 ms", |row| Some(ms(row.0.delivery.p99_us))),
+        ],
+    )
+}
+
+fn publishes(part: &Publishes) -> Table {
+    table(
+        part,
+        &["System", "Publishers"],
+        |row| vec![name(row.system), count(row.publishers)],
+        &[
+            ("Messages/s", |row| Some(row.acks_per_second)),
+            ("p50 ms", |row| Some(ms(row.ack.p50_us))),
+            ("p99 ms", |row| Some(ms(row.ack.p99_us))),
+        ],
+    )
+}
+
+/// One line per load, which its first cells name.
+fn table<P, R: Row>(
+    part: &Part<P, R>,
+    heads: &[&'static str],
+    load: fn(&R) -> Vec<String>,
+    columns: &[Column<R>],
+) -> Table {
+    let heads: Vec<_> = heads.iter().copied().chain(columns.iter().map(|(head, _)| *head)).collect();
+    let line = |cells: Vec<String>| {
+        let figures = columns.iter().map(|(_, figure)| optional(part.median(|row| load(row) == cells, figure)));
+        cells.iter().cloned().chain(figures).collect()
+    };
+    let mut seen = BTreeSet::new();
+    Table::new(&heads, part.rows().map(load).filter(|cells| seen.insert(cells.clone())).map(line).collect())
+}
+
+fn bars(figure: impl Fn(System) -> Option<f64>) -> Vec<(String, f64)> {
+    System::ALL.into_iter().filter_map(|system| Some((name(system), figure(system)?))).collect()
+}
+
+fn name(system: System) -> String {
+    system.name().to_owned()
+}

@@ -1,0 +1,122 @@
+//! The results of one kind of load over all its runs, and what all results have in common.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::time::Instant;
+
+use anyhow::{Result, ensure};
+use jiff::Timestamp;
+use serde::Serialize;
+
+use crate::meter::machine::Machine;
+use crate::report::{Report, Row};
+use crate::say;
+use crate::systems::{Setup, System};
+
+/// A report with one row per load and run. `None` if no run gave one.
+#[derive(Debug, Serialize)]
+pub(super) struct Part<P, R>(Option<Report<P, R>>);
+
+/// When, where and what was measured, and what could not be.
+#[derive(Debug)]
+pub(super) struct Overview {
+    began: Instant,
+    date: Timestamp,
+    machine: Machine,
+    versions: BTreeMap<&'static str, String>,
+    skipped: BTreeMap<&'static str, String>,
+    pub(super) failures: BTreeSet<String>,
+}
+
+impl<P, R: Row> Part<P, R> {
+    /// The rows whose figures mean something.
+    pub(super) fn rows(&self) -> impl Iterator<Item = &R> {
+        self.0.iter().flat_map(|report| &report.rows).filter(|row| row.wrong().is_none())
+    }
+
+    /// The median of a figure over the rows of one load.
+    pub(super) fn median<F: Into<Option<f64>>>(
+        &self,
+        of: impl Fn(&R) -> bool,
+        figure: impl Fn(&R) -> F,
+    ) -> Option<f64> {
+        median(self.rows().filter(|row| of(row)).filter_map(|row| figure(row).into()).collect())
+    }
+
+    /// Adds the rows of further runs.
+    pub(super) fn and(self, more: Self) -> Self {
+        Self(self.0.into_iter().chain(more.0).reduce(Report::merge))
+    }
+}
+
+impl Overview {
+    pub(super) fn begin(setup: &Setup) -> Result<Self> {
+        Ok(Self {
+            began: Instant::now(),
+            date: Timestamp::now(),
+            machine: Machine::inspect(&setup.dir)?,
+            versions: BTreeMap::new(),
+            skipped: BTreeMap::new(),
+            failures: BTreeSet::new(),
+        })
+    }
+
+    /// Runs a mode several times. Prints each result at once, so that an interruption doesn't lose it.
+    pub(super) async fn measure<P: Serialize, R: Row>(
+        &mut self,
+        runs: usize,
+        mode: impl AsyncFn() -> Result<Report<P, R>>,
+    ) -> Part<P, R> {
+        let mut part = Part(None);
+        for run in 1..=runs {
+            let checked = Box::pin(mode()).await.and_then(|report| {
+                let elapsed = self.began.elapsed().as_secs();
+                say(format_args!("{}, run {run} of {runs}, at {elapsed} s\n{}", report.mode, report.table().text()));
+                self.versions.extend(report.versions.clone());
+                self.skipped.extend(report.skipped.clone());
+                let checked = report.check();
+                part = Part(part.0.take()).and(Part(Some(report)));
+                checked
+            });
+            if let Err(error) = checked {
+                say(format_args!("failed: {error:#}"));
+                self.failures.insert(format!("{error:#}"));
+            }
+        }
+        part
+    }
+
+    pub(super) fn check(self) -> Result<()> {
+        ensure!(self.failures.is_empty(), "{}", Vec::from_iter(self.failures).join("; "));
+        Ok(())
+    }
+}
+
+impl fmt::Display for Overview {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(out, "{:.0}\n{}", self.date, self.machine)?;
+        for (system, version) in &self.versions {
+            writeln!(out, "{system} {version}: {}", System::parse(system).map_or("", System::configuration))?;
+        }
+        for (system, reason) in &self.skipped {
+            writeln!(out, "{system} skipped: {reason}")?;
+        }
+        self.failures.iter().try_for_each(|failure| writeln!(out, "failed: {failure}"))
+    }
+}
+
+fn median(mut figures: Vec<f64>) -> Option<f64> {
+    figures.sort_by(f64::total_cmp);
+    let upper = figures.get(figures.len() / 2)?;
+    Some(upper.midpoint(*figures.get((figures.len() - 1) / 2)?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_median_is_the_middle_figure_or_between_the_middle_two() {
+        assert_eq!([vec![9.0, 1.0, 2.0], vec![3.0, 1.0], vec![]].map(median), [Some(2.0), Some(2.0), None]);
+    }
+}
