@@ -50,7 +50,7 @@ pub(super) type Batch = Frames<Chunk>;
 
 /// Consecutive frames for one subscriber.
 #[derive(Clone, Debug)]
-pub(super) struct Run {
+pub(super) struct BatchSlice {
     pub(super) chunk: Chunk,
     pub(super) frames: usize,
     /// The time of the oldest message of the batch that they come from.
@@ -135,7 +135,7 @@ impl Batch {
     }
 
     /// The frames after `after`. They are copied only if the subscriber has some of the batch already.
-    pub(super) fn after(&self, after: Serial) -> Option<Run> {
+    pub(super) fn after(&self, after: Serial) -> Option<BatchSlice> {
         let skipped = self.count_until(after);
         let frames = self.len() - skipped;
         let last = self.index.last().filter(|_| frames > 0)?;
@@ -143,6 +143,6 @@ impl Batch {
             0 => self.blocks.clone(),
             start => Chunk::from(self.blocks.as_ref().get(start..)?),
         };
-        Some(Run { chunk, frames, oldest: self.oldest, serial: last.serial, position: last.position })
+        Some(BatchSlice { chunk, frames, oldest: self.oldest, serial: last.serial, position: last.position })
     }
 }

@@ -82,9 +82,9 @@ impl Feed {
     /// [`super::Delivery::Behind`], and reads from the new state.
     pub fn reset(&mut self, position: Position) {
         let mut wake = Vec::new();
-        let Reset { lost, logs, retired } = self.inner.registry.reset(position, &mut wake);
+        let Reset { evicted, logs, retired } = self.inner.registry.reset(position, &mut wake);
         for log in logs {
-            log.reset(lost, &mut wake);
+            log.reset(evicted, &mut wake);
         }
         self.advance(position);
         for log in retired {

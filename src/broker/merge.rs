@@ -5,7 +5,7 @@ use std::collections::BinaryHeap;
 use std::sync::Arc;
 use std::task::Waker;
 
-use super::batch::{Run, Serial};
+use super::batch::{BatchSlice, Serial};
 use super::chunk::ChunkBuffer;
 use super::frame::Format;
 use super::ready_list::{Input, ReadyList};
@@ -50,7 +50,7 @@ impl Merge {
     }
 
     /// The next frames after `after`. If there are none, `waker` is woken when there are.
-    pub(super) fn take(&mut self, after: Serial, waker: &Waker, wake: &mut Vec<Waker>) -> Polled<Run> {
+    pub(super) fn take(&mut self, after: Serial, waker: &Waker, wake: &mut Vec<Waker>) -> Polled<BatchSlice> {
         loop {
             if self.take_ready() > after {
                 return Polled::Behind;
@@ -83,7 +83,7 @@ impl Merge {
     }
 
     /// Reads frames after `after`, up to the sealed frame `until`.
-    fn read(&mut self, after: Serial, until: Serial) -> Polled<Run> {
+    fn read(&mut self, after: Serial, until: Serial) -> Polled<BatchSlice> {
         // Frames are appended in order: by now, all logs with one up to `until` are on the ready list.
         self.take_ready();
         let head = |at: usize, serial: Option<Serial>| {
@@ -112,7 +112,9 @@ impl Merge {
             heads.extend(head(at, next));
         }
         match last {
-            Some((serial, position)) => Polled::Ready(Run { chunk: merged.freeze(), frames, oldest, serial, position }),
+            Some((serial, position)) => {
+                Polled::Ready(BatchSlice { chunk: merged.freeze(), frames, oldest, serial, position })
+            }
             None => Polled::Behind,
         }
     }
@@ -138,7 +140,7 @@ impl Merge {
         is_parked
     }
 
-    /// Takes over the logs of the ready list; returns the last serial number that was lost.
+    /// Takes over the logs of the ready list; returns the last serial number that was evicted.
     fn take_ready(&mut self) -> Serial {
         self.ready_list.take(&mut self.ready, &mut self.inputs)
     }

@@ -29,7 +29,7 @@ struct State {
     waker: Option<Waker>,
     ready: Vec<(Arc<TopicLog>, ReaderId)>,
     new_inputs: Vec<Input>,
-    lost: Serial,
+    evicted: Serial,
 }
 
 impl ReadyList {
@@ -42,17 +42,17 @@ impl ReadyList {
         self.lock().new_inputs.push(input);
     }
 
-    /// Everything up to `lost` that the subscription has not taken is lost.
-    pub(super) fn set_lost(&self, lost: Serial) {
-        self.lock().lost = lost;
+    /// Everything up to `evicted` that the subscription has not taken is evicted.
+    pub(super) fn set_evicted(&self, evicted: Serial) {
+        self.lock().evicted = evicted;
     }
 
-    /// Moves the logs out; returns the last serial number that was lost.
+    /// Moves the logs out; returns the last serial number that was evicted.
     pub(super) fn take(&self, ready: &mut Vec<(Arc<TopicLog>, ReaderId)>, inputs: &mut Vec<Input>) -> Serial {
         let mut state = self.lock();
         ready.append(&mut state.ready);
         inputs.append(&mut state.new_inputs);
-        state.lost
+        state.evicted
     }
 
     /// Sets the task to wake. `false` if there is something already for a subscription that has everything up to `after`.
@@ -62,7 +62,7 @@ impl ReadyList {
             Some(known) => known.clone_from(waker),
             unknown => *unknown = Some(waker.clone()),
         }
-        state.ready.is_empty() && state.lost <= after
+        state.ready.is_empty() && state.evicted <= after
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {

@@ -62,8 +62,8 @@ pub(super) struct Routed<'a> {
 /// What to do when the state was replaced.
 #[derive(Debug)]
 pub(super) struct Reset {
-    /// Everything up to here is lost.
-    pub(super) lost: Serial,
+    /// Everything up to here is evicted.
+    pub(super) evicted: Serial,
     pub(super) logs: Vec<Arc<TopicLog>>,
     /// The logs that get no further events.
     pub(super) retired: Vec<Arc<TopicLog>>,
@@ -201,13 +201,13 @@ impl Registry {
         let mut state = self.lock();
         let State { now, full, value, views } = &mut *state;
         *now = Start { serial: now.serial.next(), position };
-        let lost = now.serial;
+        let evicted = now.serial;
         let logs = full.logs().chain(value.logs()).chain(views.values()).cloned().collect();
         for ready_list in full.reset().chain(value.reset()) {
-            ready_list.set_lost(lost);
+            ready_list.set_evicted(evicted);
             wake.push(Waker::from(Arc::clone(ready_list)));
         }
-        Reset { lost, logs, retired: state.take_retired() }
+        Reset { evicted, logs, retired: state.take_retired() }
     }
 
     pub(super) fn logs(&self) -> Vec<Arc<TopicLog>> {

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use super::batch::{Batch, Copied, FrameInfo, OpenBatch, Run, Serial};
+use super::batch::{Batch, BatchSlice, Copied, FrameInfo, OpenBatch, Serial};
 use super::chunk::ChunkBuffer;
 
 /// Frames in the order of their serial numbers: sealed batches, then pending frames.
@@ -13,7 +13,7 @@ pub(super) struct Ring {
     pending: Vec<OpenBatch>,
     pending_bytes: usize,
     appended: Serial,
-    lost: Serial,
+    evicted: Serial,
 }
 
 /// What [`Ring::seal`] has sealed.
@@ -26,12 +26,12 @@ pub(super) struct Sealed {
 impl Ring {
     /// Adds a pending frame. Batches have at most `batch_bytes_max`, or a single frame that is larger.
     pub(super) fn push(&mut self, info: FrameInfo, frame: &[u8], batch_bytes_max: usize) {
-        match self.pending.last_mut().filter(|draft| draft.len_bytes() + frame.len() <= batch_bytes_max) {
-            Some(draft) => draft.push(info, frame),
+        match self.pending.last_mut().filter(|batch| batch.len_bytes() + frame.len() <= batch_bytes_max) {
+            Some(batch) => batch.push(info, frame),
             None => {
-                let mut draft = OpenBatch::default();
-                draft.push(info, frame);
-                self.pending.push(draft);
+                let mut batch = OpenBatch::default();
+                batch.push(info, frame);
+                self.pending.push(batch);
             }
         }
         self.pending_bytes += frame.len();
@@ -42,8 +42,8 @@ impl Ring {
     pub(super) fn seal(&mut self, keep_bytes_max: usize) -> Sealed {
         self.evict(keep_bytes_max);
         let sealed = Sealed { batches: self.pending.len(), frames: self.pending_frames() };
-        for draft in std::mem::take(&mut self.pending) {
-            let batch = draft.seal();
+        for batch in std::mem::take(&mut self.pending) {
+            let batch = batch.seal();
             self.kept_bytes += batch.cost();
             self.sealed.push_back(batch);
         }
@@ -56,7 +56,7 @@ impl Ring {
         while self.kept_bytes > keep_bytes_max {
             let Some(batch) = self.sealed.pop_front() else { break };
             self.kept_bytes -= batch.cost();
-            self.lost = batch.last();
+            self.evicted = batch.last();
         }
     }
 
@@ -66,9 +66,9 @@ impl Ring {
         self.kept_bytes = 0;
     }
 
-    /// Drops all frames. Subscribers that have not taken everything up to `lost` are behind.
-    pub(super) fn reset(&mut self, lost: Serial) {
-        *self = Self { appended: lost, lost, ..Self::default() };
+    /// Drops all frames. Subscribers that have not taken everything up to `evicted` are behind.
+    pub(super) fn reset(&mut self, evicted: Serial) {
+        *self = Self { appended: evicted, evicted, ..Self::default() };
     }
 
     pub(super) fn kept_bytes(&self) -> usize {
@@ -93,8 +93,8 @@ impl Ring {
     }
 
     /// The last frame that was dropped before all subscribers had taken it.
-    pub(super) fn lost(&self) -> Serial {
-        self.lost
+    pub(super) fn evicted(&self) -> Serial {
+        self.evicted
     }
 
     /// The last sealed frame.
@@ -111,12 +111,12 @@ impl Ring {
     pub(super) fn first_after(&self, after: Serial) -> Option<Serial> {
         match self.sealed.get(self.batches_until(after)) {
             Some(batch) => batch.first_after(after),
-            None => self.pending.iter().find_map(|draft| draft.first_after(after)),
+            None => self.pending.iter().find_map(|batch| batch.first_after(after)),
         }
     }
 
     /// The sealed frames after `after` that are in one batch.
-    pub(super) fn batch_after(&self, after: Serial) -> Option<Run> {
+    pub(super) fn batch_after(&self, after: Serial) -> Option<BatchSlice> {
         self.sealed.get(self.batches_until(after))?.after(after)
     }
 
@@ -126,8 +126,8 @@ impl Ring {
         match self.sealed.get(self.batches_until(after)) {
             Some(batch) => batch.copy(after, until, bytes_max, out),
             None => {
-                let draft = self.pending.iter().find(|draft| draft.last() > after)?;
-                draft.copy(after, until, bytes_max, out)
+                let batch = self.pending.iter().find(|batch| batch.last() > after)?;
+                batch.copy(after, until, bytes_max, out)
             }
         }
     }

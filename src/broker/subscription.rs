@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, Waker};
 
 use super::Inner;
-use super::batch::{Run, Serial};
+use super::batch::{BatchSlice, Serial};
 use super::chunk::Chunk;
 use super::frame::Format;
 use super::merge::Merge;
@@ -114,7 +114,7 @@ impl Subscription {
                 self.inner.common.counters.fell_behind();
                 Poll::Ready(Delivery::Behind)
             }
-            Polled::Ready(Run { chunk, frames, oldest, serial, position }) => {
+            Polled::Ready(BatchSlice { chunk, frames, oldest, serial, position }) => {
                 self.serial = serial;
                 self.position = position;
                 self.inner.common.counters.delivered(frames, chunk.as_ref().len(), oldest);

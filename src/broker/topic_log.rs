@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::batch::{Copied, FrameInfo, Run, Serial};
+use super::batch::{BatchSlice, Copied, FrameInfo, Serial};
 use super::chunk::ChunkBuffer;
 use super::flush_timer::Job;
 use super::frame::Format;
@@ -162,7 +162,7 @@ impl TopicLog {
         after: Serial,
         waker: &Waker,
         wake: &mut Vec<Waker>,
-    ) -> Polled<Run> {
+    ) -> Polled<BatchSlice> {
         self.change(|state, common| {
             let polled = state.poll(id, after, common, wake, |ring| ring.batch_after(after));
             if let Polled::Pending = polled {
@@ -177,7 +177,7 @@ impl TopicLog {
     /// The last sealed frame, if it comes after `after`.
     pub(super) fn peek(&self, after: Serial) -> Polled<Serial> {
         let state = self.lock();
-        if state.ring.lost() > after {
+        if state.ring.evicted() > after {
             return Polled::Behind;
         }
         state.ring.sealed_after(after).map_or(Polled::Pending, Polled::Ready)
@@ -189,9 +189,9 @@ impl TopicLog {
     }
 
     /// The sealed frames after `after` that are in one batch.
-    pub(super) fn batch_after(&self, after: Serial) -> Option<Run> {
+    pub(super) fn batch_after(&self, after: Serial) -> Option<BatchSlice> {
         let state = self.lock();
-        if state.ring.lost() > after { None } else { state.ring.batch_after(after) }
+        if state.ring.evicted() > after { None } else { state.ring.batch_after(after) }
     }
 
     /// Copies frames after `after`, up to and including `until`, sealed or not. Also returns the serial number of the
@@ -204,7 +204,7 @@ impl TopicLog {
         out: &mut ChunkBuffer,
     ) -> Option<(Copied, Option<Serial>)> {
         let state = self.lock();
-        if state.ring.lost() > after {
+        if state.ring.evicted() > after {
             return None;
         }
         let copied = state.ring.copy(after, until, bytes_max, out)?;
@@ -244,10 +244,10 @@ impl TopicLog {
         });
     }
 
-    /// Drops all frames. Subscriptions that have not taken everything up to `lost` are behind.
-    pub(super) fn reset(self: &Arc<Self>, lost: Serial, wake: &mut Vec<Waker>) {
+    /// Drops all frames. Subscriptions that have not taken everything up to `evicted` are behind.
+    pub(super) fn reset(self: &Arc<Self>, evicted: Serial, wake: &mut Vec<Waker>) {
         self.change(|state, _| {
-            state.ring.reset(lost);
+            state.ring.reset(evicted);
             state.round += 1;
             (state.has_timer, state.delay) = (false, None);
             self.wake_all(state, wake);
@@ -305,7 +305,7 @@ impl State {
         wake: &mut Vec<Waker>,
         read: impl Fn(&Ring) -> Option<T>,
     ) -> Polled<T> {
-        if self.ring.lost() > after {
+        if self.ring.evicted() > after {
             self.readers.set_state(id, ReaderState::CatchingUp);
             self.end_round_if_over(common, wake);
             return Polled::Behind;

@@ -6,11 +6,11 @@ use serde::Serialize;
 
 use super::access::{RevocationItem, TicketItem};
 use super::keys::KeyChanges;
-use super::payloads::Generation;
+use super::payloads::Memtable;
 use super::policies::PolicyRow;
 use super::presence::MemberRow;
 use super::row_set::Changes;
-use super::rows::{self, Deletion, MetaRow, PolicyNumbers, RowChange, RowKey, TopicLifetime, TopicRow};
+use super::rows::{self, Deletion, MetaRow, PolicyCounters, RowChange, RowKey, TopicLifetime, TopicRow};
 use super::tombstones::Tombstone;
 use super::topic::{Topic, TopicId};
 use super::{Format, Machine, codec};
@@ -22,11 +22,11 @@ use crate::domain::{LogIndex, Position, Seq};
 pub struct Checkpoint {
     format: Format,
     meta: MetaRow,
-    policy_numbers: PolicyNumbers,
+    policy_numbers: PolicyCounters,
     topics: Vec<ChangedTopic>,
     deleted: Vec<TopicId>,
     /// All of them were retained when the checkpoint began.
-    messages: Arc<Generation>,
+    messages: Arc<Memtable>,
     tombstones: Changes<Tombstone>,
     tickets: Changes<TicketItem>,
     revocations: Changes<RevocationItem>,
@@ -122,8 +122,8 @@ impl Machine {
         }
     }
 
-    pub(super) fn policy_numbers(&self) -> PolicyNumbers {
-        PolicyNumbers { count: self.policies.0.len() as u64, next: self.policies.0.next() }
+    pub(super) fn policy_numbers(&self) -> PolicyCounters {
+        PolicyCounters { count: self.policies.0.len() as u64, next: self.policies.0.next() }
     }
 }
 
@@ -134,7 +134,7 @@ pub(super) fn row(topic: &Topic) -> TopicRow {
         name: topic.name.clone(),
         settings: topic.settings(),
         created_at: topic.created_at,
-        predecessors: topic.predecessors,
+        earlier_deletions: topic.earlier_deletions,
         evicted: topic.evicted,
         last_message: topic.last_message,
         first_seq: Seq::new(seqs.start),

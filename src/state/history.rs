@@ -13,7 +13,7 @@ use crate::domain::{Message, Position, Selection, Timestamp, TopicName};
 /// Where a retained message is stored.
 ///
 /// The machine plans a read; its caller fetches the messages later. A stored message may have been evicted by then, and its
-/// row deleted: plan again, and check for a [`super::Hole`].
+/// row deleted: plan again, and check for a [`super::Gap`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Slot {
     Memory(Arc<Message>),
@@ -159,7 +159,7 @@ impl Machine {
     }
 
     /// The position before the first message since `time`, or the newest position if there is none. If messages since then
-    /// have been evicted, it is the position before the newest of them, so that [`Self::holes`] reports them.
+    /// have been evicted, it is the position before the newest of them, so that [`Self::gaps`] reports them.
     #[must_use]
     pub fn since(&self, selection: &Selection, time: Timestamp) -> Position {
         let first_since = |topic: &Topic| {

@@ -9,7 +9,7 @@
 //!
 //! Everything is in memory, except for the payloads of older messages. Each topic has an index of its retained messages
 //! (position, time, size, checksum: 24 bytes each), so that evicting is exact and needs no I/O. Payloads are in
-//! *generations*. New messages go to the current one. [`Machine::begin_checkpoint`] freezes it, its caller writes the rows of
+//! *memtables*. New messages go to the current one. [`Machine::begin_checkpoint`] freezes it, its caller writes the rows of
 //! the [`Checkpoint`] to the store without blocking `apply`, and [`Machine::end_checkpoint`] drops the frozen payloads. From
 //! then on a [`Slot`] names the row in the store. Messages that were evicted before the freeze are never written.
 //!
@@ -21,9 +21,9 @@
 //! # Invariants
 //!
 //! - Positions are dense in the cluster, and seqs in a topic. Only a new, accepted message uses one.
-//! - A topic retains its newest messages, without a hole. So seqs needn't be stored, and a message that alone exceeds
+//! - A topic retains its newest messages, without a gap. So seqs needn't be stored, and a message that alone exceeds
 //!   `maxBytes` evicts all messages of its topic and itself. Nodes refuse such a message before the log.
-//! - For every cursor, however old, it is known whether its reader has missed something: see [`Hole`].
+//! - For every cursor, however old, it is known whether its reader has missed something: see [`Gap`].
 //! - The work for one entry is bounded by its commands and [`EXPIRY_STEPS_PER_ENTRY_MAX`], not by the time that has passed.
 //!
 //! It is *not* the log (`storage`), doesn't wake subscribers (`broker`), and knows nothing of Raft.
@@ -39,8 +39,8 @@ mod entry;
 mod expiring_map;
 mod expiry;
 mod format;
+mod gap;
 mod history;
-mod hole;
 mod keys;
 mod machine;
 mod outcome;
@@ -65,8 +65,8 @@ pub use digest::{Digest, DigestCheckpoint, TopicDigest};
 pub use entry::{Entry, KeyWindow, Quotas};
 pub use expiry::EXPIRY_STEPS_PER_ENTRY_MAX;
 pub use format::Format;
+pub use gap::{Gap, Missed};
 pub use history::{HistoryRange, Located, Page, PageLimit, Slot};
-pub use hole::{Hole, Missed};
 pub use machine::Machine;
 pub use outcome::{Event, Outcome, Published, Refusal, Reply, decode_outcome, encode_outcome};
 pub use policies::POLICIES_MAX;
@@ -78,7 +78,9 @@ pub use restore::{Contradiction, RestoreError};
 pub use tombstones::TOMBSTONES_MAX;
 pub use topic::{TopicId, TopicInfo};
 
-use crate::domain::{LogIndex, MemberData, NodeId, TopicName, UserId};
+use crate::domain::{Position, Selection, TopicName};
+
+use crate::domain::{LogIndex, MemberData, NodeId, UserId};
 
 #[deprecated(note = "renamed to `DigestCheckpoint`")]
 pub type Mark = DigestCheckpoint;
@@ -128,5 +130,25 @@ impl Machine {
     #[must_use]
     pub fn marked(&self, entry: LogIndex) -> Option<&DigestCheckpoint> {
         self.digest_checkpoint(entry)
+    }
+}
+
+#[deprecated(note = "renamed to `Gap`")]
+pub type Hole = Gap;
+
+impl Machine {
+    #[deprecated(note = "renamed to `gap`")]
+    #[must_use]
+    pub fn hole(&self, name: &TopicName, cursor: Position) -> Option<Gap> {
+        self.gap(name, cursor)
+    }
+
+    #[deprecated(note = "renamed to `gaps`")]
+    pub fn holes<'a>(
+        &'a self,
+        selection: &'a Selection,
+        cursor: Position,
+    ) -> impl Iterator<Item = (&'a TopicName, Gap)> {
+        self.gaps(selection, cursor)
     }
 }

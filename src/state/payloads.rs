@@ -9,15 +9,15 @@ use crate::domain::{Message, Position};
 
 /// The retained messages that were published between two checkpoints. Positions are dense, so they serve as indexes.
 #[derive(Debug, Default)]
-pub(super) struct Generation {
-    /// The last position before this generation.
+pub(super) struct Memtable {
+    /// The last position before this memtable.
     after: Position,
     slots: Vec<Option<(TopicId, Arc<Message>)>>,
     messages: usize,
     bytes: u64,
 }
 
-impl Generation {
+impl Memtable {
     fn starting_after(after: Position) -> Self {
         Self { after, ..Self::default() }
     }
@@ -31,7 +31,7 @@ impl Generation {
         topics
     }
 
-    /// Whether a position belongs to an older generation.
+    /// Whether a position belongs to an older memtable.
     pub(super) fn follows(&self, position: Position) -> bool {
         position <= self.after
     }
@@ -52,7 +52,7 @@ impl Generation {
         self.slots.push(Some((topic, message)));
     }
 
-    /// Frees a message. `false` if it belongs to an older generation.
+    /// Frees a message. `false` if it belongs to an older memtable.
     fn forget(&mut self, position: Position) -> bool {
         let Some(index) = self.index(position) else { return false };
         if let Some((_, message)) = self.slots.get_mut(index).and_then(Option::take) {
@@ -63,12 +63,12 @@ impl Generation {
     }
 }
 
-/// The payloads of retained messages: in the current generation, in the frozen one while a checkpoint writes it, or else
+/// The payloads of retained messages: in the current memtable, in the frozen one while a checkpoint writes it, or else
 /// only in the store.
 #[derive(Debug, Default)]
 pub(super) struct Payloads {
-    current: Generation,
-    frozen: Option<Arc<Generation>>,
+    current: Memtable,
+    frozen: Option<Arc<Memtable>>,
     /// Topics with evicted messages that are in the store, or in the checkpoint in progress.
     evicted: BTreeSet<TopicId>,
     evictions: u64,
@@ -77,8 +77,8 @@ pub(super) struct Payloads {
 /// What a checkpoint has to write.
 #[derive(Debug)]
 pub(super) struct Frozen {
-    /// All of them were retained when the generation was frozen.
-    pub(super) messages: Arc<Generation>,
+    /// All of them were retained when the memtable was frozen.
+    pub(super) messages: Arc<Memtable>,
     /// Topics with evicted messages that are in the store.
     pub(super) evicted: BTreeSet<TopicId>,
 }
@@ -86,7 +86,7 @@ pub(super) struct Frozen {
 impl Payloads {
     /// For a restored machine: all messages up to this position are in the store.
     pub(super) fn stored_up_to(position: Position) -> Self {
-        Self { current: Generation::starting_after(position), ..Self::default() }
+        Self { current: Memtable::starting_after(position), ..Self::default() }
     }
 
     pub(super) fn push(&mut self, topic: TopicId, message: Arc<Message>) {
@@ -109,17 +109,17 @@ impl Payloads {
         self.current.get(position).or_else(|| self.frozen.as_ref()?.get(position))
     }
 
-    /// Starts a new generation and returns what to write. `None` if the last frozen one isn't written yet.
+    /// Starts a new memtable and returns what to write. `None` if the last frozen one isn't written yet.
     pub(super) fn freeze(&mut self, position: Position) -> Option<Frozen> {
         if self.frozen.is_some() {
             return None;
         }
-        let messages = Arc::new(std::mem::replace(&mut self.current, Generation::starting_after(position)));
+        let messages = Arc::new(std::mem::replace(&mut self.current, Memtable::starting_after(position)));
         self.frozen = Some(Arc::clone(&messages));
         Some(Frozen { messages, evicted: std::mem::take(&mut self.evicted) })
     }
 
-    /// To be called when the frozen generation is in the store.
+    /// To be called when the frozen memtable is in the store.
     pub(super) fn thaw(&mut self) {
         self.frozen = None;
     }

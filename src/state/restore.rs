@@ -12,7 +12,7 @@ use super::payloads::Payloads;
 use super::policies::{NewTopic, Policies};
 use super::presence::{MemberRow, Presence};
 use super::queue::Queue;
-use super::rows::{self, MetaRow, PolicyNumbers, RowKey, TopicLifetime, TopicRow};
+use super::rows::{self, MetaRow, PolicyCounters, RowKey, TopicLifetime, TopicRow};
 use super::tombstones::Tombstones;
 use super::topic::{MessageMeta, Topic, TopicId};
 use super::topic_map::TopicMap;
@@ -152,18 +152,18 @@ struct TopicBuilder {
 }
 
 impl MachineBuilder {
-    fn new(format: Format, meta: MetaRow, policies: PolicyNumbers) -> Self {
+    fn new(format: Format, meta: MetaRow, policies: PolicyCounters) -> Self {
         let tombstones = Tombstones::new(meta.next_tombstone, meta.tombstones_forgotten_up_to);
         let access = Access::starting_at(meta.next_ticket, meta.next_revocation);
         let presence = Presence::starting_at(meta.next_member, meta.presence_version);
-        let PolicyNumbers { count: policy_count, next } = policies;
+        let PolicyCounters { count: policy_count, next } = policies;
         let policies = Policies::starting_at(next);
         Self { format, meta, policy_count, topics: BTreeMap::new(), tombstones, access, presence, policies }
     }
 
     fn topic(&mut self, id: TopicId, row: TopicRow, lifetime: TopicLifetime) -> Result<(), Contradiction> {
         let new = NewTopic { settings: row.settings, expiry: lifetime.expiry };
-        let mut topic = Topic::new(id, row.name.clone(), new, row.created_at, row.predecessors);
+        let mut topic = Topic::new(id, row.name.clone(), new, row.created_at, row.earlier_deletions);
         topic.expiry_since = lifetime.expiry_since;
         topic.ended = lifetime.ended;
         topic.evicted = row.evicted;

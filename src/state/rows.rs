@@ -4,7 +4,7 @@
 //!
 //! | kind      | key                           | value, in postcard                                             |
 //! |-----------|-------------------------------|----------------------------------------------------------------|
-//! | meta      | `01`                          | format (one byte), `MetaRow`, `PolicyNumbers`                  |
+//! | meta      | `01`                          | format (one byte), `MetaRow`, `PolicyCounters`                  |
 //! | topic     | `02` topic id                 | `TopicRow`, `TopicLifetime`                                    |
 //! | messages  | `03` topic id, position of the first | for each: seq, time, value, headers, type               |
 //! | keys      | `04` topic id, number of the first   | for each: key, fingerprint, position, seq, time         |
@@ -15,7 +15,7 @@
 //! | policy    | `09` number                   | pattern, what topics are created with                          |
 //! | –         | [`RESERVED_CONSENSUS`] …      | reserved for consensus; opaque here                            |
 //!
-//! Fields are written in the order of the structs and functions below. `PolicyNumbers` and `TopicLifetime` came with format 7, and
+//! Fields are written in the order of the structs and functions below. `PolicyCounters` and `TopicLifetime` came with format 7, and
 //! are left out if they have their default values. Messages and keys are in [bundles](super::bundle), which may begin with some
 //! that are no longer retained.
 
@@ -222,16 +222,16 @@ pub(super) struct MetaRow {
 
 /// The number of policies, and the number of the next one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct PolicyNumbers {
+pub(super) struct PolicyCounters {
     pub(super) count: u64,
     pub(super) next: u64,
 }
 
-pub(super) fn encode_meta(format: Format, row: &MetaRow, policies: &PolicyNumbers) -> Vec<u8> {
+pub(super) fn encode_meta(format: Format, row: &MetaRow, policies: &PolicyCounters) -> Vec<u8> {
     codec::extend(codec::encode(format.get(), row), policies)
 }
 
-pub(super) fn decode_meta(bytes: &[u8]) -> Result<(Format, MetaRow, PolicyNumbers), CodecError> {
+pub(super) fn decode_meta(bytes: &[u8]) -> Result<(Format, MetaRow, PolicyCounters), CodecError> {
     let (format, rest) = match bytes.split_first() {
         Some((&SINGLE_RECORDS, rest)) => (Format::FIRST, rest),
         _ => Format::take(bytes)?,
@@ -245,7 +245,7 @@ pub(super) struct TopicRow {
     pub(super) name: TopicName,
     pub(super) settings: TopicSettings,
     pub(super) created_at: Timestamp,
-    pub(super) predecessors: Deleted,
+    pub(super) earlier_deletions: Deleted,
     pub(super) evicted: Evicted,
     pub(super) last_message: Position,
     pub(super) first_seq: Seq,

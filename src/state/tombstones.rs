@@ -61,7 +61,7 @@ impl Tombstones {
         }
     }
 
-    /// Removes the tombstone of a topic that is created again. Returns how its predecessors ended, for the new topic to
+    /// Removes the tombstone of a topic that is created again. Returns how earlier topics of its name ended, for the new topic to
     /// remember.
     pub(super) fn take_deleted(&mut self, name: &TopicName) -> Deleted {
         let deleted = self.deleted(name);

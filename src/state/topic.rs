@@ -114,7 +114,7 @@ pub(super) struct Topic {
     /// Whether it has its last message.
     pub(super) ended: bool,
     pub(super) created_at: Timestamp,
-    pub(super) predecessors: Deleted,
+    pub(super) earlier_deletions: Deleted,
     pub(super) evicted: Evicted,
     pub(super) last_message: Position,
     /// Numbered by seq.
@@ -137,7 +137,7 @@ impl Topic {
         name: TopicName,
         new: NewTopic,
         created_at: Timestamp,
-        predecessors: Deleted,
+        earlier_deletions: Deleted,
     ) -> Self {
         let NewTopic { settings, expiry } = new;
         Self {
@@ -149,7 +149,7 @@ impl Topic {
             expiry_since: created_at,
             ended: false,
             created_at,
-            predecessors,
+            earlier_deletions,
             evicted: Evicted::default(),
             last_message: Position::ZERO,
             retained: Queue::starting_at(Self::SEQ_FIRST),

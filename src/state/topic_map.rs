@@ -96,11 +96,11 @@ impl TopicMap {
         name: TopicName,
         new: NewTopic,
         created_at: Timestamp,
-        predecessors: Deleted,
+        earlier_deletions: Deleted,
     ) -> &Topic {
         let id = self.next_id;
         self.next_id = TopicId::new(id.get() + 1);
-        let mut topic = Topic::new(id, name.clone(), new, created_at, predecessors);
+        let mut topic = Topic::new(id, name.clone(), new, created_at, earlier_deletions);
         topic.due = topic.expires_at();
         self.due.reschedule(id, None, topic.due);
         self.ids.insert(name, id);

@@ -67,7 +67,7 @@ impl Trial {
             Fault::Stop => self.cluster.nodes[leader].signal(Signal::TERM),
             Fault::Isolate => self.cluster.network().isolate(leader),
             Fault::DropInbound => {
-                [one, other].iter().for_each(|node| self.cluster.network().cut_one_way(*node, leader))
+                [one, other].iter().for_each(|node| self.cluster.network().cut_one_way(*node, leader));
             }
             Fault::Bridge => self.cluster.network().cut(leader, one),
         }

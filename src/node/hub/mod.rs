@@ -58,9 +58,9 @@ impl Node {
             position = find().await?;
         }
         let Some(position) = position else { return Some(Resumption { start: Start::Earliest, is_complete: false }) };
-        let hole = self.inner.consensus.replica().read(|machine| machine.hole(&TopicName::hub(), position));
+        let gap = self.inner.consensus.replica().read(|machine| machine.gap(&TopicName::hub(), position));
         let start = Start::Cursor(Cursor { epoch: self.epoch(), position });
-        Some(Resumption { start, is_complete: hole.is_none() })
+        Some(Resumption { start, is_complete: gap.is_none() })
     }
 
     /// Makes subscriptions members of the hub's topic. They get no grace period: a client that reconnects is a new subscriber.

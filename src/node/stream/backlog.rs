@@ -59,16 +59,16 @@ impl Stream {
     /// Fills the backlog, and reports what is missing before it.
     fn locate(&mut self, upto: Position, missed: GapReason) {
         // Together: whatever is evicted later is missing when its turn comes.
-        let (backlog, holes) = self.node.inner.consensus.replica().read(|machine| {
+        let (backlog, gaps) = self.node.inner.consensus.replica().read(|machine| {
             let backlog = match &self.tails {
                 None => machine.locate(&self.selection, self.position, upto),
                 Some(tails) => machine.locate_tails(tails, self.position, upto),
             };
-            (backlog, self.holes(machine))
+            (backlog, self.gaps(machine))
         });
         self.backlog = backlog;
         let next = self.backlog.front().map(|located| located.position);
-        self.announce_holes(missed, holes, next);
+        self.announce_missed(missed, gaps, next);
     }
 
     /// Sends the messages at these positions, after a report of those that were evicted since they were located, up to `last`.
@@ -77,8 +77,8 @@ impl Stream {
         let covered: Vec<_> = self.backlog.drain(..covered).map(|located| located.topic).collect();
         if sent.len() < covered.len() {
             let replica = self.node.inner.consensus.replica();
-            let holes = replica.read(|machine| covered.iter().filter_map(|topic| self.hole(machine, topic)).collect());
-            self.announce_holes(missed, (holes, false), sent.first().copied());
+            let gaps = replica.read(|machine| covered.iter().filter_map(|topic| self.gap(machine, topic)).collect());
+            self.announce_missed(missed, (gaps, false), sent.first().copied());
         }
         if !sent.is_empty() {
             self.history_bytes += page.as_ref().len() as u64;

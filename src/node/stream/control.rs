@@ -5,7 +5,7 @@ use tokio::time::Instant;
 use super::{Phase, Stream};
 use crate::broker::frame::{self, Control, GapReason};
 use crate::domain::{Cursor, Position, TopicName};
-use crate::state::{Hole, Machine, Missed};
+use crate::state::{Gap, Machine, Missed};
 
 /// Maximum number of topics that one `repl.gap` names.
 const GAP_TOPICS_MAX: usize = 100;
@@ -13,21 +13,21 @@ const GAP_TOPICS_MAX: usize = 100;
 impl Stream {
     /// Reports what is missing after [`Self::position`], unless that was done before.
     /// The next message that there is comes at `next`, if that is known.
-    pub(super) fn announce_holes(
+    pub(super) fn announce_missed(
         &mut self,
         missed: GapReason,
-        (holes, forgotten): (Vec<(TopicName, Hole)>, bool),
+        (gaps, forgotten): (Vec<(TopicName, Gap)>, bool),
         next: Option<Position>,
     ) {
         let (mut evicted, mut recreated, mut deleted) = (Vec::new(), Vec::new(), Vec::new());
-        for (topic, hole) in holes {
-            let reported = self.announced.insert(topic.clone(), hole).unwrap_or_default();
-            match hole.missed.filter(|_| hole.missed != reported.missed) {
+        for (topic, gap) in gaps {
+            let reported = self.announced.insert(topic.clone(), gap).unwrap_or_default();
+            match gap.missed.filter(|_| gap.missed != reported.missed) {
                 Some(Missed::Evicted { .. }) => evicted.push(topic.clone()),
                 Some(Missed::Deleted { .. }) => recreated.push(topic.clone()),
                 None => {}
             }
-            if hole.deleted && !reported.deleted {
+            if gap.deleted && !reported.deleted {
                 deleted.push(topic);
             }
         }
@@ -45,21 +45,21 @@ impl Stream {
     }
 
     /// What is missing after [`Self::position`], and whether there may have been more topics, whose names are forgotten.
-    pub(super) fn holes(&self, machine: &Machine) -> (Vec<(TopicName, Hole)>, bool) {
+    pub(super) fn gaps(&self, machine: &Machine) -> (Vec<(TopicName, Gap)>, bool) {
         match &self.tails {
             None => {
-                let holes = machine.holes(&self.selection, self.position);
+                let gaps = machine.gaps(&self.selection, self.position);
                 let forgotten = !self.selection.patterns.is_empty() && machine.forgot_deletions_after(self.position);
-                (holes.map(|(name, hole)| (name.clone(), hole)).collect(), forgotten)
+                (gaps.map(|(name, gap)| (name.clone(), gap)).collect(), forgotten)
             }
-            Some(tails) => (tails.keys().filter_map(|topic| self.hole(machine, topic)).collect(), false),
+            Some(tails) => (tails.keys().filter_map(|topic| self.gap(machine, topic)).collect(), false),
         }
     }
 
     /// What is missing of a topic after [`Self::position`].
-    pub(super) fn hole(&self, machine: &Machine, topic: &TopicName) -> Option<(TopicName, Hole)> {
+    pub(super) fn gap(&self, machine: &Machine, topic: &TopicName) -> Option<(TopicName, Gap)> {
         let tail = self.tails.as_ref().and_then(|tails| tails.get(topic));
-        Some((topic.clone(), machine.hole(topic, tail.map_or(self.position, |from| self.position.max(*from)))?))
+        Some((topic.clone(), machine.gap(topic, tail.map_or(self.position, |from| self.position.max(*from)))?))
     }
 
     /// Reports the presence of watched topics and users. Clients skip later changes that this includes by their versions.

@@ -71,8 +71,8 @@ impl Stream {
             tokio::task::yield_now().await;
         }
         // Afterwards, to include what was evicted during the search.
-        let holes = self.node.inner.consensus.replica().read(|machine| self.holes(machine));
-        self.announce_holes(missed, holes, self.backlog.front().map(|located| located.position));
+        let gaps = self.node.inner.consensus.replica().read(|machine| self.gaps(machine));
+        self.announce_missed(missed, gaps, self.backlog.front().map(|located| located.position));
         Ok(())
     }
 }

@@ -42,7 +42,7 @@ use crate::consensus::Progress;
 use crate::consensus::wire::{self, kind};
 use crate::domain::{Cursor, Position, Selection, SettingsChange, Timestamp, TopicName};
 use crate::rpc::Channel;
-use crate::state::{Hole, Located};
+use crate::state::{Gap, Located};
 
 /// How long a stream waits for this node to reach its cursor before it asks the leader whether the cursor can be valid.
 const ASK_LEADER_AFTER: Duration = Duration::from_secs(2);
@@ -99,9 +99,9 @@ pub struct Stream {
     tails: Option<BTreeMap<TopicName, Position>>,
     /// In the history phase: the next messages to send, as far as they are located.
     backlog: VecDeque<Located>,
-    /// Holes that are not reported again: those reported since the stream was last live, and at first those before its
+    /// Gaps that are not reported again: those reported since the stream was last live, and at first those before its
     /// start.
-    announced: BTreeMap<TopicName, Hole>,
+    announced: BTreeMap<TopicName, Gap>,
     /// The same for deleted topics that a pattern may have matched, but whose names are forgotten.
     forgotten_announced: bool,
     /// Whether `repl.ready` was sent, which happens once.
@@ -277,7 +277,7 @@ impl Stream {
                     self.position = tails.values().copied().min().unwrap_or(from).min(from);
                     self.tails = Some(tails);
                     // Earlier losses are outside of what the client asked for.
-                    self.announced = replica.read(|machine| self.holes(machine)).0.into_iter().collect();
+                    self.announced = replica.read(|machine| self.gaps(machine)).0.into_iter().collect();
                 }
                 None => self.go_live(),
             },
@@ -310,8 +310,8 @@ impl Stream {
             // No further than `from`: later messages may be applied already, but will come from the broker.
             let position = machine.first(selection, Position::ZERO, from).map_or(from, before);
             // Other topics may have lost messages after that one.
-            let holes = machine.holes(selection, position).map(|(name, hole)| (name.clone(), hole)).collect();
-            (position, holes, machine.truncated_topics(selection))
+            let gaps = machine.gaps(selection, position).map(|(name, gap)| (name.clone(), gap)).collect();
+            (position, gaps, machine.truncated_topics(selection))
         });
         self.forgotten_announced = true;
         truncated_topics

@@ -267,14 +267,14 @@ fn check(replica: &Replica, model: &Model, published_before_this_entry: usize) {
                 .published
                 .iter()
                 .filter(|message| message.topic == name && message.position.get() > cursor && !kept.contains(message));
-            let hole = machine.hole(&name, Position::new(cursor)).unwrap_or_default();
-            match hole.missed {
-                None => assert_eq!(lost.next(), None, "no hole is silent: {name} after {cursor}"),
+            let gap = machine.gap(&name, Position::new(cursor)).unwrap_or_default();
+            match gap.missed {
+                None => assert_eq!(lost.next(), None, "no gap is silent: {name} after {cursor}"),
                 Some(Missed::Evicted { up_to }) => assert_eq!(lost.next_back().map(|lost| lost.position), Some(up_to)),
                 Some(Missed::Deleted { up_to }) => assert!(lost.any(|lost| lost.position == up_to)),
             }
             let deleted = model.deleted.get(&name).is_some_and(|deleted_at| cursor <= *deleted_at);
-            assert_eq!(hole.deleted, deleted, "a deletion is reported, whether or not there is a new topic");
+            assert_eq!(gap.deleted, deleted, "a deletion is reported, whether or not there is a new topic");
         }
         retained.extend(kept);
     }

@@ -13,7 +13,7 @@ use crate::domain::{
     UserId,
 };
 use crate::state::{
-    Command, Entry, Event, HistoryRange, Hole, KeyWindow, Missed, Outcome, Page, PageLimit, PresenceEntry, PresentUser,
+    Command, Entry, Event, Gap, HistoryRange, KeyWindow, Missed, Outcome, Page, PageLimit, PresenceEntry, PresentUser,
     Published, Quotas, Refusal, Reply, Roster, RosterChange, Slot, Ticket, TopicInfo, UserStatus,
 };
 
@@ -236,12 +236,12 @@ impl Runner {
                 let up_to = args.option("up_to")?.map_or(machine.position(), Position::new);
                 self.describe_page(&machine.read(&args.selection()?, after, up_to, args.page_limit()?))
             }
-            "holes" => {
+            "gaps" => {
                 let (selection, after) = (args.selection()?, Position::new(args.number("after")?));
-                let holes = machine.holes(&selection, after);
-                let holes = holes.map(|(name, hole)| format!("{name}: {}", describe_hole(hole)));
+                let gaps = machine.gaps(&selection, after);
+                let gaps = gaps.map(|(name, gap)| format!("{name}: {}", describe_gap(gap)));
                 let forgotten = machine.forgot_deletions_after(after) && !selection.patterns.is_empty();
-                lines(holes.chain(forgotten.then(|| "perhaps others, deleted long ago".into())))
+                lines(gaps.chain(forgotten.then(|| "perhaps others, deleted long ago".into())))
             }
             "tail" => {
                 let tails = machine.tails(&args.selection()?, args.number("count")?);
@@ -486,7 +486,7 @@ fn describe_member(member: &PresentUser) -> String {
     format!("{} since {}{data}", member.user, member.since.as_millis())
 }
 
-fn describe_hole(Hole { deleted, missed }: Hole) -> String {
+fn describe_gap(Gap { deleted, missed }: Gap) -> String {
     let deleted = deleted.then(|| "deleted".to_owned());
     let missed = missed.map(|missed| match missed {
         Missed::Evicted { up_to } => format!("evicted up to {up_to}"),

@@ -1,4 +1,4 @@
-//! Holes: messages that a reader has missed and can't read any more. The API reports them as gaps.
+//! Gaps: messages that a reader has missed and can't read any more.
 
 use super::Machine;
 use super::tombstones::Deleted;
@@ -6,10 +6,10 @@ use super::topic::Topic;
 use crate::domain::{Position, Selection, TopicName};
 
 /// What a reader has to be told before it continues after its cursor. Exact as long as the tombstones of all topics that
-/// were deleted after the cursor are kept; when in doubt, a hole is reported. So no hole is silent, and a false one is only
+/// were deleted after the cursor are kept; when in doubt, a gap is reported. So no gap is silent, and a false one is only
 /// possible for a cursor older than the last [`super::TOMBSTONES_MAX`] deletions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Hole {
+pub struct Gap {
     /// A topic of this name was deleted at or after the cursor. It may have been created again.
     pub deleted: bool,
     /// Messages after the cursor that can't be read any more.
@@ -28,38 +28,38 @@ pub enum Missed {
 impl Machine {
     /// What a reader of a topic has missed after `cursor`.
     #[must_use]
-    pub fn hole(&self, name: &TopicName, cursor: Position) -> Option<Hole> {
+    pub fn gap(&self, name: &TopicName, cursor: Position) -> Option<Gap> {
         if let Some(topic) = self.topics.get(name) {
-            return Self::hole_in(topic, cursor);
+            return Self::gap_in(topic, cursor);
         }
         // It may never have existed, or its tombstone was dropped.
-        self.tombstones.deleted(name).hole(cursor).if_any()
+        self.tombstones.deleted(name).gap(cursor).if_any()
     }
 
-    /// What a reader has missed after `cursor`: the selected topics with holes, each once. Doesn't include deleted topics
+    /// What a reader has missed after `cursor`: the selected topics with gaps, each once. Doesn't include deleted topics
     /// that only a pattern selects and whose tombstones were dropped: see [`Self::forgot_deletions_after`].
-    pub fn holes<'a>(
+    pub fn gaps<'a>(
         &'a self,
         selection: &'a Selection,
         cursor: Position,
-    ) -> impl Iterator<Item = (&'a TopicName, Hole)> {
+    ) -> impl Iterator<Item = (&'a TopicName, Gap)> {
         let existing = self
             .topics
             .selected(selection)
             .into_iter()
-            .filter_map(move |topic| Some((&topic.name, Self::hole_in(topic, cursor)?)));
+            .filter_map(move |topic| Some((&topic.name, Self::gap_in(topic, cursor)?)));
         let named = selection
             .topics
             .iter()
             .filter(|name| self.topics.get(name).is_none())
-            .filter_map(move |name| Some((name, self.hole(name, cursor)?)));
+            .filter_map(move |name| Some((name, self.gap(name, cursor)?)));
         let deleted = self
             .tombstones
             .rows
             .values()
             .map(|tombstone| &tombstone.name)
             .filter(|name| !selection.topics.contains(*name) && selection.contains(name))
-            .filter_map(move |name| Some((name, self.hole(name, cursor)?)));
+            .filter_map(move |name| Some((name, self.gap(name, cursor)?)));
         existing.chain(named).chain(deleted)
     }
 
@@ -76,17 +76,17 @@ impl Machine {
         cursor < self.tombstones.forgotten_up_to
     }
 
-    fn hole_in(topic: &Topic, cursor: Position) -> Option<Hole> {
-        let Hole { deleted, missed } = topic.predecessors.hole(cursor);
+    fn gap_in(topic: &Topic, cursor: Position) -> Option<Gap> {
+        let Gap { deleted, missed } = topic.earlier_deletions.gap(cursor);
         // If it is only possible that there was another one, a gap says enough.
-        let deleted = deleted && topic.predecessors.deleted_at.is_some();
+        let deleted = deleted && topic.earlier_deletions.deleted_at.is_some();
         let up_to = topic.evicted.position;
         let evicted = (cursor < up_to).then_some(Missed::Evicted { up_to });
-        Hole { deleted, missed: missed.or(evicted) }.if_any()
+        Gap { deleted, missed: missed.or(evicted) }.if_any()
     }
 }
 
-impl Hole {
+impl Gap {
     fn if_any(self) -> Option<Self> {
         (self != Self::default()).then_some(self)
     }
@@ -94,9 +94,9 @@ impl Hole {
 
 impl Deleted {
     /// A reader whose cursor is the position of the deletion may have read before or after it, so it is told.
-    fn hole(self, cursor: Position) -> Hole {
+    fn gap(self, cursor: Position) -> Gap {
         let Self { last_message, deleted_at } = self;
         let missed = (cursor < last_message).then_some(Missed::Deleted { up_to: last_message });
-        Hole { deleted: missed.is_some() || deleted_at.is_some_and(|deleted_at| cursor <= deleted_at), missed }
+        Gap { deleted: missed.is_some() || deleted_at.is_some_and(|deleted_at| cursor <= deleted_at), missed }
     }
 }
