@@ -16,7 +16,7 @@ const DELIVERIES = {of: 'deliveries', name: 'Deliveries', colour: 'teal'}
 
 /** Label, line, format, and the text below the figure. */
 const TILES = [
-  ['Messages / s', MESSAGES, rate, ({topicCount}) => `in ${plural(topicCount, 'topic')}`],
+  ['Messages / s', MESSAGES, rate, ({topicCount}) => (topicCount ? `in ${plural(topicCount, 'topic')}` : h('a', {href: '#/topics'}, 'Create a topic'))],
   ['Deliveries / s', DELIVERIES, rate, ({load}) => `${bytes(load.deliveredBytes)} / s`],
   ['Streams', {of: 'streams', colour: 'teal'}, count, ({load}) => plural(load.connections, 'connection')],
   ['Publish latency', {of: 'medianMicros', colour: 'violet'}, duration, ({load}) => (load.p99Micros ? `p99 ${duration(load.p99Micros)}` : 'no publishes')],

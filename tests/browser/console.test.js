@@ -251,6 +251,8 @@ test('the screenshots for the docs can be taken again', {skip}, async (t) => {
   await take('load', 'dark', '#state.ok')
   await follow('Topics')
   await follow('prices')
+  await page.locator('.tail summary').nth(2).waitFor()
+  await press(page, 'Pause')
   await page.locator('.tail summary').nth(2).focus()
   await page.keyboard.press('Enter')
   await press(page, 'Edit as new')
