@@ -186,9 +186,13 @@ impl ForwardAuth {
         Ok(Some(Arc::new(self.authority.accept_session(text::without_mark(&body)?, asked_at, Timestamp::now())?)))
     }
 
-    /// Neither a redirect nor a proxy may get to see a session.
+    /// Neither a redirect nor a proxy may get to see a session. Plain HTTP works on a machine without CA certificates.
     fn build_client(&self) -> reqwest::Result<Client> {
-        let builder = if self.url.starts_with("https:") { proxy::client() } else { Client::builder().no_proxy() };
+        let builder = if self.url.starts_with("https:") {
+            proxy::client()
+        } else {
+            Client::builder().no_proxy().tls_certs_only([])
+        };
         builder.redirect(redirect::Policy::none()).timeout(TIMEOUT).build()
     }
 

@@ -87,13 +87,11 @@ impl Client {
     pub fn new(options: Options) -> Result<Self, ClientError> {
         let Options { servers, token, authorities, patience: retry_timeout } = options;
         let authorities = Certificate::from_pem_bundle(&authorities).map_err(ClientError::Setup)?;
-        let http = proxy::client()
-            .connect_timeout(CONNECT_TIMEOUT)
-            // A redirect could turn a POST into a GET, whose success would be mistaken for that of the POST.
-            .redirect(Policy::none())
-            .tls_certs_merge(authorities)
-            .tls_info(true);
-        let http = http.build().map_err(ClientError::Setup)?;
+        // A redirect could turn a POST into a GET, whose success would be mistaken for that of the POST.
+        let builder = || proxy::client().connect_timeout(CONNECT_TIMEOUT).redirect(Policy::none()).tls_info(true);
+        let http = builder().tls_certs_merge(authorities.clone()).build();
+        // That fails on a machine without CA certificates, which plain HTTP doesn't need.
+        let http = http.or_else(|_| builder().tls_certs_only(authorities).build()).map_err(ClientError::Setup)?;
         Ok(Self {
             http,
             token,

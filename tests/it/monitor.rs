@@ -177,3 +177,11 @@ async fn check_warns_of_certificates_that_expire() {
     let whose = format!("CRITICAL: the certificate of {expired} has expired");
     check_until(&format!("{expired},{secure}"), &["--ca-file", &trusted], 2, &whose).await;
 }
+
+#[tokio::test]
+async fn check_needs_no_ca_certificates_for_plain_http() {
+    let cluster = Cluster::of(1).await;
+    let mut check = repl(&["check", "--server", cluster.url(0)]);
+    let output = check.env("SSL_CERT_FILE", "/dev/null").output().expect("it runs");
+    assert!(output.status.success(), "{output:?}");
+}
