@@ -19,7 +19,8 @@ export type From = 'now' | 'earliest' | {readonly after: Cursor} | {readonly las
 /** Throws if options name a start as HTTP or the command line do. Without types, that would be ignored. */
 export function checkStart(options: {readonly from?: From}): void {
   const names = /^(after|since|last|tail)$/
-  const wrong = 'tail' in Object(options.from) ? 'tail' : !options.from && Object.keys(options).find((name) => names.test(name))
+  const wrong =
+    'tail' in Object(options.from) ? 'tail' : !options.from && Object.keys(options).find((name) => names.test(name))
   if (wrong) throw new TypeError(`${wrong}: use {from: {${wrong === 'tail' ? 'last' : wrong}: …}}`)
 }
 
