@@ -182,8 +182,8 @@ impl Consensus {
 
     /// Waits for a condition that normally holds, or soon will.
     async fn wait_for(&self, holds: impl Fn(&Metrics) -> bool + Send) -> Result<(), ()> {
-        let has_quorum = self.wait_for_metrics(move |metrics| holds(metrics).then_some(()));
-        TypeConfig::timeout(self.contact_timeout(), has_quorum).await.ok().flatten().ok_or(())
+        let held = self.wait_for_metrics(move |metrics| holds(metrics).then_some(()));
+        TypeConfig::timeout(self.contact_timeout(), held).await.ok().flatten().ok_or(())
     }
 
     async fn change(&self, change: ChangeMembers<NodeId, super::ClusterNode>) -> Result<(), AdminCommandRefused> {

@@ -118,6 +118,23 @@ impl Consensus {
         }
     }
 
+    /// Waits until the leader or the term is not the `known` one, or consensus has ended. Unlike [`Self::wait`], it isn't woken
+    /// by each entry.
+    pub(crate) async fn leadership_changed(&self, known: &Leadership) -> bool {
+        let mut server = self.inner.raft.server_metrics();
+        let differs = |leader, term| (leader, term) != (known.leader, known.term);
+        loop {
+            let has_changed = {
+                let now = server.borrow_and_update();
+                differs(now.current_leader, now.vote.leader_id.term)
+            };
+            if has_changed || server.changed().await.is_err() {
+                // The full metrics follow in a moment.
+                return self.wait(|now| now.stopped || differs(now.leader, now.term)).await;
+            }
+        }
+    }
+
     /// Waits until `find` finds something. `None` if consensus has ended first.
     pub(super) async fn wait_for_metrics<T>(&self, find: impl Fn(&Metrics) -> Option<T> + Send) -> Option<T> {
         let mut metrics = self.inner.raft.metrics();

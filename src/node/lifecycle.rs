@@ -346,9 +346,7 @@ impl Node {
         let mut former = None;
         let watch = async {
             loop {
-                let has_changed =
-                    |now: &Leadership| now.stopped || now.leader != known.leader || now.term != known.term;
-                let is_running = consensus.wait(has_changed).await;
+                let is_running = consensus.leadership_changed(&known).await;
                 let now = consensus.leadership();
                 if !is_running || now.stopped {
                     return;

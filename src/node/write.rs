@@ -229,7 +229,8 @@ impl Node {
                 self.wait_for_leader().await;
             }
         };
-        timeout_at(deadline, caught_up).await.map_err(|_| WriteError::NoLeader)
+        // Rare steps are boxed: the future of a publish is copied several times, and is as large as its largest step.
+        Box::pin(timeout_at(deadline, caught_up)).await.map_err(|_| WriteError::NoLeader)
     }
 
     /// The default settings of a topic that a publish creates. `None` if a publish doesn't create it.
@@ -241,7 +242,7 @@ impl Node {
         let new_topics = &self.inner.settings.new_topics;
         let creates = || new_topics.inboxes && topic.is_inbox() || self.creates_topic(topic);
         let mut is_created = creates();
-        if !is_created && self.topic(topic).is_none() {
+        if !is_created && self.inner.consensus.replica().read(|machine| machine.topic(topic).is_none()) {
             // Another node may have created it, or set a policy, a moment ago.
             self.up_to_date(deadline).await?;
             is_created = creates();
@@ -259,7 +260,7 @@ impl Node {
         let started = Instant::now();
         let unknown = || WriteError::Unknown { waited: started.elapsed() };
         if command.format() > self.inner.consensus.replica().read(Machine::format) {
-            let nodes = self.nodes_without(command.format(), deadline).await;
+            let nodes = Box::pin(self.nodes_without(command.format(), deadline)).await;
             if !nodes.is_empty() {
                 return Err(WriteError::NotUpgraded { nodes });
             }
@@ -295,11 +296,11 @@ impl Node {
 
     async fn propose(&self, command: EncodedCommand, deadline: Instant) -> Result<Proposed, ProposeError> {
         let consensus = &self.inner.consensus;
-        match consensus.leader() {
+        match consensus.leadership().leader {
             None => Err(ProposeError::NotLeader),
             // The command could be written, but not applied on this node.
             Some(_) if consensus.is_disk_full() => Err(ProposeError::NotLeader),
-            Some((leader, _)) if leader == consensus.node() => {
+            Some(leader) if leader == consensus.node() => {
                 self.commit(vec![command], trace::span(Kind::Internal, COMMIT).as_mut_slice()).await
             }
             Some(_) => self.inner.forwarder.propose(command, deadline).await,
@@ -331,8 +332,8 @@ impl Node {
     /// Waits until the leader changes, but no longer than [`RETRY_AFTER`].
     async fn wait_for_leader(&self) {
         let before = self.inner.consensus.leadership();
-        let changed = self.inner.consensus.wait(|now| now.leader != before.leader || now.term != before.term);
-        let _ = tokio::time::timeout(RETRY_AFTER, changed).await;
+        let changed = self.inner.consensus.leadership_changed(&before);
+        let _ = Box::pin(tokio::time::timeout(RETRY_AFTER, changed)).await;
     }
 
     /// Waits until this node has applied an entry.
