@@ -95,7 +95,7 @@ function signInView() {
   const token = input({type: 'password', required: true})
   const content = [
     heading('Sign in'),
-    h('p', {class: 'summary'}, ...prose('This node requires a token with the `admin` right, as `repl token create --admin` makes one. Other rights allow you to read, publish and manage topics.')),
+    h('p', {class: 'summary'}, ...prose('This node requires a token with the `admin` right, as `repl token create --admin --secret-file …` makes one. Other rights allow you to read, publish and manage topics.')),
     h('p', {class: 'said critical', role: 'alert'}, ...prose(session.token ? refusal.message : '')),
     field('Token', token, 'Kept in this tab, and only sent to this node.'),
   ]

@@ -177,7 +177,7 @@ impl Finding {
 
     pub(crate) fn auth_unreachable(node: NodeId, cause: String) -> Self {
         let text = format!("Node {node} gets no valid answer from the auth URL, so users can't sign in.");
-        let advice = "Check your application, and `--auth-url`.";
+        let advice = "Check your application, and `--auth-url`. This clears with the next sign-in, or after a minute.";
         Self { cause: Some(cause), ..Self::new(FindingCode::AuthUnreachable, Some(node), text, advice) }
     }
 

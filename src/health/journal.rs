@@ -84,6 +84,12 @@ impl Journal {
         self.events.iter().filter(|event| event.at >= since.as_millis()).cloned().collect()
     }
 
+    /// The worst of the findings that have an event, and are not over.
+    pub(crate) fn status(&self) -> Severity {
+        let recorded = self.open.values().filter(|open| open.is_recorded);
+        recorded.map(|open| open.finding.status).max().unwrap_or_default()
+    }
+
     /// When a finding began.
     pub(crate) fn since(&self, finding: &Finding) -> Option<Timestamp> {
         let outage = self.outage.filter(|_| finding.code.is_outage());

@@ -67,7 +67,7 @@ impl Health {
         let state = if status == Severity::Ok { "Healthy." } else { "Writes work." };
         let summary = match failure_tolerance {
             _ if !writable => "Nothing can be written.".to_owned(),
-            0 if facts.voters().all(NodeFacts::is_available) => format!("{state} Can't lose a node."),
+            0 if facts.voters().all(NodeFacts::is_available) => format!("{state} No redundancy."),
             0 => format!("{state} Can't lose another node."),
             1 => format!("{state} Can lose 1 more node."),
             nodes => format!("{state} Can lose {nodes} more nodes."),

@@ -33,10 +33,10 @@ fn events(states: &[(&str, bool, usize)]) -> Vec<String> {
 #[test]
 fn health_names_the_causes_and_how_many_nodes_may_fail() {
     for (nodes, writable, summary, codes) in [
-        ("u", true, "Healthy. Can't lose a node.", ""),
+        ("u", true, "Healthy. No redundancy.", ""),
         ("uuu", true, "Healthy. Can lose 1 more node.", ""),
         ("uuuuu", true, "Healthy. Can lose 2 more nodes.", ""),
-        ("uus", true, "Healthy. Can't lose a node.", ""),
+        ("uus", true, "Healthy. No redundancy.", ""),
         ("uuul", true, "Writes work. Can lose 1 more node.", "node_down"),
         ("uud", true, "Writes work. Can't lose another node.", "node_down"),
         ("uuf", true, "Writes work. Can't lose another node.", "disk_full"),

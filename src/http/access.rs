@@ -62,7 +62,7 @@ impl Caller {
             }
         }
         if let Some(ticket) = credentials::ticket(parts) {
-            return Self::by_ticket(app, &ticket).await;
+            return Box::pin(Self::by_ticket(app, &ticket)).await;
         }
         let cookies = credentials::cookies(&parts.headers);
         if !cookies.is_empty() {
@@ -341,6 +341,7 @@ async fn by_session(app: &App, parts: &Parts) -> Result<Option<Arc<Principal>>, 
         Err(Unavailable) if credentials::is_for_stream(parts) => Err(Rejection::RetryLater),
         Err(Unavailable) => {
             Err(Problem::new(Code::NotReady, "The application can't check your session now. Try again in a moment.")
+                .with("session", true)
                 .into())
         }
     }

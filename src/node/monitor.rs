@@ -209,18 +209,16 @@ impl Node {
         let (health, now) = (Health::of(&facts), Timestamp::now());
         let answering = || facts.nodes.iter().filter(|node| node.absence.is_none()).map(|node| node.id);
         let counters = answering().filter_map(|node| Some((node, self.report_of(node).counters.clone()?))).collect();
-        // The charts begin after the election that follows a start.
-        let has_started = self.inner.serving.is_cancelled();
         let mut state = self.inner.monitor.lock();
         state.running.extend(answering().map(|node| (node, Instant::now())));
         state.running.retain(|node, at| {
             let is_absent = facts.nodes.iter().any(|member| member.id == *node && member.absence.is_some());
             !is_absent && at.elapsed() < REMOVAL_GRACE
         });
-        if has_started {
-            state.history.add(counters, health.status, now);
-        }
-        state.journal.update(&facts, &health, now)
+        let events = state.journal.update(&facts, &health, now);
+        let status = state.journal.status();
+        state.history.add(counters, status, now);
+        events
     }
 
     fn facts(&self, view: ClusterView) -> Facts {

@@ -143,6 +143,19 @@ test('an issuer of tokens that is away is amber, with its address', {skip}, asyn
   await says(page, AMBER, "Node 1 can't fetch the keys of the token issuer", 'Check the issuer', url)
 })
 
+test("while the application can't check the browser's session, a token opens the console", {skip}, async (t) => {
+  const away = createServer((_, response) => response.writeHead(503).end()).listen(0, '127.0.0.1')
+  await once(away, 'listening')
+  t.after(() => away.close())
+  const {flags, token} = issuer(t)
+  const node = await Broker.start(t, ...flags, '--auth-url', `http://127.0.0.1:${away.address().port}`)
+  const page = await open(t, node)
+  await page.context().addCookies([{name: 'session', value: 'ada', url: node.url}])
+  await page.reload()
+  await signIn(page, token('olga', '--admin'))
+  await says(page, AMBER, 'Node 1 gets no valid answer from the auth URL', 'Check your application')
+})
+
 test('a removed node that comes back is amber', {skip}, async (t) => {
   const [leader, removed] = await leaderFirst(t)
   const page = await open(t, leader)

@@ -288,12 +288,12 @@ async fn keys_add_and_kill_nodes_of_a_development_cluster() {
     press("1");
     let mut text = cluster.read_until("leads, in term");
     assert!(text.contains("node 1 has exited: signal: 9") && !text.contains("node 1 leads"), "{text}");
-    // Warnings of the other nodes are printed, too, before or after the election.
-    let lost = format!(": Node 1 ({}) is down.", url(1));
+    // Events of the cluster are printed, too, before or after the election.
+    let lost = format!("Node 1 ({}) is down.", url(1));
     if !text.contains(&lost) {
         text = cluster.read_until(&lost);
     }
-    assert!(text.contains(&format!("node 2{lost}")) || text.contains(&format!("node 3{lost}")), "{text}");
+    assert!(text.contains("Start it again."), "{text}");
     messages.push(client.publish(&url(3), "orders", json!(2)).await);
     press("1");
     cluster.read_until(&format!("node 1 is ready at {}", url(1)));

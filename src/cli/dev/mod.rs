@@ -67,6 +67,11 @@ enum Event {
         node: u16,
         text: String,
     },
+    /// A node has logged an event of the cluster.
+    Health {
+        node: u16,
+        text: String,
+    },
     Ready {
         node: u16,
         banner: String,
@@ -138,14 +143,11 @@ impl Cluster {
             "data in {directory}/node1 and so on; keys: 1-9 kill or restart a node, a add a node, q stop and delete the data"
         ));
         self.start_next()?;
-        let (mut first_banner, mut last_warning) = (None, String::new());
+        let mut first_banner = None;
         while let Ok(event) = events.recv() {
             match event {
                 Event::Stop | Event::Key(Key::Quit) => break,
-                Event::Key(Key::Node(number)) => {
-                    last_warning.clear();
-                    self.toggle(number)?;
-                }
+                Event::Key(Key::Node(number)) => self.toggle(number)?,
                 Event::Key(Key::Add) if self.wanted < NODES_MAX => {
                     self.wanted += 1;
                     self.start_next()?;
@@ -165,11 +167,13 @@ impl Cluster {
                     self.start_next()?;
                 }
                 Event::Exited { node } => self.exited(node)?,
-                // Every node logs the same about the cluster.
-                Event::Warning { text, .. } if text == last_warning => {}
-                Event::Warning { node, text } => {
-                    say(&format!("node {node}: {text}"));
-                    last_warning = text;
+                Event::Warning { node, text } => say(&format!("node {node}: {text}")),
+                Event::Health { node, text } => {
+                    // All nodes log much the same. The one that has run longest has seen the most.
+                    let oldest = self.nodes.iter().filter(|node| node.is_running()).min_by_key(|node| node.started);
+                    if oldest.is_some_and(|oldest| oldest.number == node) {
+                        say(&text);
+                    }
                 }
                 Event::Changed(text) => say(&text),
             }
@@ -206,7 +210,7 @@ impl Cluster {
         match self.node(number) {
             None => say(&format!("there is no node {number}")),
             Some(node) if node.is_running() => {
-                say(&format!("killing node {number}"));
+                say(&format!("killing node {number}; press {number} to start it again"));
                 node.kill();
             }
             Some(node) => node.start(&program, &events)?,

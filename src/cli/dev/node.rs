@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::Sender;
 use std::thread;
+use std::time::Instant;
 
 use anyhow::Context;
 use serde_json::Value;
@@ -20,6 +21,7 @@ pub(super) struct Node {
     /// Options in addition to its addresses and its directory.
     pub(super) options: Vec<OsString>,
     pub(super) has_served: bool,
+    pub(super) started: Instant,
     port: u16,
     directory: PathBuf,
     process: Option<Child>,
@@ -27,7 +29,7 @@ pub(super) struct Node {
 
 impl Node {
     pub(super) fn new(number: u16, port: u16, directory: PathBuf) -> Self {
-        Self { number, options: Vec::new(), has_served: false, port, directory, process: None }
+        Self { number, options: Vec::new(), has_served: false, started: Instant::now(), port, directory, process: None }
     }
 
     /// The URL for clients.
@@ -71,13 +73,12 @@ impl Node {
         });
         let sender = events.clone();
         thread::spawn(move || {
-            let warnings = BufReader::new(log).lines().map_while(Result::ok).filter_map(|line| warning(&line));
-            for text in warnings {
-                let _ = sender.send(Event::Warning { node: number, text });
+            for event in BufReader::new(log).lines().map_while(Result::ok).filter_map(|line| event(number, &line)) {
+                let _ = sender.send(event);
             }
             let _ = sender.send(Event::Exited { node: number });
         });
-        self.process = Some(process);
+        (self.process, self.started) = (Some(process), Instant::now());
         Ok(())
     }
 
@@ -104,6 +105,15 @@ impl Drop for Node {
     fn drop(&mut self) {
         self.wait();
     }
+}
+
+/// What to show of a log line.
+fn event(node: u16, line: &str) -> Option<Event> {
+    let entry: Value = serde_json::from_str(line).unwrap_or_default();
+    if entry["target"] == "repl::node::monitor" {
+        return Some(Event::Health { node, text: entry["message"].as_str()?.to_owned() });
+    }
+    warning(line).map(|text| Event::Warning { node, text })
 }
 
 /// The text of a log line, if it is a warning or an error. Lines that are not JSON are errors from before the log was set up.

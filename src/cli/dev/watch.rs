@@ -89,7 +89,7 @@ impl View {
             if *votes && !voted {
                 changes.push(format!("node {id} is a voter"));
             }
-            if state != was {
+            if state != was && state != "suspect" {
                 changes.push(format!("node {id} is {state}"));
             }
         }

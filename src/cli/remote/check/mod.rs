@@ -3,7 +3,7 @@
 mod certificates;
 mod verdict;
 
-use anyhow::{Context, bail};
+use anyhow::bail;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, value_parser};
 use futures_util::future::join_all;
@@ -140,6 +140,9 @@ async fn inspect(matches: &ArgMatches, options: Options) -> anyhow::Result<Repor
         let error = answer.as_ref().err();
         findings.extend(error.and_then(|error| check_error(&server, error, level, &cluster, &thresholds)));
     }
+    if let Some(last) = findings.last_mut().filter(|_| !ready.iter().any(responds)) {
+        last.text += ". Check that the node is running, or name the others with --server";
+    }
     let mut measured = json!({});
     let health = (!cluster.is_null()).then(|| health::of(&cluster));
     if !cluster.is_null() {
@@ -148,7 +151,9 @@ async fn inspect(matches: &ArgMatches, options: Options) -> anyhow::Result<Repor
     }
     if let (Some(refusal), Value::Null) = (refusal, cluster) {
         if findings.is_empty() {
-            return Err(refusal).context("can't get the state of the cluster");
+            bail!(
+                "can't get the state of the cluster: {refusal}. This command takes a token from --token-file or REPL_TOKEN"
+            );
         }
         findings.push(Finding::new(Level::Unknown, format!("can't get the state of the cluster: {refusal}")));
     }
@@ -168,9 +173,8 @@ fn check_error(
 ) -> Option<Finding> {
     match error {
         error if error.tls_fault() == Some(TlsFault::Expired) => Some(certificates::expired(server)),
-        ClientError::Problem { .. } => {
-            (!verdict::lacks_majority(cluster)).then(|| Finding::new(level, format!("{server} is not ready: {error}")))
-        }
+        ClientError::Problem { .. } => (cluster.is_null() || health::of(cluster).writable)
+            .then(|| Finding::new(level, format!("{server} is not ready: {error}"))),
         _ if verdict::reports_down(cluster, thresholds, &server.to_string()) => None,
         ClientError::Timeout(_) => Some(Finding::new(level, format!("{error} from {server}"))),
         _ => Some(Finding::new(level, error.to_string())),

@@ -89,7 +89,7 @@ pub(super) fn check_cluster(cluster: &Value, thresholds: &Thresholds) -> Vec<Fin
 }
 
 /// Whether there are not enough voters to write.
-pub(super) fn lacks_majority(cluster: &Value) -> bool {
+fn lacks_majority(cluster: &Value) -> bool {
     health::of(cluster).has(FindingCode::NoQuorum)
 }
 
