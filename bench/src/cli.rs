@@ -7,10 +7,10 @@ use clap::builder::ValueParser;
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 
 use crate::load::message::Values;
-use crate::modes::delivery::{self, Drive};
+use crate::modes::delivery::{self, LoadLimit};
 use crate::modes::{failover, idle, publish, replay, resume, scale, slowloris, targets, topics};
 use crate::report::Output;
-use crate::systems::{Lineup, Setup, System};
+use crate::systems::{Setup, System, SystemsUnderTest};
 
 /// The parsed command line.
 #[derive(Debug)]
@@ -48,7 +48,7 @@ pub(crate) fn parse() -> Invocation {
         return Invocation { mode, output: Output { json: false, page: None } };
     }
     let delivery = |drive, batch| delivery::Options {
-        lineup: lineup(matches, |system| system.fans_out() && system.takes_batches_of(batch)),
+        under_test: under_test(matches, |system| system.fans_out() && system.takes_batches_of(batch)),
         subscribers: many(matches, "subscribers"),
         publishers: one(matches, "publishers"),
         drive,
@@ -59,7 +59,9 @@ pub(crate) fn parse() -> Invocation {
     };
     let mode = match name {
         "publish" => Mode::Publish(publish::Options {
-            lineup: lineup(matches, |system| system.is_durable() && system.takes_batches_of(one(matches, "batch"))),
+            under_test: under_test(matches, |system| {
+                system.is_durable() && system.takes_batches_of(one(matches, "batch"))
+            }),
             publishers: many(matches, "publishers"),
             batch: one(matches, "batch"),
             keys: matches.get_flag("keys"),
@@ -69,15 +71,15 @@ pub(crate) fn parse() -> Invocation {
             seconds: one(matches, "seconds"),
             warm_up_seconds: one(matches, "warm-up"),
         }),
-        "fanout" => Mode::Fanout(delivery(Drive::InFlight(one(matches, "in-flight")), one(matches, "batch"))),
-        "latency" => Mode::Latency(delivery(Drive::Rate(one(matches, "rate")), 1)),
+        "fanout" => Mode::Fanout(delivery(LoadLimit::InFlight(one(matches, "in-flight")), one(matches, "batch"))),
+        "latency" => Mode::Latency(delivery(LoadLimit::Rate(one(matches, "rate")), 1)),
         "idle" => Mode::Idle(idle::Options {
-            lineup: lineup(matches, System::fans_out),
+            under_test: under_test(matches, System::fans_out),
             subscribers: many(matches, "subscribers"),
             seconds: one(matches, "seconds"),
         }),
         "resume" => Mode::Resume(resume::Options {
-            lineup: lineup(matches, System::uses_repl_api),
+            under_test: under_test(matches, System::uses_repl_api),
             subscribers: many(matches, "subscribers"),
             behind: one(matches, "behind"),
             rate: one(matches, "rate"),
@@ -85,7 +87,7 @@ pub(crate) fn parse() -> Invocation {
             seconds: one(matches, "seconds"),
         }),
         "slowloris" => Mode::Slowloris(slowloris::Options {
-            lineup: lineup(matches, System::uses_repl_api),
+            under_test: under_test(matches, System::uses_repl_api),
             heads: one(matches, "heads"),
             streams: one(matches, "streams"),
             publishers: one(matches, "publishers"),
@@ -94,7 +96,7 @@ pub(crate) fn parse() -> Invocation {
             seconds: one(matches, "seconds"),
         }),
         "topics" => Mode::Topics(topics::Options {
-            lineup: lineup(matches, System::uses_repl_api),
+            under_test: under_test(matches, System::uses_repl_api),
             topics: many(matches, "topics"),
             history: many(matches, "history"),
             keys: many(matches, "keys"),
@@ -106,14 +108,14 @@ pub(crate) fn parse() -> Invocation {
             warm_up_seconds: one(matches, "warm-up"),
         }),
         "scale" => Mode::Scale(scale::Options {
-            lineup: Lineup { systems: vec![System::Repl], setup: setup(matches) },
+            under_test: SystemsUnderTest { systems: vec![System::Repl], setup: setup(matches) },
             topics: many(matches, "topics"),
             history: one(matches, "history"),
             value_bytes: one(matches, "value-bytes"),
             seconds: one(matches, "seconds"),
         }),
         "replay" => Mode::Replay(replay::Options {
-            lineup: Lineup { systems: vec![System::ReplHub], setup: setup(matches) },
+            under_test: SystemsUnderTest { systems: vec![System::ReplHub], setup: setup(matches) },
             others: one(matches, "others"),
             behind: one(matches, "behind"),
             value_bytes: one(matches, "value-bytes"),
@@ -124,7 +126,7 @@ pub(crate) fn parse() -> Invocation {
             value_bytes: one(matches, "value-bytes"),
         }),
         _ => Mode::Targets(targets::Options {
-            lineup: lineup(matches, |_| true),
+            under_test: under_test(matches, |_| true),
             seconds: one(matches, "seconds"),
             repeat: one(matches, "repeat"),
             rounds: one(matches, "rounds"),
@@ -143,7 +145,7 @@ fn command() -> Command {
     let measure = || seconds("seconds", "5", "Seconds to measure each load");
     let modes = [
         Command::new("publish").about("Durable publishes: acknowledgements per second, and their cost").args([
-            which("repl,repl-3"),
+            systems_argument("repl,repl-3"),
             list("publishers", "1,64,256", "Publishing connections, each with one request at a time"),
             count("batch", "1", "Messages per request; more than one are sent as NDJSON, which only repl takes"),
             flag("keys", "Give each message an idempotency key"),
@@ -154,7 +156,7 @@ fn command() -> Command {
             warm_up(),
         ]),
         Command::new("fanout").about("Deliveries to the subscribers of one topic, and their cost").args([
-            which("repl"),
+            systems_argument("repl"),
             list("subscribers", "100,1000", "Streams that are open"),
             count("publishers", "32", "Publishing connections, each with one request at a time"),
             count("in-flight", "256", "Maximum number of messages sent but not yet delivered"),
@@ -164,7 +166,7 @@ fn command() -> Command {
             warm_up(),
         ]),
         Command::new("latency").about("Latency at a fixed rate, and the cost of a delivery on an idle server").args([
-            which("repl"),
+            systems_argument("repl"),
             list("subscribers", "1000", "Streams that are open"),
             count("publishers", "8", "Connections that take turns publishing"),
             rate("rate", "20", "Messages per second, regardless of responses"),
@@ -173,13 +175,13 @@ fn command() -> Command {
             warm_up(),
         ]),
         Command::new("idle").about("Memory per idle subscriber").args([
-            which("repl"),
+            systems_argument("repl"),
             list("subscribers", "1000,10000", "Streams that are open"),
             seconds("seconds", "3", "Seconds to hold them open"),
         ]),
         Command::new("resume").about("A reconnect storm: subscribers resume at once, each some messages behind").args(
             [
-                which("repl"),
+                systems_argument("repl"),
                 list("subscribers", "1000,10000", "Streams that reconnect"),
                 count("behind", "1000", "Messages that each stream has missed"),
                 rate("rate", "200", "Messages per second to another topic meanwhile"),
@@ -190,7 +192,7 @@ fn command() -> Command {
         Command::new("slowloris")
             .about("Publish latency during a slowloris attack, and how soon the attackers are disconnected")
             .args([
-                which("repl"),
+                systems_argument("repl"),
                 count("heads", "5000", "Connections that send request headers one byte at a time"),
                 count("streams", "1000", "Streams that are never read"),
                 count("publishers", "8", "Connections that take turns publishing"),
@@ -199,7 +201,7 @@ fn command() -> Command {
                 seconds("seconds", "10", "Seconds to measure, both before and during the attack"),
             ]),
         Command::new("topics").about("Cost of publishes and deliveries with more topics, history and keys").args([
-            which("repl"),
+            systems_argument("repl"),
             list("topics", "1,1000,100000", "Number of topics, published to in turn"),
             list("history", "1000,1000000", "Messages retained by the topic"),
             list("keys", "100,100000", "Idempotency keys remembered by the topic"),
@@ -225,7 +227,7 @@ fn command() -> Command {
             .about("Time from killing the leader to the next acknowledgement")
             .args([count("rounds", "20", "Number of leaders to kill"), value_bytes("150")]),
         Command::new("targets").about("Run everything, and compare it with the performance targets").args([
-            which("all"),
+            systems_argument("all"),
             seconds("seconds", "2", "Seconds to measure each load"),
             count("repeat", "3", "Runs of each load; the table shows the median"),
             seconds("battery-seconds", "10", "Ignored").hide(true),
@@ -263,7 +265,7 @@ fn common() -> [Arg; 7] {
 }
 
 fn setup(matches: &ArgMatches) -> Setup {
-    let beside = Setup::beside();
+    let beside = Setup::next_to_program();
     let said = |name: &str| matches.get_one::<PathBuf>(name).cloned();
     Setup {
         repl: said("repl").unwrap_or(beside.repl),
@@ -276,17 +278,17 @@ fn setup(matches: &ArgMatches) -> Setup {
 }
 
 /// The named systems, or all that support this mode.
-fn lineup(matches: &ArgMatches, can: impl Fn(System) -> bool) -> Lineup {
+fn under_test(matches: &ArgMatches, can: impl Fn(System) -> bool) -> SystemsUnderTest {
     let named: Vec<String> = matches.get_many("systems").expect("the argument has a default").cloned().collect();
     let all = named.iter().any(|name| name == ALL);
     let named: Vec<_> = named.iter().filter_map(|name| System::parse(name)).collect();
     let systems = System::ALL.into_iter().filter(|system| can(*system) && (all || named.contains(system))).collect();
-    Lineup { systems, setup: setup(matches) }
+    SystemsUnderTest { systems, setup: setup(matches) }
 }
 
 const ALL: &str = "all";
 
-fn which(default: &'static str) -> Arg {
+fn systems_argument(default: &'static str) -> Arg {
     let parse = |name: &str| {
         let known = name == ALL || System::parse(name).is_some();
         let names = || System::ALL.map(System::name).join(", ");
@@ -317,7 +319,7 @@ fn list(name: &'static str, default: &'static str, help: &'static str) -> Arg {
     argument(name, default, help, positive).value_name("N,…").value_delimiter(',')
 }
 
-fn real(name: &'static str, default: &'static str, help: &'static str, least: f64, most: f64) -> Arg {
+fn to_f64(name: &'static str, default: &'static str, help: &'static str, least: f64, most: f64) -> Arg {
     let parse = move |text: &str| {
         let number = text.parse::<f64>().ok().filter(|number| (least..=most).contains(number));
         number.ok_or_else(|| format!("a number from {least} to {most}"))
@@ -326,11 +328,11 @@ fn real(name: &'static str, default: &'static str, help: &'static str, least: f6
 }
 
 fn seconds(name: &'static str, default: &'static str, help: &'static str) -> Arg {
-    real(name, default, help, 0.0, 86_400.0).value_name("SECONDS")
+    to_f64(name, default, help, 0.0, 86_400.0).value_name("SECONDS")
 }
 
 fn rate(name: &'static str, default: &'static str, help: &'static str) -> Arg {
-    real(name, default, help, 0.1, 1e6).value_name("N")
+    to_f64(name, default, help, 0.1, 1e6).value_name("N")
 }
 
 fn value_bytes(default: &'static str) -> Arg {

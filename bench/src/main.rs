@@ -71,6 +71,6 @@ async fn run(Invocation { mode, output }: &Invocation) -> Result<()> {
 }
 
 /// Reports progress on standard error.
-pub(crate) fn say(what: fmt::Arguments<'_>) {
+pub(crate) fn print_progress(what: fmt::Arguments<'_>) {
     let _ = writeln!(io::stderr(), "{what}");
 }

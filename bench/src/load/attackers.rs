@@ -21,7 +21,7 @@ const BYTE_EVERY: Duration = Duration::from_secs(2);
 const RECEIVE_BUFFER: u32 = 4 * 1024;
 
 /// Connections to open concurrently.
-const OPENING: usize = 64;
+const CONCURRENT_OPENS: usize = 64;
 
 /// A running attack. Dropping it ends the attack.
 #[derive(Debug)]
@@ -63,11 +63,11 @@ impl Attackers {
 /// Opens connections, and sends the beginning of a request on each.
 async fn open(server: SocketAddr, count: usize, begin: &str) -> Result<Vec<TcpStream>> {
     let mut openers = JoinSet::new();
-    for opener in 0..OPENING.min(count) {
+    for opener in 0..CONCURRENT_OPENS.min(count) {
         let begin = begin.to_owned();
         openers.spawn(async move {
             let mut sockets = Vec::new();
-            for number in (opener..count).step_by(OPENING) {
+            for number in (opener..count).step_by(CONCURRENT_OPENS) {
                 let socket = TcpSocket::new_v4().context("no socket")?;
                 socket.set_recv_buffer_size(RECEIVE_BUFFER).context("no small socket")?;
                 socket.set_zero_linger()?;

@@ -14,8 +14,8 @@ use super::message::{Clock, Tag, Values};
 use super::pace::{self, Pace};
 use super::threads::LoadRuntime;
 use crate::meter::histogram::Latencies;
-use crate::say;
-use crate::wire::{Draft, Outcome, PublishEndpoint, Publisher};
+use crate::print_progress;
+use crate::wire::{Outcome, PublishEndpoint, PublishRequest, Publisher};
 
 /// Pause after a failed request.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -160,7 +160,7 @@ async fn publish(
 ) -> Result<Totals> {
     let Shared { load, .. } = &*shared;
     let mut totals = Totals::new(load.publishers);
-    let (mut draft, mut connection) = (Draft::default(), None);
+    let (mut draft, mut connection) = (PublishRequest::default(), None);
     let (mut sent, mut turn, mut failures) = (0, load.turns.start + number, 0);
     let count = u64::try_from(load.batch)?;
     while turn < load.turns.end && !stopping.load(Ordering::Relaxed) {
@@ -201,11 +201,11 @@ async fn publish(
             }
         };
         if let Pace::Window(window) = &load.pace {
-            window.take_back(load.batch);
+            window.release_unsent(load.batch);
         }
         failures += 1;
         if failures == 1 {
-            say(format_args!("publisher {number}: {error:#}"));
+            print_progress(format_args!("publisher {number}: {error:#}"));
         }
         if failures == FAILURES_MAX {
             return Err(error.context(format!("publisher {number} gives up after {FAILURES_MAX} failures")));
@@ -215,7 +215,7 @@ async fn publish(
     Ok(totals)
 }
 
-async fn request(load: &Load, number: usize, draft: &Draft, connection: &mut Option<Publisher>) -> Outcome {
+async fn request(load: &Load, number: usize, draft: &PublishRequest, connection: &mut Option<Publisher>) -> Outcome {
     let open = match connection {
         Some(open) => open,
         None => match load.publish_endpoint.open(number).await {
@@ -248,7 +248,7 @@ impl Load {
     }
 
     /// Writes a publisher's next messages.
-    fn write(&self, publisher: usize, sent: u64, sent_us: u64, draft: &mut Draft) {
+    fn write(&self, publisher: usize, sent: u64, sent_us: u64, draft: &mut PublishRequest) {
         draft.values.resize_with(self.batch, String::new);
         draft.keys.clear();
         for (number, value) in (sent + 1..).zip(&mut draft.values) {

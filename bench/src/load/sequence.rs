@@ -89,11 +89,11 @@ impl Sequence {
         if seq == self.last + 1 {
             self.last = seq;
         } else {
-            self.see_unexpected(seq);
+            self.record_unexpected(seq);
         }
     }
 
-    fn see_unexpected(&mut self, seq: u64) {
+    fn record_unexpected(&mut self, seq: u64) {
         if seq > self.last {
             self.gaps.push((self.last + 1, seq - 1));
             self.last = seq;

@@ -15,11 +15,11 @@ use super::sequence::{Faults, Sequences};
 use super::window::Window;
 use crate::meter::histogram::{Latencies, Summary};
 use crate::meter::process;
-use crate::say;
+use crate::print_progress;
 use crate::wire::{Event, Stream, SubscribeEndpoint};
 
 /// Streams to open concurrently.
-const OPENING: usize = 64;
+const CONCURRENT_OPENS: usize = 64;
 
 /// Streams per source address, which has some 28,000 ports.
 const STREAMS_PER_ADDRESS: usize = 10_000;
@@ -72,11 +72,11 @@ pub(crate) struct StreamChecks {
 pub(crate) async fn open(subscribe_endpoint: &SubscribeEndpoint, count: usize) -> Result<Vec<Stream>> {
     ensure_descriptors(count)?;
     let mut openers = JoinSet::new();
-    for opener in 0..OPENING.min(count) {
+    for opener in 0..CONCURRENT_OPENS.min(count) {
         let subscribe_endpoint = subscribe_endpoint.clone();
         openers.spawn(async move {
             let mut streams = Vec::new();
-            for number in (opener..count).step_by(OPENING) {
+            for number in (opener..count).step_by(CONCURRENT_OPENS) {
                 let mut stream = subscribe_endpoint.open(source(number)?, number).await?;
                 stream.until_live(|_| ()).await?;
                 streams.push(stream);
@@ -154,7 +154,7 @@ impl Subscribers {
         while !self.sequences.iter().all(|sequences| lock(sequences).has_all(published)) && Instant::now() < deadline {
             while let Some(ended) = self.tasks.try_join_next() {
                 if let Err(error) = ended.context("a reader panicked")? {
-                    say(format_args!("a stream: {error:#}"));
+                    print_progress(format_args!("a stream: {error:#}"));
                     broken += 1;
                 }
             }

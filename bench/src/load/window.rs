@@ -44,7 +44,7 @@ impl Window {
     }
 
     /// Frees the space of messages that were not sent.
-    pub(crate) fn take_back(&self, messages: usize) {
+    pub(crate) fn release_unsent(&self, messages: usize) {
         self.free.add_permits(messages);
     }
 

@@ -63,20 +63,20 @@ impl Interval {
 
     /// Number of elections. None while the leader keeps up.
     pub(crate) fn elections(&self, nodes: usize) -> f64 {
-        ratio(self.increase("raft_term"), real(nodes as u64))
+        ratio(self.increase("raft_term"), to_f64(nodes as u64))
     }
 
     pub(crate) fn per_second(&self, count: u64) -> f64 {
-        ratio(real(count), self.elapsed.as_secs_f64())
+        ratio(to_f64(count), self.elapsed.as_secs_f64())
     }
 
     pub(crate) fn per_server_cpu_second(&self, count: u64) -> f64 {
-        ratio(real(count), self.servers.as_secs_f64())
+        ratio(to_f64(count), self.servers.as_secs_f64())
     }
 
     /// Microseconds of server CPU time per operation.
     pub(crate) fn server_us_per(&self, count: u64) -> f64 {
-        ratio(self.servers.as_secs_f64() * 1e6, real(count))
+        ratio(self.servers.as_secs_f64() * 1e6, to_f64(count))
     }
 
     /// Average number of cores used by the servers.
@@ -121,7 +121,7 @@ pub(crate) fn ratio(count: f64, by: f64) -> f64 {
 
 /// Exact below 2^53, far above any count here.
 #[expect(clippy::cast_precision_loss, reason = "counts of a run of seconds")]
-pub(crate) fn real(count: u64) -> f64 {
+pub(crate) fn to_f64(count: u64) -> f64 {
     count as f64
 }
 

@@ -11,20 +11,20 @@ use crate::load::publishers::{Load, Publishers};
 use crate::load::sequence::Faults;
 use crate::load::subscribers::{self, StreamChecks, Subscribers};
 use crate::load::window::Window;
-use crate::meter::counts::{ratio, real};
+use crate::meter::counts::{ratio, to_f64};
 use crate::meter::histogram::Summary;
 use crate::report::{Report, Row};
-use crate::systems::{Lineup, Running, System};
+use crate::systems::{Running, System, SystemsUnderTest};
 
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Options {
     #[serde(skip)]
-    pub(crate) lineup: Lineup,
+    pub(crate) under_test: SystemsUnderTest,
     /// One row per number and system, each with freshly started servers.
     pub(crate) subscribers: Vec<usize>,
     pub(crate) publishers: usize,
     #[serde(flatten)]
-    pub(crate) drive: Drive,
+    pub(crate) drive: LoadLimit,
     /// Messages per request.
     pub(crate) batch: usize,
     pub(crate) value_bytes: usize,
@@ -35,7 +35,7 @@ pub(crate) struct Options {
 /// What limits the load.
 #[derive(Clone, Copy, Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Drive {
+pub(crate) enum LoadLimit {
     /// Maximum number of messages sent but not yet delivered.
     InFlight(usize),
     /// Messages per second.
@@ -82,12 +82,12 @@ pub(crate) async fn run<R: Row + From<Measurement>>(
     mode: &'static str,
     options: &Options,
 ) -> Result<Report<Options, R>> {
-    let mut report = Report::begin(mode, &options.lineup.setup, options.clone())?;
+    let mut report = Report::begin(mode, &options.under_test.setup, options.clone())?;
     // Systems take turns at each size, so that compared figures are measured close together.
     for subscribers in &options.subscribers {
         let load = format!("{subscribers} subscribers");
         let measure = async |running: &mut Running| measure(running, *subscribers, options).await.map(R::from);
-        measure_each(&mut report, &options.lineup, subscribers + options.publishers, &load, measure).await?;
+        measure_each(&mut report, &options.under_test, subscribers + options.publishers, &load, measure).await?;
     }
     Ok(report)
 }
@@ -97,11 +97,11 @@ pub(crate) async fn measure(running: &Running, subscribers: usize, options: &Opt
     let publishers = options.publishers;
     let each = u64::try_from(subscribers)?;
     let (window, pace) = match options.drive {
-        Drive::InFlight(messages) => {
+        LoadLimit::InFlight(messages) => {
             let window = Arc::new(Window::new(messages, each));
             (Arc::clone(&window), Pace::Window(window))
         }
-        Drive::Rate(rate) => (Arc::new(Window::unbounded(each)), Pace::Rate(rate)),
+        LoadLimit::Rate(rate) => (Arc::new(Window::unbounded(each)), Pace::Rate(rate)),
     };
     let load = Load::new(running.publish_endpoint.clone(), publishers, options.value_bytes, pace);
     let streams = subscribers::open(running.subscribe_endpoint()?, subscribers).await?;
@@ -131,7 +131,7 @@ pub(crate) async fn measure(running: &Running, subscribers: usize, options: &Opt
         publishes_per_server_cpu_second: interval.per_server_cpu_second(published),
         deliveries_per_server_cpu_second: interval.per_server_cpu_second(delivered),
         server_us_per_delivery: interval.server_us_per(delivered),
-        frames_per_read: ratio(real(delivered), real(reads_after - reads)),
+        frames_per_read: ratio(to_f64(delivered), to_f64(reads_after - reads)),
         delivery,
         ack: totals.latencies.summary(),
         frames_per_batch: ratio(interval.increase("fanout_frames_total"), interval.increase("fanout_batches_total")),
@@ -170,7 +170,7 @@ impl Measurement {
     }
 
     /// Violations of `repl`'s guarantees. Other systems promise less; their faults are only shown in the table.
-    pub(crate) fn wrong(&self) -> Option<String> {
+    pub(crate) fn violation(&self) -> Option<String> {
         let Self { system, subscribers, acknowledged, stored, orders, .. } = self;
         system.repl_nodes()?;
         // A hub reports no count.

@@ -8,13 +8,13 @@ use tokio::task::JoinSet;
 use tokio::time::{interval, timeout};
 
 use crate::load::message::{Tag, Values};
-use crate::meter::counts::real;
+use crate::meter::counts::to_f64;
 use crate::meter::histogram::{Latencies, Summary};
+use crate::print_progress;
 use crate::report::plot::Plot;
 use crate::report::{self, Report, Row, latency, ms};
-use crate::say;
 use crate::systems::{Setup, System};
-use crate::wire::{Draft, PublishEndpoint};
+use crate::wire::{PublishEndpoint, PublishRequest};
 
 /// Interval between attempts to publish, each on a connection of its own.
 const TRY_EVERY: Duration = Duration::from_millis(10);
@@ -61,7 +61,7 @@ pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement
         let tried = publish_until_acknowledged(&publish_endpoint, round, &values);
         let (tries, at) = timeout(TIMEOUT, tried).await.context("no publish is acknowledged")??;
         let us = u64::try_from((at - killed).as_micros())?;
-        say(format_args!("failover: round {} of {}, {} ms", round + 1, options.rounds, us / 1_000));
+        print_progress(format_args!("failover: round {} of {}, {} ms", round + 1, options.rounds, us / 1_000));
         down.record(us);
         rounds_us.push(us);
         sent += tries;
@@ -88,7 +88,7 @@ async fn publish_until_acknowledged(
                 number += 1;
                 let mut value = String::new();
                 values.write(Tag { publisher: round, number }, 0, &mut value);
-                tries.spawn(publish(publish_endpoint.clone(), number, Draft {
+                tries.spawn(publish(publish_endpoint.clone(), number, PublishRequest {
                     topic: 0,
                     values: vec![value],
                     keys: vec![format!("{round}-{number}")],
@@ -103,7 +103,7 @@ async fn publish_until_acknowledged(
     }
 }
 
-async fn publish(publish_endpoint: PublishEndpoint, number: u64, draft: Draft) -> Option<Instant> {
+async fn publish(publish_endpoint: PublishEndpoint, number: u64, draft: PublishRequest) -> Option<Instant> {
     let mut publisher = publish_endpoint.open(usize::try_from(number).ok()?).await.ok()?;
     publisher.publish(&draft).await.into_result().ok().map(|()| Instant::now())
 }
@@ -116,7 +116,7 @@ impl Row for Measurement {
         vec![self.system.name().to_owned(), report::count(self.rounds), p50, ms(self.down.p90_us), p99, max]
     }
 
-    fn wrong(&self) -> Option<String> {
+    fn violation(&self) -> Option<String> {
         // Each round ends with the first acknowledgement.
         let Self { rounds, sent, stored, .. } = self;
         let right = (*rounds as u64..=*sent).contains(stored);
@@ -125,7 +125,7 @@ impl Row for Measurement {
 
     fn plots(rows: &[&Self]) -> Vec<Plot> {
         let rounds = rows.iter().flat_map(|row| &row.rounds_us).enumerate();
-        let bars = rounds.map(|(round, us)| (format!("round {}", round + 1), real(*us) / 1_000.0)).collect();
+        let bars = rounds.map(|(round, us)| (format!("round {}", round + 1), to_f64(*us) / 1_000.0)).collect();
         vec![Plot::bars("failover", "From the death of the leader to the first acknowledgement", "ms", bars)]
     }
 }

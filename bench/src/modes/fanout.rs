@@ -60,8 +60,8 @@ impl Row for Measurement {
         start.chain(end).chain([found.errors()]).collect()
     }
 
-    fn wrong(&self) -> Option<String> {
-        self.0.wrong()
+    fn violation(&self) -> Option<String> {
+        self.0.violation()
     }
 
     fn plots(rows: &[&Self]) -> Vec<Plot> {

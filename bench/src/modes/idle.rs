@@ -5,15 +5,15 @@ use serde::Serialize;
 
 use super::{measure_each, sleep_seconds};
 use crate::load::subscribers;
-use crate::meter::counts::real;
+use crate::meter::counts::to_f64;
 use crate::report::plot::Plot;
 use crate::report::{self, Report, Row, number};
-use crate::systems::{Lineup, Running, System};
+use crate::systems::{Running, System, SystemsUnderTest};
 
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Options {
     #[serde(skip)]
-    pub(crate) lineup: Lineup,
+    pub(crate) under_test: SystemsUnderTest,
     /// One row per number and system, each with freshly started servers, since used memory is not always returned.
     pub(crate) subscribers: Vec<usize>,
     /// How long the streams are held open. CPU time is measured during that time, memory at the end.
@@ -35,11 +35,11 @@ pub(crate) struct Measurement {
 }
 
 pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement>> {
-    let mut report = Report::begin("idle", &options.lineup.setup, options.clone())?;
+    let mut report = Report::begin("idle", &options.under_test.setup, options.clone())?;
     for subscribers in &options.subscribers {
         let load = format!("{subscribers} subscribers");
         let measure = async |running: &mut Running| measure(running, *subscribers, options.seconds).await;
-        measure_each(&mut report, &options.lineup, *subscribers, &load, measure).await?;
+        measure_each(&mut report, &options.under_test, *subscribers, &load, measure).await?;
     }
     Ok(report)
 }
@@ -55,9 +55,9 @@ async fn measure(running: &Running, count: usize, seconds: f64) -> Result<Measur
     let interval = start.until(running.snapshot().await?);
     let after = running.memory()?;
     let open = interval.at_end("http_streams");
-    ensure!(running.cluster.is_none() || open >= real(count as u64), "only {open} of {count} streams are still open");
+    ensure!(running.cluster.is_none() || open >= to_f64(count as u64), "only {open} of {count} streams are still open");
     drop(streams);
-    let each = |before: u64, after: u64| (real(after) - real(before)) / real(count as u64);
+    let each = |before: u64, after: u64| (to_f64(after) - to_f64(before)) / to_f64(count as u64);
     Ok(Measurement {
         system: running.system,
         subscribers: count,
@@ -76,7 +76,7 @@ impl Row for Measurement {
         &["system", "subscribers", "KiB each (PSS)", "KiB each (RSS)", "PSS MiB before", "PSS MiB", "server cores"];
 
     fn cells(&self) -> Vec<String> {
-        let mib = |kib: u64| real(kib) / 1024.0;
+        let mib = |kib: u64| to_f64(kib) / 1024.0;
         let figures = [
             self.pss_kib_per_subscriber,
             self.rss_kib_per_subscriber,
@@ -88,7 +88,7 @@ impl Row for Measurement {
         start.into_iter().chain(figures.map(number)).collect()
     }
 
-    fn wrong(&self) -> Option<String> {
+    fn violation(&self) -> Option<String> {
         None
     }
 

@@ -44,8 +44,8 @@ impl Row for Measurement {
         start.into_iter().chain(figures).chain(latencies).chain(end).collect()
     }
 
-    fn wrong(&self) -> Option<String> {
-        self.0.wrong()
+    fn violation(&self) -> Option<String> {
+        self.0.violation()
     }
 
     fn plots(rows: &[&Self]) -> Vec<Plot> {

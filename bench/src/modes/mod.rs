@@ -20,29 +20,30 @@ use serde::Serialize;
 use tokio::time::{sleep, timeout};
 
 use crate::meter::affinity;
+use crate::print_progress;
 use crate::report::{Report, Row};
-use crate::say;
-use crate::systems::{Lineup, Running};
+use crate::systems::{Running, SystemsUnderTest};
 
 /// Starts each installed system, ready for this many connections, measures it under a load, and adds the result to the
 /// report.
 async fn measure_each<P: Serialize, R: Row>(
     report: &mut Report<P, R>,
-    lineup: &Lineup,
+    under_test: &SystemsUnderTest,
     connections: usize,
     load: &str,
     measure: impl AsyncFn(&mut Running) -> Result<R>,
 ) -> Result<()> {
-    let _vacated = lineup.setup.pin.map(affinity::vacate).transpose()?;
-    for system in report.present(lineup) {
+    let _vacated = under_test.setup.pin.map(affinity::vacate).transpose()?;
+    for system in report.present(under_test) {
         let what = format!("{}: {}, {load}", report.mode, system.name());
-        say(format_args!("{what}"));
+        print_progress(format_args!("{what}"));
         let measured = async {
-            let mut running = system.start(&lineup.setup, connections).await?;
+            let mut running = system.start(&under_test.setup, connections).await?;
             report.version(&running);
             measure(&mut running).await
         };
-        let found = timeout(lineup.setup.timeout, measured).await.context("it takes too long").and_then(|found| found);
+        let found =
+            timeout(under_test.setup.timeout, measured).await.context("it takes too long").and_then(|found| found);
         report.add(system, found.context(what));
     }
     Ok(())

@@ -8,17 +8,17 @@ use serde::Serialize;
 use super::{measure_each, sleep_seconds, sleep_until_measured};
 use crate::load::pace::Pace;
 use crate::load::publishers::{Load, Publishers};
-use crate::meter::counts::{ratio, real};
+use crate::meter::counts::{ratio, to_f64};
 use crate::meter::histogram::Summary;
 use crate::meter::process;
 use crate::report::plot::{Plot, lines};
 use crate::report::{self, Report, Row, latency, number, of_repl};
-use crate::systems::{Lineup, Running, System};
+use crate::systems::{Running, System, SystemsUnderTest};
 
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Options {
     #[serde(skip)]
-    pub(crate) lineup: Lineup,
+    pub(crate) under_test: SystemsUnderTest,
     /// One row per number and system, each with freshly started servers.
     pub(crate) publishers: Vec<usize>,
     /// Messages per request.
@@ -64,11 +64,11 @@ pub(crate) struct Measurement {
 }
 
 pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement>> {
-    let mut report = Report::begin("publish", &options.lineup.setup, options.clone())?;
+    let mut report = Report::begin("publish", &options.under_test.setup, options.clone())?;
     for publishers in &options.publishers {
         let load = format!("{publishers} publishers");
         let measure = async |running: &mut Running| measure(options, running, *publishers).await;
-        measure_each(&mut report, &options.lineup, *publishers, &load, measure).await?;
+        measure_each(&mut report, &options.under_test, *publishers, &load, measure).await?;
     }
     Ok(report)
 }
@@ -106,8 +106,8 @@ async fn measure(options: &Options, running: &Running, publishers: usize) -> Res
     let nodes = running.system.repl_nodes().unwrap_or(1);
     let (fsyncs, entries) =
         (interval.increase("log_fsync_duration_seconds_count"), interval.increase("log_entries_total"));
-    let messages_of_all_nodes = real(acknowledged) * real(nodes as u64);
-    let follower_entries = entries * real(followers.len() as u64) / real(nodes as u64);
+    let messages_of_all_nodes = to_f64(acknowledged) * to_f64(nodes as u64);
+    let follower_entries = entries * to_f64(followers.len() as u64) / to_f64(nodes as u64);
     Ok(Measurement {
         system: running.system,
         publishers,
@@ -176,7 +176,7 @@ impl Row for Measurement {
         start.chain(figures).chain(own).chain([follower, number(self.load_cores), errors]).collect()
     }
 
-    fn wrong(&self) -> Option<String> {
+    fn violation(&self) -> Option<String> {
         self.system.repl_nodes()?;
         self.errors().map(|errors| format!("{}, {} publishers: {errors}", self.system.name(), self.publishers))
     }

@@ -14,8 +14,8 @@ use crate::load::publishers::{Load, Publishers};
 use crate::load::sequence::{Faults, Sequences};
 use crate::load::subscribers::source;
 use crate::report::{self, Report, Row, number};
-use crate::systems::{Lineup, Running, System};
-use crate::wire::{Draft, Event, Stream};
+use crate::systems::{Running, System, SystemsUnderTest};
+use crate::wire::{Event, PublishRequest, Stream};
 
 /// Connections that publish to the other topics.
 const PUBLISHERS: usize = 64;
@@ -26,7 +26,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Options {
     #[serde(skip)]
-    pub(crate) lineup: Lineup,
+    pub(crate) under_test: SystemsUnderTest,
     /// Updates to others, each with a topic of its own.
     pub(crate) others: usize,
     /// Updates that the subscriber has missed, spread evenly among them.
@@ -44,10 +44,12 @@ pub(crate) struct Measurement {
 }
 
 pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement>> {
-    let mut report = Report::begin("replay", &options.lineup.setup, options.clone())?;
-    let lineup = options.lineup.with_flags(&[&format!("--mercure-history={}", 2 * (options.others + options.behind))]);
+    let mut report = Report::begin("replay", &options.under_test.setup, options.clone())?;
+    let under_test =
+        options.under_test.with_flags(&[&format!("--mercure-history={}", 2 * (options.others + options.behind))]);
     let measure = async |running: &mut Running| measure(options, running).await;
-    measure_each(&mut report, &lineup, 4 * PUBLISHERS, &format!("{} other updates", options.others), measure).await?;
+    measure_each(&mut report, &under_test, 4 * PUBLISHERS, &format!("{} other updates", options.others), measure)
+        .await?;
     Ok(report)
 }
 
@@ -87,7 +89,7 @@ async fn measure(options: &Options, running: &mut Running) -> Result<Measurement
 async fn publish_own(load: &Load, number: u64) -> Result<()> {
     let mut value = String::new();
     load.values.write(Tag { publisher: 0, number }, 0, &mut value);
-    let draft = Draft { values: vec![value], ..Draft::default() };
+    let draft = PublishRequest { values: vec![value], ..PublishRequest::default() };
     load.publish_endpoint.open(0).await?.publish(&draft).await.into_result()
 }
 
@@ -121,7 +123,7 @@ impl Row for Measurement {
         vec![system.name().to_owned(), report::count(others), replayed.to_string(), number(caught_up_seconds)]
     }
 
-    fn wrong(&self) -> Option<String> {
+    fn violation(&self) -> Option<String> {
         (self.faults != Faults::default()).then(|| format!("after {} other updates: {:?}", self.others, self.faults))
     }
 }

@@ -13,11 +13,11 @@ use crate::load::pace::Pace;
 use crate::load::publishers::{Load, Publishers};
 use crate::load::sequence::{Faults, Sequences};
 use crate::load::subscribers::{ensure_descriptors, source};
-use crate::meter::counts::real;
+use crate::meter::counts::to_f64;
 use crate::meter::histogram::{Latencies, Summary};
 use crate::report::{self, Report, Row, ms, number};
-use crate::systems::{Lineup, Running, System};
-use crate::wire::{Draft, Event, Stream, SubscribeEndpoint};
+use crate::systems::{Running, System, SystemsUnderTest};
+use crate::wire::{Event, PublishRequest, Stream, SubscribeEndpoint};
 
 /// Timeout for all subscribers to catch up.
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -35,7 +35,7 @@ const BATCH: usize = 500;
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Options {
     #[serde(skip)]
-    pub(crate) lineup: Lineup,
+    pub(crate) under_test: SystemsUnderTest,
     pub(crate) subscribers: Vec<usize>,
     /// Messages that each subscriber has missed.
     pub(crate) behind: usize,
@@ -70,12 +70,12 @@ pub(crate) struct Measurement {
 }
 
 pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement>> {
-    let mut report = Report::begin("resume", &options.lineup.setup, options.clone())?;
+    let mut report = Report::begin("resume", &options.under_test.setup, options.clone())?;
     for subscribers in &options.subscribers {
         ensure_descriptors(*subscribers)?;
         let load = format!("{subscribers} subscribers");
         let measure = async |running: &mut Running| measure(options, running, *subscribers).await;
-        measure_each(&mut report, &options.lineup, subscribers + PUBLISHERS, &load, measure).await?;
+        measure_each(&mut report, &options.under_test, subscribers + PUBLISHERS, &load, measure).await?;
     }
     Ok(report)
 }
@@ -86,10 +86,13 @@ async fn measure(options: &Options, running: &Running, count: usize) -> Result<M
     let values = Values::new(options.value_bytes);
     let mut history = cluster.publish_endpoint("missed").open(0).await?;
     // The last message that subscribers have seen, and its cursor.
-    history.publish(&Draft { values: vec!["null".to_owned()], ..Draft::default() }).await.into_result()?;
+    history
+        .publish(&PublishRequest { values: vec!["null".to_owned()], ..PublishRequest::default() })
+        .await
+        .into_result()?;
     let cursor = cluster.last_cursor("missed:0").await?;
     for first in (0..options.behind).step_by(BATCH) {
-        let mut draft = Draft::default();
+        let mut draft = PublishRequest::default();
         for number in first..(first + BATCH).min(options.behind) {
             let (mut value, number) = (String::new(), number as u64 + 1);
             values.write(Tag { publisher: 0, number }, 0, &mut value);
@@ -135,7 +138,7 @@ async fn measure(options: &Options, running: &Running, count: usize) -> Result<M
         subscribers: count,
         caught_up_seconds: took.as_secs_f64(),
         each: each.summary(),
-        messages_per_second: real(messages) / took.as_secs_f64(),
+        messages_per_second: to_f64(messages) / took.as_secs_f64(),
         server_us_per_message: interval.server_us_per(messages),
         server_cores: interval.server_cores(),
         load_cores: interval.load_cores(),
@@ -227,7 +230,7 @@ impl Row for Measurement {
         let start = [self.system.name().to_owned(), report::count(self.subscribers)];
         let figures = [
             self.caught_up_seconds,
-            real(self.each.p50_us) / 1e6,
+            to_f64(self.each.p50_us) / 1e6,
             self.messages_per_second,
             self.server_us_per_message,
         ];
@@ -236,7 +239,7 @@ impl Row for Measurement {
         start.into_iter().chain(figures.map(number)).chain(latencies.map(ms)).chain(end).collect()
     }
 
-    fn wrong(&self) -> Option<String> {
+    fn violation(&self) -> Option<String> {
         let right = self.faults == Faults::default() && self.refused + self.unknown == 0;
         (!right).then(|| {
             let Faults { missing, repeated, out_of_order, damaged } = self.faults;

@@ -8,9 +8,9 @@ use serde::Serialize;
 use super::{measure_each, sleep_seconds, sleep_until_measured};
 use crate::load::pace::Pace;
 use crate::load::publishers::{Load, Publishers};
-use crate::meter::counts::real;
+use crate::meter::counts::to_f64;
 use crate::report::{self, Report, Row, number, optional};
-use crate::systems::{Lineup, Running, System};
+use crate::systems::{Running, System, SystemsUnderTest};
 
 /// Connections that fill the node. One request creates a topic and stores all its messages.
 const FILLERS: usize = 256;
@@ -21,7 +21,7 @@ const PUBLISHERS: usize = 64;
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Options {
     #[serde(skip)]
-    pub(crate) lineup: Lineup,
+    pub(crate) under_test: SystemsUnderTest,
     /// One row per number of topics.
     pub(crate) topics: Vec<usize>,
     /// Messages that each topic keeps.
@@ -47,9 +47,9 @@ pub(crate) struct Measurement {
 }
 
 pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement>> {
-    let mut report = Report::begin("scale", &options.lineup.setup, options.clone())?;
+    let mut report = Report::begin("scale", &options.under_test.setup, options.clone())?;
     // The interval only matters with few topics: with many, checkpoints are due sooner.
-    let lineup = options.lineup.with_flags(&[
+    let under_test = options.under_test.with_flags(&[
         "--auto-create=true",
         &format!("--max-messages={}", options.history),
         "--checkpoint-interval=1s",
@@ -57,7 +57,7 @@ pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement
     ]);
     for topics in &options.topics {
         let measure = async |running: &mut Running| measure(options, running, *topics).await;
-        measure_each(&mut report, &lineup, FILLERS + PUBLISHERS, &format!("{topics} topics"), measure).await?;
+        measure_each(&mut report, &under_test, FILLERS + PUBLISHERS, &format!("{topics} topics"), measure).await?;
     }
     Ok(report)
 }
@@ -83,22 +83,22 @@ async fn measure(options: &Options, running: &mut Running, topics: usize) -> Res
     let published = load.acknowledged() - acknowledged;
     let interval = running.end(before, "publish", published).await?;
     let took_ms = cluster.checkpoints_ms().split_off(earlier);
-    let pss_mib = real(running.memory()?.pss_kib) / 1024.0;
+    let pss_mib = to_f64(running.memory()?.pss_kib) / 1024.0;
     load.stop().await?.ensure_all_acknowledged()?;
 
     let start_seconds = running.restart().await?.as_secs_f64();
     let found = running.counters().await?.get("topics");
-    ensure!(found >= real(topics as u64), "{found} of {topics} topics are left after a restart");
+    ensure!(found >= to_f64(topics as u64), "{found} of {topics} topics are left after a restart");
     Ok(Measurement {
         system: running.system,
         topics,
         messages: topics * options.history,
         fill_seconds,
         server_us_per_publish: interval.server_us_per(published),
-        checkpoint_ms: (!took_ms.is_empty()).then(|| took_ms.iter().sum::<f64>() / real(took_ms.len() as u64)),
+        checkpoint_ms: (!took_ms.is_empty()).then(|| took_ms.iter().sum::<f64>() / to_f64(took_ms.len() as u64)),
         pss_mib,
         start_seconds,
-        started_pss_mib: real(running.memory()?.pss_kib) / 1024.0,
+        started_pss_mib: to_f64(running.memory()?.pss_kib) / 1024.0,
     })
 }
 
@@ -121,7 +121,7 @@ impl Row for Measurement {
         counts.into_iter().chain(figures.map(number)).chain([optional(self.checkpoint_ms)]).collect()
     }
 
-    fn wrong(&self) -> Option<String> {
+    fn violation(&self) -> Option<String> {
         None
     }
 }

@@ -10,11 +10,11 @@ use super::{measure_each, sleep_seconds};
 use crate::load::attackers::Attackers;
 use crate::load::pace::Pace;
 use crate::load::publishers::{Load, Publishers};
-use crate::meter::counts::real;
+use crate::meter::counts::to_f64;
 use crate::meter::histogram::Summary;
 use crate::report::plot::Plot;
 use crate::report::{self, Report, Row, ms, number};
-use crate::systems::{Lineup, Running, System};
+use crate::systems::{Running, System, SystemsUnderTest};
 use crate::wire::SubscribeEndpoint;
 
 /// Polling interval.
@@ -26,7 +26,7 @@ const GIVE_UP_AFTER: Duration = Duration::from_secs(120);
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Options {
     #[serde(skip)]
-    pub(crate) lineup: Lineup,
+    pub(crate) under_test: SystemsUnderTest,
     /// Connections that send request headers one byte at a time.
     pub(crate) heads: usize,
     /// Streams that are never read.
@@ -54,11 +54,11 @@ pub(crate) struct Measurement {
 }
 
 pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement>> {
-    let mut report = Report::begin("slowloris", &options.lineup.setup, options.clone())?;
+    let mut report = Report::begin("slowloris", &options.under_test.setup, options.clone())?;
     let Options { heads, streams, publishers, .. } = options;
     let load = format!("{heads} heads, {streams} streams");
     let measure = async |running: &mut Running| measure(running, options).await;
-    measure_each(&mut report, &options.lineup, heads + streams + publishers, &load, measure).await?;
+    measure_each(&mut report, &options.under_test, heads + streams + publishers, &load, measure).await?;
     Ok(report)
 }
 
@@ -137,14 +137,14 @@ impl Row for Measurement {
         let Self { calm, attacked, .. } = self;
         let start = [self.system.name().to_owned()];
         let latencies = [calm.p50_us, calm.p99_us, attacked.p50_us, attacked.p99_us].map(ms);
-        let increase = real(self.memory_kib_max) - real(self.memory_kib_before);
+        let increase = to_f64(self.memory_kib_max) - to_f64(self.memory_kib_before);
         let figures =
             [increase / 1024.0, self.heads_gone_seconds, self.all_gone_seconds, self.server_cores, self.load_cores];
         let end = [report::count(usize::try_from(self.failed).unwrap_or(usize::MAX))];
         start.into_iter().chain(latencies).chain(figures.map(number)).chain(end).collect()
     }
 
-    fn wrong(&self) -> Option<String> {
+    fn violation(&self) -> Option<String> {
         (self.failed > 0).then(|| format!("{} publishes failed under attack", self.failed))
     }
 

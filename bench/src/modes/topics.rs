@@ -4,14 +4,14 @@
 use anyhow::{Context, Result};
 use serde::Serialize;
 
-use super::delivery::{self, Drive};
+use super::delivery::{self, LoadLimit};
 use super::{measure_each, sleep_seconds};
 use crate::load::pace::Pace;
 use crate::load::publishers::{Load, Publishers};
-use crate::meter::counts::real;
+use crate::meter::counts::to_f64;
 use crate::report::plot::{Plot, lines};
 use crate::report::{self, Report, Row, number};
-use crate::systems::{Lineup, Running, System};
+use crate::systems::{Running, System, SystemsUnderTest};
 
 /// Messages per batch when filling a topic.
 const BATCH: usize = 500;
@@ -19,7 +19,7 @@ const BATCH: usize = 500;
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Options {
     #[serde(skip)]
-    pub(crate) lineup: Lineup,
+    pub(crate) under_test: SystemsUnderTest,
     /// One row per number of topics, which are published to in turn.
     pub(crate) topics: Vec<usize>,
     /// One row per number of retained messages.
@@ -38,7 +38,7 @@ pub(crate) struct Options {
 /// The quantity that is varied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum Growing {
+pub(crate) enum Dimension {
     Topics,
     History,
     Keys,
@@ -48,7 +48,7 @@ pub(crate) enum Growing {
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Measurement {
     system: System,
-    pub(crate) growing: Growing,
+    pub(crate) growing: Dimension,
     pub(crate) count: usize,
     publishes_per_second: f64,
     pub(crate) server_us_per_publish: f64,
@@ -61,35 +61,35 @@ pub(crate) struct Measurement {
 }
 
 pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement>> {
-    let mut report = Report::begin("topics", &options.lineup.setup, options.clone())?;
-    let each = |growing: Growing, counts: &[usize]| counts.iter().map(|count| (growing, *count)).collect::<Vec<_>>();
+    let mut report = Report::begin("topics", &options.under_test.setup, options.clone())?;
+    let each = |growing: Dimension, counts: &[usize]| counts.iter().map(|count| (growing, *count)).collect::<Vec<_>>();
     let cases = [
-        each(Growing::Topics, &options.topics),
-        each(Growing::History, &options.history),
-        each(Growing::Keys, &options.keys),
+        each(Dimension::Topics, &options.topics),
+        each(Dimension::History, &options.history),
+        each(Dimension::Keys, &options.keys),
     ];
     for (growing, count) in cases.concat() {
         let connections = options.publishers + options.subscribers;
         let load = format!("{count} {}", growing.name());
         let measure = async |running: &mut Running| measure(options, running, growing, count).await;
-        measure_each(&mut report, &options.lineup, connections, &load, measure).await?;
+        measure_each(&mut report, &options.under_test, connections, &load, measure).await?;
     }
     Ok(report)
 }
 
-async fn measure(options: &Options, running: &Running, growing: Growing, count: usize) -> Result<Measurement> {
+async fn measure(options: &Options, running: &Running, growing: Dimension, count: usize) -> Result<Measurement> {
     let cluster = running.cluster.as_ref().context("only repl supports this mode")?;
     match growing {
-        Growing::Topics => cluster.create_topics("many", count).await?,
-        Growing::History => cluster.keep("many:0", count).await?,
-        Growing::Keys => cluster.create_topics("many", 1).await?,
+        Dimension::Topics => cluster.create_topics("many", count).await?,
+        Dimension::History => cluster.keep("many:0", count).await?,
+        Dimension::Keys => cluster.create_topics("many", 1).await?,
     }
     let load = Load {
-        topics: if growing == Growing::Topics { count } else { 1 },
-        keys: (growing == Growing::Keys).then(|| "key".to_owned()),
+        topics: if growing == Dimension::Topics { count } else { 1 },
+        keys: (growing == Dimension::Keys).then(|| "key".to_owned()),
         ..Load::new(cluster.publish_endpoint("many"), options.publishers, options.value_bytes, Pace::Responses)
     };
-    if growing != Growing::Topics {
+    if growing != Dimension::Topics {
         fill(&load, count).await?;
     }
     let load = Publishers::start(load)?;
@@ -101,18 +101,18 @@ async fn measure(options: &Options, running: &Running, growing: Growing, count: 
     let totals = load.stop().await?;
 
     let delivery = delivery::Options {
-        lineup: options.lineup.clone(),
+        under_test: options.under_test.clone(),
         subscribers: Vec::new(),
         publishers: options.publishers,
-        drive: Drive::InFlight(options.in_flight),
+        drive: LoadLimit::InFlight(options.in_flight),
         batch: 1,
         value_bytes: options.value_bytes,
         seconds: options.seconds,
         warm_up_seconds: options.warm_up_seconds,
     };
     let delivery = match growing {
-        Growing::Topics => Some(delivery::measure(running, options.subscribers, &delivery).await?),
-        Growing::History | Growing::Keys => None,
+        Dimension::Topics => Some(delivery::measure(running, options.subscribers, &delivery).await?),
+        Dimension::History | Dimension::Keys => None,
     };
     Ok(Measurement {
         system: running.system,
@@ -121,10 +121,10 @@ async fn measure(options: &Options, running: &Running, growing: Growing, count: 
         publishes_per_second: interval.per_second(published),
         server_us_per_publish: interval.server_us_per(published),
         server_us_per_delivery: delivery.as_ref().map(|delivery| delivery.server_us_per_delivery),
-        pss_mib: real(running.memory()?.pss_kib) / 1024.0,
+        pss_mib: to_f64(running.memory()?.pss_kib) / 1024.0,
         refused: totals.refused,
         unknown: totals.unknown,
-        wrong: delivery.and_then(|delivery| delivery.wrong()),
+        wrong: delivery.and_then(|delivery| delivery.violation()),
     })
 }
 
@@ -138,7 +138,7 @@ async fn fill(load: &Load, count: usize) -> Result<()> {
     filling.stop().await.map(drop)
 }
 
-impl Growing {
+impl Dimension {
     fn name(self) -> &'static str {
         match self {
             Self::Topics => "topics",
@@ -165,7 +165,7 @@ impl Row for Measurement {
         ]
     }
 
-    fn wrong(&self) -> Option<String> {
+    fn violation(&self) -> Option<String> {
         let failed = self.refused + self.unknown;
         let refused = (failed > 0).then(|| format!("{failed} publishes with {} {}", self.count, self.growing.name()));
         refused.or_else(|| self.wrong.clone())

@@ -15,11 +15,11 @@ use jiff::Timestamp;
 use serde::Serialize;
 
 use self::plot::Plot;
-use crate::meter::counts::real;
+use crate::meter::counts::to_f64;
 use crate::meter::histogram::Summary;
 use crate::meter::machine::Machine;
-use crate::say;
-use crate::systems::{Lineup, Running, Setup, System};
+use crate::print_progress;
+use crate::systems::{Running, Setup, System, SystemsUnderTest};
 
 pub(crate) trait Row: Serialize {
     const COLUMNS: &'static [&'static str];
@@ -28,7 +28,7 @@ pub(crate) trait Row: Serialize {
     fn cells(&self) -> Vec<String>;
 
     /// An error that makes the figures meaningless, if there was one.
-    fn wrong(&self) -> Option<String>;
+    fn violation(&self) -> Option<String>;
 
     /// Plots of all rows.
     fn plots(_rows: &[&Self]) -> Vec<Plot> {
@@ -81,13 +81,13 @@ impl<P: Serialize, R: Row> Report<P, R> {
     }
 
     /// The installed systems. Records why others are skipped.
-    pub(crate) fn present(&mut self, lineup: &Lineup) -> Vec<System> {
-        for system in &lineup.systems {
-            if let Some(reason) = system.absent(&lineup.setup) {
+    pub(crate) fn present(&mut self, under_test: &SystemsUnderTest) -> Vec<System> {
+        for system in &under_test.systems {
+            if let Some(reason) = system.absent(&under_test.setup) {
                 self.skip(*system, reason);
             }
         }
-        lineup.systems.iter().copied().filter(|system| !self.skipped.contains_key(system.name())).collect()
+        under_test.systems.iter().copied().filter(|system| !self.skipped.contains_key(system.name())).collect()
     }
 
     pub(crate) fn version(&mut self, running: &Running) {
@@ -105,7 +105,7 @@ impl<P: Serialize, R: Row> Report<P, R> {
 
     fn skip(&mut self, system: System, reason: String) {
         if self.skipped.get(system.name()) != Some(&reason) {
-            say(format_args!("{} is skipped: {reason}", system.name()));
+            print_progress(format_args!("{} is skipped: {reason}", system.name()));
         }
         self.skipped.insert(system.name(), reason);
     }
@@ -126,7 +126,7 @@ impl<P: Serialize, R: Row> Report<P, R> {
 
     /// Fails if a row has an error, or `repl` could not be measured.
     pub(crate) fn check(&self) -> Result<()> {
-        let wrong: Vec<String> = self.rows.iter().filter_map(Row::wrong).chain(self.failures.clone()).collect();
+        let wrong: Vec<String> = self.rows.iter().filter_map(Row::violation).chain(self.failures.clone()).collect();
         ensure!(wrong.is_empty(), "{}", wrong.join("; "));
         Ok(())
     }
@@ -269,7 +269,7 @@ fn grouped(text: &str) -> String {
 
 /// Formats microseconds as milliseconds.
 pub(crate) fn ms(us: u64) -> String {
-    number(real(us) / 1_000.0)
+    number(to_f64(us) / 1_000.0)
 }
 
 /// Median, 99th percentile and maximum in milliseconds.

@@ -7,7 +7,7 @@ use std::path::Path;
 use anyhow::{Context, Result};
 
 use super::plot::Plot;
-use crate::say;
+use crate::print_progress;
 
 /// Replaces the text between the markers of each name. Plots go to the folder named like the page.
 ///
@@ -18,7 +18,7 @@ pub(crate) fn fill(file: &Path, parts: &[(&str, String)], plots: &[Plot]) -> Res
     for (name, text) in parts {
         match replace(&page, name, text) {
             Some(filled) => page = filled,
-            None => say(format_args!("{} has no markers for {name}:\n{text}", file.display())),
+            None => print_progress(format_args!("{} has no markers for {name}:\n{text}", file.display())),
         }
     }
     let folder = file.with_extension("");

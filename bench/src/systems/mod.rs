@@ -34,7 +34,7 @@ pub(crate) use self::repl::Cluster;
 use self::server::{Server, free_address};
 use crate::meter::counts::{Counters, Interval, Snapshot};
 use crate::meter::process::{self, Memory};
-use crate::say;
+use crate::print_progress;
 use crate::wire::http::{self, Body};
 use crate::wire::{Live, PublishEndpoint, SubscribeEndpoint};
 
@@ -80,7 +80,7 @@ pub(crate) struct Setup {
 
 /// The systems to measure in turn.
 #[derive(Clone, Debug)]
-pub(crate) struct Lineup {
+pub(crate) struct SystemsUnderTest {
     pub(crate) systems: Vec<System>,
     pub(crate) setup: Setup,
 }
@@ -348,7 +348,7 @@ impl Running {
         if self.announce {
             let followers = self.followers().await?;
             let name = |pid| format!("{}={pid}", if followers.contains(&pid) { "follower" } else { "server" });
-            say(format_args!("begin {}", self.pids().into_iter().map(name).collect::<Vec<_>>().join(" ")));
+            print_progress(format_args!("begin {}", self.pids().into_iter().map(name).collect::<Vec<_>>().join(" ")));
             // Blocks only this thread: the load runs on others.
             io::stdin().read_line(&mut String::new()).context("can't wait for the profiler")?;
         }
@@ -359,7 +359,11 @@ impl Running {
     pub(crate) async fn end(&self, begin: Snapshot, operation: &str, count: u64) -> Result<Interval> {
         let interval = begin.until(self.snapshot().await?);
         if self.announce {
-            say(format_args!("end {operation} {} {}", interval.per_second(count), interval.server_us_per(count)));
+            print_progress(format_args!(
+                "end {operation} {} {}",
+                interval.per_second(count),
+                interval.server_us_per(count)
+            ));
         }
         Ok(interval)
     }
@@ -412,18 +416,18 @@ impl Running {
     }
 }
 
-impl Lineup {
+impl SystemsUnderTest {
     /// The same, with further flags of `repl`.
     pub(crate) fn with_flags(&self, flags: &[&str]) -> Self {
-        let mut lineup = self.clone();
-        lineup.setup.flags.extend(flags.iter().map(|flag| (*flag).to_owned()));
-        lineup
+        let mut under_test = self.clone();
+        under_test.setup.flags.extend(flags.iter().map(|flag| (*flag).to_owned()));
+        under_test
     }
 }
 
 impl Setup {
     /// Defaults relative to this program.
-    pub(crate) fn beside() -> Self {
+    pub(crate) fn next_to_program() -> Self {
         let program = env::current_exe().unwrap_or_default();
         let target = program.parent().and_then(Path::parent).unwrap_or(Path::new("."));
         Self {

@@ -22,7 +22,7 @@ use crate::wire::{Live, PublishEndpoint, SubscribeEndpoint};
 const POLL_EVERY: Duration = Duration::from_millis(10);
 
 /// Concurrent requests when creating or counting topics.
-const AT_ONCE: usize = 64;
+const CONCURRENCY: usize = 64;
 
 /// A running cluster.
 #[derive(Debug)]
@@ -236,12 +236,12 @@ impl Cluster {
     ) -> Result<Vec<Topic>> {
         let address = self.running()?.ready.listen;
         let mut tasks = JoinSet::new();
-        for first in 0..AT_ONCE.min(count) {
+        for first in 0..CONCURRENCY.min(count) {
             let request = request.clone();
             tasks.spawn(async move {
                 let mut connection = Connection::open(address).await?;
                 let mut topics = Vec::new();
-                for topic in (first..count).step_by(AT_ONCE) {
+                for topic in (first..count).step_by(CONCURRENCY) {
                     let (path, body) = request(topic);
                     let response = match body {
                         Some(body) => connection.post(&path, "content-type: application/json\r\n", &body).await?,

@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use super::{Draft, Outcome};
+use super::{Outcome, PublishRequest};
 
 /// Far more than servers send.
 const HEADERS_MAX: usize = 32;
@@ -76,7 +76,7 @@ impl PublishEndpoint {
 }
 
 impl Body {
-    fn write(&self, draft: &Draft, body: &mut String) {
+    fn write(&self, draft: &PublishRequest, body: &mut String) {
         body.clear();
         let value = draft.values.first().map_or("", String::as_str);
         match self {
@@ -107,7 +107,7 @@ impl Body {
         }
     }
 
-    fn write_headers(&self, draft: &Draft, headers: &mut String) {
+    fn write_headers(&self, draft: &PublishRequest, headers: &mut String) {
         headers.clear();
         let content_type = match self {
             Self::Repl if draft.values.len() > 1 => "application/x-ndjson",
@@ -125,7 +125,7 @@ impl Body {
 }
 
 impl Publisher {
-    pub(crate) async fn publish(&mut self, draft: &Draft) -> Outcome {
+    pub(crate) async fn publish(&mut self, draft: &PublishRequest) -> Outcome {
         let Self { publish_endpoint, connection, path, headers, body } = self;
         publish_endpoint.write_path(draft.topic, path);
         publish_endpoint.body.write_headers(draft, headers);

@@ -40,7 +40,7 @@ pub(crate) enum Publisher {
 
 /// The content of a publish request.
 #[derive(Debug, Default)]
-pub(crate) struct Draft {
+pub(crate) struct PublishRequest {
     /// The number of the topic.
     pub(crate) topic: usize,
     /// JSON values. Several form a batch.
@@ -81,7 +81,7 @@ impl PublishEndpoint {
 
 impl Publisher {
     /// Publishes. After an unknown outcome, the connection can't be reused.
-    pub(crate) async fn publish(&mut self, draft: &Draft) -> Outcome {
+    pub(crate) async fn publish(&mut self, draft: &PublishRequest) -> Outcome {
         let result = match self {
             Self::Http(publisher) => return publisher.publish(draft).await,
             Self::Nats(publisher) => publisher.publish(draft).await,

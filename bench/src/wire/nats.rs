@@ -8,7 +8,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::sse::Event;
-use super::{Draft, PublishResult};
+use super::{PublishRequest, PublishResult};
 
 /// The subject, and the name of the stream that stores it.
 pub(crate) const SUBJECT: &str = "bench";
@@ -38,7 +38,7 @@ impl Publisher {
         Ok(Self { ack, connection, inbox: format!("_INBOX.{number}") })
     }
 
-    pub(crate) async fn publish(&mut self, draft: &Draft) -> PublishResult {
+    pub(crate) async fn publish(&mut self, draft: &PublishRequest) -> PublishResult {
         let value = draft.values.first().map_or("", String::as_str);
         match self.ack {
             Ack::Read => {

@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use super::{Draft, PublishResult};
+use super::{PublishRequest, PublishResult};
 
 /// A connection that adds messages to a stream.
 #[derive(Debug)]
@@ -18,7 +18,7 @@ impl Publisher {
         Connection::open(server).await.map(Self)
     }
 
-    pub(crate) async fn publish(&mut self, draft: &Draft) -> PublishResult {
+    pub(crate) async fn publish(&mut self, draft: &PublishRequest) -> PublishResult {
         let value = draft.values.first().map_or("", String::as_str);
         let response = self.0.request(&["XADD", "bench", "*", "value", value]).await?;
         Ok(if response.starts_with('-') { Err(response) } else { Ok(()) })

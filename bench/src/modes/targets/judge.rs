@@ -5,7 +5,7 @@ use serde::Serialize;
 use self::Bound::{AtLeast, AtMost};
 use super::Options;
 use super::plan::{Fanouts, Measurements, Publishes};
-use crate::meter::counts::real;
+use crate::meter::counts::to_f64;
 use crate::modes::{publish, scale, topics};
 use crate::report::{Table, count, number};
 use crate::systems::System::{
@@ -165,7 +165,7 @@ impl Publishes {
 }
 
 pub(super) fn ms(us: u64) -> f64 {
-    real(us) / 1_000.0
+    to_f64(us) / 1_000.0
 }
 
 impl Target {

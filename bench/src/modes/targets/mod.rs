@@ -17,11 +17,11 @@ use self::judge::Target;
 use self::part::Overview;
 use self::plan::Measurements;
 use crate::report::{Output, page};
-use crate::systems::Lineup;
+use crate::systems::SystemsUnderTest;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Options {
-    pub(crate) lineup: Lineup,
+    pub(crate) under_test: SystemsUnderTest,
     /// Time to measure each load.
     pub(crate) seconds: f64,
     /// Runs of each load.
@@ -34,7 +34,7 @@ pub(crate) struct Options {
 
 /// Measures everything, prints the targets, and updates the page.
 pub(crate) async fn run(options: &Options, output: &Output) -> Result<()> {
-    let mut overview = Overview::begin(&options.lineup.setup)?;
+    let mut overview = Overview::begin(&options.under_test.setup)?;
     let found = Measurements::measure(options, &mut overview).await?;
     let targets = judge::targets(&found, options);
     let table = Target::table(&targets);

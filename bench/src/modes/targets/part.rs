@@ -9,8 +9,8 @@ use jiff::Timestamp;
 use serde::Serialize;
 
 use crate::meter::machine::Machine;
+use crate::print_progress;
 use crate::report::{Report, Row};
-use crate::say;
 use crate::systems::{Setup, System};
 
 /// A report with one row per load and run. `None` if no run gave one.
@@ -31,7 +31,7 @@ pub(super) struct Overview {
 impl<P, R: Row> Part<P, R> {
     /// The rows whose figures mean something.
     pub(super) fn rows(&self) -> impl Iterator<Item = &R> {
-        self.0.iter().flat_map(|report| &report.rows).filter(|row| row.wrong().is_none())
+        self.0.iter().flat_map(|report| &report.rows).filter(|row| row.violation().is_none())
     }
 
     /// The median of a figure over the rows of one load.
@@ -71,7 +71,11 @@ impl Overview {
         for run in 1..=runs {
             let checked = Box::pin(mode()).await.and_then(|report| {
                 let elapsed = self.began.elapsed().as_secs();
-                say(format_args!("{}, run {run} of {runs}, at {elapsed} s\n{}", report.mode, report.table().text()));
+                print_progress(format_args!(
+                    "{}, run {run} of {runs}, at {elapsed} s\n{}",
+                    report.mode,
+                    report.table().text()
+                ));
                 self.versions.extend(report.versions.clone());
                 self.skipped.extend(report.skipped.clone());
                 let checked = report.check();
@@ -79,7 +83,7 @@ impl Overview {
                 checked
             });
             if let Err(error) = checked {
-                say(format_args!("failed: {error:#}"));
+                print_progress(format_args!("failed: {error:#}"));
                 self.failures.insert(format!("{error:#}"));
             }
         }

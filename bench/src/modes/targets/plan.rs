@@ -8,13 +8,13 @@ use serde::Serialize;
 use super::Options;
 use super::part::{Overview, Part};
 use crate::meter::affinity;
-use crate::modes::delivery::{self, Drive};
+use crate::modes::delivery::{self, LoadLimit};
 use crate::modes::{failover, fanout, idle, latency, publish, replay, resume, scale, topics};
 use crate::systems::System::{
     self, Centrifugo, Etcd, Floor, Jetstream, JetstreamSync, Mercure, Nats, Nchan, Node, NodeRedis, RedisStreams, Repl,
     Repl3, ReplHub, ReplHub3,
 };
-use crate::systems::{Lineup, Setup};
+use crate::systems::{Setup, SystemsUnderTest};
 
 /// Value size for fan-out: typical for browsers.
 const VALUE_BYTES: usize = 150;
@@ -60,11 +60,11 @@ struct Plan<'a> {
 impl Measurements {
     pub(super) async fn measure(options: &Options, overview: &mut Overview) -> Result<Self> {
         let core = affinity::last_core()?;
-        let free = |systems: &[System]| options.those(systems);
+        let free = |systems: &[System]| options.supporting(systems);
         let pinned = |systems: &[System]| {
-            let mut lineup = options.those(systems);
-            lineup.setup.pin.get_or_insert(core);
-            lineup
+            let mut under_test = options.supporting(systems);
+            under_test.setup.pin.get_or_insert(core);
+            under_test
         };
         let mut plan = Plan { options, overview };
         Ok(Self {
@@ -94,12 +94,12 @@ impl Measurements {
 }
 
 impl Plan<'_> {
-    async fn paced(&mut self, lineup: Lineup) -> Part<delivery::Options, latency::Measurement> {
+    async fn paced(&mut self, under_test: SystemsUnderTest) -> Part<delivery::Options, latency::Measurement> {
         let load = delivery::Options {
-            lineup,
+            under_test,
             subscribers: self.options.each(&[1_000]),
             publishers: 8,
-            drive: Drive::Rate(20.0),
+            drive: LoadLimit::Rate(20.0),
             batch: 1,
             value_bytes: VALUE_BYTES,
             // Longer, since servers are mostly idle, and CPU time is counted in steps of 10 ms.
@@ -109,12 +109,12 @@ impl Plan<'_> {
         self.overview.measure(self.options.repeat, async || delivery::run("latency", &load).await).await
     }
 
-    async fn fanout(&mut self, lineup: Lineup, subscribers: &[usize], in_flight: usize) -> Fanouts {
+    async fn fanout(&mut self, under_test: SystemsUnderTest, subscribers: &[usize], in_flight: usize) -> Fanouts {
         let load = delivery::Options {
-            lineup,
+            under_test,
             subscribers: self.options.each(subscribers),
             publishers: 32,
-            drive: Drive::InFlight(in_flight),
+            drive: LoadLimit::InFlight(in_flight),
             batch: 1,
             value_bytes: VALUE_BYTES,
             seconds: self.options.seconds,
@@ -123,15 +123,18 @@ impl Plan<'_> {
         self.overview.measure(self.options.repeat, async || delivery::run("fanout", &load).await).await
     }
 
-    async fn idle(&mut self, lineup: Lineup, runs: usize) -> Part<idle::Options, idle::Measurement> {
-        let load =
-            idle::Options { lineup, subscribers: self.options.each(&[10_000]), seconds: self.options.seconds.min(1.0) };
+    async fn idle(&mut self, under_test: SystemsUnderTest, runs: usize) -> Part<idle::Options, idle::Measurement> {
+        let load = idle::Options {
+            under_test,
+            subscribers: self.options.each(&[10_000]),
+            seconds: self.options.seconds.min(1.0),
+        };
         self.overview.measure(runs, async || idle::run(&load).await).await
     }
 
-    async fn publish(&mut self, lineup: Lineup, publishers: &[usize], batch: usize) -> Publishes {
+    async fn publish(&mut self, under_test: SystemsUnderTest, publishers: &[usize], batch: usize) -> Publishes {
         let load = publish::Options {
-            lineup,
+            under_test,
             publishers: self.options.each(publishers),
             batch,
             keys: false,
@@ -144,15 +147,15 @@ impl Plan<'_> {
         self.overview.measure(self.options.repeat, async || publish::run(&load).await).await
     }
 
-    async fn replay(&mut self, lineup: Lineup) -> Part<replay::Options, replay::Measurement> {
+    async fn replay(&mut self, under_test: SystemsUnderTest) -> Part<replay::Options, replay::Measurement> {
         let [others, behind] = [100_000, 100].map(|count| self.options.scaled(count));
-        let load = replay::Options { lineup, others, behind, value_bytes: DURABLE_VALUE_BYTES };
+        let load = replay::Options { under_test, others, behind, value_bytes: DURABLE_VALUE_BYTES };
         self.overview.measure(self.options.repeat, async || replay::run(&load).await).await
     }
 
-    async fn topics(&mut self, lineup: Lineup) -> Part<topics::Options, topics::Measurement> {
+    async fn topics(&mut self, under_test: SystemsUnderTest) -> Part<topics::Options, topics::Measurement> {
         let load = topics::Options {
-            lineup,
+            under_test,
             topics: self.options.each(&[1, 100_000]),
             history: Vec::new(),
             keys: Vec::new(),
@@ -166,9 +169,9 @@ impl Plan<'_> {
         self.overview.measure(self.options.repeat, async || topics::run(&load).await).await
     }
 
-    async fn resume(&mut self, lineup: Lineup) -> Part<resume::Options, resume::Measurement> {
+    async fn resume(&mut self, under_test: SystemsUnderTest) -> Part<resume::Options, resume::Measurement> {
         let load = resume::Options {
-            lineup,
+            under_test,
             subscribers: self.options.each(&[10_000]),
             behind: self.options.scaled(1_000),
             rate: 200.0,
@@ -179,15 +182,15 @@ impl Plan<'_> {
     }
 
     async fn failover(&mut self) -> Part<failover::Options, failover::Measurement> {
-        let Lineup { systems, setup } = self.options.those(&[Repl3]);
+        let SystemsUnderTest { systems, setup } = self.options.supporting(&[Repl3]);
         let load = failover::Options { setup, rounds: self.options.rounds, value_bytes: VALUE_BYTES };
         self.overview.measure(usize::from(!systems.is_empty()), async || failover::run(&load).await).await
     }
 
-    async fn scale(&mut self, mut lineup: Lineup) -> Part<scale::Options, scale::Measurement> {
-        lineup.setup.timeout = self.options.timeout(SCALE_TIMEOUT);
+    async fn scale(&mut self, mut under_test: SystemsUnderTest) -> Part<scale::Options, scale::Measurement> {
+        under_test.setup.timeout = self.options.timeout(SCALE_TIMEOUT);
         let load = scale::Options {
-            lineup,
+            under_test,
             topics: self.options.each(&[100_000, 1_000_000]),
             history: 10,
             value_bytes: 80,
@@ -199,9 +202,9 @@ impl Plan<'_> {
 
 impl Options {
     /// Those of these systems that were asked for.
-    fn those(&self, systems: &[System]) -> Lineup {
-        let systems = self.lineup.systems.iter().copied().filter(|system| systems.contains(system)).collect();
-        Lineup { systems, setup: Setup { timeout: self.timeout(TIMEOUT), ..self.lineup.setup.clone() } }
+    fn supporting(&self, systems: &[System]) -> SystemsUnderTest {
+        let systems = self.under_test.systems.iter().copied().filter(|system| systems.contains(system)).collect();
+        SystemsUnderTest { systems, setup: Setup { timeout: self.timeout(TIMEOUT), ..self.under_test.setup.clone() } }
     }
 
     fn timeout(&self, besides_load: Duration) -> Duration {
