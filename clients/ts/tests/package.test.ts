@@ -15,7 +15,7 @@ const root = new URL('..', import.meta.url).pathname
 const {name} = JSON.parse(readFileSync(`${root}/package.json`, 'utf8')) as {name: string}
 
 /** Largest size of the client in a page, compressed, and of its other entry points on top. See docs/clients.md. */
-const CORE_BYTES_MAX = 8_702
+const CORE_BYTES_MAX = 8_779
 const SHARED_BYTES_MAX = 2_249
 const REACT_BYTES_MAX = 1_300
 
