@@ -43,6 +43,9 @@ const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
 /// what it has.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
+/// An append of this size takes longer to send than it takes to ask whether the follower needs it.
+const PROBE_BYTES_MIN: usize = 1024 * 1024;
+
 type RpcError = RPCError<TypeConfig>;
 
 /// Opens the connections to the other nodes.
@@ -126,6 +129,26 @@ impl Connection {
         }
     }
 
+    /// Encodes an append, without its entries if they are large and the follower has them.
+    ///
+    /// A new leader searches for the end of a follower's log by sending entries again, up to some twenty appends, and nothing
+    /// commits until it has found it. An empty append tells as much: a log that has an entry has all before it (Raft, section 5.3).
+    async fn encode_missing(&self, session: u64, request: AppendEntriesRequest<TypeConfig>) -> Bytes {
+        let (whole, last) = (wire::encode_append(session, &request), request.entries.last().map(|entry| entry.log_id));
+        let is_inherited = last.is_some_and(|last| last.leader_id.term < request.vote.leader_id.term);
+        if !is_inherited || whole.len() < PROBE_BYTES_MIN {
+            return whole;
+        }
+        let empty =
+            wire::encode_append(session, &AppendEntriesRequest { prev_log_id: last, entries: Vec::new(), ..request });
+        // Outside the session, which a conflict would end.
+        let probed = self
+            .urgent()
+            .call::<AppendReply>(kind::APPEND, empty.clone(), APPEND_TIMEOUT, RPCTypes::AppendEntries)
+            .await;
+        if matches!(probed, Ok(Ok(_))) { empty } else { whole }
+    }
+
     /// Makes the follower install a snapshot that holds at least the entries up to `least`, which openraft then counts as
     /// replicated.
     async fn send_snapshot(
@@ -195,7 +218,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
             // Queued one after another, so that they arrive in order; the answers are awaited concurrently.
             .then(move |request| {
                 let peer = peer.clone();
-                async move { peer.send(kind::APPEND, wire::encode_append(session, &request), APPEND_TIMEOUT).await }
+                async move { peer.send(kind::APPEND, this.encode_missing(session, request).await, APPEND_TIMEOUT).await }
             })
             .map(move |sent| async move {
                 let error = |error: CallError| this.error(&error, RPCTypes::AppendEntries, APPEND_TIMEOUT);

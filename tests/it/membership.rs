@@ -295,6 +295,32 @@ async fn a_node_that_missed_purged_entries_catches_up_by_snapshot() {
 }
 
 #[tokio::test]
+async fn a_new_leader_does_not_send_large_entries_that_a_follower_has() {
+    let mut cluster = Cluster::without_nodes(&STABLE_LEADER);
+    let listen = ReservedAddress::new();
+    let proxy = Proxy::to(&listen.address).await;
+    cluster.add(&["--bootstrap", "--peer-listen", &listen.address, "--advertise-peer", &proxy.address]).await;
+    cluster.join().await;
+    cluster.all_see("two voters", |view| view.voters() == 2).await;
+    let client = &cluster.client;
+    client.ensure_topic(cluster.url(0), "large").await;
+    let batch = format!("{}\n", json!({ "value": "x".repeat(60_000) })).repeat(50);
+    for _ in 0..4 {
+        let request = client.request(reqwest::Method::POST, &format!("{}/topics/large", cluster.url(0)));
+        client
+            .send_with_retries(request.header("content-type", "application/x-ndjson").body(batch.clone()))
+            .await
+            .expect(201);
+    }
+    cluster.nodes[0].admin(&["transfer-leader"]).await;
+    client.publish(cluster.url(1), "large", json!("both have all before it")).await;
+    // The last batch travels with the first entry of the new term.
+    let received = proxy.received.load(std::sync::atomic::Ordering::Relaxed);
+    assert!(received < 5 * batch.len() / 2, "{received} bytes");
+    cluster.nodes[0].admin(&["verify"]).await;
+}
+
+#[tokio::test]
 async fn a_starting_node_serves_no_stream_before_it_has_caught_up() {
     let arguments = [&SMALL_CHECKPOINTS as &[&str], &STABLE_LEADER].concat();
     let mut cluster = Cluster::without_nodes(&arguments);

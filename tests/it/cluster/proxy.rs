@@ -1,6 +1,9 @@
 //! A TCP proxy in front of a node, whose connections can be cut: a partial network failure.
 
-use tokio::io::copy_bidirectional;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use tokio::io::{AsyncReadExt, AsyncWriteExt, copy};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -10,6 +13,8 @@ use tokio::task::JoinHandle;
 #[derive(Debug)]
 pub(crate) struct Proxy {
     pub(crate) address: String,
+    /// Bytes that were forwarded to the target.
+    pub(crate) received: Arc<AtomicUsize>,
     connected: watch::Sender<bool>,
     listening: JoinHandle<()>,
 }
@@ -20,12 +25,14 @@ impl Proxy {
         let address = listener.local_addr().expect("an address").to_string();
         let (connected, is_connected) = watch::channel(true);
         let target = target.to_owned();
+        let received = Arc::<AtomicUsize>::default();
+        let counter = Arc::clone(&received);
         let listening = tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                tokio::spawn(forward(stream, target.clone(), is_connected.clone()));
+                tokio::spawn(forward(stream, target.clone(), Arc::clone(&counter), is_connected.clone()));
             }
         });
-        Self { address, connected, listening }
+        Self { address, received, connected, listening }
     }
 
     pub(crate) fn cut(&self) {
@@ -43,14 +50,29 @@ impl Drop for Proxy {
     }
 }
 
-async fn forward(mut from: TcpStream, target: String, mut is_connected: watch::Receiver<bool>) {
+async fn forward(
+    mut from: TcpStream,
+    target: String,
+    received: Arc<AtomicUsize>,
+    mut is_connected: watch::Receiver<bool>,
+) {
     if is_connected.wait_for(|connected| *connected).await.is_err() {
         return;
     }
     let Ok(mut to) = TcpStream::connect(&target).await else { return };
+    let ((mut requests, mut caller), (mut answers, mut target)) = (from.split(), to.split());
+    let count = async {
+        let mut buffer = vec![0; 64 * 1024];
+        while let Ok(bytes @ 1..) = requests.read(&mut buffer).await
+            && target.write_all(&buffer[..bytes]).await.is_ok()
+        {
+            received.fetch_add(bytes, Ordering::Relaxed);
+        }
+    };
     // Either way, both streams are dropped here, which closes them.
     tokio::select! {
-        _ = copy_bidirectional(&mut from, &mut to) => {}
+        () = count => {}
+        _ = copy(&mut answers, &mut caller) => {}
         _ = is_connected.wait_for(|connected| !*connected) => {}
     }
 }
