@@ -223,8 +223,6 @@ fn http1_builder() -> http1::Builder {
     // A client that has closed its side may still wait for the answer.
     // The socket refuses a head that is too large one byte before hyper would, whose answer has no body.
     builder.timer(TokioTimer::new()).header_read_timeout(None).max_buf_size(HEAD_BYTES_MAX + 1).half_close(true);
-    // Answers are small: one buffer and a `send` cost less than a `writev`.
-    builder.writev(false);
     builder
 }
 
