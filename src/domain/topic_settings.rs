@@ -44,7 +44,7 @@ impl From<RetentionChange> for SettingsChange {
 pub enum Expiry {
     #[default]
     Never,
-    /// When nothing was published to it for so long, in log time.
+    /// When nothing was published to it for so long, by the leader's clock.
     AfterSeconds(u64),
 }
 
@@ -69,7 +69,7 @@ pub struct Retention {
     pub max_messages: u64,
     /// As [`crate::domain::Message::size_bytes`] counts them.
     pub max_bytes: u64,
-    /// In log time, since a message was published.
+    /// By the leader's clock, since a message was published.
     pub max_age_seconds: u64,
 }
 

@@ -113,9 +113,9 @@ impl Machine {
     }
 
     fn create(&mut self, name: &TopicName, new: NewTopic, events: &mut Vec<Event>) -> &Topic {
-        let earlier_deletions = self.tombstones.take_deleted(name);
+        let inherited_tombstone = self.tombstones.take_deleted(name);
         events.push(Event::TopicCreated { name: name.clone(), position: self.position });
-        let id = self.topics.create(name.clone(), new, self.time, earlier_deletions).id;
+        let id = self.topics.create(name.clone(), new, self.time, inherited_tombstone).id;
         if new.settings.presence {
             self.reset_presence(id, events);
         }
@@ -160,7 +160,7 @@ impl Machine {
         for kept in topic.retained.range(topic.retained.numbers()) {
             self.payloads.evict(topic.id, kept.position);
         }
-        let last_message = topic.last_message.max(topic.earlier_deletions.last_message);
+        let last_message = topic.last_message.max(topic.inherited_tombstone.last_message);
         let deleted = Deleted { last_message, deleted_at: Some(self.position) };
         self.tombstones.add(Tombstone { name: name.clone(), deleted });
         events.push(Event::TopicDeleted { name, position: self.position });

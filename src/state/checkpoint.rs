@@ -134,7 +134,7 @@ pub(super) fn row(topic: &Topic) -> TopicRow {
         name: topic.name.clone(),
         settings: topic.settings(),
         created_at: topic.created_at,
-        earlier_deletions: topic.earlier_deletions,
+        inherited_tombstone: topic.inherited_tombstone,
         evicted: topic.evicted,
         last_message: topic.last_message,
         first_seq: Seq::new(seqs.start),
@@ -144,7 +144,7 @@ pub(super) fn row(topic: &Topic) -> TopicRow {
         first_key: keys.start,
         next_key: keys.end,
         keys: topic.keys.digest(),
-        due: topic.due,
+        expiry_check_at: topic.expiry_check_at,
     }
 }
 

@@ -102,7 +102,7 @@ impl TopicDigest {
     }
 }
 
-pub(super) type DigestCheckpoints = VecDeque<DigestCheckpoint>;
+pub(super) type RecentDigests = VecDeque<DigestCheckpoint>;
 
 impl Machine {
     /// Takes a digest checkpoint. The cost grows with the number of topics, not of messages.

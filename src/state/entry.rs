@@ -71,7 +71,7 @@ impl Entry {
 /// same.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyWindow {
-    /// In log time, since the message was published.
+    /// By the leader's clock, since the message was published.
     pub max_age_ms: u64,
     /// For each topic.
     pub max_keys: u64,

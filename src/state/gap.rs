@@ -77,9 +77,9 @@ impl Machine {
     }
 
     fn gap_in(topic: &Topic, cursor: Position) -> Option<Gap> {
-        let Gap { deleted, missed } = topic.earlier_deletions.gap(cursor);
+        let Gap { deleted, missed } = topic.inherited_tombstone.gap(cursor);
         // If it is only possible that there was another one, a gap says enough.
-        let deleted = deleted && topic.earlier_deletions.deleted_at.is_some();
+        let deleted = deleted && topic.inherited_tombstone.deleted_at.is_some();
         let up_to = topic.evicted.position;
         let evicted = (cursor < up_to).then_some(Missed::Evicted { up_to });
         Gap { deleted, missed: missed.or(evicted) }.if_any()

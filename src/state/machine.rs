@@ -4,7 +4,7 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use super::access::Access;
-use super::digest::DigestCheckpoints;
+use super::digest::RecentDigests;
 use super::payloads::Payloads;
 use super::policies::Policies;
 use super::presence::Presence;
@@ -28,7 +28,7 @@ pub struct Machine {
     pub(super) access: Access,
     pub(super) presence: Presence,
     pub(super) policies: Policies,
-    pub(super) digest_checkpoints: DigestCheckpoints,
+    pub(super) digest_checkpoints: RecentDigests,
 }
 
 impl Machine {
@@ -50,7 +50,7 @@ impl Machine {
             access: Access::starting_at(0, 0),
             presence: Presence::starting_at(0, 0),
             policies: Policies::starting_at(0),
-            digest_checkpoints: DigestCheckpoints::default(),
+            digest_checkpoints: RecentDigests::default(),
         }
     }
 

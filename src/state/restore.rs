@@ -6,7 +6,7 @@ use thiserror::Error;
 
 use super::access::Access;
 use super::codec::{self, CodecError};
-use super::digest::DigestCheckpoints;
+use super::digest::RecentDigests;
 use super::keys::{KeyRecord, Keys};
 use super::payloads::Payloads;
 use super::policies::{NewTopic, Policies};
@@ -163,14 +163,14 @@ impl MachineBuilder {
 
     fn topic(&mut self, id: TopicId, row: TopicRow, lifetime: TopicLifetime) -> Result<(), Contradiction> {
         let new = NewTopic { settings: row.settings, expiry: lifetime.expiry };
-        let mut topic = Topic::new(id, row.name.clone(), new, row.created_at, row.earlier_deletions);
+        let mut topic = Topic::new(id, row.name.clone(), new, row.created_at, row.inherited_tombstone);
         topic.expiry_since = lifetime.expiry_since;
         topic.ended = lifetime.ended;
         topic.evicted = row.evicted;
         topic.last_message = row.evicted.position;
         topic.retained = Queue::starting_at(row.first_seq.get());
         topic.keys = Keys::starting_at(row.first_key);
-        topic.due = row.due;
+        topic.expiry_check_at = row.expiry_check_at;
         let is_new = self.topics.insert(id, TopicBuilder { topic, row }).is_none();
         check(is_new && id < self.meta.next_topic, Contradiction::Topic(id))
     }
@@ -242,7 +242,7 @@ impl MachineBuilder {
             access: access.restored(),
             presence,
             policies,
-            digest_checkpoints: DigestCheckpoints::default(),
+            digest_checkpoints: RecentDigests::default(),
         })
     }
 }

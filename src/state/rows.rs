@@ -245,7 +245,7 @@ pub(super) struct TopicRow {
     pub(super) name: TopicName,
     pub(super) settings: TopicSettings,
     pub(super) created_at: Timestamp,
-    pub(super) earlier_deletions: Deleted,
+    pub(super) inherited_tombstone: Deleted,
     pub(super) evicted: Evicted,
     pub(super) last_message: Position,
     pub(super) first_seq: Seq,
@@ -255,7 +255,7 @@ pub(super) struct TopicRow {
     pub(super) first_key: u64,
     pub(super) next_key: u64,
     pub(super) keys: Digest,
-    pub(super) due: Option<Timestamp>,
+    pub(super) expiry_check_at: Option<Timestamp>,
 }
 
 /// When a topic ends.

@@ -114,7 +114,7 @@ pub(super) struct Topic {
     /// Whether it has its last message.
     pub(super) ended: bool,
     pub(super) created_at: Timestamp,
-    pub(super) earlier_deletions: Deleted,
+    pub(super) inherited_tombstone: Deleted,
     pub(super) evicted: Evicted,
     pub(super) last_message: Position,
     /// Numbered by seq.
@@ -124,7 +124,7 @@ pub(super) struct Topic {
     pub(super) digest: Digest,
     pub(super) keys: Keys,
     /// Its key in [`super::expiry::Due`].
-    pub(super) due: Option<Timestamp>,
+    pub(super) expiry_check_at: Option<Timestamp>,
     /// Whether its row differs from the store's. Maintained by [`super::topic_map::TopicMap`].
     pub(super) changed: bool,
 }
@@ -137,7 +137,7 @@ impl Topic {
         name: TopicName,
         new: NewTopic,
         created_at: Timestamp,
-        earlier_deletions: Deleted,
+        inherited_tombstone: Deleted,
     ) -> Self {
         let NewTopic { settings, expiry } = new;
         Self {
@@ -149,14 +149,14 @@ impl Topic {
             expiry_since: created_at,
             ended: false,
             created_at,
-            earlier_deletions,
+            inherited_tombstone,
             evicted: Evicted::default(),
             last_message: Position::ZERO,
             retained: Queue::starting_at(Self::SEQ_FIRST),
             bytes: 0,
             digest: Digest::default(),
             keys: Keys::starting_at(0),
-            due: None,
+            expiry_check_at: None,
             changed: false,
         }
     }

@@ -96,13 +96,13 @@ impl TopicMap {
         name: TopicName,
         new: NewTopic,
         created_at: Timestamp,
-        earlier_deletions: Deleted,
+        inherited_tombstone: Deleted,
     ) -> &Topic {
         let id = self.next_id;
         self.next_id = TopicId::new(id.get() + 1);
-        let mut topic = Topic::new(id, name.clone(), new, created_at, earlier_deletions);
-        topic.due = topic.expires_at();
-        self.due.reschedule(id, None, topic.due);
+        let mut topic = Topic::new(id, name.clone(), new, created_at, inherited_tombstone);
+        topic.expiry_check_at = topic.expires_at();
+        self.due.reschedule(id, None, topic.expiry_check_at);
         self.ids.insert(name, id);
         let topic = self.by_id.entry(id).or_insert(topic);
         mark_changed(&mut self.changed, topic);
@@ -111,14 +111,14 @@ impl TopicMap {
 
     /// Adds a restored topic. `false` if its name or id is taken.
     pub(super) fn insert(&mut self, topic: Topic) -> bool {
-        self.due.reschedule(topic.id, None, topic.due);
+        self.due.reschedule(topic.id, None, topic.expiry_check_at);
         let name_is_free = self.ids.insert(topic.name.clone(), topic.id).is_none();
         self.by_id.insert(topic.id, topic).is_none() && name_is_free
     }
 
     pub(super) fn remove(&mut self, name: &TopicName) -> Option<Topic> {
         let topic = self.by_id.remove(&self.ids.remove(name)?)?;
-        self.due.reschedule(topic.id, topic.due, None);
+        self.due.reschedule(topic.id, topic.expiry_check_at, None);
         if topic.id < self.unstored {
             self.deleted.push(topic.id);
         }
@@ -136,9 +136,9 @@ impl TopicMap {
         let result = change(topic);
         mark_changed(&mut self.changed, topic);
         let next = topic.next_expiry(window);
-        if next.is_some_and(|next| topic.due.is_none_or(|due| next < due)) {
-            self.due.reschedule(topic.id, topic.due, next);
-            topic.due = next;
+        if next.is_some_and(|next| topic.expiry_check_at.is_none_or(|due| next < due)) {
+            self.due.reschedule(topic.id, topic.expiry_check_at, next);
+            topic.expiry_check_at = next;
         }
         Some(result)
     }
@@ -162,8 +162,8 @@ impl TopicMap {
                 steps_left = steps_left.saturating_sub(usize::try_from(topic.retained.len()).unwrap_or(usize::MAX));
             }
             let next = topic.next_expiry(window).filter(|_| !has_expired);
-            self.due.reschedule(id, topic.due, next);
-            topic.due = next;
+            self.due.reschedule(id, topic.expiry_check_at, next);
+            topic.expiry_check_at = next;
         }
         expired
     }
