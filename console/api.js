@@ -19,8 +19,8 @@ export class Refused extends Error {
   constructor(status, problem) {
     super(problem.detail || problem.title || `The node responded with status ${status}.`)
     this.status = status
-    /** Also if the application can't check the browser's session now. */
-    this.needsToken = status === 401 || status === 403 || problem.session === true
+    /** The application can't check the browser's session now, but a token would work. */
+    this.isAboutSession = problem.session === true
   }
 }
 

@@ -1,6 +1,6 @@
 // The page: selects the view, and feeds it with samples.
 
-import {HOME, session} from './api.js'
+import {HOME, ask, session} from './api.js'
 import {clusterView} from './cluster.js'
 import {h, set, write} from './dom.js'
 import {watch} from './feed.js'
@@ -12,6 +12,8 @@ import {Series} from './series.js'
 import {streamsView} from './streams.js'
 import {topicView} from './topic.js'
 import {topicsView} from './topics.js'
+
+const SESSION_RETRY_MS = 2_000
 
 /** @typedef {{title: string, content: Node[], update?: (sample: object, series: Series) => void, close?: () => void}} View */
 
@@ -86,8 +88,18 @@ function run() {
       write(state, 'Token required')
       route()
       main.querySelector('input').focus()
+      if (error.isAboutSession) awaitSession(error)
     },
   })
+}
+
+/** Continues once the application answers again, unless a token was entered meanwhile. @param {Error} error */
+async function awaitSession(error) {
+  while (refusal === error) {
+    await new Promise((resolve) => setTimeout(resolve, SESSION_RETRY_MS))
+    const isBack = await ask('GET', '/cluster').then(() => true, () => false)
+    if (isBack && refusal === error) run()
+  }
 }
 
 /** @returns {View} */
@@ -96,7 +108,7 @@ function signInView() {
   const content = [
     heading('Sign in'),
     h('p', {class: 'summary'}, ...prose('This node requires a token with the `admin` right, as `repl token create --admin --secret-file …` makes one. Other rights allow you to read, publish and manage topics.')),
-    h('p', {class: 'said critical', role: 'alert'}, ...prose(session.token ? refusal.message : '')),
+    h('p', {class: 'said critical', role: 'alert'}, ...prose(session.token || refusal.isAboutSession ? refusal.message : '')),
     field('Token', token, 'Kept in this tab, and only sent to this node.'),
   ]
   const signIn = () => {

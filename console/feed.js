@@ -32,7 +32,7 @@ export async function watch(handlers) {
           wasHeard = true
         }
       } catch (error) {
-        if (error instanceof Refused && error.needsToken) return handlers.locked(error)
+        if (error instanceof Refused && (error.status === 401 || error.status === 403 || error.isAboutSession)) return handlers.locked(error)
         if (error instanceof Refused) reason = error.message
       }
       // After losing a node, try the next one at once, in the order known last.

@@ -71,7 +71,11 @@ function edit(policy, done, suggested) {
     text: 'It applies to topics that are created from now on. Existing ones stay as they are.',
     fields: [field('Pattern', pattern, '* matches one level of a name, a final ** all the rest.'), settings.element],
     verb: 'Save',
-    action: () => ask('PUT', pathOf(pattern.value), {body: JSON.stringify(settings.read())}).then(done),
+    async action() {
+      const others = policy ? [] : (await ask('GET', '/policies')).policies
+      if (others.some((other) => other.pattern === pattern.value)) throw new Error('This pattern has a policy. Edit that one instead.')
+      return done(await ask('PUT', pathOf(pattern.value), {body: JSON.stringify(settings.read())}))
+    },
   })
 }
 

@@ -132,7 +132,7 @@ impl Finding {
     }
 
     pub(super) fn node_cut_off(node: &NodeFacts) -> Self {
-        let text = format!("Node {node} is running, but is cut off from the leader.");
+        let text = format!("Node {node} is running, but takes no entries from the leader.");
         Self::new(FindingCode::NodeCutOff, Some(node.id), text, "Check the network between the two, and its disk.")
     }
 

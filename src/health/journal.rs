@@ -140,6 +140,13 @@ impl Journal {
             finding.code.is_outage().then(|| self.outage.get_or_insert(Outage { since: now, is_recorded: false }));
         let new = || OpenFinding { finding: finding.clone(), since: now, updates: 0, is_recorded: false };
         let open = self.open.entry(finding.key()).or_insert_with(new);
+        // A node that was slow, and is down now.
+        if finding.code == FindingCode::NodeDown && open.finding.text != finding.text {
+            open.finding = finding.clone();
+            if open.is_recorded {
+                open.updates = 0;
+            }
+        }
         open.updates = open.updates.saturating_add(1);
         if open.updates != if finding.code == FindingCode::NoLeader { DEBOUNCE_NO_LEADER } else { DEBOUNCE } {
             return None;

@@ -95,11 +95,10 @@ fn findings_of(node: &NodeFacts, writable: bool) -> Vec<Finding> {
         return vec![Finding::node_down(node, absence, writable)];
     }
     // Only the cause: a node with a full disk also loses the leader, and lags.
-    let replication = match node.lag {
-        _ if !writable || !node.is_available() => None,
-        Some(lag) => Some(Finding::node_lags(node.id, lag)),
-        None => (!node.hears_leader).then(|| Finding::node_cut_off(node)),
-    };
+    let should_keep_up = writable && node.is_available();
+    let cut_off = (!node.hears_leader).then(|| Finding::node_cut_off(node));
+    let lags = node.lag.map(|lag| Finding::node_lags(node.id, lag));
+    let replication = cut_off.into_iter().chain(lags).filter(|_| should_keep_up);
     let clock = node.clock_offset.filter(|offset| offset.is_large()).map(|offset| Finding::clock_skew(node.id, offset));
     node.findings.iter().cloned().chain(replication).chain(clock).collect()
 }

@@ -5,14 +5,14 @@ use std::time::Duration;
 use super::*;
 use crate::domain::{NodeId, Timestamp};
 
-/// A cluster with a letter for each node: up, down, full disk, behind, cut off, stopping, or a learner that is down.
+/// A cluster with a letter for each node: up, down, slow (w), full disk, behind, cut off, stopping, or a learner that is down.
 fn facts(nodes: &str, writable: bool) -> Facts {
     let node = |(id, state): (u64, char)| NodeFacts {
         is_voter: state != 'l',
         is_draining: state == 's',
-        absence: "dl".contains(state).then_some(Absence::Down),
+        absence: "dl".contains(state).then_some(Absence::Down).or((state == 'w').then_some(Absence::Slow)),
         hears_leader: !"cf".contains(state),
-        lag: "bf".contains(state).then_some(7),
+        lag: "bcf".contains(state).then_some(7),
         findings: (state == 'f').then(|| Finding::disk_full(NodeId::new(id))).into_iter().collect(),
         ..NodeFacts::healthy(NodeId::new(id), format!("n{id}"))
     };
@@ -40,7 +40,7 @@ fn health_names_the_causes_and_how_many_nodes_may_fail() {
         ("uuul", true, "Writes work. Can lose 1 more node.", "node_down"),
         ("uud", true, "Writes work. Can't lose another node.", "node_down"),
         ("uuf", true, "Writes work. Can't lose another node.", "disk_full"),
-        ("uuuuucb", true, "Writes work. Can lose 1 more node.", "node_cut_off node_lags"),
+        ("uuuuucb", true, "Writes work. Can lose 1 more node.", "node_cut_off node_lags node_lags"),
         ("udf", false, "Nothing can be written.", "no_quorum node_down disk_full"),
         ("ccd", false, "Nothing can be written.", "no_leader node_down"),
         ("", false, "Nothing can be written.", "no_leader"),
@@ -81,6 +81,12 @@ fn an_election_and_a_late_answer_are_no_events() {
 fn a_fault_is_not_over_because_its_node_went_down() {
     let events = events(&[("uub", true, 5), ("uud", true, 5), ("uub", true, 5), ("uuu", true, 1)]);
     assert_eq!(events[2..], ["Node 3 (n3) is back, after 5s.", "Node 3 has caught up, after 15s."]);
+}
+
+#[test]
+fn a_node_that_was_slow_is_reported_again_when_it_is_down() {
+    let events = events(&[("uuuuw", true, 5), ("uuuud", true, 5)]);
+    assert!(matches!(&events[..], [slow, down] if slow.contains("is slow") && down.contains("is down")), "{events:?}");
 }
 
 #[test]

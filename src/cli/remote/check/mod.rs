@@ -83,10 +83,12 @@ struct Report {
 
 async fn inspect(matches: &ArgMatches, options: Options) -> anyhow::Result<Report> {
     let number = |name: &str| matches.get_one::<u64>(name).copied();
-    let is_given = |name: &str| matches.value_source(name) == Some(ValueSource::CommandLine);
-    let overrides = [("lag-warning", FindingCode::NodeLags), ("certificate-warning", FindingCode::CertificateExpires)];
+    let overrides = [
+        (matches.value_source("lag-warning") == Some(ValueSource::CommandLine), FindingCode::NodeLags),
+        (number("certificate-warning") < Some(CERTIFICATE_WARNING_DAYS), FindingCode::CertificateExpires),
+    ];
     let mut thresholds = Thresholds {
-        overridden: overrides.into_iter().filter_map(|(name, code)| is_given(name).then_some(code)).collect(),
+        overridden: overrides.into_iter().filter_map(|(applies, code)| applies.then_some(code)).collect(),
         lag_warning: number("lag-warning").unwrap_or(u64::MAX),
         lag_critical: number("lag-critical").unwrap_or(u64::MAX),
         down_warning: number("down-warning").unwrap_or(u64::MAX),
