@@ -67,5 +67,5 @@ async function setUp(t) {
  */
 function publish(value) {
   const auth = 'Authorization: Bearer $(repl token create --secret-file secret --publish news)'
-  return `curl --fail-with-body -H "${auth}" --json '${JSON.stringify({value})}' http://127.0.0.1:7375/topics/news`
+  return `curl --fail-with-body -H "${auth}" -H 'Content-Type: application/json' -d '${JSON.stringify({value})}' http://127.0.0.1:7375/topics/news`
 }
