@@ -94,7 +94,7 @@ licences: ## Check what the program is linked to (cargo-deny), and write down th
 pictures: ## Take the pictures of docs/console.md again
 	CONSOLE_PICTURES=$(CURDIR)/docs/console tests/browser/run console.test.js
 
-# Benchmarks start their own servers on loopback. `bench` takes some 13 minutes, the others less than a minute. See
+# Benchmarks start their own servers on loopback. `bench` takes some 11 minutes, the others less than a minute. See
 # bench/README.md.
 BENCH = $(CARGO) build --profile dist --locked --workspace --bins && ./target/dist/repl-bench
 
