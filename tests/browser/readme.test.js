@@ -117,7 +117,7 @@ test('the live page of the README shows what is published', {skip: skip || witho
 
 test("a page is signed in by its application's session, also after that was checked again", {skip: skip || without('openssl')}, async (t) => {
   const [port, app] = [await freePorts(), await freePorts()]
-  const here = (commands) => replaced(commands, {7375: port, 8000: app, '+ 300': '+ 3'})
+  const here = (commands) => replaced(commands, {7375: port, 8000: app, 300: 3})
   const terminal = shell(t, {REPL_LISTEN: `127.0.0.1:${port}`})
   await terminal.run(`${here(SESSION.start).trimEnd()} >node.log 2>&1 &`)
   for (const url of [`http://127.0.0.1:${port}/readyz`, `http://127.0.0.1:${app}`]) {
