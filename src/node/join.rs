@@ -27,7 +27,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(30);
 impl Node {
     /// Announces this node's addresses until the membership has them, and saves those of the other nodes.
     pub(super) async fn announce(self) {
-        let (consensus, dir) = (&self.inner.consensus, &self.inner.dir);
+        let consensus = &self.inner.consensus;
         let mut known = Vec::new();
         let mut throttle = LogThrottle::default();
         while !self.inner.stop.is_cancelled() {
@@ -38,7 +38,12 @@ impl Node {
                 .map(|(_, member, _)| member.peer.clone())
                 .collect();
             if !others.is_empty() && others != known {
-                match dir.save_peers(&others) {
+                // It waits for an fsync. On this thread, a disk that hangs would silence the whole node.
+                let (node, peers) = (self.clone(), others.clone());
+                let Ok(saved) = tokio::task::spawn_blocking(move || node.inner.dir.save_peers(&peers)).await else {
+                    return;
+                };
+                match saved {
                     Ok(()) => known = others,
                     Err(error) if throttle.allows("", &with_causes(&error)) => {
                         warn!(error = &error as &dyn std::error::Error, "can't save the list of peers");

@@ -110,7 +110,7 @@ impl Drop for Node {
 /// What to show of a log line.
 fn event(node: u16, line: &str) -> Option<Event> {
     let entry: Value = serde_json::from_str(line).unwrap_or_default();
-    if entry["target"] == "repl::node::monitor" {
+    if entry["target"].as_str().is_some_and(|module| module.ends_with("::monitor")) {
         return Some(Event::Health { node, text: entry["message"].as_str()?.to_owned() });
     }
     warning(line).map(|text| Event::Warning { node, text })
