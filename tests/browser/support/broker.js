@@ -56,7 +56,10 @@ export class Broker {
   /** Starts the process, and waits until the node is ready. */
   async run() {
     this.spawn()
-    await until('a node that serves', () => this.isReady())
+    await until('a node that serves', () => this.isReady()).catch((error) => {
+      error.message += `\nat ${this.url}, signal ${this.#process.signalCode}:\n${this.#log()}`
+      throw error
+    })
   }
 
   async isReady() {
@@ -150,7 +153,8 @@ export async function startCluster(t, ...args) {
  */
 export async function freePorts(nodes = 1) {
   for (;;) {
-    const port = 10_000 + 2 * Math.floor(Math.random() * 10_000)
+    // Above 10080, which `fetch` and browsers refuse.
+    const port = 10_100 + 2 * Math.floor(Math.random() * 10_000)
     const ports = Array.from({length: nodes}, (_, n) => [port + 10 * n, port + 10 * n + 1]).flat()
     if (ports.some((each) => given.has(each))) continue
     for (const each of ports) given.add(each)
