@@ -26,7 +26,7 @@ const GAPS = {
   recreated: 'Messages are missing here: they were deleted with their topic.',
 }
 
-/** @param {string} name Of the topic. @param {(json: string) => void} copy Takes a message to publish anew. */
+/** @param {string} name The topic. @param {(json: string) => void} copy Takes a message to publish again. */
 export function messagesPanel(name, copy) {
   /**
    * What is being read. From a given start it goes forward a page at a time; otherwise new rows push out old ones.

@@ -51,7 +51,7 @@ impl Consensus {
 
     /// Allocates an id that no node has had to an empty node that wants to join.
     pub(crate) async fn join(&self) -> JoinReply {
-        match self.propose(vec![Command::AllocateNodeId.encode()]).await {
+        match self.propose(vec![Command::AllotNode.encode()]).await {
             Ok(proposed) => match proposed.outcomes.first() {
                 Some(Ok(Reply::NodeAllotted(node))) => {
                     info!(node = node.get(), "allocated a node id");

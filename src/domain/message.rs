@@ -29,7 +29,7 @@ pub enum EventTypeError {
     Reserved,
     /// Events that an `EventSource` dispatches itself: pages would mistake a message for a lost connection.
     #[error("`open` and `error` are reserved: an EventSource dispatches these events itself")]
-    ReservedByEventSource,
+    OfEventSource,
 }
 
 impl EventType {
@@ -48,7 +48,7 @@ impl EventType {
             return Err(EventTypeError::Reserved);
         }
         if matches!(text, "open" | "error") {
-            return Err(EventTypeError::ReservedByEventSource);
+            return Err(EventTypeError::OfEventSource);
         }
         Ok(Self(text.into()))
     }

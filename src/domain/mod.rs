@@ -59,9 +59,3 @@ pub use topic_policy::TopicPolicy;
 pub use topic_settings::{Expiry, Retention, RetentionChange, SettingsChange, TopicChange, TopicSettings};
 pub use trace_context::{SpanId, TraceContext, TraceId};
 pub use user_id::{MemberData, MemberDataError, UserId, UserIdError};
-
-impl EventTypeError {
-    #[deprecated(note = "renamed to `ReservedByEventSource`")]
-    #[expect(non_upper_case_globals, reason = "the old name of a variant")]
-    pub const OfEventSource: Self = Self::ReservedByEventSource;
-}

@@ -347,7 +347,7 @@ impl From<NotReady> for Problem {
             }
             NotReady::Starting
             | NotReady::CatchingUp { .. }
-            | NotReady::DiskFull
+            | NotReady::NoRoom
             | NotReady::NoLeader
             | NotReady::Stopping => problem,
         }

@@ -82,7 +82,7 @@ pub enum NotReady {
     CatchingUp { behind: u64 },
     /// It continues by itself once there is free space.
     #[error("the disk has no room for the node's log")]
-    DiskFull,
+    NoRoom,
     /// There is no leader, and none can be elected.
     #[error(
         "{} of {voters} voters answer, and {} are needed; no answer from {}",
@@ -244,7 +244,7 @@ impl Node {
             return Err(NotReady::Starting);
         }
         if self.inner.consensus.is_disk_full() {
-            return Err(NotReady::DiskFull);
+            return Err(NotReady::NoRoom);
         }
         if !is_writable {
             return Err(NotReady::NoLeader);

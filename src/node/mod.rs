@@ -231,12 +231,6 @@ impl Node {
     }
 }
 
-impl NotReady {
-    #[deprecated(note = "renamed to `DiskFull`")]
-    #[expect(non_upper_case_globals, reason = "the old name of a variant")]
-    pub const NoRoom: Self = Self::DiskFull;
-}
-
 impl Settings {
     #[deprecated(note = "renamed to `unidentified_endpoint`")]
     #[must_use]

@@ -1,6 +1,6 @@
 //! Checks that all nodes hold the same data.
 //!
-//! A [`Command::TakeDigest`] goes through the log like a publish, so each node records its digest at the same entry,
+//! A [`Command::Mark`] goes through the log like a publish, so each node records its digest at the same entry,
 //! even while other writes continue. If the digests differ, those of the topics are compared, then the messages of one
 //! topic.
 
@@ -46,7 +46,7 @@ impl Node {
     /// # Errors
     /// The mark was not written; see [`WriteError`].
     pub async fn verify(&self, deadline: Instant) -> Result<Verification, WriteError> {
-        let entry = match self.write(&Command::TakeDigest, true, deadline).await? {
+        let entry = match self.write(&Command::Mark, true, deadline).await? {
             Reply::Marked { entry } => entry,
             reply => unreachable!("a mark is not answered {reply:?}"),
         };

@@ -34,7 +34,7 @@ impl Propose {
 /// The leader's answer to [`Propose`].
 pub(crate) type ProposeReply = Result<Proposed, ProposeError>;
 
-/// Asks a node for a digest of its state at a [`Command::TakeDigest`](crate::state::Command::TakeDigest), once it has
+/// Asks a node for a digest of its state at a [`Command::Mark`](crate::state::Command::Mark), once it has
 /// applied that.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Inspect {

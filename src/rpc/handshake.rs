@@ -216,7 +216,7 @@ fn check_hello(local: &Endpoint, hello: &Hello) -> Result<Channel, Refusal> {
     match (hello.secret, local.secret.is_some()) {
         (false, true) => Err(Refusal::SecretMissing),
         (true, false) => Err(Refusal::SecretUnexpected),
-        (false, false) | (true, true) => Channel::from_code(hello.channel).ok_or(Refusal::UnknownChannel),
+        (false, false) | (true, true) => Channel::from_code(hello.channel).ok_or(Refusal::Lane),
     }
 }
 

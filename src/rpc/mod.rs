@@ -50,12 +50,6 @@ pub type Lane = Channel;
 #[deprecated(note = "renamed to `HEARTBEAT_INTERVAL`")]
 pub const PULSE: std::time::Duration = HEARTBEAT_INTERVAL;
 
-impl Refusal {
-    #[deprecated(note = "renamed to `UnknownChannel`")]
-    #[expect(non_upper_case_globals, reason = "the old name of a variant")]
-    pub const Lane: Self = Self::UnknownChannel;
-}
-
 impl Connection {
     #[deprecated(note = "renamed to `may_advertise`")]
     #[must_use]

@@ -13,7 +13,7 @@ pub enum Refusal {
     Version { called: u8 },
     /// The called node doesn't know the channel.
     #[error("the called node does not know what the connection is for: upgrade it")]
-    UnknownChannel,
+    Lane,
     #[error("the called node has a cluster secret, the caller has none: give every node the same secret file")]
     SecretMissing,
     #[error("the caller has a cluster secret, the called node has none: give every node the same secret file")]
@@ -41,7 +41,7 @@ impl Refusal {
         let none = [0; 16];
         match self {
             Self::Version { called } => (1, u128::from(called).to_be_bytes()),
-            Self::UnknownChannel => (2, none),
+            Self::Lane => (2, none),
             Self::SecretMissing => (3, none),
             Self::SecretUnexpected => (4, none),
             Self::SecretMismatch => (5, none),
@@ -57,7 +57,7 @@ impl Refusal {
         let number = u128::from_be_bytes(detail);
         Some(match code {
             1 => Self::Version { called: u8::try_from(number).ok()? },
-            2 => Self::UnknownChannel,
+            2 => Self::Lane,
             3 => Self::SecretMissing,
             4 => Self::SecretUnexpected,
             5 => Self::SecretMismatch,
@@ -89,7 +89,7 @@ mod tests {
     fn a_refusal_comes_back_from_the_wire() {
         for refusal in [
             Refusal::Version { called: 9 },
-            Refusal::UnknownChannel,
+            Refusal::Lane,
             Refusal::SecretMissing,
             Refusal::SecretUnexpected,
             Refusal::SecretMismatch,

@@ -66,12 +66,12 @@ impl Machine {
             Command::Publish { topic, messages, create } => {
                 self.publish(&topic, messages, create, window, quotas, events)
             }
-            Command::AllocateNodeId => {
+            Command::AllotNode => {
                 self.last_node = self.last_node.next();
                 Ok(Reply::NodeAllotted(self.last_node))
             }
             Command::Tick => Ok(Reply::Ticked),
-            Command::TakeDigest => {
+            Command::Mark => {
                 self.checkpoint_digest();
                 Ok(Reply::Marked { entry: self.applied })
             }

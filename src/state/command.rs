@@ -38,13 +38,11 @@ pub enum Command {
         create: Option<TopicSettings>,
     },
     /// Allocates the id of a new node.
-    #[serde(rename = "AllotNode")]
-    AllocateNodeId,
+    AllotNode,
     /// Does nothing itself, but its entry advances the log's time, so that old messages expire.
     Tick,
     /// Takes a [`DigestCheckpoint`](super::DigestCheckpoint) on each node, so that nodes can be compared at this entry.
-    #[serde(rename = "Mark")]
-    TakeDigest,
+    Mark,
     /// Creates a ticket, or replaces the one with this id.
     CreateTicket {
         id: TicketId,
@@ -124,9 +122,9 @@ impl Command {
             | Self::ChangeTopic { .. }
             | Self::DeleteTopic { .. }
             | Self::Publish { .. }
-            | Self::AllocateNodeId
+            | Self::AllotNode
             | Self::Tick
-            | Self::TakeDigest
+            | Self::Mark
             | Self::CreateTicket { .. }
             | Self::Revoke { .. }
             | Self::Attend { .. }

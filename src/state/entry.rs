@@ -132,9 +132,9 @@ mod tests {
                     default: TopicSettings::default(),
                 },
                 Command::Publish { topic: topic.clone(), messages: vec![message], create: None },
-                Command::AllocateNodeId,
+                Command::AllotNode,
                 Command::Tick,
-                Command::TakeDigest,
+                Command::Mark,
                 Command::CreateTicket {
                     id: TicketId::of("t"),
                     ticket: Ticket {

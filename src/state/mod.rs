@@ -94,16 +94,6 @@ pub type Member = PresentUser;
 #[deprecated(note = "renamed to `PresenceEntry`")]
 pub type Attendee = PresenceEntry;
 
-impl Command {
-    #[deprecated(note = "renamed to `AllocateNodeId`")]
-    #[expect(non_upper_case_globals, reason = "the old name of a variant")]
-    pub const AllotNode: Self = Self::AllocateNodeId;
-
-    #[deprecated(note = "renamed to `TakeDigest`")]
-    #[expect(non_upper_case_globals, reason = "the old name of a variant")]
-    pub const Mark: Self = Self::TakeDigest;
-}
-
 impl Machine {
     #[deprecated(note = "renamed to `nodes_with_presence`")]
     pub fn attended_nodes(&self) -> impl Iterator<Item = NodeId> {

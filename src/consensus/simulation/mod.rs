@@ -169,7 +169,7 @@ async fn simulate(seed: u64, seconds: u64, dir: PathBuf) -> (History, usize) {
     }
     let mark = loop {
         let any = *nodes.first().expect("there are three at least");
-        if let Answer::Done(Reply::Marked { entry }) = world.net.write(any, &state::Command::TakeDigest).await {
+        if let Answer::Done(Reply::Marked { entry }) = world.net.write(any, &state::Command::Mark).await {
             break entry;
         }
     };

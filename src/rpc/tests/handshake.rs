@@ -102,10 +102,9 @@ async fn a_call_to_another_node_than_expected_is_refused_with_its_id() {
 
 #[tokio::test]
 async fn an_unknown_channel_and_another_version_are_refused_by_name() {
-    for (at, value, expected) in [
-        (PREFIX_BYTES + 1, 99, Refusal::UnknownChannel),
-        (PREFIX_BYTES - 1, VERSION + 1, Refusal::Version { called: VERSION }),
-    ] {
+    for (at, value, expected) in
+        [(PREFIX_BYTES + 1, 99, Refusal::Lane), (PREFIX_BYTES - 1, VERSION + 1, Refusal::Version { called: VERSION })]
+    {
         let (mut near, mut far) = duplex(1024);
         let mut hello = Hello::new(false, Channel::Append, Some(CLUSTER), None, None).encode();
         hello[at] = value;

@@ -38,8 +38,8 @@ fn checkpoint(replica: &Replica) -> &DigestCheckpoint {
 /// there.
 fn difference(at: usize, other: Command) -> (Option<TopicName>, Option<Position>) {
     let mut commands =
-        vec![publish("a", "1", None), publish("b", "2", Some("k")), publish("b", "3", None), Command::AllocateNodeId];
-    commands.push(Command::TakeDigest);
+        vec![publish("a", "1", None), publish("b", "2", Some("k")), publish("b", "3", None), Command::AllotNode];
+    commands.push(Command::Mark);
     let one = replica(&commands);
     commands[at] = other;
     let two = replica(&commands);
@@ -64,7 +64,7 @@ fn the_first_difference_is_found() {
 
 #[test]
 fn only_the_last_digest_checkpoints_are_kept() {
-    let replica = replica(&vec![Command::TakeDigest; 100]);
+    let replica = replica(&vec![Command::Mark; 100]);
     let is_kept = |entry: &u64| replica.machine.digest_checkpoint(LogIndex::new(*entry)).is_some();
     assert_eq!((1..=100).filter(is_kept).collect::<Vec<_>>(), [97, 98, 99, 100]);
 }

@@ -57,7 +57,7 @@ fn command() -> impl Strategy<Value = Command> {
         1 => name().prop_map(|name| Command::DeleteTopic { name }),
         8 => (name(), prop::collection::vec(message(), 0..4), prop::option::of(settings()))
             .prop_map(|(topic, messages, create)| Command::Publish { topic, messages, create }),
-        1 => Just(Command::AllocateNodeId),
+        1 => Just(Command::AllotNode),
         1 => Just(Command::Tick),
         1 => (bearer(), 0..20_000_u64).prop_map(|(bearer, until)| Command::CreateTicket {
             id: TicketId::of(bearer.subject.as_deref().unwrap_or_default()),
@@ -350,7 +350,7 @@ proptest! {
             prop_assert_eq!(stopping.machine.next_expiry(), uninterrupted.machine.next_expiry());
         }
         let (key_window, quotas) = (KeyWindow::default(), Quotas::default());
-        let take_digest = Entry { time: Timestamp::default(), key_window, quotas, commands: vec![Command::TakeDigest] };
+        let take_digest = Entry { time: Timestamp::default(), key_window, quotas, commands: vec![Command::Mark] };
         uninterrupted.apply(&take_digest);
         stopping.apply(&take_digest);
         let entry = uninterrupted.machine.applied();

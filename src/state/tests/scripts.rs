@@ -152,7 +152,7 @@ fn parse_command(name: &str, args: &mut Args<'_>) -> Fallible<Option<Command>> {
         }
         "update-presence" => update_presence(args)?,
         "clear-presence" => Command::clear_node_presence(args.node()?),
-        "allocate-node-id" => Command::AllocateNodeId,
+        "allocate-node-id" => Command::AllotNode,
         "tick" => Command::Tick,
         _ => return Ok(None),
     };
