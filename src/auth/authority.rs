@@ -1,4 +1,4 @@
-//! Verifying tokens.
+//! Token verification: [`Authority`] is the JWT verifier.
 
 use std::future::pending;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -22,16 +22,16 @@ use crate::mercure::HubUrl;
 /// Longer tokens are refused without looking at them.
 pub const TOKEN_BYTES_MAX: usize = 8 * 1024;
 
-/// What tokens need in addition to a valid signature.
+/// Token validation rules, checked in addition to the signature.
 #[derive(Clone, Debug)]
 pub struct Policy {
     /// Required in `aud`.
     pub audience: Option<String>,
     /// The required `iss`.
     pub issuer: Option<String>,
-    /// The maximum time until `exp`.
+    /// The maximum remaining lifetime: the time until `exp`.
     pub life_max: Duration,
-    /// Whether users may publish to all inboxes, and read their own.
+    /// Whether users may publish to all inboxes (the per-user topics `inbox:USER`), and read their own.
     pub inboxes: bool,
 }
 
@@ -59,7 +59,7 @@ pub enum TokenError {
     /// No key has its algorithm and its `kid`.
     #[error("there is no key for the token's algorithm and `kid`")]
     UnknownKey,
-    /// The same, but the issuer may have it. A later try succeeds, or fails for good.
+    /// The key is unknown, but the issuer may have published it. A retry succeeds, or fails permanently.
     #[error("the token's key is not known yet and is being fetched from its issuer: try again in a moment")]
     NewKey,
     /// It was signed with another key, or changed.
@@ -71,7 +71,7 @@ pub enum TokenError {
 }
 
 impl TokenError {
-    /// Whether the token is signed with none of the keys, so that it may not be meant for this node.
+    /// Whether none of the keys verified the token, so it may be meant for another service.
     #[must_use]
     pub fn is_foreign(&self) -> bool {
         !matches!(self, Self::Claim(_))
@@ -93,7 +93,7 @@ impl TokenError {
     }
 }
 
-/// Why the claims of a session are refused.
+/// Why the claims of a session (a forward-auth response) are refused.
 #[derive(Debug, Error)]
 pub(crate) enum SessionError {
     #[error(transparent)]
@@ -102,13 +102,13 @@ pub(crate) enum SessionError {
     Claim(#[from] ClaimError),
 }
 
-/// Verifies tokens.
+/// The JWT verifier: keys, validation rules, and a cache of verified tokens.
 #[derive(Debug)]
 pub struct Authority {
     policy: Policy,
     anonymous: Arc<Principal>,
     verifier: RwLock<Arc<Verifier>>,
-    /// Set if keys are fetched while the authority is in use.
+    /// Set if keys are fetched from a JWKS URL at run time.
     new_keys: OnceLock<NewKeys>,
     unchecked_audiences: AtomicU64,
 }
@@ -130,8 +130,8 @@ impl Authority {
         Self { policy, anonymous, verifier, new_keys: OnceLock::new(), unchecked_audiences: AtomicU64::new(0) }
     }
 
-    /// From now on, [`TokenError::NewKey`] puts off a token whose key may be fetched. The caller has to fetch keys when one
-    /// is [wanted](Self::unknown_key_seen).
+    /// Enables on-demand key fetching: a token whose key may still be fetched gets the retryable
+    /// [`TokenError::NewKey`]. The caller must fetch keys whenever [`Self::unknown_key_seen`] completes.
     pub fn expect_new_keys(&self) {
         self.new_keys.get_or_init(NewKeys::default);
     }
@@ -139,7 +139,7 @@ impl Authority {
     /// Completes when a token names a key that isn't known.
     pub async fn unknown_key_seen(&self) {
         match self.new_keys.get() {
-            Some(new_keys) => new_keys.asked().await,
+            Some(new_keys) => new_keys.fetch_requested().await,
             None => pending().await,
         }
     }
@@ -190,9 +190,9 @@ impl Authority {
     pub fn verify(&self, token: &str, now: Timestamp) -> Result<Arc<Principal>, TokenError> {
         let verifier = self.verifier_for(token)?;
         let fingerprint = Fingerprint::of(token);
-        if let Some(known) = verifier.verified.get(fingerprint) {
-            let expired = known.expires_at.is_some_and(|expires_at| expires_at <= now);
-            return if expired { Err(ClaimError::Expired.into()) } else { Ok(known) };
+        if let Some(cached) = verifier.verified.get(fingerprint) {
+            let expired = cached.expires_at.is_some_and(|expires_at| expires_at <= now);
+            return if expired { Err(ClaimError::Expired.into()) } else { Ok(cached) };
         }
         let header = header(token)?;
         let claims = claims::<Claims>(&verifier.keys, &header, token).map_err(|error| match error {
@@ -210,17 +210,17 @@ impl Authority {
         Ok(principal)
     }
 
-    /// Accepts the claims with which the application has answered. They need no signature, audience or issuer, since this node
-    /// chose whom to ask. Without `iat` they count as issued when it asked.
+    /// Accepts the claims in the application's forward-auth response. They need no signature, audience or issuer, since
+    /// this node chose the endpoint. `iat` defaults to the time of the request.
     pub(crate) fn accept_session(
         &self,
         json: &[u8],
-        asked_at: Timestamp,
+        requested_at: Timestamp,
         now: Timestamp,
     ) -> Result<Principal, SessionError> {
         let policy = Policy { audience: None, issuer: None, ..self.policy };
         let mut principal = serde_json::from_slice::<Claims>(json)?.accept(&policy, now)?;
-        principal.bearer.issued_at.get_or_insert(asked_at);
+        principal.bearer.issued_at.get_or_insert(requested_at);
         // A page can leave out a token, but not its cookie: signing in must not take public topics away.
         principal.rights.subscribe.extend_from_slice(&self.anonymous.rights.subscribe);
         principal.rights.publish.extend_from_slice(&self.anonymous.rights.publish);
@@ -237,9 +237,9 @@ impl Authority {
     ) -> Result<Arc<Grants>, HubTokenError> {
         let verifier = self.verifier_for(token)?;
         let fingerprint = Fingerprint::of(&format!("{}\n{token}", hub.as_str()));
-        let known = verifier.verified_for_hub.get(fingerprint);
-        if let Some(known) = known.filter(|known| known.expires_at.is_none_or(|expires_at| now < expires_at)) {
-            return Ok(known);
+        let cached = verifier.verified_for_hub.get(fingerprint);
+        if let Some(cached) = cached.filter(|cached| cached.expires_at.is_none_or(|expires_at| now < expires_at)) {
+            return Ok(cached);
         }
         let header = header(token)?;
         let claims: HubClaims = claims(&verifier.keys, &header, token)?;

@@ -18,7 +18,7 @@ impl Fingerprint {
     }
 }
 
-/// What tokens allow. The oldest token is evicted first.
+/// Verification results by token hash. The oldest token is evicted first.
 #[derive(Debug)]
 pub(crate) struct Cache<T>(Mutex<Entries<T>>);
 

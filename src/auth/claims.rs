@@ -13,7 +13,7 @@ use crate::domain::{Bearer, JsonText, MemberData, Pattern, PatternError, Timesta
 /// The placeholder for the token's subject in patterns.
 const SUBJECT: &str = "{sub}";
 
-/// How far the issuer's clock may be ahead, so that new tokens are valid at once. Doesn't extend their life.
+/// How far the issuer's clock may be ahead, so that new tokens are valid at once. Doesn't extend their lifetime.
 const LEEWAY: Duration = Duration::from_secs(10);
 
 /// Why a claim is not accepted.
@@ -102,10 +102,10 @@ pub(super) enum Audience {
 }
 
 impl Audience {
-    pub(super) fn names(&self, requested: &str) -> bool {
+    pub(super) fn includes(&self, required: &str) -> bool {
         match self {
-            Self::One(one) => one == requested,
-            Self::Several(several) => several.iter().any(|one| one == requested),
+            Self::One(one) => one == required,
+            Self::Several(several) => several.iter().any(|one| one == required),
         }
     }
 }
@@ -129,8 +129,8 @@ impl Claims {
     /// Checks the claims, and returns the token's principal.
     pub(super) fn accept(self, policy: &Policy, now: Timestamp) -> Result<Principal, ClaimError> {
         let expires_at = check_times(self.exp, self.nbf, policy.life_max, now)?;
-        if let Some(requested) = &policy.audience
-            && !self.aud.is_some_and(|audience| audience.names(requested))
+        if let Some(required) = &policy.audience
+            && !self.aud.is_some_and(|audience| audience.includes(required))
         {
             return Err(ClaimError::Audience);
         }
@@ -138,7 +138,7 @@ impl Claims {
             return Err(ClaimError::Issuer);
         }
         for (claim, name) in [("sub", &self.sub), ("jti", &self.jti)] {
-            if name.as_deref().is_some_and(|name| !is_name(name)) {
+            if name.as_deref().is_some_and(|name| !is_valid_name(name)) {
                 return Err(ClaimError::Name { claim });
             }
         }
@@ -187,7 +187,7 @@ pub(super) fn check_times(
     life_max: Duration,
     now: Timestamp,
 ) -> Result<Timestamp, ClaimError> {
-    if nbf.is_some_and(|NumericDate(begin)| begin > now.plus(LEEWAY)) {
+    if nbf.is_some_and(|NumericDate(not_before)| not_before > now.plus(LEEWAY)) {
         return Err(ClaimError::NotYet);
     }
     let NumericDate(expires_at) = exp.ok_or(ClaimError::NoExpiry)?;
@@ -200,7 +200,7 @@ pub(super) fn check_times(
     Ok(expires_at)
 }
 
-/// Parses a pattern of a token. Users may choose their subject, so it must not add a wildcard or a level.
+/// Parses a token's topic pattern. Users may choose their subject, so it must not add a wildcard or a level.
 fn pattern(text: &str, subject: Option<&str>) -> Result<Pattern, ClaimError> {
     let mut replaced = text.to_owned();
     if text.contains(SUBJECT) {
@@ -210,7 +210,7 @@ fn pattern(text: &str, subject: Option<&str>) -> Result<Pattern, ClaimError> {
     Pattern::parse(&replaced).map_err(|source| ClaimError::Pattern { pattern: text.to_owned(), source })
 }
 
-fn is_name(text: &str) -> bool {
+fn is_valid_name(text: &str) -> bool {
     !text.is_empty() && text.len() <= Bearer::NAME_BYTES_MAX && !text.chars().any(char::is_control)
 }
 

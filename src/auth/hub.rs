@@ -1,4 +1,4 @@
-//! The tokens of the Mercure hub. They give no right to anything else.
+//! Tokens for the Mercure hub, in protocol versions (dialects) 0.x and 1.x. They grant access to nothing else.
 
 use std::time::Duration;
 
@@ -15,16 +15,16 @@ use crate::mercure::{Dialect, HubUrl, Selector, SelectorError, Syntax, Topic};
 /// The `type` of the hub's entries in `authorization_details` (RFC 9396).
 pub(crate) const DETAIL_TYPE: &str = "https://mercure.rocks/authorization-detail";
 
-/// What tokens of the hub need in addition to a valid signature.
+/// Validation rules for hub tokens, checked in addition to the signature.
 #[derive(Clone, Debug)]
 pub(crate) struct HubPolicy {
-    /// Tokens of 1.x have to name one of these, if there are any.
+    /// Accepted `iss` values for 1.x tokens. Not checked if empty.
     pub(crate) issuers: Vec<String>,
-    /// Whether tokens may be valid for any time, those of 0.x for ever.
+    /// Whether tokens may exceed the maximum lifetime, and 0.x tokens may omit `exp`.
     pub(crate) legacy_tokens: bool,
 }
 
-/// Why a token of the hub is refused.
+/// Why a hub token is refused.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub(crate) enum HubTokenError {
     #[error(transparent)]
@@ -59,7 +59,7 @@ impl From<ClaimError> for HubTokenError {
     }
 }
 
-/// What a token of the hub allows.
+/// The permissions of a hub token, as topic selectors.
 #[derive(Debug)]
 pub(crate) struct Grants {
     pub(crate) dialect: Dialect,
@@ -84,7 +84,7 @@ impl Grants {
         self.subscribe.iter().flat_map(|grant| &grant.selectors)
     }
 
-    /// What others are told about a subscription. A token of 0.x has one payload, one of 1.x has one for each detail.
+    /// The payload that others see with a subscription. 0.x tokens have one; 1.x tokens one per authorization detail.
     pub(crate) fn payload(&self, subscribed: &Selector) -> Option<&Value> {
         let topic = Topic::new(subscribed.as_str());
         let covers = |grant: &&ReadGrant| {
@@ -142,7 +142,7 @@ impl HubClaims {
         let kind = header.typ.as_deref().unwrap_or_default().to_ascii_lowercase();
         let is_access_token = matches!(kind.as_str(), "at+jwt" | "application/at+jwt");
         let claim = self.namespaced.or(self.mercure);
-        // Identity providers also issue access tokens with the claim of 0.x.
+        // Identity providers also issue access tokens with the 0.x `mercure` claim.
         let is_v1 = self.authorization_details.is_some() && (is_access_token || claim.is_none());
         match check_times(self.exp, self.nbf, life_max, now) {
             Ok(_) => {}
@@ -163,7 +163,7 @@ impl HubClaims {
         if !policy.issuers.is_empty() && !self.iss.is_some_and(|issuer| policy.issuers.contains(&issuer)) {
             return Err(ClaimError::Issuer.into());
         }
-        if !self.aud.is_some_and(|audience| audience.names(hub.as_str())) {
+        if !self.aud.is_some_and(|audience| audience.includes(hub.as_str())) {
             return Err(HubTokenError::Audience(hub.as_str().to_owned()));
         }
         let mut grants = Grants { dialect: Dialect::V1, expires_at, publish: Vec::new(), subscribe: Vec::new() };

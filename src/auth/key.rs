@@ -40,7 +40,7 @@ pub enum KeyError {
     TooMany,
 }
 
-/// A key with its only algorithm.
+/// A key, pinned to one algorithm.
 #[derive(Clone)]
 pub(super) struct Key {
     pub(super) algorithm: Algorithm,
@@ -114,7 +114,7 @@ impl KeySet {
         self.bounded()
     }
 
-    /// Removes secrets, for keys that are fetched: a published secret isn't one.
+    /// Removes HMAC secrets from fetched keys: once published, they are no longer secret.
     #[must_use]
     pub fn public(mut self) -> Self {
         self.0.retain(|key| key.algorithm != Algorithm::HS256);

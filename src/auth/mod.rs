@@ -1,8 +1,8 @@
 //! Authentication and authorisation: tokens, the keys that verify them, and their rights.
 //!
-//! A token is a JWT that the application signs. Nodes only verify it, with the keys of an [`Authority`], which can be
-//! replaced. A verified token gives a [`Principal`]: its bearer, its expiry, and its [`Rights`], which are patterns for topic
-//! names. Clients without a token have the anonymous rights.
+//! A token is a JWT that the application signs. Nodes only verify it, with an [`Authority`]: a verifier whose keys can
+//! be replaced. A verified token gives a [`Principal`]: its identity, its expiry, and its [`Rights`], which are
+//! patterns for topic names. Clients without a token have the anonymous rights.
 //!
 //! - A key has one fixed algorithm, so that a public key can't be used as an HMAC secret. The algorithm that a token names
 //!   only selects among the keys. `none` is not supported.

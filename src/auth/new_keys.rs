@@ -1,8 +1,8 @@
-//! Keys that tokens name, and that this node doesn't have yet.
+//! On-demand JWKS refresh, for key ids that this node doesn't know yet.
 //!
-//! An issuer may sign with a new key as soon as it has published it: verifiers fetch the keys again when a token names an
-//! unfamiliar one (OpenID Connect Core 1.0, section 10.1.1). So such a token is put off until a fetch has ended that began
-//! after the token was seen. If that didn't bring its key, the token is bad.
+//! An issuer may sign with a new key as soon as it has published it: verifiers fetch the keys again when a token names
+//! an unfamiliar one (OpenID Connect Core 1.0, section 10.1.1). So such a token gets a retryable error until a fetch
+//! that started after it was seen has finished. If its key is still missing then, the token is invalid.
 
 use std::collections::HashSet;
 use std::mem;
@@ -14,23 +14,23 @@ use tokio::sync::Notify;
 use super::cache::Fingerprint;
 use crate::domain::Timestamp;
 
-/// How long a key is known to be missing after a fetch. Longer than clients wait until they try again, so that they are
-/// told in the end.
+/// How long a key is known to be missing after a fetch. Longer than the clients' retry delay, so that they eventually
+/// get a permanent error.
 const NEGATIVE_CACHE_TTL: Duration = Duration::from_secs(10);
 
 /// Anybody can invent key ids.
 const REQUESTED_MAX: usize = 1_000;
 
-/// Key ids to fetch, and those that the last fetch didn't bring.
+/// Key ids to fetch, and those that the last fetch didn't return.
 #[derive(Debug, Default)]
 pub(super) struct NewKeys {
-    search: Mutex<KeySearch>,
-    /// Notified when a key is wanted.
-    asked: Notify,
+    state: Mutex<FetchState>,
+    /// Notified when a fetch is requested.
+    fetch_requested: Notify,
 }
 
 #[derive(Debug, Default)]
-struct KeySearch {
+struct FetchState {
     requested: HashSet<Fingerprint>,
     missing: HashSet<Fingerprint>,
     fetched_at: Timestamp,
@@ -41,41 +41,41 @@ struct KeySearch {
 pub struct RequestedKeys(HashSet<Fingerprint>);
 
 impl NewKeys {
-    /// Whether the next fetch may bring a key. Asks for it.
+    /// Requests a fetch for a key. Returns false instead if a recent fetch didn't find it.
     pub(super) fn request_fetch(&self, id: Fingerprint, now: Timestamp) -> bool {
-        let request_fetch = self.with(|search| {
+        let should_fetch = self.with(|state| {
             // Not if the fetch ended while this token was being verified, with the old keys, nor if the clock was set back.
-            let was_just_fetched = search.fetched_at < now && now < search.fetched_at.plus(NEGATIVE_CACHE_TTL);
-            if was_just_fetched && search.missing.contains(&id) {
+            let was_just_fetched = state.fetched_at < now && now < state.fetched_at.plus(NEGATIVE_CACHE_TTL);
+            if was_just_fetched && state.missing.contains(&id) {
                 return false;
             }
-            if search.requested.len() < REQUESTED_MAX {
-                search.requested.insert(id);
+            if state.requested.len() < REQUESTED_MAX {
+                state.requested.insert(id);
             }
             true
         });
-        if request_fetch {
-            self.asked.notify_one();
+        if should_fetch {
+            self.fetch_requested.notify_one();
         }
-        request_fetch
+        should_fetch
     }
 
-    /// Completes when a key is wanted.
-    pub(super) async fn asked(&self) {
-        self.asked.notified().await;
+    /// Completes when a fetch is requested.
+    pub(super) async fn fetch_requested(&self) {
+        self.fetch_requested.notified().await;
     }
 
     pub(super) fn begin_fetch(&self) -> RequestedKeys {
-        RequestedKeys(self.with(|search| mem::take(&mut search.requested)))
+        RequestedKeys(self.with(|state| mem::take(&mut state.requested)))
     }
 
     pub(super) fn end_fetch(&self, RequestedKeys(requested): RequestedKeys, now: Timestamp) {
-        // Those that did come are among them, but nobody asks for them again.
-        self.with(|search| (search.missing, search.fetched_at) = (requested, now));
+        // This includes keys that were found, but those are never requested again.
+        self.with(|state| (state.missing, state.fetched_at) = (requested, now));
     }
 
-    fn with<T>(&self, act: impl FnOnce(&mut KeySearch) -> T) -> T {
+    fn with<T>(&self, act: impl FnOnce(&mut FetchState) -> T) -> T {
         // Nothing between lock and unlock panics.
-        act(&mut self.search.lock().unwrap_or_else(PoisonError::into_inner))
+        act(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }

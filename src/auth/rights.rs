@@ -22,11 +22,11 @@ pub struct Rights {
     pub manage: Vec<Pattern>,
     /// Patterns for users whose presence may be seen.
     pub presence: Vec<Pattern>,
-    /// Allows to inspect the cluster and to revoke access. Gives no right to any topic.
+    /// Allows inspecting the cluster and revoking access. Gives no right to any topic.
     pub admin: bool,
 }
 
-/// A part of a selection that may not be read.
+/// A requested topic or pattern that the client may not read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refused {
     Topic(TopicName),
@@ -93,14 +93,14 @@ impl Rights {
     }
 }
 
-/// The sender of a request, as identified by a token or a ticket.
+/// The sender of a request. `bearer` is its identity, from a token or a single-use stream ticket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Principal {
     pub bearer: Bearer,
     /// When the token or ticket expires. `None` for anonymous clients.
     pub expires_at: Option<Timestamp>,
     pub rights: Rights,
-    /// What other users see in the rosters of topics.
+    /// User data that others see in presence lists.
     pub data: Option<MemberData>,
 }
 

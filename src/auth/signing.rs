@@ -57,7 +57,7 @@ pub struct NewToken {
     pub manage: Vec<Pattern>,
     /// Patterns for users whose presence may be seen.
     pub presence: Vec<Pattern>,
-    /// What other users see of the subject.
+    /// User data that others see in presence lists.
     pub data: Option<MemberData>,
     pub admin: bool,
 }

@@ -69,12 +69,12 @@ impl Pair {
     }
 }
 
-fn authority(keys: KeySet) -> Authority {
+fn verifier(keys: KeySet) -> Authority {
     Authority::new(keys, Policy::default(), Rights::default())
 }
 
-fn by_secret() -> Authority {
-    authority(KeySet::secret(SECRET).expect("a secret"))
+fn hmac_verifier() -> Authority {
+    verifier(KeySet::secret(SECRET).expect("a secret"))
 }
 
 fn new_token() -> NewToken {
@@ -92,17 +92,17 @@ fn new_token() -> NewToken {
 /// Fuzzes whole tokens, and claims that are signed with the right secret.
 #[test]
 fn fuzz_tokens() {
-    let unproven = |algorithm: &str| {
+    let badly_signed = |algorithm: &str| {
         let parts =
             [format!(r#"{{"alg":"{algorithm}","kid":"a"}}"#), format!(r#"{{"exp":{NOW_SECONDS}}}"#), "x".repeat(64)];
         parts.map(|part| BASE64_URL_SAFE_NO_PAD.encode(part)).join(".").into_bytes()
     };
-    let by_hand =
+    let valid =
         sign(&Header::default(), &json!({ "exp": NOW_SECONDS + 9, "repl": { "publish": ["a:**"], "data": {} } }));
-    let tokens = vec![unproven("EdDSA"), unproven("ES256"), by_hand.into_bytes()];
-    let authority = by_secret();
+    let tokens = vec![badly_signed("EdDSA"), badly_signed("ES256"), valid.into_bytes()];
+    let verifier = hmac_verifier();
     Target::new("tokens", tokens).run(|input| {
-        let _ = authority.verify(&String::from_utf8_lossy(input), now());
+        let _ = verifier.verify(&String::from_utf8_lossy(input), now());
     });
     let claims = json!({
         "sub": "ada", "jti": "t", "iat": NOW_SECONDS, "nbf": NOW_SECONDS, "exp": NOW_SECONDS + 60, "aud": ["a"], "iss": "b",
@@ -119,7 +119,7 @@ fn fuzz_tokens() {
     .run(|input| {
         let signed = format!("{}.{}", BASE64_URL_SAFE_NO_PAD.encode(header), BASE64_URL_SAFE_NO_PAD.encode(input));
         let tag = BASE64_URL_SAFE_NO_PAD.encode(hmac::sign(&key, signed.as_bytes()));
-        let _ = authority.verify(&format!("{signed}.{tag}"), now());
+        let _ = verifier.verify(&format!("{signed}.{tag}"), now());
     });
 }
 
@@ -130,7 +130,7 @@ fn sign(header: &Header, claims: &Value) -> String {
 
 /// Verifies a token with these claims, signed with the secret.
 fn verify(claims: &Value) -> Result<(), TokenError> {
-    by_secret().verify(&sign(&Header::default(), claims), now()).map(|_| ())
+    hmac_verifier().verify(&sign(&Header::default(), claims), now()).map(|_| ())
 }
 
 #[test]
@@ -138,7 +138,7 @@ fn tokens_of_all_algorithms_are_accepted() {
     let (ed, ec, rsa) = (Pair::ed(), Pair::ec(), Pair::rsa());
     let secret = SigningKey::from_secret(SECRET).expect("a secret").sign(&new_token()).expect("signed");
     let keys = [ed.keys(), ec.keys(), rsa.keys(), KeySet::secret(SECRET).expect("a secret")];
-    let all = authority(keys.into_iter().try_fold(KeySet::default(), KeySet::and).expect("four keys"));
+    let all = verifier(keys.into_iter().try_fold(KeySet::default(), KeySet::and).expect("four keys"));
     let tokens = [ed.sign(&new_token()), ec.sign(&new_token()), rsa.sign(&new_token()), secret];
     for token in &tokens {
         let principal = all.verify(token, now()).expect("a token");
@@ -152,9 +152,9 @@ fn tokens_of_all_algorithms_are_accepted() {
     }
     // Each only with its own key.
     for (token, keys) in tokens.iter().zip([ec.keys(), rsa.keys(), ed.keys(), ed.keys()]) {
-        assert_eq!(authority(keys).verify(token, now()), Err(TokenError::UnknownKey));
+        assert_eq!(verifier(keys).verify(token, now()), Err(TokenError::UnknownKey));
     }
-    assert_eq!(authority(Pair::ed().keys()).verify(&tokens[0], now()), Err(TokenError::Signature));
+    assert_eq!(verifier(Pair::ed().keys()).verify(&tokens[0], now()), Err(TokenError::Signature));
 }
 
 #[test]
@@ -165,7 +165,7 @@ fn a_public_key_is_not_a_secret_and_a_token_does_not_choose_its_algorithm() {
     for secret in [rsa.public.as_bytes(), rsa.public.trim().as_bytes()] {
         let key = EncodingKey::from_secret(secret);
         let forged = jsonwebtoken::encode(&Header::new(Algorithm::HS256), &claims, &key).expect("signed");
-        assert_eq!(authority(rsa.keys()).verify(&forged, now()), Err(TokenError::UnknownKey));
+        assert_eq!(verifier(rsa.keys()).verify(&forged, now()), Err(TokenError::UnknownKey));
         assert_eq!(KeySet::secret(secret).map(|_| ()), Err(KeyError::NotSecret));
     }
     // `{"alg":"none"}` and `{"alg":"NONE","typ":"JWT"}`, with and without a signature.
@@ -173,18 +173,18 @@ fn a_public_key_is_not_a_secret_and_a_token_does_not_choose_its_algorithm() {
     for header in ["eyJhbGciOiJub25lIn0", "eyJhbGciOiJOT05FIiwidHlwIjoiSldUIn0"] {
         for signature in ["", "AAAA"] {
             let unsigned = format!("{header}.{payload}.{signature}");
-            assert_eq!(by_secret().verify(&unsigned, now()), Err(TokenError::Algorithm));
+            assert_eq!(hmac_verifier().verify(&unsigned, now()), Err(TokenError::Algorithm));
         }
     }
     let longer = sign(&Header::new(Algorithm::HS512), &claims);
-    assert_eq!(by_secret().verify(&longer, now()), Err(TokenError::Algorithm));
+    assert_eq!(hmac_verifier().verify(&longer, now()), Err(TokenError::Algorithm));
     // Keys that the header names are ignored.
     let mut header = Header { kid: Some("mine".to_owned()), ..Header::default() };
     header.jku = Some("https://evil.example/jwks.json".to_owned());
     let other = jsonwebtoken::encode(&header, &claims, &EncodingKey::from_secret(b"mine")).expect("signed");
-    assert_eq!(by_secret().verify(&other, now()), Err(TokenError::Signature));
+    assert_eq!(hmac_verifier().verify(&other, now()), Err(TokenError::Signature));
     header.crit = Some(vec!["b64".to_owned()]);
-    assert_eq!(by_secret().verify(&sign(&header, &claims), now()), Err(TokenError::Critical));
+    assert_eq!(hmac_verifier().verify(&sign(&header, &claims), now()), Err(TokenError::Critical));
 }
 
 #[test]
@@ -208,9 +208,9 @@ fn tokens_must_expire_soon() {
 #[test]
 fn with_inboxes_users_write_to_all_and_read_their_own() {
     let policy = Policy { inboxes: true, ..Policy::default() };
-    let authority = Authority::new(KeySet::secret(SECRET).expect("a secret"), policy, Rights::default());
+    let verifier = Authority::new(KeySet::secret(SECRET).expect("a secret"), policy, Rights::default());
     let rights = |claims: Value| {
-        let principal = authority.verify(&sign(&Header::default(), &claims), now()).expect("accepted");
+        let principal = verifier.verify(&sign(&Header::default(), &claims), now()).expect("accepted");
         let Rights { publish, subscribe, .. } = &principal.rights;
         [publish, subscribe].map(|patterns| patterns.iter().map(Pattern::to_string).collect::<Vec<_>>())
     };
@@ -230,10 +230,10 @@ fn a_wrong_audience_or_issuer_is_refused() {
         issuer: Some("https://id.example".to_owned()),
         ..Policy::default()
     };
-    let authority = Authority::new(KeySet::secret(SECRET).expect("a secret"), policy, Rights::default());
+    let verifier = Authority::new(KeySet::secret(SECRET).expect("a secret"), policy, Rights::default());
     let check = |aud: Value, iss: Value| {
         let claims = json!({ "exp": NOW_SECONDS + 60, "aud": aud, "iss": iss });
-        authority.verify(&sign(&Header::default(), &claims), now()).map(|_| ())
+        verifier.verify(&sign(&Header::default(), &claims), now()).map(|_| ())
     };
     let (ours, theirs) = (json!("https://id.example"), json!("https://evil.example"));
     assert_eq!(check(json!("repl"), ours.clone()), Ok(()));
@@ -265,34 +265,34 @@ fn a_token_with_an_invalid_claim_is_refused() {
 #[test]
 fn changed_and_malformed_tokens_are_refused() {
     let token = sign(&Header::default(), &json!({ "exp": NOW_SECONDS + 60, "sub": "ada" }));
-    let authority = by_secret();
-    authority.verify(&token, now()).expect("a token");
+    let verifier = hmac_verifier();
+    verifier.verify(&token, now()).expect("a token");
     let signature_at = token.rfind('.').expect("three parts") + 1;
     for at in (0..token.len()).filter(|at| *at + 1 != token.len()) {
         let mut changed = token.clone().into_bytes();
         changed[at] = if changed[at] == b'A' { b'B' } else { b'A' };
         let changed = String::from_utf8(changed).expect("ASCII");
-        let error = authority.verify(&changed, now()).expect_err(&changed);
+        let error = verifier.verify(&changed, now()).expect_err(&changed);
         assert!(at < signature_at || error == TokenError::Signature, "{at}: {error}");
     }
     for text in ["", ".", "..", "...", "a.b.c", "a", &token[1..], &token[..signature_at - 1], &format!("{token}.")] {
-        assert!(authority.verify(text, now()).is_err(), "{text}");
+        assert!(verifier.verify(text, now()).is_err(), "{text}");
     }
-    assert_eq!(authority.verify(&"a".repeat(TOKEN_BYTES_MAX + 1), now()), Err(TokenError::TooLarge));
+    assert_eq!(verifier.verify(&"a".repeat(TOKEN_BYTES_MAX + 1), now()), Err(TokenError::TooLarge));
 }
 
 #[test]
 fn a_cached_token_expires_and_is_dropped_with_its_key() {
-    let authority = by_secret();
+    let verifier = hmac_verifier();
     let token = sign(&Header::default(), &json!({ "exp": NOW_SECONDS + 60 }));
     let later = |seconds: u64| Timestamp::from_millis((NOW_SECONDS + seconds) * 1_000);
-    authority.verify(&token, now()).expect("a token");
-    authority.verify(&token, later(59)).expect("cached");
-    assert_eq!(authority.verify(&token, later(60)), Err(ClaimError::Expired.into()));
-    authority.set_keys(KeySet::default());
-    assert_eq!(authority.verify(&token, now()), Err(TokenError::UnknownKey));
-    authority.set_keys(KeySet::secret(SECRET).expect("a secret"));
-    authority.verify(&token, now()).expect("a token again");
+    verifier.verify(&token, now()).expect("a token");
+    verifier.verify(&token, later(59)).expect("cached");
+    assert_eq!(verifier.verify(&token, later(60)), Err(ClaimError::Expired.into()));
+    verifier.set_keys(KeySet::default());
+    assert_eq!(verifier.verify(&token, now()), Err(TokenError::UnknownKey));
+    verifier.set_keys(KeySet::secret(SECRET).expect("a secret"));
+    verifier.verify(&token, now()).expect("a token again");
 }
 
 #[test]
@@ -358,37 +358,37 @@ fn invalid_keys_are_refused_with_a_reason() {
 
 #[test]
 fn debug_output_has_no_keys_and_tokens() {
-    let authority = by_secret();
+    let verifier = hmac_verifier();
     let token = sign(&Header::default(), &json!({ "exp": NOW_SECONDS + 60, "sub": "ada" }));
-    authority.verify(&token, now()).expect("a token");
-    let shown = format!("{authority:?} {:?}", SigningKey::from_secret(SECRET));
+    verifier.verify(&token, now()).expect("a token");
+    let shown = format!("{verifier:?} {:?}", SigningKey::from_secret(SECRET));
     assert!(!shown.contains("padded") && !shown.contains(&token[40..]), "{shown}");
 }
 
 #[test]
-fn a_token_waits_for_its_key_until_a_fetch_that_began_later_has_not_brought_it() {
+fn an_unknown_key_is_retryable_until_a_later_fetch_does_not_find_it() {
     let (old, new) = (Pair::ed(), Pair::ed());
-    let authority = authority(old.keys());
+    let verifier = verifier(old.keys());
     let named = |id: &str| new.sign(&NewToken { key_id: Some(id.to_owned()), ..new_token() });
     let (token, without_id) = (named("new"), new.sign(&new_token()));
     let at = |ms: u64| Timestamp::from_millis(NOW_SECONDS * 1_000 + ms);
-    let verify = |token: &str, ms: u64| authority.verify(token, at(ms)).map(|_| ());
+    let verify = |token: &str, ms: u64| verifier.verify(token, at(ms)).map(|_| ());
     assert_eq!(verify(&token, 0), Err(TokenError::Signature), "nobody fetches keys");
 
-    authority.expect_new_keys();
+    verifier.expect_new_keys();
     for token in [&token, &without_id] {
         assert_eq!(verify(token, 0), Err(TokenError::NewKey));
     }
-    let requested = authority.begin_fetch();
+    let requested = verifier.begin_fetch();
     assert_eq!(verify(&named("newer"), 0), Err(TokenError::NewKey));
-    authority.end_fetch(requested, at(100));
+    verifier.end_fetch(requested, at(100));
     for token in [&token, &without_id] {
         assert_eq!(verify(token, 100), Err(TokenError::NewKey), "it may have been verified with the old keys");
         assert_eq!(verify(token, 101), Err(TokenError::Signature));
         assert_eq!(verify(token, 10_100), Err(TokenError::NewKey), "that was a while ago");
     }
     assert_eq!(verify(&named("newer"), 101), Err(TokenError::NewKey), "it was first seen during the fetch");
-    authority.set_keys(new.keys());
+    verifier.set_keys(new.keys());
     assert_eq!(verify(&token, 101), Ok(()));
     // Secrets are never fetched.
     assert_eq!(
@@ -398,12 +398,12 @@ fn a_token_waits_for_its_key_until_a_fetch_that_began_later_has_not_brought_it()
 }
 
 #[test]
-fn tokens_for_others_are_counted_if_no_audience_is_required() {
+fn tokens_with_an_audience_are_counted_if_none_is_required() {
     let audience = |audience: Option<&str>| NewToken { audience: audience.map(str::to_owned), ..new_token() };
     let key = SigningKey::from_secret(SECRET).expect("a secret");
-    let authority = by_secret();
+    let verifier = hmac_verifier();
     for token in [audience(Some("other-app")), audience(None)] {
-        authority.verify(&key.sign(&token).expect("signed"), now()).expect("a token");
+        verifier.verify(&key.sign(&token).expect("signed"), now()).expect("a token");
     }
-    assert_eq!(authority.unchecked_audiences(), 1);
+    assert_eq!(verifier.unchecked_audiences(), 1);
 }

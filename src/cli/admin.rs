@@ -16,7 +16,7 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
 
 /// Longer than a node takes to give up on a request and say so.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// For a backup of several gigabytes.
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(30 * 60);
@@ -33,10 +33,10 @@ pub(super) enum AdminError {
         source: io::Error,
     },
     #[error("the connection broke before the node responded; check the state of the cluster before you try again")]
-    Unanswered(#[source] hyper::Error),
+    Connection(#[source] hyper::Error),
     #[error("no response within {} s; check the state of the cluster before you try again", .0.as_secs())]
     Timeout(Duration),
-    /// The node refused the request.
+    /// The node refused the request, with these problem details (RFC 9457).
     #[error("{detail} ({code})")]
     Problem { detail: String, code: String },
 }
@@ -49,7 +49,7 @@ pub(super) struct Admin {
 
 /// The body of a successful response.
 #[derive(Debug)]
-pub(super) struct Answer {
+pub(super) struct ResponseBody {
     pub(super) text: String,
     /// Null if the body is empty.
     pub(super) json: Value,
@@ -61,64 +61,64 @@ impl Admin {
         Ok(Self { path, runtime: Builder::new_current_thread().enable_all().build()? })
     }
 
-    pub(super) fn get(&self, route: &str) -> Result<Answer, AdminError> {
+    pub(super) fn get(&self, route: &str) -> Result<ResponseBody, AdminError> {
         self.send(Method::GET, route, Bytes::new())
     }
 
-    pub(super) fn post(&self, route: &str, body: &Value) -> Result<Answer, AdminError> {
+    pub(super) fn post(&self, route: &str, body: &Value) -> Result<ResponseBody, AdminError> {
         self.send(Method::POST, route, body.to_string().into())
     }
 
-    pub(super) fn delete(&self, route: &str) -> Result<Answer, AdminError> {
+    pub(super) fn delete(&self, route: &str) -> Result<ResponseBody, AdminError> {
         self.send(Method::DELETE, route, Bytes::new())
     }
 
     /// Streams the body of a response to `out`.
     pub(super) fn download(&self, route: &str, out: &mut impl Write) -> anyhow::Result<()> {
         self.runtime.block_on(async {
-            let asked = timeout(EXPORT_TIMEOUT, self.ask(Method::GET, route, Bytes::new())).await;
-            let response = asked.map_err(|_| AdminError::Timeout(EXPORT_TIMEOUT))??;
+            let sent = timeout(EXPORT_TIMEOUT, self.request(Method::GET, route, Bytes::new())).await;
+            let response = sent.map_err(|_| AdminError::Timeout(EXPORT_TIMEOUT))??;
             if !response.status().is_success() {
                 return read(response).await.map(drop).map_err(Into::into);
             }
             let mut body = response.into_body();
             while let Some(frame) = body.frame().await {
-                if let Ok(piece) = frame.map_err(AdminError::Unanswered)?.into_data() {
-                    out.write_all(&piece)?;
+                if let Ok(chunk) = frame.map_err(AdminError::Connection)?.into_data() {
+                    out.write_all(&chunk)?;
                 }
             }
             Ok(())
         })
     }
 
-    fn send(&self, method: Method, route: &str, body: Bytes) -> Result<Answer, AdminError> {
-        let answer = async {
-            let answer = async { read(self.ask(method, route, body).await?).await };
-            timeout(ANSWER_TIMEOUT, answer).await.unwrap_or(Err(AdminError::Timeout(ANSWER_TIMEOUT)))
+    fn send(&self, method: Method, route: &str, body: Bytes) -> Result<ResponseBody, AdminError> {
+        let response = async {
+            let response = async { read(self.request(method, route, body).await?).await };
+            timeout(RESPONSE_TIMEOUT, response).await.unwrap_or(Err(AdminError::Timeout(RESPONSE_TIMEOUT)))
         };
-        self.runtime.block_on(answer)
+        self.runtime.block_on(response)
     }
 
-    async fn ask(&self, method: Method, route: &str, body: Bytes) -> Result<Response<Incoming>, AdminError> {
+    async fn request(&self, method: Method, route: &str, body: Bytes) -> Result<Response<Incoming>, AdminError> {
         let unreachable = |source| AdminError::Unreachable { path: self.path.clone(), source };
         let stream = UnixStream::connect(&self.path).await.map_err(unreachable)?;
-        let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(AdminError::Unanswered)?;
+        let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(AdminError::Connection)?;
         // Ends with the runtime at the latest.
         tokio::spawn(connection);
         let request = Request::builder().method(method).uri(route).header("host", "localhost");
         let request = request.header("content-type", "application/json").body(Full::new(body));
         let request = request.expect("routes are made of numbers and fixed text");
-        sender.send_request(request).await.map_err(AdminError::Unanswered)
+        sender.send_request(request).await.map_err(AdminError::Connection)
     }
 }
 
-async fn read(response: Response<Incoming>) -> Result<Answer, AdminError> {
+async fn read(response: Response<Incoming>) -> Result<ResponseBody, AdminError> {
     let (head, body) = response.into_parts();
-    let body = body.collect().await.map_err(AdminError::Unanswered)?.to_bytes();
+    let body = body.collect().await.map_err(AdminError::Connection)?.to_bytes();
     let text = String::from_utf8_lossy(&body).into_owned();
     let json: Value = serde_json::from_str(&text).unwrap_or_default();
     if head.status.is_success() {
-        return Ok(Answer { text, json });
+        return Ok(ResponseBody { text, json });
     }
     let text = |name: &str| json[name].as_str().unwrap_or_default().to_owned();
     Err(AdminError::Problem { detail: text("detail"), code: text("code") })

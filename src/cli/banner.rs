@@ -12,8 +12,8 @@ pub fn banner(started: &StartupReport) -> String {
     let local = format!("{scheme}://{}", reachable(started.listen));
     // The commands below are for this machine, which may be unable to reach the advertised URL. With TLS they need it anyway,
     // since the certificate is valid for no other host.
-    let here = if *serves_tls { url } else { &local };
-    let elsewhere = if started.listen.ip().is_unspecified() && *url == local {
+    let example_url = if *serves_tls { url } else { &local };
+    let remote_hint = if started.listen.ip().is_unspecified() && *url == local {
         format!(
             " (from other machines: port {} at any address of this one; set --advertise to choose one)",
             started.listen.port()
@@ -32,7 +32,7 @@ pub fn banner(started: &StartupReport) -> String {
     format!(
         "repl {version}, node {node} of cluster {cluster}
 
-  clients  {url}{elsewhere}
+  clients  {url}{remote_hint}
   console  {url}/console
   manual   {url}/docs
   peers    {peer}
@@ -41,12 +41,12 @@ pub fn banner(started: &StartupReport) -> String {
 
 To try it, subscribe to a topic:
 
-  curl -N{header} '{here}/sse?topic=hello'
+  curl -N{header} '{example_url}/sse?topic=hello'
 
 In another terminal, create the topic and publish to it:
 
-  curl{header} -H 'Content-Type: application/json' -d '{{\"name\": \"hello\"}}' {here}/topics
-  curl{header} -H 'Content-Type: application/json' -d '{{\"value\": \"world\"}}' {here}/topics/hello
+  curl{header} -H 'Content-Type: application/json' -d '{{\"name\": \"hello\"}}' {example_url}/topics
+  curl{header} -H 'Content-Type: application/json' -d '{{\"value\": \"world\"}}' {example_url}/topics/hello
 
 "
     )

@@ -119,7 +119,7 @@ pub(super) fn with_advice(mut error: Error) -> Error {
     error
 }
 
-/// An option as the commands below this one have it: `repl dev --nodes`.
+/// The subcommands that take an option, such as `repl dev --nodes`.
 fn usages(command: &Command, path: &str, option: &str) -> Vec<String> {
     let below = command.get_subcommands().flat_map(|command| {
         let path = format!("{path} {}", command.get_name());
@@ -139,7 +139,7 @@ pub(super) fn flags(matches: &ArgMatches) -> impl Iterator<Item = (&'static Sett
     })
 }
 
-/// What is wrong with a setting that was given to a command that doesn't use it, if there is one.
+/// The error message if a setting was passed to a command that doesn't use it.
 pub(super) fn misplaced_setting(matches: &ArgMatches) -> Option<String> {
     let name = matches.subcommand_name()?;
     if let Some(setting) = not_global().find(|setting| matches.value_source(setting.field).is_some()) {

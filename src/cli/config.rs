@@ -58,15 +58,15 @@ pub(super) fn run(
     }
     let loaded = config::examine(command::flags(matches), environment);
     let warnings = loaded.as_ref().map(|loaded| loaded.settings.warnings()).unwrap_or_default();
-    let mut faults = faults(loaded);
-    match faults.pop() {
+    let mut errors = startup_errors(loaded);
+    match errors.pop() {
         None => Ok(valid(matches, &warnings).into()),
         Some(last) if output::is_json(matches) => {
-            faults.push(last);
-            Ok(output::no("valid", &faults))
+            errors.push(last);
+            Ok(output::failure("valid", &errors))
         }
         Some(last) => {
-            let others: String = faults.iter().map(|fault| report::report(fault, false)).collect();
+            let others: String = errors.iter().map(|error| report::report(error, false)).collect();
             let _ = io::stderr().write_all(others.as_bytes());
             Err(last)
         }
@@ -85,27 +85,27 @@ fn valid(matches: &ArgMatches, warnings: &[&str]) -> String {
 }
 
 /// All errors that a start would report before it opens a port.
-fn faults(loaded: Result<Loaded, Vec<ConfigError>>) -> Vec<anyhow::Error> {
-    let check = |Loaded { settings, given }: Loaded| {
-        serve::check_log(&settings, &given)?;
+fn startup_errors(loaded: Result<Loaded, Vec<ConfigError>>) -> Vec<anyhow::Error> {
+    let check = |Loaded { settings, given: sources }: Loaded| {
+        serve::check_log(&settings, &sources)?;
         server::check(&settings, settings.cluster_secret()?.as_ref())?;
         anyhow::Ok(())
     };
     match loaded {
         Ok(loaded) => check(loaded).err().into_iter().collect(),
-        Err(faults) => faults.into_iter().map(Into::into).collect(),
+        Err(errors) => errors.into_iter().map(Into::into).collect(),
     }
 }
 
-fn show(matches: &ArgMatches, given: &Sources) -> String {
+fn show(matches: &ArgMatches, sources: &Sources) -> String {
     // Settings for experts are only shown if they were changed.
-    let is_shown = |setting: &&Setting| setting.group != Setting::HIDDEN || given.origin(setting) != Origin::Default;
+    let is_shown = |setting: &&Setting| setting.group != Setting::HIDDEN || sources.origin(setting) != Origin::Default;
     let settings: Vec<&Setting> = SETTINGS.iter().chain([&CONFIG]).filter(is_shown).collect();
-    let document = json!({ "settings": settings.iter().map(|setting| object(setting, given)).collect::<Vec<_>>() });
+    let document = json!({ "settings": settings.iter().map(|setting| object(setting, sources)).collect::<Vec<_>>() });
     output::choose(matches, &document, || {
         let row = |setting: &&Setting| {
-            let values = given.values(setting).join(",");
-            [setting.name(), if values.is_empty() { "-".to_owned() } else { values }, origin(setting, given)]
+            let values = sources.values(setting).join(",");
+            [setting.name(), if values.is_empty() { "-".to_owned() } else { values }, origin(setting, sources)]
         };
         let rows = columns::rows(["SETTING", "VALUE", "ORIGIN"], settings.iter().map(row));
         if matches.get_flag("origin") {
@@ -116,8 +116,8 @@ fn show(matches: &ArgMatches, given: &Sources) -> String {
     })
 }
 
-fn origin(setting: &Setting, given: &Sources) -> String {
-    match given.origin(setting) {
+fn origin(setting: &Setting, sources: &Sources) -> String {
+    match sources.origin(setting) {
         Origin::Flag => setting.flag(),
         Origin::Environment => setting.variable(),
         Origin::File { path, line } => format!("{}, line {line}", path.display()),
@@ -125,14 +125,14 @@ fn origin(setting: &Setting, given: &Sources) -> String {
     }
 }
 
-fn object(setting: &Setting, given: &Sources) -> Value {
-    let mut values = given.values(setting);
+fn object(setting: &Setting, sources: &Sources) -> Value {
+    let mut values = sources.values(setting);
     let value: Value = match setting.kind {
         Kind::Many(_) => values.into(),
         Kind::Switch => matches!(values.pop().as_deref(), Some("true" | "1")).into(),
         Kind::One(_) => values.pop().into(),
     };
-    let (origin, file, line) = match given.origin(setting) {
+    let (origin, file, line) = match sources.origin(setting) {
         Origin::Flag => ("flag", None, None),
         Origin::Environment => ("environment", None, None),
         Origin::Default => ("default", None, None),

@@ -1,4 +1,4 @@
-//! Exit codes. They are the same for all commands except `repl check`, which uses those of monitors.
+//! Exit codes. They are the same for all commands except `repl check`, which uses those of Nagios plugins.
 
 use std::fmt::Write;
 
@@ -47,10 +47,10 @@ impl UsageError {
 
 /// The help on exit codes: `codes`, and those that every command has.
 pub(super) fn help(codes: &[u8]) -> String {
-    let may = |code: u8| code <= USAGE_ERROR || codes.contains(&code);
+    let applies = |code: u8| code <= USAGE_ERROR || codes.contains(&code);
     let mut text = "Exit codes:".to_owned();
-    for (code, means) in EXIT_CODES.iter().filter(|(code, _)| may(*code)) {
-        let _ = write!(text, "\n  {code}  {means}");
+    for (code, meaning) in EXIT_CODES.iter().filter(|(code, _)| applies(*code)) {
+        let _ = write!(text, "\n  {code}  {meaning}");
     }
     text
 }

@@ -1,4 +1,4 @@
-//! The health in a response of `/cluster`, for the commands that show it.
+//! The health report in a `/cluster` response, for the commands that show it.
 
 use serde::Deserialize;
 use serde_json::Value;
@@ -6,7 +6,7 @@ use serde_json::Value;
 use crate::domain::{ClockOffset, NodeId};
 use crate::health::{Absence, Facts, Finding, Health, NodeFacts};
 
-/// The node's own judgement. One of an older version has none, so its facts are judged here.
+/// The health that the node reports. Older versions report none, so it is computed here from the node list.
 pub(super) fn of(cluster: &Value) -> Health {
     Health::deserialize(&cluster["health"]).unwrap_or_else(|_| Health::of(&facts(cluster)))
 }
@@ -18,7 +18,7 @@ pub(super) fn headline(cluster: &Value) -> String {
     format!("cluster {id}, term {term}: {up} of {voters} voters are up")
 }
 
-/// The summary, and a line for each finding.
+/// The summary, and a line for each finding (detected problem).
 pub(super) fn lines(health: &Health) -> impl Iterator<Item = String> {
     [health.summary.clone()].into_iter().chain(health.findings.iter().map(Finding::line))
 }

@@ -101,9 +101,9 @@ fn run_with(arguments: Vec<OsString>, environment: Vec<(OsString, OsString)>) ->
     }
 }
 
-/// Prints a result. It is no error if its reader needs no more of it, as with `| head -1`.
+/// Prints a result. A broken pipe, as with `| head -1`, is not an error.
 fn print(text: &str) -> io::Result<()> {
-    // A node may still hold the lock of an output whose reader has stopped.
+    // A node may still hold the stdout lock, blocked by a stalled reader.
     if text.is_empty() {
         return Ok(());
     }

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use super::arguments::option;
 use super::exit;
 
-/// Longer than any reader takes that still reads.
+/// Long enough for any reader that is not stalled.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The result of a command.
@@ -50,17 +50,17 @@ pub(super) fn choose(matches: &ArgMatches, document: &impl Display, text: impl F
     if is_json(matches) { format!("{document}\n") } else { text() }
 }
 
-/// The document `{QUESTION: false, "errors": […]}`, with at least one error.
-pub(super) fn no(question: &str, errors: &[anyhow::Error]) -> CommandOutput {
+/// The document `{FIELD: false, "errors": […]}`, with at least one error.
+pub(super) fn failure(field: &str, errors: &[anyhow::Error]) -> CommandOutput {
     let error = |error: &anyhow::Error| {
         let causes: Value = error.chain().skip(1).map(ToString::to_string).collect();
         json!({ "error": error.to_string(), "causes": causes })
     };
-    let document = json!({ question: false, "errors": errors.iter().map(error).collect::<Vec<_>>() });
+    let document = json!({ field: false, "errors": errors.iter().map(error).collect::<Vec<_>>() });
     CommandOutput { text: format!("{document}\n"), code: errors.first().map_or(exit::FAILED, exit::code) }
 }
 
-/// Writes a text, unless nobody reads it. An output may be closed, or its reader may have stopped: a node doesn't wait for it.
+/// Writes text with a timeout, ignoring errors: a closed output or a stalled reader must not block a node.
 pub(super) fn write_best_effort(mut out: impl Write + Send + 'static, text: String) {
     let (done, written) = mpsc::channel();
     thread::spawn(move || {

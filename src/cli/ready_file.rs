@@ -1,4 +1,4 @@
-//! The ready file, which tells programs that the node is ready, and its addresses.
+//! The ready file, which signals to other programs that the node is ready, and lists its addresses.
 
 use std::ffi::OsString;
 use std::fs;

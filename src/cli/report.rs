@@ -31,7 +31,7 @@ fn sanitized(text: &str) -> String {
     text.replace(|letter: char| letter.is_control() && letter != '\n', "\u{fffd}")
 }
 
-/// What to do about errors of a client, which don't know the commands, and about a token that was signed by somebody else.
+/// Advice for a bad token signature, and for client errors, whose own messages can't refer to commands.
 fn advice(error: &anyhow::Error) -> Option<&'static str> {
     if let Some(TokenError::Signature) = error.downcast_ref() {
         return Some(

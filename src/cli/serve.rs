@@ -20,8 +20,8 @@ pub(super) fn serve(
 ) -> anyhow::Result<()> {
     let environment: Vec<_> = environment.into_iter().collect();
     let mut service = Service::connect(&environment).context("can't reach the service manager (NOTIFY_SOCKET)")?;
-    let config::Loaded { settings, given } = config::load(command::flags(matches), environment)?;
-    start_log(&settings, &given)?;
+    let config::Loaded { settings, given: sources } = config::load(command::flags(matches), environment)?;
+    start_log(&settings, &sources)?;
     let secret = settings.cluster_secret()?;
     let ready_file = settings.ready_file.clone();
     if let Some(path) = &ready_file {
@@ -34,8 +34,8 @@ pub(super) fn serve(
             ready_file.as_deref().map_or(Ok(()), |path| ready_file::write(path, report))?;
             service.ready()
         }
-        ServerEvent::Condition(condition) => {
-            service.report(condition);
+        ServerEvent::Condition(status) => {
+            service.report(status);
             Ok(())
         }
         ServerEvent::Stops => {
@@ -44,8 +44,8 @@ pub(super) fn serve(
         }
     };
 
-    let threads = || Runtime::new().context("can't start the threads of the server");
-    let (runtime, fan_out) = (threads()?, threads()?);
+    let new_runtime = || Runtime::new().context("can't start the threads of the server");
+    let (runtime, fan_out) = (new_runtime()?, new_runtime()?);
     let Signals { stop, reload } = signal::listen().context("can't listen for signals")?;
     let served = runtime.block_on(server::run(settings, secret, fan_out.handle().clone(), report, stop, reload));
     // The server has waited for everything that matters. A DNS lookup may still be running for a long time.
@@ -54,19 +54,19 @@ pub(super) fn serve(
     Ok(served?)
 }
 
-fn start_log(settings: &Settings, given: &Sources) -> anyhow::Result<()> {
-    logging::init(settings.log_format, &settings.log_level).map_err(|error| log_error(error, settings, given))
+fn start_log(settings: &Settings, sources: &Sources) -> anyhow::Result<()> {
+    logging::init(settings.log_format, &settings.log_level).map_err(|error| log_error(error, settings, sources))
 }
 
-pub(super) fn check_log(settings: &Settings, given: &Sources) -> anyhow::Result<()> {
-    logging::check(&settings.log_level).map_err(|error| log_error(error, settings, given))
+pub(super) fn check_log(settings: &Settings, sources: &Sources) -> anyhow::Result<()> {
+    logging::check(&settings.log_level).map_err(|error| log_error(error, settings, sources))
 }
 
-fn log_error(error: LoggingError, settings: &Settings, given: &Sources) -> anyhow::Error {
+fn log_error(error: LoggingError, settings: &Settings, sources: &Sources) -> anyhow::Error {
     match error {
         LoggingError::Filter => {
             let setting = SETTINGS.iter().find(|setting| setting.field == "log_level").expect("it is in the table");
-            given.wrong(setting, &settings.log_level, error.to_string()).into()
+            sources.invalid_value(setting, &settings.log_level, error.to_string()).into()
         }
         LoggingError::Installed(_) => error.into(),
     }

@@ -10,10 +10,10 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 #[derive(Debug, Default)]
 pub(super) struct Service {
     socket: Option<UnixDatagram>,
-    /// Whether it expects regular signs of life (`WatchdogSec=`).
+    /// Whether it expects watchdog pings (`WatchdogSec=`).
     watchdog: bool,
     /// The last status that was sent.
-    condition: String,
+    status: String,
 }
 
 impl Service {
@@ -21,7 +21,7 @@ impl Service {
     pub(super) fn connect(environment: &[(OsString, OsString)]) -> io::Result<Self> {
         let variable = |name: &str| environment.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_os_str());
         let socket = variable("NOTIFY_SOCKET").filter(|name| !name.is_empty()).map(connect).transpose()?;
-        Ok(Self { socket, watchdog: variable("WATCHDOG_USEC").is_some(), condition: String::new() })
+        Ok(Self { socket, watchdog: variable("WATCHDOG_USEC").is_some(), status: String::new() })
     }
 
     /// Reports that the node is ready. Units that depend on it can then start.
@@ -34,15 +34,15 @@ impl Service {
         self.socket.as_ref().map_or(Ok(()), |socket| socket.set_nonblocking(true))
     }
 
-    /// Sends a sign of life, and the status if it has changed.
-    pub(super) fn report(&mut self, condition: String) {
-        // A lost sign of life is followed by another one a second later. A lost status only matters to people.
+    /// Sends a watchdog ping, and the status if it has changed.
+    pub(super) fn report(&mut self, status: String) {
+        // A lost ping is followed by another one a second later. A lost status only matters to people.
         if self.watchdog {
             let _ = self.send("WATCHDOG=1");
         }
-        if condition != self.condition {
-            let _ = self.send(&format!("STATUS={condition}"));
-            self.condition = condition;
+        if status != self.status {
+            let _ = self.send(&format!("STATUS={status}"));
+            self.status = status;
         }
     }
 

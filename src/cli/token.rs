@@ -37,7 +37,7 @@ pub(super) fn command() -> Command {
             .value_delimiter(',')
             .value_parser(|text: &str| Pattern::parse(text))
     };
-    let life = |text: &str| config::duration(text).context("is not a duration with its unit, such as 15m or 1h");
+    let ttl = |text: &str| config::duration(text).context("is not a duration with its unit, such as 15m or 1h");
     let data = |text: &str| anyhow::Ok(MemberData::new(JsonText::parse(text)?)?);
     Command::new("token")
         .about("Create and verify tokens")
@@ -57,7 +57,7 @@ pub(super) fn command() -> Command {
                 .arg(patterns("presence", "Users whose presence can be seen"))
                 .arg(option("data", "JSON", "Data that others see about the user in presence lists").value_parser(data))
                 .arg(switch("admin", "Allow what operators do: metrics, revocations, the console"))
-                .arg(option("expires-in", "TIME", "How long the token is valid").default_value("1h").value_parser(life))
+                .arg(option("expires-in", "TIME", "How long the token is valid").default_value("1h").value_parser(ttl))
                 .arg(option("id", "TEXT", "Id by which the token can be revoked (jti) [default: a random one]"))
                 .arg(option("key-id", "TEXT", "Id of the signing key (kid)"))
                 .arg(option("audience", "TEXT", "Audience of the token (aud)"))
@@ -92,9 +92,9 @@ fn create(matches: &ArgMatches) -> anyhow::Result<String> {
     };
     let key = key.with_context(|| format!("can't use {}", path.display()))?;
     let now = Timestamp::now();
-    let life: Duration = matches.get_one("expires-in").copied().context("there is a default")?;
+    let ttl: Duration = matches.get_one("expires-in").copied().context("there is a default")?;
     let life_max = Policy::default().life_max;
-    if life > life_max {
+    if ttl > life_max {
         let why = ClaimError::TooLong { max: life_max };
         report::notice("token", &format!("{why}: nodes refuse it, unless their --token-life-max is longer"));
     }
@@ -105,7 +105,7 @@ fn create(matches: &ArgMatches) -> anyhow::Result<String> {
         audience: text("audience"),
         issuer: text("issuer"),
         issued_at: now,
-        expires_at: now.plus(life),
+        expires_at: now.plus(ttl),
         publish: patterns("publish"),
         subscribe: patterns("subscribe"),
         manage: patterns("manage"),
@@ -126,12 +126,12 @@ fn verify(
         token = read_token()?;
     }
     let runtime = Builder::new_current_thread().enable_all().build()?;
-    let authority = runtime.block_on(server::authority(&settings))?;
-    let authority = authority
+    let verifier = runtime.block_on(server::authority(&settings))?;
+    let verifier = verifier
         .context("no key to verify the token: set --token-key-file, --token-secret-file or --token-jwks-url")?;
-    match authority.verify(token.trim(), Timestamp::now()).map_err(anyhow::Error::from) {
+    match verifier.verify(token.trim(), Timestamp::now()).map_err(anyhow::Error::from) {
         Ok(principal) => Ok(output::choose(matches, &document(&principal), || describe(&principal)).into()),
-        Err(error) if output::is_json(matches) => Ok(output::no("accepted", &[error])),
+        Err(error) if output::is_json(matches) => Ok(output::failure("accepted", &[error])),
         Err(error) => Err(error),
     }
 }

@@ -20,15 +20,15 @@ pub struct Certificates {
 }
 
 impl Client {
-    /// Asks the current server once. Only operators may ask for the certificate `of_peers`.
+    /// Asks the current server once. Only operators may ask for the peer port's certificate (`include_peer`).
     ///
     /// # Errors
     /// There is no valid response in time.
-    pub async fn certificates(&self, of_peers: bool) -> Result<Certificates, ClientError> {
+    pub async fn certificates(&self, include_peer: bool) -> Result<Certificates, ClientError> {
         let certificates = async {
             let server = self.server();
-            let route = if of_peers { "/metrics" } else { "/livez" };
-            let response = self.ask(Method::GET, route, |request| request).await?;
+            let route = if include_peer { "/metrics" } else { "/livez" };
+            let response = self.request(Method::GET, route, |request| request).await?;
             let presented = response.extensions().get().and_then(TlsInfo::peer_certificate);
             let of_clients = presented.and_then(tls::expires);
             let body = read_body(&server, response).await?;
@@ -37,6 +37,6 @@ impl Client {
             let of_peers = seconds.and_then(|seconds| Timestamp::from_second(seconds).ok());
             Ok(Certificates { of_clients, of_peers })
         };
-        self.once(certificates).await
+        self.with_deadline(certificates).await
     }
 }

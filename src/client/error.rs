@@ -24,7 +24,7 @@ pub enum ClientError {
     },
     #[error("no response within {} s", .0.as_secs_f32())]
     Timeout(Duration),
-    /// The server refused the request.
+    /// The server refused the request, with these problem details (RFC 9457).
     #[error("{detail} ({code})")]
     Problem {
         status: StatusCode,
@@ -65,17 +65,17 @@ impl ClientError {
     }
 
     /// Adds the details in the body.
-    pub(super) fn described_by(self, body: &Value) -> Self {
+    pub(super) fn with_details(self, body: &Value) -> Self {
         let text = |name: &str| body.get(name).and_then(Value::as_str).map(str::to_owned);
         let line = body.get("line").and_then(Value::as_u64).and_then(|line| usize::try_from(line).ok());
         // The caller knows the number of the line in its own input.
         let location = line.map(|line| format!("Line {line}: ")).unwrap_or_default();
-        let what = || Some(format!("{}. {}", text("title")?, text("detail")?.trim_start_matches(&location)));
+        let description = || Some(format!("{}. {}", text("title")?, text("detail")?.trim_start_matches(&location)));
         match self {
             Self::Problem { status, code, detail, line: unset, retry_after } => Self::Problem {
                 status,
                 code: text("code").unwrap_or(code),
-                detail: what().unwrap_or(detail),
+                detail: description().unwrap_or(detail),
                 line: line.or(unset),
                 retry_after,
             },
@@ -86,21 +86,21 @@ impl ClientError {
     /// Whether to retry the request.
     pub(super) fn is_temporary(&self, idempotent: Idempotent) -> bool {
         match self {
-            Self::Unanswered { .. } => self.is_unconnected() || idempotent == Idempotent::Yes,
-            Self::Timeout(_) => idempotent == Idempotent::Yes,
+            Self::Unanswered { .. } => self.is_connect_error() || idempotent == Idempotent::YES,
+            Self::Timeout(_) => idempotent == Idempotent::YES,
             // 503 means that it was not executed; after a 504 it may have been.
             Self::Problem { status, .. } => match *status {
                 StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS => true,
                 status => {
-                    idempotent == Idempotent::Yes && (status.is_server_error() || status == StatusCode::REQUEST_TIMEOUT)
+                    idempotent == Idempotent::YES && (status.is_server_error() || status == StatusCode::REQUEST_TIMEOUT)
                 }
             },
             Self::Setup(_) | Self::Ended(_) | Self::Garbled(_) => false,
         }
     }
 
-    /// Whether there was no connection.
-    pub(super) fn is_unconnected(&self) -> bool {
+    /// Whether the attempt to connect failed.
+    pub(super) fn is_connect_error(&self) -> bool {
         matches!(self, Self::Unanswered { source, .. } if source.is_connect())
     }
 

@@ -1,5 +1,5 @@
-//! The feed of the console: a sample of the cluster's state every second. Only the latest sample matters, so the stream is
-//! not resumed.
+//! The web console's SSE stream (its feed): a sample of the cluster's state every second. Only the latest sample
+//! matters, so the stream is not resumed.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -7,14 +7,14 @@ use std::time::Duration;
 use serde_json::Value;
 use tokio::time::sleep;
 
-use super::search::ServerSearch;
+use super::failover::Failover;
 use super::stream::Stream;
 use super::{Client, ClientError};
 
 const ROUTE: &str = "/console/feed";
 
 /// Samples arrive every second.
-const SILENCE_MAX: Duration = Duration::from_secs(4);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
 
 #[derive(Debug)]
 pub enum FeedEvent {
@@ -30,14 +30,14 @@ pub struct Feed<'a> {
     client: &'a Client,
     stream: Option<Stream>,
     samples: VecDeque<Value>,
-    search: ServerSearch,
+    failover: Failover,
 }
 
 impl Client {
     /// Does not connect yet.
     #[must_use]
     pub fn feed(&self) -> Feed<'_> {
-        Feed { client: self, stream: None, samples: VecDeque::new(), search: ServerSearch::new(self.retry_timeout) }
+        Feed { client: self, stream: None, samples: VecDeque::new(), failover: Failover::new(self.retry_timeout) }
     }
 }
 
@@ -52,7 +52,7 @@ impl Feed<'_> {
                 return Ok(FeedEvent::Sample(sample));
             }
             let Some(stream) = &mut self.stream else {
-                match self.search.ask(Stream::open(self.client, ROUTE, |request| request)).await {
+                match self.failover.attempt(Stream::open(self.client, ROUTE, |request| request)).await {
                     Ok(stream) => self.stream = Some(stream),
                     Err(error) => return self.fail_over(Some(error)).await,
                 }
@@ -60,11 +60,11 @@ impl Feed<'_> {
             };
             let samples = &mut self.samples;
             let received = stream
-                .next(SILENCE_MAX, |event, _| samples.extend(serde_json::from_str::<Value>(&event.data).ok()))
+                .next(IDLE_TIMEOUT, |event, _| samples.extend(serde_json::from_str::<Value>(&event.data).ok()))
                 .await;
             match received {
                 Ok(()) if self.samples.is_empty() => {}
-                Ok(()) => self.search.found(),
+                Ok(()) => self.failover.connected(),
                 Err(error) => return self.fail_over(error).await,
             }
         }
@@ -73,7 +73,7 @@ impl Feed<'_> {
     /// Switches to the next server, with a pause if all have failed.
     async fn fail_over(&mut self, error: Option<ClientError>) -> Result<FeedEvent, ClientError> {
         self.stream = None;
-        let (pause, error) = self.search.lost(self.client.next_server(), None, error)?;
+        let (pause, error) = self.failover.failed(self.client.next_server(), None, error)?;
         sleep(pause).await;
         Ok(FeedEvent::Away(error))
     }

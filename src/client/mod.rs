@@ -5,8 +5,8 @@
 
 mod certificates;
 mod error;
+mod failover;
 mod feed;
-mod search;
 mod server;
 mod sse;
 mod stream;
@@ -26,8 +26,8 @@ pub use reqwest::{Method, header};
 
 pub use self::certificates::Certificates;
 pub use self::error::ClientError;
+use self::failover::Backoff;
 pub use self::feed::{Feed, FeedEvent};
-use self::search::Backoff;
 pub use self::server::{Server, ServerError};
 pub use self::subscription::{Event, Message, Subscription};
 use crate::proxy;
@@ -53,9 +53,9 @@ pub struct Options {
     /// At least one.
     pub servers: Vec<Server>,
     pub token: Option<String>,
-    /// Certificates (PEM) of authorities to trust in addition to the system's.
+    /// CA certificates (PEM) to trust in addition to the system's.
     pub authorities: Vec<u8>,
-    /// The retry timeout: how long to retry a request, and to look for a server of a stream. By default, one attempt per
+    /// The retry timeout: how long to retry a request, and to try to connect a stream. By default, one attempt per
     /// server to connect at the start, and later 30 s for a request and no limit for a stream.
     pub patience: Option<Duration>,
 }
@@ -69,14 +69,21 @@ pub struct Client {
     /// The first one is the current server.
     servers: Mutex<Vec<Server>>,
     /// Whether a server has ever responded.
-    found: AtomicBool,
+    has_connected: AtomicBool,
 }
 
 /// Whether a request can be repeated without a further effect. If not, it is only retried if it was certainly not executed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Idempotent {
-    Yes,
-    No,
+    /// Idempotent: repeating it has the same effect as sending it once.
+    Same,
+    /// Not idempotent: repeating it may have a different effect.
+    Different,
+}
+
+impl Idempotent {
+    pub(crate) const YES: Self = Self::Same;
+    pub(crate) const NO: Self = Self::Different;
 }
 
 impl Client {
@@ -98,7 +105,7 @@ impl Client {
             retry_timeout,
             on_retry: |_| (),
             servers: Mutex::new(servers),
-            found: AtomicBool::new(false),
+            has_connected: AtomicBool::new(false),
         })
     }
 
@@ -108,8 +115,8 @@ impl Client {
         Self { on_retry, ..self }
     }
 
-    /// Sends a request, with retries until the deadline. `complete` adds headers and a body to it. Returns null if the response
-    /// has no body.
+    /// Sends a request, with retries until the deadline. `customize` adds headers and a body to it. Returns null if the
+    /// response has no body.
     ///
     /// # Errors
     /// The last error.
@@ -118,7 +125,7 @@ impl Client {
         method: Method,
         route: &str,
         idempotent: Idempotent,
-        complete: impl Fn(RequestBuilder) -> RequestBuilder,
+        customize: impl Fn(RequestBuilder) -> RequestBuilder,
     ) -> Result<Value, ClientError> {
         let retry_timeout = self.retry_timeout.unwrap_or(DEFAULT_RETRY_TIMEOUT);
         let (begun, mut reported) = (Instant::now(), false);
@@ -126,8 +133,8 @@ impl Client {
         let mut backoff = Backoff::default();
         let mut last = ClientError::Timeout(retry_timeout);
         loop {
-            let response = async { read(self.server(), self.ask(method.clone(), route, &complete).await?).await };
-            last = match timeout_at(deadline, in_time(response)).await {
+            let response = async { read(self.server(), self.request(method.clone(), route, &customize).await?).await };
+            last = match timeout_at(deadline, with_response_timeout(response)).await {
                 Ok(Err(error)) if error.is_temporary(idempotent) => error,
                 Ok(result) => return result,
                 Err(_) => return Err(last),
@@ -135,8 +142,8 @@ impl Client {
             let servers = self.next_server();
             let pause = backoff.pause(servers).max(last.retry_after());
             // More likely the address is wrong, or no broker was started, than that all nodes are restarting.
-            let never_connected = self.retry_timeout.is_none() && !self.found.load(Ordering::Relaxed);
-            if never_connected && last.is_unconnected() && backoff.all_failed(servers) {
+            let never_connected = self.retry_timeout.is_none() && !self.has_connected.load(Ordering::Relaxed);
+            if never_connected && last.is_connect_error() && backoff.all_failed(servers) {
                 return Err(last);
             }
             if Instant::now() + pause >= deadline {
@@ -155,30 +162,31 @@ impl Client {
     /// # Errors
     /// The server refused the request, or didn't respond in time.
     pub async fn get_once(&self, route: &str) -> Result<Value, ClientError> {
-        self.once(async { read(self.server(), self.ask(Method::GET, route, |request| request).await?).await }).await
+        let response = async { read(self.server(), self.request(Method::GET, route, |request| request).await?).await };
+        self.with_deadline(response).await
     }
 
     /// Applies the deadline to a request without retries.
-    async fn once<T>(&self, asked: impl Future<Output = Result<T, ClientError>>) -> Result<T, ClientError> {
+    async fn with_deadline<T>(&self, request: impl Future<Output = Result<T, ClientError>>) -> Result<T, ClientError> {
         let retry_timeout = self.retry_timeout.unwrap_or(DEFAULT_RETRY_TIMEOUT);
-        timeout(retry_timeout, in_time(asked)).await.unwrap_or(Err(ClientError::Timeout(retry_timeout)))
+        timeout(retry_timeout, with_response_timeout(request)).await.unwrap_or(Err(ClientError::Timeout(retry_timeout)))
     }
 
     /// Sends a request to the current server.
-    async fn ask(
+    async fn request(
         &self,
         method: Method,
         route: &str,
-        complete: impl Fn(RequestBuilder) -> RequestBuilder,
+        customize: impl Fn(RequestBuilder) -> RequestBuilder,
     ) -> Result<Response, ClientError> {
         let server = self.server();
         let mut request = self.http.request(method, server.url(route));
         if let Some(token) = &self.token {
             request = request.header(AUTHORIZATION, format!("Bearer {token}"));
         }
-        let response = complete(request).send().await;
+        let response = customize(request).send().await;
         let response = response.map_err(|source| ClientError::Unanswered { server, source })?;
-        self.found.store(true, Ordering::Relaxed);
+        self.has_connected.store(true, Ordering::Relaxed);
         Ok(response)
     }
 
@@ -191,9 +199,9 @@ impl Client {
         self.servers().first().expect("at least one").clone()
     }
 
-    /// Adds servers that the cluster has named, as further alternatives. Ignored if there is a token, which must only be sent to
+    /// Adds servers that the cluster advertises, for failover. Ignored if there is a token, which must only be sent to
     /// the configured servers.
-    pub fn learn(&self, others: impl IntoIterator<Item = Server>) {
+    pub fn add_servers(&self, others: impl IntoIterator<Item = Server>) {
         let mut servers = self.servers();
         for server in others.into_iter().filter(|_| self.token.is_none()) {
             if !servers.contains(&server) {
@@ -210,7 +218,7 @@ impl Client {
     }
 
     /// Switches to this server, which may be a new one.
-    fn go_to(&self, server: Server) {
+    fn switch_to(&self, server: Server) {
         let mut servers = self.servers();
         servers.retain(|known| *known != server);
         servers.insert(0, server);
@@ -222,8 +230,8 @@ impl Client {
 }
 
 /// Limits the time for a single response: a server may accept a connection and then hang.
-async fn in_time<T>(asked: impl Future<Output = Result<T, ClientError>>) -> Result<T, ClientError> {
-    timeout(RESPONSE_TIMEOUT, asked).await.unwrap_or(Err(ClientError::Timeout(RESPONSE_TIMEOUT)))
+async fn with_response_timeout<T>(request: impl Future<Output = Result<T, ClientError>>) -> Result<T, ClientError> {
+    timeout(RESPONSE_TIMEOUT, request).await.unwrap_or(Err(ClientError::Timeout(RESPONSE_TIMEOUT)))
 }
 
 async fn read(server: Server, response: Response) -> Result<Value, ClientError> {
@@ -231,7 +239,7 @@ async fn read(server: Server, response: Response) -> Result<Value, ClientError> 
     let is_empty = response.status() == StatusCode::NO_CONTENT;
     let body = read_body(&server, response).await?;
     match (problem, serde_json::from_slice(&body)) {
-        (Some(problem), json) => Err(problem.described_by(&json.unwrap_or_default())),
+        (Some(problem), json) => Err(problem.with_details(&json.unwrap_or_default())),
         (None, Ok(json)) => Ok(json),
         (None, Err(_)) if is_empty => Ok(Value::Null),
         (None, Err(_)) => Err(ClientError::Garbled(server)),
@@ -253,14 +261,6 @@ async fn read_body(server: &Server, mut response: Response) -> Result<Vec<u8>, C
 #[deprecated(note = "renamed to `Idempotent`")]
 pub type Twice = Idempotent;
 
-#[expect(non_upper_case_globals, reason = "the old names of variants")]
-impl Idempotent {
-    #[deprecated(note = "renamed to `Yes`")]
-    pub const Same: Self = Self::Yes;
-    #[deprecated(note = "renamed to `No`")]
-    pub const Different: Self = Self::No;
-}
-
 #[deprecated(note = "renamed to `FeedEvent`")]
 pub type Told = FeedEvent;
 
@@ -269,5 +269,10 @@ impl Client {
     #[must_use]
     pub fn telling(self, on_retry: fn(&ClientError)) -> Self {
         self.with_retry_callback(on_retry)
+    }
+
+    #[deprecated(note = "renamed to `add_servers`")]
+    pub fn learn(&self, others: impl IntoIterator<Item = Server>) {
+        self.add_servers(others);
     }
 }

@@ -7,7 +7,7 @@ use reqwest::{Method, RequestBuilder, Response};
 use tokio::time::timeout;
 
 use super::sse::{Parser, SseEvent};
-use super::{Client, ClientError, Server, in_time, read};
+use super::{Client, ClientError, Server, read, with_response_timeout};
 
 #[derive(Debug)]
 pub(super) struct Stream {
@@ -21,15 +21,16 @@ impl Stream {
     pub(super) async fn open(
         client: &Client,
         route: &str,
-        complete: impl Fn(RequestBuilder) -> RequestBuilder,
+        customize: impl Fn(RequestBuilder) -> RequestBuilder,
     ) -> Result<Self, ClientError> {
         let server = client.server();
-        let response = client.ask(Method::GET, route, |request| complete(request.header(ACCEPT, "text/event-stream")));
-        let response = in_time(response).await?;
+        let response =
+            client.request(Method::GET, route, |request| customize(request.header(ACCEPT, "text/event-stream")));
+        let response = with_response_timeout(response).await?;
         if response.status().is_success() {
             return Ok(Self { server, response, parser: Parser::default() });
         }
-        match in_time(read(server, response)).await {
+        match with_response_timeout(read(server, response)).await {
             Ok(_) => unreachable!("the status is no success"),
             Err(error) => Err(error),
         }
@@ -41,10 +42,10 @@ impl Stream {
     /// The connection broke. `None` if the stream ended normally, or was silent for too long.
     pub(super) async fn next(
         &mut self,
-        silence_max: Duration,
+        idle_timeout: Duration,
         each: impl FnMut(SseEvent, Option<&str>),
     ) -> Result<(), Option<ClientError>> {
-        match timeout(silence_max, self.response.chunk()).await {
+        match timeout(idle_timeout, self.response.chunk()).await {
             Ok(Ok(Some(bytes))) => {
                 let is_valid = self.parser.feed(&bytes, each);
                 if is_valid { Ok(()) } else { Err(Some(ClientError::Garbled(self.server.clone()))) }

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use tokio::time::sleep;
 
-use super::search::ServerSearch;
+use super::failover::Failover;
 use super::sse::SseEvent;
 use super::stream::Stream;
 use super::{Client, ClientError, Server};
@@ -16,7 +16,7 @@ use super::{Client, ClientError, Server};
 const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 
 /// A server that is silent for longer is considered dead. By default it sends a heartbeat every 15 s.
-const SILENCE_MAX: Duration = Duration::from_secs(45);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// A message.
 #[derive(Clone, Debug, Deserialize)]
@@ -50,7 +50,7 @@ pub enum Event {
     Gap(String, Value),
     /// This topic was deleted.
     Deleted(String),
-    /// This topic has its last message. Repeated after the subscription has reconnected.
+    /// This topic has ended: no more messages follow. Repeated after the subscription has reconnected.
     Ended(String),
     /// The users in a topic, or a change, as the server sent it.
     Presence(Value),
@@ -68,7 +68,7 @@ pub struct Subscription<'a> {
     cursor: Option<String>,
     stream: Option<Stream>,
     events: VecDeque<Event>,
-    search: ServerSearch,
+    failover: Failover,
     /// The final error, returned after the remaining events.
     end: Option<ClientError>,
 }
@@ -83,7 +83,7 @@ impl Client {
             cursor: None,
             stream: None,
             events: VecDeque::new(),
-            search: ServerSearch::new(self.retry_timeout),
+            failover: Failover::new(self.retry_timeout),
             end: None,
         }
     }
@@ -107,8 +107,8 @@ impl Subscription<'_> {
                 continue;
             };
             let mut events = Vec::new();
-            let received = stream.next(SILENCE_MAX, |event, id| events.push((event, id.map(str::to_owned)))).await;
-            self.take(events);
+            let received = stream.next(IDLE_TIMEOUT, |event, id| events.push((event, id.map(str::to_owned)))).await;
+            self.handle(events);
             match received {
                 Ok(()) => {}
                 Err(Some(error @ ClientError::Garbled(_))) => self.end = Some(error),
@@ -124,7 +124,7 @@ impl Subscription<'_> {
             }
             request.query(&self.query)
         });
-        match self.search.ask(opened).await {
+        match self.failover.attempt(opened).await {
             Ok(stream) => {
                 self.stream = Some(stream);
                 Ok(())
@@ -136,17 +136,17 @@ impl Subscription<'_> {
     /// Switches to the next server, with a pause if all have failed.
     async fn fail_over(&mut self, error: Option<ClientError>) -> Result<(), ClientError> {
         let retry = self.stream.take().and_then(|stream| stream.retry());
-        let (pause, error) = self.search.lost(self.client.next_server(), retry, error)?;
+        let (pause, error) = self.failover.failed(self.client.next_server(), retry, error)?;
         self.events.push_back(Event::Away(error));
         sleep(pause).await;
         Ok(())
     }
 
-    fn take(&mut self, events: Vec<(SseEvent, Option<String>)>) {
+    fn handle(&mut self, events: Vec<(SseEvent, Option<String>)>) {
         let Some(server) = self.stream.as_ref().map(|stream| stream.server.clone()) else { return };
         for (event, id) in events {
             self.cursor = id.or(self.cursor.take());
-            self.search.found();
+            self.failover.connected();
             match read_event(&event) {
                 Some(Action::Event(event)) => {
                     let ended = match &event {
@@ -157,7 +157,7 @@ impl Subscription<'_> {
                     self.events.extend(ended);
                 }
                 Some(Action::Move(server)) => {
-                    self.client.go_to(server);
+                    self.client.switch_to(server);
                     self.stream = None;
                 }
                 Some(Action::End(reason)) => self.end = Some(ClientError::Ended(reason)),

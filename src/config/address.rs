@@ -104,7 +104,7 @@ impl Text for JoinTarget {
     }
 }
 
-/// The address of a node that clients are given.
+/// The address that a node advertises to clients.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd)]
 pub enum Advertised {
     /// A complete URL, without a trailing slash.
@@ -183,7 +183,7 @@ fn is_confidential(url: &Url) -> bool {
     url.scheme() == "https" || url.host_str().and_then(PeerAddress::parse).is_some_and(|host| host.is_local())
 }
 
-/// The URL at which the application says who a request is from.
+/// The forward-auth URL: the application's endpoint that authenticates a request.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd)]
 pub struct AuthUrl(Url);
 

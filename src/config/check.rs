@@ -1,4 +1,4 @@
-//! Checks whether the settings fit together.
+//! Checks that the settings are consistent with each other.
 
 use std::path::PathBuf;
 
@@ -42,12 +42,12 @@ pub(super) fn check(settings: &Settings, sources: &Sources) -> Result<(), Config
     }
 
     let has_subscriber_key = !settings.mercure_subscriber_key_file.is_empty();
-    let alone = |given, missing| Err(ConfigError::Alone { name: name(given), missing: setting(missing).flag() });
+    let requires = |given, missing| Err(ConfigError::Alone { name: name(given), missing: setting(missing).flag() });
     if has_subscriber_key && !settings.is_hub() {
-        return alone("mercure_subscriber_key_file", "mercure_publisher_key_file");
+        return requires("mercure_subscriber_key_file", "mercure_publisher_key_file");
     }
     if settings.is_hub() && !has_subscriber_key && !settings.mercure_anonymous {
-        return alone("mercure_publisher_key_file", "mercure_subscriber_key_file");
+        return requires("mercure_publisher_key_file", "mercure_subscriber_key_file");
     }
 
     let (listen, peer_listen) = (settings.listen, settings.peer_listen_address());

@@ -9,10 +9,10 @@ use crate::text;
 const FOR_CLIENTS: [&str; 3] = ["REPL_CONTEXT", "REPL_SERVER", "REPL_TOKEN"];
 
 /// Reads the settings among the variables. Adds unknown names that start with `REPL_` and values that are not UTF-8 to
-/// `faults`.
+/// `errors`.
 pub(super) fn read(
     variables: impl IntoIterator<Item = (OsString, OsString)>,
-    faults: &mut Vec<ConfigError>,
+    errors: &mut Vec<ConfigError>,
 ) -> Vec<(&'static Setting, String)> {
     let mut found = Vec::new();
     for (name, value) in variables {
@@ -22,8 +22,8 @@ pub(super) fn read(
         }
         let setting = SETTINGS.iter().chain([&CONFIG]).find(|setting| setting.variable() == name);
         match (setting, value.into_string()) {
-            (None, _) => faults.push(ConfigError::unknown_variable(&name)),
-            (Some(setting), Err(_)) => faults.push(ConfigError::NotUnicode { name: setting.variable() }),
+            (None, _) => errors.push(ConfigError::unknown_variable(&name)),
+            (Some(setting), Err(_)) => errors.push(ConfigError::NotUnicode { name: setting.variable() }),
             (Some(setting), Ok(value)) => match text::unquoted(&value) {
                 // Unit files and compose files can only omit a variable by leaving it empty.
                 "" => {}
@@ -60,18 +60,18 @@ mod tests {
             ("REPL_PORT_7375_TCP_ADDR", "10.0.0.1"),
             ("REPL_PEERS_PORT_7376_TCP_PROTO", "tcp"),
         ];
-        let mut faults = Vec::new();
-        let found = read(links.map(|(name, value)| (name.into(), value.into())), &mut faults);
-        assert!(found.is_empty() && faults.is_empty());
+        let mut errors = Vec::new();
+        let found = read(links.map(|(name, value)| (name.into(), value.into())), &mut errors);
+        assert!(found.is_empty() && errors.is_empty());
         for setting in SETTINGS {
             assert!(!is_service_link(&setting.variable(), "http://a".as_ref()), "{}", setting.variable());
         }
-        read([("REPL_PORT".into(), "7375".into())], &mut faults);
-        assert_eq!(faults.len(), 1);
+        read([("REPL_PORT".into(), "7375".into())], &mut errors);
+        assert_eq!(errors.len(), 1);
     }
 
     #[test]
-    fn quotes_that_an_env_file_has_left_are_not_part_of_a_value() {
+    fn quotes_from_an_env_file_are_stripped() {
         let variables = [("REPL_LOG_LEVEL", "\"debug\"\r"), ("REPL_DATA_DIR", "''"), ("REPL_JOIN", "a,b")];
         let found = read(variables.map(|(name, value)| (name.into(), value.into())), &mut Vec::new());
         let found: Vec<_> = found.iter().map(|(setting, value)| (setting.field, value.as_str())).collect();

@@ -7,8 +7,8 @@ use thiserror::Error;
 
 use super::{CONFIG, SETTINGS, SecretError, Setting};
 
-/// Why settings are refused: where the fault is, and what to do about it. `name` is the setting as it was given: a flag, a
-/// variable, or a line of the file.
+/// Why settings are refused: where the error is, and what to do about it. `name` is the setting as it was given: a
+/// flag, a variable, or a line of the file.
 #[derive(Debug, Error)]
 pub enum ConfigError {
     #[error("can't read the configuration file {}", path.display())]
@@ -21,7 +21,7 @@ pub enum ConfigError {
     Syntax { path: PathBuf, line: usize, message: String },
     #[error("{}, line {line}: unknown setting `{name}`: {advice}", path.display())]
     UnknownKey { path: PathBuf, line: usize, name: String, advice: String },
-    /// A variable starts with `REPL_`, but is no setting.
+    /// A variable starts with `REPL_`, but is not a setting.
     #[error("unknown setting {name} in the environment: {advice}")]
     UnknownVariable { name: String, advice: String },
     #[error("{name} is not valid UTF-8")]
@@ -39,7 +39,7 @@ pub enum ConfigError {
     BootstrapAndJoin { bootstrap: String, join: String },
     #[error("{expect} creates a cluster of voters, but {learner} makes this node a learner: leave out one of them")]
     ExpectedLearner { expect: String, learner: String },
-    /// A setting needs another one, such as a certificate its key.
+    /// A setting requires another one that is missing, such as a certificate without its key.
     #[error("{name} also needs {missing}")]
     Alone { name: String, missing: String },
     #[error(
@@ -91,7 +91,7 @@ impl ConfigError {
 /// Below this similarity a suggestion is more often wrong than right.
 pub(super) const SIMILARITY_MIN: f64 = 0.8;
 
-/// Suggests the setting with the most similar name, spelt as `spell` does.
+/// Suggests the setting with the most similar name, formatted by `spell`.
 fn advice(name: &str, spell: impl Fn(&Setting) -> String) -> String {
     let name = name.to_lowercase().replace('-', "_");
     let similarity = |setting: &Setting| strsim::jaro_winkler(&name, setting.field);

@@ -10,17 +10,17 @@ use crate::text;
 /// A setting, its line, and its values.
 type Entry = (&'static Setting, usize, Vec<String>);
 
-/// Reads a file. Adds unknown names and values of the wrong type to `faults`.
+/// Reads a file. Adds unknown names and values of the wrong type to `errors`.
 ///
 /// # Errors
 /// The file can't be read, or is not TOML.
-pub(super) fn read(path: &Path, faults: &mut Vec<ConfigError>) -> Result<Vec<Entry>, ConfigError> {
+pub(super) fn read(path: &Path, errors: &mut Vec<ConfigError>) -> Result<Vec<Entry>, ConfigError> {
     let text =
         text::read_to_string(path).map_err(|source| ConfigError::FileUnreadable { path: path.to_owned(), source })?;
-    parse(path, &text, faults)
+    parse(path, &text, errors)
 }
 
-fn parse(path: &Path, text: &str, faults: &mut Vec<ConfigError>) -> Result<Vec<Entry>, ConfigError> {
+fn parse(path: &Path, text: &str, errors: &mut Vec<ConfigError>) -> Result<Vec<Entry>, ConfigError> {
     let line_of = |at: usize| text.bytes().take(at).filter(|byte| *byte == b'\n').count() + 1;
     let table = DeTable::parse(text).map_err(|error| ConfigError::Syntax {
         path: path.to_owned(),
@@ -33,8 +33,8 @@ fn parse(path: &Path, text: &str, faults: &mut Vec<ConfigError>) -> Result<Vec<E
         let name = key.get_ref();
         let setting = SETTINGS.iter().find(|setting| setting.name() == *name);
         match (setting, texts(value.get_ref())) {
-            (None, _) => faults.push(ConfigError::unknown_key(path, line, name)),
-            (Some(setting), None) => faults.push(ConfigError::ValueKind {
+            (None, _) => errors.push(ConfigError::unknown_key(path, line, name)),
+            (Some(setting), None) => errors.push(ConfigError::ValueKind {
                 path: path.to_owned(),
                 line,
                 name: setting.name(),
@@ -46,7 +46,7 @@ fn parse(path: &Path, text: &str, faults: &mut Vec<ConfigError>) -> Result<Vec<E
     Ok(entries)
 }
 
-/// The value as texts. `None` for types that no setting has.
+/// The value as strings. `None` for types that no setting has.
 fn texts(value: &DeValue<'_>) -> Option<Vec<String>> {
     match value {
         DeValue::Array(items) => items.iter().map(|item| scalar(item.get_ref())).collect(),

@@ -1,11 +1,11 @@
-//! The configuration: all settings, where each value came from, and whether the values fit together.
+//! The configuration: all settings, where each value came from, and whether the values are consistent.
 //!
 //! A setting is defined once, in the table of [`settings`](self::Settings), which generates the struct, the flags, the help
 //! and the checks. It has one name in three spellings: `--data-dir`, `REPL_DATA_DIR`, and `data-dir = …` in a TOML file. A
 //! flag overrides the environment, which overrides the file, which overrides the default. Lists are replaced, not merged.
 //!
 //! Unknown names are refused with a suggestion, since a setting that is silently ignored is only noticed in production.
-//! Texts are parsed into types here, so that other modules need no checks.
+//! Strings are parsed into types here, so that other modules need no checks.
 //!
 //! Other modules don't read [`Settings`]: `server` passes each the few values that it needs. This module does not access the
 //! network or the data directory.
@@ -47,47 +47,47 @@ pub struct Loaded {
 /// Reads the configuration from the command line, the environment, and the file that one of them names.
 ///
 /// # Errors
-/// The first fault.
+/// The first error.
 pub fn load(
     flags: impl IntoIterator<Item = (&'static Setting, Vec<String>)>,
     environment: impl IntoIterator<Item = (OsString, OsString)>,
 ) -> Result<Loaded, ConfigError> {
-    examine(flags, environment).map_err(|mut faults| faults.swap_remove(0))
+    examine(flags, environment).map_err(|mut errors| errors.swap_remove(0))
 }
 
-/// The same, but reports all faults.
+/// Like [`load`], but reports all errors.
 ///
 /// # Errors
-/// All invalid values, or, if each value is valid, the first that doesn't fit the others.
+/// All invalid values, or, if each value is valid, the first that conflicts with another.
 pub fn examine(
     flags: impl IntoIterator<Item = (&'static Setting, Vec<String>)>,
     environment: impl IntoIterator<Item = (OsString, OsString)>,
 ) -> Result<Loaded, Vec<ConfigError>> {
-    let mut faults = Vec::new();
+    let mut errors = Vec::new();
     let mut sources = Sources::default();
     for (setting, texts) in flags {
         sources.add(setting, Origin::Flag, texts);
     }
-    for (setting, text) in environment::read(environment, &mut faults) {
+    for (setting, text) in environment::read(environment, &mut errors) {
         sources.add(setting, Origin::Environment, vec![text]);
     }
     let file = sources.texts(&CONFIG).first().cloned();
     if let Some(path) = file.as_deref().map(Path::new) {
-        match file::read(path, &mut faults) {
+        match file::read(path, &mut errors) {
             Ok(entries) => {
                 for (setting, line, texts) in entries {
                     sources.add(setting, Origin::File { path: path.to_owned(), line }, texts);
                 }
             }
-            Err(fault) => faults.push(fault),
+            Err(error) => errors.push(error),
         }
     }
-    match Settings::read(&sources, &mut faults) {
-        Some(settings) if faults.is_empty() => {
-            check::check(&settings, &sources).map_err(|fault| vec![fault])?;
+    match Settings::read(&sources, &mut errors) {
+        Some(settings) if errors.is_empty() => {
+            check::check(&settings, &sources).map_err(|error| vec![error])?;
             Ok(Loaded { settings, given: sources })
         }
-        _ => Err(faults),
+        _ => Err(errors),
     }
 }
 
@@ -102,5 +102,13 @@ impl Settings {
     #[must_use]
     pub fn peers_prove_themselves(&self) -> bool {
         self.authenticates_peers()
+    }
+}
+
+impl Sources {
+    #[deprecated(note = "renamed to `invalid_value`")]
+    #[must_use]
+    pub fn wrong(&self, setting: &Setting, text: &str, reason: String) -> ConfigError {
+        self.invalid_value(setting, text, reason)
     }
 }

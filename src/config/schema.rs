@@ -69,7 +69,7 @@ impl Setting {
     }
 }
 
-/// Generates from the table the struct of values, the list of rows, and the function that parses the values.
+/// Expands the table into the struct of values, the list of rows, and the function that parses the values.
 macro_rules! settings {
     (
         $(#[$doc:meta])*
@@ -100,12 +100,12 @@ macro_rules! settings {
         ];
 
         impl $name {
-            /// Parses all values. Adds the invalid ones to `faults`.
-            pub(super) fn read(sources: &Sources, faults: &mut Vec<ConfigError>) -> Option<Self> {
+            /// Parses all values. Adds the invalid ones to `errors`.
+            pub(super) fn read(sources: &Sources, errors: &mut Vec<ConfigError>) -> Option<Self> {
                 let mut rows = SETTINGS.iter();
                 $($(
                     let row = rows.next().expect("there is a row for each field");
-                    let $field = sources.read(row).map_err(|fault| faults.push(fault)).ok();
+                    let $field = sources.read(row).map_err(|error| errors.push(error)).ok();
                 )+)+
                 Some(Self { $($($field: $field?,)+)+ })
             }

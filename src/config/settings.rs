@@ -55,7 +55,7 @@ settings! {
         token_jwks_url: Option<JwksUrl> = Unset("none");
         /// URL of your application that says who a request without a token is from. It gets the request's Cookie and Authorization, and answers with the claims of a token.
         auth_url: Option<AuthUrl> = Unset("none");
-        /// Further request header to send to --auth-url.
+        /// Additional request header to send to --auth-url.
         auth_header: Vec<HeaderName> = Unset("none");
         /// Audience that tokens must name (`aud`).
         token_audience: Option<String> = Unset("not checked");
@@ -162,20 +162,20 @@ settings! {
         /// Maximum number of client connections per IP address (IPv6: per /64). Connections from this machine, usually from a
         /// proxy, are not counted. If the proxy runs on another machine, set this as high as --max-connections.
         max_connections_per_address: u64 = Value("1000"), from "1";
-        /// How long a connection is kept without a request. Has to be longer than load balancers keep it, or clients now and then
-        /// get a 502.
+        /// How long a connection is kept without a request. Must exceed the idle timeout of load balancers, or clients
+        /// occasionally get a 502.
         idle_timeout: Duration = Value("16m"), from "1s";
         /// New connections allowed per second and IP address, with bursts of up to ten seconds' worth.
         max_connection_rate: u64 = Value("100"), from "1", to "1000000";
         /// Messages allowed per second and user (the token's subject; without a token, the IP address), with bursts of up to ten
         /// seconds' worth.
         max_publish_rate: Option<u64> = Unset("no limit"), from "1", to "1000000";
-        /// New topics and tickets allowed per minute and user (the token's subject; without a token, the IP address), with
-        /// bursts of up to one minute's worth.
+        /// New topics and single-use stream tickets allowed per minute and user (the token's subject; without a token,
+        /// the IP address), with bursts of up to one minute's worth.
         max_creation_rate: u64 = Value("1000"), from "1", to "1000000";
         /// Maximum number of topics in the cluster. The leader's setting applies.
         max_topics: u64 = Value("100000"), from "1";
-        /// Maximum number of tickets per user (the token's subject). The leader's setting applies.
+        /// Maximum number of stream tickets per user (the token's subject). The leader's setting applies.
         max_tickets_per_subject: u64 = Value("1000"), from "1";
         /// Maximum number of streams on this node per user (the token's subject; without a token, the IP address).
         max_streams_per_subject: u64 = Value("1000"), from "1";
@@ -221,7 +221,7 @@ impl Settings {
 
     /// The address to listen on for other nodes.
     ///
-    /// By default the port after the clients' port, or any free one if that is picked too. Without peer authentication it
+    /// By default the port after the clients' port, or any free one if that is 0. Without peer authentication it
     /// is on loopback: accepting clients from everywhere must not open the log to everyone.
     #[must_use]
     pub fn peer_listen_address(&self) -> SocketAddr {
@@ -295,8 +295,8 @@ impl Settings {
         !self.mercure_publisher_key_file.is_empty()
     }
 
-    /// Whether clients are authenticated. A hub that other machines reach keeps the rest of the API closed, even without keys
-    /// for it.
+    /// Whether clients are authenticated. If other machines can reach the Mercure hub, the rest of the API requires
+    /// tokens too, even if it has no token keys.
     #[must_use]
     pub fn asks_for_tokens(&self) -> bool {
         !self.token_key_file.is_empty()
@@ -322,8 +322,8 @@ pub(super) fn is_loopback(ip: IpAddr) -> bool {
     ip.to_canonical().is_loopback()
 }
 
-/// The address to connect to for an address to listen on: loopback if that is 0.0.0.0 or `[::]`. Only reachable from this
-/// machine, so [`super::check`] asks nodes of a cluster for `--advertise`.
+/// The address at which to reach a listener bound to `bound`: loopback if that is 0.0.0.0 or `[::]`. Only reachable
+/// from this machine, so [`super::check`] asks nodes of a cluster for `--advertise`.
 #[must_use]
 pub fn reachable(bound: SocketAddr) -> SocketAddr {
     let ip = match bound.ip() {

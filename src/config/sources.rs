@@ -52,7 +52,7 @@ impl Sources {
         }
     }
 
-    /// The same, with lists split into their items.
+    /// Like [`Self::texts`], with lists split into their items.
     #[must_use]
     pub fn values(&self, setting: &Setting) -> Vec<String> {
         let texts = self.texts(setting);
@@ -68,12 +68,12 @@ impl Sources {
     }
 
     pub(super) fn read<V: Value>(&self, setting: &Setting) -> Result<V, ConfigError> {
-        V::read(setting, &self.texts(setting)).map_err(|wrong| self.wrong(setting, &wrong.text, wrong.reason))
+        V::read(setting, &self.texts(setting)).map_err(|error| self.invalid_value(setting, &error.text, error.reason))
     }
 
-    /// The error for a value that its user refuses, such as an invalid log filter.
+    /// The error for a value that another module rejects, such as an invalid log filter.
     #[must_use]
-    pub fn wrong(&self, setting: &Setting, text: &str, reason: String) -> ConfigError {
+    pub fn invalid_value(&self, setting: &Setting, text: &str, reason: String) -> ConfigError {
         ConfigError::Value { name: self.origin(setting).name(setting), text: text.to_owned(), reason }
     }
 }

@@ -7,16 +7,16 @@ use proptest::prelude::*;
 use super::*;
 use crate::domain::Retention;
 
-/// Reads settings from a file of this content, variables and flags: `NAME=value --flag=value`. An error is its text,
-/// with the file as `repl.toml`.
-fn try_load(file: &str, words: &str) -> Result<Loaded, String> {
+/// Reads settings from a file of this content, variables and flags: `NAME=value --flag=value`. Returns errors as text,
+/// with the file's path replaced by `repl.toml`.
+fn try_load(file: &str, args: &str) -> Result<Loaded, String> {
     let mut path = tempfile::NamedTempFile::new().expect("a temporary file");
     path.write_all(file.as_bytes()).expect("written");
     let path_text = path.path().to_str().expect("a path of ASCII");
     let mut flags = vec![(&CONFIG, vec![path_text.to_owned()])];
     let mut environment = Vec::new();
-    for word in words.split_whitespace() {
-        let (name, value) = word.split_once('=').expect("name=value");
+    for arg in args.split_whitespace() {
+        let (name, value) = arg.split_once('=').expect("name=value");
         match SETTINGS.iter().find(|setting| setting.flag() == name) {
             Some(setting) => flags.push((setting, vec![value.to_owned()])),
             None => environment.push((name.into(), value.into())),
@@ -25,17 +25,17 @@ fn try_load(file: &str, words: &str) -> Result<Loaded, String> {
     load(flags, environment).map_err(|error| error.to_string().replace(path_text, "repl.toml"))
 }
 
-fn settings(file: &str, words: &str) -> Settings {
-    try_load(file, words).expect(words).settings
+fn settings(file: &str, args: &str) -> Settings {
+    try_load(file, args).expect(args).settings
 }
 
 #[track_caller]
-fn check_refused(file: &str, words: &str, expected: &str) {
-    assert_eq!(try_load(file, words).expect_err(words), expected);
+fn check_refused(file: &str, args: &str, expected: &str) {
+    assert_eq!(try_load(file, args).expect_err(args), expected);
 }
 
 #[test]
-fn a_hub_that_other_machines_reach_keeps_the_rest_of_the_api_closed() {
+fn a_public_mercure_hub_requires_tokens_for_the_rest_of_the_api() {
     let hub = "--mercure-publisher-key-file=key --mercure-anonymous=true";
     assert!(!settings("", hub).asks_for_tokens());
     assert!(settings("", &format!("{hub} --listen=0.0.0.0:7375")).asks_for_tokens());
@@ -46,7 +46,7 @@ fn a_hub_that_other_machines_reach_keeps_the_rest_of_the_api_closed() {
 #[test]
 fn a_flag_beats_a_variable_which_beats_the_file_which_beats_the_default() {
     let file = "max-messages = 3\n";
-    let max_messages = |file, words| settings(file, words).max_messages;
+    let max_messages = |file, args| settings(file, args).max_messages;
     assert_eq!(max_messages("", ""), 1_000);
     assert_eq!(max_messages(file, ""), 3);
     assert_eq!(max_messages(file, "REPL_MAX_MESSAGES=2"), 2);
@@ -74,7 +74,7 @@ fn the_file_may_be_named_by_a_variable() {
 
 #[test]
 fn a_list_is_replaced_not_merged() {
-    let join = |file, words| settings(file, words).join.iter().map(ToString::to_string).collect::<Vec<_>>();
+    let join = |file, args| settings(file, args).join.iter().map(ToString::to_string).collect::<Vec<_>>();
     assert_eq!(join("join = ['localhost:1', '127.0.0.1']\n", ""), ["localhost", "127.0.0.1"]);
     assert_eq!(join("join = '127.0.0.1:1'\n", "REPL_JOIN=localhost:2,[::1]:3"), ["localhost", "::1"]);
 }
@@ -85,21 +85,21 @@ fn an_empty_variable_counts_as_absent() {
 }
 
 #[test]
-fn the_defaults_are_those_of_the_domain() {
+fn the_default_settings_give_the_default_retention() {
     assert_eq!(Settings::default().retention(), Retention::default());
 }
 
 #[test]
 fn the_default_for_peers_is_the_next_port_and_loopback_unless_they_authenticate() {
-    let peer = |words: &str| settings("", words).peer_listen_address().to_string();
+    let peer = |args: &str| settings("", args).peer_listen_address().to_string();
     assert_eq!(peer(""), "127.0.0.1:7376");
     assert_eq!(peer("--listen=[::1]:8000"), "[::1]:8001");
     assert_eq!(peer("--listen=127.0.0.1:0"), "127.0.0.1:0");
     assert_eq!(peer("--listen=127.0.0.1:65535"), "127.0.0.1:0");
     assert_eq!(peer("--listen=0.0.0.0:7375 --insecure=true"), "127.0.0.1:7376");
     assert_eq!(peer("--listen=10.0.0.5:7375 --insecure=true --cluster-secret-file=s"), "10.0.0.5:7376");
-    let certified = "--peer-tls-cert=c --peer-tls-key=k --peer-tls-ca=a";
-    assert_eq!(peer(&format!("--listen=10.0.0.5:7375 --insecure=true {certified}")), "10.0.0.5:7376");
+    let peer_tls = "--peer-tls-cert=c --peer-tls-key=k --peer-tls-ca=a";
+    assert_eq!(peer(&format!("--listen=10.0.0.5:7375 --insecure=true {peer_tls}")), "10.0.0.5:7376");
     assert_eq!(peer("--peer-listen=127.0.0.1:9"), "127.0.0.1:9");
 }
 
@@ -107,8 +107,7 @@ fn the_default_for_peers_is_the_next_port_and_loopback_unless_they_authenticate(
 fn the_advertised_address_replaces_the_bound_one() {
     let bound = "10.0.0.5:4000".parse().expect("an address");
     let everywhere = "[::]:4000".parse().expect("an address");
-    let advertised =
-        |words: &str, bound| (settings("", words).client_url(bound), settings("", words).peer_address(bound));
+    let advertised = |args: &str, bound| (settings("", args).client_url(bound), settings("", args).peer_address(bound));
     let pair = |client: &str, peer: &str| (client.to_owned(), peer.to_owned());
     assert_eq!(advertised("", bound), pair("http://10.0.0.5:4000", "10.0.0.5:4000"));
     assert_eq!(advertised("", everywhere), pair("http://[::1]:4000", "[::1]:4000"));
@@ -179,7 +178,7 @@ fn an_invalid_value_is_refused_with_its_location() {
 fn the_template_shows_the_defaults() {
     let template = template();
     assert_eq!(settings(&template, ""), Settings::default());
-    // Without the # before them, settings that have a default are that default.
+    // Uncommenting the settings that have a default changes nothing.
     let has_default = |line: &&str| {
         let name = line.split(" = ").next().unwrap_or_default();
         let setting = SETTINGS.iter().find(|setting| format!("#{}", setting.name()) == name);
@@ -193,17 +192,17 @@ fn the_template_shows_the_defaults() {
 }
 
 #[test]
-fn all_faults_are_reported_at_once() {
+fn all_errors_are_reported_at_once() {
     let mut file = tempfile::NamedTempFile::new().expect("a temporary file");
     file.write_all(b"lisen = 'a'\nkeep-alive = 1.5\nmax-messages = 'many'\n").expect("written");
     let path = file.path().to_str().expect("a path of ASCII").to_owned();
     let environment = ["REPL_WIBBLE", "REPL_MAX_BYTES"].map(|name| (name.into(), "x".into()));
-    let faults = examine([(&CONFIG, vec![path.clone()])], environment).expect_err("wrong");
-    let faults: Vec<String> = faults.iter().map(|fault| fault.to_string().replace(&path, "repl.toml")).collect();
+    let errors = examine([(&CONFIG, vec![path.clone()])], environment).expect_err("wrong");
+    let errors: Vec<String> = errors.iter().map(|error| error.to_string().replace(&path, "repl.toml")).collect();
     let parts =
         ["REPL_WIBBLE", "line 2: `keep-alive`", "line 1: unknown setting", "line 3: `max-messages`", "REPL_MAX_BYTES"];
-    assert_eq!(faults.len(), parts.len(), "{faults:?}");
-    assert!(parts.iter().all(|part| faults.iter().any(|fault| fault.contains(part))), "{faults:?}");
+    assert_eq!(errors.len(), parts.len(), "{errors:?}");
+    assert!(parts.iter().all(|part| errors.iter().any(|error| error.contains(part))), "{errors:?}");
 }
 
 #[test]

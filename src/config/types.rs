@@ -1,4 +1,4 @@
-//! Types of settings: numbers, texts, paths, durations, sizes.
+//! Types of settings: numbers, strings, paths, durations, sizes.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -172,7 +172,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_time_names_its_unit() {
+    fn a_duration_needs_a_unit() {
         let ms = |text: &str| Duration::parse(text).map(|time| time.as_millis());
         assert_eq!(ms("500ms"), Some(500));
         assert_eq!(ms("0s"), Some(0));
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_size_has_a_unit_that_means_one_thing() {
+    fn the_unit_of_a_size_must_be_unambiguous() {
         let bytes = |text: &str| Size::parse(text).map(Size::bytes);
         assert_eq!(bytes("65536"), Some(65_536));
         assert_eq!(bytes("64KiB"), Some(65_536));

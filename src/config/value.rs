@@ -2,7 +2,7 @@
 
 use super::{Kind, Setting};
 
-/// One value as text.
+/// A single value that can be parsed from text.
 pub(super) trait Text: Sized + PartialOrd {
     /// The placeholder in the help.
     const NAME: &str;
@@ -52,7 +52,7 @@ fn parse<T: Text>(setting: &Setting, text: &str) -> Result<T, InvalidText> {
 }
 
 /// The text of a setting that takes one value.
-fn only(texts: &[String]) -> Result<Option<&str>, InvalidText> {
+fn at_most_one(texts: &[String]) -> Result<Option<&str>, InvalidText> {
     match texts {
         [] => Ok(None),
         [text] => Ok(Some(text)),
@@ -64,7 +64,7 @@ impl<T: Text> Value for T {
     const KIND: Kind = Kind::One(T::NAME);
 
     fn read(setting: &Setting, texts: &[String]) -> Result<Self, InvalidText> {
-        parse(setting, only(texts)?.unwrap_or_default())
+        parse(setting, at_most_one(texts)?.unwrap_or_default())
     }
 }
 
@@ -72,7 +72,7 @@ impl<T: Text> Value for Option<T> {
     const KIND: Kind = Kind::One(T::NAME);
 
     fn read(setting: &Setting, texts: &[String]) -> Result<Self, InvalidText> {
-        only(texts)?.map(|text| parse(setting, text)).transpose()
+        at_most_one(texts)?.map(|text| parse(setting, text)).transpose()
     }
 }
 
@@ -93,7 +93,7 @@ impl Value for bool {
     const KIND: Kind = Kind::Switch;
 
     fn read(_: &Setting, texts: &[String]) -> Result<Self, InvalidText> {
-        match only(texts)? {
+        match at_most_one(texts)? {
             Some("true" | "1") => Ok(true),
             None | Some("false" | "0") => Ok(false),
             Some(text) => Err(InvalidText::new(text, "is neither true nor false")),

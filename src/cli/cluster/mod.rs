@@ -13,7 +13,7 @@ use anyhow::Context;
 use clap::{Arg, ArgMatches, Command, value_parser};
 use serde_json::{Value, json};
 
-use super::admin::{Admin, Answer};
+use super::admin::{Admin, ResponseBody};
 use super::arguments::switch;
 use super::output::{self, CommandOutput};
 use super::{command, exit};
@@ -72,7 +72,7 @@ pub(super) fn run(
     let (document, text) = match (name, node()) {
         ("add", _) => table::how_to_join(&status()?.json, is_set("learner")),
         ("verify", _) => {
-            let Answer { text, json } = admin.post("/cluster/verify", &json!({}))?;
+            let ResponseBody { text, json } = admin.post("/cluster/verify", &json!({}))?;
             let verdict = table::verdict(&json);
             if output::is_json(matches) {
                 let code = if verdict.is_ok() { exit::DONE } else { exit::FAILED };
@@ -112,7 +112,7 @@ pub(super) fn run(
             (json!({ "node": node }), format!("node {node} is moving its clients to other nodes, and will then stop\n"))
         }
         _ => {
-            let Answer { text, json } = status()?;
+            let ResponseBody { text, json } = status()?;
             return Ok(output::choose(matches, &text, || table::table(&json)).into());
         }
     };

@@ -24,12 +24,12 @@ pub(super) fn table(cluster: &Value) -> String {
 }
 
 fn rows(cluster: &Value) -> Vec<[String; COLUMNS.len()]> {
-    let rows = nodes(cluster).iter().map(|node| COLUMNS.map(|(_, name)| shown(node, name)));
+    let rows = nodes(cluster).iter().map(|node| COLUMNS.map(|(_, name)| node_cell(node, name)));
     columns::rows(COLUMNS.map(|(heading, _)| heading), rows)
 }
 
 /// Hides the number of connections of a node that is down, since it is out of date.
-fn shown(node: &Value, name: &str) -> String {
+fn node_cell(node: &Value, name: &str) -> String {
     match name {
         "state" => state(node),
         "connections" if node["lag"].is_null() => cell(&Value::Null),
@@ -57,7 +57,7 @@ fn age(seconds: u64) -> String {
     format!("{} {unit}", seconds / size)
 }
 
-/// Describes the result of a verification.
+/// Describes the result of `repl cluster verify`, which compares each node's digest (a checksum of its data).
 ///
 /// # Errors
 /// The nodes have different data, or not all could be compared.

@@ -1,4 +1,4 @@
-//! The file of contexts. It is private, since it may contain tokens, and written atomically.
+//! The file of contexts (named connection settings). Written atomically, and private since it may contain tokens.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -90,11 +90,11 @@ impl Contexts {
     pub(super) fn change<T>(path: &Path, change: impl FnOnce(&mut Self) -> anyhow::Result<T>) -> anyhow::Result<T> {
         // The file may be a link, for example to a repository of configuration files.
         let path = &fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
-        let unwritten = || format!("can't write {}", path.display());
-        let _locked = lock(path).with_context(unwritten)?;
+        let write_failed = || format!("can't write {}", path.display());
+        let _locked = lock(path).with_context(write_failed)?;
         let mut contexts = Self::read(path)?;
         let changed = change(&mut contexts)?;
-        contexts.replace(path).with_context(unwritten)?;
+        contexts.replace(path).with_context(write_failed)?;
         Ok(changed)
     }
 
@@ -159,7 +159,7 @@ mod tests {
     }
 
     fn write(path: &Path) {
-        Contexts::change(path, |kept| Ok(std::mem::replace(kept, contexts()))).expect("written");
+        Contexts::change(path, |stored| Ok(std::mem::replace(stored, contexts()))).expect("written");
     }
 
     #[test]

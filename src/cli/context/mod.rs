@@ -65,7 +65,7 @@ pub(super) fn run(
     let required = name.map(String::as_str).context("it is required");
     let text = match command {
         "add" => {
-            let (name, context) = (new_name(required?)?, given(matches)?);
+            let (name, context) = (validate_name(required?)?, from_arguments(matches)?);
             Contexts::change(&path, |contexts| add(contexts, name, context, matches.get_flag("replace")))?
         }
         "use" => Contexts::change(&path, |contexts| select(contexts, required?))?,
@@ -79,7 +79,7 @@ pub(super) fn run(
     Ok(text.into())
 }
 
-fn new_name(name: &str) -> Result<&str, UsageError> {
+fn validate_name(name: &str) -> Result<&str, UsageError> {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
     if name.is_empty() || !name.bytes().all(is_plain) {
         return Err(UsageError::new(format!("{name:?} is not a valid name: use letters, digits, - _ and .")));
@@ -88,7 +88,7 @@ fn new_name(name: &str) -> Result<&str, UsageError> {
 }
 
 /// The context that the command line describes.
-fn given(matches: &ArgMatches) -> anyhow::Result<Context> {
+fn from_arguments(matches: &ArgMatches) -> anyhow::Result<Context> {
     let servers: Vec<String> = matches.get_many("server").unwrap_or_default().cloned().collect();
     for server in &servers {
         Server::parse(server.trim()).map_err(|error| UsageError::new(format!("{server:?} {error}")))?;
@@ -144,7 +144,7 @@ fn show(contexts: &Contexts, name: Option<&String>, matches: &ArgMatches) -> any
         let ca_file = context.ca_file.as_ref().map_or("-".to_owned(), |path| path.display().to_string());
         let rows = [("NAME", name.clone()), ("SERVERS", context.servers.join(",")), ("TOKEN", token(context))];
         let rows: Vec<_> =
-            rows.into_iter().chain([("CA FILE", ca_file)]).map(|(is, what)| [is.to_owned(), what]).collect();
+            rows.into_iter().chain([("CA FILE", ca_file)]).map(|(label, value)| [label.to_owned(), value]).collect();
         columns::table(&rows)
     };
     Ok(output::choose(matches, &document(contexts, name, context), text))

@@ -9,7 +9,7 @@ use std::path::Path;
 use anyhow::Context;
 use uuid::Uuid;
 
-use super::say;
+use super::print_line;
 use crate::mercure::PATH;
 
 /// Creates a secret, and prints what an application needs. Returns the options for the nodes.
@@ -19,7 +19,7 @@ pub(super) fn prepare(directory: &Path, port: u16) -> anyhow::Result<Vec<OsStrin
     let file = File::options().write(true).create_new(true).mode(0o600).open(&path);
     file.and_then(|mut file| file.write_all(secret.as_bytes())).context("can't write the secret of the hub")?;
     let url = format!("http://127.0.0.1:{port}{PATH}");
-    say(&format!(
+    print_line(&format!(
         "for the .env of your application:\n\nMERCURE_URL={url}\nMERCURE_PUBLIC_URL={url}\nMERCURE_JWT_SECRET={secret}\n"
     ));
     let keys = ["--mercure-publisher-key-file", "--mercure-subscriber-key-file"];

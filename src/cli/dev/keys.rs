@@ -1,4 +1,4 @@
-//! Reads keys from a terminal, or letters from other standard input.
+//! Reads key presses from a terminal, or letters from other standard input.
 
 use std::io::{self, Read};
 use std::sync::mpsc::Sender;

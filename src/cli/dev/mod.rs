@@ -139,7 +139,7 @@ struct Cluster {
 impl Cluster {
     fn run(&mut self, events: &Receiver<Event>) -> anyhow::Result<()> {
         let directory = self.directory.display();
-        say(&format!(
+        print_line(&format!(
             "data in {directory}/node1 and so on; keys: 1-9 kill or restart a node, a add a node, q stop and delete the data"
         ));
         self.start_next()?;
@@ -152,33 +152,33 @@ impl Cluster {
                     self.wanted += 1;
                     self.start_next()?;
                 }
-                Event::Key(Key::Add) => say(&format!("the maximum is {NODES_MAX} nodes")),
+                Event::Key(Key::Add) => print_line(&format!("the maximum is {NODES_MAX} nodes")),
                 Event::Ready { node, banner } => {
                     let first_banner = first_banner.get_or_insert(banner);
                     if let Some(ready) = self.node(node) {
-                        ready.has_served = true;
+                        ready.was_ready = true;
                         let url = ready.url();
-                        say(&format!("node {node} is ready at {url}"));
+                        print_line(&format!("node {node} is ready at {url}"));
                     }
-                    // Once, below the lines of the start.
+                    // Printed once, after the startup lines.
                     if node == self.wanted && !first_banner.is_empty() {
-                        say(&format!("\n{}\n", std::mem::take(first_banner).trim_end()));
+                        print_line(&format!("\n{}\n", std::mem::take(first_banner).trim_end()));
                     }
                     self.start_next()?;
                 }
                 Event::Exited { node } => self.exited(node)?,
-                Event::Warning { node, text } => say(&format!("node {node}: {text}")),
+                Event::Warning { node, text } => print_line(&format!("node {node}: {text}")),
                 Event::Health { node, text } => {
                     // All nodes log much the same. The one that has run longest has seen the most.
                     let oldest = self.nodes.iter().filter(|node| node.is_running()).min_by_key(|node| node.started);
                     if oldest.is_some_and(|oldest| oldest.number == node) {
-                        say(&text);
+                        print_line(&text);
                     }
                 }
-                Event::Changed(text) => say(&text),
+                Event::Changed(text) => print_line(&text),
             }
         }
-        say("stopping");
+        print_line("stopping");
         // Their data is deleted, so there is nothing to save or to hand over.
         self.nodes.iter_mut().for_each(Node::kill);
         Ok(())
@@ -187,7 +187,7 @@ impl Cluster {
     /// Starts the next node, if there is one and all others are ready.
     fn start_next(&mut self) -> anyhow::Result<()> {
         let number = u16::try_from(self.nodes.len()).unwrap_or(NODES_MAX) + 1;
-        if number > self.wanted || self.nodes.iter().any(|node| node.is_running() && !node.has_served) {
+        if number > self.wanted || self.nodes.iter().any(|node| node.is_running() && !node.was_ready) {
             return Ok(());
         }
         let port = |number: u16| self.port + (number - 1) * PORT_STEP;
@@ -208,9 +208,9 @@ impl Cluster {
     fn toggle(&mut self, number: u16) -> anyhow::Result<()> {
         let (program, events) = (self.program.clone(), self.events.clone());
         match self.node(number) {
-            None => say(&format!("there is no node {number}")),
+            None => print_line(&format!("there is no node {number}")),
             Some(node) if node.is_running() => {
-                say(&format!("killing node {number}; press {number} to start it again"));
+                print_line(&format!("killing node {number}; press {number} to start it again"));
                 node.kill();
             }
             Some(node) => node.start(&program, &events)?,
@@ -221,10 +221,10 @@ impl Cluster {
     fn exited(&mut self, number: u16) -> anyhow::Result<()> {
         if let Some(node) = self.node(number) {
             let status = node.wait();
-            if !node.has_served {
+            if !node.was_ready {
                 bail!("node {number} did not start ({status}); see above");
             }
-            say(&format!("node {number} has exited: {status}"));
+            print_line(&format!("node {number} has exited: {status}"));
         }
         Ok(())
     }
@@ -234,7 +234,7 @@ impl Cluster {
     }
 }
 
-fn say(text: &str) {
+fn print_line(text: &str) {
     let mut out = io::stdout().lock();
     // Standard output may be closed.
     let _ = writeln!(out, "{text}");

@@ -20,7 +20,7 @@ pub(super) struct Node {
     pub(super) number: u16,
     /// Options in addition to its addresses and its directory.
     pub(super) options: Vec<OsString>,
-    pub(super) has_served: bool,
+    pub(super) was_ready: bool,
     pub(super) started: Instant,
     port: u16,
     directory: PathBuf,
@@ -29,7 +29,7 @@ pub(super) struct Node {
 
 impl Node {
     pub(super) fn new(number: u16, port: u16, directory: PathBuf) -> Self {
-        Self { number, options: Vec::new(), has_served: false, started: Instant::now(), port, directory, process: None }
+        Self { number, options: Vec::new(), was_ready: false, started: Instant::now(), port, directory, process: None }
     }
 
     /// The URL for clients.
@@ -107,7 +107,7 @@ impl Drop for Node {
     }
 }
 
-/// What to show of a log line.
+/// The event to show for a log line, if any.
 fn event(node: u16, line: &str) -> Option<Event> {
     let entry: Value = serde_json::from_str(line).unwrap_or_default();
     if entry["target"].as_str().is_some_and(|module| module.ends_with("::monitor")) {

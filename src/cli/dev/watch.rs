@@ -41,7 +41,7 @@ fn poll(added: &Receiver<PathBuf>, events: &Sender<Event>) {
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return,
         }
-        let answer = ask(&mut sockets, |socket| Admin::new(socket.clone()).ok()?.get("/cluster").ok());
+        let answer = first_response(&mut sockets, |socket| Admin::new(socket.clone()).ok()?.get("/cluster").ok());
         let Some(view) = answer.map(|answer| View::of(&answer.json)) else { continue };
         for text in view.changes(&known) {
             if events.send(Event::Changed(text)).is_err() {
@@ -54,7 +54,7 @@ fn poll(added: &Receiver<PathBuf>, events: &Sender<Event>) {
 
 /// The first response. Its node is asked first from then on, since a node that was just restarted doesn't know the state of
 /// the cluster yet.
-fn ask<A>(sockets: &mut [PathBuf], get: impl Fn(&PathBuf) -> Option<A>) -> Option<A> {
+fn first_response<A>(sockets: &mut [PathBuf], get: impl Fn(&PathBuf) -> Option<A>) -> Option<A> {
     let (at, answer) = sockets.iter().enumerate().find_map(|(at, socket)| Some((at, get(socket)?)))?;
     sockets.swap(0, at);
     Some(answer)
@@ -83,10 +83,10 @@ impl View {
     /// Describes the changes since `before`.
     fn changes(&self, before: &Self) -> Vec<String> {
         let mut changes = Vec::new();
-        for (id, (votes, state)) in &self.nodes {
+        for (id, (is_voter, state)) in &self.nodes {
             // The state of a new node is not reported: it has not responded yet.
-            let (voted, was) = before.nodes.get(id).map_or((false, state), |(votes, state)| (*votes, state));
-            if *votes && !voted {
+            let (was_voter, was) = before.nodes.get(id).map_or((false, state), |(is_voter, state)| (*is_voter, state));
+            if *is_voter && !was_voter {
                 changes.push(format!("node {id} is a voter"));
             }
             if state != was && state != "suspect" {
@@ -114,7 +114,7 @@ mod tests {
     fn the_node_that_responded_last_is_asked_first() {
         let mut sockets = ["a", "b", "c"].map(PathBuf::from);
         let mut answers =
-            |able: &[&str]| ask(&mut sockets, |socket| able.contains(&socket.to_str()?).then(|| socket.clone()));
+            |up: &[&str]| first_response(&mut sockets, |socket| up.contains(&socket.to_str()?).then(|| socket.clone()));
         assert_eq!(answers(&["b", "c"]), Some("b".into()));
         assert_eq!(answers(&["a", "b", "c"]), Some("b".into()));
         assert_eq!(answers(&["a", "c"]), Some("a".into()));

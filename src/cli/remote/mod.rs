@@ -35,29 +35,29 @@ pub(super) struct TimedOut(String);
 
 pub(super) fn commands() -> impl Iterator<Item = Command> {
     let codes = exit::help(&CODES);
-    let complete_for_requests = |command| complete(command, &codes);
-    let complete_for_streams = |command| {
+    let request_command = |command| with_common_options(command, &codes);
+    let stream_command = |command| {
         let help = "How long to try to connect, at the start and after a connection is lost\n\
                     [default: one attempt per server at the start, later without limit]";
-        complete(command, &codes).mut_arg("patience", |arg| arg.help(help))
+        with_common_options(command, &codes).mut_arg("patience", |arg| arg.help(help))
     };
     // Monitors have short timeouts of their own.
-    let check = complete(check::command(), check::EXIT_CODES)
+    let check = with_common_options(check::command(), check::EXIT_CODES)
         .mut_arg("patience", |arg| arg.default_value("10s").help("How long to wait for a server's response"));
     [
-        complete_for_requests(publish::command()),
-        complete_for_streams(subscribe::command()),
-        complete_for_requests(topic::command()),
-        complete_for_requests(policy::command()),
-        complete_for_requests(presence::command()),
-        complete_for_streams(top::command()),
+        request_command(publish::command()),
+        stream_command(subscribe::command()),
+        request_command(topic::command()),
+        request_command(policy::command()),
+        request_command(presence::command()),
+        stream_command(top::command()),
         check,
     ]
     .into_iter()
 }
 
-/// Adds the options that all of these commands have.
-fn complete(command: Command, codes: &str) -> Command {
+/// Adds the options that all of these commands have. `--patience` is the retry timeout.
+fn with_common_options(command: Command, codes: &str) -> Command {
     let after = command.get_after_help().map(|text| format!("{text}\n\n")).unwrap_or_default() + codes;
     let command = command.after_help(after);
     let global = |argument: Arg| argument.global(true).help_heading("Server");
@@ -69,8 +69,8 @@ fn complete(command: Command, codes: &str) -> Command {
     .conflicts_with("server");
     let help = "How long to retry a request while no server can process it\n\
                 [default: 30s, but one attempt per server if none responds at the start]";
-    let patience = option("patience", "TIME", help).value_parser(duration);
-    command.args([server_argument(), context, token_file_argument(), ca_file_argument(), patience].map(global))
+    let retry_timeout = option("patience", "TIME", help).value_parser(duration);
+    command.args([server_argument(), context, token_file_argument(), ca_file_argument(), retry_timeout].map(global))
 }
 
 pub(super) fn server_argument() -> Arg {

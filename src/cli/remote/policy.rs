@@ -1,4 +1,4 @@
-//! `repl policy`: what topics are created with, by pattern.
+//! `repl policy`: manages topic policies, the default settings for new topics that match a pattern.
 
 use std::slice;
 
@@ -38,7 +38,7 @@ pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result
     };
     let policy = match command {
         "list" => {
-            let page = client.send(Method::GET, "/policies", Idempotent::Yes, |request| request).await?;
+            let page = client.send(Method::GET, "/policies", Idempotent::YES, |request| request).await?;
             let policies = page["policies"].as_array().map(Vec::as_slice).unwrap_or_default();
             return Ok(output::choose(matches, &page, || table(policies)));
         }
@@ -47,18 +47,18 @@ pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result
             if let Some(auto_create) = matches.get_one::<bool>("auto-create") {
                 body.insert("autoCreate".to_owned(), (*auto_create).into());
             }
-            client.send(Method::PUT, &route()?, Idempotent::Yes, |request| request.json(&body)).await?
+            client.send(Method::PUT, &route()?, Idempotent::YES, |request| request.json(&body)).await?
         }
         "delete" => {
-            client.send(Method::DELETE, &route()?, Idempotent::No, |request| request).await?;
+            client.send(Method::DELETE, &route()?, Idempotent::NO, |request| request).await?;
             return Ok(String::new());
         }
-        _ => client.send(Method::GET, &route()?, Idempotent::Yes, |request| request).await?,
+        _ => client.send(Method::GET, &route()?, Idempotent::YES, |request| request).await?,
     };
     Ok(output::choose(matches, &policy, || table(slice::from_ref(&policy))))
 }
 
-/// What a policy leaves out is `-`: the settings of the nodes decide.
+/// Settings that a policy omits are shown as `-`: the nodes' defaults apply.
 fn table(policies: &[Value]) -> String {
     let rows = policies.iter().map(|policy| {
         let text = |name: &str| match &policy[name] {
@@ -66,8 +66,8 @@ fn table(policies: &[Value]) -> String {
             Value::String(text) => text.clone(),
             other => other.to_string(),
         };
-        let keeps = Some(settings::describe(policy)).filter(|keeps| !keeps.is_empty());
-        [text("pattern"), text("autoCreate"), text("presence"), keeps.unwrap_or_else(|| "-".to_owned())]
+        let retention = Some(settings::describe(policy)).filter(|retention| !retention.is_empty());
+        [text("pattern"), text("autoCreate"), text("presence"), retention.unwrap_or_else(|| "-".to_owned())]
     });
     columns::table(&columns::rows(["PATTERN", "AUTO-CREATE", "PRESENCE", "KEEPS"], rows))
 }

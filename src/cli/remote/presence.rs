@@ -32,13 +32,13 @@ pub(super) fn command() -> Command {
 }
 
 pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result<String> {
-    let of = |name: &str| matches.get_one::<String>(name).map(String::as_str);
-    match (of("topic"), of("user")) {
+    let argument = |name: &str| matches.get_one::<String>(name).map(String::as_str);
+    match (argument("topic"), argument("user")) {
         (Some(topic), _) if matches.get_flag("follow") => follow(matches, client, ("presence", topic)).await,
         (_, Some(user)) if matches.get_flag("follow") => follow(matches, client, ("user", user)).await,
         (_, Some(user)) => {
             let route = format!("/users/{}/presence", encoded(user));
-            let status = client.send(Method::GET, &route, Idempotent::Yes, |request| request).await?;
+            let status = client.send(Method::GET, &route, Idempotent::YES, |request| request).await?;
             Ok(output::choose(matches, &status, || describe(&status)))
         }
         (topic, None) => {
@@ -55,7 +55,7 @@ async fn roster(client: &Client, topic: &str) -> anyhow::Result<Value> {
     let mut after: Option<String> = None;
     loop {
         let query: Vec<_> = after.iter().map(|after| ("after", after)).collect();
-        let mut page = client.send(Method::GET, &route, Idempotent::Yes, |request| request.query(&query)).await?;
+        let mut page = client.send(Method::GET, &route, Idempotent::YES, |request| request.query(&query)).await?;
         if let Some(page) = page.get_mut("members").and_then(Value::as_array_mut) {
             members.append(page);
         }
@@ -69,7 +69,7 @@ async fn roster(client: &Client, topic: &str) -> anyhow::Result<Value> {
 
 fn table(roster: &Value) -> String {
     let members = roster["members"].as_array().map(Vec::as_slice).unwrap_or_default();
-    let rows = members.iter().map(|one| [text(one, "id"), text(one, "since"), data(one)]);
+    let rows = members.iter().map(|member| [text(member, "id"), text(member, "since"), data(member)]);
     columns::table(&columns::rows(["MEMBER", "SINCE", "DATA"], rows))
 }
 
@@ -121,12 +121,14 @@ impl KnownUsers {
         let all = |name: &str| change[name].as_array().map(Vec::as_slice).unwrap_or_default().iter();
         let version = change["version"].as_u64().unwrap_or_default();
         if change["members"].is_array() {
-            let now: BTreeMap<_, _> = all("members").map(|one| (text(one, "id"), one.clone())).collect();
+            let now: BTreeMap<_, _> = all("members").map(|member| (text(member, "id"), member.clone())).collect();
             let before = self.members.replace(now.clone());
             self.version = version;
-            let Some(before) = before else { return now.values().map(|one| member_line("present", one)).collect() };
+            let Some(before) = before else {
+                return now.values().map(|member| member_line("present", member)).collect();
+            };
             let arrived =
-                now.iter().filter(|(id, _)| !before.contains_key(*id)).map(|(_, one)| member_line("joined", one));
+                now.iter().filter(|(id, _)| !before.contains_key(*id)).map(|(_, member)| member_line("joined", member));
             let left = before.keys().filter(|id| !now.contains_key(*id)).map(|id| line(&["left", id]));
             return left.chain(arrived).collect();
         }
@@ -138,9 +140,9 @@ impl KnownUsers {
         let members = self.members.get_or_insert_default();
         let mut lines = Vec::new();
         for (word, name) in [("joined", "joined"), ("changed", "updated")] {
-            for one in all(name) {
-                members.insert(text(one, "id"), one.clone());
-                lines.push(member_line(word, one));
+            for member in all(name) {
+                members.insert(text(member, "id"), member.clone());
+                lines.push(member_line(word, member));
             }
         }
         for id in all("left").filter_map(Value::as_str) {
@@ -151,8 +153,8 @@ impl KnownUsers {
     }
 }
 
-fn member_line(word: &str, one: &Value) -> String {
-    line(&[word, &text(one, "id"), &text(one, "since"), &data(one)])
+fn member_line(word: &str, member: &Value) -> String {
+    line(&[word, &text(member, "id"), &text(member, "since"), &data(member)])
 }
 
 fn line(parts: &[&str]) -> String {
@@ -163,8 +165,8 @@ fn text(json: &Value, name: &str) -> String {
     json[name].as_str().unwrap_or_default().to_owned()
 }
 
-fn data(member_of_topic: &Value) -> String {
-    match &member_of_topic["data"] {
+fn data(member: &Value) -> String {
+    match &member["data"] {
         Value::Null => String::new(),
         data => data.to_string(),
     }
@@ -176,17 +178,17 @@ mod tests {
 
     #[test]
     fn only_changes_to_a_repeated_list_are_printed() {
-        let one = |id: &str| json!({ "id": id, "since": "t" });
+        let member = |id: &str| json!({ "id": id, "since": "t" });
         let mut known = KnownUsers::default();
         let mut printed = |change: Value| {
             let lines = known.update(&change);
             lines.iter().map(|line| line.split_whitespace().take(2).collect::<Vec<_>>().join(" ")).collect::<Vec<_>>()
         };
-        assert_eq!(printed(json!({ "version": 5, "members": [one("a"), one("b")] })), ["present a", "present b"]);
-        assert!(printed(json!({ "version": 5, "joined": [one("b")] })).is_empty(), "the list contains it");
-        assert_eq!(printed(json!({ "version": 6, "joined": [one("c")], "left": ["a"] })), ["joined c", "left a"]);
-        assert_eq!(printed(json!({ "version": 7, "updated": [one("c")] })), ["changed c"]);
-        assert_eq!(printed(json!({ "version": 9, "members": [one("b"), one("d")] })), ["left c", "joined d"]);
+        assert_eq!(printed(json!({ "version": 5, "members": [member("a"), member("b")] })), ["present a", "present b"]);
+        assert!(printed(json!({ "version": 5, "joined": [member("b")] })).is_empty(), "the list contains it");
+        assert_eq!(printed(json!({ "version": 6, "joined": [member("c")], "left": ["a"] })), ["joined c", "left a"]);
+        assert_eq!(printed(json!({ "version": 7, "updated": [member("c")] })), ["changed c"]);
+        assert_eq!(printed(json!({ "version": 9, "members": [member("b"), member("d")] })), ["left c", "joined d"]);
         assert_eq!(printed(json!({ "user": "a", "online": true, "since": "t" })), ["online a"]);
         assert_eq!(printed(json!({ "user": "a", "online": false })), ["away a"]);
     }

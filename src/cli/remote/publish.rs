@@ -25,10 +25,10 @@ use crate::text::{self, TextError};
 const BATCH_LINES_MAX: usize = 1_000;
 const BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// What a message has only once it is stored: `repl sub --output json` prints it.
+/// Fields that the server adds to a stored message. `repl sub --output json` prints them.
 const SERVER_ASSIGNED: [&str; 4] = ["id", "topic", "seq", "createdAt"];
 
-const LINES_AHEAD: usize = 2 * BATCH_LINES_MAX;
+const READ_AHEAD_LINES: usize = 2 * BATCH_LINES_MAX;
 
 const AFTER_HELP: &str = "\
 Examples:
@@ -86,7 +86,7 @@ pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result
             None => template.message(&read_whole(input(matches)?).context("can't read the input")?),
         }?;
         let stored = client
-            .send(Method::POST, &route, Idempotent::Yes, |request| {
+            .send(Method::POST, &route, Idempotent::YES, |request| {
                 request.header(header::CONTENT_TYPE, "application/json").body(message.clone())
             })
             .await?;
@@ -119,7 +119,7 @@ pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result
     Ok(String::new())
 }
 
-/// The error for a value that is no JSON, but the name of a file.
+/// The error for a value that is not JSON, but the name of a file.
 fn file_name_error(value: &str) -> Option<UsageError> {
     let is_file = Path::new(value).is_file();
     is_file.then(|| UsageError::new(format!("{value} is a file, not a message: did you mean `--file {value}`?")))
@@ -134,7 +134,7 @@ async fn publish(client: &Client, route: &str, batch: Vec<Line>) -> anyhow::Resu
         body.push('\n');
     }
     let stored = client
-        .send(Method::POST, route, Idempotent::Yes, |request| {
+        .send(Method::POST, route, Idempotent::YES, |request| {
             request.header(header::CONTENT_TYPE, "application/x-ndjson").body(body.clone())
         })
         .await;
@@ -158,7 +158,7 @@ enum InputMode {
     Messages,
 }
 
-/// What each message has in addition to the input.
+/// The fields added to each message: idempotency key, event type and headers.
 #[derive(Debug)]
 struct Template {
     mode: InputMode,
@@ -212,23 +212,23 @@ impl Template {
     }
 }
 
-/// Adds a key to a message that has none.
+/// Adds an idempotency key to a message that has none.
 fn with_key(text: &str) -> Result<String, UsageError> {
-    let mut members: BTreeMap<String, &RawValue> =
+    let mut fields: BTreeMap<String, &RawValue> =
         serde_json::from_str(text).map_err(|error| invalid_json(&error, ""))?;
-    if SERVER_ASSIGNED.iter().all(|name| members.contains_key(*name)) {
-        // Publishing it again stores nothing twice, for example after a move to another cluster was interrupted.
-        let id = members.remove("id").filter(|_| !members.contains_key("key"));
-        members.extend(id.map(|id| ("key".to_owned(), id)));
-        members.retain(|name, _| !SERVER_ASSIGNED.contains(&name.as_str()));
-        return serde_json::to_string(&members).map_err(|error| invalid_json(&error, ""));
+    if SERVER_ASSIGNED.iter().all(|name| fields.contains_key(*name)) {
+        // The id becomes the key, so republishing (after an interrupted migration, say) stores no duplicates.
+        let id = fields.remove("id").filter(|_| !fields.contains_key("key"));
+        fields.extend(id.map(|id| ("key".to_owned(), id)));
+        fields.retain(|name, _| !SERVER_ASSIGNED.contains(&name.as_str()));
+        return serde_json::to_string(&fields).map_err(|error| invalid_json(&error, ""));
     }
-    if members.get("key").is_some_and(|key| key.get() == "null") {
+    if fields.get("key").is_some_and(|key| key.get() == "null") {
         return Err(UsageError::new("the key is null: leave it out to get a random one"));
     }
     let text = text.trim_end();
-    Ok(match text.strip_suffix('}').filter(|_| !members.contains_key("key")) {
-        Some(text) => format!("{text}{}\"key\":{}}}", if members.is_empty() { "" } else { "," }, new_key()),
+    Ok(match text.strip_suffix('}').filter(|_| !fields.contains_key("key")) {
+        Some(text) => format!("{text}{}\"key\":{}}}", if fields.is_empty() { "" } else { "," }, new_key()),
         None => text.to_owned(),
     })
 }
@@ -275,13 +275,13 @@ impl Line {
 
 /// Reads lines in a thread, since standard input can't be read asynchronously.
 fn read_lines(input: Box<dyn Read + Send>) -> Receiver<Line> {
-    let (lines, read) = mpsc::channel(LINES_AHEAD);
+    let (lines, read) = mpsc::channel(READ_AHEAD_LINES);
     std::thread::spawn(move || {
         let mut input = BufReader::new(input);
         for number in 1.. {
             let mut line = Vec::new();
-            let most = u64::try_from(BATCH_BYTES_MAX).unwrap_or(u64::MAX);
-            let text = match input.by_ref().take(most).read_until(b'\n', &mut line) {
+            let limit = u64::try_from(BATCH_BYTES_MAX).unwrap_or(u64::MAX);
+            let text = match input.by_ref().take(limit).read_until(b'\n', &mut line) {
                 Ok(0) => return,
                 Ok(length) if length == BATCH_BYTES_MAX => Err(anyhow!("it is too long for a server")),
                 Ok(_) => decode_line(&line, number == 1),

@@ -10,7 +10,7 @@ use crate::cli::arguments::option;
 use crate::cli::output;
 use crate::config::{self, Size};
 
-/// When a topic is deleted without a request. `None`: never.
+/// How long a topic may go without a publish before it is deleted. `None`: never.
 #[derive(Clone, Copy, Debug)]
 struct Expiry(Option<Duration>);
 
@@ -57,7 +57,7 @@ pub(super) fn body(matches: &ArgMatches) -> Map<String, Value> {
     settings
 }
 
-/// What a topic keeps, and for how long it lives, in the units that the options take.
+/// A topic's retention and expiry, in the units that the options take.
 pub(super) fn describe(settings: &Value) -> String {
     let retention = &settings["retention"];
     let messages = retention["maxMessages"].as_u64().map(|messages| output::counted(messages, "message"));

@@ -160,11 +160,11 @@ fn formatted(format: &str, message: &Message) -> String {
     while let Some(at) = rest.find(['{', '\\']) {
         let (before, from) = rest.split_at(at);
         text.push_str(before);
-        let (mark, after) = match from.find('}').filter(|_| from.starts_with('{')) {
+        let (placeholder, after) = match from.find('}').filter(|_| from.starts_with('{')) {
             Some(end) => from.split_at(end + 1),
             None => from.split_at(from.chars().take(2).map(char::len_utf8).sum()),
         };
-        let _ = match mark {
+        let _ = match placeholder {
             "{id}" => write!(text, "{}", message.id),
             "{topic}" => write!(text, "{}", message.topic),
             "{seq}" => write!(text, "{}", message.seq),

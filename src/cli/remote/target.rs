@@ -1,4 +1,4 @@
-//! The servers and the token to use: from options, variables, or a context.
+//! The servers and the token to use: from options, variables, or a saved context (`repl context`).
 
 use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
@@ -17,6 +17,7 @@ const DEFAULT_SERVER: &str = "http://127.0.0.1:7375";
 /// How a certificate in PEM begins.
 const CERTIFICATE: &[u8] = b"-----BEGIN CERTIFICATE-----";
 
+/// The client's options. `--patience` is the retry timeout.
 pub(super) fn options(
     matches: &ArgMatches,
     environment: impl IntoIterator<Item = (OsString, OsString)>,
@@ -30,7 +31,7 @@ pub(super) fn options(
         (None, None, Some(servers)) => (servers.split(',').map(str::to_owned).collect(), None),
         (None, name, _) => {
             let name = name.map(str::to_owned).map_or_else(|| variable("REPL_CONTEXT"), |name| Ok(Some(name)))?;
-            let context = named(&environment, name.as_deref())?;
+            let context = load_context(&environment, name.as_deref())?;
             let servers = context.as_ref().map(|context| context.servers.clone());
             (servers.unwrap_or_else(|| vec![DEFAULT_SERVER.to_owned()]), context)
         }
@@ -43,18 +44,18 @@ pub(super) fn options(
         (None, None, Some(path)) => Some(read_token(&path)?),
         (None, None, None) => stored,
     };
-    let authorities = file("ca-file").or(ca_file.as_deref()).map(read_authorities).transpose()?;
+    let ca_certificates = file("ca-file").or(ca_file.as_deref()).map(read_ca_certificates).transpose()?;
     let parse =
         |text: &String| Server::parse(text.trim()).map_err(|error| UsageError::new(format!("{text:?} {error}")));
     Ok(Options {
         servers: servers.iter().map(parse).collect::<Result<_, _>>()?,
         token: token.map(|token| text::unquoted(&token).to_owned()),
-        authorities: authorities.unwrap_or_default(),
+        authorities: ca_certificates.unwrap_or_default(),
         patience: matches.get_one("patience").copied(),
     })
 }
 
-/// The value of a variable, without quotes that an `.env` file has left. An empty one counts as unset.
+/// The value of a variable, without quotes left over from an `.env` file. An empty one counts as unset.
 fn variable(environment: &Environment, name: &str) -> Result<Option<String>, UsageError> {
     let Some(value) = environment.get(OsStr::new(name)) else { return Ok(None) };
     let text = value.to_str().ok_or_else(|| UsageError::new(format!("{name} is not valid UTF-8")))?;
@@ -62,7 +63,7 @@ fn variable(environment: &Environment, name: &str) -> Result<Option<String>, Usa
 }
 
 /// The context of this name, or the one in use.
-fn named(environment: &Environment, name: Option<&str>) -> anyhow::Result<Option<Context>> {
+fn load_context(environment: &Environment, name: Option<&str>) -> anyhow::Result<Option<Context>> {
     // Without a home directory there are no contexts.
     let contexts = context::path(environment).map(|path| Contexts::read(&path)).transpose()?.unwrap_or_default();
     Ok(match name {
@@ -79,7 +80,7 @@ fn read_token(path: &Path) -> anyhow::Result<String> {
     Ok(token.to_owned())
 }
 
-fn read_authorities(path: &Path) -> anyhow::Result<Vec<u8>> {
+fn read_ca_certificates(path: &Path) -> anyhow::Result<Vec<u8>> {
     let text = read_file(path)?;
     if !text.windows(CERTIFICATE.len()).any(|part| part == CERTIFICATE) {
         return Err(UsageError::new(format!("{} has no certificate in PEM", path.display())).into());

@@ -46,39 +46,39 @@ pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result
     let (command, matches) = matches.subcommand().context("a command is required")?;
     let name = || matches.get_one::<String>("name").context("it is required");
     if let Ok(Some(pattern)) = matches.try_get_one::<String>("match") {
-        return write_all(command, pattern, matches, client).await;
+        return bulk_edit(command, pattern, matches, client).await;
     }
     let topic = match command {
         "list" => return list(matches, client).await,
         "create" => {
             let mut body = settings::body(matches);
             body.insert("name".to_owned(), name()?.as_str().into());
-            client.send(Method::POST, "/topics", Idempotent::Yes, |request| request.json(&body)).await?
+            client.send(Method::POST, "/topics", Idempotent::YES, |request| request.json(&body)).await?
         }
         "set" => {
             let body = settings::body(matches);
-            client.send(Method::PATCH, &route(name()?), Idempotent::No, |request| request.json(&body)).await?
+            client.send(Method::PATCH, &route(name()?), Idempotent::NO, |request| request.json(&body)).await?
         }
         "delete" => {
-            client.send(Method::DELETE, &route(name()?), Idempotent::No, |request| request).await?;
+            client.send(Method::DELETE, &route(name()?), Idempotent::NO, |request| request).await?;
             return Ok(String::new());
         }
-        _ => client.send(Method::GET, &route(name()?), Idempotent::Yes, |request| request).await?,
+        _ => client.send(Method::GET, &route(name()?), Idempotent::YES, |request| request).await?,
     };
     Ok(output::choose(matches, &topic, || table(slice::from_ref(&topic))))
 }
 
-/// `set` or `delete` with `--match`. A request changes a part of many topics.
-async fn write_all(command: &str, pattern: &str, matches: &ArgMatches, client: &Client) -> anyhow::Result<String> {
+/// `set` or `delete` with `--match`. Repeats the request, since each one handles a limited number of topics.
+async fn bulk_edit(command: &str, pattern: &str, matches: &ArgMatches, client: &Client) -> anyhow::Result<String> {
     let (query, body) = ([("match", pattern)], settings::body(matches));
     let mut topics = 0;
     loop {
         let written = if command == "set" {
             let request =
-                client.send(Method::PATCH, "/topics", Idempotent::Yes, |request| request.query(&query).json(&body));
+                client.send(Method::PATCH, "/topics", Idempotent::YES, |request| request.query(&query).json(&body));
             request.await?
         } else {
-            client.send(Method::DELETE, "/topics", Idempotent::No, |request| request.query(&query)).await?
+            client.send(Method::DELETE, "/topics", Idempotent::NO, |request| request.query(&query)).await?
         };
         topics += written["topics"].as_u64().unwrap_or_default();
         if written["more"] != true {
@@ -95,7 +95,7 @@ async fn list(matches: &ArgMatches, client: &Client) -> anyhow::Result<String> {
     loop {
         let query: Vec<_> =
             [("prefix", prefix.to_owned())].into_iter().chain(after.map(|after| ("after", after))).collect();
-        let mut page = client.send(Method::GET, "/topics", Idempotent::Yes, |request| request.query(&query)).await?;
+        let mut page = client.send(Method::GET, "/topics", Idempotent::YES, |request| request.query(&query)).await?;
         if let Some(page) = page.get_mut("topics").and_then(Value::as_array_mut) {
             topics.append(page);
         }
@@ -118,8 +118,8 @@ fn table(topics: &[Value]) -> String {
             Value::String(text) => text.clone(),
             other => other.to_string(),
         };
-        let keeps = settings::describe(topic);
-        [text("name"), text("messages"), text("bytes"), text("nextSeq"), text("subscribers"), keeps]
+        let retention = settings::describe(topic);
+        [text("name"), text("messages"), text("bytes"), text("nextSeq"), text("subscribers"), retention]
     });
     columns::table(&columns::rows(["TOPIC", "MESSAGES", "BYTES", "NEXT", "SUBSCRIBERS", "KEEPS"], rows))
 }

@@ -10,15 +10,15 @@ use crate::client::{Certificates, Server};
 const DAY_SECONDS: i64 = 86_400;
 
 /// Finds certificates of a server that have expired, or will within `days_min` days.
-pub(super) fn check(server: &Server, shown: Certificates, days_min: u64, now: Timestamp) -> Vec<Finding> {
-    let of_peers = format!("{server}'s port for other nodes");
-    let certificates = [(server as &dyn Display, shown.of_clients), (&of_peers, shown.of_peers)];
-    let check = |(whose, expires): (&dyn Display, Option<Timestamp>)| {
+pub(super) fn check(server: &Server, presented: Certificates, days_min: u64, now: Timestamp) -> Vec<Finding> {
+    let peer_port = format!("{server}'s port for other nodes");
+    let certificates = [(server as &dyn Display, presented.of_clients), (&peer_port, presented.of_peers)];
+    let check = |(owner, expires): (&dyn Display, Option<Timestamp>)| {
         let expires = expires?;
         match u64::try_from(days_left(expires, now)) {
-            Err(_) => Some(expired(whose)),
+            Err(_) => Some(expired(owner)),
             Ok(days) if days < days_min => {
-                Some(Finding::new(Level::Warning, format!("the certificate of {whose} expires at {expires}: renew it")))
+                Some(Finding::new(Level::Warning, format!("the certificate of {owner} expires at {expires}: renew it")))
             }
             Ok(_) => None,
         }
@@ -26,13 +26,13 @@ pub(super) fn check(server: &Server, shown: Certificates, days_min: u64, now: Ti
     certificates.into_iter().filter_map(check).collect()
 }
 
-pub(super) fn expired(whose: &dyn Display) -> Finding {
-    Finding::new(Level::Critical, format!("the certificate of {whose} has expired"))
+pub(super) fn expired(owner: &dyn Display) -> Finding {
+    Finding::new(Level::Critical, format!("the certificate of {owner} has expired"))
 }
 
 /// Days until the first certificate expires, negative afterwards. `None` without certificates.
-pub(super) fn days<'a>(shown: impl IntoIterator<Item = &'a Certificates>, now: Timestamp) -> Option<i64> {
-    let certificates = shown.into_iter().flat_map(|shown| [shown.of_clients, shown.of_peers]);
+pub(super) fn days<'a>(presented: impl IntoIterator<Item = &'a Certificates>, now: Timestamp) -> Option<i64> {
+    let certificates = presented.into_iter().flat_map(|presented| [presented.of_clients, presented.of_peers]);
     certificates.flatten().map(|expires| days_left(expires, now)).min()
 }
 
@@ -58,8 +58,8 @@ mod tests {
         assert_found([Some(48), Some(1_000)], &[]);
         let soon = "the certificate of https://a expires at 2001-09-11T00:46:40Z: renew it";
         assert_found([Some(47), None], &[(Level::Warning, soon)]);
-        let over = "the certificate of https://a's port for other nodes has expired";
-        assert_found([Some(48), Some(-1)], &[(Level::Critical, over)]);
+        let expired_text = "the certificate of https://a's port for other nodes has expired";
+        assert_found([Some(48), Some(-1)], &[(Level::Critical, expired_text)]);
 
         let certificates = |hours: i64| Certificates { of_clients: Some(at(100)), of_peers: Some(at(hours)) };
         assert_eq!(days(&[certificates(50), certificates(25)], at(0)), Some(1));

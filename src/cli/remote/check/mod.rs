@@ -106,19 +106,19 @@ async fn inspect(matches: &ArgMatches, options: Options) -> anyhow::Result<Repor
 
     // Servers that didn't respond are not asked again.
     let responds = |answer: &Result<Value, ClientError>| matches!(answer, Ok(_) | Err(ClientError::Problem { .. }));
-    // Ready servers first: one that is cut off may have an outdated view of the cluster.
+    // Ready servers first: one that is partitioned may have an outdated view of the cluster.
     let responding = clients.iter().zip(&ready).filter(|(_, answer)| responds(answer));
     let (ready_ones, others): (Vec<_>, Vec<_>) = responding.partition(|(_, answer)| answer.is_ok());
     let mut cluster = Value::Null;
-    let mut refusal = None;
+    let mut first_error = None;
     for (client, _) in ready_ones.into_iter().chain(others) {
         match client.get_once("/cluster").await {
             Ok(view) if verdict::is_cluster(&view) => {
                 cluster = view;
                 break;
             }
-            Ok(_) => refusal = refusal.or(Some(ClientError::Garbled(client.server()))),
-            Err(error) => refusal = refusal.or(Some(error)),
+            Ok(_) => first_error = first_error.or(Some(ClientError::Garbled(client.server()))),
+            Err(error) => first_error = first_error.or(Some(error)),
         }
     }
 
@@ -130,13 +130,13 @@ async fn inspect(matches: &ArgMatches, options: Options) -> anyhow::Result<Repor
             Certificates::default()
         }
     };
-    let shown = join_all(clients.iter().zip(&ready).map(certificates_of)).await;
+    let presented = join_all(clients.iter().zip(&ready).map(certificates_of)).await;
     let mut findings = Vec::new();
     // Clients skip a server that is not ready if there are others.
     let level = if ready.iter().any(Result::is_ok) { Level::Warning } else { Level::Critical };
-    for ((client, answer), shown) in clients.iter().zip(&ready).zip(&shown) {
+    for ((client, answer), presented) in clients.iter().zip(&ready).zip(&presented) {
         let server = client.server();
-        let expiring = certificates::check(&server, *shown, thresholds.certificate_days, now);
+        let expiring = certificates::check(&server, *presented, thresholds.certificate_days, now);
         thresholds.overridden.extend((!expiring.is_empty()).then_some(FindingCode::CertificateExpires));
         findings.extend(expiring);
         let error = answer.as_ref().err();
@@ -151,16 +151,16 @@ async fn inspect(matches: &ArgMatches, options: Options) -> anyhow::Result<Repor
         findings.extend(check_cluster(&cluster, &thresholds));
         measured = verdict::measure(&cluster);
     }
-    if let (Some(refusal), Value::Null) = (refusal, cluster) {
+    if let (Some(first_error), Value::Null) = (first_error, cluster) {
         if findings.is_empty() {
             bail!(
-                "can't get the state of the cluster: {refusal}. This command takes a token from --token-file or REPL_TOKEN"
+                "can't get the state of the cluster: {first_error}. This command takes a token from --token-file or REPL_TOKEN"
             );
         }
-        findings.push(Finding::new(Level::Unknown, format!("can't get the state of the cluster: {refusal}")));
+        findings.push(Finding::new(Level::Unknown, format!("can't get the state of the cluster: {first_error}")));
     }
     if let Value::Object(measured) = &mut measured {
-        measured.insert("certificateDays".to_owned(), certificates::days(&shown, now).into());
+        measured.insert("certificateDays".to_owned(), certificates::days(&presented, now).into());
     }
     Ok(Report { health, findings, measured, thresholds })
 }
@@ -216,7 +216,7 @@ impl Report {
         let bar = if measured.is_empty() { "" } else { " | " };
         let texts: Vec<&str> = texts.iter().map(|text| text.trim_end_matches('.')).collect();
         let texts = match &self.health {
-            // Not "Healthy" beside what only this command has found.
+            // Omit a "Healthy" summary if this command found problems that the cluster didn't.
             Some(health) if self.level() == Level::Ok || health.status != Severity::Ok => {
                 format!("{}. {}", texts.join("; "), health.summary)
             }

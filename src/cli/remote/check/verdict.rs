@@ -7,7 +7,7 @@ use crate::cli::health::{self, nodes, responds, voters};
 use crate::domain::NodeId;
 use crate::health::{Finding as HealthFinding, FindingCode, Severity};
 
-/// The severity of a finding.
+/// The severity of a finding (a detected problem).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Level {
     Ok,
@@ -59,7 +59,7 @@ pub(super) struct Thresholds {
     pub(super) nodes: u64,
     /// Minimum time until a certificate expires.
     pub(super) certificate_days: u64,
-    /// Kinds of findings for which the cluster's own judgement doesn't count, since this command has its own.
+    /// Findings of the cluster to ignore, since this command applies its own thresholds to them.
     pub(super) overridden: Vec<FindingCode>,
 }
 
@@ -74,7 +74,7 @@ pub(super) fn check_cluster(cluster: &Value, thresholds: &Thresholds) -> Vec<Fin
     };
     let lagging: Vec<(Level, HealthFinding)> = nodes(cluster).filter_map(lagging).collect();
     let level_of = |finding: &HealthFinding| match finding.code {
-        // That finding names them.
+        // The `NoQuorum` finding already lists the nodes that are down.
         FindingCode::NodeDown if health.has(FindingCode::NoQuorum) && finding.cause.is_none() => None,
         FindingCode::NodeDown => level(down, thresholds.down_warning, thresholds.down_critical),
         code if thresholds.overridden.contains(&code) => None,
@@ -105,7 +105,7 @@ pub(super) fn is_cluster(answer: &Value) -> bool {
     nodes(answer).next().is_some()
 }
 
-/// Whether the token is an operator's, who gets more fields.
+/// Whether the response has the fields that only operators (`admin` tokens) get.
 pub(super) fn is_for_operator(cluster: &Value) -> bool {
     nodes(cluster).any(|node| !node["peerAddr"].is_null())
 }

@@ -1,4 +1,4 @@
-//! Keys of the live screen.
+//! Key bindings of `repl top`.
 
 use std::io::{self, Read};
 use std::thread;
@@ -33,7 +33,7 @@ impl Keyboard {
             (2, b'B') | (0, b'j') => return Some(Key::Down),
             (2, b'C') | (0, b's') => return Some(Key::Next),
             (2, b'D') => return Some(Key::Previous),
-            // Ctrl-C and Ctrl-D among them.
+            // 0x03 is Ctrl-C, 0x04 is Ctrl-D.
             (0, b'q' | 0x03 | 0x04) => return Some(Key::Quit),
             _ => {}
         }

@@ -75,7 +75,7 @@ impl Sort {
 }
 
 impl Load {
-    pub(super) fn take(&mut self, sample: Value) {
+    pub(super) fn record(&mut self, sample: Value) {
         self.before = self.now.replace(sample);
     }
 
@@ -98,12 +98,12 @@ impl Load {
         node_metric(self.now.as_ref(), name)
     }
 
-    /// The same counter's increase per second.
+    /// A counter's increase per second. `position` counts the messages of the whole cluster.
     pub(super) fn rate(&self, name: &str) -> Option<f64> {
         self.per_second(node_metric(self.before.as_ref(), name), self.count(name))
     }
 
-    /// The load of all nodes together. Null if the server is of a version that doesn't know it.
+    /// The load of all nodes together. Null if the server is too old to report it.
     pub(super) fn total(&self) -> &Value {
         self.now.as_ref().map_or(&Value::Null, |now| &now["load"])
     }
@@ -116,8 +116,8 @@ impl Load {
     pub(super) fn nodes(&self) -> Vec<Node> {
         let before = list(self.before.as_ref().map(|before| &before["cluster"]), "nodes");
         let node = |node: &Value| {
-            let then = before.iter().find(|then| then["id"] == node["id"]);
-            let rate = then.and_then(|then| self.per_second(number(then, "applied"), number(node, "applied")));
+            let prev = before.iter().find(|prev| prev["id"] == node["id"]);
+            let rate = prev.and_then(|prev| self.per_second(number(prev, "applied"), number(node, "applied")));
             let text = |name: &str| node[name].as_str().unwrap_or_default().to_owned();
             let lag = node["lag"].as_u64();
             Node {
@@ -140,11 +140,11 @@ impl Load {
     pub(super) fn topics(&self, sort: Sort) -> Vec<Topic> {
         let before = list(self.before.as_ref(), "topics");
         let topic = |topic: &Value| {
-            let then = before.iter().find(|then| then["name"] == topic["name"]);
+            let prev = before.iter().find(|prev| prev["name"] == topic["name"]);
             Topic {
                 name: topic["name"].as_str().unwrap_or_default().to_owned(),
                 // A new topic starts at 1.
-                rate: self.per_second(then.map_or(1, |then| number(then, "nextSeq")), number(topic, "nextSeq")),
+                rate: self.per_second(prev.map_or(1, |prev| number(prev, "nextSeq")), number(topic, "nextSeq")),
                 messages: number(topic, "messages"),
                 bytes: number(topic, "bytes"),
                 subscribers: number(topic, "subscribers"),
@@ -200,8 +200,8 @@ impl Load {
 
     fn per_second(&self, before: u64, now: u64) -> Option<f64> {
         #[expect(clippy::cast_precision_loss, reason = "shown with three digits")]
-        let more = now.saturating_sub(before) as f64;
-        Some(more / self.seconds()?)
+        let increase = now.saturating_sub(before) as f64;
+        Some(increase / self.seconds()?)
     }
 
     /// Time between the two samples, if the same node has sent both without a restart.
@@ -218,12 +218,12 @@ fn node_metric(sample: Option<&Value>, name: &str) -> u64 {
     sample.map_or(0, |sample| number(&sample["node"], name))
 }
 
-fn list<'a>(of: Option<&'a Value>, name: &str) -> &'a [Value] {
-    of.and_then(|of| of[name].as_array()).map(Vec::as_slice).unwrap_or_default()
+fn list<'a>(object: Option<&'a Value>, name: &str) -> &'a [Value] {
+    object.and_then(|object| object[name].as_array()).map(Vec::as_slice).unwrap_or_default()
 }
 
-fn number(of: &Value, name: &str) -> u64 {
-    of[name].as_u64().unwrap_or_default()
+fn number(object: &Value, name: &str) -> u64 {
+    object[name].as_u64().unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -231,11 +231,11 @@ pub(super) mod tests {
     use super::*;
 
     /// A cluster of two nodes, of which the second is down, with `messages` in topic `a`.
-    pub(in crate::cli::remote::top) fn sample(asked: u64, seconds: u64, messages: u64) -> Value {
+    pub(in crate::cli::remote::top) fn sample(source: u64, seconds: u64, messages: u64) -> Value {
         json!({
             "timeMs": seconds * 1_000,
             "cluster": {
-                "cluster": "c", "node": asked, "leader": 1, "term": 3,
+                "cluster": "c", "node": source, "leader": 1, "term": 3,
                 "nodes": [
                     { "id": 1, "role": "leader", "state": "up", "applied": messages + 5, "lag": 0, "cpu": 0.25,
                       "connections": 7, "clientUrl": "http://a:1" },
@@ -253,8 +253,8 @@ pub(super) mod tests {
 
     pub(in crate::cli::remote::top) fn load() -> Load {
         let mut load = Load::default();
-        load.take(sample(1, 10, 100));
-        load.take(sample(1, 12, 300));
+        load.record(sample(1, 10, 100));
+        load.record(sample(1, 12, 300));
         load
     }
 
@@ -264,9 +264,9 @@ pub(super) mod tests {
         assert_eq!((load.rate("position"), load.rate("deliveries")), (Some(100.0), Some(300.0)));
         let rates: Vec<_> = load.nodes().iter().map(|node| node.rate).collect();
         assert_eq!(rates, [Some(100.0), None], "one is down");
-        load.take(sample(2, 13, 400));
+        load.record(sample(2, 13, 400));
         assert!(!load.has_rates() && load.topics(Sort::Rate).iter().all(|topic| topic.rate.is_none()));
-        load.take(sample(2, 1, 500));
+        load.record(sample(2, 1, 500));
         assert!(!load.has_rates(), "it has started again");
     }
 

@@ -1,4 +1,4 @@
-//! `repl top`: shows the load of nodes and topics every second, from the same data as the console.
+//! `repl top`: shows the load of nodes and topics every second, from the web console's stream of samples (its feed).
 
 mod keys;
 mod load;
@@ -66,18 +66,18 @@ async fn sample_twice(client: &Client) -> Result<Load, ClientError> {
     let (mut feed, mut load) = (client.feed(), Load::default());
     while !load.has_rates() {
         if let FeedEvent::Sample(sample) = feed.next().await? {
-            learn(client, &sample);
-            load.take(sample);
+            discover_servers(client, &sample);
+            load.record(sample);
         }
     }
     Ok(load)
 }
 
-/// Tells the client about the other nodes of the cluster.
-fn learn(client: &Client, sample: &Value) {
+/// Adds the cluster's other nodes to the client's failover list.
+fn discover_servers(client: &Client, sample: &Value) {
     let nodes = sample["cluster"]["nodes"].as_array().into_iter().flatten();
     let urls = nodes.filter_map(|node| node["clientUrl"].as_str());
-    client.learn(urls.filter_map(|url| Server::parse(url).ok()));
+    client.add_servers(urls.filter_map(|url| Server::parse(url).ok()));
 }
 
 /// The live screen.
@@ -117,8 +117,8 @@ impl LiveScreen<'_> {
         let server = self.client.server().to_string();
         match event {
             FeedEvent::Sample(sample) => {
-                learn(self.client, &sample);
-                self.load.take(sample);
+                discover_servers(self.client, &sample);
+                self.load.record(sample);
                 if self.view.server != server {
                     self.view.notice = (!self.view.server.is_empty()).then(|| format!("now connected to {server}"));
                     self.notice_left = NOTICE_SAMPLES;

@@ -12,7 +12,7 @@ const REVERSE: &str = "\x1b[7m";
 #[derive(Debug, Default)]
 pub(super) struct View {
     pub(super) sort: Sort,
-    /// Number of topics that are scrolled out above.
+    /// Number of topics scrolled off the top.
     pub(super) skipped: usize,
     /// A recent change of the connection.
     pub(super) notice: Option<String>,
@@ -48,12 +48,12 @@ pub(super) fn screen(load: &Load, view: &View, (width, height): (usize, usize)) 
     lines.resize(height.saturating_sub(1), String::new());
     let last = view.notice.clone().unwrap_or_else(|| {
         let (count, sort) = (load.topic_count(), view.sort.name());
-        let of = if topics.len() < usize::try_from(count).unwrap_or(usize::MAX) {
+        let listed = if topics.len() < usize::try_from(count).unwrap_or(usize::MAX) {
             format!("the first {} of {count} topics by name", topics.len())
         } else {
             counted(count, "topic")
         };
-        format!("{of}, by {sort}   q quit   ↑ ↓ scroll   ← → sort")
+        format!("{listed}, by {sort}   q quit   ↑ ↓ scroll   ← → sort")
     });
     lines.push(styled(REVERSE, &last, width));
     lines

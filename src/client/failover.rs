@@ -1,4 +1,4 @@
-//! The search for a working server: how long to wait between attempts, and when to give up.
+//! Failover between servers: how long to wait between attempts, and when to give up.
 
 use std::time::Duration;
 
@@ -24,8 +24,8 @@ impl Backoff {
             return Duration::ZERO;
         }
         let doublings = u32::try_from(self.failures / servers - 1).unwrap_or(u32::MAX);
-        let most = PAUSE_MIN.saturating_mul(2_u32.saturating_pow(doublings)).min(PAUSE_MAX);
-        most.mul_f64(fastrand::f64())
+        let ceiling = PAUSE_MIN.saturating_mul(2_u32.saturating_pow(doublings)).min(PAUSE_MAX);
+        ceiling.mul_f64(fastrand::f64())
     }
 
     pub(super) fn all_failed(&self, servers: usize) -> bool {
@@ -33,36 +33,36 @@ impl Backoff {
     }
 }
 
-/// The search for a server of a stream, at the start and after a connection is lost.
+/// The retry state of a stream, for the first connection and for reconnects.
 #[derive(Debug)]
-pub(super) struct ServerSearch {
+pub(super) struct Failover {
     /// The time limit. By default one attempt per server at the start, later none.
     retry_timeout: Option<Duration>,
-    /// When the current search began.
+    /// When the current series of attempts began.
     since: Option<Instant>,
     backoff: Backoff,
     /// Whether there has been a connection.
-    found: bool,
+    has_connected: bool,
 }
 
-impl ServerSearch {
+impl Failover {
     pub(super) fn new(retry_timeout: Option<Duration>) -> Self {
-        Self { retry_timeout, since: None, backoff: Backoff::default(), found: false }
+        Self { retry_timeout, since: None, backoff: Backoff::default(), has_connected: false }
     }
 
     /// Applies the time limit to an attempt.
-    pub(super) async fn ask<T>(
+    pub(super) async fn attempt<T>(
         &mut self,
-        asked: impl Future<Output = Result<T, ClientError>>,
+        request: impl Future<Output = Result<T, ClientError>>,
     ) -> Result<T, ClientError> {
         let since = self.since();
-        let Some(retry_timeout) = self.retry_timeout else { return asked.await };
-        timeout_at(since + retry_timeout, asked).await.unwrap_or(Err(ClientError::Timeout(retry_timeout)))
+        let Some(retry_timeout) = self.retry_timeout else { return request.await };
+        timeout_at(since + retry_timeout, request).await.unwrap_or(Err(ClientError::Timeout(retry_timeout)))
     }
 
-    /// Ends the search.
-    pub(super) fn found(&mut self) {
-        *self = Self { found: true, ..Self::new(self.retry_timeout) };
+    /// Resets the backoff and the time limit after a successful connection.
+    pub(super) fn connected(&mut self) {
+        *self = Self { has_connected: true, ..Self::new(self.retry_timeout) };
     }
 
     /// Registers a failed attempt or a lost connection, which has no error if the stream ended normally. Returns the pause
@@ -70,7 +70,7 @@ impl ServerSearch {
     ///
     /// # Errors
     /// It is time to give up.
-    pub(super) fn lost(
+    pub(super) fn failed(
         &mut self,
         servers: usize,
         retry: Option<Duration>,
@@ -79,13 +79,13 @@ impl ServerSearch {
         let since = self.since();
         let pause = self.backoff.pause(servers);
         let pause = retry.filter(|_| !pause.is_zero()).unwrap_or(pause);
-        let is_over = match self.retry_timeout {
+        let is_exhausted = match self.retry_timeout {
             Some(retry_timeout) => since.elapsed() + pause >= retry_timeout,
-            None => !self.found && self.backoff.all_failed(servers),
+            None => !self.has_connected && self.backoff.all_failed(servers),
         };
         match (error, self.retry_timeout) {
-            (Some(error), _) if is_over || !error.is_temporary(Idempotent::Yes) => Err(error),
-            (None, Some(retry_timeout)) if is_over => Err(ClientError::Timeout(retry_timeout)),
+            (Some(error), _) if is_exhausted || !error.is_temporary(Idempotent::YES) => Err(error),
+            (None, Some(retry_timeout)) if is_exhausted => Err(ClientError::Timeout(retry_timeout)),
             (error, _) => Ok((pause, error)),
         }
     }
