@@ -1,11 +1,11 @@
 //! Authentication and authorization.
 //!
-//! The sender of a request is identified by its [`credentials`]: a token, the ticket of a stream, or else a session
-//! of the application.
+//! The sender of a request is identified by its [`credentials`]: a JWT, a stream ticket (a short-lived credential in
+//! the URL), or else an application session (forward auth).
 //!
-//! Handlers reach what needs a right only through these extractors: the topic of a path is a [`Topic`] *for* a purpose, and
-//! streams and lists ask the [`Caller`]. A token is verified once per request. If the operator has configured neither keys
-//! nor rights, everyone may do everything, and no token is read.
+//! Handlers get protected resources only through these extractors: [`Topic`] checks the right to the topic in a path,
+//! and streams and lists check with the [`Caller`]. A token is verified once per request. If the operator has
+//! configured neither keys nor rights, everyone may do everything, and no token is read.
 //!
 //! Refusals reveal nothing about topics that the caller has no right to: such a topic is "not found", whether it exists
 //! or not. Requests without a token get 401 before any other check.
@@ -40,24 +40,24 @@ impl FromRequestParts<Arc<App>> for Caller {
     type Rejection = Rejection;
 
     async fn from_request_parts(parts: &mut Parts, app: &Arc<App>) -> Result<Self, Rejection> {
-        let Some(authority) = &app.options.auth else { return Ok(Self::Trusted) };
+        let Some(verifier) = &app.options.auth else { return Ok(Self::Trusted) };
         if let Some(known) = parts.extensions.get::<Self>() {
             return Ok(known.clone());
         }
-        let caller = Self::identify(app, authority, parts).await?;
+        let caller = Self::identify(app, verifier, parts).await?;
         parts.extensions.insert(caller.clone());
         Ok(caller)
     }
 }
 
 impl Caller {
-    async fn identify(app: &App, authority: &Authority, parts: &Parts) -> Result<Self, Rejection> {
-        let mut untrusted = Vec::new();
+    async fn identify(app: &App, verifier: &Authority, parts: &Parts) -> Result<Self, Rejection> {
+        let mut rejections = Vec::new();
         if let Some(token) = credentials::bearer(&parts.headers)? {
-            match verify(app, authority, token) {
+            match verify(app, verifier, token) {
                 Ok(principal) => return Ok(Self::Authenticated(principal)),
                 // A gateway may have added it for another application.
-                Err(error) if error.is_foreign() => untrusted.push(error),
+                Err(error) if error.is_foreign() => rejections.push(error),
                 Err(error) => return Err(error.reject(app, parts)),
             }
         }
@@ -71,19 +71,19 @@ impl Caller {
         // Another host of the same site, or an earlier visit, may have left another cookie beside the valid one.
         let mut valid = Vec::new();
         for token in cookies {
-            match verify(app, authority, token) {
+            match verify(app, verifier, token) {
                 Ok(principal) => valid.push(principal),
-                Err(error) => untrusted.push(error),
+                Err(error) => rejections.push(error),
             }
         }
         let Some(newest) = valid.iter().max_by_key(|principal| principal.expires_at) else {
             if let Some(user) = by_session(app, parts).await? {
                 return Ok(Self::Authenticated(user));
             }
-            // A token that may still turn out to be valid decides.
-            return match untrusted.into_iter().max_by_key(Untrusted::is_temporary) {
+            // Prefer the error of a token that may still turn out to be valid.
+            return match rejections.into_iter().max_by_key(TokenRejection::is_temporary) {
                 Some(error) => Err(error.reject(app, parts)),
-                None => Ok(Self::Anonymous(Arc::clone(authority.anonymous()))),
+                None => Ok(Self::Anonymous(Arc::clone(verifier.anonymous()))),
             };
         };
         if valid.iter().any(|principal| principal.bearer.subject != newest.bearer.subject) {
@@ -150,8 +150,8 @@ impl Caller {
         })
     }
 
-    /// Whether the caller may watch the presence of these topics and users.
-    pub(super) fn check_watched(&self, watched: &Watched) -> Result<(), Problem> {
+    /// Whether the caller may subscribe to the presence of these topics and users.
+    pub(super) fn check_presence(&self, watched: &Watched) -> Result<(), Problem> {
         self.readable(Selection { topics: watched.topics.clone(), ..Selection::default() })?;
         watched.users.iter().try_for_each(|user| self.check_user(user))
     }
@@ -167,7 +167,7 @@ impl Caller {
         self.principal().is_none_or(|principal| principal.rights.admin)
     }
 
-    /// The user who reads the caller's stream. `name` is `?as=`, which only counts where tokens aren't required.
+    /// The subscriber's identity for presence. `name` is `?as=`, which is only accepted where tokens aren't required.
     pub(super) fn reader(&self, name: Option<UserId>) -> Result<Option<Reader>, Problem> {
         match self {
             Self::Trusted => Ok(name.map(|user| Reader { user, data: None })),
@@ -182,7 +182,7 @@ impl Caller {
         }
     }
 
-    /// For a ticket of the caller: the data that other members see, and the users whose presence its holder may see.
+    /// What a ticket inherits from the caller: their presence data, and the users whose presence they may see.
     pub(super) fn presence_rights(&self) -> (Option<MemberData>, Vec<Pattern>) {
         match self.principal() {
             None => (None, vec![Pattern::parse("**").expect("a pattern")]),
@@ -190,7 +190,7 @@ impl Caller {
         }
     }
 
-    /// Owner and expiry of the caller's stream. `None`: it doesn't expire.
+    /// Identity and expiry of the credential that authorizes a stream. `None`: the stream doesn't expire.
     pub(super) fn lease(&self) -> Option<Lease> {
         match self {
             Self::Trusted | Self::Anonymous(_) => None,
@@ -240,44 +240,44 @@ impl Caller {
     }
 }
 
-/// What a handler does with a topic.
-pub(super) trait Purpose {
-    /// The right that it requires. `None`: any right to the topic.
+/// Marker type for the right that a handler requires to a topic.
+pub(super) trait RequiredRight {
+    /// `None`: any right to the topic.
     const ACTION: Option<Action>;
 }
 
-macro_rules! purposes {
+macro_rules! required_rights {
     ($($name:ident: $action:expr;)*) => {
         $(#[derive(Debug)]
         pub(super) enum $name {}
 
-        impl Purpose for $name {
+        impl RequiredRight for $name {
             const ACTION: Option<Action> = $action;
         })*
     };
 }
 
-purposes! {
+required_rights! {
     Inspect: None;
     Publish: Some(Action::Publish);
     Subscribe: Some(Action::Subscribe);
     Manage: Some(Action::Manage);
 }
 
-/// The `{topic}` of a path, after checking that the caller may use it for this purpose.
+/// The `{topic}` of a path, after checking that the caller has the right `R` to it.
 #[derive(Debug)]
-pub(super) struct Topic<For> {
+pub(super) struct Topic<R> {
     pub(super) name: TopicName,
-    purpose: PhantomData<For>,
+    right: PhantomData<R>,
 }
 
-impl<For: Purpose> FromRequestParts<Arc<App>> for Topic<For> {
+impl<R: RequiredRight> FromRequestParts<Arc<App>> for Topic<R> {
     type Rejection = Rejection;
 
     async fn from_request_parts(parts: &mut Parts, app: &Arc<App>) -> Result<Self, Rejection> {
         let name = path::parameter(parts, TopicName::parse, Code::InvalidTopicName).await?;
-        Caller::from_request_parts(parts, app).await?.check(For::ACTION, &name)?;
-        Ok(Self { name, purpose: PhantomData })
+        Caller::from_request_parts(parts, app).await?.check(R::ACTION, &name)?;
+        Ok(Self { name, right: PhantomData })
     }
 }
 
@@ -325,7 +325,7 @@ impl FromRequestParts<Arc<App>> for Operator {
     }
 }
 
-/// The user that the application names for a request, if there is an auth URL.
+/// Asks the application which user the request's session belongs to, if forward auth is configured.
 async fn by_session(app: &App, parts: &Parts) -> Result<Option<Arc<Principal>>, Rejection> {
     let Some(forward_auth) = &app.options.forward_auth else { return Ok(None) };
     let credentials = forward_auth.credentials(&parts.headers);
@@ -336,7 +336,7 @@ async fn by_session(app: &App, parts: &Parts) -> Result<Option<Arc<Principal>>, 
     let is_revoked = |user: &Principal| app.node.is_revoked(&user.bearer);
     // Boxed, so that it doesn't make the future of every request larger.
     match Box::pin(forward_auth.identify(credentials, is_revoked)).await {
-        Ok(Some(user)) if is_revoked(&user) => Err(Untrusted::Revoked.reject(app, parts)),
+        Ok(Some(user)) if is_revoked(&user) => Err(TokenRejection::Revoked.reject(app, parts)),
         Ok(user) => Ok(user),
         Err(Unavailable) if credentials::is_for_stream(parts) => Err(Rejection::RetryLater),
         Err(Unavailable) => {
@@ -347,19 +347,19 @@ async fn by_session(app: &App, parts: &Parts) -> Result<Option<Arc<Principal>>, 
     }
 }
 
-fn verify(app: &App, authority: &Authority, token: &str) -> Result<Arc<Principal>, Untrusted> {
-    let principal = authority.verify(token, Timestamp::now()).map_err(Untrusted::Token)?;
-    if app.node.is_revoked(&principal.bearer) { Err(Untrusted::Revoked) } else { Ok(principal) }
+fn verify(app: &App, verifier: &Authority, token: &str) -> Result<Arc<Principal>, TokenRejection> {
+    let principal = verifier.verify(token, Timestamp::now()).map_err(TokenRejection::Token)?;
+    if app.node.is_revoked(&principal.bearer) { Err(TokenRejection::Revoked) } else { Ok(principal) }
 }
 
 /// Why a token is not accepted.
 #[derive(Debug)]
-enum Untrusted {
+enum TokenRejection {
     Token(TokenError),
     Revoked,
 }
 
-impl Untrusted {
+impl TokenRejection {
     fn is_foreign(&self) -> bool {
         matches!(self, Self::Token(error) if error.is_foreign())
     }

@@ -1,4 +1,4 @@
-//! What happens to every request before it reaches a route, and to every answer afterwards.
+//! Middleware around the routes: host check, CORS, metrics, tracing and panic handling.
 //!
 //! These are plain calls around one router, and not layers of it: the router would box each layer for each route, and
 //! allocate again for every request. That takes about a quarter of the time of a publish.
@@ -67,19 +67,19 @@ impl Api {
         &self.app
     }
 
-    /// Answers a request: counted, timed and traced. A panic becomes a problem.
+    /// Answers a request: counted, timed and traced. A panic becomes an error response.
     pub async fn answer(&self, request: Request) -> Response {
         self.reply(request).await.into_response()
     }
 
     /// Like [`Self::answer`], but a stream is not turned into a body.
     pub(super) async fn reply(&self, mut request: Request) -> ServiceResponse<Events> {
-        if let Some(uri) = self.repaired(request.uri()) {
+        if let Some(uri) = self.reencoded_uri(request.uri()) {
             *request.uri_mut() = uri;
             request.extensions_mut().insert(EncodedSlashes);
         }
-        let counted = self.app.metrics.request(request.method(), self.route(request.uri().path()));
-        let (method, route) = (counted.method(), counted.route());
+        let timer = self.app.metrics.request(request.method(), self.route(request.uri().path()));
+        let (method, route) = (timer.method(), timer.route());
         let mut span = self.app.node.tracer().request(trace_context(request.headers()), || format!("{method} {route}"));
         let is_preflight = request.headers().contains_key(ACCESS_CONTROL_REQUEST_METHOD);
         let answer = AssertUnwindSafe(self.router.clone().oneshot(request)).catch_unwind();
@@ -87,8 +87,8 @@ impl Api {
         if route.starts_with("/.well-known/") {
             hub::adapt_cors(method, is_preflight, &mut answer);
         }
-        forbid_storing(&mut answer);
-        counted.answered(&answer);
+        default_to_no_store(&mut answer);
+        timer.answered(&answer);
         span.set_attribute("http.request.method", method);
         span.set_attribute("http.route", route);
         span.set_attribute("http.response.status_code", u64::from(answer.status().as_u16()));
@@ -106,12 +106,12 @@ impl Api {
         }
     }
 
-    /// The URL that was meant, if this one has no route because a proxy has decoded the slashes of a name.
-    pub(super) fn repaired(&self, uri: &Uri) -> Option<Uri> {
+    /// Re-encodes slashes in a name, if the URL matches no route because a proxy has decoded them.
+    pub(super) fn reencoded_uri(&self, uri: &Uri) -> Option<Uri> {
         if self.route(uri.path()) == "none" { path::with_encoded_slashes(uri, &self.paths) } else { None }
     }
 
-    /// The route of a path, or `none`: as a label it has few values, whatever clients send.
+    /// The route of a path, or `none`: this bounds the cardinality of the metric label, whatever clients send.
     pub(super) fn route(&self, path: &str) -> &'static str {
         let matches = |route: &&&str| {
             let mut segments = path.split('/');
@@ -128,11 +128,11 @@ impl Api {
 
 /// Keeps caches from giving one user's answer to others. A shared cache may store any answer that doesn't forbid it (RFC
 /// 9111, section 3), and some do so for a day. Files have their own caching headers.
-pub(super) fn forbid_storing(answer: &mut Response) {
+pub(super) fn default_to_no_store(answer: &mut Response) {
     answer.headers_mut().entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
 }
 
-/// The trace that the client says the request is part of. Several headers count as none.
+/// The trace context from the `traceparent` header. Several headers count as none.
 fn trace_context(headers: &HeaderMap) -> Option<TraceContext> {
     let mut values = headers.get_all(TRACEPARENT).into_iter();
     let context = TraceContext::parse(values.next()?.to_str().ok()?);
@@ -144,7 +144,7 @@ fn panicked(_: Box<dyn Any + Send + 'static>) -> Result<Response, Infallible> {
     Ok(Problem::failed().into_response())
 }
 
-/// The router, for requests whose `Host` is served.
+/// Validates `Host`, then calls the router.
 #[derive(Clone, Debug)]
 struct HostCheck {
     app: Arc<App>,

@@ -1,5 +1,5 @@
-//! Bodies. A request's body is read with a limit and a timeout, and only if its media type is the one that the route
-//! takes.
+//! Request and response bodies. A request body is read with a limit and a timeout, and only if its media type is the
+//! one that the route takes.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -22,7 +22,7 @@ use super::{Code, Problem};
 use crate::domain::{Expiry, Retention, RetentionChange, SettingsChange};
 use crate::text;
 
-/// From a request's head to the end of its body. Enough for 4 MiB over a bad connection, and a limit for slowloris
+/// Time allowed for reading a request body. Enough for 4 MiB over a bad connection, and a limit for slowloris
 /// attacks.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -93,12 +93,12 @@ pub(super) fn media_type(headers: &HeaderMap) -> Result<String, Problem> {
     Ok(value.split(';').next().unwrap_or_default().trim().to_ascii_lowercase())
 }
 
-/// The problem of a body with a media type that the route doesn't take.
+/// The error for a body with a media type that the route doesn't take.
 pub(super) fn unsupported(expected: &str) -> Problem {
     Problem::new(Code::UnsupportedMediaType, format!("Send `Content-Type: {expected}`."))
 }
 
-/// Reads a text of at most `bytes_max`, without a byte-order mark. If its length is announced and too large, nothing is read.
+/// Reads at most `bytes_max` and strips a byte-order mark. If `Content-Length` is too large, nothing is read.
 pub(super) async fn read(body: Body, bytes_max: usize) -> Result<Bytes, Problem> {
     if body.size_hint().lower() > u64::try_from(bytes_max).unwrap_or(u64::MAX) {
         return Err(too_large(bytes_max));
@@ -119,12 +119,12 @@ pub(super) async fn read(body: Body, bytes_max: usize) -> Result<Bytes, Problem>
     }
 }
 
-/// The problem of a body, or a line, of more than `bytes_max`.
+/// The error for a body, or a line, of more than `bytes_max`.
 pub(super) fn too_large(bytes_max: usize) -> Problem {
     Problem::new(Code::TooLarge, format!("Send at most {bytes_max} bytes.")).with("maxBytes", bytes_max)
 }
 
-/// How much a topic keeps. The first limit to be reached counts.
+/// How much a topic keeps. The first limit to be reached applies.
 #[derive(Clone, Copy, Debug, Deserialize, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schema(as = Retention)]
@@ -164,7 +164,7 @@ impl From<RetentionBody> for RetentionChange {
     }
 }
 
-/// What a request says about a topic's settings.
+/// The topic settings that a request specifies.
 pub(super) fn settings_change(retention: Option<Object<RetentionBody>>, presence: Option<bool>) -> SettingsChange {
     let retention = retention.map(|Object(retention)| retention.into()).unwrap_or_default();
     SettingsChange { retention, presence }

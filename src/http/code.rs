@@ -1,4 +1,4 @@
-//! Every `code` of a problem.
+//! Error codes: the `code` field of a problem response (RFC 9457).
 
 use axum::http::StatusCode;
 
@@ -33,7 +33,7 @@ macro_rules! catalogue {
                 }
             }
 
-            /// A line for people, the same for every occurrence.
+            /// A human-readable summary, the same for every occurrence.
             #[must_use]
             pub const fn title(self) -> &'static str {
                 match self {
@@ -88,7 +88,7 @@ catalogue! {
     /// A query parameter is unknown, missing, repeated or invalid.
     /// `parameter` and `detail` say which one, and what is wrong.
     InvalidQuery: BAD_REQUEST, "invalid-query", "Invalid query";
-    /// The Mercure hub got another scheme than `Bearer`, or its cookie from a page of another origin.
+    /// The Mercure hub got a scheme other than `Bearer`, or its cookie from a page of another origin.
     /// Send `Authorization: Bearer …`, or allow the page's origin with `--cors-origin`.
     InvalidRequest: BAD_REQUEST, "invalid-request", "The hub does not take a token in this way";
     /// A client without TLS connected to a port that requires it.
@@ -112,7 +112,7 @@ catalogue! {
     /// The topic doesn't exist, or the token has no right to it.
     /// Create it with `POST /topics`, or run nodes with `--auto-create`.
     TopicNotFound: NOT_FOUND, "topic-not-found", "No such topic";
-    /// There is no policy for this pattern.
+    /// There is no topic policy (defaults for new topics) for this pattern.
     /// `/policies` lists all of them.
     PolicyNotFound: NOT_FOUND, "policy-not-found", "No such policy";
     /// No node of the cluster has this id.
@@ -127,7 +127,7 @@ catalogue! {
     /// The topic exists with other settings.
     /// Use the topic as it is (`existing`), or change its settings with `PATCH /topics/{topic}`.
     TopicExists: CONFLICT, "topic-exists", "The topic exists with other settings";
-    /// The topic has its last message (`"end": true`).
+    /// The topic was closed by a final message (`"end": true`).
     /// Publish to another topic. To start over, delete this one first.
     TopicEnded: CONFLICT, "topic-ended", "The topic has ended";
     /// Presence is turned off for the topic.
@@ -154,7 +154,7 @@ catalogue! {
     /// The cursor is from before the cluster was restored or recovered.
     /// Read without a cursor, or from `earliest`.
     ForeignCursor: GONE, "foreign-cursor", "The cursor is from another history";
-    /// The message was first sent so long ago (`ageMs`) that its idempotency key may be forgotten.
+    /// The message was first sent so long ago (`ageMs`) that its idempotency key may have expired.
     /// Look at the topic before you send it with a new key. See `--key-max-age` and `--key-max-count`.
     KeyForgotten: GONE, "key-forgotten", "The idempotency key may be forgotten";
     /// The body, or a message in it, is too large.
@@ -176,9 +176,9 @@ catalogue! {
     /// Use a new key for a new message. A retry has to send exactly the same message.
     KeyReused: UNPROCESSABLE_ENTITY, "key-reused", "The idempotency key was used for another message";
     /// The client publishes faster than the operator allows.
-    /// Slow down, and send it again with the same key after `Retry-After`.
+    /// Slow down, and send it again with the same idempotency key after `Retry-After`.
     PublishRate: TOO_MANY_REQUESTS, "publish-rate", "Publishing too fast";
-    /// The client creates topics or tickets faster than the operator allows.
+    /// The client creates topics or stream tickets faster than the operator allows.
     /// Slow down, and try again after `Retry-After`.
     CreationRate: TOO_MANY_REQUESTS, "creation-rate", "Creating too fast";
     /// The cluster has reached its limit of topics.
@@ -187,10 +187,10 @@ catalogue! {
     /// The cluster has reached its limit of policies.
     /// Use patterns that match more topics, and delete policies that are no longer needed.
     PoliciesFull: TOO_MANY_REQUESTS, "policies-full", "There are too many policies";
-    /// The subject has reached its limit of tickets.
+    /// The token's subject has reached its limit of stream tickets.
     /// Use the tickets it has: each can open any number of streams until it expires.
     SubjectTicketsFull: TOO_MANY_REQUESTS, "subject-tickets-full", "The subject has too many tickets";
-    /// An error of the server.
+    /// An internal server error.
     /// Look at the node's log, and please report it. Retry a write only with an `Idempotency-Key`.
     Internal: INTERNAL_SERVER_ERROR, "internal", "Internal error";
     /// The cluster has no leader at the moment.
@@ -202,7 +202,7 @@ catalogue! {
     /// The membership is already being changed.
     /// Wait until `/cluster` shows the result, and try again.
     Busy: SERVICE_UNAVAILABLE, "busy", "The cluster is being changed";
-    /// The node can't serve yet, or is still fetching the key of a token.
+    /// The node can't serve yet, or is still fetching a token's verification key.
     /// Retry later, or use another node. `detail` says why; `missing` lists the voters to start again, out of `voters`.
     NotReady: SERVICE_UNAVAILABLE, "not-ready", "The node is not ready";
     /// The cluster has reached its limit of tickets.
@@ -232,8 +232,8 @@ impl Code {
         }
     }
 
-    /// After how many seconds a retry may help. An election takes one or two; a limit is only left once something is
-    /// deleted or expires.
+    /// After how many seconds a retry may help. An election takes one or two; a full quota only frees up once something
+    /// is deleted or expires.
     #[must_use]
     pub fn retry_after_seconds(self) -> Option<u64> {
         let is_temporary = matches!(

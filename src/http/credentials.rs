@@ -1,4 +1,4 @@
-//! Finds the token or ticket of a request.
+//! Extracts a request's JWT or stream ticket (a short-lived credential in the URL).
 //!
 //! Browsers also send credentials that are meant for others: cookies of other applications, the password of a staging site,
 //! a token that a gateway has added. The page can't remove them, so they are ignored. Cookies are bytes: only the broker's
@@ -34,7 +34,7 @@ pub(super) fn ticket(parts: &Parts) -> Option<String> {
     tickets.next().map(|(_, ticket)| ticket.into_owned())
 }
 
-/// The token in `Authorization`. Other schemes than `Bearer` are ignored, since they are meant for others.
+/// The token in `Authorization`. Schemes other than `Bearer` are ignored, since they are meant for others.
 pub(super) fn bearer(headers: &HeaderMap) -> Result<Option<&str>, Problem> {
     let credentials =
         headers.get_all(AUTHORIZATION).into_iter().filter_map(|value| value.to_str().ok()?.split_once(' '));

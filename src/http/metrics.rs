@@ -1,4 +1,4 @@
-//! The metrics of this module.
+//! Prometheus metrics of the HTTP server.
 //!
 //! There is no global registry, so that several nodes can run in one process. The server creates a registry, each
 //! module registers its metrics there, and `/metrics` prints it.
@@ -20,7 +20,7 @@ use crate::histogram::Durations;
 use crate::mercure;
 use crate::node::Counts;
 
-/// From a read in memory to more than a write may take.
+/// Spans from an in-memory read to beyond the write timeout.
 const DURATION_BUCKETS_SECONDS: [f64; 11] = [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.1, 0.25, 1.0, 2.5, 10.0];
 
 /// The metrics of the clients' port.
@@ -28,7 +28,7 @@ const DURATION_BUCKETS_SECONDS: [f64; 11] = [0.0005, 0.001, 0.0025, 0.005, 0.01,
 pub struct Metrics {
     requests: Family<RequestLabels, Counter>,
     durations: Family<RouteLabels, Histogram, fn() -> Histogram>,
-    /// Only of successful publishes.
+    /// Latencies of successful publishes.
     publishes: Durations,
     in_flight: Gauge,
     streams: Gauge,
@@ -142,12 +142,12 @@ impl Metrics {
     }
 
     /// Counts a stream as open until the result is dropped.
-    pub(super) fn stream_opened(&self) -> Open {
-        Open::new(&self.streams)
+    pub(super) fn stream_opened(&self) -> GaugeGuard {
+        GaugeGuard::new(&self.streams)
     }
 
-    /// Counts a stream that ended at the limit of history for one request.
-    pub(super) fn replay_cut(&self) {
+    /// Counts a stream that ended at the per-request replay limit.
+    pub(super) fn replay_truncated(&self) {
         self.replays_cut.inc();
     }
 
@@ -198,28 +198,28 @@ impl Metrics {
         self.connections_closed.get(&closed_labels(reason)).map_or(0, |count| count.get())
     }
 
-    /// Counts a token or a ticket that was refused.
+    /// Counts a token or a stream ticket that was refused.
     pub(super) fn token_refused(&self, reason: &'static str) {
         self.tokens_refused.get_or_create(&ReasonLabels { reason }).inc();
     }
 
     /// Counts a request as in flight until the result is dropped.
-    pub(super) fn request(&self, method: &Method, route: &'static str) -> Counted<'_> {
-        let labels = RouteLabels { route, method: known(method) };
-        Counted { metrics: self, labels, started: Instant::now(), _in_flight: Open::new(&self.in_flight) }
+    pub(super) fn request(&self, method: &Method, route: &'static str) -> RequestTimer<'_> {
+        let labels = RouteLabels { route, method: method_label(method) };
+        RequestTimer { metrics: self, labels, started: Instant::now(), _in_flight: GaugeGuard::new(&self.in_flight) }
     }
 }
 
 /// A request in flight.
 #[derive(Debug)]
-pub(super) struct Counted<'a> {
+pub(super) struct RequestTimer<'a> {
     metrics: &'a Metrics,
     labels: RouteLabels,
     started: Instant,
-    _in_flight: Open,
+    _in_flight: GaugeGuard,
 }
 
-impl Counted<'_> {
+impl RequestTimer<'_> {
     pub(super) fn method(&self) -> &'static str {
         self.labels.method
     }
@@ -242,25 +242,25 @@ impl Counted<'_> {
     }
 }
 
-/// Counts something as open until it is dropped.
+/// Increments a gauge, and decrements it on drop.
 #[derive(Debug)]
-pub(super) struct Open(Gauge);
+pub(super) struct GaugeGuard(Gauge);
 
-impl Open {
+impl GaugeGuard {
     fn new(gauge: &Gauge) -> Self {
         gauge.inc();
         Self(gauge.clone())
     }
 }
 
-impl Drop for Open {
+impl Drop for GaugeGuard {
     fn drop(&mut self) {
         self.0.dec();
     }
 }
 
-/// As a label, a method has few values, whatever clients send.
-fn known(method: &Method) -> &'static str {
+/// Maps unknown methods to `other`, to bound the label's cardinality.
+fn method_label(method: &Method) -> &'static str {
     [&Method::GET, &Method::POST, &Method::PUT, &Method::PATCH, &Method::DELETE, &Method::HEAD, &Method::OPTIONS]
         .into_iter()
         .zip(["GET", "POST", "PUT", "PATCH", "DELETE", "HEAD", "OPTIONS"])

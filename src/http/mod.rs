@@ -10,7 +10,7 @@
 //! - Bodies are types of this module, so that what `domain` stores can change its form without changing the API.
 //! - [`Api`] answers requests; [`serve()`] accepts connections. Tests mostly need only the first.
 //! - Rights are checked in one place, by the extractors of `access`. The Mercure `hub` has tokens and rights of its own.
-//! - The console and the manual are for people, and no part of the API.
+//! - The console and the manual are for people, and not part of the API.
 //! - Only [`serve_admin`] changes the cluster, on a listener of its own.
 //!
 //! Imports go one way: `routes` import the modules beside this file, which import `limits`. `server` knows no route.
@@ -64,13 +64,13 @@ use crate::node::Node;
 /// The cursor that an `EventSource` sends when it reconnects.
 const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 
-/// In a response of the hub: after which id its stream begins.
+/// Response header of the Mercure hub: the id after which the stream begins.
 const MERCURE_LAST_EVENT_ID: HeaderName = HeaderName::from_static("mercure-last-event-id");
 
 /// The trace that a request is part of: <https://www.w3.org/TR/trace-context/>.
 const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 
-/// What handlers share.
+/// State shared by all handlers.
 #[derive(Debug)]
 pub struct App {
     pub node: Node,
@@ -90,7 +90,7 @@ pub struct Options {
     pub loopback_only: bool,
     /// Origins whose pages may use the API, besides those of this machine.
     pub cors_origins: Vec<Origin>,
-    /// Keys and rights. `None`: everyone may do everything.
+    /// Verifies tokens and determines their rights. `None`: everyone may do everything.
     pub auth: Option<Arc<Authority>>,
     /// Identifies requests without a token. Needs `auth`.
     pub forward_auth: Option<Arc<ForwardAuth>>,
@@ -99,11 +99,11 @@ pub struct Options {
     /// The largest message, as the bytes of its JSON with value, headers and type.
     pub message_bytes_max: usize,
     pub publish_rates: Rates,
-    /// For topics and tickets.
+    /// Rate limit for creating topics and stream tickets.
     pub creation_rates: Rates,
+    /// Limit on open streams per client.
     pub stream_places: StreamLimit,
-    /// History that one request for a stream is sent before the stream ends. Its client reconnects and continues from
-    /// there.
+    /// How much history a stream replays before it ends. The client then reconnects and resumes.
     pub replay_bytes_max: u64,
     /// How long a write may take before it is answered with "outcome unknown".
     pub write_timeout: Duration,

@@ -4,7 +4,7 @@
 //!
 //! - *CORS*: pages from this machine may read answers, others only if the operator has configured their origin. `*`
 //!   allows all pages, but without cookies.
-//! - *Cookies*: browsers also send them with requests of foreign pages. So a token in a cookie counts only for pages of
+//! - *Cookies*: browsers also send them with requests of foreign pages. So a token cookie is valid only for pages of
 //!   this origin and of configured ones.
 //! - *Host*: a node that listens only on loopback serves only requests to a name of loopback, or to its own. Otherwise a
 //!   page whose domain resolves to 127.0.0.1 (DNS rebinding) would have the same origin as the node, and CORS wouldn't
@@ -33,7 +33,7 @@ const PREFLIGHT_MAX_AGE: Duration = Duration::from_secs(3600);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Origin {
     value: HeaderValue,
-    /// Clients reach this node there.
+    /// Whether this is the node's own advertised origin.
     is_own: bool,
 }
 
@@ -69,7 +69,7 @@ impl Origin {
         self.value == "*"
     }
 
-    /// Whether it is this node's, at `host`. The port makes no difference to DNS rebinding.
+    /// Whether this is the node's own origin and matches `host`. The port makes no difference to DNS rebinding.
     fn is_own_at(&self, host: &str) -> bool {
         let own = self.value.to_str().ok().and_then(|origin| origin.split_once("://"));
         self.is_own && own.is_some_and(|(_, own)| without_port(own).eq_ignore_ascii_case(without_port(host)))
@@ -141,7 +141,7 @@ pub(super) fn check_cookie(options: &Options, parts: &Parts) -> Result<(), Probl
     ))
 }
 
-/// The same for the credentials that go to the auth URL. Browsers add cookies and passwords by themselves, and proxies add
+/// The same for forward auth credentials. Browsers add cookies and passwords by themselves, and proxies add
 /// headers for them.
 pub(super) fn check_session(options: &Options, parts: &Parts) -> Result<(), Problem> {
     let is_from_browser = [COOKIE, ORIGIN, SEC_FETCH_SITE].iter().any(|name| parts.headers.contains_key(name));
@@ -157,7 +157,7 @@ fn is_same(origin: &HeaderValue, parts: &Parts) -> bool {
 /// Refuses a request for a host that this node doesn't serve.
 pub(super) fn check_host(options: &Options, request: &Request) -> Result<(), Problem> {
     let is_served =
-        |host: &str| names_loopback(host) || options.cors_origins.iter().any(|origin| origin.is_own_at(host));
+        |host: &str| is_loopback_host(host) || options.cors_origins.iter().any(|origin| origin.is_own_at(host));
     if options.loopback_only && !host(request.uri(), request.headers()).is_none_or(is_served) {
         return Err(Problem::new(
             Code::HostNotAllowed,
@@ -193,11 +193,11 @@ pub(super) fn host<'a>(uri: &'a Uri, headers: &'a HeaderMap) -> Option<&'a str> 
 fn is_local(origin: &HeaderValue) -> bool {
     let Ok(origin) = origin.to_str() else { return false };
     let host = origin.strip_prefix("http://").or_else(|| origin.strip_prefix("https://"));
-    host.is_some_and(names_loopback)
+    host.is_some_and(is_loopback_host)
 }
 
 /// Whether `host` or `host:port` is loopback without asking a resolver.
-fn names_loopback(host: &str) -> bool {
+fn is_loopback_host(host: &str) -> bool {
     let is_port = |port: &str| port.bytes().all(|byte| byte.is_ascii_digit());
     if let Some((address, rest)) = host.strip_prefix('[').and_then(|host| host.split_once(']')) {
         let is_address = address.parse().is_ok_and(|address: Ipv6Addr| address.is_loopback());
@@ -217,7 +217,7 @@ mod tests {
     fn only_loopback_addresses_and_localhost_are_loopback() {
         for host in ["localhost", "localhost:7375", "LocalHost", "127.0.0.1", "127.0.0.1:1", "127.8.9.1", "[::1]:7375"]
         {
-            assert!(names_loopback(host), "{host}");
+            assert!(is_loopback_host(host), "{host}");
         }
         for host in [
             "",
@@ -233,7 +233,7 @@ mod tests {
             "[::1",
             "localhost:a",
         ] {
-            assert!(!names_loopback(host), "{host}");
+            assert!(!is_loopback_host(host), "{host}");
         }
     }
 

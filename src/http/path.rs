@@ -1,4 +1,4 @@
-//! The topic or the user in a path.
+//! Path parameters: topic names and user ids.
 
 use axum::extract::{FromRequestParts as _, RawPathParams};
 use axum::http::Uri;
@@ -56,8 +56,8 @@ where
 #[derive(Clone, Copy, Debug)]
 pub(super) struct EncodedSlashes;
 
-/// The URL of a request whose topic or user has slashes that a proxy has decoded: nginx passes `/hub/topics/a%2Fb/sse` on
-/// as `/topics/a/b/sse`, if it takes off `/hub`. `None`: no route has such a name in this place.
+/// Re-encodes slashes that a proxy has decoded in a topic name or user id: nginx passes `/hub/topics/a%2Fb/sse` on
+/// as `/topics/a/b/sse`, if it strips `/hub`. `None`: no route has such a name in this place.
 pub(super) fn with_encoded_slashes(uri: &Uri, routes: &[&str]) -> Option<Uri> {
     let path = uri.path();
     let named = routes.iter().filter_map(|route| {
@@ -73,7 +73,7 @@ pub(super) fn with_encoded_slashes(uri: &Uri, routes: &[&str]) -> Option<Uri> {
     Uri::from_parts(parts).ok()
 }
 
-pub(super) fn of_topic(name: &TopicName) -> String {
+pub(super) fn topic_path(name: &TopicName) -> String {
     /// All but the unreserved characters of RFC 3986.
     const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
     format!("/topics/{}", utf8_percent_encode(name.as_str(), RESERVED))

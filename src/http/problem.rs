@@ -24,7 +24,7 @@ use crate::trace;
 
 pub(super) const PROBLEM_JSON: &str = "application/problem+json";
 
-/// `type` is this and the code. A URN, so that it doesn't change when the documentation moves.
+/// `type` is this prefix followed by the code. A URN, so that it doesn't change when the documentation moves.
 const TYPE_PREFIX: &str = "urn:repl:problem:";
 
 /// Why a request failed, in a form that is safe to send: `detail` tells the client what to do. What only the operator
@@ -61,13 +61,13 @@ impl Problem {
         self.with("line", line)
     }
 
-    /// An error of the server. The cause is only logged.
+    /// An internal server error. The cause is only logged.
     pub fn internal(error: &(dyn Error + 'static)) -> Self {
         error!(error, "a request failed");
         Self::failed()
     }
 
-    /// An error of the server whose cause has been logged.
+    /// An internal server error whose cause has been logged.
     pub fn failed() -> Self {
         Self::new(
             Code::Internal,
@@ -167,7 +167,7 @@ impl IntoResponse for Problem {
     fn into_response(self) -> Response {
         let code = self.code;
         debug!(code = code.as_str(), "answered with a problem");
-        // Finds the request in the log.
+        // The trace id lets operators find the request in the log.
         let problem = match trace::current() {
             Some(context) => self.with("traceId", context.trace.to_string()),
             None => self,

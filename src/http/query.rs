@@ -70,7 +70,7 @@ impl Parameters {
         if values.is_empty() { Ok(value) } else { Err(invalid(name, "give it once")) }
     }
 
-    /// A parameter of any type; `expected` describes it in the problem.
+    /// A parameter of any type; `expected` describes it in the error response.
     pub(super) fn parsed<T: FromStr>(&mut self, name: &str, expected: &str) -> Result<Option<T>, Problem> {
         self.one(name)?.map(|value| value.parse().map_err(|_| invalid(name, expected))).transpose()
     }
@@ -98,13 +98,13 @@ impl Parameters {
     }
 }
 
-/// The problem of one parameter.
+/// The error for an invalid parameter.
 pub(super) fn invalid(name: &str, expected: &str) -> Problem {
     Problem::new(Code::InvalidQuery, format!("Parameter `{name}`: {expected}.")).with("parameter", name)
 }
 
-/// Cuts a page down to `limit` items, after one more was requested. Returns the last item if there is a next page.
-pub(super) fn cut_page<T>(items: &mut Vec<T>, limit: usize) -> Option<&T> {
+/// Truncates a page to `limit` items, after one more was requested. Returns the last item if there is a next page.
+pub(super) fn truncate_page<T>(items: &mut Vec<T>, limit: usize) -> Option<&T> {
     let has_next = items.len() > limit;
     items.truncate(limit);
     items.last().filter(|_| has_next)

@@ -36,12 +36,12 @@ impl Requester {
         Self { caller, remote: parts.extensions.get().copied(), streams: parts.extensions.get().cloned() }
     }
 
-    /// A client of the hub, which has no right to any topic.
+    /// A Mercure client: it is limited by IP address, and has no right to any topic.
     pub(super) fn by_address(parts: &Parts) -> Self {
         Self::new(Caller::Anonymous(Arc::new(Principal::anonymous(Rights::default()))), parts)
     }
 
-    /// What limits count it by. `None`: they don't apply.
+    /// The key for per-client limits. `None`: they don't apply.
     pub(super) fn limit_key(&self) -> Option<RateLimitKey> {
         let subject = match &self.caller {
             Caller::Authenticated(principal) => principal.bearer.subject.as_ref().or(principal.bearer.token.as_ref()),

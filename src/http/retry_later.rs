@@ -11,7 +11,7 @@ use axum::response::{IntoResponse, Response};
 
 use crate::broker::frame;
 
-/// When a client whose stream ended reconnects. Random, so that the clients of a node that stopped don't reconnect at
+/// The SSE `retry` delay. Random, so that the clients of a node that stopped don't reconnect at
 /// the same moment.
 const RETRY_MS: RangeInclusive<u64> = 1_000..=3_000;
 

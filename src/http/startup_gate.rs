@@ -1,4 +1,4 @@
-//! What is answered until the node has started.
+//! Answers requests while the node is starting.
 
 use std::sync::{Arc, OnceLock};
 
@@ -9,7 +9,7 @@ use axum::response::IntoResponse;
 use axum::routing::get;
 use tower::ServiceExt;
 
-use super::api::forbid_storing;
+use super::api::default_to_no_store;
 use super::retry_later::retry_later;
 use super::routes::health;
 use super::routes::subscribe::Events;
@@ -52,7 +52,7 @@ impl StartupGate {
             Some(api) => api.reply(request).await,
             None => {
                 let mut answer = self.starting.clone().oneshot(request).await.into_response();
-                forbid_storing(&mut answer);
+                default_to_no_store(&mut answer);
                 ServiceResponse::Complete(answer)
             }
         }

@@ -1,4 +1,4 @@
-//! The console's live data, sent once a second as Server-Sent Events.
+//! Cluster status and load for the web console, sent once a second as Server-Sent Events.
 //!
 //! Samples are only taken while a console is open, and shared by all of them. `repl top` reads them too, also from nodes of
 //! other versions.
@@ -36,7 +36,7 @@ const RECENT: Duration = Duration::from_secs(15);
 
 /// Shared by all open consoles.
 #[derive(Clone, Debug)]
-pub(super) struct Feed {
+pub(super) struct Sampler {
     started: Instant,
     /// The newest sample as an event, and when it was taken.
     newest: Arc<Mutex<Option<(Instant, Bytes)>>>,
@@ -45,7 +45,7 @@ pub(super) struct Feed {
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Sample {
-    /// Since the node started to serve.
+    /// Time since the node started serving.
     time_ms: u64,
     cluster: ClusterBody,
     topics: Vec<TopicBody>,
@@ -77,7 +77,7 @@ impl History {
     }
 }
 
-impl Feed {
+impl Sampler {
     pub(super) fn new() -> Self {
         Self { started: Instant::now(), newest: Arc::default() }
     }
@@ -86,17 +86,17 @@ impl Feed {
     pub(super) fn open(self, app: Arc<App>, caller: &Caller) -> Response {
         let mut ticks = interval(INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let events = stream::unfold((self, app, caller.lease(), ticks), async |(feed, app, lease, mut ticks)| {
+        let events = stream::unfold((self, app, caller.lease(), ticks), async |(sampler, app, lease, mut ticks)| {
             tokio::select! {
                 biased;
                 () = app.stop.cancelled() => return None,
                 _ = ticks.tick() => {}
             }
-            if lease.as_ref().is_some_and(|lease| is_over(lease, &app.node)) {
+            if lease.as_ref().is_some_and(|lease| is_expired_or_revoked(lease, &app.node)) {
                 return None;
             }
-            let event = feed.newest(&app);
-            Some((Ok::<_, Infallible>(event), (feed, app, lease, ticks)))
+            let event = sampler.newest(&app);
+            Some((Ok::<_, Infallible>(event), (sampler, app, lease, ticks)))
         });
         (STREAM_HEADERS, Body::from_stream(events)).into_response()
     }
@@ -138,6 +138,6 @@ fn event(sample: &Sample) -> Bytes {
     format!("data: {data}\n\n").into()
 }
 
-fn is_over(lease: &Lease, node: &Node) -> bool {
+fn is_expired_or_revoked(lease: &Lease, node: &Node) -> bool {
     lease.expires_at <= Timestamp::now() || node.is_revoked(&lease.bearer)
 }

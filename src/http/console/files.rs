@@ -1,4 +1,4 @@
-//! The files of the folder `console/` that its pages load.
+//! The web console's static assets, embedded from `console/`.
 
 const CSS: &str = "text/css; charset=utf-8";
 const JAVASCRIPT: &str = "text/javascript; charset=utf-8";

@@ -1,8 +1,8 @@
-//! The console: a page that shows the cluster, its topics and its load.
+//! The web console: a page that shows the cluster, its topics and its load.
 //!
 //! The files of the folder `console/` are embedded as they are: there is no build step, and nothing is loaded from
-//! other servers. The files are public. The data they show comes from the API and from [`feed`], and requires the
-//! rights of an operator. None of this is part of the API: the page and its feed always have the same version.
+//! other servers. The files are public. The data they show comes from the API and from an SSE status stream ([`feed`]),
+//! and requires operator rights. None of this is part of the API: page and stream always have the same version.
 
 mod feed;
 mod files;
@@ -18,7 +18,7 @@ use axum::http::{HeaderMap, HeaderValue, Uri};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::{MethodRouter, get};
 
-use self::feed::{Feed, History};
+use self::feed::{History, Sampler};
 use self::files::FILES;
 use super::access::{Caller, Operator};
 use super::body::Json;
@@ -28,10 +28,10 @@ use crate::domain::Timestamp;
 /// Its links are relative to `/console`, so that a proxy can serve the node below any path.
 const HTML: &str = include_str!("../../../console/index.html");
 
-/// For people who open the address of the node.
+/// The landing page at `/`.
 const HOME: &str = include_str!("../../../console/home.html");
 
-/// For every file. Without caching, browsers never mix files of two versions.
+/// Sent with every file. Without caching, browsers never mix files of two versions.
 pub(super) const HEADERS: [(HeaderName, &str); 4] = [
     (CACHE_CONTROL, "no-cache"),
     (X_CONTENT_TYPE_OPTIONS, "nosniff"),
@@ -40,8 +40,8 @@ pub(super) const HEADERS: [(HeaderName, &str); 4] = [
 ];
 
 pub(super) fn routes() -> [(&'static str, MethodRouter<Arc<App>>); 6] {
-    let feed = Feed::new();
-    let open = async move |State(app): State<Arc<App>>, caller: Caller, _: Operator| feed.clone().open(app, &caller);
+    let sampler = Sampler::new();
+    let open = async move |State(app): State<Arc<App>>, caller: Caller, _: Operator| sampler.clone().open(app, &caller);
     [
         ("/", get(home)),
         ("/console", get(page)),
@@ -89,8 +89,8 @@ async fn file(Path(name): Path<String>) -> Result<Response, Problem> {
     Ok((HEADERS, [(CONTENT_TYPE, *kind)], *text).into_response())
 }
 
-/// The page may load its own files, and connect to this node and, in case it fails, to the others. It can't be framed,
-/// and text can't become code or markup.
+/// The Content Security Policy. The page may load its own files, and connect to this node and, in case it fails, to the
+/// others. It can't be framed, and text can't become code or markup.
 fn policy(nodes: impl Iterator<Item = String>) -> HeaderValue {
     let mut policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; base-uri 'none'; \
          form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'; \
@@ -103,7 +103,7 @@ fn policy(nodes: impl Iterator<Item = String>) -> HeaderValue {
     HeaderValue::from_str(&policy).expect("visible ASCII")
 }
 
-/// Whether a URL, as a source in a policy, allows exactly this origin.
+/// Whether a URL, as a CSP source, allows exactly this origin.
 fn is_source(url: &str) -> bool {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b":/.-_".contains(&byte);
     url.bytes().all(is_plain) && Origin::parse(url).is_ok_and(|origin| origin.to_string() != "null")

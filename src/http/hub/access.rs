@@ -1,4 +1,4 @@
-//! Finds and verifies the token of a request to the hub.
+//! Finds and verifies the token of a request to the Mercure hub.
 
 use std::sync::Arc;
 
@@ -39,7 +39,7 @@ impl FromRequestParts<Arc<App>> for HubContext {
 }
 
 impl HubContext {
-    /// What the token of a request allows, if it has one: in the header, else in the URL, else in a cookie.
+    /// The rights in a request's token, if it has one: in the header, else in the URL, else in a cookie.
     pub(super) fn grants(&self, app: &App, keys: &Authority, parts: &Parts) -> Result<Option<Arc<Grants>>, Rejection> {
         let verify = |token: &str| keys.verify_for_hub(token, &self.hub.policy, &self.url, Timestamp::now());
         let refuse = |error: HubTokenError| {

@@ -1,7 +1,7 @@
 //! The Mercure hub: its routes, for both versions of the protocol at once.
 //!
-//! The protocol decides what requests and answers look like, so these routes are no part of `/openapi.json`, and ignore
-//! parameters that they don't know. Refusals are problems, with the challenges of 1.x.
+//! The protocol decides what requests and answers look like, so these routes are not part of `/openapi.json`, and
+//! ignore unknown parameters. Errors follow RFC 9457, with the `WWW-Authenticate` challenges of Mercure 1.x.
 
 mod access;
 mod publish;
@@ -29,7 +29,7 @@ use crate::mercure::{HubUrl, PATH};
 /// RFC 9728, section 3.
 const METADATA_PATH: &str = "/.well-known/oauth-protected-resource/.well-known/mercure";
 
-/// The cookies of 1.x and 0.x.
+/// The cookie names of Mercure 1.x and 0.x.
 const COOKIES: [&str; 2] = ["__Secure-mercure_access_token", "mercureAuthorization"];
 
 /// Keys and settings of the Mercure hub.
@@ -38,14 +38,14 @@ pub struct Hub {
     pub(crate) publishers: Arc<Authority>,
     pub(crate) subscribers: Arc<Authority>,
     pub(crate) policy: HubPolicy,
-    /// `None`: as each request says.
+    /// `None`: derived from each request.
     pub(crate) url: Option<HubUrl>,
     pub(crate) serves_tls: bool,
     /// Whether clients without a token get public updates.
     pub(crate) anonymous: bool,
     /// Replaces [`COOKIES`].
     pub(crate) cookie: Option<String>,
-    /// With presence, active subscriptions are listed.
+    /// Settings of the internal topic that stores updates. With presence on, active subscriptions are listed.
     pub(crate) topic: TopicSettings,
 }
 
@@ -66,7 +66,7 @@ pub(super) fn routes() -> [(&'static str, MethodRouter<Arc<App>>); 6] {
     ]
 }
 
-/// Makes what the CORS layer has answered look as from the reference hub: 204 to a preflight, 405 to other `OPTIONS`, and no
+/// Adapts CORS responses to match Mercure's reference hub: 204 to a preflight, 405 to other `OPTIONS`, and no
 /// headers unless the origin is allowed.
 pub(super) fn adapt_cors(method: &str, is_preflight: bool, response: &mut Response) {
     match (method, is_preflight) {

@@ -1,4 +1,4 @@
-//! `POST /.well-known/mercure`
+//! Publishing to the Mercure hub: `POST /.well-known/mercure`.
 
 use std::sync::Arc;
 
@@ -10,13 +10,13 @@ use super::access::HubContext;
 use crate::domain::{Cursor, IdempotencyKey};
 use crate::http::access::Rejection;
 use crate::http::requester::Requester;
-use crate::http::routes::publish::key_header;
+use crate::http::routes::publish::idempotency_key;
 use crate::http::{App, Code, Problem, body};
 use crate::mercure::Update;
 
 const FORM: &str = "application/x-www-form-urlencoded";
 
-/// More than for messages, since applications send parts of pages.
+/// Higher than the limit for ordinary messages, since applications send HTML fragments.
 const BODY_BYTES_MAX: usize = 1024 * 1024;
 
 /// As JSON, a control character takes six bytes. Only a body that has them unescaped can exceed this.
@@ -38,8 +38,9 @@ async fn store(app: &App, context: &HubContext, request: Request) -> Result<Resp
         return Err(Problem::new(Code::Forbidden, detail).with("topic", topic.as_str()).into());
     }
     app.check_publish_rate(&Requester::by_address(&parts), 1)?;
-    // Mercure's publishers don't retry. With a key, the node can do so if the leader fails.
-    let key = key_header(&parts.headers)?.map_or_else(|| IdempotencyKey::parse(&Uuid::new_v4().to_string()), Ok)?;
+    // Mercure's publishers don't retry. With an idempotency key, the node can do so if the leader fails.
+    let key =
+        idempotency_key(&parts.headers)?.map_or_else(|| IdempotencyKey::parse(&Uuid::new_v4().to_string()), Ok)?;
     let message = update.to_message(key);
     if message.size_bytes() > STORED_BYTES_MAX {
         return Err(Problem::new(Code::TooLarge, "Send fewer control characters: each is stored as six bytes.").into());

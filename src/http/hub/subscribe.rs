@@ -1,4 +1,4 @@
-//! `GET /.well-known/mercure`
+//! Subscribing to the Mercure hub: `GET /.well-known/mercure`.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -20,16 +20,16 @@ use crate::http::{App, Code, LAST_EVENT_ID, MERCURE_LAST_EVENT_ID, Problem};
 use crate::mercure::{ActiveSubscription, HubUrl, Selector, Syntax, View, event_id};
 use crate::node::{HubStreamRequest, Lease, Reader, Start};
 
-/// Parameters `topic`, of 0.x.
+/// Limit on `topic` parameters (Mercure 0.x).
 const TOPICS_MAX: usize = 1_000;
 
-/// Parameters `match` and `match_…`, of 1.x.
+/// Limit on `match` and `match_…` parameters (Mercure 1.x).
 const MATCHES_MAX: usize = 100;
 
-/// In all selectors of a stream. Updates are matched against them while they are applied.
+/// Limit across all topic selectors of a stream. Updates are matched against them while they are applied.
 const WILDCARDS_MAX: usize = 256;
 
-/// After the header, the first of these counts. A polyfill adds the first one to a URL that may have another from the start.
+/// In order of precedence, after the header. A polyfill adds the first to a URL that may already have another.
 const LAST_EVENT_ID_NAMES: [&str; 4] = ["lastEventId", "last_event_id", "lastEventID", "Last-Event-ID"];
 
 type Parameter<'a> = (Cow<'a, str>, Cow<'a, str>);
@@ -63,7 +63,7 @@ async fn open(app: &Arc<App>, context: &HubContext, parts: &Parts) -> Result<Res
     if let Some(last) = last_subscription.filter(|_| opened.is_ok()) {
         app.node.subscription_listed(&last).await;
     }
-    // Without `retry:`, which is the publishers' to set.
+    // No `retry:` field: in Mercure, publishers set it.
     let mut response = answer_with(app, opened, frame::COMMENT);
     if let Some(id) = resumed_after {
         response.headers_mut().extend([(LAST_EVENT_ID, id.clone()), (MERCURE_LAST_EVENT_ID, id)]);
@@ -102,7 +102,7 @@ fn selectors(query: &[Parameter<'_>], hub: &HubUrl) -> Result<Vec<Selector>, Pro
     named.into_iter().map(|(syntax, text)| Ok(Selector::parse(syntax, text, hub)?)).collect()
 }
 
-/// The members of the hub's topic that stand for a new stream.
+/// A new stream's subscriptions, one per selector, as presence members of the hub's internal topic.
 fn subscriptions(selectors: &[Selector], grants: Option<&Grants>) -> Result<Vec<Reader>, Problem> {
     let subscriber = Uuid::new_v4().urn().to_string();
     let member = |(number, selector): (usize, &Selector)| {
@@ -124,7 +124,7 @@ fn last_event_id<'a>(parts: &'a Parts, query: &[Parameter<'a>]) -> Option<Cow<'a
     header.into_iter().chain(LAST_EVENT_ID_NAMES.iter().filter_map(named)).find(|id| !id.is_empty())
 }
 
-/// Where a stream starts, and what its client is told: the id that it sent, or `earliest` if updates may be missing.
+/// Where a stream starts, and the id to report back: the client's own, or `earliest` if updates may be missing.
 async fn start(app: &App, id: Option<Cow<'_, str>>) -> Result<(Start, Option<HeaderValue>), Rejection> {
     let Some(id) = id else { return Ok((Start::Now, None)) };
     let resumption = app.node.resume_hub(&id).await.ok_or(Rejection::RetryLater)?;

@@ -1,4 +1,4 @@
-//! `GET /.well-known/mercure/subscriptions`, and the paths below it.
+//! The Mercure hub's subscription API: `GET /.well-known/mercure/subscriptions`, and the paths below it.
 
 use std::sync::Arc;
 

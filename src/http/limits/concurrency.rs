@@ -1,4 +1,4 @@
-//! Limits how many of something each key may have at the same time.
+//! Concurrency limits per key, such as an IP address.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -23,7 +23,7 @@ impl<K: Clone + Eq + Hash> ConcurrencyLimit<K> {
         Arc::new(Self { max_per_key, acquired: Mutex::default() })
     }
 
-    /// `None`: the key has all of its permits.
+    /// `None`: the key has reached its limit.
     pub(crate) fn acquire(self: &Arc<Self>, key: K) -> Option<Permit<K>> {
         let mut acquired = self.acquired.lock().unwrap_or_else(PoisonError::into_inner);
         let count = acquired.entry(key.clone()).or_default();
@@ -34,7 +34,7 @@ impl<K: Clone + Eq + Hash> ConcurrencyLimit<K> {
         Some(Permit { limit: Arc::clone(self), key })
     }
 
-    /// How many permits the key can still have.
+    /// How many permits the key can still acquire.
     pub(crate) fn available(&self, key: &K) -> usize {
         let acquired = self.acquired.lock().unwrap_or_else(PoisonError::into_inner);
         self.max_per_key - acquired.get(key).copied().unwrap_or_default()

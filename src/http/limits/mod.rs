@@ -1,6 +1,6 @@
-//! Limits for each client: how often it may do something, and how much at a time.
+//! Per-client rate and concurrency limits.
 //!
-//! A client is counted by the subject of its token, or without one by its IP address.
+//! A client is identified by the subject of its token, or without one by its IP address.
 
 mod client_ip;
 mod concurrency;
@@ -15,7 +15,7 @@ pub(super) use self::token_buckets::TokenBuckets;
 /// Seconds' worth of messages that may be published at once.
 const PUBLISH_BURST_SECONDS: u32 = 10;
 
-/// The key by which a limit counts.
+/// Identifies the client that a limit applies to.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum RateLimitKey {
     /// The subject of a token, or the token's id if it has no subject.
@@ -23,7 +23,7 @@ pub(super) enum RateLimitKey {
     Ip(ClientIp),
 }
 
-/// How often a client may do something; unlimited by default. Clones share the same buckets.
+/// A per-client rate limit; unlimited by default. Clones share the same buckets.
 #[derive(Clone, Debug, Default)]
 pub struct Rates(Option<Arc<TokenBuckets<RateLimitKey>>>);
 
@@ -34,7 +34,7 @@ impl Rates {
         Self::new(f64::from(per_second), f64::from(per_second) * f64::from(PUBLISH_BURST_SECONDS))
     }
 
-    /// Topics and tickets that a client may create per minute. Allows a burst of one minute's worth.
+    /// Topics and stream tickets that a client may create per minute. Allows a burst of one minute's worth.
     #[must_use]
     pub fn for_creations(per_minute: u32) -> Self {
         Self::new(f64::from(per_minute) / 60.0, f64::from(per_minute))
@@ -44,7 +44,7 @@ impl Rates {
         Self(Some(Arc::new(TokenBuckets::new(per_second, burst))))
     }
 
-    /// Takes `amount` from what the client may do now. `false` if that is less. A client without a key is not limited.
+    /// Takes `amount` tokens from the client's bucket; `false` if it has fewer. A client without a key is not limited.
     pub(super) fn take(&self, key: impl FnOnce() -> Option<RateLimitKey>, amount: usize) -> bool {
         let Some(buckets) = &self.0 else { return true };
         key().is_none_or(|key| buckets.take(key, amount))

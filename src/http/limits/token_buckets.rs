@@ -1,4 +1,4 @@
-//! Token buckets: how often each key may do something.
+//! Token buckets: rate limits per key, such as an IP address.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -7,7 +7,7 @@ use std::sync::{Mutex, PoisonError};
 
 use tokio::time::Instant;
 
-/// Buckets in memory. A full bucket is the same as none, so full ones are dropped when there are too many.
+/// Limit on buckets in memory. A full bucket is the same as none, so full ones are dropped when there are too many.
 const BUCKETS_MAX: usize = 65_536;
 
 /// A token bucket for each key.

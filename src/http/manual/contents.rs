@@ -8,9 +8,9 @@ pub(super) struct Chapter {
 
 /// A Markdown file of the repository.
 pub(super) struct Page {
-    /// In its URL. Empty for the first page.
+    /// The URL slug. Empty for the first page.
     pub(super) name: &'static str,
-    /// In the menu and in search results.
+    /// The title in the menu and in search results.
     pub(super) label: &'static str,
     pub(super) file: &'static str,
     pub(super) text: &'static str,

@@ -5,7 +5,7 @@ use serde::Serialize;
 
 use super::contents::{CHAPTERS, Chapter, Page};
 use super::markdown::parsed;
-use super::page::FROM_HOME;
+use super::page::ROOT_FROM_HOME;
 
 /// A heading, and what follows it up to the next one.
 #[derive(Default, Serialize)]
@@ -25,27 +25,27 @@ pub(super) fn sections() -> Vec<Section> {
     let pages = CHAPTERS.iter().flat_map(|chapter| chapter.pages.iter().map(move |page| (chapter, page)));
     pages
         .filter(|(_, page)| !page.name.is_empty())
-        .flat_map(|(chapter, page)| of_page(chapter, page))
+        .flat_map(|(chapter, page)| page_sections(chapter, page))
         .filter(|section| !section.text.is_empty() || !section.code.is_empty())
         .collect()
 }
 
-fn of_page(chapter: &Chapter, page: &Page) -> Vec<Section> {
+fn page_sections(chapter: &Chapter, page: &Page) -> Vec<Section> {
     let mut sections: Vec<Section> = Vec::new();
-    let mut read = String::new();
-    for event in parsed(page, FROM_HOME).0 {
+    let mut buffer = String::new();
+    for event in parsed(page, ROOT_FROM_HOME).0 {
         match (event, sections.last_mut()) {
             (Event::Start(Tag::Heading { id: Some(anchor), .. }), _) => {
                 let url = format!("{}#{anchor}", page.url());
                 sections.push(Section { url, chapter: chapter.title, page: page.label, ..Section::default() });
             }
-            (Event::Text(part) | Event::Code(part), _) => read.push_str(&part),
-            (Event::SoftBreak | Event::HardBreak | Event::Start(Tag::Item), _) => read.push(' '),
-            (Event::Start(Tag::TableCell), _) if !read.is_empty() => read.push_str(" · "),
-            (Event::End(TagEnd::Heading(_)), Some(section)) => move_line(&mut read, &mut section.heading),
-            (Event::End(TagEnd::CodeBlock), Some(section)) => move_line(&mut read, &mut section.code),
+            (Event::Text(part) | Event::Code(part), _) => buffer.push_str(&part),
+            (Event::SoftBreak | Event::HardBreak | Event::Start(Tag::Item), _) => buffer.push(' '),
+            (Event::Start(Tag::TableCell), _) if !buffer.is_empty() => buffer.push_str(" · "),
+            (Event::End(TagEnd::Heading(_)), Some(section)) => move_line(&mut buffer, &mut section.heading),
+            (Event::End(TagEnd::CodeBlock), Some(section)) => move_line(&mut buffer, &mut section.code),
             (Event::End(TagEnd::Paragraph | TagEnd::Item | TagEnd::TableHead | TagEnd::TableRow), Some(section)) => {
-                move_line(&mut read, &mut section.text);
+                move_line(&mut buffer, &mut section.text);
             }
             _ => {}
         }

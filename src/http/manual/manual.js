@@ -4,7 +4,7 @@ import {Index} from './ranking.js'
 import {split, stem, terms} from './words.js'
 
 const RESULTS_MAX = 12
-/** In parts of `split`, of which two are a word and a space. */
+/** Measured in parts from `split`: a word and its separator are two parts. */
 const [EXCERPT_PARTS, EXCERPT_LEAD] = [56, 20]
 
 const box = document.getElementById('search')
@@ -16,7 +16,7 @@ let loading
 box.hidden = false
 field.addEventListener('focus', search)
 field.addEventListener('input', search)
-box.addEventListener('keydown', steer)
+box.addEventListener('keydown', handleKey)
 // The result may be on this page: make it visible.
 list.addEventListener('click', () => {
   document.activeElement.blur()
@@ -38,7 +38,7 @@ const {offsetTop, offsetHeight} = menu.querySelector('[aria-current]')
 if (offsetTop + offsetHeight > menu.clientHeight) menu.scrollTop = offsetTop - menu.clientHeight / 2
 
 /** @param {KeyboardEvent} event */
-async function steer(event) {
+async function handleKey(event) {
   if (event.isComposing) return
   if (event.key === 'Escape') {
     field.value = ''
@@ -49,8 +49,8 @@ async function steer(event) {
     list.querySelector('a')?.click()
   } else if (event.key === 'ArrowDown' || event.key === 'ArrowUp') {
     event.preventDefault()
-    const stops = [field, ...list.querySelectorAll('a')]
-    stops[stops.indexOf(event.target) + (event.key === 'ArrowDown' ? 1 : -1)]?.focus()
+    const focusable = [field, ...list.querySelectorAll('a')]
+    focusable[focusable.indexOf(event.target) + (event.key === 'ArrowDown' ? 1 : -1)]?.focus()
   }
 }
 
@@ -61,13 +61,13 @@ async function search() {
   const found = (await loading)?.search(field.value)
   const shown = found?.sections.slice(0, RESULTS_MAX) ?? []
   results.hidden = field.value.trim() === '' || !box.contains(document.activeElement)
-  status.textContent = found ? counted(found.sections.length) : 'No search: the node doesn’t answer.'
+  status.textContent = found ? countLabel(found.sections.length) : 'No search: the node doesn’t answer.'
   list.replaceChildren(...shown.map((section) => entry(section, found.terms)))
   results.scrollTop = 0
 }
 
 /** @param {number} count */
-function counted(count) {
+function countLabel(count) {
   if (count === 0) return 'Nothing found. Try other words.'
   if (count > RESULTS_MAX) return `The best ${RESULTS_MAX} of ${count} sections`
   return count === 1 ? '1 section' : `${count} sections`
@@ -75,28 +75,28 @@ function counted(count) {
 
 /**
  * @param {import('./ranking.js').Section} section
- * @param {Set<string>} sought
+ * @param {Set<string>} queryTerms
  */
-function entry({url, page, heading, text, code}, sought) {
-  const link = make('a', make('strong', heading), ' ', make('small', page), excerpt(`${text}\n${code}`.trim(), sought))
+function entry({url, page, heading, text, code}, queryTerms) {
+  const link = make('a', make('strong', heading), ' ', make('small', page), excerpt(`${text}\n${code}`.trim(), queryTerms))
   link.href = new URL(`..${url}`, import.meta.url)
   return make('li', link)
 }
 
 /**
- * The line with most of the sought terms, from shortly before the first one, with all of them marked.
+ * The line with most of the query terms, from shortly before the first one, with all of them marked.
  *
  * @param {string} text
- * @param {Set<string>} sought
+ * @param {Set<string>} queryTerms
  */
-function excerpt(text, sought) {
+function excerpt(text, queryTerms) {
   const lines = text.split('\n')
-  const counts = lines.map((line) => new Set(terms(line).filter((term) => sought.has(term))).size)
+  const counts = lines.map((line) => new Set(terms(line).filter((term) => queryTerms.has(term))).size)
   const parts = split(lines[counts.indexOf(Math.max(...counts))])
-  const isSought = (part) => sought.has(stem(part.toLowerCase()))
-  const start = Math.max(0, Math.min(parts.findIndex(isSought) - EXCERPT_LEAD, parts.length - EXCERPT_PARTS))
+  const isMatch = (part) => queryTerms.has(stem(part.toLowerCase()))
+  const start = Math.max(0, Math.min(parts.findIndex(isMatch) - EXCERPT_LEAD, parts.length - EXCERPT_PARTS))
   const end = start + EXCERPT_PARTS
-  const marked = parts.slice(start, end).map((part) => (isSought(part) ? make('mark', part) : part))
+  const marked = parts.slice(start, end).map((part) => (isMatch(part) ? make('mark', part) : part))
   return make('p', start > 0 ? '…' : '', ...marked, end < parts.length ? '…' : '')
 }
 

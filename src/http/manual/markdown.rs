@@ -9,7 +9,7 @@ use super::contents::{Page, pages};
 /// The level, the text, and the anchor for links.
 pub(super) type Heading = (HeadingLevel, String, String);
 
-/// The parsed text and its headings. `root` is where its links begin.
+/// The parsed text and its headings. `root` is the prefix of its links.
 pub(super) fn parsed(page: &Page, root: &str) -> (Vec<Event<'static>>, Vec<Heading>) {
     let mut events: Vec<_> = with_links(page.file, root, Parser::new_ext(page.text, Options::ENABLE_TABLES)).collect();
     if page.name == "settings" {
@@ -19,7 +19,7 @@ pub(super) fn parsed(page: &Page, root: &str) -> (Vec<Event<'static>>, Vec<Headi
     (events, headings)
 }
 
-/// A link to this node as a relative one. Others stay.
+/// Makes a link to this node relative. Other links are unchanged.
 pub(super) fn relative(link: String, root: &str) -> String {
     match link.strip_prefix('/') {
         Some(path) => format!("{root}{path}"),

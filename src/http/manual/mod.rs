@@ -19,7 +19,7 @@ use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::{MethodRouter, get};
 
 use self::contents::{HOME, pages};
-use self::page::{FROM_BELOW, FROM_HOME};
+use self::page::{ROOT_FROM_HOME, ROOT_FROM_SUBPAGE};
 use super::console::HEADERS;
 use super::{App, Code, Problem};
 
@@ -33,7 +33,7 @@ const ASSETS: [(&str, &str, &str); 4] = [
 
 const SEARCH_INDEX: &str = "search.json";
 
-/// A page may load styles, images and scripts of this node, and the index of the search.
+/// A page may load styles, images and scripts of this node, and the search index.
 const POLICY: [(HeaderName, &str); 1] = [(
     CONTENT_SECURITY_POLICY,
     "default-src 'none'; style-src 'self'; img-src 'self'; script-src 'self'; connect-src 'self'; base-uri 'none'; \
@@ -50,13 +50,13 @@ pub(super) fn routes() -> [(&'static str, MethodRouter<Arc<App>>); 4] {
 }
 
 fn home() -> Response {
-    static HTML: LazyLock<Bytes> = LazyLock::new(|| page::html(&HOME, FROM_HOME).into());
+    static HTML: LazyLock<Bytes> = LazyLock::new(|| page::html(&HOME, ROOT_FROM_HOME).into());
     document(&HTML)
 }
 
 fn show(name: &str) -> Result<Response, Problem> {
     static HTML: LazyLock<BTreeMap<&str, Bytes>> =
-        LazyLock::new(|| pages().map(|page| (page.name, page::html(page, FROM_BELOW).into())).collect());
+        LazyLock::new(|| pages().map(|page| (page.name, page::html(page, ROOT_FROM_SUBPAGE).into())).collect());
     static INDEX_JSON: LazyLock<Bytes> = LazyLock::new(|| serde_json::json!(index::sections()).to_string().into());
     if let Some((_, media_type, text)) = ASSETS.iter().find(|(asset, ..)| *asset == name) {
         return Ok((HEADERS, [(CONTENT_TYPE, *media_type)], *text).into_response());
@@ -71,7 +71,7 @@ fn document(html: &Bytes) -> Response {
     (HEADERS, POLICY, [(CONTENT_TYPE, "text/html; charset=utf-8")], html.clone()).into_response()
 }
 
-/// Redirects to the explanation of a problem.
+/// Redirects to the explanation of an error code.
 async fn problem(Path(code): Path<String>) -> Result<Redirect, Problem> {
     let code = Code::ALL.iter().find(|known| known.as_str() == code);
     let code = code.ok_or_else(|| Problem::new(Code::RouteNotFound, "See /docs/problems for all codes."))?;

@@ -5,12 +5,12 @@ use pulldown_cmark::{Event, HeadingLevel, html::push_html};
 use super::contents::{CHAPTERS, Chapter, Page, pages};
 use super::markdown::{Heading, parsed, relative};
 
-/// Where the node's paths begin, seen from `/docs` and from the paths below it. All links are relative, so that a proxy can
-/// serve the node below any path.
-pub(super) const FROM_HOME: &str = "./";
-pub(super) const FROM_BELOW: &str = "../";
+/// The relative path to the node's root, from `/docs` and from the paths below it. All links are relative, so that a
+/// proxy can serve the node below any path.
+pub(super) const ROOT_FROM_HOME: &str = "./";
+pub(super) const ROOT_FROM_SUBPAGE: &str = "../";
 
-/// The whole page. `root` is where its links begin.
+/// The whole page. `root` is the prefix of its links.
 pub(super) fn html(page: &Page, root: &str) -> String {
     let (events, headings) = parsed(page, root);
     let mut text = String::new();
@@ -18,7 +18,7 @@ pub(super) fn html(page: &Page, root: &str) -> String {
     let text = text
         // The content security policy forbids `style` attributes.
         .replace(" style=\"text-align: right\"", " class=\"figure\"")
-        // What is too wide scrolls, also by keyboard.
+        // Makes wide content scrollable by keyboard too.
         .replace("<pre>", "<pre tabindex=\"0\">")
         .replace("<table>", "<div class=\"table\" tabindex=\"0\"><table>")
         .replace("</table>", "</table></div>");
@@ -77,7 +77,7 @@ mod tests {
     #[test]
     fn a_page_is_html_with_anchors_at_its_headings() {
         let text = "# A & B\n\n<!-- filled in -->\n## `Is` it, <b>?\n\n[here](presence.md) and [there](../src)\n\n|a|b|\n|---|--:|\n|c|1|\n## C\n## C";
-        let page = html(&Page { name: "faq", label: "A & B", file: "docs/faq.md", text }, FROM_BELOW);
+        let page = html(&Page { name: "faq", label: "A & B", file: "docs/faq.md", text }, ROOT_FROM_SUBPAGE);
         for part in [
             "<title>A &amp; B · repl</title>",
             "<li class=\"h2\"><a href=\"#is-it-b\">Is it, &lt;b&gt;?</a></li>",

@@ -1,17 +1,17 @@
-// Ranks the manual's sections for a query: BM25 for each field, and a bonus for words that stand together.
+// Ranks the manual's sections for a query: BM25 for each field, and a bonus for adjacent words.
 
-import {hasMeaning, isTypo, stem, synonyms, terms, words} from './words.js'
+import {isContentWord, isTypo, stem, synonyms, terms, words} from './words.js'
 
 /**
  * @typedef {{url: string, chapter: string, page: string, heading: string, text: string, code: string}} Section
- * @typedef {Map<string, number>} Readings The terms that a word of a query may stand for, each with its weight.
+ * @typedef {Map<string, number>} Expansions The terms that a word of a query may stand for, each with its weight.
  */
 
-/** What a match counts in each field. `defined` is the first column of tables. */
+/** The weight of a match in each field. `defined` is the first column of tables. */
 const FIELDS = {heading: 1.5, page: 0.8, text: 1, defined: 0.6, code: 0.2}
 /** BM25: how soon repeating a term stops counting, and how much the length of a field counts against it. */
 const [K1, B] = [1.2, 0.5]
-/** What a term counts that is not the word itself. */
+/** Weights of the terms that a query word is expanded to. */
 const [SYNONYM, COMPLETION, CORRECTION] = [0.7, 0.6, 0.6]
 /** Added for two words of the query that follow each other in a field. */
 const PHRASE = 0.4
@@ -47,39 +47,39 @@ export class Index {
 
   /**
    * @param {string} query
-   * @returns {{sections: Section[], terms: Set<string>}} What matches, the best first, and the terms that were sought.
+   * @returns {{sections: Section[], terms: Set<string>}} The matches, best first, and the terms searched for.
    */
   search(query) {
     // Settings are listed as flags, not as environment variables.
     const name = query.trim().replace(/^REPL_(\w+)$/, (_, rest) => `--${rest.replaceAll('_', '-')}`).toLowerCase()
-    const asked = words(name).filter(hasMeaning).slice(0, QUERY_WORDS_MAX).map((word) => this.#readings(word))
+    const queryWords = words(name).filter(isContentWord).slice(0, QUERY_WORDS_MAX).map((word) => this.#expansions(word))
     const scored = this.#entries.map(({section, fields}) => {
-      // Who types the exact name of a setting, problem or command wants its entry.
+      // Boost the entry of a setting, error code or command if the query is its exact name.
       const isNamed = section.heading === name && /[- ]/.test(name)
-      return {section, score: this.#score(fields, asked) * (isNamed ? 2 : (CHAPTERS[section.chapter] ?? 1))}
+      return {section, score: this.#score(fields, queryWords) * (isNamed ? 2 : (CHAPTERS[section.chapter] ?? 1))}
     })
     return {
       sections: scored.filter(({score}) => score > 0).sort((a, b) => b.score - a.score).map(({section}) => section),
-      terms: new Set(asked.flatMap((readings) => [...readings.keys()])),
+      terms: new Set(queryWords.flatMap((expansions) => [...expansions.keys()])),
     }
   }
 
   /**
    * @param {string} word
-   * @returns {Readings}
+   * @returns {Expansions}
    */
-  #readings(word) {
+  #expansions(word) {
     const term = stem(word)
-    const weighed = (found, weight) => {
+    const weighted = (found, weight) => {
       const known = found.filter((other) => this.#frequencies.has(other))
       // A rare substitute must not outweigh the word itself.
-      return known.map((other) => [other, weight * Math.min(this.#rarity(other), this.#rarity(term))])
+      return known.map((other) => [other, weight * Math.min(this.#idf(other), this.#idf(term))])
     }
-    const readings = new Map([...weighed(synonyms(term), SYNONYM), ...weighed([term], 1)])
-    if (readings.size > 0) return readings
+    const expansions = new Map([...weighted(synonyms(term), SYNONYM), ...weighted([term], 1)])
+    if (expansions.size > 0) return expansions
     const completed = this.#vocabulary.filter((known) => known.startsWith(word))
-    if (completed.length > 0 || word.length < CORRECTED_LENGTH_MIN) return new Map(weighed(completed.map(stem), COMPLETION))
-    return new Map(weighed(this.#vocabulary.filter((known) => isTypo(word, known)).map(stem), CORRECTION))
+    if (completed.length > 0 || word.length < CORRECTED_LENGTH_MIN) return new Map(weighted(completed.map(stem), COMPLETION))
+    return new Map(weighted(this.#vocabulary.filter((known) => isTypo(word, known)).map(stem), CORRECTION))
   }
 
   /**
@@ -87,37 +87,37 @@ export class Index {
    *
    * @param {string} term
    */
-  #rarity(term) {
+  #idf(term) {
     return Math.log((this.#entries.length + 1) / ((this.#frequencies.get(term) ?? 0) + 0.5))
   }
 
   /**
    * @param {Record<string, string[]>} fields
-   * @param {Readings[]} asked
+   * @param {Expansions[]} queryWords
    */
-  #score(fields, asked) {
-    const byField = Object.entries(fields).map(([name, field]) => asked.map((_, n) => this.#match(name, field, asked, n)))
-    const byWord = asked.map((_, n) => sum(byField.map((scores) => scores[n])))
-    // All words beat a few of them, the more so within one field.
-    const share = (scores) => scores.filter(Boolean).length / asked.length
+  #score(fields, queryWords) {
+    const byField = Object.entries(fields).map(([name, field]) => queryWords.map((_, n) => this.#match(name, field, queryWords, n)))
+    const byWord = queryWords.map((_, n) => sum(byField.map((scores) => scores[n])))
+    // Matching all words beats matching a few, especially within one field.
+    const share = (scores) => scores.filter(Boolean).length / queryWords.length
     return share(byWord) * sum(byField.map((scores) => sum(scores) * Math.sqrt(share(scores))))
   }
 
   /**
-   * What the `n`th word of a query scores in a field.
+   * The score of the `n`th query word in a field.
    *
    * @param {string} name
    * @param {string[]} field
-   * @param {Readings[]} asked
+   * @param {Expansions[]} queryWords
    * @param {number} n
    */
-  #match(name, field, asked, n) {
+  #match(name, field, queryWords, n) {
     let [count, weight, phrase] = [0, 0, 0]
     field.forEach((term, at) => {
-      if (!asked[n].has(term)) return
+      if (!queryWords[n].has(term)) return
       count++
-      weight = Math.max(weight, asked[n].get(term))
-      if (asked[n - 1]?.has(field[at - 1]) || asked[n + 1]?.has(field[at + 1])) phrase = PHRASE
+      weight = Math.max(weight, queryWords[n].get(term))
+      if (queryWords[n - 1]?.has(field[at - 1]) || queryWords[n + 1]?.has(field[at + 1])) phrase = PHRASE
     })
     const saturation = K1 * (1 - B + (B * field.length) / this.#lengths[name])
     return count && FIELDS[name] * weight * ((count * (K1 + 1)) / (count + saturation) + phrase)

@@ -72,17 +72,17 @@ export function words(text) {
 }
 
 /** @param {string} word */
-export function hasMeaning(word) {
+export function isContentWord(word) {
   return !STOP_WORDS.has(word)
 }
 
 /**
- * The stems of the words that have a meaning.
+ * The stems of all words except stop words.
  *
  * @param {string} text
  */
 export function terms(text) {
-  return words(text).filter(hasMeaning).map(stem)
+  return words(text).filter(isContentWord).map(stem)
 }
 
 /**

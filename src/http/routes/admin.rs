@@ -1,6 +1,6 @@
 //! The admin socket: a Unix socket, which only users with access to the file can open, and no web page.
 //!
-//! Bodies and problems are the same as on the clients' port. Any node accepts any command, and forwards it if the
+//! Bodies and errors are the same as on the clients' port. Any node accepts any command, and forwards it if the
 //! leader has to carry it out.
 
 use std::io;
@@ -89,7 +89,7 @@ struct VerificationBody {
     /// The log entry at which the nodes were compared.
     entry: u64,
     nodes: Vec<DigestBody>,
-    /// Whether every node answered, and with the same digest.
+    /// Whether every node answered, and with the same digest (checksum of its state).
     equal: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     difference: Option<DifferenceBody>,
@@ -133,17 +133,17 @@ async fn verify(State(app): State<Arc<App>>) -> Result<Json<VerificationBody>, P
 }
 
 /// How much of a backup is in memory at a time.
-const BACKUP_PIECE_BYTES: usize = 256 * 1024;
+const BACKUP_CHUNK_BYTES: usize = 256 * 1024;
 
 async fn backup(State(app): State<Arc<App>>) -> Result<Response, Problem> {
     let file = app.node.back_up().await.map_err(|error| Problem::internal(&error))?;
     let bytes = file.metadata().await.map_err(|error| Problem::internal(&error))?.len();
-    let pieces = stream::try_unfold(file, async |mut file| {
-        let mut piece = BytesMut::with_capacity(BACKUP_PIECE_BYTES);
-        file.read_buf(&mut piece).await?;
-        io::Result::Ok((!piece.is_empty()).then(|| (piece.freeze(), file)))
+    let chunks = stream::try_unfold(file, async |mut file| {
+        let mut chunk = BytesMut::with_capacity(BACKUP_CHUNK_BYTES);
+        file.read_buf(&mut chunk).await?;
+        io::Result::Ok((!chunk.is_empty()).then(|| (chunk.freeze(), file)))
     });
-    let mut response = Response::new(Body::from_stream(pieces));
+    let mut response = Response::new(Body::from_stream(chunks));
     response.headers_mut().insert(CONTENT_LENGTH, bytes.into());
     Ok(response)
 }

@@ -48,7 +48,7 @@ struct NodeBody {
     /// Milliseconds since the answering node last heard from it, or was started. Absent if the node answers.
     #[serde(skip_serializing_if = "Option::is_none")]
     silent_ms: Option<u64>,
-    /// The last position that it is known to have applied.
+    /// The last position (cluster-wide message number) that it is known to have applied.
     applied: u64,
     /// How many messages it lags behind the most advanced node. Absent if it doesn't answer.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -62,7 +62,7 @@ struct NodeBody {
     connections: u64,
     /// The version of `repl` that it runs.
     version: String,
-    /// By how many milliseconds its clock is ahead of the time of the log; negative if it is behind. Absent if unknown.
+    /// By how many milliseconds its clock is ahead of the Raft log's clock; negative if behind. Absent if unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     clock_offset_ms: Option<i64>,
 }

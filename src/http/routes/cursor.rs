@@ -1,4 +1,4 @@
-//! The present, as a cursor.
+//! `GET /cursor`: the cursor (resume token) of the newest message.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ pub(crate) struct CurrentCursor {
 /// Get the current cursor
 ///
 /// For a page that shows the state of an application's own database, and then what changes: get a cursor, *then* read the
-/// database, and start the stream `after` the cursor. What changes meanwhile is in both, and nothing is missing.
+/// database, and start the stream `after` the cursor. Changes made in between appear in both, and nothing is missing.
 #[utoipa::path(get, path = "/cursor", operation_id = "getCursor", tag = "streams",
     responses((status = 200, description = "The cursor of the newest message on this node", body = CurrentCursor)))]
 pub(crate) async fn get(State(app): State<Arc<App>>, _: AnyRight) -> Json<CurrentCursor> {

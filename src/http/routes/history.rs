@@ -49,7 +49,7 @@ pub(crate) struct Message {
     /// The type of the SSE event, if it has one.
     #[schema(rename = "type")]
     kind: Option<String>,
-    /// `true` for the last message of the topic. Otherwise absent.
+    /// `true` for the final message, which ends the topic. Otherwise absent.
     end: Option<bool>,
 }
 
@@ -123,7 +123,7 @@ pub(crate) async fn page(
 }
 
 impl App {
-    /// The position of a cursor, which must belong to the cluster's current history.
+    /// The position of a cursor, which must be from the current epoch: since the last restore or recovery.
     fn position(&self, cursor: Option<Cursor>) -> Result<Option<Position>, Problem> {
         match cursor {
             Some(cursor) if cursor.epoch != self.node.epoch() => Err(Problem::new(

@@ -19,10 +19,10 @@ use crate::http::{App, Problem};
 use crate::node::WriteError;
 use crate::state::{Refusal, TopicInfo};
 
-/// Topics that one request changes: some seconds of work.
+/// Limit on topics changed per request: a few seconds of work.
 const TOPICS_MAX: usize = 10_000;
 
-/// Writes at the same time. They share entries of the log.
+/// Limit on concurrent writes. They are batched into shared log entries.
 const WRITES_MAX: usize = 256;
 
 #[derive(Debug, IntoParams)]
@@ -51,7 +51,7 @@ pub(crate) struct Changed {
 
 /// Change many topics
 ///
-/// Their settings, like those of a single one, up to 10,000 topics at a time. If it fails, some may have been changed.
+/// Takes the same settings as for one topic, for up to 10,000 at a time. If it fails, some may have been changed.
 #[utoipa::path(patch, path = "/topics", operation_id = "changeTopics", tag = "topics", params(MatchQuery),
     request_body = ChangedSettings,
     responses((status = 200, description = "What was changed", body = Changed)))]
@@ -66,8 +66,8 @@ pub(crate) async fn change(
 
 /// Delete many topics
 ///
-/// With their messages, up to 10,000 topics at a time. If it fails, some may have been deleted. A retry also deletes topics that
-/// were created meanwhile.
+/// Deletes their messages too, for up to 10,000 topics at a time. If it fails, some may have been deleted. A retry also
+/// deletes topics that were created meanwhile.
 #[utoipa::path(delete, path = "/topics", operation_id = "deleteTopics", tag = "topics", params(MatchQuery),
     responses((status = 200, description = "What was deleted", body = Changed)))]
 pub(crate) async fn delete(
@@ -84,7 +84,7 @@ enum Write {
     Delete,
 }
 
-/// Writes to topics that match now, if the caller may manage each one of them that they see.
+/// Changes or deletes the matching topics visible to the caller, who must have the right to manage them all.
 async fn write_all(app: &Arc<App>, caller: &Caller, pattern: &Pattern, write: Write) -> Result<Json<Changed>, Problem> {
     caller.check_manager()?;
     let wanted = |topic: &TopicInfo| caller.sees(&topic.name) && write.changes(topic);
@@ -92,7 +92,7 @@ async fn write_all(app: &Arc<App>, caller: &Caller, pattern: &Pattern, write: Wr
     topics.iter().try_for_each(|topic| caller.check(Some(Action::Manage), &topic.name))?;
     let more = (topics.len() > TOPICS_MAX).then_some(true);
     topics.truncate(TOPICS_MAX);
-    let written = stream::iter(topics).map(|topic| write.to(Arc::clone(app), topic.name)).buffer_unordered(WRITES_MAX);
+    let written = stream::iter(topics).map(|topic| write.run(Arc::clone(app), topic.name)).buffer_unordered(WRITES_MAX);
     let topics = written.try_fold(0, async |sum, one| Ok(sum + one)).await?;
     Ok(Json(Changed { topics, more }))
 }
@@ -108,7 +108,7 @@ impl Write {
     }
 
     /// Returns the number of topics written to: none if somebody else has deleted it.
-    async fn to(self, app: Arc<App>, topic: TopicName) -> Result<u64, WriteError> {
+    async fn run(self, app: Arc<App>, topic: TopicName) -> Result<u64, WriteError> {
         let written = match self {
             Self::Change(change) => app.node.change(topic, change, app.write_deadline()).await.map(|_| ()),
             Self::Delete => app.node.delete_topic(topic, app.write_deadline()).await,

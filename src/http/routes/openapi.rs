@@ -1,6 +1,6 @@
 //! The API's description in OpenAPI 3.1, generated from the code.
 //!
-//! Handlers describe their parameters, bodies and successes; [`problems`] lists what else each operation may answer.
+//! Handlers describe their parameters, bodies and successes; [`problems`] lists each operation's errors.
 //! Tests compare both with what the router does.
 
 use std::sync::LazyLock;
@@ -63,12 +63,12 @@ use crate::http::problem::PROBLEM_JSON;
         document,
     )
 )]
-struct Successes;
+struct BaseDocument;
 
-/// Problems of every operation.
+/// Error codes of every operation.
 const COMMON: &[Code] = &[Code::HostNotAllowed, Code::Internal];
-/// Problems of every operation that has [`schemes`]. Those that aren't streams have [`Code::NotReady`], too: the key of a
-/// token may have to be fetched first.
+/// Error codes of every operation with authentication [`schemes`]. All but streams also have [`Code::NotReady`]: a
+/// token's verification key may have to be fetched first.
 const ACCESS: &[Code] = &[Code::Unauthenticated, Code::InvalidToken, Code::Forbidden, Code::OriginNotAllowed];
 const BODY: &[Code] = &[
     Code::MalformedJson,
@@ -85,7 +85,7 @@ const TOPIC: &[Code] = &[Code::InvalidTopicName, Code::TopicNotFound];
 const MATCH: &[Code] = &[Code::InvalidQuery, Code::InvalidPattern];
 const POLICY: &[Code] = &[Code::InvalidPattern, Code::PolicyNotFound];
 
-/// The problems of an operation, without [`COMMON`] and [`ACCESS`]. `None`: there is no such operation.
+/// The error codes of an operation, without [`COMMON`] and [`ACCESS`]. `None`: there is no such operation.
 fn problems(operation: &str) -> Option<Vec<Code>> {
     Some(match operation {
         "listTopics" => vec![Code::InvalidQuery, Code::InvalidTopicName],
@@ -148,7 +148,7 @@ pub(crate) async fn document() -> Response {
 }
 
 pub(crate) fn describe() -> OpenApi {
-    let mut document = Successes::openapi();
+    let mut document = BaseDocument::openapi();
     let operations = document.paths.paths.values_mut().flat_map(operations);
     for (_, operation) in operations {
         let id = operation.operation_id.as_deref().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Parameters in a stream's URL that aren't the broker's.
+//! Unknown query parameters in a stream's URL.
 //!
 //! Service workers, caches and libraries add parameters to the URL that a page has asked for, and an `EventSource` that is
 //! answered 400 never asks again. So on streams an unknown parameter is ignored, unless it was probably meant for the
@@ -21,7 +21,7 @@ const TOKENS: [&str; 4] = ["access_token", "authorization", "jwt", "token"];
 
 /// Takes the last id out of a query, where polyfills put it: they can't send `Last-Event-ID` to another origin without a
 /// preflight. `lastEventId` is the name in event-source-polyfill and reconnecting-eventsource, `evs_last_event_id` that in
-/// amvtek's eventsource-polyfill, `Last-Event-ID` what many set for Mercure. If there are several, the last was added last.
+/// amvtek's eventsource-polyfill, `Last-Event-ID` what many set for Mercure. If there are several, the last is newest.
 pub(super) fn last_event_id(parameters: &mut Parameters) -> Option<Cursor> {
     let is_last_event_id = |name: &str| {
         let letters: String = name.chars().filter(char::is_ascii_alphabetic).collect();
@@ -35,13 +35,13 @@ pub(super) fn last_event_id(parameters: &mut Parameters) -> Option<Cursor> {
 /// Ignores all remaining parameters.
 ///
 /// # Errors
-/// One of them is close to a parameter of the broker, or is a token.
+/// One of them resembles a parameter of the broker, or is a token.
 pub(super) fn ignore(parameters: &mut Parameters) -> Result<(), Problem> {
     parameters.matching(|_| true).into_iter().try_for_each(|(name, value)| check(&name, &value))
 }
 
-/// The same, for all parameters that no route for streams has.
-pub(super) fn ignore_foreign(parameters: &mut Parameters) -> Result<(), Problem> {
+/// The same, for all parameters that no stream route defines.
+pub(super) fn ignore_unknown(parameters: &mut Parameters) -> Result<(), Problem> {
     let foreign = parameters.matching(|name| !PARAMETERS.contains(&name));
     foreign.into_iter().try_for_each(|(name, value)| check(&name, &value))
 }
@@ -56,14 +56,14 @@ fn check(name: &str, value: &[u8]) -> Result<(), Problem> {
     if let Some(parameter) = synonym(name, value) {
         return refuse(&format!("did you mean `{parameter}`?"));
     }
-    match PARAMETERS.iter().find(|parameter| is_close(name, parameter)) {
+    match PARAMETERS.iter().find(|parameter| is_similar(name, parameter)) {
         Some(parameter) if *parameter == name => refuse("this route doesn't have it, but `/sse` does."),
         Some(parameter) => refuse(&format!("did you mean `{parameter}`?")),
         None => Ok(()),
     }
 }
 
-/// Our name for a parameter that is named as elsewhere. Only if its value fits, too: `from=newsletter` is not meant for us.
+/// Maps another tool's parameter name to ours, but only if the value fits too: `from=newsletter` is not meant for us.
 fn synonym(name: &str, value: &[u8]) -> Option<&'static str> {
     let value = std::str::from_utf8(value).ok()?;
     match name {
@@ -74,9 +74,9 @@ fn synonym(name: &str, value: &[u8]) -> Option<&'static str> {
 
 /// Whether a name may be a misspelling of one of ours: one mistake for every four letters. Several libraries write a list as
 /// `topic[]` or `topic[0]`.
-pub(super) fn is_close(name: &str, ours: &str) -> bool {
+pub(super) fn is_similar(name: &str, ours: &str) -> bool {
     let (name, mistakes) = (name.split('[').next().unwrap_or_default(), ours.len() / 4);
-    // To find out takes memory, and the product of both lengths.
+    // Compare lengths first: the edit distance allocates, and takes O(n·m) time.
     name.chars().count().abs_diff(ours.len()) <= mistakes
         && strsim::osa_distance(&name.to_lowercase(), &ours.to_lowercase()) <= mistakes
 }
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_from_elsewhere_is_answered_with_ours_if_its_value_fits() {
+    fn a_synonym_maps_to_our_parameter_if_its_value_fits() {
         let meant = [("from", "earliest"), ("since", "10m"), ("last", "5"), ("from", "mail"), ("last", "page")];
         let meant = meant.map(|(name, value)| synonym(name, value.as_bytes()));
         assert_eq!(meant, [Some("after"), Some("after"), Some("tail"), None, None]);

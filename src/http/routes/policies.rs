@@ -1,4 +1,4 @@
-//! Policies: what topics are created with, by pattern.
+//! Topic policies: default settings for new topics whose names match a pattern.
 
 #![expect(unused_qualifications, reason = "in code that utoipa generates")]
 
@@ -16,7 +16,7 @@ use crate::http::access::Operator;
 use crate::http::body::{self, Json, Object, RetentionBody};
 use crate::http::{App, Code, Problem, path};
 
-/// What topics are created with. What is left out is as the node is configured that is asked for a topic.
+/// Default settings for new topics. Omitted ones come from the node that is asked to create the topic.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct NewPolicy {
@@ -36,7 +36,7 @@ pub(crate) struct NewPolicy {
 #[serde(rename_all = "camelCase")]
 #[schema(as = Policy)]
 pub(crate) struct PolicyBody {
-    /// If several patterns match a topic, the most specific one counts.
+    /// If several patterns match a topic, the most specific one applies.
     pattern: String,
     retention: RetentionBody,
     /// Whether the topics have presence. Absent: as the node is configured.
@@ -89,13 +89,13 @@ pub(crate) async fn get(
     _: Operator,
     PolicyPath { pattern }: PolicyPath,
 ) -> Result<Json<PolicyBody>, Problem> {
-    let policy = app.node.policies().into_iter().find(|(of, _)| *of == pattern);
+    let policy = app.node.policies().into_iter().find(|(other, _)| *other == pattern);
     Ok(Json(policy.ok_or_else(Problem::policy_not_found)?.into()))
 }
 
 /// Create or replace a policy
 ///
-/// It counts for topics that are created from now on. Existing ones stay as they are. After a 504 it may have been
+/// It applies to topics that are created from now on. Existing ones stay as they are. After a 504 it may have been
 /// set.
 #[utoipa::path(put, path = "/policies/{pattern}", operation_id = "setPolicy", tag = "policies", params(PolicyPath),
     request_body = NewPolicy,

@@ -121,7 +121,7 @@ pub(crate) async fn topic_presence(
     app.node.topic(&topic).ok_or_else(Problem::topic_not_found)?;
     let roster = app.node.roster(&topic, query.after.as_ref(), query.limit + 1);
     let mut roster = roster.ok_or_else(Problem::presence_off)?;
-    let next = query::cut_page(&mut roster.members, query.limit).map(|member| member.user.to_string());
+    let next = query::truncate_page(&mut roster.members, query.limit).map(|member| member.user.to_string());
     Ok(Json(RosterBody {
         topic: topic.into(),
         version: roster.version,

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use utoipa::ToSchema;
 
 use super::history::Message;
-use super::other_parameters::is_close;
+use super::other_parameters::is_similar;
 use crate::domain::{Cursor, EventType, Headers, IdempotencyKey, JsonText, NewMessage, TopicName};
 use crate::http::access::{self, Topic};
 use crate::http::body::{self, JSON, Json, Object};
@@ -27,7 +27,7 @@ use crate::http::{App, Code, Problem};
 use crate::node::{Stored, WriteError};
 use crate::state::Refusal;
 
-/// Lines of a batch. Together with the next limit it bounds an entry of the log: a batch is one.
+/// Limit on lines per batch. With the byte limit, it bounds the size of a log entry, since a batch is one entry.
 pub(crate) const BATCH_LINES_MAX: usize = 1_000;
 
 pub(crate) const BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -53,7 +53,7 @@ pub(crate) struct MessageBody<'a> {
     #[serde(borrow, rename = "type", default)]
     #[schema(min_length = 1, max_length = 255, pattern = r"^(?!repl\.|open$|error$)[^\u0000-\u001f\u007f-\u009f]+$")]
     kind: Option<Cow<'a, str>>,
-    /// Whether this is the last message of the topic. Later ones are refused. In a batch only the last line can say so.
+    /// Whether this is the last message of the topic. Later ones are refused. In a batch only the last line may set it.
     #[serde(default)]
     end: bool,
     /// An idempotency key, like the `Idempotency-Key` header of a single message.
@@ -82,7 +82,7 @@ pub(crate) struct BatchMessage {
     id: String,
     /// The message's number in the topic.
     seq: u64,
-    /// Whether the message had already been stored with this key.
+    /// Whether the message had already been stored with this idempotency key.
     repeated: bool,
 }
 
@@ -145,8 +145,8 @@ pub(crate) async fn publish(
     })
 }
 
-/// How long ago messages were first sent, if they are sent again. This is a parameter because nodes that don't know it
-/// ignore it. A header would have to be admitted by their CORS rules. Other parameters are still ignored.
+/// `?ageMs=`: for a retry, the time since the first attempt. This is a parameter because nodes that don't know it
+/// ignore it. A header would have to be allowed by their CORS rules. Other parameters are still ignored.
 #[derive(Debug)]
 pub(crate) struct Age(Option<Duration>);
 
@@ -174,7 +174,7 @@ impl FromRequest<Arc<App>> for Publication {
     async fn from_request(request: Request, app: &Arc<App>) -> Result<Self, Problem> {
         let (parts, body) = request.into_parts();
         let message_bytes_max = app.options.message_bytes_max;
-        let key = key_header(&parts.headers)?;
+        let key = idempotency_key(&parts.headers)?;
         match body::media_type(&parts.headers)?.as_str() {
             JSON => {
                 let text = body::read(body, message_bytes_max).await?;
@@ -193,7 +193,7 @@ impl FromRequest<Arc<App>> for Publication {
     }
 }
 
-pub(crate) fn key_header(headers: &HeaderMap) -> Result<Option<IdempotencyKey>, Problem> {
+pub(crate) fn idempotency_key(headers: &HeaderMap) -> Result<Option<IdempotencyKey>, Problem> {
     let mut values = headers.get_all(IDEMPOTENCY_KEY).into_iter();
     let key = values.next().map(|value| std::str::from_utf8(value.as_bytes()));
     match (key, values.next()) {
@@ -203,8 +203,8 @@ pub(crate) fn key_header(headers: &HeaderMap) -> Result<Option<IdempotencyKey>, 
     }
 }
 
-/// The text of a structured string (RFC 8941, section 3.3.3). The draft of the header demands one, but most clients send the
-/// bare key. Both are the same key.
+/// The text of a structured string (RFC 8941, section 3.3.3). The IETF draft for the header requires one, but most
+/// clients send the bare key. Both are the same key.
 fn unquoted(key: &str) -> Cow<'_, str> {
     let Some(quoted) = key.strip_prefix('"').and_then(|key| key.strip_suffix('"')) else { return key.into() };
     let mut escaped = false;
@@ -271,21 +271,21 @@ fn larger_than_topic(bytes_max: u64) -> Problem {
 }
 
 impl App {
-    /// A path that somebody took for a route, such as `/topics/a/publish`, must not create a topic of that name.
+    /// A path mistaken for a route, such as `/topics/a/publish`, must not create a topic of that name.
     fn check_path(&self, topic: &TopicName) -> Result<(), Problem> {
-        const BELOW_TOPICS: [&str; 5] = ["messages", "occupancy", "presence", "publish", "sse"];
-        let (above, last) = topic.as_str().rsplit_once('/').unwrap_or_default();
-        if !BELOW_TOPICS.iter().any(|route| is_close(last, route)) || self.node.topic(topic).is_some() {
+        const SUBROUTES: [&str; 5] = ["messages", "occupancy", "presence", "publish", "sse"];
+        let (parent, last) = topic.as_str().rsplit_once('/').unwrap_or_default();
+        if !SUBROUTES.iter().any(|route| is_similar(last, route)) || self.node.topic(topic).is_some() {
             return Ok(());
         }
         let detail = format!(
-            "There is no topic `{topic}`. Did you mean `{above}`? Messages are posted to `/topics/{{topic}}` itself. If the name \
+            "There is no topic `{topic}`. Did you mean `{parent}`? Messages are posted to `/topics/{{topic}}` itself. If the name \
              is right, write its slashes as `%2F`, or create the topic with `POST /topics`."
         );
         Err(Problem::new(Code::TopicNotFound, detail))
     }
 
-    /// Until when messages may be written. If they are sent again, that is while their keys are remembered.
+    /// The write deadline. A retry must also complete before its idempotency keys leave the deduplication window.
     async fn publish_deadline(
         &self,
         topic: &TopicName,
@@ -294,15 +294,15 @@ impl App {
     ) -> Result<Instant, Problem> {
         let deadline = self.write_deadline();
         let Some(age) = age else { return Ok(deadline) };
-        let memory = self.node.key_memory(topic, messages, deadline).await?;
-        let left = memory.checked_sub(age).ok_or_else(|| {
+        let dedup_window = self.node.key_memory(topic, messages, deadline).await?;
+        let left = dedup_window.checked_sub(age).ok_or_else(|| {
             Problem::new(
                 Code::KeyForgotten,
                 format!(
                     "This was first sent {} ms ago, but the topic remembers idempotency keys for {} ms only. It may have been \
                      stored: look at the topic before you send it with a new key.",
                     age.as_millis(),
-                    memory.as_millis()
+                    dedup_window.as_millis()
                 ),
             )
         })?;

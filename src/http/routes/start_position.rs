@@ -24,11 +24,11 @@ impl<S: Sync> FromRequestParts<S> for LastEventId {
     }
 }
 
-/// Where a client continues that has received an event with this id. An empty one counts as none: some clients send one
+/// The cursor to resume from after the event with this id. An empty id counts as none: some clients send one
 /// before their first event.
 ///
-/// Any id is accepted. An `EventSource` sends the last one that it has got from this URL, whichever server was there, and
-/// the page can't take it back.
+/// Any id is accepted. An `EventSource` sends the last one that it received from this URL, even from another server,
+/// and the page can't reset it.
 pub(crate) fn after_last_event(id: &[u8]) -> Option<Cursor> {
     let cursor = std::str::from_utf8(id).ok().and_then(|id| Cursor::parse(id).ok());
     (!id.is_empty()).then_some(cursor.unwrap_or(Cursor::UNKNOWN))
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn any_last_event_id_is_a_place_to_continue_from_and_an_empty_one_is_none() {
+    fn any_non_empty_last_event_id_yields_a_cursor() {
         assert_eq!(after_last_event(b""), None);
         assert_eq!(after_last_event(b"00000000-7"), Cursor::parse("00000000-7").ok());
         for id in [&b"-1"[..], b"7", b"urn:uuid:5e94c686", b"1526919030474-55", b"\xff", "é".as_bytes()] {

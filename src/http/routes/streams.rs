@@ -63,7 +63,7 @@ pub(crate) struct OpenStream {
     patterns: Vec<String>,
     /// How many further topics and patterns it has.
     more: usize,
-    /// Topics and users whose presence it reports.
+    /// The number of topics and users whose presence it reports.
     watched: usize,
     /// When it was opened. RFC 3339, in milliseconds.
     #[schema(format = DateTime)]
@@ -73,7 +73,7 @@ pub(crate) struct OpenStream {
     slow: bool,
     /// Bytes of events sent.
     bytes: u64,
-    /// How many positions the stream lags behind the cluster, which counts all topics. 0 if it is caught up.
+    /// How many messages the stream lags behind the cluster, counted across all topics. 0 if it is caught up.
     behind: u64,
     /// For how many milliseconds the client hasn't read what was sent. After 25,000 the stream is closed.
     blocked_ms: u64,
@@ -112,7 +112,7 @@ pub(crate) async fn list(
     QueryString(query): QueryString<StreamsQuery>,
 ) -> Json<StreamPage> {
     let mut streams = app.node.streams(query.after, query.limit + 1, query.slow);
-    let next = query::cut_page(&mut streams, query.limit).map(|stream| stream.id);
+    let next = query::truncate_page(&mut streams, query.limit).map(|stream| stream.id);
     Json(StreamPage { streams: streams.into_iter().map(OpenStream::from).collect(), next })
 }
 

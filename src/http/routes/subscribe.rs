@@ -22,7 +22,7 @@ use crate::domain::{Cursor, Pattern, Selection, TopicName, UserId};
 use crate::http::access::{self, Caller, Topic};
 use crate::http::credentials;
 use crate::http::limits::{Permit, RateLimitKey};
-use crate::http::metrics::{Open, StreamResult};
+use crate::http::metrics::{GaugeGuard, StreamResult};
 use crate::http::path::TopicPath;
 use crate::http::query::{self, FromParameters, Parameters, QueryString};
 use crate::http::requester::Requester;
@@ -31,7 +31,7 @@ use crate::http::server::{Chunks, StreamAdmission};
 use crate::http::{App, Code, Options, Problem};
 use crate::node::{NotServing, Start, Stream, StreamRequest, Watched};
 
-/// Topics and patterns of a stream. Each published message is matched against them.
+/// Limit on topics and patterns per stream. Each published message is matched against them.
 const SELECTED_MAX: usize = 256;
 
 const TAIL_MAX: usize = 1_000;
@@ -55,7 +55,7 @@ pub(crate) struct StreamQuery {
     /// The user who reads the stream, if the node doesn't require tokens. Shown in the presence of the stream's topics.
     #[param(value_type = Option<String>, rename = "as", min_length = 1, max_length = 255)]
     reader: Option<UserId>,
-    /// A ticket from `POST /tickets`, for an `EventSource` that can't send a token.
+    /// A short-lived stream ticket from `POST /tickets`, for an `EventSource` that can't send a token.
     #[expect(dead_code, reason = "documentation: `credentials` reads it")]
     ticket: Option<String>,
 }
@@ -106,7 +106,7 @@ impl FromParameters for SelectionQuery {
         match topics.len() + patterns.len() + presence.len() + users.len() {
             0 => {
                 // Perhaps its name is misspelt.
-                other_parameters::ignore_foreign(parameters)?;
+                other_parameters::ignore_unknown(parameters)?;
                 let detail = "Name at least one `topic`, `match`, `presence` or `user`.";
                 return Err(Problem::new(Code::InvalidQuery, detail));
             }
@@ -182,7 +182,7 @@ pub(crate) async fn many(
     let caller = &requester.caller;
     let SelectionQuery { topics, patterns, presence, users } = selection;
     let watched = Watched { topics: presence.into_iter().collect(), users: users.into_iter().collect() };
-    caller.check_watched(&watched)?;
+    caller.check_presence(&watched)?;
     let selection = Selection { topics: topics.into_iter().collect(), patterns: patterns.into_iter().collect() };
     let selection = caller.readable(selection)?;
     let is_wildcard = |topic: &&TopicName| topic.as_str().split(':').any(|level| matches!(level, "*" | "**"));
@@ -219,7 +219,7 @@ impl StreamQuery {
 
 /// Why a client can't have a stream now.
 #[derive(Debug, Error)]
-pub(crate) enum NotOpened {
+pub(crate) enum OpenError {
     #[error(transparent)]
     NotServing(#[from] NotServing),
     #[error("the subject or address has reached its limit of streams")]
@@ -228,42 +228,42 @@ pub(crate) enum NotOpened {
     Full,
 }
 
-/// A stream, and what counts it until it ends.
+/// A stream, and the permits that it holds until it ends.
 pub(crate) type Opened = (Stream, Permits);
 
 type Permits = (Option<Permit<RateLimitKey>>, Option<StreamAdmission>);
 
 impl App {
-    async fn open(&self, mut request: StreamRequest, requester: &Requester) -> Result<Opened, NotOpened> {
+    async fn open(&self, mut request: StreamRequest, requester: &Requester) -> Result<Opened, OpenError> {
         let permits = self.admit(requester)?;
         request.address = requester.address();
         self.node.open_inbox(&request).await;
         Ok((self.node.stream(request)?, permits))
     }
 
-    /// Counts one more stream of a client, if the limits allow it.
-    pub(in crate::http) fn admit(&self, requester: &Requester) -> Result<Permits, NotOpened> {
-        let acquire = |key| self.options.stream_places.acquire(key).ok_or(NotOpened::TooMany);
+    /// Acquires the permits for a new stream, if the limits allow it.
+    pub(in crate::http) fn admit(&self, requester: &Requester) -> Result<Permits, OpenError> {
+        let acquire = |key| self.options.stream_places.acquire(key).ok_or(OpenError::TooMany);
         let permit = requester.limit_key().map(acquire).transpose()?;
         if requester.streams.as_ref().is_some_and(|streams| !streams.admits()) {
-            return Err(NotOpened::Full);
+            return Err(OpenError::Full);
         }
         Ok((permit, requester.streams.clone()))
     }
 }
 
 /// The answer to a request for a stream: its events, or that the client has to reconnect later.
-pub(crate) fn answer(app: &Arc<App>, opened: Result<Opened, NotOpened>) -> Response {
+pub(crate) fn answer(app: &Arc<App>, opened: Result<Opened, OpenError>) -> Response {
     answer_with(app, opened, &preamble())
 }
 
-/// The same, with other first bytes.
-pub(crate) fn answer_with(app: &Arc<App>, opened: Result<Opened, NotOpened>, preamble: &str) -> Response {
+/// The same, with a custom preamble.
+pub(crate) fn answer_with(app: &Arc<App>, opened: Result<Opened, OpenError>, preamble: &str) -> Response {
     app.metrics.stream_requested(match &opened {
         Ok(_) => StreamResult::Served,
-        Err(NotOpened::NotServing(_)) => StreamResult::Refused,
-        Err(NotOpened::TooMany) => StreamResult::TooMany,
-        Err(NotOpened::Full) => StreamResult::Full,
+        Err(OpenError::NotServing(_)) => StreamResult::Refused,
+        Err(OpenError::TooMany) => StreamResult::TooMany,
+        Err(OpenError::Full) => StreamResult::Full,
     });
     let opened = opened.inspect_err(|error| debug!(error = error as &dyn Error, "can't serve a stream now"));
     let Ok((stream, permits)) = opened else { return retry_later() };
@@ -278,7 +278,7 @@ pub(crate) fn answer_with(app: &Arc<App>, opened: Result<Opened, NotOpened>, pre
     (STREAM_HEADERS, Extension(PendingEvents(Arc::new(Mutex::new(Some(events)))))).into_response()
 }
 
-/// Takes a stream past the router, which knows only bodies: an extension of the response, and therefore `Clone`.
+/// Carries a stream through the router, which only handles bodies, as a response extension (hence `Clone`).
 #[derive(Clone, Debug)]
 pub(crate) struct PendingEvents(Arc<Mutex<Option<Events>>>);
 
@@ -288,19 +288,19 @@ impl PendingEvents {
     }
 }
 
-/// What a subscriber is sent.
+/// The body of an SSE response.
 #[derive(Debug)]
 pub(crate) struct Events {
     preamble: Option<Chunk>,
     stream: Stream,
     stop: Pin<Box<WaitForCancellationFutureOwned>>,
-    _open: Open,
+    _open: GaugeGuard,
     _permits: Permits,
     app: Arc<App>,
 }
 
 impl Chunks for Events {
-    /// `None`: the stream has ended, the server stops, or this was enough history for one request. It always ends
+    /// `None`: the stream has ended, the server stops, or the replay limit was reached. It always ends
     /// between two events, since chunks hold whole events. If the future is dropped, its events are lost.
     async fn next(&mut self) -> Option<Chunk> {
         if let Some(preamble) = self.preamble.take() {
@@ -312,7 +312,7 @@ impl Chunks for Events {
             chunk = self.stream.next() => chunk,
         };
         if chunk.is_none() && self.stream.has_enough_history() {
-            self.app.metrics.replay_cut();
+            self.app.metrics.replay_truncated();
         }
         chunk
     }

@@ -1,4 +1,4 @@
-//! Tickets authorize a stream by its URL: on other sites, a native `EventSource` sends neither headers nor cookies.
+//! Stream tickets: short-lived URL credentials. A native cross-site `EventSource` sends neither headers nor cookies.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,11 +15,11 @@ use crate::http::requester::Requester;
 use crate::http::{App, Code, Problem};
 use crate::state::Ticket;
 
-/// Topics and patterns of a ticket. Every node stores it.
+/// Limit on topics and patterns per ticket, since every node stores each ticket.
 const SELECTED_MAX: usize = 32;
 
-const LIFE_SECONDS_DEFAULT: u64 = 600;
-const LIFE_SECONDS_MAX: u64 = 86_400;
+const TTL_SECONDS_DEFAULT: u64 = 600;
+const TTL_SECONDS_MAX: u64 = 86_400;
 
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
@@ -49,8 +49,8 @@ pub(crate) struct TicketBody {
 
 /// Create a ticket
 ///
-/// A ticket is a random text for the URL of a stream. It is valid on every node, for a short time, and allows reading a
-/// part of what the token allows. So it does less harm than a token if the URL shows up in a log.
+/// A ticket is a random string for the URL of a stream. It is valid on every node, for a short time, and allows reading
+/// a part of what the token allows. So it does less harm than a token if the URL shows up in a log.
 #[utoipa::path(post, path = "/tickets", operation_id = "createTicket", tag = "access", request_body = NewTicket,
     responses((status = 201, description = "The ticket was created", body = TicketBody)))]
 pub(crate) async fn create(
@@ -59,14 +59,14 @@ pub(crate) async fn create(
     Json(new): Json<NewTicket>,
 ) -> Result<(StatusCode, Json<TicketBody>), Problem> {
     let selection = requester.caller.readable(selection(&new)?)?;
-    let (bearer, bearer_expires_at) = requester.caller.identity()?;
+    let (bearer, token_expires_at) = requester.caller.identity()?;
     let subscribe = patterns(selection)?;
-    let life_seconds = new.life_seconds.unwrap_or(LIFE_SECONDS_DEFAULT);
-    if !(1..=LIFE_SECONDS_MAX).contains(&life_seconds) {
-        let detail = format!("`lifeSeconds` has to be from 1 to {LIFE_SECONDS_MAX}.");
+    let life_seconds = new.life_seconds.unwrap_or(TTL_SECONDS_DEFAULT);
+    if !(1..=TTL_SECONDS_MAX).contains(&life_seconds) {
+        let detail = format!("`lifeSeconds` has to be from 1 to {TTL_SECONDS_MAX}.");
         return Err(Problem::new(Code::InvalidBody, detail));
     }
-    let expires_at = bearer_expires_at.min(Timestamp::now().plus(Duration::from_secs(life_seconds)));
+    let expires_at = token_expires_at.min(Timestamp::now().plus(Duration::from_secs(life_seconds)));
 
     app.check_creation_rate(&requester)?;
     let text = random_text()?;

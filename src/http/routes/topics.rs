@@ -29,13 +29,13 @@ const PAGE_TOPICS_MAX: usize = 1_000;
 pub(crate) struct NewTopic {
     #[schema(value_type = NameText)]
     name: String,
-    /// Limits that are left out are as the topic's policy says, or the node's defaults.
+    /// Omitted limits come from the topic policy (defaults by name pattern), or else from the node's defaults.
     #[schema(value_type = Option<RetentionBody>)]
     retention: Option<Object<RetentionBody>>,
-    /// Whether the topic has presence. Default: as the topic's policy says, or as the node is configured.
+    /// Whether the topic has presence. Default: from the topic policy, or else the node's setting.
     presence: Option<bool>,
-    /// Seconds without a publish after which the topic is deleted. `null`: never. Default: as the topic's
-    /// policy says, or never.
+    /// Seconds without a publish after which the topic is deleted. `null`: never. Default: from the topic policy, or
+    /// else never.
     #[serde(default, deserialize_with = "body::expiry")]
     #[schema(value_type = Option<u64>, format = "uint64", minimum = 1)]
     expire_after_seconds: Option<Expiry>,
@@ -79,7 +79,7 @@ pub(crate) struct TopicBody {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(format = "uint64")]
     expire_after_seconds: Option<u64>,
-    /// `true` if the topic has its last message. Otherwise absent.
+    /// `true` if the topic was closed by a final message. Otherwise absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     ended: Option<bool>,
     /// RFC 3339, in milliseconds.
@@ -134,7 +134,7 @@ pub(crate) async fn list(
     QueryString(query): QueryString<TopicsQuery>,
 ) -> Response {
     let mut topics = app.visible_topics(&caller, &query.prefix, query.after, query.limit + 1);
-    let next = query::cut_page(&mut topics, query.limit).map(|topic| topic.info.name.as_str().to_owned());
+    let next = query::truncate_page(&mut topics, query.limit).map(|topic| topic.info.name.as_str().to_owned());
     let anonymous = matches!(caller, Caller::Anonymous(_)).then_some(true);
     Json(TopicPage { topics: topics.into_iter().map(TopicBody::from).collect(), next, anonymous }).into_response()
 }
@@ -160,7 +160,7 @@ pub(crate) async fn create(
     let created = app.node.create(name.clone(), wanted, app.write_deadline()).await;
     Ok(match created.map_err(|error| app.describe_conflict(&name, error))? {
         Created::New(topic) => {
-            let location = [(LOCATION, path::of_topic(&topic.name))];
+            let location = [(LOCATION, path::topic_path(&topic.name))];
             (StatusCode::CREATED, location, Json(app.describe(topic))).into_response()
         }
         Created::Existing(topic) => Json(app.describe(topic)).into_response(),
@@ -228,7 +228,7 @@ impl App {
         }
     }
 
-    /// The refusal of another node doesn't know when the existing topic expires.
+    /// Adds the existing topic's expiry to a conflict error, since another node's refusal doesn't include it.
     fn describe_conflict(&self, name: &TopicName, error: WriteError) -> Problem {
         match (error, self.node.topic(name)) {
             (WriteError::Refused(Refusal::TopicExists { existing }), Some(topic)) => {
@@ -238,7 +238,7 @@ impl App {
         }
     }
 
-    /// A topic after a write. This node has applied it, and knows more than the answer of another one says.
+    /// A topic after a write. Prefers local state, which includes the write and has more detail than a peer's reply.
     fn describe(&self, info: TopicInfo) -> TopicBody {
         self.node.topic(&info.name).unwrap_or(TopicView { info, subscribers: 0 }).into()
     }

@@ -1,4 +1,4 @@
-//! Which connections are accepted, and which of them may have streams.
+//! Admission control: which connections are accepted, and which may carry SSE streams.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,14 +12,14 @@ use crate::http::limits::{ClientIp, ConcurrencyLimit, Permit, Remote, TokenBucke
 /// Seconds' worth of new connections that one address may open at once: an office that comes back online.
 const BURST_SECONDS: f64 = 10.0;
 
-/// Connections without streams that are always possible, in all and for each address: one in four, but no more than
-/// this.
+/// Connections reserved for requests other than streams, in total and per address: a quarter, up to this many.
 const RESERVED_MAX: usize = 100;
 
-/// Limits on open connections: in all, and for each address.
+/// Limits on open connections, in total and per address.
 ///
-/// Streams stay open for days, and there may be any number of them. So they can't have all connections: a node whose
-/// health checks fail only because it is popular would be restarted, and its readers would all move to the next one.
+/// Streams stay open for days, and there may be any number of them. So they must not use up all connections: a node
+/// whose health checks fail only because it is popular would be restarted, and its subscribers would all move to the
+/// next one.
 #[derive(Debug)]
 pub(super) struct Admission {
     open: Quota,
@@ -59,10 +59,10 @@ impl Admission {
             return Err(CloseReason::RateLimited);
         }
         let permits = self.open.acquire(limited_as);
-        // Before the last one is taken, since it takes a moment.
-        if self.open.is_short() {
+        // Close an idle connection before the limit is reached, since closing takes a moment.
+        if self.open.is_nearly_full() {
             self.idle.close_one(None);
-        } else if limited_as.is_some_and(|ip| self.open.is_short_for(ip)) {
+        } else if limited_as.is_some_and(|ip| self.open.is_nearly_full_for(ip)) {
             self.idle.close_one(limited_as);
         }
         Ok((Remote { address, limited_as }, Admitted { _permits: permits? }))
@@ -74,12 +74,12 @@ fn reserved(max: usize) -> usize {
     max.div_ceil(4).min(RESERVED_MAX).min(max.saturating_sub(1))
 }
 
-/// How many connections there may be, in all and for each address.
+/// A connection limit, in total and per address.
 #[derive(Debug)]
 struct Quota {
     all: Arc<Semaphore>,
     per_ip: Arc<ConcurrencyLimit<ClientIp>>,
-    /// Free connections below which idle ones are closed: half of those that streams can't have.
+    /// Free connections below which idle ones are closed: half of the reserve.
     free_min: usize,
     free_min_per_ip: usize,
 }
@@ -100,17 +100,17 @@ impl Quota {
         Ok((global_permit, ip_permit))
     }
 
-    fn is_short(&self) -> bool {
+    fn is_nearly_full(&self) -> bool {
         self.all.available_permits() < self.free_min
     }
 
-    fn is_short_for(&self, ip: ClientIp) -> bool {
+    fn is_nearly_full_for(&self, ip: ClientIp) -> bool {
         self.per_ip.available(&ip) < self.free_min_per_ip
     }
 }
 
-/// Decides whether a connection may have streams. It shares its permits with them, through clones: they are returned with
-/// the last one.
+/// Decides whether a connection may have streams. Each stream holds a clone, and the permits are released when the last
+/// clone is dropped.
 #[derive(Clone, Debug)]
 pub(crate) struct StreamAdmission(Arc<ConnectionStreams>);
 
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn streams_get_a_part_of_all_connections_and_of_those_of_an_address() {
+    fn streams_get_only_part_of_the_total_and_per_address_limits() {
         let admission = |connections_max, connections_per_address_max| {
             let limits = Limits { connections_max, connections_per_address_max, ..Limits::default() };
             Arc::new(Admission::new(&limits))

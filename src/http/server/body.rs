@@ -1,4 +1,4 @@
-//! Bodies that tell the connection what happens to them.
+//! Request and response bodies that report their progress to the connection.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -63,7 +63,7 @@ impl ResponseBody {
         Self { body: Some(body), _in_flight: in_flight }
     }
 
-    /// Lets hyper write a head that announces chunks, and then wait.
+    /// Lets hyper write the headers of a chunked response, and then wait.
     pub(super) fn head_only(in_flight: InFlight) -> Self {
         Self { body: None, _in_flight: in_flight }
     }

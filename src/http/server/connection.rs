@@ -31,16 +31,16 @@ use super::{CloseReason, Server, Service, ServiceResponse};
 use crate::http::limits::Remote;
 
 /// Request line and headers together. A stream can only name its topics in its URL: 256 of them, each with two UUIDs in its
-/// name, take 25 KiB. The library for URLs takes no more than 64 KiB.
+/// name, take 25 KiB. The URL parser accepts no more than 64 KiB.
 pub(super) const HEAD_BYTES_MAX: usize = 64 * 1024;
 
-/// How a connection of HTTP/2 begins (RFC 9113, section 3.4).
+/// The start of the HTTP/2 connection preface (RFC 9113, section 3.4).
 const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\n";
 
 /// Concurrent requests on one HTTP/2 connection. Streams count, and a page may open many.
 const HTTP2_STREAMS_MAX: u32 = 256;
 
-/// Unsent data of one HTTP/2 stream: a sealed batch of events.
+/// Send buffer per HTTP/2 stream: the size of one batch of events.
 const HTTP2_SEND_BYTES_MAX: usize = 64 * 1024;
 
 /// The interval of HTTP/2 pings, and the timeout for their answers.
@@ -77,7 +77,7 @@ where
     if is_http2 {
         let mut connection = Box::pin(http2_builder(server.tasks.clone()).serve_connection(socket, service));
         drive(connection.as_mut(), http2::Connection::graceful_shutdown, &state, remote, server).await?;
-        // Streams of HTTP/2 share their connection, so none takes it over.
+        // HTTP/2 streams share their connection, so none takes it over.
         return Err(CloseReason::Client);
     }
     let mut connection = Box::pin(http1_builder().serve_connection(socket, service));
@@ -95,7 +95,7 @@ where
     Ok(SseWriter { socket, stream, stall_timeout, abort: server.abort.clone() })
 }
 
-/// Answers a head that is too large, of which `beginning` was read.
+/// Rejects an oversized request head. `beginning` is the part that was read.
 async fn refuse_head<S: Service, I: AsyncWrite + Unpin>(socket: &mut I, beginning: &[u8], server: &Server<S>) {
     let url_bytes = beginning.iter().position(|byte| *byte == b'\n').unwrap_or(beginning.len());
     let answer = server.service.head_too_large(url_bytes > HEAD_BYTES_MAX / 2);
@@ -138,7 +138,7 @@ fn answer<S: Service>(
                 (Response::from_parts(head, ResponseBody::head_only(in_flight)), true)
             }
             reply => {
-                // hyper closes a connection of HTTP/1 if part of a request's body is still unread.
+                // hyper closes an HTTP/1 connection if part of a request's body is still unread.
                 if !is_read {
                     in_flight.leave_body_unread();
                 }
@@ -190,15 +190,15 @@ async fn drive<S, C: Future<Output = hyper::Result<()>>>(
         if aborting.as_mut().poll(cx).is_ready() {
             return Poll::Ready(Err(CloseReason::Stopped));
         }
-        // Polling the connection may have changed when it is due. If the timer fires too early, it is set again.
+        // Polling the connection may have changed its deadline. If the timer fires too early, it is set again.
         loop {
-            let Poll::Ready(due) = state.poll_due(cx) else {
+            let Poll::Ready(deadline) = state.poll_deadline(cx) else {
                 idle = None;
                 return Poll::Pending;
             };
             let idle = match &mut idle {
-                Some(idle) if idle.due == due => idle,
-                idle => idle.insert(server.admission.idle.add(remote.limited_as, true, due)),
+                Some(idle) if idle.deadline == deadline => idle,
+                idle => idle.insert(server.admission.idle.add(remote.limited_as, true, deadline)),
             };
             if closing.is_none() && idle.poll_close(cx).is_ready() {
                 closing = Some(CloseReason::Idle);
@@ -206,11 +206,11 @@ async fn drive<S, C: Future<Output = hyper::Result<()>>>(
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
             }
-            if due < timer.deadline() || timer.is_elapsed() {
-                timer.as_mut().reset(due);
+            if deadline < timer.deadline() || timer.is_elapsed() {
+                timer.as_mut().reset(deadline);
             }
             ready!(timer.as_mut().poll(cx));
-            if due <= Instant::now() {
+            if deadline <= Instant::now() {
                 return Poll::Ready(Err(CloseReason::Idle));
             }
         }
@@ -238,7 +238,7 @@ fn http2_builder(tasks: TaskTracker) -> http2::Builder<Tasks> {
     builder
 }
 
-/// Spawns the tasks of HTTP/2 streams where stopping waits for them.
+/// Spawns the tasks of HTTP/2 streams on the tracker, so that shutdown waits for them.
 #[derive(Clone, Debug)]
 struct Tasks(TaskTracker);
 

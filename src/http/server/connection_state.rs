@@ -1,4 +1,4 @@
-//! What a connection is doing, and when it is due to be closed.
+//! A connection's activity and timeouts.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -22,7 +22,7 @@ pub(super) struct ConnectionState {
     activity: Mutex<Activity>,
     /// The answer is a stream, and hyper has its head.
     is_stream: AtomicBool,
-    /// All answers that hyper had until now are with the kernel.
+    /// hyper has flushed all responses so far to the kernel.
     is_flushed: AtomicBool,
     is_stalled: AtomicBool,
     is_head_too_large: AtomicBool,
@@ -32,11 +32,11 @@ pub(super) struct ConnectionState {
 #[derive(Debug)]
 struct Activity {
     requests_in_flight: usize,
-    /// Read since the last request began, while none was in flight.
+    /// Bytes read since the last request began, while none was in flight.
     head_bytes: usize,
     /// Whether the next byte begins a head. Not over HTTP/2, where it may begin a ping.
     expects_head: bool,
-    due: Instant,
+    deadline: Instant,
     /// Wakes the connection's task when the last request in flight ends.
     waker: Option<Waker>,
 }
@@ -44,7 +44,7 @@ struct Activity {
 impl ConnectionState {
     pub(super) fn new(limits: &Limits) -> Self {
         let Limits { head_timeout, idle_timeout, .. } = *limits;
-        let due = Instant::now() + head_timeout;
+        let deadline = Instant::now() + head_timeout;
         Self {
             head_timeout,
             idle_timeout,
@@ -52,7 +52,7 @@ impl ConnectionState {
                 requests_in_flight: 0,
                 head_bytes: 0,
                 expects_head: false,
-                due,
+                deadline,
                 waker: None,
             }),
             is_stream: AtomicBool::new(false),
@@ -64,10 +64,10 @@ impl ConnectionState {
     }
 
     /// When to close the connection if nothing happens. Pending while requests are in flight.
-    pub(super) fn poll_due(&self, cx: &mut Context<'_>) -> Poll<Instant> {
+    pub(super) fn poll_deadline(&self, cx: &mut Context<'_>) -> Poll<Instant> {
         let mut activity = self.activity();
         if activity.requests_in_flight == 0 {
-            return Poll::Ready(activity.due);
+            return Poll::Ready(activity.deadline);
         }
         activity.waker = Some(cx.waker().clone());
         Poll::Pending
@@ -79,7 +79,7 @@ impl ConnectionState {
             activity.head_bytes += count;
             if activity.expects_head {
                 activity.expects_head = false;
-                activity.due = Instant::now() + self.head_timeout;
+                activity.deadline = Instant::now() + self.head_timeout;
             }
         }
     }
@@ -161,8 +161,8 @@ impl Drop for InFlight {
         let mut activity = self.state.activity();
         activity.requests_in_flight -= 1;
         activity.expects_head = self.is_http1;
-        activity.due = Instant::now() + self.state.idle_timeout;
-        // Answers of HTTP/1 end while the connection is polled, which then looks at `due` anyway.
+        activity.deadline = Instant::now() + self.state.idle_timeout;
+        // HTTP/1 responses end while the connection is polled, which then looks at `deadline` anyway.
         let waker = activity.waker.take().filter(|_| !self.is_http1);
         drop(activity);
         if let Some(waker) = waker {
@@ -179,9 +179,9 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    fn due_in(state: &ConnectionState) -> Option<u64> {
-        match state.poll_due(&mut Context::from_waker(Waker::noop())) {
-            Poll::Ready(due) => Some(due.duration_since(Instant::now()).as_secs()),
+    fn seconds_left(state: &ConnectionState) -> Option<u64> {
+        match state.poll_deadline(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(deadline) => Some(deadline.duration_since(Instant::now()).as_secs()),
             Poll::Pending => None,
         }
     }
@@ -195,18 +195,18 @@ mod tests {
         }));
         advance(SECOND).await;
         state.bytes_read(1);
-        assert_eq!(due_in(&state), Some(9), "the first head has to be complete 10 s after the start");
+        assert_eq!(seconds_left(&state), Some(9), "the first head has to be complete 10 s after the start");
         let request = state.begin_request(Version::HTTP_11);
-        assert_eq!(due_in(&state), None);
+        assert_eq!(seconds_left(&state), None);
         state.bytes_read(1);
         drop(request);
-        assert_eq!(due_in(&state), Some(60));
+        assert_eq!(seconds_left(&state), Some(60));
         advance(30 * SECOND).await;
         state.bytes_read(1);
-        assert_eq!(due_in(&state), Some(10));
+        assert_eq!(seconds_left(&state), Some(10));
         advance(SECOND).await;
         state.bytes_read(1);
-        assert_eq!(due_in(&state), Some(9), "more bytes don't extend it");
+        assert_eq!(seconds_left(&state), Some(9), "more bytes don't extend it");
     }
 
     #[tokio::test(start_paused = true)]
@@ -215,6 +215,6 @@ mod tests {
         drop(state.begin_request(Version::HTTP_2));
         advance(SECOND).await;
         state.bytes_read(1);
-        assert_eq!(due_in(&state), Some(59));
+        assert_eq!(seconds_left(&state), Some(59));
     }
 }

@@ -1,8 +1,8 @@
 //! Waits for the first request of a connection.
 //!
-//! There may be thousands of connections that never send one. So they wait among the streams, where they can't delay
-//! publishes, and with a small buffer: hyper takes ten times the memory, and parses an incomplete head again with each
-//! byte.
+//! There may be thousands of connections that never send one. So they wait on the runtime for SSE streams, where they
+//! can't delay publishes, and with a small buffer: hyper takes ten times the memory, and parses an incomplete head
+//! again with each byte.
 
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::{Instant, timeout_at};
@@ -11,7 +11,7 @@ use super::connection::HEAD_BYTES_MAX;
 use super::{CloseReason, Server};
 use crate::http::limits::Remote;
 
-/// Enough for most heads.
+/// Enough for most request heads (request line and headers).
 const BUFFER_BYTES: usize = 1_024;
 
 /// Reads at least a whole head, or as much as shows that it isn't one: hyper then answers with an error.
@@ -23,10 +23,10 @@ pub(super) async fn read<S, I: AsyncRead + Unpin>(
     remote: Remote,
     server: &Server<S>,
 ) -> Result<Vec<u8>, CloseReason> {
-    let due = Instant::now() + server.limits.head_timeout;
-    let idle = server.admission.idle.add(remote.limited_as, false, due);
+    let deadline = Instant::now() + server.limits.head_timeout;
+    let idle = server.admission.idle.add(remote.limited_as, false, deadline);
     tokio::select! {
-        head = timeout_at(due, read_head(socket)) => head.map_err(|_| CloseReason::Idle)?.ok_or(CloseReason::Client),
+        head = timeout_at(deadline, read_head(socket)) => head.map_err(|_| CloseReason::Idle)?.ok_or(CloseReason::Client),
         () = idle.closed() => Err(CloseReason::Idle),
         () = server.stop.cancelled() => Err(CloseReason::Stopped),
     }

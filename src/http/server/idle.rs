@@ -1,4 +1,4 @@
-//! Idle connections, which make room for new ones.
+//! Idle connections, which are evicted to make room for new ones.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -19,7 +19,7 @@ struct Waiting {
     by_rank: BTreeMap<Rank, (Option<ClientIp>, Waker)>,
 }
 
-/// The order in which connections make room: first those that never had a request, then by age. So a client that only opens
+/// Eviction order: first connections that never had a request, then by age. So a client that only opens
 /// connections can't displace those that are in use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
@@ -28,19 +28,19 @@ struct Rank {
 }
 
 impl IdleConnections {
-    /// Lists a connection until the result is dropped. `due`: when it is closed anyway.
-    pub(super) fn add(&self, ip: Option<ClientIp>, had_request: bool, due: Instant) -> Idle<'_> {
+    /// Registers a connection as idle until the result is dropped. `deadline`: when it is closed anyway.
+    pub(super) fn add(&self, ip: Option<ClientIp>, had_request: bool, deadline: Instant) -> Idle<'_> {
         let mut waiting = self.lock();
         waiting.last += 1;
         let rank = Rank { had_request, number: waiting.last };
         waiting.by_rank.insert(rank, (ip, Waker::noop().clone()));
-        Idle { connections: self, rank, due }
+        Idle { connections: self, rank, deadline }
     }
 
-    /// Closes the first one, of this address if there is one.
+    /// Closes the first connection in eviction order; with `ip`, the first from that address.
     pub(super) fn close_one(&self, ip: Option<ClientIp>) {
         let mut waiting = self.lock();
-        let first = waiting.by_rank.iter().find(|(_, (of, _))| ip.is_none() || *of == ip).map(|(rank, _)| *rank);
+        let first = waiting.by_rank.iter().find(|(_, (from, _))| ip.is_none() || *from == ip).map(|(rank, _)| *rank);
         if let Some((_, waker)) = first.and_then(|rank| waiting.by_rank.remove(&rank)) {
             waker.wake();
         }
@@ -56,16 +56,16 @@ impl IdleConnections {
 pub(super) struct Idle<'a> {
     connections: &'a IdleConnections,
     rank: Rank,
-    pub(super) due: Instant,
+    pub(super) deadline: Instant,
 }
 
 impl Idle<'_> {
-    /// Completes when the connection has to make room.
+    /// Completes when the connection is evicted.
     pub(super) async fn closed(&self) {
         poll_fn(|cx| self.poll_close(cx)).await;
     }
 
-    /// Ready when the connection has to make room.
+    /// Ready when the connection is evicted.
     pub(super) fn poll_close(&self, cx: &Context<'_>) -> Poll<()> {
         match self.connections.lock().by_rank.get_mut(&self.rank) {
             Some((_, waker)) => {

@@ -1,4 +1,4 @@
-//! Closes a connection so that its client can read the last answer.
+//! Lingering close, so that the client can read the last response.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ const BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// Ignores what the client still sends, until it closes the connection or has reached a limit.
 ///
-/// The answer is written, and the server's side is shut down. To close the socket now, with unread data, would reset
+/// The answer is written, and the server's side is shut down. Closing the socket now, with unread data, would reset
 /// the connection: many clients write the whole request first, and would see a broken pipe instead of the answer (RFC
 /// 9112, section 9.6).
 pub(super) async fn linger(socket: &mut (impl AsyncRead + Unpin)) {

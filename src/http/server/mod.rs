@@ -54,7 +54,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// delay noticing that a client doesn't read.
 const UNSENT_BYTES_MAX: u32 = 128 * 1024;
 
-/// Limits of connections.
+/// Connection limits and timeouts.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     /// Open connections. Further ones are closed at once: an `EventSource` then retries later, maybe on another node.
@@ -123,7 +123,7 @@ pub(super) trait Service: Send + Sync + 'static {
 /// The answer to a request.
 pub(super) enum ServiceResponse<S> {
     Complete(Response),
-    /// A head, and chunks that follow until the client goes.
+    /// A head, and chunks that follow until the client disconnects.
     Stream(Response<S>),
 }
 
@@ -303,7 +303,7 @@ fn configure(socket: &TcpStream, limits: &Limits) -> io::Result<()> {
     socket.set_nodelay(true)?;
     let socket = SockRef::from(socket);
     socket.set_tcp_notsent_lowat(UNSENT_BYTES_MAX)?;
-    // A phone that loses its network closes nothing, and the kernel takes what is written to it. By default, it gives up
+    // A phone that loses its network closes nothing, and the kernel keeps accepting writes. By default, it gives up
     // after some 15 minutes.
     socket.set_tcp_user_timeout(Some(limits.write_stall_timeout))
 }

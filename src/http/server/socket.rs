@@ -1,4 +1,4 @@
-//! A socket whose writes time out, and from which no endless head is read.
+//! A socket with a write timeout and a size limit for request heads.
 
 use std::io;
 use std::pin::Pin;
@@ -12,7 +12,7 @@ use tokio::time::{Sleep, sleep};
 
 use super::connection_state::ConnectionState;
 
-/// Tells the [`ConnectionState`] what is read and flushed. A write fails if it makes no progress for too long, because
+/// Reports reads and flushes to the [`ConnectionState`]. A write fails if it makes no progress for too long, because
 /// the client doesn't read or has disappeared.
 #[derive(Debug)]
 pub(super) struct Socket<S> {
@@ -20,7 +20,7 @@ pub(super) struct Socket<S> {
     /// Already read from `inner`.
     first_bytes: Bytes,
     state: Arc<ConnectionState>,
-    /// How much is read before hyper has found a whole head in it.
+    /// Limit on bytes read before hyper has parsed a complete request head.
     head_bytes_max: usize,
     stall_timeout: Duration,
     /// Runs while a write waits.

@@ -21,7 +21,7 @@ const IGNORED_BYTES_MAX: usize = 16 * 1024;
 
 const LAST_CHUNK: &[u8] = b"0\r\n\r\n";
 
-/// A stream, and the socket that it has for itself.
+/// A stream, and the socket that it owns.
 #[derive(Debug)]
 pub(super) struct SseWriter<I, S> {
     pub(super) socket: I,
@@ -62,7 +62,7 @@ impl<I: AsyncRead + AsyncWrite + Unpin, S: Chunks> SseWriter<I, S> {
     }
 
     async fn write(&mut self, mut bytes: &[u8]) -> Result<(), CloseReason> {
-        // Out of budget would look like a socket that is full.
+        // An exhausted tokio coop budget would look like a full socket buffer.
         let written = unconstrained(poll_fn(|cx| Poll::Ready(poll_write_all(&mut self.socket, cx, &mut bytes)))).await;
         match written {
             Poll::Ready(written) => written.map_err(|error| reason(&error)),
@@ -91,7 +91,7 @@ impl<I: AsyncRead + AsyncWrite + Unpin, S: Chunks> SseWriter<I, S> {
     }
 }
 
-/// Writes and flushes `bytes`, which then starts after what was written.
+/// Writes and flushes `bytes`, advancing the slice past the written part.
 fn poll_write_all<I: AsyncWrite + Unpin>(
     socket: &mut I,
     cx: &mut Context<'_>,

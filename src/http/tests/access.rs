@@ -1,4 +1,4 @@
-//! Rights.
+//! Authentication and authorization.
 
 use axum::http::HeaderValue;
 
@@ -13,7 +13,7 @@ pub(super) fn patterns(texts: &[&str]) -> Vec<Pattern> {
     texts.iter().map(|text| Pattern::parse(text).expect(text)).collect()
 }
 
-/// A token of half a minute.
+/// A token valid for 30 seconds.
 pub(super) fn token(publish: &[&str], subscribe: &[&str], manage: &[&str], admin: bool) -> String {
     sign(&NewToken {
         publish: patterns(publish),
@@ -71,7 +71,7 @@ impl Api {
 }
 
 /// One request for each way to use a topic.
-fn uses(topic: &str) -> [Request<Body>; 6] {
+fn topic_requests(topic: &str) -> [Request<Body>; 6] {
     [
         json(Method::POST, &format!("/topics/{topic}"), r#"{"value":1}"#),
         request(Method::GET, &format!("/topics/{topic}/messages"), ""),
@@ -82,10 +82,10 @@ fn uses(topic: &str) -> [Request<Body>; 6] {
     ]
 }
 
-/// The code of the answer to each of them; empty for a success.
+/// The error code for each of these requests; empty for a success.
 async fn codes(api: &Api, token: Option<&str>, topic: &str) -> Vec<String> {
     let mut codes = Vec::new();
-    for request in uses(topic) {
+    for request in topic_requests(topic) {
         let answer = match token {
             Some(token) => api.send_as(token, request).await,
             None => api.send(request).await,
@@ -102,20 +102,20 @@ async fn each_use_of_a_topic_requires_its_right() {
     assert_eq!(codes(&api, Some(&token(&["a"], &[], &[], false)), "a").await, [ok, no, no, ok, no, no]);
     assert_eq!(codes(&api, Some(&token(&[], &["b"], &[], false)), "b").await, [no, ok, ok, ok, no, no]);
     assert_eq!(codes(&api, Some(&token(&[], &[], &["c"], false)), "c").await, [no, no, no, ok, ok, ok]);
-    let first = "unauthenticated";
-    assert_eq!(codes(&api, None, "public:x").await, [first, ok, ok, ok, first, first]);
-    assert_eq!(codes(&api, None, "a").await, [first; 6]);
+    let no_token = "unauthenticated";
+    assert_eq!(codes(&api, None, "public:x").await, [no_token, ok, ok, ok, no_token, no_token]);
+    assert_eq!(codes(&api, None, "a").await, [no_token; 6]);
 }
 
 #[tokio::test]
 async fn without_a_right_the_answer_is_the_same_whether_a_topic_exists_or_not() {
     let api = Api::with_auth(&["secret"]).await;
     for token in [token(&["a"], &["a"], &["a"], true), token(&[], &[], &[], false)] {
-        for (there, missing) in uses("secret").into_iter().zip(uses("missing")) {
-            let (there, missing) = (api.send_as(&token, there).await, api.send_as(&token, missing).await);
-            assert_eq!((there.status, there.text()), (missing.status, missing.text()));
-            assert_eq!(there.headers, missing.headers);
-            assert_eq!(there.code(), "topic-not-found");
+        for (existing, missing) in topic_requests("secret").into_iter().zip(topic_requests("missing")) {
+            let (existing, missing) = (api.send_as(&token, existing).await, api.send_as(&token, missing).await);
+            assert_eq!((existing.status, existing.text()), (missing.status, missing.text()));
+            assert_eq!(existing.headers, missing.headers);
+            assert_eq!(existing.code(), "topic-not-found");
         }
     }
 }
@@ -129,8 +129,8 @@ async fn creating_a_topic_requires_the_right_to_manage_it_and_reveals_nothing() 
         api.send_as(&token(&["**"], &["**"], &["mine:*"], true), request).await
     };
     assert_eq!((create("mine:1").await.status, create("mine:2").await.status), (StatusCode::OK, StatusCode::CREATED));
-    let (there, missing) = (create("secret").await, create("missing").await);
-    assert_eq!((there.code().as_str(), there.text()), ("forbidden", missing.text()));
+    let (existing, missing) = (create("secret").await, create("missing").await);
+    assert_eq!((existing.code().as_str(), existing.text()), ("forbidden", missing.text()));
     assert_eq!(api.post("/topics", r#"{"name":"x"}"#).await.code(), "unauthenticated");
 }
 
@@ -326,7 +326,7 @@ async fn a_cookie_counts_only_for_pages_of_this_origin_and_of_configured_ones() 
     assert_eq!(api.send_as(&token(&[], &[], &[], false), request).await.status, StatusCode::OK);
 }
 
-/// The code of the answer to a request for a stream with these headers.
+/// The error code for a stream request with these headers.
 async fn code_of_stream(api: &Api, path: &str, headers: &[(&'static str, &str)]) -> String {
     let mut request = request(Method::GET, path, "");
     for (name, value) in headers {
@@ -359,7 +359,7 @@ async fn other_cookies_beside_a_valid_one_do_not_end_a_stream() {
         }
     }
     assert_eq!(code_of_stream(&api, "/sse?topic=public:x", &others[..2]).await, "", "anonymous");
-    // A token of this application that has expired isn't somebody else's.
+    // An expired token of this application is refused, not ignored like a third party's.
     let expired = sign(&NewToken { expires_at: Timestamp::now().minus(Duration::from_secs(1)), ..new_token() });
     let headers = [("authorization", format!("Bearer {expired}")), ("cookie", cookie)];
     let headers = headers.each_ref().map(|(name, value)| (*name, value.as_str()));
@@ -384,7 +384,7 @@ async fn the_valid_one_of_several_token_cookies_counts_unless_there_are_two_user
 }
 
 #[tokio::test]
-async fn a_token_whose_key_is_not_known_yet_is_put_off_until_the_keys_were_fetched() {
+async fn a_token_with_an_unknown_key_gets_a_retry_response_until_the_keys_are_fetched() {
     let options = options();
     let authority = Arc::clone(options.auth.as_ref().expect("it requires tokens"));
     let api = Api::with(options).await;

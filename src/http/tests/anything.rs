@@ -1,4 +1,4 @@
-//! Random requests are answered with a success, or with a problem that is in the API's description: [`Api::send`]
+//! Random requests are answered with a success, or with an error that the OpenAPI document lists: [`Api::send`]
 //! checks that.
 
 use axum::http::{HeaderName, HeaderValue, Uri};
@@ -23,12 +23,12 @@ fn method() -> impl Strategy<Value = Method> {
     prop_oneof![9 => proptest::sample::select(known.to_vec()), 1 => Just(Method::TRACE)]
 }
 
-/// A segment of a path or a value of a query, as it stands in a URI.
+/// A segment of a path or a value of a query, as it appears in a URI.
 fn part() -> impl Strategy<Value = String> {
     prop_oneof!["t", "[a-z:.*%+&=/-]{0,12}", "(%[0-9a-fA-F]{2}){0,6}", "00000000-[0-9]{1,21}", "[0-9]{1,20}[a-z]{0,3}"]
 }
 
-/// The path of a route, or any.
+/// The path of a route, or a random one.
 fn path() -> impl Strategy<Value = String> {
     let routes: Vec<_> = routes().map(|(path, _)| path).into();
     let filled = (proptest::sample::select(routes), part())

@@ -51,7 +51,7 @@ async fn configured_origins_have_to_match_exactly() {
 }
 
 #[tokio::test]
-async fn with_a_star_the_answer_to_any_origin_is_a_star() {
+async fn a_wildcard_allows_any_origin() {
     let cors_origins = vec![Origin::parse("*").expect("a star")];
     let api = Api::with(Options { cors_origins, ..Options::default() }).await;
     assert_eq!(allowed_origin(&api, Method::GET, "https://evil.com").await.as_deref(), Some("*"));

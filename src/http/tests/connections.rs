@@ -1,4 +1,4 @@
-//! How many connections there may be, and what for.
+//! Connection limits, and the reserve for requests other than streams.
 
 use super::sockets::Server;
 use super::*;
@@ -11,11 +11,11 @@ async fn connections_beyond_the_limit_are_closed_until_another_one_ends() {
     first.write("GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
     first.until("alive").await;
     assert_eq!(server.connect().await.rest().await, "");
-    server.reaches(r#"repl_http_connections_closed_total{reason="full"} 1"#).await;
-    server.reaches("repl_http_connections 1").await;
+    server.await_metric(r#"repl_http_connections_closed_total{reason="full"} 1"#).await;
+    server.await_metric("repl_http_connections 1").await;
 
     drop(first);
-    server.reaches("repl_http_connections 0").await;
+    server.await_metric("repl_http_connections 0").await;
     let mut third = server.connect().await;
     third.write("GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
     third.until("alive").await;
@@ -39,16 +39,16 @@ async fn streams_leave_connections_for_other_requests_and_are_told_to_reconnect(
         let answer = refused.until("\nretry: ").await;
         assert!(answer.starts_with("HTTP/1.1 200 OK"), "{answer}");
         drop(refused);
-        server.reaches("repl_http_connections 6").await;
+        server.await_metric("repl_http_connections 6").await;
     }
-    server.reaches(r#"repl_http_streams_opened_total{result="full"} 10"#).await;
+    server.await_metric(r#"repl_http_streams_opened_total{result="full"} 10"#).await;
     let mut check = server.connect().await;
     check.write("GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
     check.until("alive").await;
 
     streams.pop();
-    server.reaches("repl_http_streams 5").await;
-    server.reaches("repl_http_connections 6").await;
+    server.await_metric("repl_http_streams 5").await;
+    server.await_metric("repl_http_connections 6").await;
     let mut stream = server.connect().await;
     stream.write(STREAM).await;
     stream.until("event: repl.ready").await;
@@ -70,7 +70,7 @@ async fn idle_connections_make_room_for_new_ones() {
             idle.push(client);
             if idle.len() == 8 {
                 assert_eq!(idle.remove(0).rest().await, "", "the one that was idle for longest");
-                server.reaches("repl_http_connections 7").await;
+                server.await_metric("repl_http_connections 7").await;
             }
         }
         server.stop().await;
@@ -83,7 +83,7 @@ async fn each_address_has_a_limit_of_open_and_of_new_connections() {
     let server = Server::with(few).await;
     let _first = server.connect().await;
     assert_eq!(server.connect().await.rest().await, "");
-    server.reaches(r#"repl_http_connections_closed_total{reason="address"} 1"#).await;
+    server.await_metric(r#"repl_http_connections_closed_total{reason="address"} 1"#).await;
     server.stop().await;
 
     let server = Server::with(Limits { connection_rate_max: 1, limits_loopback: true, ..Limits::default() }).await;

@@ -1,10 +1,10 @@
-//! The console: its files and its feed.
+//! The web console: its files and its SSE status stream (`/console/feed`).
 
 use super::access::token;
 use super::*;
 
-/// Opens the feed, which isn't in the API's description.
-async fn feed(api: &Api, token: Option<&str>) -> axum::response::Response {
+/// Opens the status stream, which isn't in the OpenAPI document.
+async fn status_stream(api: &Api, token: Option<&str>) -> axum::response::Response {
     let mut request = request(Method::GET, "/console/feed", "");
     if let Some(token) = token {
         request.headers_mut().insert("authorization", format!("Bearer {token}").parse().expect("a value"));
@@ -18,7 +18,7 @@ async fn sample(body: &mut Body) -> Value {
     serde_json::from_str(data).expect("JSON")
 }
 
-async fn policy(api: &Api) -> String {
+async fn csp(api: &Api) -> String {
     let page = api.answer(request(Method::GET, "/console", "")).await;
     assert_eq!(page.status(), StatusCode::OK);
     let header = page.headers().get("content-security-policy").expect("a policy");
@@ -70,17 +70,17 @@ async fn the_links_of_the_page_are_relative_to_its_url() {
 
 #[tokio::test]
 async fn the_page_may_connect_to_other_nodes_only_if_no_token_is_required() {
-    let open = policy(&Api::start().await).await;
+    let open = csp(&Api::start().await).await;
     assert!(open.starts_with("default-src 'none'; script-src 'self'; style-src 'self';"), "{open}");
     assert!(open.ends_with("connect-src 'self' http://127.0.0.1:7375"), "{open}");
-    let asking = policy(&Api::with_auth(&[]).await).await;
-    assert!(asking.ends_with("connect-src 'self'"), "{asking}");
+    let with_auth = csp(&Api::with_auth(&[]).await).await;
+    assert!(with_auth.ends_with("connect-src 'self'"), "{with_auth}");
 }
 
 #[tokio::test]
-async fn the_feed_has_the_cluster_its_topics_and_the_counters() {
+async fn the_status_stream_has_the_cluster_its_topics_and_the_counters() {
     let api = Api::with_topics(&["news"]).await;
-    let mut body = feed(&api, None).await.into_body();
+    let mut body = status_stream(&api, None).await.into_body();
     let before = sample(&mut body).await;
     assert_eq!(before.pointer("/cluster/nodes/0/role"), Some(&Value::from("leader")));
     assert_eq!(before.pointer("/node/publishes"), Some(&Value::Array(Vec::new())));
@@ -97,14 +97,14 @@ async fn the_feed_has_the_cluster_its_topics_and_the_counters() {
 }
 
 #[tokio::test]
-async fn the_feed_is_for_operators_and_ends_when_their_token_is_revoked() {
+async fn the_status_stream_is_for_operators_and_ends_when_their_token_is_revoked() {
     let api = Api::with_auth(&[]).await;
-    assert_eq!(feed(&api, None).await.status(), StatusCode::UNAUTHORIZED);
+    assert_eq!(status_stream(&api, None).await.status(), StatusCode::UNAUTHORIZED);
     let reader = token(&["**"], &["**"], &["**"], false);
-    assert_eq!(feed(&api, Some(&reader)).await.status(), StatusCode::FORBIDDEN);
+    assert_eq!(status_stream(&api, Some(&reader)).await.status(), StatusCode::FORBIDDEN);
 
     let operator = token(&[], &[], &[], true);
-    let mut body = feed(&api, Some(&operator)).await.into_body();
+    let mut body = status_stream(&api, Some(&operator)).await.into_body();
     sample(&mut body).await;
     let revoked = api.send_as(&operator, json(Method::POST, "/revocations", r#"{"subject":"ada"}"#)).await;
     assert_eq!(revoked.status, StatusCode::NO_CONTENT);
@@ -112,10 +112,10 @@ async fn the_feed_is_for_operators_and_ends_when_their_token_is_revoked() {
 }
 
 #[tokio::test]
-async fn the_feed_ends_with_the_node() {
+async fn the_status_stream_ends_when_the_node_stops() {
     let app = app(Options::default()).await;
     let stop = app.stop.clone();
-    let mut body = feed(&Api::new(app), None).await.into_body();
+    let mut body = status_stream(&Api::new(app), None).await.into_body();
     sample(&mut body).await;
     stop.cancel();
     timeout(SOON, body.collect()).await.expect("an end soon").expect("no error");

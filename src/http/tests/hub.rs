@@ -39,7 +39,7 @@ fn in_an_hour() -> u64 {
     Timestamp::now().as_millis() / 1000 + 3600
 }
 
-/// A token of 0.x.
+/// A Mercure 0.x token.
 fn token(secret: &[u8], selector: &str) -> String {
     sign(secret, "JWT", &json!({ "exp": in_an_hour(), "mercure": { "publish": [selector], "subscribe": [selector] } }))
 }
@@ -113,7 +113,7 @@ async fn a_client_resumes_after_any_id_and_is_told_if_updates_may_be_missing() {
         ids.push(api.update(&format!("topic=t{}&data={number}&id={id}", number % 3)).await);
     }
     api.update(END).await;
-    for (name, id, first, told) in [
+    for (name, id, first, resumed_after) in [
         ("lastEventID", &*ids[9], 10, &*ids[9]),
         ("last_event_id", "repeated", 51, "repeated"),
         ("lastEventID=earliest&lastEventId", &ids[900], 901, &ids[900]),
@@ -123,7 +123,7 @@ async fn a_client_resumes_after_any_id_and_is_told_if_updates_may_be_missing() {
     ] {
         for selectors in ["topic=t0&topic=t1", "topic=t0&topic=t1%7Bx%7D"] {
             let stream = api.hub_stream(&format!("{selectors}&{name}={id}"), None).await;
-            assert_eq!(stream.headers()["mercure-last-event-id"], told, "{name}={id}");
+            assert_eq!(stream.headers()["mercure-last-event-id"], resumed_after, "{name}={id}");
             let expected: Vec<_> = (first..999).filter(|number| number % 3 < 2).map(|n: u32| n.to_string()).collect();
             assert_eq!(data(stream).await, expected, "{selectors}&{name}={id}");
         }
@@ -142,7 +142,7 @@ async fn the_wildcards_of_a_stream_are_limited() {
 }
 
 #[tokio::test]
-async fn a_slow_subscriber_gets_its_view_from_history() {
+async fn a_slow_subscriber_catches_up_from_history_without_private_updates() {
     let api = Api::with_hub(hub()).await;
     let stream = api.hub_stream("topic=t", None).await;
     let expected: Vec<_> = (0..10).map(|number| number.to_string().repeat(200_000)).collect();

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::*;
 use crate::http::Code;
 
-/// The links of a page, except those to other servers. `root`: where all of them begin, except those to the page itself.
+/// The links of a page, except those to other servers. `root`: their common prefix, except for anchors.
 fn targets(html: &str, root: &str) -> Vec<String> {
     let links = html.split("href=\"").skip(1).filter_map(|rest| rest.split('"').next());
     let own = links.filter(|link| !link.contains(':'));

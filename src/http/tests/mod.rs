@@ -104,9 +104,9 @@ impl Api {
         api
     }
 
-    /// Sends a request, and checks the answer against the API's description.
+    /// Sends a request, and checks the answer against the OpenAPI document.
     async fn send(&self, request: Request<Body>) -> Answer {
-        let uri = self.repaired(request.uri()).unwrap_or_else(|| request.uri().clone());
+        let uri = self.reencoded_uri(request.uri()).unwrap_or_else(|| request.uri().clone());
         let (method, path) = (request.method().clone(), uri.path().to_owned());
         let response = self.answer(request).await;
         let (head, body) = response.into_parts();
@@ -190,7 +190,7 @@ impl Answer {
         serde_json::from_slice(&self.body).unwrap_or_else(|error| panic!("{error}: {self:?}"))
     }
 
-    /// The code of a problem; empty for a success.
+    /// The error code; empty for a success.
     fn code(&self) -> String {
         if self.status.is_success() {
             return String::new();

@@ -1,4 +1,4 @@
-//! Presence.
+//! Presence: members are the users subscribed to a topic, watchers the streams that receive joins and leaves.
 
 use serde_json::json;
 
@@ -176,16 +176,16 @@ async fn tokens_identify_members_and_decide_who_sees_them() {
 async fn an_inbox_is_created_when_its_owner_reads_it_or_anyone_writes_to_it() {
     let api = Api::with(with_policy(Policy { inboxes: true, ..Policy::default() })).await;
     let [ada, bob] = ["ada", "bob"].map(|user| sign(&NewToken { subject: Some(user.to_owned()), ..new_token() }));
-    let say = |topic: &str| json(Method::POST, &format!("/topics/{topic}"), r#"{"value":"psst"}"#);
+    let publish = |topic: &str| json(Method::POST, &format!("/topics/{topic}"), r#"{"value":"psst"}"#);
     let read = |topic: &str| request(Method::GET, &format!("/topics/{topic}/sse"), "");
 
-    assert_eq!(api.send_as(&bob, say("inbox:ada")).await.status, StatusCode::CREATED);
+    assert_eq!(api.send_as(&bob, publish("inbox:ada")).await.status, StatusCode::CREATED);
     assert_eq!(
         api.send_as(&ada, request(Method::GET, "/topics/inbox:ada/messages", "")).await.at("/messages/0/value"),
         "psst"
     );
     assert_eq!(api.send_as(&bob, read("inbox:bob")).await.status, StatusCode::OK);
-    assert_eq!(api.send_as(&ada, say("inbox:bob")).await.at("/seq"), 1);
+    assert_eq!(api.send_as(&ada, publish("inbox:bob")).await.at("/seq"), 1);
 
     // Only its owner may read it, it can't be created otherwise, and publishing creates no other topics.
     assert_eq!(api.send_as(&bob, read("inbox:ada")).await.code(), "forbidden");
@@ -193,7 +193,7 @@ async fn an_inbox_is_created_when_its_owner_reads_it_or_anyone_writes_to_it() {
     let create = json(Method::POST, "/topics", r#"{"name":"inbox:eve"}"#);
     assert_eq!(api.send_as(&bob, create).await.code(), "forbidden");
     for topic in ["inbox:a:b", "inbox", "room"] {
-        assert_eq!(api.send_as(&bob, say(topic)).await.code(), "topic-not-found", "{topic}");
+        assert_eq!(api.send_as(&bob, publish(topic)).await.code(), "topic-not-found", "{topic}");
     }
-    assert_eq!(api.send(say("inbox:ada")).await.code(), "unauthenticated");
+    assert_eq!(api.send(publish("inbox:ada")).await.code(), "unauthenticated");
 }

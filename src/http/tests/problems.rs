@@ -1,4 +1,4 @@
-//! The answer for each code of a problem, compared with a golden file.
+//! The problem response (RFC 9457) for each error code, compared with a golden file.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -63,7 +63,7 @@ async fn every_code_has_its_golden_answer() {
     let never = futures_util::stream::pending::<Result<Bytes, io::Error>>();
     let mut misdirected = request(Method::GET, "/livez", "");
     misdirected.headers_mut().insert("host", "evil.com".parse().expect("a value"));
-    let asking = Api::with_auth(&[]).await;
+    let with_auth = Api::with_auth(&[]).await;
     let mut from_elsewhere = request(Method::GET, "/topics", "");
     from_elsewhere.headers_mut().insert("cookie", "__Secure-repl_token=x".parse().expect("a value"));
     from_elsewhere.headers_mut().insert("origin", "https://evil.com".parse().expect("a value"));
@@ -102,10 +102,10 @@ async fn every_code_has_its_golden_answer() {
         answer(WriteError::Refused(Refusal::PoliciesFull)).await,
         answer(WriteError::Refused(Refusal::SubjectTicketsFull)).await,
         created_too_fast().await,
-        asking.get("/topics/t").await,
-        asking.send_as("no-token", request(Method::GET, "/topics", "")).await,
-        asking.send_as(&access::token(&["t"], &[], &[], false), request(Method::GET, "/topics/t/sse", "")).await,
-        asking.send(from_elsewhere).await,
+        with_auth.get("/topics/t").await,
+        with_auth.send_as("no-token", request(Method::GET, "/topics", "")).await,
+        with_auth.send_as(&access::token(&["t"], &[], &[], false), request(Method::GET, "/topics/t/sse", "")).await,
+        with_auth.send(from_elsewhere).await,
         answer(damaged()).await,
         bare_answer(AdminCommandRefused::UnknownNode { node: NodeId::new(7) }).await,
         bare_answer(AdminCommandRefused::LastVoter { node: NodeId::new(1) }).await,

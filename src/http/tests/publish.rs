@@ -38,7 +38,7 @@ async fn null_is_a_value_and_a_missing_value_is_a_problem() {
 }
 
 #[tokio::test]
-async fn what_is_not_a_message_is_refused() {
+async fn an_invalid_message_is_refused() {
     let api = Api::with_topics(&["t"]).await;
     let deep = format!(r#"{{"value":{}{}}}"#, "[".repeat(65), "]".repeat(65));
     for (body, code) in [
@@ -100,7 +100,7 @@ async fn a_message_has_a_size_limit_with_or_without_content_length() {
 }
 
 #[tokio::test]
-async fn a_retry_with_the_same_key_returns_the_first_message() {
+async fn a_retry_with_the_same_idempotency_key_returns_the_first_message() {
     let api = Api::with_topics(&["t"]).await;
     let first = keyed(&api, "k", r#"{"value":{"a":1}}"#).await;
     let repeat = keyed(&api, "k", r#"{ "value": {"a": 1} }"#).await;

@@ -59,7 +59,7 @@ impl Server {
     }
 
     /// Waits until `/metrics` has this line.
-    pub(super) async fn reaches(&self, metric: &str) {
+    pub(super) async fn await_metric(&self, metric: &str) {
         let reached = async {
             while !self.api.get("/metrics").await.text().lines().any(|line| line == metric) {
                 tokio::task::yield_now().await;
@@ -170,11 +170,11 @@ async fn a_stream_ends_when_its_client_disconnects_even_if_nothing_is_sent() {
     let mut client = server.connect().await;
     client.write("GET /sse?topic=t HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
     client.until("event: repl.ready").await;
-    server.reaches("repl_http_streams 1").await;
+    server.await_metric("repl_http_streams 1").await;
     drop(client);
-    server.reaches("repl_http_streams 0").await;
-    server.reaches("repl_http_connections 0").await;
-    server.reaches(r#"repl_http_connections_closed_total{reason="client"} 1"#).await;
+    server.await_metric("repl_http_streams 0").await;
+    server.await_metric("repl_http_connections 0").await;
+    server.await_metric(r#"repl_http_connections_closed_total{reason="client"} 1"#).await;
     server.stop().await;
 }
 
@@ -190,12 +190,12 @@ async fn what_a_client_sends_during_a_stream_is_ignored_up_to_a_limit() {
     server.api.post("/topics/t", r#"{"value":"published"}"#).await;
     let text = client.until("published").await;
     assert!(!text.contains("HTTP/1.1"), "{text}");
-    server.reaches("repl_http_streams 1").await;
+    server.await_metric("repl_http_streams 1").await;
 
     // The server may have closed before all of it is sent.
     let _ = client.0.write_all(&[b'x'; 32 * 1024]).await;
     client.rest().await;
-    server.reaches("repl_http_streams 0").await;
+    server.await_metric("repl_http_streams 0").await;
     server.stop().await;
 }
 
@@ -227,7 +227,7 @@ async fn a_head_that_takes_too_long_closes_the_connection_even_if_bytes_keep_com
     let (silent, partial, trickled) = tokio::join!(silent.rest(), partial.rest(), timeout(SOON, trickle));
     trickled.expect("closed soon");
     assert_eq!((silent.as_str(), partial.as_str()), ("", ""));
-    server.reaches(r#"repl_http_connections_closed_total{reason="idle"} 3"#).await;
+    server.await_metric(r#"repl_http_connections_closed_total{reason="idle"} 3"#).await;
     server.stop().await;
 }
 
@@ -240,16 +240,16 @@ async fn a_connection_is_kept_between_requests_until_the_idle_timeout() {
         client.until("alive").await;
     }
     client.rest().await;
-    server.reaches(r#"repl_http_connections_closed_total{reason="idle"} 1"#).await;
+    server.await_metric(r#"repl_http_connections_closed_total{reason="idle"} 1"#).await;
     server.stop().await;
 }
 
 #[tokio::test]
-async fn a_connection_of_http_2_is_closed_after_the_idle_timeout() {
+async fn an_http_2_connection_is_closed_after_the_idle_timeout() {
     let server = Server::with(Limits { idle_timeout: SHORT, ..Limits::default() }).await;
     let client = reqwest::Client::builder().http2_prior_knowledge().build().expect("a client");
     client.get(server.url("/livez")).send().await.expect("an answer");
-    server.reaches(r#"repl_http_connections_closed_total{reason="idle"} 1"#).await;
+    server.await_metric(r#"repl_http_connections_closed_total{reason="idle"} 1"#).await;
     server.stop().await;
 }
 
@@ -259,7 +259,7 @@ async fn an_open_stream_is_never_idle() {
     let mut stream = server.connect().await;
     stream.write("GET /sse?topic=t HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
     stream.until("event: repl.ready").await;
-    // Once a connection without a request is closed, the stream's time would be over, too.
+    // Once a connection without a request is closed, the stream would have timed out, too.
     let mut idle = server.connect().await;
     idle.rest().await;
     server.api.post("/topics", r#"{"name":"t"}"#).await;
@@ -269,7 +269,7 @@ async fn an_open_stream_is_never_idle() {
 }
 
 #[tokio::test]
-async fn a_head_may_have_64_kib_and_beyond_that_the_answer_names_the_way_out() {
+async fn a_request_head_over_64_kib_is_refused_with_advice() {
     let server = Server::start().await;
     let topics = |count: usize| "&topic=room:5e94c686-2c0b-4f9b-958c-92ccc3bbb4eb".repeat(count);
     let head = |query: &str, headers: &str| format!("GET /sse?{query} HTTP/1.1\r\nHost: localhost\r\n{headers}\r\n");
@@ -297,12 +297,12 @@ async fn a_head_may_have_64_kib_and_beyond_that_the_answer_names_the_way_out() {
     let mut client = server.connect().await;
     client.write(&head("topic=t", &(0..101).map(|n| format!("x-{n}: 1\r\n")).collect::<String>())).await;
     assert!(client.rest().await.starts_with("HTTP/1.1 431 "));
-    server.reaches(r#"repl_http_connections_closed_total{reason="head"} 5"#).await;
+    server.await_metric(r#"repl_http_connections_closed_total{reason="head"} 5"#).await;
     server.stop().await;
 }
 
 #[tokio::test]
-async fn a_connection_of_http_2_can_have_256_concurrent_requests() {
+async fn an_http_2_connection_can_have_256_concurrent_requests() {
     let server = Server::start().await;
     let Client(mut socket) = server.connect().await;
     // The preface, and empty settings (RFC 9113, sections 3.4 and 6.5).
@@ -357,7 +357,7 @@ async fn a_client_that_closes_its_side_still_gets_the_answer() {
     client.0.shutdown().await.expect("shut down");
     let answer = client.rest().await;
     assert!(answer.starts_with("HTTP/1.1 201 "), "{answer}");
-    server.reaches("repl_http_connections 0").await;
+    server.await_metric("repl_http_connections 0").await;
     server.stop().await;
 }
 
@@ -381,7 +381,7 @@ async fn only_the_connection_of_a_client_that_does_not_read_is_closed() {
     }
     let [stalled, mut reading] = clients;
     tokio::join!(publish_too_much(&server), reading.until("the end"));
-    server.reaches(r#"repl_http_connections_closed_total{reason="stalled"} 1"#).await;
+    server.await_metric(r#"repl_http_connections_closed_total{reason="stalled"} 1"#).await;
     drop(stalled);
     server.stop().await;
 }
@@ -396,7 +396,7 @@ async fn a_client_that_does_not_read_is_listed_as_slow_until_it_does() {
         client.until("event: repl.ready").await;
     }
     // Waits until exactly these are listed as slow, and returns them.
-    let lists = async |addresses: &[String]| {
+    let await_slow = async |addresses: &[String]| {
         let listed = async {
             loop {
                 let page = server.api.get("/streams?slow=true").await.at("/streams");
@@ -411,11 +411,11 @@ async fn a_client_that_does_not_read_is_listed_as_slow_until_it_does() {
     };
     tokio::join!(publish_too_much(&server), reading.until("the end"));
     let address = stalled.0.local_addr().expect("an address").to_string();
-    let slow = lists(&[address]).await;
+    let slow = await_slow(&[address]).await;
     assert!(slow[0]["blockedMs"].as_u64() >= Some(1_000) && slow[0]["behind"].as_u64() > Some(0), "{slow:?}");
 
     stalled.until("the end").await;
-    lists(&[]).await;
+    await_slow(&[]).await;
     server.stop().await;
 }
 
@@ -442,7 +442,7 @@ async fn a_stop_waits_for_requests_in_flight_up_to_the_drain_timeout() {
     let server = Server::start().await;
     let mut client = server.connect().await;
     client.write(HEAD).await;
-    server.reaches("repl_http_requests_in_flight 2").await;
+    server.await_metric("repl_http_requests_in_flight 2").await;
     server.stop.cancel();
     client.write(":\"t\"}").await;
     assert!(client.rest().await.starts_with("HTTP/1.1 201 "));
@@ -451,7 +451,7 @@ async fn a_stop_waits_for_requests_in_flight_up_to_the_drain_timeout() {
     let server = Server::with(Limits { drain_timeout: SHORT, ..Limits::default() }).await;
     let mut client = server.connect().await;
     client.write(HEAD).await;
-    server.reaches("repl_http_requests_in_flight 2").await;
+    server.await_metric("repl_http_requests_in_flight 2").await;
     server.stop().await;
     assert_eq!(client.rest().await, "");
 }

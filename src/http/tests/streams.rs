@@ -4,7 +4,7 @@ use axum::http::HeaderValue;
 
 use super::*;
 use crate::http::StreamLimit;
-use crate::http::routes::subscribe::{NotOpened, answer};
+use crate::http::routes::subscribe::{OpenError, answer};
 use crate::node::NotReady;
 
 /// Opens a stream and checks its head and its first bytes.
@@ -66,7 +66,7 @@ async fn a_stream_starts_at_once_and_delivers_what_is_published() {
 }
 
 #[tokio::test]
-async fn last_event_id_takes_precedence_over_the_query_where_polyfills_say_it_too() {
+async fn last_event_id_in_the_header_or_a_polyfill_parameter_overrides_after() {
     let api = Api::with_topics(&["t"]).await;
     let mut ids = Vec::new();
     for value in 1..=3 {
@@ -158,7 +158,7 @@ async fn an_id_of_another_server_is_answered_with_a_gap_and_all_that_is_kept() {
 #[tokio::test]
 async fn a_node_that_can_not_serve_now_tells_clients_to_reconnect_later() {
     let app = Arc::new(app(Options::default()).await);
-    let response = answer(&app, Err(NotOpened::NotServing(NotReady::Starting.into())));
+    let response = answer(&app, Err(OpenError::NotServing(NotReady::Starting.into())));
     check_head(&response);
     let mut body = response.into_body();
     check_preamble(&next(&mut body).await);
@@ -188,7 +188,7 @@ async fn a_client_with_too_many_streams_is_told_to_reconnect_later() {
 }
 
 #[tokio::test]
-async fn a_stream_ends_after_enough_history_and_the_next_one_continues() {
+async fn a_stream_ends_at_the_replay_limit_and_the_next_one_resumes() {
     let api = Api::with(Options { replay_bytes_max: 100_000, ..Options::default() }).await;
     api.post("/topics", r#"{"name":"t"}"#).await;
     let line = format!("{{\"value\":\"{}\"}}\n", "x".repeat(1024));

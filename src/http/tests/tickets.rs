@@ -1,4 +1,4 @@
-//! Tickets and revocations.
+//! Stream tickets (short-lived URL credentials) and revocations.
 
 use super::access::token;
 use super::*;
@@ -61,7 +61,7 @@ async fn a_ticket_opens_streams_of_its_topics_and_nothing_else() {
     assert_eq!(code("/topics/news:1/sse").await, "");
     assert_eq!(code("/topics/news:2/sse").await, "topic-not-found");
     assert_eq!(code("/sse?topic=news:2").await, "forbidden");
-    // Not elsewhere.
+    // Other routes don't accept tickets.
     assert_eq!(code("/topics/news:1/messages").await, "unauthenticated");
     assert_eq!(code("/metrics").await, "unauthenticated");
     assert_eq!(api.post(&format!("/topics/news:1?ticket={text}"), r#"{"value":1}"#).await.code(), "unauthenticated");
@@ -161,7 +161,7 @@ async fn only_operators_can_revoke_and_exactly_one_thing_at_a_time() {
     for body in ["{}", r#"{"token":"a","subject":"b"}"#, r#"{"token":""}"#, r#"{"jti":"a"}"#] {
         assert_eq!(send(&admin, body).await, "invalid-body", "{body}");
     }
-    // It can be repeated.
+    // Revoking is idempotent.
     assert_eq!(
         (send(&admin, r#"{"token":"t"}"#).await, send(&admin, r#"{"token":"t"}"#).await),
         (String::new(), String::new())

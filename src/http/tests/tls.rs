@@ -21,24 +21,24 @@ use crate::http::Limits;
 use crate::tls::Acceptor;
 use crate::tls::tests::authority::{Authority, Files};
 
-/// A server with a certificate, and the authority that signed it.
-struct Secured {
+/// A server with a certificate, and the CA that signed it.
+struct TlsServer {
     server: Server,
     authority: Authority,
     acceptor: Acceptor,
     dir: TempDir,
 }
 
-impl Secured {
+impl TlsServer {
     async fn start(limits: Limits) -> Self {
         let (dir, authority) = (tempfile::tempdir().expect("a directory"), Authority::new());
         let Files { certificate, key } = authority.issue(dir.path(), "node", &["localhost"]);
-        let acceptor = Acceptor::new(certificate, key).expect("of use");
+        let acceptor = Acceptor::new(certificate, key).expect("a valid certificate");
         let server = Server::secured(limits, Some(acceptor.clone())).await;
         Self { server, authority, acceptor, dir }
     }
 
-    /// Connects with this authority as the only root.
+    /// Connects with this CA as the only root.
     async fn connect(&self, authority: &Authority, protocol: &str) -> io::Result<TlsStream<TcpStream>> {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_slice(authority.pem.as_bytes()).expect("PEM")).expect("an authority");
@@ -66,7 +66,7 @@ impl Secured {
 
 #[tokio::test]
 async fn a_stream_over_http_1_can_use_tls() {
-    let secured = Secured::start(Limits::default()).await;
+    let secured = TlsServer::start(Limits::default()).await;
     secured.server.api.post("/topics", r#"{"name":"t"}"#).await;
     let mut client = secured.http_1().await;
     client.write("GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
@@ -84,7 +84,7 @@ async fn a_stream_over_http_1_can_use_tls() {
 
 #[tokio::test]
 async fn clients_that_offer_http_2_get_it() {
-    let secured = Secured::start(Limits::default()).await;
+    let secured = TlsServer::start(Limits::default()).await;
     secured.server.api.post("/topics", r#"{"name":"t"}"#).await;
     let socket = secured.connect(&secured.authority, "h2").await.expect("a connection");
     assert_eq!(socket.get_ref().1.alpn_protocol(), Some(b"h2".as_slice()));
@@ -106,7 +106,7 @@ async fn clients_that_offer_http_2_get_it() {
 
 #[tokio::test]
 async fn a_new_certificate_is_used_for_new_connections_and_open_streams_continue() {
-    let secured = Secured::start(Limits::default()).await;
+    let secured = TlsServer::start(Limits::default()).await;
     secured.server.api.post("/topics", r#"{"name":"t"}"#).await;
     let mut stream = secured.stream().await;
     let other = Authority::new();
@@ -123,17 +123,17 @@ async fn a_new_certificate_is_used_for_new_connections_and_open_streams_continue
 #[tokio::test]
 async fn handshakes_have_a_timeout_and_a_limit() {
     let limits = Limits { handshake_timeout: SHORT, handshakes_max: 1, ..Limits::default() };
-    let secured = Secured::start(limits).await;
+    let secured = TlsServer::start(limits).await;
     let (mut silent, mut waiting) = (secured.server.connect().await, secured.server.connect().await);
     assert_eq!((silent.rest().await, waiting.rest().await), (String::new(), String::new()));
-    secured.server.reaches(r#"repl_http_connections_closed_total{reason="handshake"} 2"#).await;
-    secured.server.reaches("repl_http_connections 0").await;
+    secured.server.await_metric(r#"repl_http_connections_closed_total{reason="handshake"} 2"#).await;
+    secured.server.await_metric("repl_http_connections 0").await;
     secured.server.stop().await;
 }
 
 #[tokio::test]
 async fn a_client_without_tls_gets_a_problem() {
-    let secured = Secured::start(Limits::default()).await;
+    let secured = TlsServer::start(Limits::default()).await;
     let mut client = secured.server.connect().await;
     client.write("GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
     let answer = client.rest().await;
@@ -144,7 +144,7 @@ async fn a_client_without_tls_gets_a_problem() {
 #[tokio::test]
 async fn a_client_that_takes_no_data_over_tls_is_closed() {
     let limits = Limits { write_stall_timeout: SHORT_TIMEOUT, ..Limits::default() };
-    let secured = Secured::start(limits).await;
+    let secured = TlsServer::start(limits).await;
     let server = &secured.server;
     server.api.post("/topics", r#"{"name":"t"}"#).await;
     let (stalled, mut reading) = (secured.stream().await, secured.stream().await);
@@ -157,7 +157,7 @@ async fn a_client_that_takes_no_data_over_tls_is_closed() {
         server.api.post("/topics/t", r#"{"value":"the end"}"#).await;
     };
     tokio::join!(publish, reading.until("the end"));
-    server.reaches(r#"repl_http_connections_closed_total{reason="stalled"} 1"#).await;
+    server.await_metric(r#"repl_http_connections_closed_total{reason="stalled"} 1"#).await;
     drop(stalled);
     secured.server.stop().await;
 }

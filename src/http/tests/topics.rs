@@ -208,7 +208,7 @@ async fn a_topic_with_slashes_is_found_if_a_proxy_has_decoded_them() {
 async fn a_misspelt_path_does_not_create_a_topic_of_that_name() {
     let api = Api::with_topics(&["a/message"]).await;
     let publish = async |path: &str| api.answer(json(Method::POST, path, r#"{"value":1}"#)).await;
-    // Publishes create inboxes.
+    // A publish auto-creates a user's `inbox:` topic.
     for path in ["/topics/inbox:ada/publish", "/topics/inbox:ada/message"] {
         let refused = publish(path).await;
         assert_eq!(refused.status(), StatusCode::NOT_FOUND, "{path}");
