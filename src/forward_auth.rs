@@ -22,8 +22,8 @@ use crate::domain::Timestamp;
 use crate::proxy;
 use crate::text::{self, TextError};
 
-/// For the wait until a call may start. It is apart from the call's own: under overload, calls would otherwise start just
-/// before their deadline, and none would succeed.
+/// Timeout of the wait for a permit. It is separate from the call's timeout: under overload, calls would otherwise
+/// start just before their deadline, and none would succeed.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(1);
 
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -31,11 +31,11 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 /// Concurrent calls. When a node dies, its clients all reconnect at once, and that must not take the application down.
 const CALLS_MAX: usize = 64;
 
-/// Calls that run or wait. Anyone can invent cookies.
+/// Limit on running and queued calls, since anyone can send made-up cookies.
 const PENDING_MAX: usize = 4_096;
 
 /// How long an error is reported if nobody signs in after it.
-const ERROR_FOR: Duration = Duration::from_secs(60);
+const ERROR_TTL: Duration = Duration::from_secs(60);
 
 /// The user, or `None` if they are not signed in.
 type Answer = Result<Option<Arc<Principal>>, Unavailable>;
@@ -73,7 +73,7 @@ pub struct ForwardAuth {
     url: String,
     /// The headers that are forwarded.
     names: Vec<HeaderName>,
-    authority: Arc<Authority>,
+    verifier: Arc<Authority>,
     client: OnceCell<Client>,
     calls: Semaphore,
     cache: Cache<Principal>,
@@ -88,12 +88,12 @@ struct State {
 }
 
 impl ForwardAuth {
-    /// Forwards `Cookie`, `Authorization`, and the headers named in `more`.
-    pub(crate) fn new<'a>(url: &str, more: impl Iterator<Item = &'a str>, authority: Arc<Authority>) -> Self {
+    /// Forwards `Cookie`, `Authorization`, and the headers named in `extra`.
+    pub(crate) fn new<'a>(url: &str, extra: impl Iterator<Item = &'a str>, verifier: Arc<Authority>) -> Self {
         Self {
             url: url.to_owned(),
-            names: [COOKIE, AUTHORIZATION].into_iter().chain(more.filter_map(|name| name.parse().ok())).collect(),
-            authority,
+            names: [COOKIE, AUTHORIZATION].into_iter().chain(extra.filter_map(|name| name.parse().ok())).collect(),
+            verifier,
             client: OnceCell::new(),
             calls: Semaphore::new(CALLS_MAX),
             cache: Cache::default(),
@@ -122,7 +122,7 @@ impl ForwardAuth {
         let lines = credentials.iter().map(|(name, value)| format!("{name}:{}\n", value.as_bytes().escape_ascii()));
         let key = Fingerprint::of(&lines.collect::<String>());
         let mut call = {
-            // Under the lock, or a call could end between the two, and be made again.
+            // Under the lock, or a call could end between the cache lookup and `join_call`, and be made again.
             let mut state = self.lock();
             match self.cache.get(key).filter(|user| user.expires_at > Some(Timestamp::now()) && !is_revoked(user)) {
                 Some(user) => return Ok(Some(user)),
@@ -135,7 +135,7 @@ impl ForwardAuth {
 
     /// Why calls fail, if they do.
     pub(crate) fn last_error(&self) -> Option<String> {
-        self.lock().error.clone().filter(|(at, _)| at.elapsed() < ERROR_FOR).map(|(_, error)| error)
+        self.lock().error.clone().filter(|(at, _)| at.elapsed() < ERROR_TTL).map(|(_, error)| error)
     }
 
     /// The pending call for a key, or a new one. It runs in its own task, since the request that started it may be dropped.
@@ -162,7 +162,7 @@ impl ForwardAuth {
                     this.cache.insert(key, user);
                     state.error = None;
                 }
-                // That says nothing about users who are signed in.
+                // Keep the error: calls may still fail for signed-in users.
                 Ok(None) => {}
                 Err(error) => state.error = Some((Instant::now(), text::with_causes(error))),
             }
@@ -183,7 +183,7 @@ impl ForwardAuth {
             status => return Err(CallError::Status(status)),
         }
         let body = proxy::body(response, TOKEN_BYTES_MAX).await?.ok_or(CallError::TooLarge)?;
-        Ok(Some(Arc::new(self.authority.accept_session(text::without_mark(&body)?, asked_at, Timestamp::now())?)))
+        Ok(Some(Arc::new(self.verifier.accept_session(text::without_mark(&body)?, asked_at, Timestamp::now())?)))
     }
 
     /// Neither a redirect nor a proxy may get to see a session. Plain HTTP works on a machine without CA certificates.

@@ -29,7 +29,7 @@ pub(crate) struct Target {
     pub(crate) name: &'static str,
     /// Valid inputs.
     pub(crate) corpus: Vec<Vec<u8>>,
-    /// What one input may allocate: a constant number of bytes, and a multiple of its length.
+    /// Allocation limit per input: a constant number of bytes, and a multiple of its length.
     pub(crate) allocated_max: (u64, u64),
     /// How many inputs of a cheap target take as long as one of this target.
     pub(crate) cost: usize,

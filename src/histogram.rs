@@ -38,7 +38,7 @@ impl Durations {
     #[must_use]
     pub fn counts(&self) -> Vec<(u64, u64)> {
         let counts = self.0.buckets.iter().map(|count| count.load(Ordering::Relaxed));
-        (0..).map(end).zip(counts).filter(|(_, count)| *count > 0).collect()
+        (0..).map(upper_bound).zip(counts).filter(|(_, count)| *count > 0).collect()
     }
 
     /// The number of recorded durations.
@@ -58,14 +58,14 @@ impl Durations {
 fn bucket(took: Duration) -> usize {
     let micros = took.as_micros().max(1);
     let doublings = micros.ilog2();
-    let fourth = ((micros * u128::from(PER_DOUBLING)) >> doublings) - u128::from(PER_DOUBLING);
-    (doublings * PER_DOUBLING) as usize + usize::try_from(fourth).unwrap_or(0)
+    let quarter = ((micros * u128::from(PER_DOUBLING)) >> doublings) - u128::from(PER_DOUBLING);
+    (doublings * PER_DOUBLING) as usize + usize::try_from(quarter).unwrap_or(0)
 }
 
 /// The exclusive upper bound of a bucket, in microseconds.
-fn end(bucket: u32) -> u64 {
-    let (doublings, fourth) = (bucket / PER_DOUBLING, bucket % PER_DOUBLING);
-    (u64::from(PER_DOUBLING + fourth + 1) << doublings).div_ceil(u64::from(PER_DOUBLING))
+fn upper_bound(bucket: u32) -> u64 {
+    let (doublings, quarter) = (bucket / PER_DOUBLING, bucket % PER_DOUBLING);
+    (u64::from(PER_DOUBLING + quarter + 1) << doublings).div_ceil(u64::from(PER_DOUBLING))
 }
 
 #[cfg(test)]
@@ -77,10 +77,10 @@ mod tests {
         for micros in [1, 2, 3, 5, 8, 9, 1_000, 1_234, 999_999, 60_000_000] {
             let durations = Durations::default();
             durations.record(Duration::from_micros(micros));
-            let (end, count) = *durations.counts().first().expect("a bucket");
+            let (upper_bound, count) = *durations.counts().first().expect("a bucket");
             assert_eq!((count, durations.count()), (1, 1));
             assert_eq!(durations.total(), Duration::from_micros(micros));
-            assert!(micros < end && end <= micros + micros / 4 + 1, "{micros} {end}");
+            assert!(micros < upper_bound && upper_bound <= micros + micros / 4 + 1, "{micros} {upper_bound}");
         }
     }
 

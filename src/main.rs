@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use mimalloc::MiMalloc;
 
-/// A publish is allocated on one thread and freed on another, where the allocator of glibc waits for locks.
+/// A publish is allocated on one thread and freed on another, which causes lock contention in glibc's allocator.
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 

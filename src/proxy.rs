@@ -1,21 +1,21 @@
-//! The proxies that the environment names, treated as curl does (`man curl`, "ENVIRONMENT").
+//! HTTP proxies from environment variables, handled as curl does (`man curl`, "ENVIRONMENT").
 //!
-//! - `http_proxy` counts only in lower case, since a server that runs CGI scripts sets `HTTP_PROXY` from a request's header.
-//! - `https_proxy`, `all_proxy` and `no_proxy` count in either case.
+//! - `http_proxy` is read only in lower case, since a CGI server sets `HTTP_PROXY` from a request header.
+//! - `https_proxy`, `all_proxy` and `no_proxy` are read in upper or lower case.
 //! - Requests to this machine never go to a proxy, which would look for the server on its own machine, and see the token. With
-//!   curl this takes `no_proxy`.
+//!   curl this requires `no_proxy`.
 
 use std::env;
 
 use reqwest::{ClientBuilder, NoProxy, Proxy, Response};
 
-/// Loopback, and the addresses that stand for all of this machine.
+/// Loopback, and the wildcard addresses.
 const THIS_MACHINE: &str = "localhost,127.0.0.0/8,0.0.0.0,::1,::,::ffff:127.0.0.0/104";
 
 /// An HTTP client that uses these proxies.
 pub(crate) fn client() -> ClientBuilder {
-    let Proxies { http, https, direct } = Proxies::named_by(|name| env::var(name).ok());
-    // A text that is no URL is ignored, so that it doesn't keep a node from starting.
+    let Proxies { http, https, direct } = Proxies::from_env(|name| env::var(name).ok());
+    // An invalid URL is ignored, so that it doesn't keep a node from starting.
     let http = http.and_then(|url| Proxy::http(url).ok());
     let https = https.and_then(|url| Proxy::https(url).ok());
     let direct = NoProxy::from_string(&direct);
@@ -45,7 +45,7 @@ struct Proxies {
 }
 
 impl Proxies {
-    fn named_by(variable: impl Fn(&str) -> Option<String>) -> Self {
+    fn from_env(variable: impl Fn(&str) -> Option<String>) -> Self {
         let first =
             |names: &[&str]| names.iter().find_map(|name| variable(name).filter(|value| !value.trim().is_empty()));
         let direct = first(&["no_proxy", "NO_PROXY"]).unwrap_or_default();
@@ -66,20 +66,20 @@ mod tests {
     use super::*;
 
     /// The proxies for http and https, and the hosts that are reached directly in addition to this machine.
-    fn named_by(variables: &[(&str, &str)]) -> (Option<String>, Option<String>, String) {
+    fn from_env(variables: &[(&str, &str)]) -> (Option<String>, Option<String>, String) {
         let value = |name: &str| variables.iter().find(|(key, _)| *key == name).map(|(_, value)| (*value).to_owned());
-        let Proxies { http, https, direct } = Proxies::named_by(value);
+        let Proxies { http, https, direct } = Proxies::from_env(value);
         (http, https, direct.trim_start_matches(THIS_MACHINE).trim_start_matches(',').to_owned())
     }
 
     #[track_caller]
     fn check(variables: &[(&str, &str)], http: &str, https: &str) {
         let some = |text: &str| Some(text.to_owned()).filter(|text| !text.is_empty());
-        assert_eq!(named_by(variables), (some(http), some(https), String::new()), "{variables:?}");
+        assert_eq!(from_env(variables), (some(http), some(https), String::new()), "{variables:?}");
     }
 
     #[test]
-    fn variables_count_as_for_curl() {
+    fn variables_are_read_as_curl_does() {
         check(&[], "", "");
         check(&[("http_proxy", "a")], "a", "");
         check(&[("HTTP_PROXY", "a")], "", "");
@@ -91,8 +91,8 @@ mod tests {
     }
 
     #[test]
-    fn hosts_without_a_proxy_are_named_in_either_case() {
-        assert_eq!(named_by(&[("NO_PROXY", "a.example"), ("no_proxy", ".b.example")]).2, ".b.example");
-        assert_eq!(named_by(&[("NO_PROXY", "a.example")]).2, "a.example");
+    fn no_proxy_is_read_in_upper_or_lower_case() {
+        assert_eq!(from_env(&[("NO_PROXY", "a.example"), ("no_proxy", ".b.example")]).2, ".b.example");
+        assert_eq!(from_env(&[("NO_PROXY", "a.example")]).2, "a.example");
     }
 }

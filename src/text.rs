@@ -1,7 +1,7 @@
-//! Texts from outside, as editors, spreadsheets and shells save them.
+//! Reads user-supplied text, allowing for the quirks of editors, spreadsheets and shells.
 //!
 //! All files that people write are read here. They are UTF-8. Notepad, Excel and `PowerShell` may put a byte-order mark
-//! before it, which is not part of the text, or save UTF-16, which is refused by name: its bytes could pass for a secret.
+//! before it, which is not part of the text, or save UTF-16, which is refused: its bytes could pass for a secret.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read};
@@ -9,9 +9,9 @@ use std::path::Path;
 
 use thiserror::Error;
 
-const MARK: &[u8] = b"\xef\xbb\xbf";
+const BOM: &[u8] = b"\xef\xbb\xbf";
 
-/// Certificates of many authorities have a few hundred thousand. A wrong path must not fill the memory.
+/// A CA bundle is a few hundred kilobytes. A wrong path must not fill the memory.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
@@ -36,18 +36,18 @@ impl From<TextError> for io::Error {
 /// Removes a byte-order mark.
 ///
 /// # Errors
-/// The text is UTF-16, with a mark or without.
+/// The text is UTF-16, with or without a BOM.
 pub(crate) fn without_mark(text: &[u8]) -> Result<&[u8], TextError> {
     match text {
         // Files begin with an ASCII character. Without that condition, one of 32,768 random secrets would be refused.
         [0xff, 0xfe, _, 0, ..] | [0xfe, 0xff, 0, _, ..] => Err(TextError::Utf16),
-        // Without a mark, three such characters are as improbable in a secret.
+        // Without a BOM, three such characters are as improbable in a secret.
         [a, 0, b, 0, c, 0, ..] | [0, a, 0, b, 0, c, ..] if ![a, b, c].contains(&&0) => Err(TextError::Utf16),
-        _ => Ok(text.strip_prefix(MARK).unwrap_or(text)),
+        _ => Ok(text.strip_prefix(BOM).unwrap_or(text)),
     }
 }
 
-/// Reads a file, which may also be a secret in binary. Blocks.
+/// Reads a file, which may also be a binary secret. Blocks.
 ///
 /// # Errors
 /// It can't be read, is UTF-16, or is too long ([`ErrorKind::FileTooLarge`]).
@@ -57,7 +57,7 @@ pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
     if text.len() as u64 > FILE_BYTES_MAX { Err(TextError::TooLong.into()) } else { Ok(without_mark(&text)?.to_vec()) }
 }
 
-/// As [`read`], for a file that is of no use without content.
+/// As [`read`], for a file that must not be empty.
 ///
 /// # Errors
 /// The same, or there is nothing but whitespace.
@@ -93,7 +93,7 @@ pub(crate) fn with_causes(error: &dyn std::error::Error) -> String {
 mod tests {
     use super::*;
 
-    fn written(content: &[u8]) -> tempfile::TempPath {
+    fn temp_file(content: &[u8]) -> tempfile::TempPath {
         let file = tempfile::NamedTempFile::new().expect("a temporary file").into_temp_path();
         std::fs::write(&file, content).expect("written");
         file
@@ -103,17 +103,17 @@ mod tests {
     fn a_byte_order_mark_is_not_part_of_a_text() {
         assert_eq!(without_mark("\u{feff}Zoë\r\n".as_bytes()), Ok("Zoë\r\n".as_bytes()));
         assert_eq!(without_mark(b""), Ok(&b""[..]));
-        // Only the first one is a mark.
-        assert_eq!(without_mark("\u{feff}\u{feff}".as_bytes()), Ok(MARK));
-        let file = written("\u{feff}a".as_bytes());
+        // Only the first one is a BOM.
+        assert_eq!(without_mark("\u{feff}\u{feff}".as_bytes()), Ok(BOM));
+        let file = temp_file("\u{feff}a".as_bytes());
         assert_eq!((read(&file).expect("read"), read_to_string(&file).expect("read")), (b"a".to_vec(), "a".to_owned()));
     }
 
     #[test]
-    fn utf_16_is_named_and_random_bytes_are_not_taken_for_it() {
+    fn utf_16_is_detected_and_random_bytes_are_not_mistaken_for_it() {
         for text in [&b"\xff\xfea\0b\0"[..], b"\xfe\xff\0a\0b", b"a\0b\0c\0", b"\0a\0b\0c\x20\xac"] {
             assert_eq!(without_mark(text), Err(TextError::Utf16));
-            assert!(read(&written(text)).expect_err("UTF-16").to_string().contains("UTF-16"));
+            assert!(read(&temp_file(text)).expect_err("UTF-16").to_string().contains("UTF-16"));
         }
         for secret in [&b"\xff\xfe\x01\x02"[..], b"\xff\xfe", b"\x00\x01", &[0; 32], b"a\0b\0cd"] {
             assert_eq!(without_mark(secret), Ok(secret));
@@ -121,9 +121,9 @@ mod tests {
     }
 
     #[test]
-    fn a_file_without_content_is_named() {
+    fn an_empty_file_is_reported() {
         for text in ["", "\u{feff}", " \r\n"] {
-            let file = written(text.as_bytes());
+            let file = temp_file(text.as_bytes());
             assert_eq!(read_content(&file).expect_err("empty").to_string(), "this is empty");
             read(&file).expect("it may be empty");
         }

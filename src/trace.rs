@@ -1,9 +1,9 @@
 //! Tracing of requests, within a node and between nodes.
 //!
-//! Every request belongs to a [trace](TraceContext): its caller's, or a new one. The id is attached to the task, and appears
-//! in log lines and problems. Writes pass it on to the leader. Spans are only *recorded* for sampled traces, if the
-//! [`Tracer`] has a queue for them. Otherwise a span is a few words on the stack: nothing is allocated or formatted, and no
-//! clock is read.
+//! Every request belongs to a [trace](TraceContext): its caller's, or a new one. The id is attached to the task, and
+//! appears in log lines and error responses. Writes pass it on to the leader. Spans are only *recorded* for sampled
+//! traces, if the [`Tracer`] has a queue for them. Otherwise a span is a few words on the stack: nothing is allocated
+//! or formatted, and no clock is read.
 //!
 //! - Nothing here blocks: when the queue is full, spans are dropped and counted.
 //! - There is no global tracer, so several nodes can run in one process.
@@ -24,20 +24,20 @@ task_local! {
     static CURRENT: Current;
 }
 
-/// The request that a task works for.
+/// The request that a task is handling.
 struct Current {
     context: TraceContext,
     /// For child spans.
     tracer: Tracer,
 }
 
-/// The trace context of the current task, if it works for a request.
+/// The trace context of the current task, if it is handling a request.
 #[must_use]
 pub fn current() -> Option<TraceContext> {
     CURRENT.try_with(|current| current.context).ok()
 }
 
-/// Begins a span of the current task, if it works for a request.
+/// Begins a span of the current task, if it is handling a request.
 #[must_use]
 pub fn span(kind: Kind, name: &'static str) -> Option<Span> {
     CURRENT.try_with(|current| current.tracer.span(current.context, kind, || name.into())).ok()
@@ -77,11 +77,11 @@ impl Tracer {
     }
 
     /// Begins a child span.
-    pub fn span(&self, cause: TraceContext, kind: Kind, name: impl FnOnce() -> Cow<'static, str>) -> Span {
+    pub fn span(&self, parent: TraceContext, kind: Kind, name: impl FnOnce() -> Cow<'static, str>) -> Span {
         // A span that is not recorded has no id of its own.
-        let is_recorded = cause.sampled && self.0.is_some();
-        let context = if is_recorded { TraceContext { span: new_span(), ..cause } } else { cause };
-        self.begin(context, Some(cause.span), kind, name)
+        let is_recorded = parent.sampled && self.0.is_some();
+        let context = if is_recorded { TraceContext { span: new_span(), ..parent } } else { parent };
+        self.begin(context, Some(parent.span), kind, name)
     }
 
     fn begin(
@@ -175,7 +175,7 @@ impl Drop for Span {
 /// A span that has ended.
 #[derive(Debug)]
 pub struct Record {
-    /// With the span's own id.
+    /// The trace context, with the span's own id.
     pub context: TraceContext,
     /// `None` for the root of the trace.
     pub parent: Option<SpanId>,
@@ -238,18 +238,18 @@ mod tests {
         let request = tracer.request(Some(caller()), || "GET /".to_owned());
         request
             .scope(async {
-                let mut part = span(Kind::Internal, "part").expect("of a request");
-                part.set_attribute("number", 7);
-                part.fail();
+                let mut child = span(Kind::Internal, "part").expect("of a request");
+                child.set_attribute("number", 7);
+                child.fail();
             })
             .await;
         drop(request);
-        let (part, request) = (records.try_recv().expect("the part"), records.try_recv().expect("the request"));
-        assert_eq!([part.context.trace, request.context.trace], [caller().trace; 2]);
-        assert_eq!(part.parent, Some(request.context.span));
+        let (child, request) = (records.try_recv().expect("the part"), records.try_recv().expect("the request"));
+        assert_eq!([child.context.trace, request.context.trace], [caller().trace; 2]);
+        assert_eq!(child.parent, Some(request.context.span));
         assert_eq!(request.parent, Some(caller().span));
-        assert_eq!((part.kind, part.name.as_ref(), part.failed), (Kind::Internal, "part", true));
-        assert_eq!(part.attributes, [("number", Value::Number(7))]);
+        assert_eq!((child.kind, child.name.as_ref(), child.failed), (Kind::Internal, "part", true));
+        assert_eq!(child.attributes, [("number", Value::Number(7))]);
         assert_eq!((request.kind, request.name.as_ref(), request.failed), (Kind::Server, "GET /", false));
         assert!(span(Kind::Internal, "part").is_none() && current().is_none(), "outside of a request");
     }

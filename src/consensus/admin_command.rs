@@ -1,4 +1,4 @@
-//! Commands of operators: promote a learner, remove a node, transfer leadership.
+//! Admin commands: promote a learner, remove a node, transfer leadership.
 //!
 //! The leader carries them out. They are idempotent: a command that is already done succeeds. One that would leave the
 //! cluster without a majority is refused.
@@ -19,12 +19,12 @@ use super::types::{Metrics, TypeConfig};
 use super::{Consensus, Role};
 use crate::domain::NodeId;
 
-/// A command of an operator to the cluster.
+/// An operator's command to the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AdminCommand {
     /// Makes a learner a voter.
     Promote { node: NodeId },
-    /// Removes a node for good, whether it runs or not.
+    /// Removes a node permanently, whether or not it is running.
     Remove {
         node: NodeId,
         /// Even if fewer than a majority of the remaining voters answer. Then nothing can be written until enough of them do.
@@ -34,7 +34,7 @@ pub enum AdminCommand {
     TransferLeader { to: Option<NodeId> },
     /// Sends the clients of a node to other nodes, and stops it.
     Drain { node: NodeId },
-    /// Moves the streams that a node has beyond its share to other nodes.
+    /// Moves SSE streams from a node that has more than its share to other nodes.
     Rebalance { node: NodeId },
 }
 
@@ -118,8 +118,8 @@ impl Consensus {
             if rest.is_empty() {
                 return Err(AdminCommandRefused::LastVoter { node });
             }
-            let begun = RaftInstant::now();
-            let answers = |metrics: &Metrics, voter: &NodeId| self.answers(metrics, *voter, begun.elapsed());
+            let started = RaftInstant::now();
+            let answers = |metrics: &Metrics, voter: &NodeId| self.responded_within(metrics, *voter, started.elapsed());
             let answering = |metrics: &Metrics| rest.iter().filter(|voter| answers(metrics, voter)).count();
             // Only answers from now on count: a voter may have died since its last one. Without a majority of the rest the
             // change would never end, and nothing else could be written meanwhile.
@@ -141,15 +141,15 @@ impl Consensus {
     }
 
     async fn transfer(&self, to: Option<NodeId>) -> Result<(), AdminCommandRefused> {
-        let likely = match to {
+        let target = match to {
             Some(to) if to == self.inner.node => return Ok(()),
             Some(to) if self.role(to)? == Role::Learner => return Err(AdminCommandRefused::NotVoter { node: to }),
             Some(to) => to,
             None => self.find_successor().await?,
         };
-        let not_caught_up = AdminCommandRefused::NotCaughtUp { node: likely };
-        // Before any proposal has to wait for it.
-        if self.wait_for(|metrics| self.has_caught_up(metrics, likely)).await.is_err() {
+        let not_caught_up = AdminCommandRefused::NotCaughtUp { node: target };
+        // Check this before pausing proposals.
+        if self.wait_for(|metrics| self.has_caught_up(metrics, target)).await.is_err() {
             return Err(not_caught_up);
         }
         let (successor, _paused) = self.catch_up(to).await.ok_or(not_caught_up)?;
@@ -161,7 +161,7 @@ impl Consensus {
         }
     }
 
-    /// The voter that would lead next. A leader that has just been elected hears from the others in a moment.
+    /// The voter that would lead next. Waits briefly, since a new leader has no heartbeat responses yet.
     async fn find_successor(&self) -> Result<NodeId, AdminCommandRefused> {
         let found =
             TypeConfig::timeout(self.contact_timeout(), self.wait_for_metrics(|metrics| self.successor(metrics))).await;
@@ -177,7 +177,7 @@ impl Consensus {
         let matched = metrics.replication.as_ref().and_then(|replication| *replication.get(&node)?);
         let last = metrics.last_log_index.unwrap_or(0);
         matched.is_some_and(|matched| matched.index + CAUGHT_UP_ENTRIES >= last)
-            && self.answers(metrics, node, self.contact_timeout())
+            && self.responded_within(metrics, node, self.contact_timeout())
     }
 
     /// Waits for a condition that normally holds, or soon will.

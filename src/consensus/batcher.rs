@@ -1,6 +1,6 @@
-//! Batches commands: those that arrive while earlier batches are in flight leave together, as one entry or one call.
+//! Batches commands: those that arrive while earlier batches are in flight are sent as one log entry or one RPC.
 //!
-//! There is no timer: alone, a command is sent at once; under load, batches grow by themselves.
+//! There is no timer: a single command is sent at once; under load, batches grow by themselves.
 
 use std::sync::Arc;
 
@@ -10,24 +10,24 @@ use tokio::task::yield_now;
 use super::types::{ProposeError, Proposed};
 use crate::state::EncodedCommand;
 
-/// Commands in one batch.
+/// Maximum number of commands in a batch.
 const COMMANDS_MAX: usize = 1024;
 
-/// In bytes, of one batch. A larger request is sent alone.
+/// Size limit of a batch. A larger request is sent alone.
 const BYTES_MAX: usize = 1024 * 1024;
 
 /// Requests that wait to be sent. Beyond this, callers wait to queue theirs.
 const QUEUE_MAX: usize = 16 * 1024;
 
 /// Bounds the wait of the first request while others keep arriving.
-const TURNS_MAX: usize = 16;
+const YIELDS_MAX: usize = 16;
 
 /// In bytes. A batch of this size is worth sending: larger ones cost no less per byte.
 const TARGET_BYTES: usize = 64 * 1024;
 
 type Reply = oneshot::Sender<Result<Proposed, ProposeError>>;
 
-/// Commands that belong in one batch, and what is sent along with them.
+/// Commands that belong in one batch, and their context.
 struct Request<T> {
     commands: Vec<EncodedCommand>,
     context: T,
@@ -109,7 +109,7 @@ async fn run<T, F>(
     }
 }
 
-/// Takes what else is queued, up to the limits of a batch. Returns the request that no longer fits separately.
+/// Takes more queued requests, up to the limits of a batch. Returns the request that no longer fits separately.
 fn gather<T>(first: Request<T>, queue: &mut mpsc::Receiver<Request<T>>) -> (Vec<Request<T>>, Option<Request<T>>) {
     let (mut count, mut bytes) = (first.commands.len(), first.bytes());
     let mut batch = vec![first];
@@ -142,21 +142,21 @@ impl Callers {
 }
 
 impl Drop for Callers {
-    /// The engine may have stopped with the batch in flight.
+    /// Raft may have stopped with the batch in flight.
     fn drop(&mut self) {
         self.answer(Err(ProposeError::Unknown));
     }
 }
 
-/// Yields to the scheduler until a turn adds no request, or until the batch is large enough if all requests have
+/// Yields to the scheduler until a yield adds no request, or until the batch is large enough if all requests have
 /// `first_bytes`. Clients that were answered together send their next requests together, and without this the first one
 /// would get a batch of its own. Uses no timer, and hardly delays a single request.
 ///
 /// Measured with 64 publishers. One node: 35 commands in an entry instead of 15, and a third less CPU time for each. Three
-/// nodes, calls of the followers to the leader: 22 commands instead of 14.
+/// nodes, batches that followers forward to the leader: 22 commands instead of 14.
 pub async fn coalesce<T>(queue: &mpsc::Receiver<T>, first_bytes: usize) {
     let mut waiting = queue.len();
-    for _ in 0..TURNS_MAX {
+    for _ in 0..YIELDS_MAX {
         if (waiting + 1) * first_bytes >= TARGET_BYTES {
             return;
         }
@@ -208,44 +208,44 @@ mod tests {
 
     #[tokio::test]
     async fn coalescing_waits_for_requests_that_are_about_to_arrive() {
-        let (ask, mut queue) = mpsc::channel(8);
-        let _idle = ask.clone();
-        for turns in 0..4 {
-            let ask = ask.clone();
+        let (sender, mut queue) = mpsc::channel(8);
+        let _idle = sender.clone();
+        for yields in 0..4 {
+            let sender = sender.clone();
             tokio::spawn(async move {
-                for _ in 0..turns {
+                for _ in 0..yields {
                     yield_now().await;
                 }
-                ask.send(turns).await.expect("the queue has space");
+                sender.send(yields).await.expect("the queue has space");
             });
         }
         coalesce(&queue, 1).await;
-        let came: Vec<_> = std::iter::from_fn(|| queue.try_recv().ok()).collect();
-        assert_eq!(came, [0, 1, 2, 3]);
+        let received: Vec<_> = std::iter::from_fn(|| queue.try_recv().ok()).collect();
+        assert_eq!(received, [0, 1, 2, 3]);
     }
 
     #[tokio::test]
     async fn coalescing_does_not_wait_once_the_batch_is_large_enough() {
-        let (ask, queue) = mpsc::channel(8);
-        let asking = tokio::spawn(async move { ask.send(()).await });
+        let (sender, queue) = mpsc::channel(8);
+        let producer = tokio::spawn(async move { sender.send(()).await });
         coalesce(&queue, TARGET_BYTES).await;
         assert_eq!(queue.len(), 0);
-        asking.await.expect("no panic").expect("the queue has space");
+        producer.await.expect("no panic").expect("the queue has space");
         coalesce(&queue, TARGET_BYTES / 2).await;
         assert_eq!(queue.len(), 1);
     }
 
     #[tokio::test]
     async fn endless_requests_do_not_hold_up_the_first() {
-        let (ask, queue) = mpsc::channel(10 * TURNS_MAX);
-        let asking = tokio::spawn(async move {
-            while ask.send(()).await.is_ok() {
+        let (sender, queue) = mpsc::channel(10 * YIELDS_MAX);
+        let producer = tokio::spawn(async move {
+            while sender.send(()).await.is_ok() {
                 yield_now().await;
             }
         });
         coalesce(&queue, 1).await;
-        assert!((TURNS_MAX - 1..=TURNS_MAX + 1).contains(&queue.len()), "{}", queue.len());
+        assert!((YIELDS_MAX - 1..=YIELDS_MAX + 1).contains(&queue.len()), "{}", queue.len());
         drop(queue);
-        asking.await.expect("it ends with the queue");
+        producer.await.expect("it ends with the queue");
     }
 }

@@ -1,7 +1,7 @@
-//! Checkpoints move the retained messages from memory into the store.
+//! Checkpoints move the retained messages from memory into the on-disk store (sled).
 //!
-//! A checkpoint is one atomic write of the rows that changed since the last one. Applying continues meanwhile: the machine
-//! freezes these rows in a moment and starts a new generation.
+//! A checkpoint is one atomic write of the rows that changed since the last one. Applying continues meanwhile: the
+//! state machine quickly freezes these rows and starts a new generation.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ pub struct CheckpointOptions {
     pub rows: usize,
     /// Time since the last one, if the log has grown.
     pub interval: Duration,
-    /// Segments of the log that are always kept, so that a follower that was away for a while needs no snapshot.
+    /// Segments of the log that are always kept, so that a follower that was down for a while needs no snapshot.
     pub log_keep_segments: u64,
 }
 
@@ -34,8 +34,8 @@ impl Default for CheckpointOptions {
     }
 }
 
-/// A multiple of [`CheckpointOptions::bytes`] and [`CheckpointOptions::rows`]. When as much has changed without a
-/// checkpoint, applying takes one itself: the store can't keep up, and memory is bounded.
+/// A multiple of [`CheckpointOptions::bytes`] and [`CheckpointOptions::rows`]. If this much changes without a
+/// checkpoint, the store can't keep up, and the apply loop takes one itself to bound memory.
 const BACKLOG_MAX: u32 = 4;
 
 impl CheckpointOptions {
@@ -63,9 +63,9 @@ async fn write(replica: &Replica) -> Result<(), StoreError> {
     let Some((checkpoint, stored)) = taken else { return Ok(()) };
     let checkpoint = checkpoint.expect("one at a time, within lock_store");
     let started = Instant::now();
-    let own_row = Change::Put { key: vec![rows::RESERVED_CONSENSUS], value: codec::encode(&stored).to_vec() };
+    let metadata_row = Change::Put { key: vec![rows::RESERVED_CONSENSUS], value: codec::encode(&stored).to_vec() };
     let store = replica.store();
-    let commit = move || store.commit(checkpoint.changes().map(change).chain([own_row])).map(|()| checkpoint);
+    let commit = move || store.commit(checkpoint.changes().map(change).chain([metadata_row])).map(|()| checkpoint);
     let checkpoint = tokio::task::spawn_blocking(commit).await.expect("a commit never panics")?;
     replica.write_state(|state| state.machine.end_checkpoint(&checkpoint));
     debug!(
@@ -77,9 +77,9 @@ async fn write(replica: &Replica) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// What sled writes for a checkpoint, in bytes, at the most. Besides the rows it fills segments of 512 KiB and writes its index
-/// of the file. It writes the whole page for each row, and moves pages to free segments: measured with rows of 30 to 16,000
-/// bytes, half of them deleted again, up to 4.1 bytes for each byte of a message, and 1 KiB for each row.
+/// Upper bound on the bytes that sled writes for a checkpoint. Besides the rows it fills segments of 512 KiB and writes
+/// its index of the file. It writes the whole page for each row, and moves pages to free segments: measured with rows
+/// of 30 to 16,000 bytes, half of them deleted again, up to 4.1 bytes per message byte, and 1 KiB per row.
 fn written_bytes(machine: &Machine) -> u64 {
     4 * 1024 * 1024 + 4 * machine.changed_bytes() + 1024 * machine.changed_rows() as u64
 }

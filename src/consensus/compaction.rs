@@ -1,4 +1,4 @@
-//! Log compaction: takes checkpoints when they are due, then purges the log.
+//! Log compaction: checkpoints the state machine to disk when due, then purges the log.
 
 use thiserror::Error;
 use tokio::time::{Duration, Instant, MissedTickBehavior, interval};
@@ -7,7 +7,7 @@ use tracing::info;
 
 use super::checkpoint::{self, CheckpointOptions};
 use super::replica::{CheckpointError, Replica};
-use super::snapshot::Exports;
+use super::snapshot::SnapshotExports;
 use super::types::Raft;
 use crate::state::Machine;
 use crate::storage::Log;
@@ -30,7 +30,7 @@ pub(super) async fn run(
     raft: &Raft,
     log: &Log,
     replica: &Replica,
-    exports: &Exports,
+    exports: &SnapshotExports,
     options: CheckpointOptions,
     stop: CancellationToken,
 ) -> Result<(), CompactionError> {
@@ -56,7 +56,7 @@ pub(super) async fn run(
             let newer = raft.wait(None).metrics(|metrics| metrics.snapshot > stored, "a newer snapshot").await;
             newer.map_err(|_| CompactionError::Stopped)?;
             if let Some(upto) = purgeable(log, replica, options) {
-                exports.forget_before(upto);
+                exports.delete_before(upto);
                 info!(entry = upto, "purging the log");
                 raft.trigger().purge_log(upto).await.map_err(|_| CompactionError::Stopped)?;
             }

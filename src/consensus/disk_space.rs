@@ -1,10 +1,10 @@
-//! A full disk: the node stays in the cluster, but takes no part until there is space again.
+//! Disk-full handling: the node stays a member, but takes no part in Raft until there is space again.
 //!
 //! The log keeps what it could not write and retries, so to openraft the disk is just slow. sled can't do that: after a
-//! commit that fails halfway the node must restart, so space is reserved before each checkpoint. Without the rest, this node
-//! would be a leader that flushes nothing, or a voter that never answers. So it transfers leadership if it has it, stops its
-//! heartbeats in case that failed, and starts no elections. openraft itself may be blocked: it flushes each vote before it
-//! does anything else.
+//! commit that fails halfway the node must restart, so space is reserved before each checkpoint. Left at that, this
+//! node would be a leader that flushes nothing, or a voter that never answers. So it transfers leadership if it has it,
+//! stops its heartbeats in case that failed, and starts no elections. openraft itself may be blocked: it flushes each
+//! vote before it does anything else.
 
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ pub(super) struct DiskSpace {
 }
 
 impl DiskSpace {
-    /// Waits until `has_space` returns true, or until the node stops: then the checkpoint shows whether it fits.
+    /// Waits until `has_space` returns true, or until the node stops: then the checkpoint is attempted anyway.
     pub(super) async fn wait_until(&self, has_space: impl Fn() -> bool) {
         while !self.stopping.is_cancelled() && !has_space() {
             self.is_full.send_replace(true);
@@ -44,7 +44,7 @@ impl Consensus {
         self.inner.log.full().borrow().is_some() || *self.inner.replica.disk_space().is_full.borrow()
     }
 
-    /// Takes this node out of the leadership while the disk is full, until `stop`.
+    /// Keeps this node from leading while the disk is full, until `stop`.
     pub(super) async fn watch_disk_space(self, stop: CancellationToken) {
         let disk_space = self.inner.replica.disk_space();
         let (mut log, mut checkpoints) = (self.inner.log.full(), disk_space.is_full.subscribe());
@@ -64,8 +64,8 @@ impl Consensus {
                 continue;
             }
             was_full = is_full;
-            let engine = self.inner.raft.runtime_config();
-            engine.elect(!is_full);
+            let raft_config = self.inner.raft.runtime_config();
+            raft_config.elect(!is_full);
             if is_full {
                 let error = log.borrow_and_update().clone();
                 let error = error.unwrap_or_else(|| "can't write a checkpoint".to_owned());
@@ -74,7 +74,7 @@ impl Consensus {
             } else {
                 info!("disk space is free again");
             }
-            engine.heartbeat(!is_full);
+            raft_config.heartbeat(!is_full);
         }
     }
 }

@@ -18,15 +18,15 @@ use crate::domain::NodeId;
 /// cluster isn't healthy.
 pub(super) const MAJORITY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Timeout for a successor to receive what was proposed before: a few entries of several megabytes, over a full link.
+/// Timeout for a successor to receive the backlog: a few entries of several megabytes, over a saturated link.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// What this node knows about leadership and commitment.
+/// What this node knows about the leader and the commit index.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Leadership {
     /// Raft's current term.
     pub term: u64,
-    /// The leader, as far as known. A node that is cut off still names the last one.
+    /// The leader, as far as known. A node that is partitioned still reports the last one.
     pub leader: Option<NodeId>,
     /// The last entry known to be committed.
     pub committed: Option<u64>,
@@ -34,7 +34,7 @@ pub struct Leadership {
     pub last: Option<u64>,
     /// The last entry that was purged from this node's log.
     pub purged: Option<u64>,
-    /// Whether consensus has stopped for good.
+    /// Whether consensus has stopped permanently.
     pub stopped: bool,
 }
 
@@ -79,11 +79,11 @@ impl Consensus {
     /// if this node leads, a majority has answered.
     #[must_use]
     pub fn hears_leader(&self) -> bool {
-        self.heard_leader(&self.inner.raft.metrics().borrow_watched()).is_some()
+        self.leader_in_contact(&self.inner.raft.metrics().borrow_watched()).is_some()
     }
 
     /// The leader, if this node is in contact with it.
-    pub(super) fn heard_leader(&self, metrics: &Metrics) -> Option<NodeId> {
+    pub(super) fn leader_in_contact(&self, metrics: &Metrics) -> Option<NodeId> {
         let leader = metrics.current_leader?;
         let in_contact = if leader == self.inner.node {
             is_only_voter(metrics)
@@ -95,12 +95,12 @@ impl Consensus {
     }
 
     /// Whether a member has answered this node, which leads, within the last `age`.
-    pub(super) fn answers(&self, metrics: &Metrics, member: NodeId, age: Duration) -> bool {
+    pub(super) fn responded_within(&self, metrics: &Metrics, member: NodeId, age: Duration) -> bool {
         let answered = metrics.heartbeat.as_ref().and_then(|heard| *heard.get(&member)?);
         member == self.inner.node || answered.is_some_and(|at| at.into_inner().elapsed() < age)
     }
 
-    /// How long a node may be silent before it counts as away, by [Raft's clock](super::runtime).
+    /// How long a node may be silent before it counts as unreachable, by [Raft's clock](super::runtime).
     pub(super) fn contact_timeout(&self) -> Duration {
         self.inner.timing.election_max * 2
     }
@@ -157,7 +157,7 @@ impl Consensus {
 
     /// As [`Self::transfer_leadership`]. This node is leaving, so it doesn't require that its successor catches up.
     pub(super) async fn step_down(&self) {
-        // While the disk is full, proposals don't end.
+        // While the disk is full, proposals never complete.
         let ready = if self.is_disk_full() { None } else { self.catch_up(None).await };
         let successor = match &ready {
             Some((successor, _paused)) => Some(*successor),
@@ -169,9 +169,9 @@ impl Consensus {
         }
     }
 
-    /// Holds proposals back until a successor has the whole log, which is `to` or else the first voter: without the last entry
-    /// it would lose the election (Raft dissertation, section 3.10). They continue when the guard is dropped. `None` if it
-    /// takes too long.
+    /// Pauses proposals until the successor (`to`, or else the first voter to catch up) has the whole log: without the
+    /// last entry it would lose the election (Raft dissertation, section 3.10). They resume when the guard is
+    /// dropped. `None` if it takes too long.
     pub(super) async fn catch_up(&self, to: Option<NodeId>) -> Option<(NodeId, OwnedRwLockWriteGuard<()>)> {
         let ready = |metrics: &Metrics| {
             let successor = to.or_else(|| self.successor(metrics))?;
@@ -200,17 +200,17 @@ impl Consensus {
         self.inner.transferred_term.fetch_max(term, Ordering::Relaxed);
     }
 
-    /// Whether the leader of a term has given up its leadership by itself.
+    /// Whether the leader of a term has stepped down voluntarily.
     pub(crate) fn was_transferred(&self, term: u64) -> bool {
         self.inner.transferred_term.load(Ordering::Relaxed) == term
     }
 
-    /// The voter with the most entries of those that answer, if this node leads others.
+    /// The responsive voter with the longest log, if this node leads others.
     pub(super) fn successor(&self, metrics: &Metrics) -> Option<NodeId> {
         let replication = metrics.replication.as_ref()?;
         let voters = metrics.membership_config.membership().voter_ids();
         voters
-            .filter(|voter| *voter != self.inner.node && self.answers(metrics, *voter, self.contact_timeout()))
+            .filter(|voter| *voter != self.inner.node && self.responded_within(metrics, *voter, self.contact_timeout()))
             .filter_map(|voter| Some(((*replication.get(&voter)?)?, voter)))
             .max()
             .map(|(_, voter)| voter)

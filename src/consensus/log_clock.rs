@@ -1,10 +1,10 @@
-//! The clock by which the leader dates entries.
+//! The clock that the leader uses to timestamp log entries.
 //!
-//! The time of the log never runs backwards. If the leader copied its machine's clock, one that is wrong for a second would
-//! date everything after it, and nothing would expire any more. So:
+//! Log time (the timestamp of the last entry) never runs backwards. If the leader used its wall clock as is, a brief
+//! jump forward would freeze all later timestamps, and nothing would expire any more. So:
 //!
 //! - A jump of the clock is accepted once it has lasted for [a hundredth](JUMP_DELAY_DIVISOR) of its length. Until then
-//!   the monotonic clock counts, which can't be set, and continues while the machine sleeps.
+//!   the monotonic clock is used, which can't be set, and continues while the machine sleeps.
 //! - A leader whose clock is [far](ClockOffset::TOLERANCE) from the median of all nodes' clocks uses the median.
 //! - If the log is ahead anyway, its time advances [a tenth slower](slowed) until the clocks have caught up.
 //!
@@ -45,13 +45,13 @@ struct Clocks {
     /// The monotonic clock's time at the jump.
     jumped: Option<Duration>,
     others: BTreeMap<NodeId, Timestamp>,
-    /// While the log is ahead: a time that it had, and the monotonic clock's time then.
+    /// While the log is ahead: a log time, and the monotonic time at which it was read.
     ahead: Option<(Timestamp, Duration)>,
     /// Whether a warning was logged that this machine's clock and the log disagree.
     has_warned: bool,
 }
 
-/// The present, by different clocks.
+/// The current time, by different clocks.
 #[derive(Clone, Copy, Debug)]
 struct Readings {
     /// This machine's clock.
@@ -70,28 +70,28 @@ impl LogClock {
 
     /// The time for the next entry of the log.
     pub(crate) fn now(&self) -> Timestamp {
-        self.present().log
+        self.readings().log
     }
 
     /// The time that the log will have when this machine's clock shows `time`: the same, unless one of the two is wrong.
     pub(crate) fn to_log_time(&self, time: Timestamp) -> Timestamp {
-        self.present().to_log_time(time)
+        self.readings().to_log_time(time)
     }
 
     /// The opposite of [`Self::to_log_time`].
     pub(crate) fn to_wall_time(&self, time: Timestamp) -> Timestamp {
-        self.present().to_wall_time(time)
+        self.readings().to_wall_time(time)
     }
 
     /// Whether the time of the log is far ahead of the clocks.
     pub(crate) fn is_ahead(&self) -> bool {
-        let Readings { clock, log, .. } = self.present();
+        let Readings { clock, log, .. } = self.readings();
         ClockOffset::between(clock, log).is_large()
     }
 
     /// How far this machine's clock is from the time of the log.
     pub(crate) fn offset(&self) -> ClockOffset {
-        self.present().offset()
+        self.readings().offset()
     }
 
     /// The same for another node's clock, if that is known.
@@ -115,11 +115,11 @@ impl LogClock {
         self.clocks.lock().expect(LOCK).others.retain(|node, _| is_member(*node));
     }
 
-    fn present(&self) -> Readings {
+    fn readings(&self) -> Readings {
         let log = self.replica.read(Machine::time);
         let mut clocks = self.clocks.lock().expect(LOCK);
-        let present = clocks.read(Timestamp::now(), monotonic(), log);
-        let offset = present.offset();
+        let readings = clocks.read(Timestamp::now(), monotonic(), log);
+        let offset = readings.offset();
         let had_warned = std::mem::replace(&mut clocks.has_warned, offset.is_large());
         drop(clocks);
         match (had_warned, offset.is_large()) {
@@ -127,7 +127,7 @@ impl LogClock {
             (true, false) => info!("this machine's clock agrees with the time of the log again"),
             (false, false) | (true, true) => {}
         }
-        present
+        readings
     }
 }
 
@@ -150,15 +150,15 @@ impl Clocks {
 
     /// `now`: the monotonic clock's time. `log`: that of the last entry.
     fn read(&mut self, wall: Timestamp, now: Duration, log: Timestamp) -> Readings {
-        let shown = wall.minus(now);
-        let jump = distance(shown, self.own);
+        let boot_time = wall.minus(now);
+        let jump = distance(boot_time, self.own);
         let jumped = *self.jumped.get_or_insert(now);
         if jump <= ClockOffset::TOLERANCE || now.saturating_sub(jumped) >= jump / JUMP_DELAY_DIVISOR {
-            self.own = shown;
+            self.own = boot_time;
             self.jumped = None;
         }
         let clock = self.trusted().plus(now);
-        let log = if clock < log { self.run_slowly(log, now) } else { clock };
+        let log = if clock < log { self.slewed_time(log, now) } else { clock };
         Readings { wall, clock, log }
     }
 
@@ -172,7 +172,7 @@ impl Clocks {
     }
 
     /// The time of a log that is ahead.
-    fn run_slowly(&mut self, log: Timestamp, now: Duration) -> Timestamp {
+    fn slewed_time(&mut self, log: Timestamp, now: Duration) -> Timestamp {
         let time = self.ahead.map(|(time, then)| time.plus(slowed(now.saturating_sub(then))));
         time.filter(|time| *time >= log).unwrap_or_else(|| {
             self.ahead = Some((log, now));
@@ -214,8 +214,8 @@ mod tests {
     const HOUR: Duration = Duration::from_secs(3_600);
     const YEAR: Duration = Duration::from_secs(365 * 86_400);
 
-    /// When the machine was started, by the right clock.
-    fn right() -> Timestamp {
+    /// When the machine was started, by an accurate clock.
+    fn true_boot_time() -> Timestamp {
         Timestamp::from_millis(1_800_000_000_000)
     }
 
@@ -229,32 +229,32 @@ mod tests {
     impl Leader {
         /// An hour after its machine was started, with the time of the last entry.
         fn starting_after(log: Timestamp) -> Self {
-            Self { clocks: Clocks::new(right()), now: HOUR, log }
+            Self { clocks: Clocks::new(true_boot_time()), now: HOUR, log }
         }
 
-        fn read(&mut self, wrong: impl Fn(Timestamp) -> Timestamp) -> Readings {
-            self.clocks.read(wrong(right().plus(self.now)), self.now, self.log)
+        fn read(&mut self, skew: impl Fn(Timestamp) -> Timestamp) -> Readings {
+            self.clocks.read(skew(true_boot_time().plus(self.now)), self.now, self.log)
         }
 
-        /// Writes an entry every second, while its clock is wrong in this way.
-        fn lead(&mut self, time: Duration, wrong: impl Fn(Timestamp) -> Timestamp) {
+        /// Writes an entry every second, with `skew` applied to its clock.
+        fn lead(&mut self, time: Duration, skew: impl Fn(Timestamp) -> Timestamp) {
             for _ in 0..time.as_secs() {
                 self.now += SECOND;
-                self.log = self.log.max(self.read(&wrong).log);
+                self.log = self.log.max(self.read(&skew).log);
             }
         }
 
         /// How far the log is ahead of the right time, in seconds.
         fn seconds_ahead(&self) -> i64 {
-            ClockOffset::between(self.log, right().plus(self.now)).as_millis() / 1_000
+            ClockOffset::between(self.log, true_boot_time().plus(self.now)).as_millis() / 1_000
         }
     }
 
     #[test]
     fn a_clock_that_is_wrong_for_a_while_leaves_no_trace() {
-        let mut leader = Leader::starting_after(right());
-        for wrong in [Timestamp::plus, Timestamp::minus] {
-            leader.lead(HOUR, |time| wrong(time, YEAR));
+        let mut leader = Leader::starting_after(true_boot_time());
+        for skew in [Timestamp::plus, Timestamp::minus] {
+            leader.lead(HOUR, |time| skew(time, YEAR));
             assert_eq!(leader.seconds_ahead(), 0);
             leader.lead(SECOND, |time| time);
             assert_eq!(leader.seconds_ahead(), 0);
@@ -263,7 +263,7 @@ mod tests {
 
     #[test]
     fn a_clock_that_was_set_is_followed_after_a_hundredth_of_the_jump() {
-        let mut leader = Leader::starting_after(right());
+        let mut leader = Leader::starting_after(true_boot_time());
         leader.lead(35 * SECOND, |time| time.plus(HOUR));
         assert_eq!(leader.seconds_ahead(), 0);
         leader.lead(2 * SECOND, |time| time.plus(HOUR));
@@ -272,14 +272,14 @@ mod tests {
 
     #[test]
     fn the_time_since_the_last_entry_is_not_a_jump() {
-        let mut leader = Leader::starting_after(right().minus(YEAR));
+        let mut leader = Leader::starting_after(true_boot_time().minus(YEAR));
         leader.lead(SECOND, |time| time);
         assert_eq!(leader.seconds_ahead(), 0);
     }
 
     #[test]
     fn a_log_that_is_ahead_advances_more_slowly_until_the_clocks_have_caught_up() {
-        let mut leader = Leader::starting_after(right().plus(2 * HOUR));
+        let mut leader = Leader::starting_after(true_boot_time().plus(2 * HOUR));
         leader.lead(SECOND, |time| time);
         let ahead = leader.seconds_ahead();
         leader.lead(100 * SECOND, |time| time);
@@ -289,47 +289,47 @@ mod tests {
     }
 
     #[test]
-    fn entries_within_a_millisecond_don_t_stop_a_log_that_is_ahead() {
-        let mut leader = Leader::starting_after(right().plus(YEAR));
-        let begun = leader.log;
+    fn entries_within_a_millisecond_do_not_stop_a_log_that_is_ahead() {
+        let mut leader = Leader::starting_after(true_boot_time().plus(YEAR));
+        let started = leader.log;
         for _ in 0..10_000 {
             leader.now += Duration::from_micros(100);
             leader.log = leader.read(|time| time).log;
         }
-        assert!(leader.log.since(begun) >= Duration::from_millis(890));
+        assert!(leader.log.since(started) >= Duration::from_millis(890));
     }
 
     #[test]
-    fn the_median_counts_if_the_leader_s_clock_is_far_from_it() {
+    fn the_median_is_used_if_the_leaders_clock_is_far_from_it() {
         let check = |others: &[Timestamp], expected: Timestamp| {
-            let mut clocks = Clocks::new(right());
+            let mut clocks = Clocks::new(true_boot_time());
             clocks.others = (2..).map(NodeId::new).zip(others.iter().copied()).collect();
             assert_eq!(clocks.trusted(), expected, "{others:?}");
         };
-        let [behind, ahead] = [right().minus(HOUR), right().plus(HOUR)];
-        check(&[], right());
-        check(&[behind, ahead], right());
-        check(&[right(), behind], right());
+        let [behind, ahead] = [true_boot_time().minus(HOUR), true_boot_time().plus(HOUR)];
+        check(&[], true_boot_time());
+        check(&[behind, ahead], true_boot_time());
+        check(&[true_boot_time(), behind], true_boot_time());
         check(&[behind, behind], behind);
         check(&[ahead, ahead.plus(SECOND)], ahead);
-        check(&[right().minus(SECOND), right().minus(SECOND)], right());
-        // Of two, the earlier one.
-        check(&[ahead], right());
+        check(&[true_boot_time().minus(SECOND), true_boot_time().minus(SECOND)], true_boot_time());
+        // With two clocks, the earlier one is used.
+        check(&[ahead], true_boot_time());
         check(&[behind], behind);
     }
 
     #[test]
     fn lifetimes_are_kept_whichever_clock_is_wrong() {
-        for log in [right(), right().plus(3 * HOUR), right().plus(YEAR)] {
+        for log in [true_boot_time(), true_boot_time().plus(3 * HOUR), true_boot_time().plus(YEAR)] {
             let mut leader = Leader::starting_after(log);
-            for wrong in [Timestamp::plus, Timestamp::minus] {
-                let wrong = |time| wrong(time, YEAR);
-                let present = leader.read(wrong);
-                let expires_at = present.to_log_time(present.wall.plus(24 * HOUR));
-                leader.lead(23 * HOUR, wrong);
-                let present = leader.read(wrong);
-                assert!(distance(present.to_wall_time(expires_at), present.wall.plus(HOUR)) <= SECOND);
-                leader.lead(HOUR + SECOND, wrong);
+            for skew in [Timestamp::plus, Timestamp::minus] {
+                let skew = |time| skew(time, YEAR);
+                let readings = leader.read(skew);
+                let expires_at = readings.to_log_time(readings.wall.plus(24 * HOUR));
+                leader.lead(23 * HOUR, skew);
+                let readings = leader.read(skew);
+                assert!(distance(readings.to_wall_time(expires_at), readings.wall.plus(HOUR)) <= SECOND);
+                leader.lead(HOUR + SECOND, skew);
                 assert!(leader.log >= expires_at);
             }
         }

@@ -15,7 +15,7 @@ use super::types::{LogId, RaftEntry, TypeConfig, Vote};
 use crate::domain::LogIndex;
 use crate::storage::Log;
 
-/// In bytes, of the entries of one append request or one step of applying. A larger entry is read alone.
+/// Size limit of the entries in one append request or apply batch. A larger entry is read alone.
 const READ_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
 /// The log as openraft sees it. Every clone is a handle to the same log.
@@ -55,7 +55,7 @@ impl LogStorage {
 }
 
 /// Queues a write to the log and waits until it is on disk.
-async fn flushed(queue: impl FnOnce(Box<dyn FnOnce(io::Result<()>) + Send>)) -> io::Result<()> {
+async fn write_and_flush(queue: impl FnOnce(Box<dyn FnOnce(io::Result<()>) + Send>)) -> io::Result<()> {
     let (done, wait) = oneshot::channel();
     queue(Box::new(move |result| {
         let _ = done.send(result);
@@ -129,7 +129,7 @@ impl RaftLogStorage<TypeConfig> for LogStorage {
         let last_purged_log_id = state
             .purged
             .as_ref()
-            .map(|(_, mark)| codec::decode::<LogId>(mark).map_err(io::Error::other))
+            .map(|(_, encoded_id)| codec::decode::<LogId>(encoded_id).map_err(io::Error::other))
             .transpose()?;
         let last_log_id = match state.last() {
             Some(last) => self.read(last.get(), last.get() + 1, None).await?.first().map(|entry| entry.log_id),
@@ -144,7 +144,7 @@ impl RaftLogStorage<TypeConfig> for LogStorage {
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let vote = codec::encode(vote);
-        flushed(|done| self.log.save_vote(vote, done)).await
+        write_and_flush(|done| self.log.save_vote(vote, done)).await
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
@@ -171,11 +171,11 @@ impl RaftLogStorage<TypeConfig> for LogStorage {
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
         let from = LogIndex::new(last.map_or(0, |last| last.index + 1));
-        flushed(|done| self.log.truncate_from(from, done)).await
+        write_and_flush(|done| self.log.truncate_from(from, done)).await
     }
 
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
-        let mark = codec::encode(&upto);
-        flushed(|done| self.log.purge(LogIndex::new(upto.index), mark, done)).await
+        let encoded_id = codec::encode(&upto);
+        write_and_flush(|done| self.log.purge(LogIndex::new(upto.index), encoded_id, done)).await
     }
 }

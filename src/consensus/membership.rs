@@ -2,7 +2,7 @@
 //!
 //! A node joins in three idempotent steps: it gets an id, which it saves before anything else; it announces its addresses,
 //! and becomes a learner; once it has caught up, the leader makes it a voter, as long as there are fewer than
-//! [`VOTERS_MAX`]. A node that has left the membership has departed, and can never rejoin under its id.
+//! [`VOTERS_MAX`]. A node that has left the membership can never rejoin under its id.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,13 +24,13 @@ use crate::state::{Command, Reply};
 /// More voters make every publish wait for more disks; readers scale with learners.
 pub const VOTERS_MAX: usize = 5;
 
-/// Entries by which a learner may lag behind when it becomes a voter. It catches up with these within a moment.
+/// Maximum lag, in entries, at which a learner is promoted to voter. It closes such a gap quickly.
 pub(super) const CAUGHT_UP_ENTRIES: u64 = 64;
 
 /// How often the leader checks whether a learner has caught up.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Timeout for a node to answer at its former address, to which connecting takes several round trips.
+/// Timeout for a node to answer at its former address. Connecting takes several round trips.
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The outcome of a change of the membership.
@@ -43,13 +43,13 @@ pub(super) enum Change {
 }
 
 impl Consensus {
-    /// Starts a new cluster with these voters. Each of them may do so, as long as all name the same. Does nothing if the log
-    /// has entries.
+    /// Starts a new cluster with these voters. Each of them may do so, as long as all use the same list. Does nothing
+    /// if the log has entries.
     pub(super) async fn bootstrap(&self, initial_members: BTreeMap<NodeId, ClusterNode>) -> bool {
         self.inner.raft.initialize(initial_members).await.is_ok()
     }
 
-    /// Allocates an id that no node has had to an empty node that wants to join.
+    /// Allocates a never-used id for an empty node that wants to join.
     pub(crate) async fn join(&self) -> JoinReply {
         match self.propose(vec![Command::AllotNode.encode()]).await {
             Ok(proposed) => match proposed.outcomes.first() {
@@ -72,11 +72,11 @@ impl Consensus {
         (node != self.inner.node).then(|| self.inner.peers.address(node).unwrap_or(member.peer))
     }
 
-    /// Records the addresses of a node; one that isn't a member yet becomes a learner. A departed node is told that it was
-    /// removed.
+    /// Records the addresses of a node; one that isn't a member yet becomes a learner. A former member is told that it
+    /// was removed.
     ///
-    /// Only the leader changes the membership. Without one, each node notes where the other is now: all of them may have moved,
-    /// and a leader needs their votes.
+    /// Only the leader changes the membership. Without one, each node records the new address locally: all of them may
+    /// have moved, and a leader needs their votes.
     pub(crate) async fn announce(&self, announce: Announce) -> AnnounceReply {
         let Announce { node, mut member } = announce;
         if self.was_removed(node) {
@@ -132,17 +132,17 @@ impl Consensus {
                 self.inner.peers.forget_moved();
             }
             let next = next_change(&metrics.borrow_watched());
-            if let Some((what, change)) = next
+            if let Some((description, change)) = next
                 && matches!(self.change_members(change).await, Change::Done)
             {
-                info!("{what}");
+                info!("{description}");
             }
         }
     }
 
     pub(super) async fn change_members(&self, change: ChangeMembers<NodeId, ClusterNode>) -> Change {
         // openraft would refuse a second change and log an error, but it is normal that several nodes join at once.
-        let Ok(_alone) = self.inner.changing.try_lock() else { return Change::Retry };
+        let Ok(_guard) = self.inner.changing.try_lock() else { return Change::Retry };
         match self.inner.raft.change_membership(change, false).await {
             Ok(_) => Change::Done,
             Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => Change::NotLeader,
@@ -163,7 +163,7 @@ impl Consensus {
         self.inner.replica.read_state(|state| state.departed.contains(&node))
     }
 
-    /// As far as this node knows.
+    /// A member's peer address, as far as this node knows.
     pub(crate) fn member_address(&self, node: NodeId) -> Option<String> {
         let listed = || self.members().get_node(&node).map(|member| member.peer.clone());
         self.inner.peers.address(node).or_else(listed)
@@ -179,7 +179,7 @@ pub(super) fn members(raft: &Raft) -> Membership {
     raft.metrics().borrow_watched().membership_config.membership().clone()
 }
 
-/// Asks at the former address of a node whether another process still runs under its id.
+/// Probes a node's former address. Returns [`Expelled::Doubled`] if a duplicate process still runs there under its id.
 pub(super) async fn find_duplicate(peers: &Peers, node: NodeId, before: &str, now: &str) -> Option<Expelled> {
     if before == now {
         return None;
@@ -216,8 +216,8 @@ pub(super) fn next_change(metrics: &Metrics) -> Option<(String, ChangeMembers<No
         let matched = replication.get(node).and_then(Option::as_ref).map(|matched| matched.index);
         matched.is_some_and(|matched| matched + CAUGHT_UP_ENTRIES >= last)
     };
-    let wants_vote = |node: &NodeId| membership.get_node(node).is_some_and(|member| !member.is_permanent_learner());
-    membership.learner_ids().filter(wants_vote).filter(caught_up).find_map(|learner| {
+    let is_promotable = |node: &NodeId| membership.get_node(node).is_some_and(|member| !member.is_permanent_learner());
+    membership.learner_ids().filter(is_promotable).filter(caught_up).find_map(|learner| {
         let change = promotion(learner, membership, metrics.id)?;
         Some((format!("learner {learner} became a voter"), change))
     })
@@ -233,16 +233,16 @@ fn promotion(learner: NodeId, membership: &Membership, leader: NodeId) -> Option
         .filter(|(node, member)| **node != learner && **node != leader && member.peer == *address)
         .map(|(node, _)| *node);
     // A removed voter leaves the membership when the change is complete; a learner can leave at once.
-    let (voting, learning): (BTreeSet<_>, BTreeSet<_>) = replaced.partition(is_voter);
-    if membership.voter_ids().count() - voting.len() >= VOTERS_MAX {
+    let (old_voters, old_learners): (BTreeSet<_>, BTreeSet<_>) = replaced.partition(is_voter);
+    if membership.voter_ids().count() - old_voters.len() >= VOTERS_MAX {
         return None;
     }
     let mut changes = vec![ChangeMembers::AddVoterIds(BTreeSet::from([learner]))];
-    if !voting.is_empty() {
-        changes.push(ChangeMembers::RemoveVoters(voting));
+    if !old_voters.is_empty() {
+        changes.push(ChangeMembers::RemoveVoters(old_voters));
     }
-    if !learning.is_empty() {
-        changes.push(ChangeMembers::RemoveNodes(learning));
+    if !old_learners.is_empty() {
+        changes.push(ChangeMembers::RemoveNodes(old_learners));
     }
     Some(ChangeMembers::Batch(changes))
 }
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_voter_is_replaced_even_if_other_learners_wait_for_a_vote() {
+    fn a_lost_voter_is_replaced_even_if_other_learners_wait_for_promotion() {
         let five = [(1, "a", 1_000), (2, "b", 1_000), (3, "c", 1_000), (4, "d", 1_000), (5, "e", 0)];
         let [a, b, c, d, e] = five;
         let voters = ids([1, 2, 3, 4, 5]);

@@ -14,7 +14,7 @@
 //! Invariants:
 //! - A proposal is answered only when a majority of the voters has flushed it and this node has applied it.
 //! - Applying does no I/O. What is applied but not yet in the store is in the log, which is never purged beyond the last
-//!   checkpoint. Only if checkpoints can't keep up, applying waits for one, so that memory stays bounded.
+//!   checkpoint. Applying waits for a checkpoint only if the store can't keep up, to bound memory.
 //! - This module doesn't read commands, and its clock never decides their outcome.
 
 mod admin_command;
@@ -79,13 +79,13 @@ pub use self::recovery::{Recovered, RecoveryError, recover};
 pub use self::replica::{CheckpointError, Progress, Replica};
 use self::round_trips::RoundTrips;
 use self::runtime::RaftInstant;
-use self::snapshot::Exports;
 pub use self::snapshot::SnapshotError;
+use self::snapshot::SnapshotExports;
 use self::state_machine::StateMachine;
 pub use self::types::{ClusterNode, ProposeError, Proposed};
 use self::types::{LogId, Raft, TypeConfig};
 pub use self::wire::Expelled;
-use self::wire::Offer;
+use self::wire::SnapshotOffer;
 use crate::broker::Feed;
 use crate::domain::{LogIndex, NodeId};
 use crate::histogram::Durations;
@@ -106,8 +106,7 @@ pub enum StartError {
     Storage(String),
 }
 
-/// Why consensus has stopped for good on this node. What the node has acknowledged is on its disk, as far as that can be
-/// read.
+/// Why consensus has stopped permanently on this node. Acknowledged writes are on its disk, if that is readable.
 #[derive(Clone, Debug, Error)]
 pub enum Fault {
     #[error(transparent)]
@@ -134,7 +133,7 @@ struct Inner {
     replica: Replica,
     clock: LogClock,
     proposer: Proposer,
-    exports: Exports,
+    exports: SnapshotExports,
     peers: Peers,
     log: Log,
     incoming_dir: PathBuf,
@@ -162,7 +161,7 @@ pub enum Role {
 
 impl Consensus {
     /// Starts consensus with the state that [`recover`] returned. If the log is empty, `initial_members`, if any,
-    /// become the first members.
+    /// become the first members. `feed` delivers applied events to the broker.
     ///
     /// Tasks run in `tasks` until `stop`, which a storage fault cancels too.
     ///
@@ -181,7 +180,7 @@ impl Consensus {
         let config = options::config(cluster, timing).map_err(|error| StartError::Timing(error.to_string()))?;
         let Recovered { log, store, machine, stored } = recovered;
         let replica = Replica::new(machine, stored, store);
-        let exports = Exports::open(export_dir).map_err(StartError::Exports)?;
+        let exports = SnapshotExports::open(export_dir).map_err(StartError::Exports)?;
         let clock = LogClock::new(replica.clone());
         let network = Network {
             peers: peers.clone(),
@@ -190,14 +189,14 @@ impl Consensus {
             exports: exports.clone(),
             own_address: member.peer.clone(),
         };
-        let own = member.peer.clone();
+        let own_address = member.peer.clone();
         let machine = StateMachine::new(replica.clone(), exports.clone(), checkpoint, feed, incoming_dir.clone());
         let raft = Raft::new(node, Arc::new(config), network, LogStorage::new(log.clone()), machine)
             .await
             .map_err(|error| StartError::Storage(error.to_string()))?;
         let before = membership::members(&raft).get_node(&node).cloned();
         if let Some(before) = before
-            && let Some(expelled) = membership::find_duplicate(&peers, node, &before.peer, &own).await
+            && let Some(expelled) = membership::find_duplicate(&peers, node, &before.peer, &own_address).await
         {
             let _ = raft.shutdown().await;
             return Err(StartError::Expelled(expelled));
@@ -247,7 +246,7 @@ impl Consensus {
     /// Proposes encoded commands, in one entry and in this order. Returns when this node has applied them.
     ///
     /// # Errors
-    /// See [`ProposeError`]: it tells whether the commands may still be applied.
+    /// See [`ProposeError`]: it says whether the commands may still be applied.
     pub async fn propose(&self, commands: Vec<EncodedCommand>) -> Result<Proposed, ProposeError> {
         // The proposal would wait for as long as the disk is full.
         if self.is_disk_full() {
@@ -262,13 +261,13 @@ impl Consensus {
         &self.inner.replica
     }
 
-    /// The clock by which this node dates entries when it leads.
+    /// The clock that timestamps log entries while this node leads.
     #[must_use]
     pub(crate) fn clock(&self) -> &LogClock {
         &self.inner.clock
     }
 
-    /// Time from a command's arrival at the leader until it was applied.
+    /// Commit latency: the time from a command's arrival at the leader until it was applied.
     #[must_use]
     pub fn commits(&self) -> Durations {
         self.inner.proposer.commits().clone()
@@ -301,13 +300,13 @@ impl Consensus {
         &self.inner.peers
     }
 
-    /// Every member with its role. None is the leader while this node [hears from no leader](Self::hears_leader).
+    /// Every member with its role. No member is the leader while this node [hears from no leader](Self::hears_leader).
     #[must_use]
     pub fn roles(&self) -> Vec<(NodeId, ClusterNode, Role)> {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow_watched();
         let membership = metrics.membership_config.membership();
-        let leader = self.heard_leader(&metrics);
+        let leader = self.leader_in_contact(&metrics);
         let role = |node: NodeId| match () {
             () if leader == Some(node) => Role::Leader,
             () if membership.voter_ids().any(|voter| voter == node) => Role::Follower,
@@ -324,21 +323,21 @@ impl Consensus {
         self.wait(|now| now.stopped || (now.committed.is_some() && now.committed >= on_disk.min(now.last))).await;
     }
 
-    /// What is committed and applied, if a majority confirms that this node leads.
+    /// The applied index for a linearizable read, if a majority confirms that this node leads.
     pub async fn confirmed(&self) -> Option<Progress> {
         let confirmed = self.inner.raft.ensure_linearizable(openraft::ReadPolicy::ReadIndex);
         TypeConfig::timeout(MAJORITY_TIMEOUT, confirmed).await.ok()?.ok()?;
         Some(*self.progress().borrow())
     }
 
-    /// Follows how far this node has applied.
+    /// Watches this node's applied index and message position.
     #[must_use]
     pub fn progress(&self) -> watch::Receiver<Progress> {
         self.inner.replica.progress()
     }
 
     /// Offers a snapshot to a node that has lost its store and has purged its log up to `purged`.
-    async fn offer_snapshot(&self, purged: Option<LogId>) -> Result<Offer, SnapshotError> {
+    async fn offer_snapshot(&self, purged: Option<LogId>) -> Result<SnapshotOffer, SnapshotError> {
         let Inner { replica, exports, .. } = &*self.inner;
         if replica.read_state(|state| state.applied) >= purged {
             self.checkpoint(purged).await;
@@ -353,16 +352,16 @@ impl Consensus {
     pub async fn back_up(&self) -> Result<std::fs::File, SnapshotError> {
         let Inner { replica, exports, .. } = &*self.inner;
         self.checkpoint(replica.read_state(|state| state.applied)).await;
-        exports.unnamed(replica).await
+        exports.export_temp_file(replica).await
     }
 
-    /// Takes a checkpoint if the store doesn't hold everything up to `least`, which is applied. Goes through Raft, so that the
-    /// node stops if its store can't be written.
-    async fn checkpoint(&self, least: Option<LogId>) {
+    /// Takes a checkpoint if the store doesn't hold everything up to `min_id`, which is applied. Goes through Raft, so
+    /// the node stops if its store can't be written.
+    async fn checkpoint(&self, min_id: Option<LogId>) {
         let Inner { raft, replica, .. } = &*self.inner;
-        if replica.stored().applied < least {
+        if replica.stored().applied < min_id {
             let _ = raft.trigger().snapshot().await;
-            let _ = raft.wait(Some(CHECKPOINT_TIMEOUT)).metrics(|now| now.snapshot >= least, "a checkpoint").await;
+            let _ = raft.wait(Some(CHECKPOINT_TIMEOUT)).metrics(|now| now.snapshot >= min_id, "a checkpoint").await;
         }
     }
 
@@ -371,8 +370,8 @@ impl Consensus {
     pub fn fault(&self) -> Option<Fault> {
         let Inner { log, replica, raft, .. } = &*self.inner;
         let log = log.failed().borrow().clone().map(Fault::Log);
-        let engine = || raft.metrics().borrow_watched().running_state.as_ref().err().map(ToString::to_string);
-        log.or_else(|| replica.failure().map(Fault::Checkpoint)).or_else(|| engine().map(Fault::Engine))
+        let raft_error = || raft.metrics().borrow_watched().running_state.as_ref().err().map(ToString::to_string);
+        log.or_else(|| replica.failure().map(Fault::Checkpoint)).or_else(|| raft_error().map(Fault::Engine))
     }
 
     pub async fn shut_down(&self) {

@@ -1,7 +1,7 @@
 //! openraft's network, implemented by [`rpc`](crate::rpc): appends, heartbeats with votes, and snapshots have their own
 //! connections, so that none delays another.
 //!
-//! openraft's timeouts go by [its clock](super::runtime), those of this module by the machine's.
+//! openraft's timeouts use [its own scaled clock](super::runtime); those of this module use real time.
 
 use std::future::Future;
 use std::time::Duration;
@@ -23,8 +23,8 @@ use serde::de::DeserializeOwned;
 use super::log_clock::LogClock;
 use super::peers::Peers;
 use super::replica::Replica;
-use super::runtime::real;
-use super::snapshot::{Exports, SnapshotError};
+use super::runtime::real_time;
+use super::snapshot::{SnapshotError, SnapshotExports};
 use super::state_machine::{Snapshot, SnapshotData};
 use super::types::{ClusterNode, LogId, TypeConfig, Vote};
 use super::wire::{self, AppendReply, InstallSnapshot, kind};
@@ -35,12 +35,12 @@ use crate::rpc::{CallError, Channel, Peer, Unanswered};
 /// the network.
 const APPENDS_IN_FLIGHT: usize = 16;
 
-/// Timeout of one append, which the follower flushes. Any healthy disk is much faster: a slower follower counts as away, and
-/// its connection as broken.
+/// Timeout of one append, which the follower flushes. Any healthy disk is much faster: a slower follower counts as
+/// down, and its connection as broken.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Timeout for fetching and installing a whole snapshot. Then the leader offers it again, and the follower continues with
-/// what it has.
+/// Timeout for fetching and installing a whole snapshot. Then the leader offers it again, and the follower resumes the
+/// download.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 /// An append of this size takes longer to send than it takes to ask whether the follower needs it.
@@ -54,7 +54,7 @@ pub(super) struct Network {
     pub(super) peers: Peers,
     pub(super) replica: Replica,
     pub(super) clock: LogClock,
-    pub(super) exports: Exports,
+    pub(super) exports: SnapshotExports,
     /// The address at which others read this node's snapshots.
     pub(super) own_address: String,
 }
@@ -99,9 +99,9 @@ impl Connection {
         peers.connect(current.as_deref().unwrap_or(&self.address), Some(self.target), self.channel)
     }
 
-    /// The connection for votes and transfers of leadership. openraft uses that for entries, where they would wait behind
-    /// megabytes until it is too late.
-    fn urgent(&self) -> Self {
+    /// The connection for votes and transfers of leadership. openraft would use the append connection, where they would
+    /// wait behind megabytes until it is too late.
+    fn control(&self) -> Self {
         Self { channel: Channel::Control, ..self.clone() }
     }
 
@@ -110,10 +110,10 @@ impl Connection {
         kind: u8,
         request: Bytes,
         timeout: Duration,
-        what: RPCTypes,
+        action: RPCTypes,
     ) -> Result<T, RpcError> {
         let reply =
-            self.peer().call(kind, request, timeout).await.map_err(|error| self.error(&error, what, timeout))?;
+            self.peer().call(kind, request, timeout).await.map_err(|error| self.error(&error, action, timeout))?;
         self.network.clock.decode(self.target, &reply).map_err(|error| NetworkError::new(&error).into())
     }
 
@@ -131,37 +131,37 @@ impl Connection {
 
     /// Encodes an append, without its entries if they are large and the follower has them.
     ///
-    /// A new leader searches for the end of a follower's log by sending entries again, up to some twenty appends, and nothing
-    /// commits until it has found it. An empty append tells as much: a log that has an entry has all before it (Raft, section 5.3).
+    /// A new leader finds the end of a follower's log by resending entries (up to about twenty appends), and nothing
+    /// commits until then. An empty append works as well, by the Log Matching Property (Raft, section 5.3).
     async fn encode_missing(&self, session: u64, request: AppendEntriesRequest<TypeConfig>) -> Bytes {
         let (whole, last) = (wire::encode_append(session, &request), request.entries.last().map(|entry| entry.log_id));
-        let is_inherited = last.is_some_and(|last| last.leader_id.term < request.vote.leader_id.term);
-        if !is_inherited || whole.len() < PROBE_BYTES_MIN {
+        let is_from_earlier_term = last.is_some_and(|last| last.leader_id.term < request.vote.leader_id.term);
+        if !is_from_earlier_term || whole.len() < PROBE_BYTES_MIN {
             return whole;
         }
         let empty =
             wire::encode_append(session, &AppendEntriesRequest { prev_log_id: last, entries: Vec::new(), ..request });
-        // Outside the session, which a conflict would end.
+        // Sent outside the session (the current run of pipelined appends), which a conflict would end.
         let probed = self
-            .urgent()
+            .control()
             .call::<AppendReply>(kind::APPEND, empty.clone(), APPEND_TIMEOUT, RPCTypes::AppendEntries)
             .await;
         if matches!(probed, Ok(Ok(_))) { empty } else { whole }
     }
 
-    /// Makes the follower install a snapshot that holds at least the entries up to `least`, which openraft then counts as
+    /// Makes the follower install a snapshot with at least the entries up to `min_id`, which openraft then counts as
     /// replicated.
     async fn send_snapshot(
         &mut self,
         vote: Vote,
-        least: Option<LogId>,
+        min_id: Option<LogId>,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        // Don't export anything for a follower that is away.
+        // Don't export anything for a follower that is unreachable.
         if let Err(error) = self.peer().call(kind::STATUS, Bytes::new(), APPEND_TIMEOUT).await {
             return Err(Unreachable::new(&error).into());
         }
         let network = &self.network;
-        let offer = match network.exports.offer(&network.replica, least).await {
+        let offer = match network.exports.offer(&network.replica, min_id).await {
             Ok(offer) => offer,
             Err(error @ (SnapshotError::Store(_) | SnapshotError::File(_))) => {
                 return Err(StorageError::read_snapshot(None, TypeConfig::err_from_error(&error)).into());
@@ -195,7 +195,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
         let request = wire::encode_append(self.network.peers.next_session(), &request);
         let reply: AppendReply =
-            self.call(kind::APPEND, request, real(option.soft_ttl()), RPCTypes::AppendEntries).await?;
+            self.call(kind::APPEND, request, real_time(option.soft_ttl()), RPCTypes::AppendEntries).await?;
         Ok(match reply {
             Ok(matching) if matching == last => AppendEntriesResponse::Success,
             Ok(matching) => AppendEntriesResponse::PartialSuccess(matching),
@@ -234,7 +234,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        self.urgent().call(kind::VOTE, wire::encode(&request), real(option.soft_ttl()), RPCTypes::Vote).await
+        self.control().call(kind::VOTE, wire::encode(&request), real_time(option.soft_ttl()), RPCTypes::Vote).await
     }
 
     async fn pre_vote(
@@ -242,7 +242,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        self.urgent().call(kind::PRE_VOTE, wire::encode(&request), real(option.soft_ttl()), RPCTypes::Vote).await
+        self.control().call(kind::PRE_VOTE, wire::encode(&request), real_time(option.soft_ttl()), RPCTypes::Vote).await
     }
 
     async fn full_snapshot(
@@ -263,8 +263,8 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         request: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RpcError> {
-        self.urgent()
-            .call(kind::TRANSFER_LEADER, wire::encode(&request), real(option.soft_ttl()), RPCTypes::TransferLeader)
+        self.control()
+            .call(kind::TRANSFER_LEADER, wire::encode(&request), real_time(option.soft_ttl()), RPCTypes::TransferLeader)
             .await
     }
 }
@@ -296,7 +296,7 @@ mod tests {
             peers: Peers::new(own),
             clock: LogClock::new(replica.clone()),
             replica,
-            exports: Exports::open(dir.path().join("export")).expect("an empty directory"),
+            exports: SnapshotExports::open(dir.path().join("export")).expect("an empty directory"),
             own_address: String::new(),
         };
         // openraft sends votes through the client that it uses for entries.

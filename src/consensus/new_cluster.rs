@@ -1,9 +1,9 @@
 //! Disaster recovery: a new cluster from a backup, or from one node of a cluster that has lost its majority.
 //!
 //! Either way, an entry is appended to a node's log that makes it the only member, in a later term than any before. The
-//! node then starts as usual, elects itself, and commits everything in its log, also entries that may not have reached a
-//! majority: they may have been acknowledged. The caller gives the new cluster another id, so that nodes of the old one are
-//! refused and cursors have another epoch.
+//! node then starts as usual, elects itself, and commits everything in its log, including entries that may not have
+//! reached a majority: they may have been acknowledged. The caller gives the new cluster another id, so that nodes of
+//! the old one are refused and its cursors (SSE event ids) have a different epoch.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -53,12 +53,12 @@ impl From<StoreError> for NewClusterError {
 pub struct Contents {
     /// The last applied entry.
     pub entry: LogIndex,
-    /// The newest message.
+    /// The cluster-wide position of the newest message.
     pub position: Position,
-    /// The log's time.
+    /// The timestamp of the last applied entry.
     pub time: Timestamp,
     pub topics: usize,
-    /// Retained messages.
+    /// Retained messages, including those of the Mercure hub.
     pub messages: u64,
 }
 
@@ -75,19 +75,19 @@ impl Contents {
     }
 }
 
-/// What a new cluster has of the old one.
+/// The point in the old cluster's log from which a new cluster continues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NewCluster {
     /// The last entry.
     pub entry: LogIndex,
-    /// The log's time at that entry.
+    /// The timestamp of that entry.
     pub time: Timestamp,
 }
 
 /// Reads and checks a whole backup. Blocks.
 ///
 /// # Errors
-/// The file is damaged, truncated, no backup, or of another version.
+/// The file is damaged, truncated, not a backup, or of another version.
 pub fn contents(backup: &Path) -> Result<Contents, NewClusterError> {
     Ok(Contents::of(&read(backup)?.0))
 }
@@ -108,13 +108,13 @@ pub fn restore(backup: &Path, log: &Log, state_dir: &Path) -> Result<(Contents, 
     let membership = stored.membership.membership();
     let node = membership.voter_ids().min().ok_or(NewClusterError::Empty)?;
     Store::open(state_dir)?.import(backup)?;
-    written(|done| log.purge(LogIndex::new(applied.index), codec::encode(&applied), done))?;
+    write_and_flush(|done| log.purge(LogIndex::new(applied.index), codec::encode(&applied), done))?;
     append_sole_member(log, applied, membership, node)?;
     Ok((Contents::of(&machine), node))
 }
 
-/// Makes a node the only member of its cluster. `None` if it already is. Calls `confirmed` after all checks and before
-/// anything is written. Blocks.
+/// Makes a node the only member of its cluster. `None` if it already is. Calls `before_write` between the checks and
+/// the first write. Blocks.
 ///
 /// # Errors
 /// The node's data is incomplete, or the disk can't be written.
@@ -122,10 +122,11 @@ pub fn force_new_cluster(
     log: &Log,
     state_dir: &Path,
     node: NodeId,
-    confirmed: impl FnOnce() -> io::Result<()>,
+    before_write: impl FnOnce() -> io::Result<()>,
 ) -> Result<Option<NewCluster>, NewClusterError> {
     let (machine, stored) = snapshot::load(&Store::open(state_dir)?)?;
-    let purged: Option<LogId> = log.state().purged.map(|(_, mark)| codec::decode(&mark)).transpose().map_err(other)?;
+    let purged: Option<LogId> =
+        log.state().purged.map(|(_, bytes)| codec::decode(&bytes)).transpose().map_err(io_error)?;
     if stored.applied < purged {
         return Err(NewClusterError::Gap { first: log.state().first });
     }
@@ -139,7 +140,7 @@ pub fn force_new_cluster(
         match entry.payload {
             EntryPayload::Membership(changed) => membership = changed,
             EntryPayload::Normal(proposal) => {
-                time = time.max(state::Entry::decode(&proposal.0).map_err(other)?.time);
+                time = time.max(state::Entry::decode(&proposal.0).map_err(io_error)?.time);
             }
             EntryPayload::Blank => {}
         }
@@ -152,7 +153,7 @@ pub fn force_new_cluster(
     if membership.nodes().count() == 1 && membership.voter_ids().eq([node]) {
         return Ok(None);
     }
-    confirmed()?;
+    before_write()?;
     append_sole_member(log, last, &membership, node)?;
     Ok(Some(NewCluster { entry: LogIndex::new(last.index), time }))
 }
@@ -161,18 +162,18 @@ pub fn force_new_cluster(
 fn append_sole_member(log: &Log, last: LogId, members: &Membership, node: NodeId) -> Result<(), NewClusterError> {
     let mut member = members.get_node(&node).cloned().unwrap_or_default();
     member.set_permanent_learner(false);
-    let vote: Option<Vote> = log.state().vote.map(|bytes| codec::decode(&bytes)).transpose().map_err(other)?;
+    let vote: Option<Vote> = log.state().vote.map(|bytes| codec::decode(&bytes)).transpose().map_err(io_error)?;
     let term = vote.map_or(0, |vote| vote.leader_id.term).max(*last.leader_id) + 1;
-    let alone = Membership::new(vec![[node].into()], BTreeMap::from([(node, member)])).map_err(other)?;
+    let sole_member = Membership::new(vec![[node].into()], BTreeMap::from([(node, member)])).map_err(io_error)?;
     let log_id = LogId { leader_id: term.into(), index: last.index + 1 };
-    let entry = RaftEntry::new(log_id, EntryPayload::Membership(alone));
+    let entry = RaftEntry::new(log_id, EntryPayload::Membership(sole_member));
     log.append(vec![(LogIndex::new(log_id.index), codec::encode_entry(&entry))], |_| {});
     // Both are written at once.
-    written(|done| log.save_vote(codec::encode(&Vote::new(term, node)), done))
+    write_and_flush(|done| log.save_vote(codec::encode(&Vote::new(term, node)), done))
 }
 
 /// Queues a write to the log and blocks until it is on disk.
-fn written(queue: impl FnOnce(Box<dyn FnOnce(io::Result<()>) + Send>)) -> Result<(), NewClusterError> {
+fn write_and_flush(queue: impl FnOnce(Box<dyn FnOnce(io::Result<()>) + Send>)) -> Result<(), NewClusterError> {
     let (done, wait) = mpsc::channel();
     queue(Box::new(move |result| {
         let _ = done.send(result);
@@ -180,6 +181,6 @@ fn written(queue: impl FnOnce(Box<dyn FnOnce(io::Result<()>) + Send>)) -> Result
     Ok(wait.recv().unwrap_or_else(|_| Err(io::Error::other("the log has stopped")))?)
 }
 
-fn other(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> NewClusterError {
+fn io_error(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> NewClusterError {
     io::Error::other(error).into()
 }

@@ -15,7 +15,7 @@ use crate::state::{KeyWindow, Quotas};
 /// How fast a dead leader is noticed.
 #[derive(Clone, Copy, Debug)]
 pub struct Timing {
-    /// Between two heartbeats of a leader.
+    /// The leader's heartbeat interval.
     pub heartbeat: Duration,
     /// A follower that has received nothing for `election_max` waits for a random time between the two and then starts an
     /// election; a leader that no majority has answered for `election_max` stops accepting writes.
@@ -47,12 +47,12 @@ pub struct Options {
     pub timing: Timing,
     /// How long idempotency keys are remembered, if this node leads.
     pub key_window: KeyWindow,
-    /// Limits of the state, if this node leads.
+    /// Size limits of the replicated state, if this node leads.
     pub quotas: Quotas,
     pub checkpoint: CheckpointOptions,
-    /// For snapshots that other nodes read. Emptied at the start.
+    /// Directory of the snapshots that other nodes fetch. Emptied at startup.
     pub export_dir: PathBuf,
-    /// For snapshots that are received from other nodes.
+    /// Directory of the snapshots received from other nodes.
     pub incoming_dir: PathBuf,
 }
 
@@ -71,10 +71,10 @@ pub(super) fn config(cluster: Uuid, timing: Timing) -> Result<Config, openraft::
         quorum_loss_probe_interval: Some(millis(timing.election_max * 3)),
         // Enabled once it is known that no other process votes as this node.
         enable_elect: false,
-        // Checkpoints decide when there is a snapshot and how far the log may go.
+        // Checkpoints decide when there is a snapshot and how far the log is purged.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
-        // Counted in bytes by our own limit.
+        // The log reader also limits each append, in bytes.
         max_payload_entries: 4096,
         // A member that was restored from a copy has fewer entries than it acknowledged. The leader sends them again. Without
         // this, the leader would stop (or, in a release build, never reach that member again).

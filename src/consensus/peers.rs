@@ -1,4 +1,4 @@
-//! The connections to the other nodes: one for each node and channel, shared by all callers.
+//! The connections to the other nodes: one for each node and channel (traffic class), shared by all callers.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -25,9 +25,9 @@ pub struct Peers {
 /// The peer addresses of the members.
 #[derive(Debug, Default)]
 struct Addresses {
-    /// As the membership has them.
+    /// The addresses in the Raft membership.
     members: BTreeMap<NodeId, String>,
-    /// The new addresses that members have announced. It may take their votes to change the membership.
+    /// The new addresses that members have announced. Their votes may be needed to update the membership.
     moved: BTreeMap<NodeId, String>,
 }
 
@@ -37,7 +37,7 @@ impl Peers {
         Self { local, connections: Arc::default(), addresses: Arc::default(), sessions: Arc::default() }
     }
 
-    /// How this node presents itself.
+    /// This node's identity and credentials.
     #[must_use]
     pub fn local(&self) -> &Endpoint {
         &self.local
@@ -59,7 +59,7 @@ impl Peers {
         peer.clone()
     }
 
-    /// Sets the peer addresses that the members have by the membership.
+    /// Sets the peer addresses from the Raft membership.
     pub(super) fn set_addresses(&self, members: BTreeMap<NodeId, String>) {
         let addresses = &mut *self.lock();
         addresses.moved.retain(|node, _| members.get(node) == addresses.members.get(node));
@@ -86,7 +86,7 @@ impl Peers {
         self.addresses.lock().expect("nothing panics under this lock")
     }
 
-    /// A number that no other session of appends has had since this node started.
+    /// An id for a run of pipelined appends, unique since this node started.
     pub(super) fn next_session(&self) -> u64 {
         self.sessions.fetch_add(1, Ordering::Relaxed)
     }

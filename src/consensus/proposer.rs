@@ -24,7 +24,7 @@ const ENTRIES_IN_FLIGHT: usize = 2;
 pub(super) struct Proposer {
     batcher: Batcher<()>,
     commits: Durations,
-    /// Read by each proposal until it is applied.
+    /// Each proposal holds a read lock until it is applied; [`Self::pause`] takes the write lock.
     gate: Arc<RwLock<()>>,
 }
 
@@ -33,16 +33,16 @@ impl Proposer {
     pub(super) fn new(
         raft: Raft,
         clock: impl Fn() -> Timestamp + Send + 'static,
-        key_window: KeyWindow,
+        idempotency_window: KeyWindow,
         quotas: Quotas,
     ) -> (Self, impl Future<Output = ()> + Send) {
         let gate = Arc::<RwLock<()>>::default();
         let task_gate = gate.clone();
         let propose = move |commands: Vec<EncodedCommand>, _| {
-            let proposal = Proposal(Entry::join(clock(), key_window, quotas, &commands));
+            let proposal = Proposal(Entry::join(clock(), idempotency_window, quotas, &commands));
             let (raft, gate) = (raft.clone(), task_gate.clone());
             async move {
-                let _open = gate.read().await;
+                let _guard = gate.read().await;
                 raft.client_write(proposal).await.map(|written| written.data).map_err(|error| classify(&error))
             }
         };
@@ -50,17 +50,17 @@ impl Proposer {
         (Self { batcher, commits: Durations::default(), gate }, batching)
     }
 
-    /// Waits until all that was proposed is applied here. Further proposals wait until the guard is dropped.
+    /// Waits until all pending proposals are applied here. Further proposals wait until the guard is dropped.
     pub(super) async fn pause(&self) -> OwnedRwLockWriteGuard<()> {
         self.gate.clone().write_owned().await
     }
 
     /// Proposes commands, in one entry and in this order, and waits until they are applied here.
     pub(super) async fn propose(&self, commands: Vec<EncodedCommand>) -> Result<Proposed, ProposeError> {
-        let begun = Instant::now();
+        let started = Instant::now();
         let proposed = self.batcher.propose(commands, ()).await;
         if proposed.is_ok() {
-            self.commits.record(begun.elapsed());
+            self.commits.record(started.elapsed());
         }
         proposed
     }

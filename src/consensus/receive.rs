@@ -20,7 +20,7 @@ use super::wire::{self, AppendReply, InstallSnapshot, ReadSnapshot, kind};
 use super::{Consensus, snapshot};
 use crate::rpc::{Channel, Replier, Request};
 
-/// Appends of one session that wait for openraft.
+/// Queue capacity of one session (a run of pipelined appends).
 const SESSION_QUEUE: usize = 64;
 
 impl Consensus {
@@ -70,7 +70,7 @@ impl Consensus {
     async fn install_snapshot(&self, request: InstallSnapshot) -> Result<super::types::Vote, String> {
         let InstallSnapshot { vote, offer, source } = request;
         // After its timeout the leader asks again while the first attempt still runs.
-        let _alone = self.inner.installing.lock().await;
+        let _guard = self.inner.installing.lock().await;
         let replica = &self.inner.replica;
         let snapshot = if replica.read_state(|state| state.applied) >= offer.meta.last_log_id {
             // The answer to a successful attempt was lost. openraft won't read this snapshot.
@@ -96,7 +96,7 @@ async fn append(raft: &Raft, request: AppendEntriesRequest<TypeConfig>) -> Optio
     replies.next().await?.ok()
 }
 
-/// As [`append`]. With the time, so that a new leader knows the other clocks before it dates an entry.
+/// Encodes a reply, with this node's time: a new leader needs it to timestamp entries. `None` after a fatal error.
 fn reply<T: Serialize, E>(result: Result<T, E>) -> Option<Bytes> {
     result.ok().map(|reply| with_time(&reply))
 }
@@ -115,7 +115,7 @@ pub(crate) struct Appends {
 struct Session {
     number: u64,
     requests: mpsc::Sender<AppendEntriesRequest<TypeConfig>>,
-    /// For the answers, in the order of the requests.
+    /// Reply handles, in request order.
     repliers: Arc<Mutex<VecDeque<Replier>>>,
 }
 
@@ -169,7 +169,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::super::types::{LogId, Vote};
-    use super::super::wire::Offer;
+    use super::super::wire::SnapshotOffer;
     use super::super::{CheckpointOptions, ClusterNode, Options, Peers, Timing, recover};
     use super::*;
     use crate::broker::{Broker, BrokerOptions};
@@ -220,7 +220,7 @@ mod tests {
         let consensus = single_node(dir.path()).await;
         let applied: Option<LogId> = consensus.inner.replica.read_state(|state| state.applied);
         let meta = super::super::types::SnapshotMeta { last_log_id: applied, ..Default::default() };
-        let offer = Offer { meta, bytes: 1_000_000, digest: [7; 32] };
+        let offer = SnapshotOffer { meta, bytes: 1_000_000, digest: [7; 32] };
         // No node listens there.
         let request = InstallSnapshot { vote: vote(9), offer, source: "127.0.0.1:1".to_owned() };
         let answer = consensus.answer(kind::INSTALL_SNAPSHOT, &wire::encode(&request)).await.expect("an answer");

@@ -1,4 +1,4 @@
-//! Recovery at the start: reads the state from disk, and repairs the store if needed.
+//! Recovery at startup: reads the state from disk, and repairs the checkpoint store if needed.
 //!
 //! The log holds what was acknowledged; the store holds what was purged from the log. A damaged log stops the node. A store
 //! that is damaged, missing or too old is rebuilt: from the log if that reaches back to the beginning, else from another
@@ -15,7 +15,7 @@ use super::peers::Peers;
 use super::replica::StoreMetadata;
 use super::snapshot::{self, SnapshotError};
 use super::types::LogId;
-use super::wire::{Offer, kind};
+use super::wire::{SnapshotOffer, kind};
 use crate::domain::LogIndex;
 use crate::rpc::Channel;
 use crate::state::{self, Machine};
@@ -57,13 +57,13 @@ pub enum RecoveryError {
     Log(#[source] CodecError),
 }
 
-/// How often each of the other nodes is asked.
+/// How many times each of the other nodes is asked.
 const REPAIR_ROUNDS: usize = 3;
 
 /// Timeout for a node to export its snapshot: it reads its whole store.
 const OFFER_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
-/// Reads the store and makes sure that the log continues it. The peers at `addresses` can replace a lost store.
+/// Reads the store and checks that the log follows it without a gap. Peers at `addresses` can replace a lost store.
 ///
 /// # Errors
 /// See [`RecoveryError`].
@@ -75,7 +75,7 @@ pub async fn recover(
     addresses: &[String],
 ) -> Result<Recovered, RecoveryError> {
     let purged: Option<LogId> = match log.state().purged {
-        Some((_, mark)) => Some(codec::decode(&mark).map_err(RecoveryError::Log)?),
+        Some((_, encoded_id)) => Some(codec::decode(&encoded_id).map_err(RecoveryError::Log)?),
         None => None,
     };
     let dir = state_dir.to_owned();
@@ -143,7 +143,7 @@ async fn repair_from_peer(
 ) -> Result<(Store, Machine, StoreMetadata), SnapshotError> {
     let source = peers.connect(address, None, Channel::Snapshot);
     let reply = source.call(kind::OPEN_SNAPSHOT, codec::encode(&purged), OFFER_TIMEOUT).await?;
-    let offer: Result<Offer, String> = codec::decode(&reply)?;
+    let offer: Result<SnapshotOffer, String> = codec::decode(&reply)?;
     let offer = offer.map_err(|_| SnapshotError::NoOffer)?;
     if offer.meta.last_log_id < purged {
         return Err(SnapshotError::NoOffer);

@@ -23,7 +23,7 @@ use crate::storage::{Store, StoreError};
 pub struct Progress {
     /// The last entry, `None` before the first.
     pub index: Option<LogIndex>,
-    /// The position of the last message.
+    /// The position (cluster-wide sequence number) of the last message.
     pub position: Position,
 }
 
@@ -64,7 +64,7 @@ pub(super) struct State {
     pub(super) departed: BTreeSet<NodeId>,
 }
 
-/// Raft's metadata of the store's content.
+/// The Raft metadata saved with a checkpoint.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(super) struct StoreMetadata {
     /// The last entry that the store holds.
@@ -108,13 +108,13 @@ impl Replica {
         self.inner.store.read().expect(LOCK).clone()
     }
 
-    /// Follows how far this node has applied.
+    /// Watches this node's applied index and message position.
     #[must_use]
     pub fn progress(&self) -> watch::Receiver<Progress> {
         self.inner.progress.subscribe()
     }
 
-    /// Follows the revocations of tokens. Announced before later messages reach any subscriber.
+    /// Watches token revocations. Updated before later messages reach any subscriber.
     #[must_use]
     pub fn revocations(&self) -> watch::Receiver<u64> {
         self.inner.revocations.subscribe()
@@ -193,8 +193,8 @@ impl Replica {
         Ok((outcomes, events))
     }
 
-    /// Updates [`Self::progress`]. The broker must have the events before: a stream that goes live once its cursor is reached
-    /// would otherwise receive messages from before the cursor again.
+    /// Updates [`Self::progress`]. The broker must get the events first: otherwise a stream that goes live at its
+    /// resume cursor would receive earlier messages again.
     pub(super) fn publish_progress(&self) {
         self.inner.progress.send_replace(self.read_state(State::progress));
     }

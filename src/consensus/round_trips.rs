@@ -9,8 +9,8 @@ use super::membership::VOTERS_MAX;
 use super::{Consensus, runtime};
 use crate::domain::NodeId;
 
-/// How many round trips to each node count. The shortest of them is the network's; the others waited for a busy node.
-const RECENT: usize = 5;
+/// Round-trip samples kept per node. The shortest is the network latency; the others waited for a busy node.
+const SAMPLES: usize = 5;
 
 /// A node that always takes longer is overloaded rather than far away. The others don't slow down for it.
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(400);
@@ -22,25 +22,25 @@ pub(super) struct RoundTrips(BTreeMap<NodeId, VecDeque<Duration>>);
 impl RoundTrips {
     fn record(&mut self, node: NodeId, round_trip: Duration) {
         let recent = self.0.entry(node).or_default();
-        recent.truncate(RECENT - 1);
+        recent.truncate(SAMPLES - 1);
         recent.push_front(round_trip.min(ROUND_TRIP_MAX));
     }
 
-    /// The farthest of the nodes that count, and the round trip to it.
-    fn farthest(&self, counts: impl Fn(NodeId) -> bool) -> Option<(Duration, NodeId)> {
+    /// The farthest node that `include` accepts, and the round trip to it.
+    fn farthest(&self, include: impl Fn(NodeId) -> bool) -> Option<(Duration, NodeId)> {
         let shortest = |(node, recent): (&NodeId, &VecDeque<Duration>)| Some((*recent.iter().min()?, *node));
-        self.0.iter().filter(|(node, _)| counts(**node)).filter_map(shortest).max()
+        self.0.iter().filter(|(node, _)| include(**node)).filter_map(shortest).max()
     }
 }
 
 /// How many times slower the clock has to run, so that the answer to a heartbeat may take one and a half round trips before the
-/// next one is due. `now` is kept as long as it is about right.
-pub(super) fn slowdown(now: u32, round_trip: Duration, heartbeat: Duration) -> u32 {
+/// next one is due. `current` is kept as long as it is about right.
+pub(super) fn slowdown(current: u32, round_trip: Duration, heartbeat: Duration) -> u32 {
     let needed = |round_trip: Duration| {
         let heartbeats = (round_trip * 3 / 2).as_micros().div_ceil(heartbeat.as_micros().max(1));
         u32::try_from(heartbeats).unwrap_or(u32::MAX).max(1)
     };
-    now.clamp(needed(round_trip), needed(round_trip * 5 / 4))
+    current.clamp(needed(round_trip), needed(round_trip * 5 / 4))
 }
 
 impl Consensus {
@@ -48,7 +48,7 @@ impl Consensus {
     pub fn record_round_trip(&self, node: NodeId, round_trip: Duration) {
         let membership = self.members();
         let (voters, timing) = (membership.voter_ids().count(), self.inner.timing);
-        // Also a node that will soon vote.
+        // Includes learners that will soon be promoted.
         let votes = |node: NodeId| {
             membership.voter_ids().any(|voter| voter == node)
                 || voters < VOTERS_MAX
@@ -65,8 +65,8 @@ impl Consensus {
                 peer = peer.get(),
                 elapsed_ms = u64::try_from(farthest.as_millis()).unwrap_or(u64::MAX),
                 "the farthest voter sets the pace: a heartbeat every {} ms, and a dead leader is replaced within {} ms",
-                runtime::real(timing.heartbeat).as_millis(),
-                runtime::real(timing.election_max * 2).as_millis(),
+                runtime::real_time(timing.heartbeat).as_millis(),
+                runtime::real_time(timing.election_max * 2).as_millis(),
             );
         }
     }
@@ -85,7 +85,7 @@ mod tests {
         let slowdowns = |now, round_trips: [u64; 6]| round_trips.map(|trip| slowdown(now, ms(trip), ms(60)));
         // On a local network nothing changes.
         assert_eq!(slowdowns(1, [0, 1, 40, 41, 100, 250]), [1, 1, 1, 2, 3, 7]);
-        // It becomes faster only if that fits round trips that are somewhat longer.
+        // Hysteresis: the clock speeds up only if somewhat longer round trips would still fit.
         assert_eq!(slowdowns(7, [1, 32, 33, 190, 230, 300]), [1, 1, 2, 6, 7, 8]);
     }
 
@@ -102,7 +102,7 @@ mod tests {
         assert_eq!(farthest(&trips), Some((ms(2), near)), "it was busy once, and learners don't vote");
         trips.record(far, ms(100));
         assert_eq!(farthest(&trips), Some((ms(100), far)));
-        for _ in 0..RECENT {
+        for _ in 0..SAMPLES {
             trips.record(near, ms(900));
         }
         assert_eq!(farthest(&trips), Some((ROUND_TRIP_MAX, near)));

@@ -1,9 +1,9 @@
 //! The clock by which openraft measures time. It runs slower on a slow network.
 //!
-//! openraft takes its timeouts at the start and never changes them, and none fits every network: 60 ms for the answer to a
-//! heartbeat are plenty between machines of one site, and never enough between two continents. So the timeouts stay, and the
-//! clock changes. While it runs seven times slower, openraft waits seven times as long for everything, and what a stable leader
-//! depends on, the proportions between heartbeats, their answers and elections, stays as it is.
+//! openraft takes its timeouts at the start and never changes them, and none fits every network: 60 ms for the answer
+//! to a heartbeat are plenty between machines of one site, and never enough between two continents. So the timeouts
+//! stay, and the clock changes. While it runs seven times slower, openraft waits seven times as long for everything,
+//! and the ratios between heartbeat, response and election timeouts, which keep a leader stable, don't change.
 //!
 //! Safety never depends on this clock. Nodes whose clocks run at different rates work together.
 
@@ -23,14 +23,14 @@ const LOCK: &str = "nothing panics under this lock";
 
 #[derive(Clone, Copy, Debug)]
 struct Clock {
-    /// How many times slower than the machine's clock it runs.
+    /// The factor by which this clock runs slower than real time.
     slowdown: u32,
     /// When that changed last, and what this clock showed then.
     changed: Option<(Instant, Instant)>,
 }
 
 impl Clock {
-    /// What it shows at a time of the machine's clock.
+    /// This clock's reading at a given real time.
     fn at(&self, time: Instant) -> Instant {
         self.changed.map_or(time, |(then, shown)| shown + time.saturating_duration_since(then) / self.slowdown)
     }
@@ -41,7 +41,7 @@ impl Clock {
     }
 }
 
-/// How many times slower than the machine's clock it runs.
+/// The factor by which this clock runs slower than real time.
 pub(super) fn slowdown() -> u32 {
     CLOCK.read().expect(LOCK).slowdown
 }
@@ -51,12 +51,12 @@ pub(super) fn set_slowdown(slowdown: u32) {
     CLOCK.write().expect(LOCK).change(Instant::now(), slowdown.max(1));
 }
 
-/// How long a duration of this clock takes.
-pub(super) fn real(duration: Duration) -> Duration {
+/// Converts a duration on this clock to real time.
+pub(super) fn real_time(duration: Duration) -> Duration {
     duration.saturating_mul(slowdown())
 }
 
-/// A time of this clock.
+/// An instant on this clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct RaftInstant(Instant);
 
@@ -128,7 +128,7 @@ impl AsyncRuntime for RaftRuntime {
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {
-        time::sleep(real(duration))
+        time::sleep(real_time(duration))
     }
 
     fn sleep_until(deadline: RaftInstant) -> Self::Sleep {
@@ -136,7 +136,7 @@ impl AsyncRuntime for RaftRuntime {
     }
 
     fn timeout<R, F: Future<Output = R> + OptionalSend>(duration: Duration, future: F) -> Self::Timeout<R, F> {
-        time::timeout(real(duration), future)
+        time::timeout(real_time(duration), future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(deadline: RaftInstant, future: F) -> Self::Timeout<R, F> {

@@ -2,7 +2,7 @@
 //!
 //! A snapshot is the store's rows at one checkpoint, exported to a file that never changes. The receiver reads it in chunks,
 //! at its own pace, and can resume after an interruption. The leader tells a follower to fetch it and [`install`] it; a node
-//! that has lost its store asks for one at its start.
+//! that has lost its store asks for one at startup.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -19,12 +19,12 @@ use tracing::info;
 use super::codec::{self, CodecError};
 use super::replica::{Replica, StoreMetadata};
 use super::types::{LogId, SnapshotMeta};
-use super::wire::{Offer, ReadSnapshot, SnapshotChunk, kind};
+use super::wire::{ReadSnapshot, SnapshotChunk, SnapshotOffer, kind};
 use crate::rpc::{CallError, Peer};
 use crate::state::{self, Machine, RestoreError, rows};
 use crate::storage::{self, Row, Store, StoreError};
 
-/// In bytes, of one chunk. Small enough for its timeout on a slow link, and all the memory that a transfer needs.
+/// Chunk size. Small enough for its timeout on a slow link, and all the memory that a transfer needs.
 const CHUNK_BYTES: usize = 1024 * 1024;
 
 /// Timeout of one chunk. 1 MiB in 10 s is 100 KB/s: with less, a follower could not keep up anyway.
@@ -40,7 +40,7 @@ pub enum SnapshotError {
     /// The source has replaced it by a newer one.
     #[error("the snapshot is gone at its source")]
     Gone,
-    /// A chunk, or the file of an earlier attempt.
+    /// A chunk is corrupt, or the partial file of an earlier attempt is.
     #[error("the snapshot was damaged in transit or on disk")]
     Damaged,
     #[error("the snapshot's file can't be read or written")]
@@ -55,16 +55,16 @@ pub enum SnapshotError {
     NoOffer,
 }
 
-/// The snapshot that this node keeps for others: the last one exported, as long as the log continues it.
+/// The snapshot that this node keeps for others: the last one exported, as long as the log has all later entries.
 #[derive(Clone, Debug)]
-pub(super) struct Exports {
+pub(super) struct SnapshotExports {
     dir: PathBuf,
-    current: Arc<std::sync::Mutex<Option<(Offer, PathBuf)>>>,
+    current: Arc<std::sync::Mutex<Option<(SnapshotOffer, PathBuf)>>>,
     /// Held during an export.
     exporting: Arc<Mutex<()>>,
 }
 
-impl Exports {
+impl SnapshotExports {
     /// Empties `dir`.
     pub(super) fn open(dir: PathBuf) -> io::Result<Self> {
         if dir.exists() {
@@ -80,8 +80,8 @@ impl Exports {
         self.current.lock().expect(LOCK).as_ref().map(|(offer, _)| offer.meta.clone())
     }
 
-    /// Deletes the current snapshot if the log, which is about to be purged up to `entry`, won't continue it.
-    pub(super) fn forget_before(&self, entry: u64) {
+    /// Deletes the current snapshot if purging the log up to `entry` would leave a gap after it.
+    pub(super) fn delete_before(&self, entry: u64) {
         let mut current = self.current.lock().expect(LOCK);
         if let Some((_, file)) =
             current.take_if(|(offer, _)| offer.meta.last_log_id.is_none_or(|last| last.index < entry))
@@ -91,11 +91,11 @@ impl Exports {
         }
     }
 
-    /// A snapshot that holds at least the entries up to `least`: the current one, or else a new one.
-    pub(super) async fn offer(&self, replica: &Replica, least: Option<LogId>) -> Result<Offer, SnapshotError> {
+    /// A snapshot that holds at least the entries up to `min_id`: the current one, or else a new one.
+    pub(super) async fn offer(&self, replica: &Replica, min_id: Option<LogId>) -> Result<SnapshotOffer, SnapshotError> {
         let _exporting = self.exporting.lock().await;
         if let Some((offer, _)) = self.current.lock().expect(LOCK).as_ref()
-            && offer.meta.last_log_id >= least
+            && offer.meta.last_log_id >= min_id
         {
             return Ok(offer.clone());
         }
@@ -107,7 +107,7 @@ impl Exports {
         let (store, path) = (replica.store(), file.clone());
         let export = tokio::task::spawn_blocking(move || store.export(&path)).await.expect("an export never panics")?;
         info!(entry = last.index, bytes = export.bytes, "exported a snapshot");
-        let offer = Offer { meta, bytes: export.bytes, digest: export.digest };
+        let offer = SnapshotOffer { meta, bytes: export.bytes, digest: export.digest };
         let old = self.current.lock().expect(LOCK).replace((offer.clone(), file));
         if let Some((_, old)) = old {
             let _ = fs::remove_file(old).await;
@@ -117,7 +117,7 @@ impl Exports {
 
     /// Exports the store to an unnamed file, which disappears when it is closed. However long reading it takes, it delays
     /// neither checkpoints nor followers.
-    pub(super) async fn unnamed(&self, replica: &Replica) -> Result<std::fs::File, SnapshotError> {
+    pub(super) async fn export_temp_file(&self, replica: &Replica) -> Result<std::fs::File, SnapshotError> {
         let _exporting = self.exporting.lock().await;
         let _lock = replica.lock_store().await;
         let (store, path) = (replica.store(), self.dir.join("backup"));
@@ -147,7 +147,7 @@ const LOCK: &str = "nothing panics under this lock";
 
 /// Fetches an offered snapshot into `dir`, and resumes an earlier attempt. Verifies the whole file, since a power cut may have
 /// damaged the earlier part, and openraft stops the node if a snapshot can't be installed.
-pub(super) async fn fetch(source: &Peer, offer: &Offer, dir: &Path) -> Result<PathBuf, SnapshotError> {
+pub(super) async fn fetch(source: &Peer, offer: &SnapshotOffer, dir: &Path) -> Result<PathBuf, SnapshotError> {
     fs::create_dir_all(dir).await?;
     let name: String = offer.digest.iter().take(16).map(|byte| format!("{byte:02x}")).collect();
     let path = dir.join(name);
@@ -201,7 +201,7 @@ pub(super) async fn install(replica: &Replica, file: PathBuf, meta: &SnapshotMet
 /// Replaces a store's rows by the content of `file`, and reads them.
 pub(super) fn import(store: &Store, file: &Path) -> Result<(Store, Machine, StoreMetadata), SnapshotError> {
     let store = store.import(file);
-    // It is imported, or damaged: then the next attempt must not resume it.
+    // Delete the file either way: if it is damaged, the next attempt must not resume it.
     std::fs::remove_file(file)?;
     let store = store?;
     let (machine, stored) = load(&store)?;
@@ -217,12 +217,12 @@ pub(super) fn load(store: &Store) -> Result<(Machine, StoreMetadata), SnapshotEr
 pub(super) fn read(
     rows: impl Iterator<Item = Result<Row, StoreError>>,
 ) -> Result<(Machine, StoreMetadata), SnapshotError> {
-    let mut own_row = None;
+    let mut metadata_row = None;
     let rows = rows.inspect(|row| {
         if let Ok((key, value)) = row
             && *key == [rows::RESERVED_CONSENSUS]
         {
-            own_row = Some(value.clone());
+            metadata_row = Some(value.clone());
         }
     });
     let machine = Machine::restore(rows).map_err(|error| match error {
@@ -230,7 +230,7 @@ pub(super) fn read(
         RestoreError::Row { source: source @ state::CodecError::Version { .. }, .. } => SnapshotError::Version(source),
         error => SnapshotError::Rows(error.to_string()),
     })?;
-    let stored = own_row.map(|row| codec::decode(&row)).transpose()?.unwrap_or_default();
+    let stored = metadata_row.map(|row| codec::decode(&row)).transpose()?.unwrap_or_default();
     Ok((machine, stored))
 }
 
@@ -246,7 +246,7 @@ mod tests {
     use crate::storage::Change;
 
     /// A node that serves its snapshots.
-    async fn source(exports: Exports) -> Peer {
+    async fn source(exports: SnapshotExports) -> Peer {
         let endpoint =
             Endpoint { cluster: Some(Uuid::from_u128(7)), node: Some(NodeId::new(1)), ..Endpoint::default() };
         let local = endpoint.clone();
@@ -257,7 +257,7 @@ mod tests {
             let mut connection = Connection::accept(&local, stream, |_| None).await.expect("a peer");
             while let Some(request) = connection.next_request().await {
                 let chunk = exports.read(&codec::decode(&request.payload).expect("a request")).await.expect("readable");
-                request.replier.answer(codec::encode(&chunk)).expect("as large as may be");
+                request.replier.answer(codec::encode(&chunk)).expect("within the size limit");
             }
         });
         Peer::new(endpoint, Target::new(address, None, Channel::Snapshot))
@@ -271,7 +271,7 @@ mod tests {
         let stored = StoreMetadata { applied, ..StoreMetadata::default() };
         let rows = (0..100_u8).map(|number| Change::Put { key: vec![number], value: vec![number; 60_000] });
         store.commit(rows).expect("written");
-        let exports = Exports::open(dir.path().join("export")).expect("an empty directory");
+        let exports = SnapshotExports::open(dir.path().join("export")).expect("an empty directory");
         let replica = Replica::new(Machine::new(), stored, store);
         let offer = exports.offer(&replica, applied).await.expect("exported");
         assert!(offer.bytes > 5 * CHUNK_BYTES as u64);

@@ -9,7 +9,7 @@ use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 
 use super::checkpoint::{self, CheckpointOptions};
 use super::replica::{Replica, StoreMetadata};
-use super::snapshot::{self, Exports};
+use super::snapshot::{self, SnapshotExports};
 use super::types::{LogId, Proposed, SnapshotMeta, StoredMembership, TypeConfig};
 use crate::broker::Feed;
 use crate::domain::LogIndex;
@@ -24,7 +24,7 @@ pub(super) type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, 
 
 #[derive(Clone, Debug)]
 pub(super) enum SnapshotData {
-    /// Not exported before a follower needs it.
+    /// The local checkpoint store, exported only when a follower needs it.
     Store(Store),
     /// A file from another node.
     Received(PathBuf),
@@ -33,26 +33,26 @@ pub(super) enum SnapshotData {
 #[derive(Debug)]
 pub(super) struct StateMachine {
     replica: Replica,
-    exports: Exports,
+    exports: SnapshotExports,
     checkpoints: CheckpointOptions,
-    feed: Feed,
+    broker_input: Feed,
     incoming_dir: PathBuf,
 }
 
 /// Takes a checkpoint when openraft wants a snapshot.
 #[derive(Debug)]
-pub(super) struct Checkpoints(Replica);
+pub(super) struct CheckpointBuilder(Replica);
 
 impl StateMachine {
     pub(super) fn new(
         replica: Replica,
-        exports: Exports,
+        exports: SnapshotExports,
         checkpoints: CheckpointOptions,
-        mut feed: Feed,
+        mut broker_input: Feed,
         incoming_dir: PathBuf,
     ) -> Self {
-        feed.reset(replica.read(Machine::position));
-        Self { replica, exports, checkpoints, feed, incoming_dir }
+        broker_input.reset(replica.read(Machine::position));
+        Self { replica, exports, checkpoints, broker_input, incoming_dir }
     }
 
     /// Takes a checkpoint if the regular ones can't keep up, or haven't started yet: openraft replays the log before anything
@@ -65,7 +65,7 @@ impl StateMachine {
 
 impl RaftStateMachine<TypeConfig> for StateMachine {
     type SnapshotData = SnapshotData;
-    type SnapshotBuilder = Checkpoints;
+    type SnapshotBuilder = CheckpointBuilder;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
         Ok(self.replica.read_state(|state| (state.applied, state.membership.clone())))
@@ -86,24 +86,24 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 entries.push(entry);
             }
             let (outcomes, events) = self.replica.apply(entries)?;
-            let subscribers = self.feed.stage(&events);
+            let wake_on_drop = self.broker_input.stage(&events);
             self.replica.publish_progress();
             for ((index, responder), outcomes) in responders.into_iter().zip(outcomes) {
                 if let Some(responder) = responder {
                     responder.send(Proposed { index, outcomes });
                 }
             }
-            if let Some(subscribers) = subscribers {
+            if let Some(wake_on_drop) = wake_on_drop {
                 // Lets this thread answer the publishers first. Once the streams run, it may wait milliseconds for a core.
                 tokio::task::yield_now().await;
-                drop(subscribers);
+                drop(wake_on_drop);
             }
         }
         Ok(())
     }
 
-    async fn get_snapshot_builder(&mut self) -> Checkpoints {
-        Checkpoints(self.replica.clone())
+    async fn get_snapshot_builder(&mut self) -> CheckpointBuilder {
+        CheckpointBuilder(self.replica.clone())
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: SnapshotData) -> io::Result<()> {
@@ -118,9 +118,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             }
         };
         snapshot::install(&self.replica, file, meta).await?;
-        // The log no longer continues an older export.
-        self.exports.forget_before(meta.last_log_id.map_or(0, |last| last.index));
-        self.feed.reset(self.replica.read(Machine::position));
+        // There is now a gap between any older exported snapshot and the log.
+        self.exports.delete_before(meta.last_log_id.map_or(0, |last| last.index));
+        self.broker_input.reset(self.replica.read(Machine::position));
         self.replica.publish_progress();
         Ok(())
     }
@@ -132,7 +132,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 }
 
-impl RaftSnapshotBuilder<TypeConfig> for Checkpoints {
+impl RaftSnapshotBuilder<TypeConfig> for CheckpointBuilder {
     type SnapshotData = SnapshotData;
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
@@ -186,10 +186,10 @@ mod tests {
     /// A state machine that has applied nothing.
     fn state_machine(dir: &Path, checkpoints: CheckpointOptions) -> StateMachine {
         let store = Store::open(&dir.join("state")).expect("an empty store");
-        let exports = Exports::open(dir.join("export")).expect("an empty directory");
-        let (_, feed, _) = Broker::new(Epoch::from_seed([7; 16]), BrokerOptions::default());
+        let exports = SnapshotExports::open(dir.join("export")).expect("an empty directory");
+        let (_, broker_input, _) = Broker::new(Epoch::from_seed([7; 16]), BrokerOptions::default());
         let replica = Replica::new(Machine::new(), StoreMetadata::default(), store);
-        StateMachine::new(replica, exports, checkpoints, feed, dir.to_owned())
+        StateMachine::new(replica, exports, checkpoints, broker_input, dir.to_owned())
     }
 
     #[tokio::test]
@@ -200,13 +200,13 @@ mod tests {
     const OPTIONS: CheckpointOptions =
         CheckpointOptions { bytes: 1_000, rows: 100, interval: Duration::from_secs(30), log_keep_segments: 4 };
 
-    struct World {
+    struct Fixture {
         machine: StateMachine,
         next: u64,
         _dir: TempDir,
     }
 
-    impl World {
+    impl Fixture {
         fn new() -> Self {
             let dir = tempfile::tempdir().expect("a directory");
             Self { machine: state_machine(dir.path(), OPTIONS), next: 1, _dir: dir }
@@ -231,38 +231,38 @@ mod tests {
 
     #[tokio::test]
     async fn replaying_a_long_log_never_blocks_and_takes_little_memory() {
-        let mut world = World::new();
+        let mut fixture = Fixture::new();
         for _ in 0..20 {
-            world.apply().await;
+            fixture.apply().await;
         }
-        assert!(world.machine.replica.read(Machine::changed_bytes) <= 5 * 1_100);
-        assert!(world.machine.replica.stored().applied.is_some_and(|stored| stored.index > 10));
+        assert!(fixture.machine.replica.read(Machine::changed_bytes) <= 5 * 1_100);
+        assert!(fixture.machine.replica.stored().applied.is_some_and(|stored| stored.index > 10));
     }
 
     #[tokio::test]
     async fn followers_are_offered_the_current_snapshot_as_long_as_the_log_continues_it() {
-        let mut world = World::new();
-        let first = world.apply().await;
-        world.machine.get_snapshot_builder().await.build_snapshot().await.expect("built");
-        let (replica, exports) = (world.machine.replica.clone(), world.machine.exports.clone());
+        let mut fixture = Fixture::new();
+        let first = fixture.apply().await;
+        fixture.machine.get_snapshot_builder().await.build_snapshot().await.expect("built");
+        let (replica, exports) = (fixture.machine.replica.clone(), fixture.machine.exports.clone());
         let offer = exports.offer(&replica, Some(first)).await.expect("exported");
         assert_eq!(offer.meta.last_log_id, Some(first));
 
-        let second = world.apply().await;
-        world.machine.get_snapshot_builder().await.build_snapshot().await.expect("built");
-        let snapshot = world.machine.get_current_snapshot().await.expect("read").expect("there is one");
+        let second = fixture.apply().await;
+        fixture.machine.get_snapshot_builder().await.build_snapshot().await.expect("built");
+        let snapshot = fixture.machine.get_current_snapshot().await.expect("read").expect("there is one");
         assert_eq!(snapshot.meta, offer.meta);
         assert_eq!(exports.offer(&replica, Some(first)).await.expect("the current one"), offer);
         // Not the older one, if a follower needs more.
         let newer = exports.offer(&replica, Some(second)).await.expect("exported");
         assert_eq!(newer.meta.last_log_id, Some(second));
 
-        world.apply().await;
-        world.machine.get_snapshot_builder().await.build_snapshot().await.expect("built");
-        exports.forget_before(second.index);
+        fixture.apply().await;
+        fixture.machine.get_snapshot_builder().await.build_snapshot().await.expect("built");
+        exports.delete_before(second.index);
         assert_eq!(exports.current(), Some(newer.meta));
-        exports.forget_before(second.index + 1);
-        let snapshot = world.machine.get_current_snapshot().await.expect("read").expect("there is one");
+        exports.delete_before(second.index + 1);
+        let snapshot = fixture.machine.get_current_snapshot().await.expect("read").expect("there is one");
         assert!(snapshot.meta.last_log_id > Some(second));
     }
 }

@@ -48,7 +48,7 @@ pub struct Proposed {
     pub outcomes: Vec<Outcome>,
 }
 
-/// Why commands have no outcomes, and whether retrying can apply them twice. Also sent to followers: keep the order.
+/// Why a proposal failed, and whether a retry can apply it twice. Sent to followers: don't reorder the variants.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ProposeError {
     /// Nothing was proposed.

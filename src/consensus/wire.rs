@@ -1,4 +1,4 @@
-//! The messages of consensus, and the numbers of all messages between nodes.
+//! The consensus messages, and the type codes of all requests between nodes.
 //!
 //! Bodies are encoded with postcard, except appends, whose own format saves a copy of the entries.
 
@@ -11,7 +11,7 @@ pub(crate) use super::codec::{CodecError, decode, decode_first, encode};
 use super::types::{ClusterNode, LogId, SnapshotMeta, TypeConfig, Vote};
 use crate::domain::NodeId;
 
-/// The numbers of the requests. Never reused for another one.
+/// Request type codes. Never reused.
 pub(crate) mod kind {
     pub(crate) const APPEND: u8 = 1;
     pub(crate) const VOTE: u8 = 2;
@@ -27,24 +27,24 @@ pub(crate) mod kind {
     pub(crate) const COMMITTED: u8 = 12;
     pub(crate) const IDENTIFY: u8 = 13;
     pub(crate) const ADMIN_COMMAND: u8 = 14;
-    pub(crate) const INSPECT: u8 = 15;
-    pub(crate) const OCCUPANCY: u8 = 16;
+    pub(crate) const INSPECT: u8 = 15; // For `repl cluster verify`.
+    pub(crate) const OCCUPANCY: u8 = 16; // Counts a topic's subscribers.
     pub(crate) const DISCOVER: u8 = 17;
-    pub(crate) const FAILED: u8 = 18;
+    pub(crate) const FAILED: u8 = 18; // Reports the sender's fatal error.
 }
 
 /// An append request without its entries.
 #[derive(Debug, Serialize, Deserialize)]
-struct AppendHead {
+struct AppendHeader {
     session: u64,
     vote: Vote,
     prev_log_id: Option<LogId>,
     leader_commit: Option<LogId>,
 }
 
-/// Encodes an append and its session: after a conflict, the follower drops the rest of the session.
+/// Encodes an append and its session, a run of pipelined appends. After a conflict the follower drops the rest of it.
 pub(super) fn encode_append(session: u64, request: &AppendEntriesRequest<TypeConfig>) -> Bytes {
-    let head = AppendHead {
+    let head = AppendHeader {
         session,
         vote: request.vote,
         prev_log_id: request.prev_log_id,
@@ -60,7 +60,7 @@ pub(super) fn encode_append(session: u64, request: &AppendEntriesRequest<TypeCon
 }
 
 pub(super) fn decode_append(mut bytes: Bytes) -> Result<(u64, AppendEntriesRequest<TypeConfig>), CodecError> {
-    let AppendHead { session, vote, prev_log_id, leader_commit } = decode(&get_framed(&mut bytes)?)?;
+    let AppendHeader { session, vote, prev_log_id, leader_commit } = decode(&get_framed(&mut bytes)?)?;
     let mut index = prev_log_id.map_or(0, |prev| prev.index + 1);
     let mut entries = Vec::new();
     while bytes.has_remaining() {
@@ -124,7 +124,7 @@ pub enum Expelled {
          empty data directory, so that it joins under a new id"
     )]
     Removed,
-    /// Another process runs under its id.
+    /// Duplicate node id: another process runs under it.
     #[error(
         "another process runs as this node, at {address}. Was its data directory copied? Stop that one, or start this one \
          with an empty data directory, so that it joins under a new id"
@@ -134,7 +134,7 @@ pub enum Expelled {
 
 /// A snapshot that other nodes can read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Offer {
+pub(crate) struct SnapshotOffer {
     pub(crate) meta: SnapshotMeta,
     pub(crate) bytes: u64,
     /// SHA-256 of the file, which also identifies it.
@@ -145,7 +145,7 @@ pub(crate) struct Offer {
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct InstallSnapshot {
     pub(super) vote: Vote,
-    pub(super) offer: Offer,
+    pub(super) offer: SnapshotOffer,
     /// The peer address of the node that has it.
     pub(super) source: String,
 }
@@ -221,7 +221,7 @@ mod tests {
         crate::fuzz::Target::new("requests of consensus", corpus).run(|input| {
             let _ = decode_append(Bytes::copy_from_slice(input));
             let _ = (decode::<Announce>(input), decode::<ReadSnapshot>(input), decode::<InstallSnapshot>(input));
-            let _ = (decode::<SnapshotChunk>(input), decode::<Offer>(input));
+            let _ = (decode::<SnapshotChunk>(input), decode::<SnapshotOffer>(input));
         });
     }
 }

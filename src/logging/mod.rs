@@ -3,7 +3,7 @@
 //! It must never contain payloads or tokens. Libraries don't know this rule, so their messages below `warn` are left out by
 //! default.
 //!
-//! Nothing waits for the log. Lines that can't be written are lost, and counted.
+//! Logging never blocks. Lines that can't be written are lost, and counted.
 
 mod writer;
 
@@ -64,7 +64,7 @@ pub fn init(format: LogFormat, filter: &str) -> Result<(), LoggingError> {
     Ok(())
 }
 
-/// Waits until the log is written, but at most a second: its reader may have stopped. For the end of the process.
+/// Waits until the log is written, but at most a second: its reader may have stopped. Call before exiting.
 pub fn flush() {
     if let Some(writer) = WRITER.get() {
         writer.flush();
@@ -134,10 +134,10 @@ where
 fn parse_filter(text: &str) -> Result<EnvFilter, LoggingError> {
     if let Some(level) = parse_level(text) {
         // openraft warns ten times a second while a node is down. `rpc` logs that once.
-        let (libraries, engine) = (level.min(LevelFilter::WARN), level.min(LevelFilter::ERROR));
-        return Ok(EnvFilter::new(format!("{libraries},openraft={engine},repl={level}")));
+        let (libraries, raft) = (level.min(LevelFilter::WARN), level.min(LevelFilter::ERROR));
+        return Ok(EnvFilter::new(format!("{libraries},openraft={raft},repl={level}")));
     }
-    // `EnvFilter` takes a single word for the name of a module, so a misspelt level would disable the log.
+    // `EnvFilter` treats a single word as a module name, so a misspelt level would disable the log.
     let is_directive = |directive: &str| directive.contains(['=', '[']) || parse_level(directive).is_some();
     if !text.split(',').all(is_directive) {
         return Err(LoggingError::Filter);
@@ -146,7 +146,7 @@ fn parse_filter(text: &str) -> Result<EnvFilter, LoggingError> {
 }
 
 fn parse_level(text: &str) -> Option<LevelFilter> {
-    // `LevelFilter` takes an empty text for `error`.
+    // `LevelFilter` parses an empty string as `error`.
     text.parse().ok().filter(|_| !text.is_empty())
 }
 
@@ -232,7 +232,7 @@ mod tests {
         let mut trace = String::new();
         let lines = logged("info", || {
             trace = log_in_request();
-            info!("nobody has asked");
+            info!("outside a request");
         });
         assert_eq!(lines[0]["trace_id"], trace);
         assert_eq!((&lines[0]["message"], &lines[0]["code"]), (&"refused".into(), &"busy".into()));

@@ -1,7 +1,7 @@
-//! Writes the log, without anyone waiting for it.
+//! A non-blocking log writer.
 //!
-//! A thread of its own writes the lines. It may find a full disk, a pipe whose reader has ended, or one whose reader has
-//! stopped. Then lines are lost and counted, and the program goes on.
+//! A dedicated thread writes the lines. It may find a full disk, a pipe whose reader has exited, or one whose reader
+//! has stalled. Then lines are lost and counted, and the program goes on.
 
 use std::io::{self, Write};
 use std::mem;
@@ -13,10 +13,10 @@ use prometheus_client::metrics::counter::Counter;
 use tracing::warn;
 use tracing_subscriber::fmt::MakeWriter;
 
-/// Lines that wait to be written: some thousand, enough for a burst.
+/// Buffer size: a few thousand lines, enough for a burst.
 const PENDING_BYTES_MAX: usize = 1024 * 1024;
 
-/// For the last lines of a process, whose reader may have stopped.
+/// Timeout of the flush at exit: the reader may have stalled.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Takes lines without blocking or failing. Cheap to clone.
@@ -93,7 +93,7 @@ impl LogWriter {
     }
 }
 
-/// Takes a whole line with each call, as `tracing_subscriber` does it.
+/// Expects one whole line per call, which is how `tracing_subscriber` writes.
 impl Write for &LogWriter {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let mut pending = self.pending();
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_that_has_stopped_costs_lines_and_nothing_else() {
+    fn a_stalled_reader_loses_lines_but_blocks_nothing() {
         let (writer, lost, reader) = piped();
         let line = [&[b'x'; 1023][..], b"\n"].concat();
         // The thread has taken some of them, and waits for the reader.

@@ -1,4 +1,4 @@
-//! Why a call has no answer.
+//! Errors of RPC calls between nodes.
 
 use std::io;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use super::handshake::HandshakeError;
 use super::link::LinkError;
 use super::refusal::Refusal;
 
-/// Why a call has no answer, by what the caller may conclude. Cheap to clone: one broken connection fails many calls.
+/// Why a call failed, grouped by whether it may have run. Cheap to clone: one broken connection fails many calls.
 #[derive(Clone, Debug, Error)]
 pub enum CallError {
     /// No byte of the call was sent, so it is safe to retry, here or elsewhere.
@@ -60,7 +60,7 @@ pub enum ConnectError {
     /// The address has no listener, or can't be reached or resolved.
     #[error("can't connect")]
     Socket(#[source] io::Error),
-    /// Longer than [`super::CONNECT_MAX`].
+    /// Connecting took longer than [`super::CONNECT_MAX`].
     #[error("can't connect within {} ms", super::CONNECT_MAX.as_millis())]
     Timeout,
     #[error("connected, but the handshake failed")]

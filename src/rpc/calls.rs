@@ -128,7 +128,7 @@ impl Calls {
         }
     }
 
-    /// Moves queued calls to `frames`, but for those whose caller has given up.
+    /// Moves queued calls to `frames`, except those whose caller has given up.
     fn send(&self, frames: &mut Vec<Frame>, bytes_max: usize) {
         let mut state = self.lock();
         let (now, mut bytes) = (Instant::now(), 0);

@@ -1,4 +1,4 @@
-//! The caller's side: a peer that is called.
+//! The RPC client: calls to another node.
 
 use std::error::Error;
 use std::fmt;
@@ -27,7 +27,7 @@ use crate::tls;
 /// off, and the caller has other nodes to ask.
 pub const CONNECT_MAX: Duration = Duration::from_secs(1);
 
-/// A node that is called over one channel. Cheap to clone; when the last clone is dropped the connection closes.
+/// A client for one node and channel (traffic class). Cheap to clone; dropping the last clone disconnects.
 ///
 /// A call connects if there is no connection, and calls that come meanwhile share it. Nothing is retried and nothing
 /// happens in the background: retrying is up to the caller.
@@ -49,7 +49,7 @@ struct Route {
 /// A connection that is being made, open or closed.
 struct Link {
     calls: Arc<Calls>,
-    _released: DropGuard,
+    _close_on_drop: DropGuard,
 }
 
 impl Peer {
@@ -69,8 +69,8 @@ impl Peer {
     ///
     /// # Errors
     /// There is no answer.
-    pub async fn call(&self, kind: u8, payload: Bytes, time: Duration) -> Result<Bytes, CallError> {
-        self.send(kind, payload, time).await?.answer().await
+    pub async fn call(&self, kind: u8, payload: Bytes, time_limit: Duration) -> Result<Bytes, CallError> {
+        self.send(kind, payload, time_limit).await?.answer().await
     }
 
     /// Queues a call and returns as soon as [`IN_FLIGHT_BYTES_MAX`](super::IN_FLIGHT_BYTES_MAX) allows it, without waiting
@@ -79,23 +79,23 @@ impl Peer {
     /// Calls arrive in the order in which they were queued, as long as the connection holds. If it breaks, its calls
     /// fail, and later ones, on the next connection, may overtake one whose outcome is unknown.
     ///
-    /// The timeout `time` starts now. If it ends and nothing at all was received since the call was sent, the connection is
-    /// closed, and every call on it fails. So let `time` run out rather than drop the future at the same moment: a
+    /// `time_limit` starts now. If it ends and nothing at all was received since the call was sent, the connection is
+    /// closed, and every call on it fails. So let `time_limit` run out rather than drop the future at that moment: a
     /// dropped call says nothing about the connection.
     ///
     /// # Errors
     /// The payload is too large, or too much was in flight until the timeout.
-    pub async fn send(&self, kind: u8, payload: Bytes, time: Duration) -> Result<Pending, CallError> {
+    pub async fn send(&self, kind: u8, payload: Bytes, time_limit: Duration) -> Result<Pending, CallError> {
         if payload.len() > PAYLOAD_BYTES_MAX {
             return Err(CallError::TooLarge { bytes: payload.len() });
         }
-        let deadline = Instant::now() + time;
+        let deadline = Instant::now() + time_limit;
         let permit = timeout_at(deadline, self.0.in_flight.acquire(payload.len()))
             .await
-            .map_err(|_| CallError::NotSent(NotSent::Expired { waited: time }))?;
+            .map_err(|_| CallError::NotSent(NotSent::Expired { waited: time_limit }))?;
         let (answer, receiver) = oneshot::channel();
         let (calls, id) = self.0.enqueue(Call { kind, payload, deadline, answer, permit });
-        Ok(Pending { calls, id, receiver, deadline, time })
+        Ok(Pending { calls, id, receiver, deadline, time_limit })
     }
 }
 
@@ -117,9 +117,9 @@ impl Inner {
         let (calls, id) = Calls::starting_with(call);
         let calls = Arc::new(calls);
         let Endpoint { tasks, stop, .. } = &self.route.local;
-        let released = stop.child_token();
-        tasks.spawn(run(Arc::clone(&self.route), Arc::clone(&calls), released.clone()));
-        *link = Some(Link { calls: Arc::clone(&calls), _released: released.drop_guard() });
+        let close = stop.child_token();
+        tasks.spawn(run(Arc::clone(&self.route), Arc::clone(&calls), close.clone()));
+        *link = Some(Link { calls: Arc::clone(&calls), _close_on_drop: close.drop_guard() });
         (calls, id)
     }
 }
@@ -131,14 +131,14 @@ pub struct Pending {
     id: u64,
     receiver: oneshot::Receiver<Answer>,
     deadline: Instant,
-    time: Duration,
+    time_limit: Duration,
 }
 
 impl Pending {
     /// Waits for the answer.
     ///
     /// # Errors
-    /// There is none.
+    /// There is no answer.
     pub async fn answer(self) -> Result<Bytes, CallError> {
         self.timed_answer().await.map(|(payload, _)| payload)
     }
@@ -151,10 +151,10 @@ impl Pending {
         if let Ok(answer) = timeout_at(self.deadline, &mut self.receiver).await {
             return answer.expect("a call is answered before it is dropped");
         }
-        let waited = self.time;
+        let waited = self.time_limit;
         match self.calls.expire(self.id) {
             Expired::InQueue => Err(CallError::NotSent(NotSent::Expired { waited })),
-            // The answer may have come between the two.
+            // The answer may have come just after the timeout.
             Expired::Sent => {
                 self.receiver.try_recv().unwrap_or(Err(CallError::Unanswered(Unanswered::Expired { waited })))
             }
@@ -169,21 +169,21 @@ impl fmt::Debug for Pending {
 }
 
 /// Makes a connection and runs it until it ends.
-async fn run(route: Arc<Route>, calls: Arc<Calls>, released: CancellationToken) {
+async fn run(route: Arc<Route>, calls: Arc<Calls>, close: CancellationToken) {
     let (peer, channel) = (&route.target.address, route.target.channel());
-    let error = match released.run_until_cancelled(connect(&route.local, &route.target)).await {
+    let error = match close.run_until_cancelled(connect(&route.local, &route.target)).await {
         None => LinkError::Released,
         Some(Ok((socket, macs))) => {
             debug!(peer, ?channel, "connected");
-            let heard = route.local.heard.from(route.target.node);
+            let last_contact = route.local.heard.recorder(route.target.node);
             match socket {
                 Socket::Plain(socket) => {
                     let (read, write) = socket.into_split();
-                    exchange(read, write, macs, heard, &calls, &released).await
+                    exchange(read, write, macs, last_contact, &calls, &close).await
                 }
                 Socket::Tls(socket) => {
                     let (read, write) = tokio::io::split(socket);
-                    exchange(read, write, macs, heard, &calls, &released).await
+                    exchange(read, write, macs, last_contact, &calls, &close).await
                 }
             }
         }
@@ -211,7 +211,7 @@ async fn connect(local: &Endpoint, target: &Target) -> Result<(Socket, FrameMacs
         .await
         .map_err(|_| ConnectError::Timeout)?
         .map_err(ConnectError::Socket)?;
-    // Frames are already written together.
+    // The writer already batches frames.
     stream.set_nodelay(true).map_err(ConnectError::Socket)?;
     let Some(tls) = &local.tls else {
         let macs = handshake::call(&mut stream, local, target.channel(), target.node).await?;
@@ -229,9 +229,9 @@ pub(super) async fn exchange<R, W>(
     read: R,
     write: W,
     macs: FrameMacs,
-    heard: ContactRecorder,
+    last_contact: ContactRecorder,
     calls: &Calls,
-    released: &CancellationToken,
+    close: &CancellationToken,
 ) -> LinkError
 where
     R: AsyncRead + Unpin,
@@ -239,10 +239,10 @@ where
 {
     let sending = FrameWriter::new(write, macs.sending).run(calls);
     tokio::select! {
-        error = receive(FrameReader::new(read, macs.receiving, heard), calls) => error,
+        error = receive(FrameReader::new(read, macs.receiving, last_contact), calls) => error,
         ended = sending => ended.err().unwrap_or(LinkError::Closed),
         () = calls.unresponsive() => LinkError::Unresponsive,
-        () = released.cancelled() => LinkError::Released,
+        () = close.cancelled() => LinkError::Released,
     }
 }
 

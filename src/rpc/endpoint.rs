@@ -12,7 +12,7 @@ use super::secret::Secret;
 use crate::domain::NodeId;
 use crate::tls::Mutual;
 
-/// How this node presents itself to others, and what its connections share. Cheap to clone.
+/// This node's identity and credentials, and the state that its connections share. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Endpoint {
     /// The cluster it belongs to; `None` until it has joined one.
@@ -24,8 +24,7 @@ pub struct Endpoint {
     pub secret: Option<Secret>,
     /// With certificates, connections are encrypted, and both sides prove who they are. Can be combined with a secret.
     pub tls: Option<Mutual>,
-    /// Number of connections that this side closed because the other was silent, stalled or sent something else than
-    /// frames.
+    /// Number of connections that this side closed because the other was silent, stalled or sent invalid frames.
     pub given_up: Arc<AtomicU64>,
     pub heard: LastContact,
     /// Runs every task of a connection, so that stopping can wait for them.
@@ -67,7 +66,7 @@ pub enum Channel {
     Snapshot,
     /// Writes that a follower forwards to the leader.
     Forward,
-    /// Queries of a node's status, and commands of operators.
+    /// Queries of a node's status, and admin commands.
     Status,
     /// Requests to join. The only channel open to a caller that has no cluster yet.
     Join,

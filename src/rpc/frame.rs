@@ -4,7 +4,7 @@
 //! magic u8 | type u8 | kind u8 | id u64 | time left in ms u32 | payload length u32 | payload | tag, 16 bytes
 //! ```
 //!
-//! Numbers are big-endian. The tag is present if the nodes share a secret.
+//! Numbers are big-endian. The tag (an HMAC) is present if the nodes share a secret.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use thiserror::Error;
@@ -20,7 +20,7 @@ const MAGIC: u8 = 0xb1;
 
 const HEADER_BYTES: usize = 1 + 1 + 1 + 8 + 4 + 4;
 
-/// In bytes, of one read. Holds many small frames.
+/// Read size. Holds many small frames.
 const READ_BYTES: usize = 64 * 1024;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -81,7 +81,7 @@ impl Frame {
         }
     }
 
-    /// In bytes, without the tag.
+    /// The encoded length, without the tag.
     pub(super) fn len_bytes(&self) -> usize {
         HEADER_BYTES
             + match self {
@@ -238,7 +238,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn frames_come_back_whatever_pieces_they_travel_in(
+        fn frames_round_trip_however_they_are_split(
             frames in prop::collection::vec(any_frame(), 1..4),
             authenticated: bool,
         ) {
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_no_frame_are_refused_with_the_reason() {
+    fn invalid_frames_are_refused_with_the_reason() {
         let header = |magic: u8, code: u8, length: u32| {
             let mut bytes = vec![magic, code];
             bytes.extend([0; 13]);
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn the_largest_frame_comes_back() {
+    fn the_largest_frame_round_trips() {
         let frame = Frame::Answer { id: 7, payload: vec![7; PAYLOAD_BYTES_MAX].into() };
         let bytes = encode(std::slice::from_ref(&frame), true);
         assert_eq!(decode(bytes.chunks(1 << 20), true), (vec![frame], None));

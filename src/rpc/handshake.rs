@@ -69,10 +69,10 @@ impl From<io::Error> for HandshakeError {
     }
 }
 
-/// The caller, and what it wants. With a secret it has proven to be a node of this cluster or one that may join it.
+/// The caller's identity and channel. With a secret it has proven to be a node of this cluster or one that may join it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerHello {
-    /// The channel that it has opened.
+    /// The channel (traffic class) that it has opened.
     pub lane: Channel,
     /// The same as this node's; `None` only on [`Channel::Join`].
     pub cluster: Option<Uuid>,
@@ -105,7 +105,7 @@ impl PeerHello {
     }
 }
 
-/// What authenticates the frames of a connection in each direction, if the nodes share a secret.
+/// The MACs for the frames of a connection, one per direction, if the nodes share a secret.
 pub(super) struct FrameMacs {
     pub(super) sending: Option<FrameMac>,
     pub(super) receiving: Option<FrameMac>,
@@ -126,7 +126,7 @@ where
         .unwrap_or(Err(HandshakeError::Timeout))
 }
 
-/// The called node's side. `certificate_matches` tells whether the caller's certificate fits a node's address.
+/// The called node's side. `certificate_matches` checks the caller's certificate against a node's address.
 pub(super) async fn answer<S>(
     stream: &mut S,
     local: &Endpoint,
@@ -165,11 +165,11 @@ where
 
     let welcome = Welcome::decode(&read(stream).await?).ok_or(HandshakeError::Foreign)?;
     // A node that says that the secrets differ can't send a proof that this one could check.
-    if welcome.verdict != Err(Refusal::SecretMismatch) && !transcript.proves_called(&welcome) {
+    if welcome.verdict != Err(Refusal::SecretMismatch) && !transcript.verify_callee(&welcome) {
         return Err(HandshakeError::Impostor);
     }
     welcome.verdict.map_err(HandshakeError::Refused)?;
-    Ok(transcript.frame_macs(local, Transcript::CALLER_FRAMES, Transcript::CALLED_FRAMES))
+    Ok(transcript.frame_macs(local, Transcript::CALLER_FRAMES, Transcript::CALLEE_FRAMES))
 }
 
 async fn answer_without_timeout<S>(
@@ -197,26 +197,26 @@ where
     let certificate_matches = hello.from.is_none_or(certificate_matches);
     let transcript = Transcript::new(local, &[prefix.as_slice(), &rest].concat(), &challenge);
     let proof: [u8; 32] = read(stream).await?;
-    let welcome = if transcript.proves_caller(&proof) {
+    let welcome = if transcript.verify_caller(&proof) {
         transcript.welcome(check_caller(local, channel, &hello, certificate_matches))
     } else {
-        // With a proof of this node, the caller could test guesses at the secret.
+        // Send no proof: the caller could use it to brute-force the secret offline.
         Welcome { verdict: Err(Refusal::SecretMismatch), proof: [0; 32] }
     };
     if let Err(refusal) = welcome.verdict {
         return Err(refuse(stream, &welcome.encode(), refusal).await);
     }
     stream.write_all(&welcome.encode()).await?;
-    let macs = transcript.frame_macs(local, Transcript::CALLED_FRAMES, Transcript::CALLER_FRAMES);
+    let macs = transcript.frame_macs(local, Transcript::CALLEE_FRAMES, Transcript::CALLER_FRAMES);
     Ok((PeerHello::new(channel, hello.cluster, hello.from, certificate_matches), macs))
 }
 
-/// Refuses what can be refused before the caller has proven anything, without telling it more than it may know.
+/// The checks before authentication. Their refusals reveal nothing confidential.
 fn check_hello(local: &Endpoint, hello: &Hello) -> Result<Channel, Refusal> {
     match (hello.secret, local.secret.is_some()) {
         (false, true) => Err(Refusal::SecretMissing),
         (true, false) => Err(Refusal::SecretUnexpected),
-        (false, false) | (true, true) => Channel::from_code(hello.channel).ok_or(Refusal::Lane),
+        (false, false) | (true, true) => Channel::from_code(hello.channel).ok_or(Refusal::Lane), // Unknown channel.
     }
 }
 
@@ -259,11 +259,11 @@ where
         let mut unread = (&mut *stream).take(4096);
         tokio::io::copy(&mut unread, &mut tokio::io::sink()).await
     };
-    let _ = timeout(REFUSAL_MAX, closed).await;
+    let _ = timeout(CLOSE_TIMEOUT, closed).await;
 }
 
 /// How long a refused caller may take to close the connection. Well below [`HANDSHAKE_MAX`], which would hide the reason.
-const REFUSAL_MAX: Duration = Duration::from_secs(1);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// First bytes of TLS records (RFC 8446, section 5.1). The next byte is 3.
 const TLS_ALERT: u8 = 21;
@@ -294,9 +294,9 @@ struct Transcript {
 impl Transcript {
     // No label is a prefix of another one, so a tag is valid for one purpose only.
     const CALLER_PROOF: &[u8] = b"caller proof";
-    const CALLED_PROOF: &[u8] = b"called proof";
+    const CALLEE_PROOF: &[u8] = b"called proof";
     const CALLER_FRAMES: &[u8] = b"caller frames";
-    const CALLED_FRAMES: &[u8] = b"called frames";
+    const CALLEE_FRAMES: &[u8] = b"called frames";
 
     fn new(local: &Endpoint, hello: &[u8], challenge: &Challenge) -> Self {
         let key = local.secret.as_ref().map_or_else(|| MacKey::new(b""), |secret| secret.key().clone());
@@ -307,16 +307,16 @@ impl Transcript {
         self.key.tag(&[Self::CALLER_PROOF, &self.messages])
     }
 
-    fn proves_caller(&self, proof: &[u8; 32]) -> bool {
+    fn verify_caller(&self, proof: &[u8; 32]) -> bool {
         self.key.verifies(&[Self::CALLER_PROOF, &self.messages], proof)
     }
 
     fn welcome(&self, verdict: Verdict) -> Welcome {
-        Welcome { verdict, proof: self.key.tag(&[Self::CALLED_PROOF, &self.messages, &encode_verdict(verdict)]) }
+        Welcome { verdict, proof: self.key.tag(&[Self::CALLEE_PROOF, &self.messages, &encode_verdict(verdict)]) }
     }
 
-    fn proves_called(&self, welcome: &Welcome) -> bool {
-        self.key.verifies(&[Self::CALLED_PROOF, &self.messages, &encode_verdict(welcome.verdict)], &welcome.proof)
+    fn verify_callee(&self, welcome: &Welcome) -> bool {
+        self.key.verifies(&[Self::CALLEE_PROOF, &self.messages, &encode_verdict(welcome.verdict)], &welcome.proof)
     }
 
     fn frame_macs(&self, local: &Endpoint, sending: &[u8], receiving: &[u8]) -> FrameMacs {

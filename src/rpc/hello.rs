@@ -23,9 +23,9 @@ pub(super) type Nonce = [u8; 32];
 /// The caller's first message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Hello {
-    /// Whether the caller has one.
+    /// Whether the caller has a cluster secret.
     pub(super) secret: bool,
-    /// A number, since the called node may know fewer channels.
+    /// The raw code of the [`Channel`], since the called node may know fewer channels.
     pub(super) channel: u8,
     pub(super) cluster: Option<Uuid>,
     pub(super) from: Option<NodeId>,
@@ -34,7 +34,7 @@ pub(super) struct Hello {
 }
 
 impl Hello {
-    /// What follows the prefix.
+    /// Length after the prefix.
     pub(super) const REST_BYTES: usize = 1 + 1 + 16 + 8 + 8 + 32;
 
     const SECRET: u8 = 1;
@@ -95,7 +95,7 @@ pub(super) type Verdict = Result<(), Refusal>;
 
 const VERDICT_BYTES: usize = 1 + 16;
 
-/// The number of the refusal and its detail; zeros if the caller is accepted.
+/// The refusal's code and detail; zeros if the caller is accepted.
 pub(super) fn encode_verdict(verdict: Verdict) -> [u8; VERDICT_BYTES] {
     let (code, detail) = verdict.err().map_or((0, [0; 16]), Refusal::encode);
     let mut out = [0; VERDICT_BYTES];
@@ -121,7 +121,7 @@ pub(super) struct Challenge {
 }
 
 impl Challenge {
-    /// What follows the prefix.
+    /// Length after the prefix.
     pub(super) const REST_BYTES: usize = VERDICT_BYTES + 32;
 
     pub(super) fn new(verdict: Verdict) -> Self {

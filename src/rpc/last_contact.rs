@@ -23,8 +23,8 @@ impl LastContact {
         self.lock().retain(|node, _| is_member(*node));
     }
 
-    /// For a connection to a node. Nothing is recorded for one that has no id yet.
-    pub(super) fn from(&self, node: Option<NodeId>) -> ContactRecorder {
+    /// A recorder for a connection to `node`. Nothing is recorded for one that has no id yet.
+    pub(super) fn recorder(&self, node: Option<NodeId>) -> ContactRecorder {
         ContactRecorder { nodes: self.clone(), node }
     }
 
@@ -41,7 +41,7 @@ pub(super) struct ContactRecorder {
 }
 
 impl ContactRecorder {
-    pub(super) fn now(&self) {
+    pub(super) fn record(&self) {
         if let Some(node) = self.node {
             self.nodes.lock().insert(node, Instant::now());
         }

@@ -19,17 +19,17 @@ use super::frame::{Decoder, Frame, FrameError};
 use super::last_contact::ContactRecorder;
 use super::mac::FrameMac;
 
-/// Between two heartbeats. Shorter than a client waits for a publish, so that on a healthy connection at least one arrives
+/// Heartbeat interval. Shorter than a client waits for a publish, so that on a healthy connection at least one arrives
 /// before a call times out.
 pub const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// How long a side waits for the next complete frame: several heartbeats, or 16 MiB at 9 Mbit/s.
 pub const SILENCE_MAX: Duration = Duration::from_secs(15);
 
-/// How long a side waits for the other to take bytes.
+/// How long a side waits for a blocked write to make progress.
 pub const STALL_MAX: Duration = Duration::from_secs(10);
 
-/// In bytes, of one write. Queued frames are written together up to about this size.
+/// Write size. Queued frames are written together up to about this size.
 const WRITE_BYTES: usize = 256 * 1024;
 
 /// Why a connection ended.
@@ -43,7 +43,7 @@ pub enum LinkError {
     /// No complete frame for [`SILENCE_MAX`].
     #[error("nothing was received for {} s", SILENCE_MAX.as_secs())]
     Silent,
-    /// The other side took no bytes for [`STALL_MAX`].
+    /// The other side read nothing for [`STALL_MAX`].
     #[error("the other side has read nothing for {} s", STALL_MAX.as_secs())]
     Stalled,
     #[error("a call timed out, and nothing was received since it was sent")]
@@ -62,12 +62,12 @@ pub(super) struct FrameReader<R> {
     io: R,
     decoder: Decoder,
     last_received: Instant,
-    heard: ContactRecorder,
+    last_contact: ContactRecorder,
 }
 
 impl<R: AsyncRead + Unpin> FrameReader<R> {
-    pub(super) fn new(io: R, mac: Option<FrameMac>, heard: ContactRecorder) -> Self {
-        Self { io, decoder: Decoder::new(mac), last_received: Instant::now(), heard }
+    pub(super) fn new(io: R, mac: Option<FrameMac>, last_contact: ContactRecorder) -> Self {
+        Self { io, decoder: Decoder::new(mac), last_received: Instant::now(), last_contact }
     }
 
     /// The next frame.
@@ -78,7 +78,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         loop {
             if let Some(frame) = self.decoder.next()? {
                 self.last_received = Instant::now();
-                self.heard.now();
+                self.last_contact.record();
                 return Ok(frame);
             }
             let read = self.io.read_buf(self.decoder.read_buffer());
@@ -160,7 +160,7 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
     }
 }
 
-/// In bytes, of the requests in flight on one connection: sent, and not answered. Enough for four of the largest.
+/// Size limit of all unanswered requests on one connection. Enough for four of the largest.
 pub const IN_FLIGHT_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// In bytes. Smaller requests count as this much, so that at most 1,024 are in flight.

@@ -1,7 +1,7 @@
 //! Calls between nodes: framed bytes with a deadline, over TCP.
 //!
-//! A [`Peer`] calls, a [`Connection`] is called. One connection serves one [`Channel`] in one direction and carries many
-//! calls at once. The layers above give calls their meaning: here a call is a number and some bytes.
+//! [`Peer`] is the client, [`Connection`] the server side. One connection serves one [`Channel`] (traffic class) in one
+//! direction and carries many calls at once. A call is a type code and a payload, which higher layers interpret.
 //!
 //! Invariants:
 //!
@@ -13,7 +13,7 @@
 //! - Both sides know how much may be in flight ([`IN_FLIGHT_BYTES_MAX`]), so every queue is bounded.
 //! - With a [`Secret`], both sides prove that they know it before anything else happens, and a frame that is forged,
 //!   changed, replayed, dropped or reordered is detected. The secret does *not* encrypt frames: anyone who can read the
-//!   network between the nodes can read messages. TLS does, and then certificates of the cluster's own authority prove who
+//!   network between the nodes can read messages. TLS does, and then certificates of the cluster's own CA prove who
 //!   is a node; a caller that says it is a member needs a certificate for that member's address.
 //!
 //! This module knows neither Raft nor the format of payloads, and doesn't decide which node to call.

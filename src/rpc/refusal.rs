@@ -36,7 +36,7 @@ pub enum Refusal {
 }
 
 impl Refusal {
-    /// The refusal on the wire: its number and a detail. 0 stands for none.
+    /// The refusal on the wire: its code and a detail. Code 0 means accepted.
     pub(super) fn encode(self) -> (u8, [u8; 16]) {
         let none = [0; 16];
         match self {
@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_comes_back_from_the_wire() {
+    fn refusals_round_trip() {
         for refusal in [
             Refusal::Version { called: 9 },
             Refusal::Lane,

@@ -11,12 +11,12 @@ use crate::text;
 
 /// The secret that all nodes of a cluster share. It is never sent and never printed.
 ///
-/// It should be random, not a word, since anyone whom a node calls can test guesses against its proof offline:
+/// It should be random, not a word, since any host that a node connects to can brute-force its handshake HMAC offline:
 /// `head -c 32 /dev/urandom | base64`.
 #[derive(Clone)]
 pub struct Secret(MacKey);
 
-/// Why there is no [`Secret`].
+/// Why a [`Secret`] can't be loaded.
 #[derive(Debug, Error)]
 pub enum SecretError {
     #[error("the secret file {} can't be read", path.display())]

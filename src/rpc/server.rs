@@ -1,4 +1,4 @@
-//! The called node's side of a connection.
+//! The RPC server's side of a connection between nodes.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -89,17 +89,17 @@ impl Connection {
     {
         let (sender, requests) = mpsc::unbounded_channel();
         let (stop, Caller { hello, address, .. }) = (local.stop.clone(), caller.clone());
-        let given_up = Arc::clone(&local.given_up);
-        let heard = local.heard.from(hello.from.filter(|_| hello.certificate_matches()));
+        let broken_connections = Arc::clone(&local.given_up);
+        let last_contact = local.heard.recorder(hello.from.filter(|_| hello.certificate_matches()));
         local.tasks.spawn(async move {
-            let ended = stop.run_until_cancelled(exchange(read, write, macs, heard, sender)).await;
+            let ended = stop.run_until_cancelled(exchange(read, write, macs, last_contact, sender)).await;
             let channel = hello.channel();
             match ended {
                 None | Some(Ok(()) | Err(LinkError::Closed | LinkError::Io(_))) => {
                     debug!(peer = %address, ?channel, ?ended, "connection closed");
                 }
                 Some(Err(error)) => {
-                    given_up.fetch_add(1, Ordering::Relaxed);
+                    broken_connections.fetch_add(1, Ordering::Relaxed);
                     debug!(peer = %address, ?channel, error = &error as &dyn std::error::Error, "closed a broken connection");
                 }
             }
@@ -197,7 +197,7 @@ async fn exchange<R, W>(
     read: R,
     write: W,
     macs: FrameMacs,
-    heard: ContactRecorder,
+    last_contact: ContactRecorder,
     requests: mpsc::UnboundedSender<Request>,
 ) -> Result<(), LinkError>
 where
@@ -205,7 +205,7 @@ where
     W: AsyncWrite + Unpin,
 {
     let (sender, answers) = mpsc::unbounded_channel();
-    let receiving = receive(FrameReader::new(read, macs.receiving, heard), requests, sender);
+    let receiving = receive(FrameReader::new(read, macs.receiving, last_contact), requests, sender);
     let mut sending = std::pin::pin!(FrameWriter::new(write, macs.sending).run(Answers(answers)));
     tokio::select! {
         received = receiving => received?,
@@ -214,7 +214,7 @@ where
     sending.await
 }
 
-/// Passes on requests. Returns when they are no longer taken.
+/// Forwards requests to the channel. Returns when its receiver is dropped.
 async fn receive<R: AsyncRead + Unpin>(
     mut reader: FrameReader<R>,
     requests: mpsc::UnboundedSender<Request>,

@@ -11,8 +11,8 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use super::pem::{Identity, Pem, unusable};
-use super::reloaded::Reloaded;
+use super::pem::{Identity, Pem, to_tls_error};
+use super::reloaded::Reloadable;
 use super::{TlsError, provider};
 
 /// ALPN protocols, in order of preference.
@@ -20,7 +20,7 @@ const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
 
 /// Accepts TLS connections of clients. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Acceptor(Arc<Reloaded<Server, 2>>);
+pub struct Acceptor(Arc<Reloadable<Server, 2>>);
 
 #[derive(Debug)]
 struct Server {
@@ -44,7 +44,7 @@ impl Acceptor {
     /// # Errors
     /// The files can't be used.
     pub fn new(certificate: PathBuf, key: PathBuf) -> Result<Self, TlsError> {
-        Ok(Self(Arc::new(Reloaded::new([certificate, key], Box::new(server))?)))
+        Ok(Self(Arc::new(Reloadable::new([certificate, key], Box::new(server))?)))
     }
 
     /// Performs the TLS handshake. Has no timeout.
@@ -78,7 +78,7 @@ fn server([certificate, key]: &[Pem; 2]) -> Result<Server, TlsError> {
     let config = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .and_then(|config| config.with_no_client_auth().with_single_cert(chain, private));
-    let mut config = config.map_err(|error| unusable(error, certificate, key))?;
+    let mut config = config.map_err(|error| to_tls_error(error, certificate, key))?;
     config.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).into();
     Ok(Server { config: Arc::new(config), expires })
 }

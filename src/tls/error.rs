@@ -58,7 +58,7 @@ pub enum TlsError {
 pub enum TlsFault {
     /// The other side doesn't use TLS.
     Plain,
-    /// The certificate of the other side is that of an authority, not of a server.
+    /// The certificate of the other side is a CA certificate, not a server certificate.
     Authority,
     Expired,
     /// The certificate is not accepted for another reason.
@@ -71,19 +71,19 @@ impl TlsFault {
     pub fn of(error: &(dyn Error + 'static)) -> Option<Self> {
         match error.downcast_ref() {
             Some(rustls::Error::InvalidMessage(_)) => return Some(Self::Plain),
-            Some(rustls::Error::InvalidCertificate(wrong)) => return Some(Self::from_certificate_error(wrong)),
+            Some(rustls::Error::InvalidCertificate(invalid)) => return Some(Self::from_certificate_error(invalid)),
             _ => {}
         }
-        let below = match error.downcast_ref::<io::Error>() {
+        let cause = match error.downcast_ref::<io::Error>() {
             // Its inner error is not among its sources.
-            Some(error) => error.get_ref().map(|held| held as &(dyn Error + 'static)),
+            Some(error) => error.get_ref().map(|inner| inner as &(dyn Error + 'static)),
             None => error.source(),
         };
-        below.and_then(Self::of)
+        cause.and_then(Self::of)
     }
 
-    fn from_certificate_error(wrong: &CertificateError) -> Self {
-        match wrong {
+    fn from_certificate_error(invalid: &CertificateError) -> Self {
+        match invalid {
             CertificateError::Expired | CertificateError::ExpiredContext { .. } => Self::Expired,
             CertificateError::Other(OtherError(other))
                 if matches!(other.downcast_ref(), Some(webpki::Error::CaUsedAsEndEntity)) =>

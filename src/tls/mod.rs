@@ -1,9 +1,9 @@
 //! TLS for both ports of a node.
 //!
 //! [`Acceptor`] is for clients: only the server has a certificate. [`Mutual`] is for nodes: both sides have one, signed by
-//! the cluster's own authority, so that every certificate of that authority belongs to a node.
+//! the cluster's own CA, so that every certificate of that CA belongs to a node.
 //!
-//! Files are checked when they are read, so that a certificate that can't work is refused at the start. They are reloaded
+//! Files are checked when they are read, so that a certificate that can't work is refused at startup. They are reloaded
 //! when they change: new connections use the new certificate, open ones are not affected. If the new files are invalid, the
 //! old certificate stays in use, with a warning in the log.
 //!

@@ -15,8 +15,8 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
-use super::pem::{Identity, Pem, unusable};
-use super::reloaded::Reloaded;
+use super::pem::{Identity, Pem, to_tls_error};
+use super::reloaded::Reloadable;
 use super::{TlsError, provider};
 
 /// The files for mutual TLS.
@@ -25,13 +25,13 @@ pub struct MutualFiles {
     /// The node's certificate chain.
     pub certificate: PathBuf,
     pub key: PathBuf,
-    /// The certificate of the cluster's own authority. Every certificate that it has signed belongs to a node.
+    /// The certificate of the cluster's own CA. Every certificate that it has signed belongs to a node.
     pub authority: PathBuf,
 }
 
-/// Makes TLS connections between nodes. Cheap to clone.
+/// Makes mutual TLS connections between nodes. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Mutual(Arc<Reloaded<Configs, 3>>);
+pub struct Mutual(Arc<Reloadable<Configs, 3>>);
 
 /// A TLS connection, as client or server.
 pub type Stream = TlsStream<TcpStream>;
@@ -54,7 +54,7 @@ impl Mutual {
     pub fn new(files: MutualFiles, host: String) -> Result<Self, TlsError> {
         let MutualFiles { certificate, key, authority } = files;
         let make = move |files: &[Pem; 3]| configs(files, &host);
-        Ok(Self(Arc::new(Reloaded::new([certificate, key, authority], Box::new(make))?)))
+        Ok(Self(Arc::new(Reloadable::new([certificate, key, authority], Box::new(make))?)))
     }
 
     /// Connects to the node at `host`, which must have a certificate for it.
@@ -128,7 +128,7 @@ fn configs(files: &[Pem; 3], host: &str) -> Result<Configs, TlsError> {
     let client_verifier =
         WebPkiClientVerifier::builder_with_provider(roots, provider()).build().map_err(no_authority)?;
 
-    // The checks that other nodes will do, so that a wrong certificate is refused here and not by each of them.
+    // Run the checks that other nodes will, so that an untrusted certificate (`NotBelieved`) fails here instead.
     let (own, rest) = chain.split_first().expect("there is at least one");
     let name = ServerName::try_from(host.to_owned()).map_err(|_| TlsError::Host { host: host.to_owned() })?;
     server_verifier
@@ -148,6 +148,6 @@ fn configs(files: &[Pem; 3], host: &str) -> Result<Configs, TlsError> {
     let client = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])
         .and_then(|config| config.with_webpki_verifier(server_verifier).with_client_auth_cert(chain, private));
-    let unusable = |error| unusable(error, certificate, key);
-    Ok(Configs { client: Arc::new(client.map_err(unusable)?), server: Arc::new(server.map_err(unusable)?), expires })
+    let convert = |error| to_tls_error(error, certificate, key);
+    Ok(Configs { client: Arc::new(client.map_err(convert)?), server: Arc::new(server.map_err(convert)?), expires })
 }

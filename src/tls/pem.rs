@@ -19,7 +19,7 @@ pub(super) struct Pem {
 }
 
 impl Pem {
-    /// Blocks.
+    /// Does blocking file I/O.
     pub(super) fn read(path: &Path) -> Result<Self, TlsError> {
         let path = path.to_owned();
         match text::read_content(&path) {
@@ -82,7 +82,7 @@ fn validity(certificate: &CertificateDer<'_>) -> Option<[Timestamp; 2]> {
 }
 
 /// Converts the error of `rustls` for a certificate and key.
-pub(super) fn unusable(error: rustls::Error, certificate: &Pem, key: &Pem) -> TlsError {
+pub(super) fn to_tls_error(error: rustls::Error, certificate: &Pem, key: &Pem) -> TlsError {
     match error {
         rustls::Error::InconsistentKeys(_) => {
             TlsError::Mismatch { certificate: certificate.path.clone(), key: key.path.clone() }

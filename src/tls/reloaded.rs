@@ -15,7 +15,7 @@ use super::pem::Pem;
 type Build<T, const N: usize> = Box<dyn Fn(&[Pem; N]) -> Result<T, TlsError> + Send + Sync>;
 
 /// A value that is made from files, and replaced when they change.
-pub(super) struct Reloaded<T, const N: usize> {
+pub(super) struct Reloadable<T, const N: usize> {
     paths: [PathBuf; N],
     build: Build<T, N>,
     current: RwLock<Arc<T>>,
@@ -23,8 +23,8 @@ pub(super) struct Reloaded<T, const N: usize> {
     seen: Mutex<Option<[u8; 32]>>,
 }
 
-impl<T, const N: usize> Reloaded<T, N> {
-    /// Blocks.
+impl<T, const N: usize> Reloadable<T, N> {
+    /// Does blocking file I/O.
     pub(super) fn new(paths: [PathBuf; N], build: Build<T, N>) -> Result<Self, TlsError> {
         let files = read(&paths)?;
         let current = RwLock::new(Arc::new(build(&files)?));
@@ -56,7 +56,7 @@ impl<T, const N: usize> Reloaded<T, N> {
     }
 }
 
-impl<T, const N: usize> fmt::Debug for Reloaded<T, N> {
+impl<T, const N: usize> fmt::Debug for Reloadable<T, N> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Reloaded").field(&self.paths).finish()
     }

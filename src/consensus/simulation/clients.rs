@@ -25,15 +25,15 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// What the clients have recorded.
 #[derive(Clone, Default)]
-pub(super) struct Record {
+pub(super) struct Recorder {
     pub(super) clock: Clock,
     pub(super) attempts: Arc<Mutex<Vec<Attempt>>>,
 }
 
-/// A publisher that uses random nodes.
+/// A publisher that uses random nodes. Each message's idempotency key is also its value.
 pub(super) struct Publisher {
     pub(super) net: SimNetwork,
-    pub(super) record: Record,
+    pub(super) record: Recorder,
     pub(super) rng: fastrand::Rng,
     pub(super) name: String,
     pub(super) topics: Vec<String>,
@@ -62,7 +62,7 @@ impl Publisher {
         }
     }
 
-    /// Retries a publish until it is acknowledged or a timeout. Returns whether it was acknowledged.
+    /// Retries a publish until it is acknowledged (`true`) or, with `gives_up`, its outcome is unknown.
     pub(super) async fn publish(&mut self, topic: &str, key: &str, gives_up: bool) -> bool {
         loop {
             match self.attempt(topic, key).await {
@@ -74,7 +74,7 @@ impl Publisher {
     }
 
     async fn attempt(&mut self, topic: &str, key: &str) -> Outcome {
-        let node = self.rng.choice(self.net.wanted()).expect("a node");
+        let node = self.rng.choice(self.net.desired()).expect("a node");
         let value = JsonText::parse(&format!("\"{key}\"")).expect("JSON");
         let idempotency_key = IdempotencyKey::parse(key).expect("a key");
         let message = NewMessage::new(value, Headers::default(), None, Some(idempotency_key));
@@ -98,12 +98,12 @@ impl Publisher {
     }
 }
 
-/// Publishes to topics that end and expire, and changes their policy. What comes of it is in the digest of each node.
-pub(super) async fn answer(net: SimNetwork, mut rng: fastrand::Rng, stop: CancellationToken) {
+/// Publishes to topics that end and expire, and changes their expiry policy. The nodes' state checksums cover this.
+pub(super) async fn churn_topics(net: SimNetwork, mut rng: fastrand::Rng, stop: CancellationToken) {
     let pattern = Pattern::parse("answers:*").expect("a pattern");
     while !stop.is_cancelled() {
         let topic = TopicName::parse(&format!("answers:{}", rng.u32(..5))).expect("a name");
-        let token = NewMessage::new(JsonText::parse("1").expect("JSON"), Headers::default(), None, None);
+        let message = NewMessage::new(JsonText::parse("1").expect("JSON"), Headers::default(), None, None);
         let publish =
             |message| Command::Publish { topic, messages: vec![message], create: Some(TopicSettings::default()) };
         let command = match rng.u32(..6) {
@@ -112,10 +112,10 @@ pub(super) async fn answer(net: SimNetwork, mut rng: fastrand::Rng, stop: Cancel
                 let policy = TopicPolicy { expiry: Expiry::AfterSeconds(rng.u64(1..4)), ..TopicPolicy::default() };
                 Command::SetPolicy { pattern: pattern.clone(), policy }
             }
-            2 => publish(token.ending()),
-            _ => publish(token),
+            2 => publish(message.ending()),
+            _ => publish(message),
         };
-        let node = rng.choice(net.wanted()).expect("a node");
+        let node = rng.choice(net.desired()).expect("a node");
         net.write(node, &command).await;
         sleep(Duration::from_millis(rng.u64(..200))).await;
     }
@@ -127,7 +127,7 @@ pub(super) fn message_of(topic: &str, position: Position, seq: u64, key: &str) -
 }
 
 /// The messages of some topics after a position. All are in memory: there are no checkpoints.
-pub(super) fn kept(process: &Process, selection: &Selection, after: Position, up_to: Position) -> Vec<Message> {
+pub(super) fn retained(process: &Process, selection: &Selection, after: Position, up_to: Position) -> Vec<Message> {
     let limit = PageLimit { messages: usize::MAX, bytes: u64::MAX };
     let page = process.replica.read(|machine| machine.read(selection, after, up_to, limit));
     let in_memory = |slot| match slot {
@@ -150,7 +150,7 @@ pub(super) struct Reader {
     pub(super) rng: fastrand::Rng,
     pub(super) topics: BTreeSet<String>,
     /// Number of final messages that it has to see.
-    pub(super) lasts: usize,
+    pub(super) final_messages: usize,
 }
 
 impl Reader {
@@ -159,8 +159,8 @@ impl Reader {
         let selection = Selection { topics, patterns: BTreeSet::new() };
         let (mut cursor, mut seen) = (Position::ZERO, Vec::new());
         let is_last = |seen: &&Message| seen.key.starts_with("last-");
-        while seen.iter().filter(is_last).count() < self.lasts {
-            let node = self.rng.choice(self.net.wanted()).expect("a node");
+        while seen.iter().filter(is_last).count() < self.final_messages {
+            let node = self.rng.choice(self.net.desired()).expect("a node");
             match self.net.process(node) {
                 Some(process) => self.stream(node, &process, &selection, &mut cursor, &mut seen).await,
                 None => sleep(POLL_INTERVAL).await,
@@ -187,7 +187,7 @@ impl Reader {
                 return;
             }
         } else {
-            seen.extend(kept(process, selection, *cursor, from));
+            seen.extend(retained(process, selection, *cursor, from));
             *cursor = from;
         }
         let begun = seen.len();
@@ -199,7 +199,7 @@ impl Reader {
                     let blocks = chunk.blocks();
                     let text = str::from_utf8(&blocks).expect("UTF-8");
                     let data = text.lines().filter_map(|line| line.strip_prefix("data: "));
-                    // Messages that it has already seen at another node are its own to skip.
+                    // The subscriber itself must skip messages already received from another node.
                     seen.extend(data.map(read).filter(|message| message.position > cursor.get()));
                     *cursor = position.max(*cursor);
                 }

@@ -18,7 +18,7 @@ use super::super::types::{LogId, RaftEntry, TypeConfig, Vote};
 /// The longest flush, in microseconds.
 const FLUSH_MICROS_MAX: u64 = 10_000;
 
-/// Writes that a lying disk keeps in its cache.
+/// Writes that a disk which lies about fsync keeps in its volatile cache.
 const VOLATILE_WRITES_MAX: usize = 200;
 
 /// A node's disk, which survives its crashes.
@@ -103,20 +103,20 @@ impl Disk {
     async fn write(self, boot: u64, mut work: mpsc::UnboundedReceiver<Work>) {
         let mut group = Vec::new();
         while work.recv_many(&mut group, usize::MAX).await > 0 {
-            let (takes, lied) = {
+            let (latency, lied) = {
                 let disk_state = &mut *self.lock();
                 if disk_state.boots != boot {
                     return;
                 }
                 disk_state.in_flight.extend(group.iter().flat_map(|(changes, _)| changes.iter().cloned()));
-                let takes = Duration::from_micros(disk_state.rng.u64(..FLUSH_MICROS_MAX));
-                (takes, disk_state.lies && disk_state.in_flight.len() < VOLATILE_WRITES_MAX)
+                let latency = Duration::from_micros(disk_state.rng.u64(..FLUSH_MICROS_MAX));
+                (latency, disk_state.lies && disk_state.in_flight.len() < VOLATILE_WRITES_MAX)
             };
             if lied {
                 group.drain(..).for_each(|(_, done)| done());
                 continue;
             }
-            sleep(takes).await;
+            sleep(latency).await;
             {
                 let disk_state = &mut *self.lock();
                 if disk_state.boots != boot {
@@ -141,7 +141,7 @@ impl Log {
         let _ = self.writer.send((changes, Box::new(done)));
     }
 
-    async fn flushed(&self, change: Change) -> io::Result<()> {
+    async fn write_and_flush(&self, change: Change) -> io::Result<()> {
         let (done, wait) = oneshot::channel();
         let notify = move || {
             let _ = done.send(());
@@ -188,7 +188,7 @@ impl RaftLogStorage<TypeConfig> for Log {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        self.flushed(Change::Vote(*vote)).await
+        self.write_and_flush(Change::Vote(*vote)).await
     }
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> io::Result<()>
@@ -202,7 +202,7 @@ impl RaftLogStorage<TypeConfig> for Log {
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
-        self.flushed(Change::TruncateFrom(last.map_or(0, |last| last.index + 1))).await
+        self.write_and_flush(Change::TruncateFrom(last.map_or(0, |last| last.index + 1))).await
     }
 
     async fn purge(&mut self, _upto: LogId) -> io::Result<()> {

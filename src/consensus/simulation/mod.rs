@@ -35,7 +35,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use self::checker::check;
-use self::clients::{Publisher, Reader, Record, answer, kept};
+use self::clients::{Publisher, Reader, Recorder, churn_topics, retained};
 use self::history::{History, Isolation, StoredState};
 use self::world::{Answer, World};
 use super::options::Timing;
@@ -52,17 +52,17 @@ const READERS: usize = 4;
 const MEMBERS_MIN: usize = 3;
 const MEMBERS_MAX: usize = 5;
 
-/// Between nodes that are [far apart](FAR_APART).
+/// Round-trip time between nodes that are [far apart](FAR_APART).
 const ROUND_TRIP: Duration = Duration::from_millis(250);
 
 /// Timeout for the cluster to recover after the last fault.
-const ENDS_WITHIN: Duration = Duration::from_secs(60);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The test that child processes run.
 const CHILD: &str = "consensus::simulation::one_seed";
 
-/// Environment variables of a child process: the seed, also read by `random.c`; the duration in seconds; whether disks lie;
-/// whether the nodes are on different continents.
+/// Environment variables of a child process: the seed, also read by `random.c`; the duration in seconds; whether disks
+/// lie about fsync; whether the nodes are on different continents.
 const SEED: &str = "SIMULATION_SEED";
 const SECONDS: &str = "SIMULATION_SECONDS";
 const DISKS_LIE: &str = "SIMULATION_DISKS_LIE";
@@ -85,21 +85,21 @@ async fn simulate(seed: u64, seconds: u64, dir: PathBuf) -> (History, usize) {
         // As real nodes do once they have measured it.
         set_slowdown(slowdown(1, ROUND_TRIP, Timing::default().heartbeat));
     }
-    world.found().await;
+    world.bootstrap().await;
     let topics = ["a", "b", "c"].map(str::to_owned);
-    let (record, stop) = (Record::default(), CancellationToken::new());
+    let (record, stop) = (Recorder::default(), CancellationToken::new());
     let net = world.net.clone();
     let publisher =
         |name: String, rng| Publisher { net: net.clone(), record: record.clone(), rng, name, topics: topics.to_vec() };
     let publishers: Vec<_> = (0..PUBLISHERS)
         .map(|number| tokio::spawn(publisher(number.to_string(), rng.fork()).run(stop.clone())))
         .collect();
-    let answers = tokio::spawn(answer(world.net.clone(), rng.fork(), stop.clone()));
+    let churn = tokio::spawn(churn_topics(world.net.clone(), rng.fork(), stop.clone()));
     let readers: Vec<_> = (0..READERS)
         .map(|number| {
             let topics: BTreeSet<String> = topics[..1 + number % topics.len()].iter().cloned().collect();
-            let (net, lasts) = (world.net.clone(), topics.len());
-            tokio::spawn(Reader { net, rng: rng.fork(), topics, lasts }.run(format!("reader {number}")))
+            let (net, final_messages) = (world.net.clone(), topics.len());
+            tokio::spawn(Reader { net, rng: rng.fork(), topics, final_messages }.run(format!("reader {number}")))
         })
         .collect();
 
@@ -114,36 +114,36 @@ async fn simulate(seed: u64, seconds: u64, dir: PathBuf) -> (History, usize) {
         }
         let nodes = shuffled(&world, &mut rng);
         let [one, two, ..] = nodes[..] else { unreachable!("there are three at least") };
-        let lasts = Duration::from_millis(rng.u64(50..3_000));
+        let duration = Duration::from_millis(rng.u64(50..3_000));
         match rng.u32(..7) {
-            0 => down(&mut world, &[one], lasts).await,
-            1 => down(&mut world, &[one, two], lasts).await,
-            2 => down(&mut world, &nodes, lasts).await,
+            0 => crash_and_restart(&mut world, &[one], duration).await,
+            1 => crash_and_restart(&mut world, &[one, two], duration).await,
+            2 => crash_and_restart(&mut world, &nodes, duration).await,
             3 => {
-                world.net.cut_off(one);
+                world.net.isolate(one);
                 let begun = record.clock.now();
-                sleep(lasts).await;
+                sleep(duration).await;
                 isolations.push(Isolation { node: one.to_string(), begun, ended: record.clock.now() });
                 world.net.heal();
             }
             4 => {
                 // It can send, but not receive.
                 nodes[1..].iter().for_each(|other| world.net.cut_one_way(*other, one));
-                sleep(lasts).await;
+                sleep(duration).await;
                 world.net.heal();
             }
             5 => {
                 // With three nodes, the third one connects the other two.
                 world.net.cut_one_way(one, two);
                 world.net.cut_one_way(two, one);
-                sleep(lasts).await;
+                sleep(duration).await;
                 world.net.heal();
             }
             _ => {
                 // A removed node starts an election.
                 if let Some(node) = rng.choice(world.departed()) {
                     world.start(node).await;
-                    sleep(lasts).await;
+                    sleep(duration).await;
                     world.crash(node);
                 }
             }
@@ -153,12 +153,12 @@ async fn simulate(seed: u64, seconds: u64, dir: PathBuf) -> (History, usize) {
     for publisher in publishers {
         publisher.await.expect("no panic");
     }
-    answers.await.expect("no panic");
+    churn.await.expect("no panic");
     while !world.net.has_converged() {
         sleep(Duration::from_millis(100)).await;
     }
     world.stop_removed();
-    let nodes = world.net.wanted();
+    let nodes = world.net.desired();
     let mut last = publisher("last".to_owned(), rng.fork());
     for topic in &topics {
         last.publish(topic, &format!("last-{topic}"), false).await;
@@ -174,7 +174,7 @@ async fn simulate(seed: u64, seconds: u64, dir: PathBuf) -> (History, usize) {
         }
     };
     for node in nodes {
-        history.nodes.insert(node.to_string(), all(&world, node, &topics, mark).await);
+        history.nodes.insert(node.to_string(), stored_state(&world, node, &topics, mark).await);
     }
     history.attempts = std::mem::take(&mut *record.attempts.lock().expect("nobody panicked"));
     (history, world.changes())
@@ -182,7 +182,7 @@ async fn simulate(seed: u64, seconds: u64, dir: PathBuf) -> (History, usize) {
 
 /// Adds a new node, or removes a member for good.
 async fn change_members(world: &mut World, rng: &mut fastrand::Rng) {
-    let members = world.net.wanted();
+    let members = world.net.desired();
     if members.len() == MEMBERS_MIN || members.len() < MEMBERS_MAX && rng.bool() {
         world.add().await;
     } else if let Some(node) = rng.choice(members) {
@@ -190,32 +190,32 @@ async fn change_members(world: &mut World, rng: &mut fastrand::Rng) {
     }
 }
 
-async fn down(world: &mut World, nodes: &[NodeId], lasts: Duration) {
+async fn crash_and_restart(world: &mut World, nodes: &[NodeId], duration: Duration) {
     nodes.iter().for_each(|node| world.crash(*node));
-    sleep(lasts).await;
+    sleep(duration).await;
     for node in nodes {
         world.start(*node).await;
     }
 }
 
 fn shuffled(world: &World, rng: &mut fastrand::Rng) -> Vec<NodeId> {
-    let mut nodes: Vec<NodeId> = world.net.wanted().into_iter().collect();
+    let mut nodes: Vec<NodeId> = world.net.desired().into_iter().collect();
     rng.shuffle(&mut nodes);
     nodes
 }
 
-/// The messages and the digest of a node at the mark.
-async fn all(world: &World, node: NodeId, topics: &[String], mark: LogIndex) -> StoredState {
+/// A node's messages, and the checksum of its state at log entry `mark`.
+async fn stored_state(world: &World, node: NodeId, topics: &[String], mark: LogIndex) -> StoredState {
     let process = world.net.process(node).expect("it runs");
     let mut progress = process.replica.progress();
     progress.wait_for(|progress| progress.index >= Some(mark)).await.expect("it runs");
-    let of = |topic: &String| {
+    let messages_of = |topic: &String| {
         let selection = Selection::topic(TopicName::parse(topic).expect("a name"));
-        (topic.clone(), kept(&process, &selection, Position::ZERO, Position::new(u64::MAX)))
+        (topic.clone(), retained(&process, &selection, Position::ZERO, Position::new(u64::MAX)))
     };
     let digest =
         process.replica.read(|machine| machine.digest_checkpoint(mark).map(|mark| format!("{:?}", mark.digest)));
-    StoredState { topics: topics.iter().map(of).collect(), digest: digest.expect("it is remembered") }
+    StoredState { topics: topics.iter().map(messages_of).collect(), digest: digest.expect("it is remembered") }
 }
 
 /// Runs one seed in a child process. Does nothing in the parent.
@@ -226,7 +226,7 @@ fn one_seed() {
     let (seconds, dir) = (setting(SECONDS).expect("set together"), env::var_os(DIR).expect("set together"));
     let simulation = simulate(seed, seconds, dir.into());
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
-    let simulation = async { timeout(Duration::from_secs(seconds) + ENDS_WITHIN, simulation).await };
+    let simulation = async { timeout(Duration::from_secs(seconds) + RECOVERY_TIMEOUT, simulation).await };
     let (history, changes) = runtime.expect("a runtime").block_on(simulation).expect("the cluster is not stuck");
     let faults = check(&history);
     assert!(
@@ -282,7 +282,7 @@ fn run(library: &Path, seed: u64, seconds: u64, conditions: &[&str]) -> Result<R
 }
 
 /// Compiles `random.c`. `None`, with a message, if there is no C compiler.
-fn random(dir: &Path) -> Option<PathBuf> {
+fn build_preload_library(dir: &Path) -> Option<PathBuf> {
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/src/consensus/simulation/random.c");
     let library = dir.join("random.so");
     let made = Command::new("cc").args(["-shared", "-fPIC", "-O1", "-o"]).arg(&library).arg(source).output();
@@ -294,23 +294,23 @@ fn random(dir: &Path) -> Option<PathBuf> {
 }
 
 /// Duration of a seed in ordinary test runs, in seconds.
-const SHORT: u64 = 15;
+const RUN_SECS: u64 = 15;
 
 #[test]
 fn simulated_clusters_keep_the_guarantees_and_are_reproducible() {
     let dir = tempfile::tempdir().expect("a directory");
-    let Some(library) = random(dir.path()) else { return };
+    let Some(library) = build_preload_library(dir.path()) else { return };
     let first = setting("REPL_SIMULATION_SEED").unwrap_or(1);
     let seeds = setting("REPL_SIMULATION_SEEDS").unwrap_or(1);
-    let seconds = setting("REPL_SIMULATION_SECONDS").unwrap_or(SHORT);
+    let seconds = setting("REPL_SIMULATION_SECONDS").unwrap_or(RUN_SECS);
     let (mut acknowledged, mut attempts, mut changes) = (0, 0, 0);
     for seed in first..first + seeds {
-        let ran = run(&library, seed, seconds, &[]).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
-        acknowledged += ran.acknowledged;
-        attempts += ran.attempts;
-        changes += ran.changes;
+        let result = run(&library, seed, seconds, &[]).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+        acknowledged += result.acknowledged;
+        attempts += result.attempts;
+        changes += result.changes;
         if seed == first {
-            assert_eq!(run(&library, seed, seconds, &[]), Ok(ran), "the same seed, the same history");
+            assert_eq!(run(&library, seed, seconds, &[]), Ok(result), "the same seed, the same history");
         }
     }
     // Not `eprintln`, which the test harness captures.
@@ -324,16 +324,16 @@ fn simulated_clusters_keep_the_guarantees_and_are_reproducible() {
 #[test]
 fn nodes_on_different_continents_elect_leaders_and_keep_the_guarantees() {
     let dir = tempfile::tempdir().expect("a directory");
-    let Some(library) = random(dir.path()) else { return };
-    let ran = run(&library, 1, SHORT, &[FAR_APART]).unwrap_or_else(|error| panic!("{error}"));
-    assert!(ran.acknowledged > 0, "{ran:?}");
+    let Some(library) = build_preload_library(dir.path()) else { return };
+    let result = run(&library, 1, RUN_SECS, &[FAR_APART]).unwrap_or_else(|error| panic!("{error}"));
+    assert!(result.acknowledged > 0, "{result:?}");
 }
 
 #[test]
 fn a_lying_disk_is_detected() {
     let dir = tempfile::tempdir().expect("a directory");
-    let Some(library) = random(dir.path()) else { return };
+    let Some(library) = build_preload_library(dir.path()) else { return };
     let broken =
-        |seed| run(&library, seed, SHORT, &[DISKS_LIE]).is_err_and(|error| error.contains(" faults, among them"));
+        |seed| run(&library, seed, RUN_SECS, &[DISKS_LIE]).is_err_and(|error| error.contains(" faults, among them"));
     assert!((1..=5).any(broken), "disks that forget what they have acknowledged go unnoticed");
 }

@@ -16,7 +16,7 @@ use openraft::raft::{
 };
 use tokio::time::{sleep, timeout};
 
-use super::super::runtime::real;
+use super::super::runtime::real_time;
 use super::super::state_machine::{Snapshot, SnapshotData};
 use super::super::types::{ClusterNode, TypeConfig, Vote};
 use super::world::Process;
@@ -27,7 +27,7 @@ const NEAR_MICROS: Range<u64> = 0..5_000;
 const FAR_MICROS: Range<u64> = 110_000..125_000;
 
 /// One in this many messages is lost even without a partition.
-const LOST: u32 = 200;
+const LOSS_ONE_IN: u32 = 200;
 
 /// The network and its nodes. Cheap to clone.
 #[derive(Clone)]
@@ -39,7 +39,7 @@ struct Inner {
     cut: BTreeSet<(NodeId, NodeId)>,
     processes: BTreeMap<NodeId, Process>,
     /// The nodes that should be members.
-    wanted: BTreeSet<NodeId>,
+    desired: BTreeSet<NodeId>,
 }
 
 impl SimNetwork {
@@ -50,7 +50,7 @@ impl SimNetwork {
             latency_micros: if far_apart { FAR_MICROS } else { NEAR_MICROS },
             cut: BTreeSet::new(),
             processes: BTreeMap::new(),
-            wanted: BTreeSet::new(),
+            desired: BTreeSet::new(),
         })))
     }
 
@@ -75,19 +75,19 @@ impl SimNetwork {
     }
 
     pub(super) fn add_desired(&self, node: NodeId) {
-        self.lock().wanted.insert(node);
+        self.lock().desired.insert(node);
     }
 
     pub(super) fn remove_desired(&self, node: NodeId) {
-        self.lock().wanted.remove(&node);
+        self.lock().desired.remove(&node);
     }
 
-    pub(super) fn wanted(&self) -> BTreeSet<NodeId> {
-        self.lock().wanted.clone()
+    pub(super) fn desired(&self) -> BTreeSet<NodeId> {
+        self.lock().desired.clone()
     }
 
-    /// The connections between this node and all running ones, in both directions.
-    pub(super) fn cut_off(&self, node: NodeId) {
+    /// Cuts the links between this node and all running ones, in both directions.
+    pub(super) fn isolate(&self, node: NodeId) {
         let inner = &mut *self.lock();
         let others = inner.processes.keys().filter(|other| **other != node);
         inner.cut.extend(others.flat_map(|other| [(node, *other), (*other, node)]));
@@ -103,27 +103,27 @@ impl SimNetwork {
 
     /// Delays one message. Returns whether it arrives.
     async fn transmit(&self, from: NodeId, to: NodeId) -> bool {
-        let (takes, lost) = {
+        let (latency, lost) = {
             let inner = &mut *self.lock();
-            (Duration::from_micros(inner.rng.u64(inner.latency_micros.clone())), inner.rng.u32(..LOST) == 0)
+            (Duration::from_micros(inner.rng.u64(inner.latency_micros.clone())), inner.rng.u32(..LOSS_ONE_IN) == 0)
         };
-        sleep(takes).await;
+        sleep(latency).await;
         !lost && !self.lock().cut.contains(&(from, to))
     }
 
     /// Calls another node. Never completes if the request or the answer is lost; `None` if that node doesn't run.
-    pub(super) async fn ask<T, A: Future<Output = T>>(
+    pub(super) async fn call<T, A: Future<Output = T>>(
         &self,
         from: NodeId,
         to: NodeId,
-        ask: impl FnOnce(Process) -> A,
+        handler: impl FnOnce(Process) -> A,
     ) -> Option<T> {
         if !self.transmit(from, to).await {
             return pending().await;
         }
-        let asked = self.process(to)?;
-        let boot = asked.boot;
-        let answer = ask(asked).await;
+        let callee = self.process(to)?;
+        let boot = callee.boot;
+        let answer = handler(callee).await;
         // If it has crashed in the meantime, there is no answer.
         let is_alive = self.process(to).is_some_and(|process| process.boot == boot);
         if is_alive && self.transmit(to, from).await { Some(answer) } else { pending().await }
@@ -158,11 +158,11 @@ impl Connection {
         &self,
         action: RPCTypes,
         option: &RPCOption,
-        ask: impl FnOnce(Process) -> A + Send,
+        handler: impl FnOnce(Process) -> A + Send,
     ) -> Result<T, RpcError> {
         let Network { net, own } = &self.network;
-        let limit = real(option.soft_ttl());
-        match timeout(limit, net.ask(*own, self.target, ask)).await {
+        let limit = real_time(option.soft_ttl());
+        match timeout(limit, net.call(*own, self.target, handler)).await {
             Ok(Some(answer)) => answer.map_err(|error| NetworkError::new(&error).into()),
             Ok(None) => Err(Unreachable::from_string("no such node").into()),
             Err(_) => Err(Timeout { action, id: *own, target: self.target, timeout: limit }.into()),
@@ -178,8 +178,8 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
-        let ask = |process: Process| async move { process.raft.append_entries(request).await };
-        self.call(RPCTypes::AppendEntries, &option, ask).await
+        let handler = |process: Process| async move { process.raft.append_entries(request).await };
+        self.call(RPCTypes::AppendEntries, &option, handler).await
     }
 
     async fn vote(
@@ -187,8 +187,8 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        let ask = |process: Process| async move { process.raft.vote(request).await };
-        self.call(RPCTypes::Vote, &option, ask).await
+        let handler = |process: Process| async move { process.raft.vote(request).await };
+        self.call(RPCTypes::Vote, &option, handler).await
     }
 
     async fn pre_vote(
@@ -196,8 +196,8 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        let ask = |process: Process| async move { process.raft.pre_vote(request).await };
-        self.call(RPCTypes::Vote, &option, ask).await
+        let handler = |process: Process| async move { process.raft.pre_vote(request).await };
+        self.call(RPCTypes::Vote, &option, handler).await
     }
 
     async fn full_snapshot(
@@ -215,7 +215,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         request: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RpcError> {
-        let ask = |process: Process| async move { process.raft.handle_transfer_leader(request).await };
-        self.call(RPCTypes::TransferLeader, &option, ask).await
+        let handler = |process: Process| async move { process.raft.handle_transfer_leader(request).await };
+        self.call(RPCTypes::TransferLeader, &option, handler).await
     }
 }

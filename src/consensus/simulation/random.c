@@ -1,4 +1,4 @@
-/* The kernel's random numbers, from a seed, and a calendar that stands still: loaded before libc. */
+/* An LD_PRELOAD shim: a seeded getrandom() and a frozen wall clock. */
 
 #define _GNU_SOURCE
 #include <stdint.h>
@@ -11,7 +11,7 @@
 
 static _Thread_local uint64_t state;
 
-/* SplitMix64. Each thread begins anew: which of them comes first is not ours to say. */
+/* SplitMix64. Each thread starts from the seed, since thread scheduling is not deterministic. */
 static uint64_t next(void) {
     if (state == 0) state = strtoull(getenv("SIMULATION_SEED"), NULL, 10) + 1;
     uint64_t z = (state += 0x9e3779b97f4a7c15);

@@ -14,7 +14,7 @@ use super::super::checkpoint::CheckpointOptions;
 use super::super::options::{self, Timing};
 use super::super::proposer::Proposer;
 use super::super::replica::{Replica, StoreMetadata};
-use super::super::snapshot::Exports;
+use super::super::snapshot::SnapshotExports;
 use super::super::state_machine::StateMachine;
 use super::super::types::{ProposeError, Proposed, Raft};
 use super::disk::Disk;
@@ -67,7 +67,7 @@ pub(super) struct World {
     disks_lie: bool,
     /// The disk of every node that ever existed.
     disks: BTreeMap<NodeId, Disk>,
-    /// For the stores, which stay empty.
+    /// Directory of the checkpoint stores, which stay empty.
     dir: PathBuf,
     boots: u64,
 }
@@ -78,7 +78,7 @@ impl World {
         Self { net: SimNetwork::new(seed, far_apart), seed, disks_lie, disks: BTreeMap::new(), dir, boots: 0 }
     }
 
-    pub(super) async fn found(&mut self) {
+    pub(super) async fn bootstrap(&mut self) {
         for node in INITIAL_MEMBERS {
             self.net.add_desired(node);
             self.start(node).await;
@@ -94,11 +94,11 @@ impl World {
         let boot = self.boots;
         let dir = self.dir.join(boot.to_string());
         let store = Store::open(&dir.join("state")).expect("an empty store");
-        let exports = Exports::open(dir.join("export")).expect("an empty directory");
+        let exports = SnapshotExports::open(dir.join("export")).expect("an empty directory");
         let (broker, feed, timer) = Broker::new(Epoch::from_seed([7; 16]), BrokerOptions::default());
         let replica = Replica::new(Machine::new(), StoreMetadata::default(), store);
         let machine = StateMachine::new(replica.clone(), exports, NO_CHECKPOINTS, feed, dir);
-        let config = options::config(Uuid::from_u128(7), Timing::default()).expect("it makes sense");
+        let config = options::config(Uuid::from_u128(7), Timing::default()).expect("a valid config");
         let network = Network { net: self.net.clone(), own: node };
         let disk = self.disks.entry(node).or_insert_with(|| Disk::new(self.seed ^ node.get(), self.disks_lie));
         let log = disk.open();
@@ -116,7 +116,7 @@ impl World {
 
     /// Adds a new node with an empty disk.
     pub(super) async fn add(&mut self) {
-        let newest = self.disks.keys().next_back().expect("there are founders").get();
+        let newest = self.disks.keys().next_back().expect("there are initial members").get();
         let node = NodeId::new(newest + 1);
         self.net.add_desired(node);
         self.start(node).await;
@@ -125,23 +125,23 @@ impl World {
     /// Stops former members.
     pub(super) fn stop_removed(&self) {
         if self.net.has_converged() {
-            self.unwanted().for_each(|node| self.crash(node));
+            self.removed().for_each(|node| self.crash(node));
         }
     }
 
     /// The former members that were stopped.
     pub(super) fn departed(&self) -> Vec<NodeId> {
-        self.unwanted().filter(|node| self.net.process(*node).is_none()).collect()
+        self.removed().filter(|node| self.net.process(*node).is_none()).collect()
     }
 
-    fn unwanted(&self) -> impl Iterator<Item = NodeId> {
-        let wanted = self.net.wanted();
-        self.disks.keys().copied().filter(move |node| !wanted.contains(node))
+    fn removed(&self) -> impl Iterator<Item = NodeId> {
+        let desired = self.net.desired();
+        self.disks.keys().copied().filter(move |node| !desired.contains(node))
     }
 
     /// How many nodes have joined or left.
     pub(super) fn changes(&self) -> usize {
-        self.disks.len() - INITIAL_MEMBERS.len() + self.unwanted().count()
+        self.disks.len() - INITIAL_MEMBERS.len() + self.removed().count()
     }
 
     /// Simulates a power failure. The tasks of the node may run for another moment, but can neither write nor send.
@@ -169,8 +169,8 @@ impl SimNetwork {
             None => Err(ProposeError::NotLeader),
             Some(leader) if leader == node => process.proposer.propose(vec![command]).await,
             Some(leader) => {
-                let ask = |leader: Process| async move { leader.proposer.propose(vec![command]).await };
-                self.ask(node, leader, ask).await.unwrap_or(Err(ProposeError::NotLeader))
+                let handler = |leader: Process| async move { leader.proposer.propose(vec![command]).await };
+                self.call(node, leader, handler).await.unwrap_or(Err(ProposeError::NotLeader))
             }
         };
         match proposed {

@@ -12,7 +12,7 @@ use super::super::handshake::{answer, call};
 use super::super::hello::{Challenge, Hello, PREFIX_BYTES, Welcome};
 use super::*;
 
-const TO_CALLED_BYTES: usize = PREFIX_BYTES + Hello::REST_BYTES + 32;
+const TO_CALLEE_BYTES: usize = PREFIX_BYTES + Hello::REST_BYTES + 32;
 const TO_CALLER_BYTES: usize = PREFIX_BYTES + Challenge::REST_BYTES + Welcome::BYTES;
 const TEXT: &str = "the text";
 const FRAME_BYTES: usize = 19 + TEXT.len() + 16;
@@ -20,28 +20,28 @@ const FRAME_BYTES: usize = 19 + TEXT.len() + 16;
 /// Lets `skip` bytes pass, changes the next `window`, and lets the rest pass.
 #[derive(Clone)]
 struct Change {
-    to_called: bool,
+    to_callee: bool,
     skip: usize,
     window: usize,
     change: Arc<dyn Fn(Vec<u8>) -> Vec<u8> + Send + Sync>,
 }
 
 impl Change {
-    fn flip(to_called: bool, at: usize) -> Self {
+    fn flip(to_callee: bool, at: usize) -> Self {
         let change = Arc::new(|mut byte: Vec<u8>| {
             byte[0] ^= 1;
             byte
         });
-        Self { to_called, skip: at, window: 1, change }
+        Self { to_callee, skip: at, window: 1, change }
     }
 
     /// Changes the frames that follow the handshake, given each as bytes.
     fn frames(count: usize, change: fn(&[&[u8]]) -> Vec<u8>) -> Self {
         let change = Arc::new(move |bytes: Vec<u8>| change(&bytes.chunks(FRAME_BYTES).collect::<Vec<_>>()));
-        Self { to_called: true, skip: TO_CALLED_BYTES, window: count * FRAME_BYTES, change }
+        Self { to_callee: true, skip: TO_CALLEE_BYTES, window: count * FRAME_BYTES, change }
     }
 
-    async fn pass(self, mut from: OwnedReadHalf, mut to: OwnedWriteHalf) -> std::io::Result<()> {
+    async fn relay(self, mut from: OwnedReadHalf, mut to: OwnedWriteHalf) -> std::io::Result<()> {
         let mut passed = vec![0; self.skip];
         // Byte by byte, since a handshake may end before `skip`.
         for byte in &mut passed {
@@ -56,64 +56,64 @@ impl Change {
 }
 
 /// The address of a proxy for `address` that changes one direction.
-async fn between(address: String, change: Change) -> String {
+async fn tampering_proxy(address: String, change: Change) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let own = listener.local_addr().expect("bound").to_string();
     tokio::spawn(async move {
-        while let Ok((near, _)) = listener.accept().await {
+        while let Ok((client, _)) = listener.accept().await {
             let change = change.clone();
-            let far = TcpStream::connect(&address).await.expect("the called node listens");
-            for socket in [&near, &far] {
+            let server = TcpStream::connect(&address).await.expect("the called node listens");
+            for socket in [&client, &server] {
                 socket.set_nodelay(true).expect("a socket");
             }
-            let ((near_read, near_write), (far_read, far_write)) = (near.into_split(), far.into_split());
-            let unchanged = Change { to_called: !change.to_called, skip: 0, window: 0, change: Arc::new(|none| none) };
-            let (to_called, to_caller) = if change.to_called { (change, unchanged) } else { (unchanged, change) };
-            tokio::spawn(to_called.pass(near_read, far_write));
-            tokio::spawn(to_caller.pass(far_read, near_write));
+            let ((client_read, client_write), (server_read, server_write)) = (client.into_split(), server.into_split());
+            let unchanged = Change { to_callee: !change.to_callee, skip: 0, window: 0, change: Arc::new(|none| none) };
+            let (to_callee, to_caller) = if change.to_callee { (change, unchanged) } else { (unchanged, change) };
+            tokio::spawn(to_callee.relay(client_read, server_write));
+            tokio::spawn(to_caller.relay(server_read, client_write));
         }
     });
     own
 }
 
 /// A node that echoes. At the end of each connection it sends the number of requests that reached it.
-async fn counting() -> (String, mpsc::UnboundedReceiver<usize>) {
+async fn counting_server() -> (String, mpsc::UnboundedReceiver<usize>) {
     let (address, mut connections) = listen(node(2, Some(SECRET))).await;
-    let (sender, asked) = mpsc::unbounded_channel();
+    let (sender, executed) = mpsc::unbounded_channel();
     tokio::spawn(async move {
         while let Some(connection) = connections.recv().await {
             let Ok(mut connection) = connection else { continue };
             let sender = sender.clone();
             tokio::spawn(async move {
-                let mut asked = 0;
+                let mut executed = 0;
                 while let Some(request) = connection.next_request().await {
-                    assert_eq!((request.kind, &request.payload), (7, &payload(TEXT)), "only what was sent is asked");
-                    asked += 1;
+                    assert_eq!((request.kind, &request.payload), (7, &payload(TEXT)), "no forgery is executed");
+                    executed += 1;
                     request.replier.answer(request.payload).expect("small");
                 }
-                sender.send(asked)
+                sender.send(executed)
             });
         }
     });
-    (address, asked)
+    (address, executed)
 }
 
 /// Enough for a call, if nothing is wrong; a length that was increased is noticed only by this timeout.
-const TIME: Duration = Duration::from_secs(8);
+const CALL_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Makes three calls at once through `change`. Returns how many were executed, and how many answered.
 async fn call_thrice(change: Change) -> (usize, usize) {
-    let (address, mut asked) = counting().await;
-    let peer = peer(&between(address, change).await, Some(SECRET));
+    let (address, mut executed) = counting_server().await;
+    let peer = peer(&tampering_proxy(address, change).await, Some(SECRET));
     let mut pending = Vec::new();
     for _ in 0..3 {
-        pending.push(peer.send(7, payload(TEXT), TIME).await.expect("room"));
+        pending.push(peer.send(7, payload(TEXT), CALL_TIMEOUT).await.expect("queued"));
     }
     let mut answered = 0;
     for pending in pending {
-        match soon(pending.answer()).await {
+        match with_timeout(pending.answer()).await {
             Ok(answer) => {
-                assert_eq!(answer, payload(TEXT), "only what was answered is believed");
+                assert_eq!(answer, payload(TEXT), "no tampered answer is accepted");
                 answered += 1;
             }
             Err(CallError::Unanswered(_)) => {}
@@ -121,7 +121,7 @@ async fn call_thrice(change: Change) -> (usize, usize) {
         }
     }
     drop(peer);
-    (soon(asked.recv()).await.expect("a connection"), answered)
+    (with_timeout(executed.recv()).await.expect("a connection"), answered)
 }
 
 #[tokio::test]
@@ -131,48 +131,48 @@ async fn a_proxy_that_changes_nothing_is_not_noticed() {
 
 #[tokio::test]
 async fn a_handshake_with_one_changed_byte_leads_to_no_call() {
-    let (address, mut asked) = counting().await;
-    for (to_called, bytes) in [(true, TO_CALLED_BYTES), (false, TO_CALLER_BYTES)] {
+    let (address, mut executed) = counting_server().await;
+    for (to_callee, bytes) in [(true, TO_CALLEE_BYTES), (false, TO_CALLER_BYTES)] {
         for at in 0..bytes {
-            let between = between(address.clone(), Change::flip(to_called, at)).await;
-            let called = soon(peer(&between, Some(SECRET)).call(7, payload(TEXT), TEST_TIMEOUT)).await;
-            assert!(matches!(called, Err(CallError::NotSent(_) | CallError::Refused(_))), "{at}: {called:?}");
+            let proxy = tampering_proxy(address.clone(), Change::flip(to_callee, at)).await;
+            let result = with_timeout(peer(&proxy, Some(SECRET)).call(7, payload(TEXT), TEST_TIMEOUT)).await;
+            assert!(matches!(result, Err(CallError::NotSent(_) | CallError::Refused(_))), "{at}: {result:?}");
         }
     }
-    while let Ok(asked) = asked.try_recv() {
-        assert_eq!(asked, 0);
+    while let Ok(executed) = executed.try_recv() {
+        assert_eq!(executed, 0);
     }
 }
 
 #[tokio::test]
 async fn a_request_with_one_changed_byte_is_not_carried_out() {
-    let outcomes = join_all((0..FRAME_BYTES).map(|at| call_thrice(Change::flip(true, TO_CALLED_BYTES + at)))).await;
+    let outcomes = join_all((0..FRAME_BYTES).map(|at| call_thrice(Change::flip(true, TO_CALLEE_BYTES + at)))).await;
     assert_eq!(outcomes, [(0, 0); FRAME_BYTES]);
 }
 
 #[tokio::test]
 async fn an_answer_with_one_changed_byte_is_refused() {
     let outcomes = join_all((0..FRAME_BYTES).map(|at| call_thrice(Change::flip(false, TO_CALLER_BYTES + at)))).await;
-    // They were executed, hence the name of the error.
+    // The calls were executed, so the error is `Unanswered`, not `NotSent`.
     assert_eq!(outcomes, [(3, 0); FRAME_BYTES]);
 }
 
 #[tokio::test]
 async fn frames_that_are_replayed_dropped_or_reordered_are_not_carried_out() {
-    let asked = async |change| call_thrice(Change::frames(3, change)).await.0;
-    assert_eq!(asked(|frames| [frames[0], frames[0], frames[1], frames[2]].concat()).await, 1);
-    assert_eq!(asked(|frames| [frames[1], frames[2]].concat()).await, 0);
-    assert_eq!(asked(|frames| [frames[0], frames[2], frames[1]].concat()).await, 1);
-    assert_eq!(asked(|frames| [frames[0], frames[1], frames[2], frames[0]].concat()).await, 3);
+    let executed = async |change| call_thrice(Change::frames(3, change)).await.0;
+    assert_eq!(executed(|frames| [frames[0], frames[0], frames[1], frames[2]].concat()).await, 1);
+    assert_eq!(executed(|frames| [frames[1], frames[2]].concat()).await, 0);
+    assert_eq!(executed(|frames| [frames[0], frames[2], frames[1]].concat()).await, 1);
+    assert_eq!(executed(|frames| [frames[0], frames[1], frames[2], frames[0]].concat()).await, 3);
 }
 
 #[tokio::test]
 async fn a_frame_is_invalid_in_the_other_direction_and_on_another_connection() {
     let macs = async || {
-        let (mut near, mut far) = tokio::io::duplex(1024);
-        let (caller, called) = (node(1, Some(SECRET)), node(2, Some(SECRET)));
+        let (mut client, mut server) = tokio::io::duplex(1024);
+        let (caller, callee) = (node(1, Some(SECRET)), node(2, Some(SECRET)));
         let (calling, answering) =
-            tokio::join!(call(&mut near, &caller, Channel::Append, None), answer(&mut far, &called, |_| true));
+            tokio::join!(call(&mut client, &caller, Channel::Append, None), answer(&mut server, &callee, |_| true));
         (calling.expect("admitted"), answering.expect("admitted").1)
     };
     let check = |sent: &bytes::BytesMut, mac, expected| {
@@ -180,11 +180,11 @@ async fn a_frame_is_invalid_in_the_other_direction_and_on_another_connection() {
         decoder.read_buffer().extend_from_slice(sent);
         assert_eq!(decoder.next(), expected);
     };
-    let ((mut caller, called), (other_caller, other_called)) = (macs().await, macs().await);
+    let ((mut caller, callee), (other_caller, other_callee)) = (macs().await, macs().await);
     let mut sent = bytes::BytesMut::new();
     Frame::Heartbeat.encode(caller.sending.as_mut(), &mut sent);
-    check(&sent, called.receiving, Ok(Some(Frame::Heartbeat)));
+    check(&sent, callee.receiving, Ok(Some(Frame::Heartbeat)));
     check(&sent, caller.receiving, Err(FrameError::Tag));
-    check(&sent, other_called.receiving, Err(FrameError::Tag));
+    check(&sent, other_callee.receiving, Err(FrameError::Tag));
     check(&sent, other_caller.receiving, Err(FrameError::Tag));
 }

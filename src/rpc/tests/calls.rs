@@ -23,7 +23,7 @@ async fn many_calls_at_once_each_get_their_own_answer() {
             let peer = peer.clone();
             async move { peer.call(0, payload(&n.to_string()), TEST_TIMEOUT).await.map(|answer| (n, answer)) }
         });
-        for answered in soon(join_all(calls)).await {
+        for answered in with_timeout(join_all(calls)).await {
             let (n, answer) = answered.expect("answered");
             assert_eq!(answer, payload(&n.to_string()));
         }
@@ -31,7 +31,7 @@ async fn many_calls_at_once_each_get_their_own_answer() {
 }
 
 #[tokio::test]
-async fn a_request_arrives_with_what_the_caller_gave_and_its_time_left() {
+async fn a_request_arrives_with_its_kind_payload_and_deadline() {
     let (address, mut connections) = listen(node(2, Some(SECRET))).await;
     let peer = peer(&address, Some(SECRET));
     let time = TEST_TIMEOUT * 2;
@@ -43,16 +43,16 @@ async fn a_request_arrives_with_what_the_caller_gave_and_its_time_left() {
     let left = request.deadline.saturating_duration_since(tokio::time::Instant::now());
     assert!(left > time - TEST_TIMEOUT && left <= time, "{left:?}");
     request.replier.answer(payload("there")).expect("small");
-    assert_eq!(soon(sent.answer()).await.expect("answered"), payload("there"));
+    assert_eq!(with_timeout(sent.answer()).await.expect("answered"), payload("there"));
 }
 
 #[tokio::test]
-async fn both_sides_of_a_connection_hear_each_other() {
+async fn both_sides_of_a_connection_record_the_last_contact() {
     let [own, other] = [1, 2].map(|number| node(number, Some(SECRET)));
     let before = tokio::time::Instant::now();
     let peer = Peer::new(own.clone(), target(&echo(other.clone()).await));
     assert_eq!(own.heard.last(NodeId::new(2)), None);
-    soon(peer.call(0, payload("hello"), TEST_TIMEOUT)).await.expect("answered");
+    with_timeout(peer.call(0, payload("hello"), TEST_TIMEOUT)).await.expect("answered");
     for (endpoint, heard) in [(&own, 2), (&other, 1)] {
         assert!(endpoint.heard.last(NodeId::new(heard)).is_some_and(|at| at >= before));
     }
@@ -66,7 +66,7 @@ async fn calls_arrive_in_order_and_may_be_answered_in_any() {
     let peer = peer(&address, Some(SECRET));
     let mut pending = Vec::new();
     for n in 0..500_u32 {
-        pending.push(soon(peer.send(0, payload(&n.to_string()), TEST_TIMEOUT)).await.expect("queued"));
+        pending.push(with_timeout(peer.send(0, payload(&n.to_string()), TEST_TIMEOUT)).await.expect("queued"));
     }
     let mut connection = accepted(&mut connections).await;
     let mut requests = Vec::new();
@@ -79,7 +79,7 @@ async fn calls_arrive_in_order_and_may_be_answered_in_any() {
         request.replier.answer(request.payload).expect("small");
     }
     for (n, pending) in pending.into_iter().enumerate() {
-        assert_eq!(soon(pending.answer()).await.expect("answered"), payload(&n.to_string()));
+        assert_eq!(with_timeout(pending.answer()).await.expect("answered"), payload(&n.to_string()));
     }
 }
 
@@ -92,17 +92,17 @@ async fn the_largest_payload_passes_both_ways_and_a_larger_one_is_not_sent() {
     let mut connection = accepted(&mut connections).await;
     let request = request(&mut connection).await;
     assert!(request.payload == largest);
-    request.replier.answer(request.payload).expect("as large as may be");
-    assert!(soon(sent.answer()).await.expect("answered") == largest);
+    request.replier.answer(request.payload).expect("within the size limit");
+    assert!(with_timeout(sent.answer()).await.expect("answered") == largest);
 
     let larger = Bytes::from(vec![7; PAYLOAD_BYTES_MAX + 1]);
     let refused = peer.send(0, larger.clone(), TEST_TIMEOUT).await.map(drop);
     assert!(matches!(refused, Err(CallError::TooLarge { bytes }) if bytes == larger.len()), "{refused:?}");
 
     let sent = peer.send(0, payload("small"), TEST_TIMEOUT).await.expect("queued");
-    let request = soon(connection.next_request()).await.expect("a request");
+    let request = with_timeout(connection.next_request()).await.expect("a request");
     assert_eq!(request.replier.answer(larger.clone()), Err(AnswerTooLarge { bytes: larger.len() }));
-    let answer = soon(sent.answer()).await;
+    let answer = with_timeout(sent.answer()).await;
     assert!(matches!(answer, Err(CallError::Unanswered(Unanswered::GivenUp))), "{answer:?}");
 }
 
@@ -113,7 +113,7 @@ async fn many_large_answers_all_arrive() {
         let peer = peer.clone();
         async move { (n, peer.call(0, vec![n; 150_000].into(), TEST_TIMEOUT).await) }
     });
-    for (n, answer) in soon(join_all(calls)).await {
+    for (n, answer) in with_timeout(join_all(calls)).await {
         assert!(answer.expect("answered") == vec![n; 150_000]);
     }
 }
@@ -123,7 +123,7 @@ async fn a_call_to_an_address_where_nobody_listens_was_certainly_not_sent() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("bound").to_string();
     drop(listener);
-    match soon(peer(&address, None).call(0, payload("x"), TEST_TIMEOUT)).await {
+    match with_timeout(peer(&address, None).call(0, payload("x"), TEST_TIMEOUT)).await {
         Err(CallError::NotSent(NotSent::Connect(error))) => match &*error {
             ConnectError::Socket(error) => assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused),
             other => panic!("{other:?}"),
@@ -135,13 +135,13 @@ async fn a_call_to_an_address_where_nobody_listens_was_certainly_not_sent() {
 #[tokio::test]
 async fn a_refused_caller_is_told_why() {
     let (address, mut connections) = listen(node(2, Some(SECRET))).await;
-    let refused = soon(peer(&address, None).call(0, payload("x"), TEST_TIMEOUT)).await;
+    let refused = with_timeout(peer(&address, None).call(0, payload("x"), TEST_TIMEOUT)).await;
     assert!(matches!(refused, Err(CallError::Refused(Refusal::SecretMissing))), "{refused:?}");
-    let accepted = soon(connections.recv()).await.expect("listening");
+    let accepted = with_timeout(connections.recv()).await.expect("listening");
     assert!(matches!(accepted, Err(HandshakeError::Refused(Refusal::SecretMissing))));
 
     let other = Target { node: Some(NodeId::new(3)), ..target(&address) };
-    let refused = soon(Peer::new(node(1, Some(SECRET)), other).call(0, payload("x"), TEST_TIMEOUT)).await;
+    let refused = with_timeout(Peer::new(node(1, Some(SECRET)), other).call(0, payload("x"), TEST_TIMEOUT)).await;
     let actual = Some(NodeId::new(2));
     assert!(matches!(refused, Err(CallError::Refused(Refusal::WrongNode { actual: found })) if found == actual));
 }
@@ -151,7 +151,7 @@ async fn a_call_that_expires_before_the_connection_is_made_was_certainly_not_sen
     // The kernel accepts the connection, and nothing is ever sent.
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let peer = peer(&listener.local_addr().expect("bound").to_string(), None);
-    let expired = soon(peer.call(0, payload("x"), Duration::from_millis(50))).await;
+    let expired = with_timeout(peer.call(0, payload("x"), Duration::from_millis(50))).await;
     assert!(matches!(expired, Err(CallError::NotSent(NotSent::Expired { .. }))), "{expired:?}");
 }
 
@@ -159,17 +159,17 @@ async fn a_call_that_expires_before_the_connection_is_made_was_certainly_not_sen
 async fn calls_whose_caller_has_given_up_are_not_sent() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let peer = peer(&listener.local_addr().expect("bound").to_string(), None);
-    let expired = soon(peer.call(0, payload("expired"), Duration::from_millis(20))).await;
+    let expired = with_timeout(peer.call(0, payload("expired"), Duration::from_millis(20))).await;
     assert!(matches!(expired, Err(CallError::NotSent(_))), "{expired:?}");
     drop(peer.send(0, payload("dropped"), TEST_TIMEOUT).await.expect("queued"));
     let wanted = peer.send(0, payload("wanted"), TEST_TIMEOUT).await.expect("queued");
 
     let (stream, _) = listener.accept().await.expect("a caller");
-    let mut connection = soon(Connection::accept(&node(2, None), stream, |_| None)).await.expect("admitted");
+    let mut connection = with_timeout(Connection::accept(&node(2, None), stream, |_| None)).await.expect("admitted");
     let request = request(&mut connection).await;
     assert_eq!(request.payload, payload("wanted"));
     drop(request);
-    assert!(matches!(soon(wanted.answer()).await, Err(CallError::Unanswered(Unanswered::GivenUp))));
+    assert!(matches!(with_timeout(wanted.answer()).await, Err(CallError::Unanswered(Unanswered::GivenUp))));
 }
 
 #[tokio::test]
@@ -178,45 +178,45 @@ async fn a_call_to_a_silent_peer_times_out_and_fails_the_others_and_the_next_one
     let peer = peer(&listener.local_addr().expect("bound").to_string(), Some(SECRET));
     let other = peer.send(0, payload("other"), TEST_TIMEOUT).await.expect("queued");
     // Does the handshake and then sends nothing, not even heartbeats.
-    let called = node(2, Some(SECRET));
+    let callee = node(2, Some(SECRET));
     let (mut stream, _) = listener.accept().await.expect("a caller");
-    let (hello, macs) = soon(answer(&mut stream, &called, |_| true)).await.expect("admitted");
-    let expired = soon(peer.call(0, payload("x"), EXPIRING)).await;
+    let (hello, macs) = with_timeout(answer(&mut stream, &callee, |_| true)).await.expect("admitted");
+    let expired = with_timeout(peer.call(0, payload("x"), SHORT_TIMEOUT)).await;
     assert!(matches!(expired, Err(CallError::Unanswered(Unanswered::Expired { .. }))), "{expired:?}");
-    assert_lost(soon(other.answer()).await, |error| matches!(error, LinkError::Unresponsive));
+    assert_lost(with_timeout(other.answer()).await, |error| matches!(error, LinkError::Unresponsive));
 
     let (read, write) = stream.into_split();
-    let mut first = Connection::open(&called, Caller::of(hello), macs, read, write);
+    let mut first = Connection::open(&callee, Caller::of(hello), macs, read, write);
     assert_eq!(request(&mut first).await.payload, payload("other"));
     assert_eq!(request(&mut first).await.payload, payload("x"));
-    assert!(soon(first.next_request()).await.is_none(), "the caller closed it");
+    assert!(with_timeout(first.next_request()).await.is_none(), "the caller closed it");
 
     let again = peer.send(0, payload("again"), TEST_TIMEOUT).await.expect("queued");
     let (stream, _) = listener.accept().await.expect("a caller");
-    let mut second = soon(Connection::accept(&called, stream, |_| None)).await.expect("admitted");
+    let mut second = with_timeout(Connection::accept(&callee, stream, |_| None)).await.expect("admitted");
     let request = request(&mut second).await;
     assert_eq!(request.payload, payload("again"));
     request.replier.answer(payload("back")).expect("small");
-    assert_eq!(soon(again.answer()).await.expect("answered"), payload("back"));
+    assert_eq!(with_timeout(again.answer()).await.expect("answered"), payload("back"));
 }
 
 #[tokio::test]
-async fn one_slow_answer_does_not_cost_the_connection() {
+async fn one_slow_answer_does_not_close_the_connection() {
     let (address, mut connections) = listen(node(2, None)).await;
     let peer = peer(&address, None);
-    let slow = peer.send(0, payload("slow"), EXPIRING).await.expect("queued");
+    let slow = peer.send(0, payload("slow"), SHORT_TIMEOUT).await.expect("queued");
     let mut connection = accepted(&mut connections).await;
     let kept = request(&mut connection).await;
     let quick = peer.send(0, payload("quick"), TEST_TIMEOUT).await.expect("queued");
     request(&mut connection).await.replier.answer(payload("done")).expect("small");
-    soon(quick.answer()).await.expect("answered");
+    with_timeout(quick.answer()).await.expect("answered");
 
-    let expired = soon(slow.answer()).await;
+    let expired = with_timeout(slow.answer()).await;
     assert!(matches!(expired, Err(CallError::Unanswered(Unanswered::Expired { .. }))), "{expired:?}");
     kept.replier.answer(payload("too late")).expect("small");
     let next = peer.send(0, payload("next"), TEST_TIMEOUT).await.expect("queued");
     request(&mut connection).await.replier.answer(payload("on the same connection")).expect("small");
-    assert_eq!(soon(next.answer()).await.expect("answered"), payload("on the same connection"));
+    assert_eq!(with_timeout(next.answer()).await.expect("answered"), payload("on the same connection"));
 }
 
 #[tokio::test]
@@ -225,7 +225,7 @@ async fn a_request_that_is_dropped_unanswered_fails_its_call_at_once() {
     let peer = peer(&address, None);
     let sent = peer.send(0, payload("x"), Duration::from_secs(3600)).await.expect("queued");
     drop(request(&mut accepted(&mut connections).await).await);
-    let answer = soon(sent.answer()).await;
+    let answer = with_timeout(sent.answer()).await;
     assert!(matches!(answer, Err(CallError::Unanswered(Unanswered::GivenUp))), "{answer:?}");
 }
 
@@ -243,32 +243,32 @@ async fn dropping_the_last_clone_of_a_peer_closes_its_connection_and_ends_its_ta
     assert_eq!(request(&mut connection).await.payload, payload("y"));
 
     drop(clone);
-    assert!(soon(connection.next_request()).await.is_none());
-    assert_lost(soon(sent.answer()).await, |error| matches!(error, LinkError::Released));
-    assert_lost(soon(more.answer()).await, |error| matches!(error, LinkError::Released));
+    assert!(with_timeout(connection.next_request()).await.is_none());
+    assert_lost(with_timeout(sent.answer()).await, |error| matches!(error, LinkError::Released));
+    assert_lost(with_timeout(more.answer()).await, |error| matches!(error, LinkError::Released));
     local.tasks.close();
-    soon(local.tasks.wait()).await;
+    with_timeout(local.tasks.wait()).await;
     kept.replier.answer(payload("to nobody")).expect("small");
 }
 
 #[tokio::test]
 async fn stopping_a_node_ends_all_its_connections_and_tasks() {
-    let (caller, called) = (node(1, None), node(2, None));
-    let (address, mut connections) = listen(called.clone()).await;
+    let (caller, callee) = (node(1, None), node(2, None));
+    let (address, mut connections) = listen(callee.clone()).await;
     let peer = Peer::new(caller.clone(), target(&address));
     let sent = peer.send(0, payload("x"), TEST_TIMEOUT).await.expect("queued");
     let mut connection = accepted(&mut connections).await;
     let kept = request(&mut connection).await;
-    called.stop.cancel();
-    assert!(soon(connection.next_request()).await.is_none());
-    assert_lost(soon(sent.answer()).await, |error| matches!(error, LinkError::Closed));
+    callee.stop.cancel();
+    assert!(with_timeout(connection.next_request()).await.is_none());
+    assert_lost(with_timeout(sent.answer()).await, |error| matches!(error, LinkError::Closed));
 
     caller.stop.cancel();
-    let stopped = soon(peer.call(0, payload("y"), TEST_TIMEOUT)).await;
+    let stopped = with_timeout(peer.call(0, payload("y"), TEST_TIMEOUT)).await;
     assert!(matches!(stopped, Err(CallError::NotSent(NotSent::Lost(_)))), "{stopped:?}");
-    for node in [caller, called] {
+    for node in [caller, callee] {
         node.tasks.close();
-        soon(node.tasks.wait()).await;
+        with_timeout(node.tasks.wait()).await;
     }
     drop(kept);
 }
@@ -282,7 +282,7 @@ async fn requests_of_a_dropped_connection_can_still_be_answered_and_the_next_cal
     let kept = request(&mut connection).await;
     drop(connection);
     kept.replier.answer(payload("late")).expect("small");
-    assert_eq!(soon(sent.answer()).await.expect("answered"), payload("late"));
+    assert_eq!(with_timeout(sent.answer()).await.expect("answered"), payload("late"));
 
     // The connection may still be closing under this call; then it wasn't answered, and the one after it is.
     let serve = async {
@@ -297,7 +297,7 @@ async fn requests_of_a_dropped_connection_can_still_be_answered_and_the_next_cal
             }
         }
     };
-    let (answer, _connection) = soon(async { tokio::join!(call, serve) }).await;
+    let (answer, _connection) = with_timeout(async { tokio::join!(call, serve) }).await;
     assert_eq!(answer, payload("second"));
 }
 
@@ -330,7 +330,7 @@ async fn connections_are_logged_for_debugging_and_never_with_the_secret() {
         request(&mut connection).await.replier.answer(payload("y")).expect("small");
         connection
     };
-    let (answer, _connection) = soon(async { tokio::join!(calling, accepting) }).await;
+    let (answer, _connection) = with_timeout(async { tokio::join!(calling, accepting) }).await;
     answer.expect("answered");
 
     let mut text = String::new();
@@ -344,14 +344,14 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
 
     #[test]
-    fn payloads_of_every_size_come_back(sizes in prop::collection::vec(0..300_000_usize, 1..8), secret: bool) {
+    fn payloads_of_every_size_round_trip(sizes in prop::collection::vec(0..300_000_usize, 1..8), secret: bool) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
         runtime.block_on(async {
             let secret = secret.then_some(SECRET);
             let peer = peer(&echo(node(2, secret)).await, secret);
             for size in sizes {
                 let sent: Bytes = (0..size).map(|at| u8::try_from(at % 251).expect("small")).collect();
-                assert!(soon(peer.call(0, sent.clone(), TEST_TIMEOUT)).await.expect("answered") == sent);
+                assert!(with_timeout(peer.call(0, sent.clone(), TEST_TIMEOUT)).await.expect("answered") == sent);
             }
         });
     }

@@ -50,24 +50,24 @@ fn fuzz_handshakes() {
     let hello = |secret| Hello::new(secret, Channel::Append, Some(CLUSTER), Some(NodeId::new(1)), Some(NodeId::new(2)));
     let join = Hello::new(true, Channel::Join, None, None, None);
     let proof = [7; 32];
-    let called = [hello(true), hello(false), join].map(|hello| [hello.encode().as_slice(), &proof].concat());
+    let from_caller = [hello(true), hello(false), join].map(|hello| [hello.encode().as_slice(), &proof].concat());
     let welcome = Welcome { verdict: Ok(()), proof };
-    let calling = [Ok(()), Err(Refusal::SecretMismatch)]
+    let from_callee = [Ok(()), Err(Refusal::SecretMismatch)]
         .map(|verdict| [Challenge::new(verdict).encode(), welcome.encode()].concat());
-    let corpus = called.into_iter().chain(calling).collect();
+    let corpus = from_caller.into_iter().chain(from_callee).collect();
     let runtime = Builder::new_current_thread().enable_time().build().expect("a runtime");
-    let (with, without) = (node(2, Some(SECRET)), node(2, None));
+    let (with_secret, without_secret) = (node(2, Some(SECRET)), node(2, None));
     Target { cost: 4, ..Target::new("handshakes of nodes", corpus) }.run(|input| {
         runtime.block_on(async {
-            for local in [&with, &without] {
-                let _ = handshake::answer(&mut join_both(input), local, |_| true).await;
-                let _ = handshake::call(&mut join_both(input), local, Channel::Append, Some(NodeId::new(1))).await;
+            for local in [&with_secret, &without_secret] {
+                let _ = handshake::answer(&mut stream_of(input), local, |_| true).await;
+                let _ = handshake::call(&mut stream_of(input), local, Channel::Append, Some(NodeId::new(1))).await;
             }
         });
     });
 }
 
 /// A stream that reads `input` and discards what is written.
-fn join_both(input: &[u8]) -> impl tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin {
+fn stream_of(input: &[u8]) -> impl tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin {
     join(input, sink())
 }

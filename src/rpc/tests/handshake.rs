@@ -11,19 +11,19 @@ use super::super::handshake::{answer, call};
 use super::super::hello::{Challenge, Hello, MAGIC, PREFIX_BYTES, VERSION, Welcome};
 use super::*;
 
-type Called = Result<(), HandshakeError>;
-type Answered = Result<PeerHello, HandshakeError>;
+type CallerResult = Result<(), HandshakeError>;
+type CalleeResult = Result<PeerHello, HandshakeError>;
 
 async fn run_handshake(
     caller: &Endpoint,
     called: &Endpoint,
     channel: Channel,
     to: Option<NodeId>,
-) -> (Called, Answered) {
-    let (mut near, mut far) = duplex(1024);
-    let calling = async move { call(&mut near, caller, channel, to).await.map(drop) };
-    let answering = async move { answer(&mut far, called, |_| true).await.map(|(hello, _)| hello) };
-    soon(async { tokio::join!(calling, answering) }).await
+) -> (CallerResult, CalleeResult) {
+    let (mut client, mut server) = duplex(1024);
+    let calling = async move { call(&mut client, caller, channel, to).await.map(drop) };
+    let answering = async move { answer(&mut server, called, |_| true).await.map(|(hello, _)| hello) };
+    with_timeout(async { tokio::join!(calling, answering) }).await
 }
 
 /// Checks that both sides report the same refusal.
@@ -63,7 +63,7 @@ async fn both_sides_report_different_secrets_alike() {
 }
 
 #[tokio::test]
-async fn another_cluster_is_refused_by_name() {
+async fn another_cluster_is_refused_with_the_cluster_id() {
     for secret in [None, Some(SECRET)] {
         let other = Endpoint { cluster: Some(Uuid::from_u128(7)), ..node(1, secret) };
         let expected = Refusal::ForeignCluster { actual: Some(CLUSTER) };
@@ -95,26 +95,26 @@ async fn a_call_to_another_node_than_expected_is_refused_with_its_id() {
     let expected = Refusal::WrongNode { actual: Some(NodeId::new(3)) };
     check_refused(&node(1, Some(SECRET)), &node(3, Some(SECRET)), Channel::Append, Some(NodeId::new(2)), expected)
         .await;
-    let unnumbered = Endpoint { node: None, ..node(2, None) };
+    let without_id = Endpoint { node: None, ..node(2, None) };
     let expected = Refusal::WrongNode { actual: None };
-    check_refused(&node(1, None), &unnumbered, Channel::Append, Some(NodeId::new(2)), expected).await;
+    check_refused(&node(1, None), &without_id, Channel::Append, Some(NodeId::new(2)), expected).await;
 }
 
 #[tokio::test]
-async fn an_unknown_channel_and_another_version_are_refused_by_name() {
+async fn an_unknown_channel_and_another_version_are_refused_with_the_reason() {
     for (at, value, expected) in
         [(PREFIX_BYTES + 1, 99, Refusal::Lane), (PREFIX_BYTES - 1, VERSION + 1, Refusal::Version { called: VERSION })]
     {
-        let (mut near, mut far) = duplex(1024);
+        let (mut client, mut server) = duplex(1024);
         let mut hello = Hello::new(false, Channel::Append, Some(CLUSTER), None, None).encode();
         hello[at] = value;
         let called = node(2, None);
-        let (answered, challenge) = soon(async {
-            tokio::join!(answer(&mut far, &called, |_| true), async {
-                near.write_all(&hello).await.expect("sent");
+        let (answered, challenge) = with_timeout(async {
+            tokio::join!(answer(&mut server, &called, |_| true), async {
+                client.write_all(&hello).await.expect("sent");
                 let mut challenge = [0; PREFIX_BYTES + Challenge::REST_BYTES];
-                near.read_exact(&mut challenge).await.expect("a refusal");
-                drop(near);
+                client.read_exact(&mut challenge).await.expect("a refusal");
+                drop(client);
                 challenge
             })
         })
@@ -124,64 +124,65 @@ async fn an_unknown_channel_and_another_version_are_refused_by_name() {
         assert_eq!(challenge.verdict, Err(expected));
     }
 
-    let (mut near, mut far) = duplex(1024);
-    far.write_all(&[MAGIC.as_slice(), &[7]].concat()).await.expect("sent");
-    let called = soon(call(&mut near, &node(1, None), Channel::Append, None)).await.map(drop);
+    let (mut client, mut server) = duplex(1024);
+    server.write_all(&[MAGIC.as_slice(), &[7]].concat()).await.expect("sent");
+    let called = with_timeout(call(&mut client, &node(1, None), Channel::Append, None)).await.map(drop);
     assert!(matches!(called, Err(HandshakeError::Refused(Refusal::Version { called: 7 }))), "{called:?}");
 }
 
 #[tokio::test]
 async fn http_is_recognized_as_another_protocol() {
-    let (mut near, mut far) = duplex(1024);
-    near.write_all(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n").await.expect("sent");
-    let answered = soon(answer(&mut far, &node(2, None), |_| true)).await.map(|(hello, _)| hello);
+    let (mut client, mut server) = duplex(1024);
+    client.write_all(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n").await.expect("sent");
+    let answered = with_timeout(answer(&mut server, &node(2, None), |_| true)).await.map(|(hello, _)| hello);
     assert!(matches!(answered, Err(HandshakeError::Foreign)), "{answered:?}");
 
-    let (mut near, mut far) = duplex(1024);
-    far.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").await.expect("sent");
-    let called = soon(call(&mut near, &node(1, None), Channel::Append, None)).await.map(drop);
+    let (mut client, mut server) = duplex(1024);
+    server.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").await.expect("sent");
+    let called = with_timeout(call(&mut client, &node(1, None), Channel::Append, None)).await.map(drop);
     assert!(matches!(called, Err(HandshakeError::Foreign)), "{called:?}");
 }
 
 #[tokio::test]
 async fn a_called_node_that_does_not_know_the_secret_is_detected() {
-    let (mut near, mut far) = duplex(1024);
+    let (mut client, mut server) = duplex(1024);
     let impostor = async move {
         let mut unread = [0; PREFIX_BYTES + Hello::REST_BYTES];
-        far.read_exact(&mut unread).await.expect("a hello");
-        far.write_all(&Challenge::new(Ok(())).encode()).await.expect("sent");
-        far.read_exact(&mut [0; 32]).await.expect("a proof");
-        far.write_all(&Welcome { verdict: Ok(()), proof: [7; 32] }.encode()).await.expect("sent");
+        server.read_exact(&mut unread).await.expect("a hello");
+        server.write_all(&Challenge::new(Ok(())).encode()).await.expect("sent");
+        server.read_exact(&mut [0; 32]).await.expect("a proof");
+        server.write_all(&Welcome { verdict: Ok(()), proof: [7; 32] }.encode()).await.expect("sent");
     };
     let caller = node(1, Some(SECRET));
-    let (called, ()) = tokio::join!(soon(call(&mut near, &caller, Channel::Append, None)), impostor);
+    let (called, ()) = tokio::join!(with_timeout(call(&mut client, &caller, Channel::Append, None)), impostor);
     assert!(matches!(called.map(drop), Err(HandshakeError::Impostor)));
 }
 
 /// Sends `hello` and `proof`. Returns the called node's verdict.
-async fn replay(hello: &[u8], proof: &[u8]) -> (Answered, Welcome) {
-    let (mut near, mut far) = duplex(1024);
+async fn replay(hello: &[u8], proof: &[u8]) -> (CalleeResult, Welcome) {
+    let (mut client, mut server) = duplex(1024);
     let called = node(2, Some(SECRET));
     let calling = async {
-        near.write_all(hello).await.expect("sent");
-        near.read_exact(&mut [0; PREFIX_BYTES + Challenge::REST_BYTES]).await.expect("a challenge");
-        near.write_all(proof).await.expect("sent");
+        client.write_all(hello).await.expect("sent");
+        client.read_exact(&mut [0; PREFIX_BYTES + Challenge::REST_BYTES]).await.expect("a challenge");
+        client.write_all(proof).await.expect("sent");
         let mut welcome = [0; Welcome::BYTES];
-        near.read_exact(&mut welcome).await.expect("a verdict");
-        drop(near);
+        client.read_exact(&mut welcome).await.expect("a verdict");
+        drop(client);
         Welcome::decode(&welcome).expect("a verdict")
     };
-    let (answered, welcome) = soon(async { tokio::join!(answer(&mut far, &called, |_| true), calling) }).await;
+    let (answered, welcome) =
+        with_timeout(async { tokio::join!(answer(&mut server, &called, |_| true), calling) }).await;
     (answered.map(|(hello, _)| hello), welcome)
 }
 
 #[tokio::test]
 async fn a_recorded_handshake_can_not_be_replayed() {
-    let (near, mut far) = duplex(1024);
-    let (mut near, sent) = Recorded::new(near);
+    let (client, mut server) = duplex(1024);
+    let (mut client, sent) = RecordingStream::new(client);
     let (caller, called) = (node(1, Some(SECRET)), node(2, Some(SECRET)));
     let (admitted, _) =
-        tokio::join!(call(&mut near, &caller, Channel::Append, None), answer(&mut far, &called, |_| true));
+        tokio::join!(call(&mut client, &caller, Channel::Append, None), answer(&mut server, &called, |_| true));
     admitted.map(drop).expect("admitted");
 
     let sent = sent.lock().expect("not poisoned").clone();
@@ -193,12 +194,12 @@ async fn a_recorded_handshake_can_not_be_replayed() {
 
 #[tokio::test]
 async fn the_secret_is_never_sent() {
-    let (near, far) = duplex(1024);
-    let ((near, sent), (far, answered)) = (Recorded::new(near), Recorded::new(far));
-    let (mut near, mut far) = (near, far);
+    let (client, server) = duplex(1024);
+    let ((client, sent), (server, answered)) = (RecordingStream::new(client), RecordingStream::new(server));
+    let (mut client, mut server) = (client, server);
     let (caller, called) = (node(1, Some(SECRET)), node(2, Some(SECRET)));
     let (admitted, _) =
-        tokio::join!(call(&mut near, &caller, Channel::Append, None), answer(&mut far, &called, |_| true));
+        tokio::join!(call(&mut client, &caller, Channel::Append, None), answer(&mut server, &called, |_| true));
     admitted.map(drop).expect("admitted");
     for bytes in [sent, answered] {
         let bytes = bytes.lock().expect("not poisoned");
@@ -214,15 +215,15 @@ async fn a_handshake_times_out_if_either_side_falls_silent() {
     let prefix = [MAGIC.as_slice(), &[VERSION]].concat();
     for sent in [b"".as_slice(), b"re", &prefix, &[prefix.as_slice(), &[0; 40]].concat()] {
         let started = Instant::now();
-        let (mut near, mut far) = duplex(1024);
-        near.write_all(sent).await.expect("sent");
-        assert!(matches!(answer(&mut far, &node(2, None), |_| true).await.map(drop), Err(HandshakeError::Timeout)));
+        let (mut client, mut server) = duplex(1024);
+        client.write_all(sent).await.expect("sent");
+        assert!(matches!(answer(&mut server, &node(2, None), |_| true).await.map(drop), Err(HandshakeError::Timeout)));
         assert_eq!(started.elapsed(), HANDSHAKE_MAX);
     }
     let started = Instant::now();
-    let (mut near, _far) = duplex(1024);
+    let (mut client, _server) = duplex(1024);
     assert!(matches!(
-        call(&mut near, &node(1, None), Channel::Append, None).await.map(drop),
+        call(&mut client, &node(1, None), Channel::Append, None).await.map(drop),
         Err(HandshakeError::Timeout)
     ));
     assert_eq!(started.elapsed(), HANDSHAKE_MAX);
@@ -230,7 +231,7 @@ async fn a_handshake_times_out_if_either_side_falls_silent() {
 
 proptest! {
     #[test]
-    fn any_bytes_are_refused_within_the_deadline_or_an_open_connection_that_ends_in_silence(
+    fn arbitrary_bytes_fail_the_handshake_within_its_timeout(
         hello in prop_oneof![
             prop::collection::vec(any::<u8>(), 0..200),
             prop::collection::vec(any::<u8>(), 0..200).prop_map(|rest| [&MAGIC, [VERSION].as_slice(), &rest].concat()),
@@ -242,11 +243,11 @@ proptest! {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build();
         runtime.expect("a runtime").block_on(async {
             let called = node(2, secret.then_some(SECRET));
-            let (mut near, mut far) = duplex(4096);
-            near.write_all(&hello).await.expect("sent");
-            near.write_all(&later).await.expect("sent");
+            let (mut client, mut server) = duplex(4096);
+            client.write_all(&hello).await.expect("sent");
+            client.write_all(&later).await.expect("sent");
             let started = Instant::now();
-            let answered = answer(&mut far, &called, |_| true).await;
+            let answered = answer(&mut server, &called, |_| true).await;
             assert!(started.elapsed() <= HANDSHAKE_MAX);
             assert!(answered.is_err(), "nobody guesses a proof");
         });
@@ -260,9 +261,9 @@ proptest! {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build();
         runtime.expect("a runtime").block_on(async {
             let secret = secret.then_some(SECRET);
-            let (mut near, far) = duplex(4096);
-            let mut connection = admitted(&mut near, far, secret).await;
-            near.write_all(&bytes).await.expect("sent");
+            let (mut client, server) = duplex(4096);
+            let mut connection = connect(&mut client, server, secret).await;
+            client.write_all(&bytes).await.expect("sent");
             let started = Instant::now();
             assert!(connection.next_request().await.is_none());
             assert!(started.elapsed() <= SILENCE_MAX);
@@ -271,36 +272,36 @@ proptest! {
 }
 
 /// Does a handshake over a pipe. Returns the called node's connection.
-async fn admitted(near: &mut DuplexStream, mut far: DuplexStream, secret: Option<&str>) -> Connection {
+async fn connect(client: &mut DuplexStream, mut server: DuplexStream, secret: Option<&str>) -> Connection {
     let (caller, called) = (node(1, secret), node(2, secret));
     let (called_ok, answered) =
-        tokio::join!(call(near, &caller, Channel::Append, None), answer(&mut far, &called, |_| true));
+        tokio::join!(call(client, &caller, Channel::Append, None), answer(&mut server, &called, |_| true));
     called_ok.map(drop).expect("admitted");
     let (hello, macs) = answered.expect("admitted");
-    let (read, write) = tokio::io::split(far);
+    let (read, write) = tokio::io::split(server);
     Connection::open(&called, Caller::of(hello), macs, read, write)
 }
 
 /// Remembers what was written to a stream.
-struct Recorded {
+struct RecordingStream {
     stream: DuplexStream,
     written: Arc<Mutex<Vec<u8>>>,
 }
 
-impl Recorded {
+impl RecordingStream {
     fn new(stream: DuplexStream) -> (Self, Arc<Mutex<Vec<u8>>>) {
         let written = Arc::new(Mutex::new(Vec::new()));
         (Self { stream, written: Arc::clone(&written) }, written)
     }
 }
 
-impl AsyncRead for Recorded {
+impl AsyncRead for RecordingStream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.stream).poll_read(cx, buf)
     }
 }
 
-impl AsyncWrite for Recorded {
+impl AsyncWrite for RecordingStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         self.written.lock().expect("not poisoned").extend_from_slice(bytes);
         Pin::new(&mut self.stream).poll_write(cx, bytes)

@@ -17,21 +17,21 @@ fn no_macs() -> FrameMacs {
 }
 
 /// The called node's end of a pipe.
-fn open(far: DuplexStream) -> Connection {
+fn open(server: DuplexStream) -> Connection {
     let hello = PeerHello::new(Channel::Append, Some(CLUSTER), Some(NodeId::new(1)), true);
-    let (read, write) = split(far);
+    let (read, write) = split(server);
     Connection::open(&node(2, None), Caller::of(hello), no_macs(), read, write)
 }
 
 /// Makes a call over the caller's end of a pipe. Returns its answer, and why the connection ended.
-async fn call(near: DuplexStream) -> (oneshot::Receiver<Answer>, oneshot::Receiver<LinkError>) {
+async fn call(client: DuplexStream) -> (oneshot::Receiver<Answer>, oneshot::Receiver<LinkError>) {
     let (answer, answered) = oneshot::channel();
     let permit = InFlightBytes::new().acquire(1).await;
     let call = Call { kind: 0, payload: payload("x"), deadline: Instant::now() + TEST_TIMEOUT, answer, permit };
     let (calls, _) = Calls::starting_with(call);
     let (end, ended) = oneshot::channel();
     tokio::spawn(async move {
-        let (read, write) = split(near);
+        let (read, write) = split(client);
         let error = exchange(read, write, no_macs(), ContactRecorder::default(), &calls, &Default::default()).await;
         end.send(error).expect("the test waits");
     });
@@ -40,9 +40,9 @@ async fn call(near: DuplexStream) -> (oneshot::Receiver<Answer>, oneshot::Receiv
 
 #[tokio::test(start_paused = true)]
 async fn an_idle_connection_stays_open_while_both_sides_live() {
-    let (near, far) = duplex(4096);
-    let mut connection = open(far);
-    let (answered, mut ended) = call(near).await;
+    let (client, server) = duplex(4096);
+    let mut connection = open(server);
+    let (answered, mut ended) = call(client).await;
     let request = connection.next_request().await.expect("a request");
     sleep(Duration::from_secs(3600)).await;
     assert!(ended.try_recv().is_err(), "still open");
@@ -52,32 +52,32 @@ async fn an_idle_connection_stays_open_while_both_sides_live() {
 
 #[tokio::test(start_paused = true)]
 async fn a_caller_closes_the_connection_to_a_silent_node() {
-    let (near, _far) = duplex(4096);
+    let (client, _server) = duplex(4096);
     let started = Instant::now();
-    let (_answered, ended) = call(near).await;
+    let (_answered, ended) = call(client).await;
     assert!(matches!(ended.await, Ok(LinkError::Silent)));
     assert_eq!(started.elapsed(), SILENCE_MAX);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_called_node_closes_the_connection_of_a_silent_caller() {
-    let (_near, far) = duplex(4096);
+    let (_client, server) = duplex(4096);
     let started = Instant::now();
-    assert!(open(far).next_request().await.is_none());
+    assert!(open(server).next_request().await.is_none());
     assert_eq!(started.elapsed(), SILENCE_MAX);
 }
 
 #[tokio::test(start_paused = true)]
 async fn bytes_that_never_complete_a_frame_count_as_silence() {
-    let (mut near, far) = duplex(4096);
-    let mut connection = open(far);
+    let (mut client, server) = duplex(4096);
+    let mut connection = open(server);
     let started = Instant::now();
     let mut header = vec![0xb1, 1, 0];
     header.extend([0; 12]);
     header.extend(1_000_000_u32.to_be_bytes());
-    near.write_all(&header).await.expect("open");
+    client.write_all(&header).await.expect("open");
     let trickle = async {
-        while near.write_all(&[0]).await.is_ok() {
+        while client.write_all(&[0]).await.is_ok() {
             sleep(Duration::from_secs(1)).await;
         }
     };
@@ -91,9 +91,9 @@ async fn bytes_that_never_complete_a_frame_count_as_silence() {
 #[tokio::test(start_paused = true)]
 async fn the_connection_to_a_peer_that_does_not_read_is_closed() {
     // Heartbeats in, nothing out: the pipe fills, and the answer never fits.
-    let (near, far) = duplex(64);
-    let (_reader, mut writer) = split(near);
-    let mut connection = open(far);
+    let (client, server) = duplex(64);
+    let (_reader, mut writer) = split(client);
+    let mut connection = open(server);
     let mut bytes = bytes::BytesMut::new();
     Frame::Request { id: 0, kind: 0, left_ms: 1, payload: payload("x") }.encode(None, &mut bytes);
     writer.write_all(&bytes).await.expect("open");
@@ -120,9 +120,9 @@ async fn the_connection_to_a_peer_that_does_not_read_is_closed() {
 
 #[tokio::test(start_paused = true)]
 async fn a_caller_that_has_too_much_in_flight_is_not_read_until_it_is_answered() {
-    let (near, far) = duplex(64 * 1024);
-    let (_near, mut writer) = split(near);
-    let mut connection = open(far);
+    let (client, server) = duplex(64 * 1024);
+    let (_client, mut writer) = split(client);
+    let mut connection = open(server);
     let mut bytes = bytes::BytesMut::new();
     Frame::Request { id: 0, kind: 0, left_ms: 1, payload: Bytes::new() }.encode(None, &mut bytes);
     let requests_max = IN_FLIGHT_BYTES_MAX / IN_FLIGHT_BYTES_MIN;
@@ -146,16 +146,16 @@ async fn a_caller_that_has_too_much_in_flight_is_not_read_until_it_is_answered()
 async fn a_frame_in_the_wrong_direction_ends_the_connection() {
     let mut bytes = bytes::BytesMut::new();
     Frame::NoAnswer { id: 0 }.encode(None, &mut bytes);
-    let (mut near, far) = duplex(4096);
-    near.write_all(&bytes).await.expect("open");
+    let (mut client, server) = duplex(4096);
+    client.write_all(&bytes).await.expect("open");
     let started = Instant::now();
-    assert!(open(far).next_request().await.is_none());
+    assert!(open(server).next_request().await.is_none());
 
     bytes.clear();
     Frame::Request { id: 0, kind: 0, left_ms: 1, payload: Bytes::new() }.encode(None, &mut bytes);
-    let (near, mut far) = duplex(4096);
-    far.write_all(&bytes).await.expect("open");
-    let (_answered, ended) = call(near).await;
+    let (client, mut server) = duplex(4096);
+    server.write_all(&bytes).await.expect("open");
+    let (_answered, ended) = call(client).await;
     assert!(matches!(ended.await, Ok(LinkError::Unexpected)));
     assert_eq!(started.elapsed(), Duration::ZERO);
 }

@@ -26,10 +26,10 @@ const SECRET: &str = "correct horse battery staple";
 /// Longer than anything here takes.
 const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// For calls that are meant to time out after they were sent: longer than a busy machine stalls.
-const EXPIRING: Duration = Duration::from_secs(4);
+/// Timeout of calls that are meant to expire after they were sent: longer than a busy machine stalls.
+const SHORT_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Node 1 calls node 2.
+/// A node's endpoint. In these tests, node 1 calls node 2.
 fn node(number: u64, secret: Option<&str>) -> Endpoint {
     Endpoint {
         cluster: Some(CLUSTER),
@@ -48,7 +48,7 @@ fn peer(address: &str, secret: Option<&str>) -> Peer {
     Peer::new(node(1, secret), target(address))
 }
 
-async fn soon<F: Future>(future: F) -> F::Output {
+async fn with_timeout<F: Future>(future: F) -> F::Output {
     timeout(TEST_TIMEOUT, future).await.expect("within a minute")
 }
 
@@ -71,11 +71,11 @@ async fn listen(local: Endpoint) -> (String, mpsc::UnboundedReceiver<Accepted>) 
 }
 
 async fn accepted(connections: &mut mpsc::UnboundedReceiver<Accepted>) -> Connection {
-    soon(connections.recv()).await.expect("listening").expect("admitted")
+    with_timeout(connections.recv()).await.expect("listening").expect("admitted")
 }
 
 async fn request(connection: &mut Connection) -> Request {
-    soon(connection.next_request()).await.expect("a request")
+    with_timeout(connection.next_request()).await.expect("a request")
 }
 
 /// A listener that answers every request with its own payload.

@@ -1,4 +1,4 @@
-//! Certificates on both sides.
+//! Mutual TLS between nodes.
 
 use tempfile::TempDir;
 
@@ -6,7 +6,7 @@ use super::*;
 use crate::tls::tests::authority::{Authority, Files};
 use crate::tls::{Mutual, MutualFiles};
 
-/// An authority and the directory of its files.
+/// A certificate authority and the directory of its files.
 struct Cluster {
     dir: TempDir,
     authority: Authority,
@@ -27,21 +27,21 @@ impl Cluster {
 }
 
 /// Makes a call. Returns the caller's hello, or the errors of both sides.
-async fn call(caller: Endpoint, called: Endpoint, channel: Channel) -> Result<PeerHello, [String; 2]> {
-    let (address, mut connections) = listen(called).await;
+async fn call(caller: Endpoint, callee: Endpoint, channel: Channel) -> Result<PeerHello, [String; 2]> {
+    let (address, mut connections) = listen(callee).await;
     let to = Target::new(address, Some(NodeId::new(2)), channel);
     let peer = Peer::new(caller, to);
-    let asked = tokio::spawn(async move { peer.call(1, payload("?"), TEST_TIMEOUT).await });
-    match soon(connections.recv()).await.expect("listening") {
+    let outcome = tokio::spawn(async move { peer.call(1, payload("?"), TEST_TIMEOUT).await });
+    match with_timeout(connections.recv()).await.expect("listening") {
         Ok(mut connection) => {
             let request = request(&mut connection).await;
             request.replier.answer(payload("!")).expect("small");
-            assert_eq!(asked.await.expect("no panic").expect("an answer"), payload("!"));
+            assert_eq!(outcome.await.expect("no panic").expect("an answer"), payload("!"));
             Ok(*connection.hello())
         }
         Err(error) => {
-            let asked = asked.await.expect("no panic").expect_err("no connection");
-            Err([chain(&asked), chain(&error)])
+            let outcome = outcome.await.expect("no panic").expect_err("no connection");
+            Err([chain(&outcome), chain(&error)])
         }
     }
 }
@@ -55,9 +55,9 @@ fn chain(error: &dyn std::error::Error) -> String {
 async fn nodes_with_certificates_of_one_authority_need_no_secret_and_may_have_one() {
     let cluster = Cluster::new();
     for secret in [None, Some(SECRET)] {
-        let [caller, called] =
+        let [caller, callee] =
             [1, 2].map(|number| Endpoint { secret: node(1, secret).secret, ..cluster.node(number, "127.0.0.1") });
-        let hello = call(caller, called, Channel::Append).await.expect("admitted");
+        let hello = call(caller, callee, Channel::Append).await.expect("admitted");
         assert_eq!((hello.from, hello.certificate_matches()), (Some(NodeId::new(1)), true));
     }
 }
@@ -67,9 +67,9 @@ async fn a_certificate_of_another_authority_is_refused_by_either_side() {
     let (ours, theirs) = (Cluster::new(), Cluster::new());
     let refused = call(theirs.node(1, "127.0.0.1"), ours.node(2, "127.0.0.1"), Channel::Join).await;
     // The caller is the first to see the other's certificate.
-    let [caller, called] = refused.expect_err("different authorities");
+    let [caller, callee] = refused.expect_err("different authorities");
     assert!(caller.contains("of the same authority") && caller.contains("invalid peer certificate"), "{caller}");
-    assert!(called.contains("of the same authority"), "{called}");
+    assert!(callee.contains("of the same authority"), "{callee}");
 
     // A caller that trusts our authority, with a certificate of another.
     let [authority, foreign] = [ours.dir.path(), theirs.dir.path()];
@@ -79,18 +79,18 @@ async fn a_certificate_of_another_authority_is_refused_by_either_side() {
     std::fs::write(&both, pem.map(|pem| pem.expect("read")).concat()).expect("written");
     let mutual = Mutual::new(MutualFiles { certificate, key, authority: both }, "127.0.0.1".to_owned());
     let caller = Endpoint { tls: Some(mutual.expect("valid files")), ..node(1, None) };
-    let [caller, called] = call(caller, ours.node(2, "127.0.0.1"), Channel::Join).await.expect_err("another authority");
+    let [caller, callee] = call(caller, ours.node(2, "127.0.0.1"), Channel::Join).await.expect_err("another authority");
     assert!(caller.contains("of the same authority") && caller.contains("fatal alert"), "{caller}");
-    assert!(called.contains("of the same authority") && called.contains("invalid peer certificate"), "{called}");
+    assert!(callee.contains("of the same authority") && callee.contains("invalid peer certificate"), "{callee}");
 }
 
 #[tokio::test]
 async fn a_side_without_tls_and_one_with_it_are_told_what_to_do() {
     let cluster = Cluster::new();
-    let [caller, called] = call(node(1, None), cluster.node(2, "127.0.0.1"), Channel::Join).await.expect_err("no TLS");
-    assert!(caller.contains("--peer-tls-cert") && called.contains("--peer-tls-ca"), "{caller}, {called}");
-    let [caller, called] = call(cluster.node(1, "127.0.0.1"), node(2, None), Channel::Join).await.expect_err("no TLS");
-    assert!(caller.contains("--peer-tls-ca") && called.contains("--peer-tls-cert"), "{caller}, {called}");
+    let [caller, callee] = call(node(1, None), cluster.node(2, "127.0.0.1"), Channel::Join).await.expect_err("no TLS");
+    assert!(caller.contains("--peer-tls-cert") && callee.contains("--peer-tls-ca"), "{caller}, {callee}");
+    let [caller, callee] = call(cluster.node(1, "127.0.0.1"), node(2, None), Channel::Join).await.expect_err("no TLS");
+    assert!(caller.contains("--peer-tls-ca") && callee.contains("--peer-tls-cert"), "{caller}, {callee}");
 }
 
 #[tokio::test]
@@ -104,15 +104,15 @@ async fn the_called_node_must_have_a_certificate_for_the_address_that_is_called(
 #[tokio::test]
 async fn a_member_must_have_a_certificate_for_its_address() {
     let cluster = Cluster::new();
-    let called = || cluster.node(2, "127.0.0.1");
+    let callee = || cluster.node(2, "127.0.0.1");
     for channel in [Channel::Append, Channel::Control, Channel::Snapshot, Channel::Forward] {
-        let refused = call(cluster.node(1, "127.0.0.2"), called(), channel).await.expect_err("not node 1");
+        let refused = call(cluster.node(1, "127.0.0.2"), callee(), channel).await.expect_err("not node 1");
         let expected = Refusal::Certificate.to_string();
         assert!(refused.iter().all(|reason| reason.contains(&expected)), "{refused:?}");
     }
-    // There it may announce its new address.
-    let hello = call(cluster.node(1, "127.0.0.2"), called(), Channel::Status).await.expect("admitted");
+    // On the status channel it may announce its new address.
+    let hello = call(cluster.node(1, "127.0.0.2"), callee(), Channel::Status).await.expect("admitted");
     assert!(!hello.certificate_matches());
-    let hello = call(cluster.node(3, "127.0.0.2"), called(), Channel::Append).await.expect("a new node");
+    let hello = call(cluster.node(3, "127.0.0.2"), callee(), Channel::Append).await.expect("a new node");
     assert!(hello.certificate_matches());
 }

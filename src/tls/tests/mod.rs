@@ -13,7 +13,7 @@ fn acceptor(files: &Files) -> Result<Acceptor, TlsError> {
 }
 
 #[test]
-fn invalid_files_are_refused_by_name() {
+fn errors_name_the_invalid_file() {
     let dir = tempfile::tempdir().expect("a directory");
     let authority = Authority::new();
     let files = authority.issue(dir.path(), "good", &["localhost"]);
@@ -62,8 +62,8 @@ fn a_certificate_that_other_nodes_would_refuse_is_an_error() {
         mutual(&authority, host).expect("accepted");
     }
     for (authority, host) in [(&authority, "node2.example"), (&authority, "10.0.0.2"), (&other, "node1.example")] {
-        let refused = mutual(authority, host);
-        assert!(matches!(refused, Err(TlsError::NotBelieved { .. })), "{host}: {refused:?}");
+        let untrusted = mutual(authority, host);
+        assert!(matches!(untrusted, Err(TlsError::NotBelieved { .. })), "{host}: {untrusted:?}");
     }
     assert!(matches!(mutual(&authority, "node_1!"), Err(TlsError::Host { .. })));
     let error = mutual(&files.key, "10.0.0.1").expect_err("a key is not an authority");
@@ -75,7 +75,7 @@ fn a_new_certificate_is_used_if_it_is_valid() {
     let dir = tempfile::tempdir().expect("a directory");
     let authority = Authority::new();
     let files = authority.issue_until(dir.path(), "node", &["localhost"], 2100);
-    let acceptor = acceptor(&files).expect("of use");
+    let acceptor = acceptor(&files).expect("valid files");
     let expires = || acceptor.expires().to_string();
     assert_eq!(expires(), "2100-01-01T00:00:00Z");
 
