@@ -1,9 +1,9 @@
-//! Encoded frames in one buffer, with an index of where each ends.
+//! Frames (encoded SSE events) in one buffer, with an index of where each ends.
 
 use super::chunk::{Chunk, ChunkBuffer};
 use crate::domain::{Position, Timestamp};
 
-/// Numbers the events of a broker. A position doesn't, since the deletion of a topic shares that of the message before it.
+/// Node-local event number. Unlike a message position it is unique: a topic deletion reuses the previous position.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Serial(u64);
 
@@ -17,12 +17,12 @@ impl Serial {
     }
 }
 
-/// What the index keeps of a frame.
+/// Index metadata of a frame.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct FrameInfo {
     pub(super) serial: Serial,
     pub(super) position: Position,
-    /// The time of the message, if it is one.
+    /// Publish time; `None` for control events.
     pub(super) published: Option<Timestamp>,
 }
 
@@ -34,7 +34,7 @@ struct Frame {
     end: usize,
 }
 
-/// Frames in order of their serial numbers. Never empty once it is in a ring.
+/// Frames in order of their serial numbers. Never empty once it is in a ring buffer.
 #[derive(Debug, Default)]
 pub(super) struct Frames<B> {
     blocks: B,
@@ -45,7 +45,7 @@ pub(super) struct Frames<B> {
 
 /// A batch to which frames are still added.
 pub(super) type OpenBatch = Frames<ChunkBuffer>;
-/// A sealed batch, which every subscriber writes as it is.
+/// A sealed (immutable) batch, which every subscriber writes unchanged.
 pub(super) type Batch = Frames<Chunk>;
 
 /// Consecutive frames for one subscriber.
@@ -129,8 +129,8 @@ impl OpenBatch {
 }
 
 impl Batch {
-    /// The memory that it takes, in bytes.
-    pub(super) fn cost(&self) -> usize {
+    /// Memory use, including the index.
+    pub(super) fn memory_bytes(&self) -> usize {
         self.blocks.framed().len() + self.index.len() * size_of::<Frame>() + size_of::<Self>()
     }
 

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 
-/// Whole SSE blocks, already framed as a chunk of HTTP/1.1 (RFC 9112, section 7.1). So all connections of that version
-/// write the same bytes in one piece; others write only the blocks.
+/// Complete SSE blocks (events or comments), framed as an HTTP/1.1 chunk (RFC 9112, section 7.1), so that all HTTP/1.1
+/// connections write the same bytes in one piece; others write only the blocks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Chunk {
     framed: Bytes,

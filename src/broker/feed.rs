@@ -1,4 +1,4 @@
-//! The way into the broker.
+//! The broker's input: appends applied events to the in-memory topic logs, and wakes their subscribers.
 
 use std::fmt;
 use std::sync::Arc;
@@ -15,45 +15,45 @@ use super::registry::{Append, Reset, Routed};
 use crate::domain::{Cursor, Epoch, Position};
 use crate::state::Event;
 
-/// Feeds events into a broker. Each broker has only one feed, since the order of its calls is the order of the log.
+/// The producer handle of a broker. There is only one, since calls must come in Raft log order.
 pub struct Feed {
     inner: Arc<Inner>,
-    /// The last frame, and what it encodes: an update goes to the logs of many views.
+    /// The last encoded SSE event and its cache key: one Mercure update may go to many logs.
     frame: String,
     encoded: Option<(Serial, Format)>,
 }
 
 /// Subscribers that have something new. Dropping it wakes them.
 #[derive(Debug)]
-pub(crate) struct Staged<'a> {
+pub(crate) struct DeferredWakeups<'a> {
     feed: &'a Feed,
     wake: Vec<Waker>,
 }
 
-impl Drop for Staged<'_> {
+impl Drop for DeferredWakeups<'_> {
     fn drop(&mut self) {
         self.feed.wake(std::mem::take(&mut self.wake));
     }
 }
 
 impl Feed {
-    /// Waking this many tasks takes a few µs. More are left to [`super::FlushTimer`], off the path of a publish.
+    /// Waking this many tasks takes a few µs. More are left to [`super::FlushTimer`], off the publish path.
     const WAKE_INLINE_MAX: usize = 32;
 
     pub(super) fn new(inner: Arc<Inner>) -> Self {
         Self { inner, frame: String::new(), encoded: None }
     }
 
-    /// Delivers the events of entries that were applied together, in log order. Call it once the state shows them: a
+    /// Delivers the events of entries that were applied together, in log order. Call it once they are in the state: a
     /// subscriber that comes a moment later reads them from history.
     ///
-    /// An event without subscribers here costs a look-up, others an encoding for each format in use. Never waits.
+    /// An event without subscribers here costs a look-up, others an encoding per payload format in use. Never waits.
     pub fn deliver(&mut self, events: &[Event]) {
         drop(self.stage(events));
     }
 
     /// As [`Self::deliver`], but subscribers that wait are woken only when the result is dropped.
-    pub(crate) fn stage(&mut self, events: &[Event]) -> Option<Staged<'_>> {
+    pub(crate) fn stage(&mut self, events: &[Event]) -> Option<DeferredWakeups<'_>> {
         if events.is_empty() {
             return None;
         }
@@ -75,7 +75,7 @@ impl Feed {
         if self.inner.common.is_over_budget() {
             self.send(Job::Trim);
         }
-        (!wake.is_empty()).then(|| Staged { feed: self, wake })
+        (!wake.is_empty()).then(|| DeferredWakeups { feed: self, wake })
     }
 
     /// Jumps to a position, after recovery or when a snapshot has replaced the state. Every subscription becomes
@@ -94,8 +94,8 @@ impl Feed {
     }
 
     fn append(&mut self, Append { log, serial, position, event }: &Append<'_>) {
-        let wanted = (*serial, log.format());
-        if self.encoded.replace(wanted) != Some(wanted) {
+        let cache_key = (*serial, log.format());
+        if self.encoded.replace(cache_key) != Some(cache_key) {
             self.frame.clear();
             encode(event, self.inner.common.epoch, log.format(), &mut self.frame);
         }
@@ -111,7 +111,7 @@ impl Feed {
         log.append(FrameInfo { serial: *serial, position: *position, published }, self.frame.as_bytes());
     }
 
-    /// Call it after the frames up to here were appended, since a quiet subscription assumes that it has seen them.
+    /// Call it after the frames up to here were appended, since an idle subscription assumes that it has seen them.
     fn advance(&self, position: Position) {
         self.inner.common.position.store(position.get(), Ordering::Release);
     }

@@ -1,4 +1,4 @@
-//! The background task of a broker.
+//! The broker's background task. A *round* is one flush cycle of an in-memory topic log.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,7 +13,7 @@ use super::Common;
 use super::registry::Registry;
 use super::topic_log::TopicLog;
 
-/// Work for the background task. The queue is bounded by what exists: a subscription's waker is in one list at most, and a
+/// Work for the background task. The queue is implicitly bounded: a subscription's waker is in one list at most, and a
 /// log sends one job for each of its rounds.
 #[derive(Debug)]
 pub(super) enum Job {
@@ -29,7 +29,7 @@ pub(super) enum Job {
     Trim,
 }
 
-/// Cuts rounds that take too long, wakes large numbers of subscribers, and keeps memory within the budget.
+/// Forces a flush when a round times out, wakes large numbers of subscribers, and enforces the memory budget.
 pub struct FlushTimer {
     common: Arc<Common>,
     registry: Arc<Registry>,
@@ -44,7 +44,7 @@ impl FlushTimer {
         Self { common, registry, jobs, timers: BTreeMap::new(), number: 0 }
     }
 
-    /// Runs until every handle to the broker is dropped. If it is dropped before, rounds have no bound in time.
+    /// Runs until every handle to the broker is dropped. If it is dropped earlier, rounds never time out.
     pub async fn run(mut self) {
         loop {
             let due = self.timers.first_key_value().map(|((due, _), _)| *due);
@@ -75,7 +75,7 @@ impl FlushTimer {
         let mut wake = Vec::new();
         while let Some(timer) = self.timers.first_entry().filter(|timer| timer.key().0 <= now) {
             let (log, round) = timer.remove();
-            log.cut_round(round, &mut wake);
+            log.force_flush(round, &mut wake);
         }
         wake.into_iter().for_each(Waker::wake);
         self.trim();

@@ -17,7 +17,7 @@ use crate::state::{PresentUser, Roster, RosterChange};
 /// Keeps proxies from closing a quiet stream. Clients ignore it.
 pub const COMMENT: &str = ":\n";
 
-/// What is sent as the `data:` of a message.
+/// Payload format: the content of a message's `data:` field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Format {
     /// The whole message, as JSON.
@@ -47,7 +47,7 @@ pub enum Control<'a> {
         #[serde(serialize_with = "as_text")]
         cursor: Cursor,
     },
-    /// `repl.end`: a topic has its last message.
+    /// `repl.end`: the final message of a topic has been published.
     End { topic: &'a TopicName },
     /// `repl.cursor`: there is no message for this stream up to here.
     Cursor {
@@ -61,14 +61,14 @@ pub enum Control<'a> {
         /// Always true.
         deleted: bool,
     },
-    /// `repl.presence`: all members of a watched topic.
+    /// `repl.presence`: the full list of users present in a topic.
     Roster {
         topic: &'a TopicName,
         /// Changes up to this version are included.
         version: u64,
         members: Vec<MemberBody<'a>>,
     },
-    /// `repl.presence`: a change among the members of a watched topic.
+    /// `repl.presence`: a change to that list.
     Presence {
         topic: &'a TopicName,
         /// Rises with every change.
@@ -78,7 +78,7 @@ pub enum Control<'a> {
         updated: Vec<MemberBody<'a>>,
         left: &'a [UserId],
     },
-    /// `repl.presence`: whether a watched user is online.
+    /// `repl.presence`: whether a user that the stream follows is online.
     Status {
         user: &'a UserId,
         /// Rises with every change.
@@ -120,7 +120,7 @@ impl<'a> From<&'a PresentUser> for MemberBody<'a> {
 pub enum GapReason {
     /// The topic no longer keeps them.
     Retention,
-    /// The cursor belongs to another history.
+    /// The cursor belongs to another epoch, that is, a different cluster history.
     Epoch,
     /// The client was too slow, and the topic no longer keeps them.
     Overrun,
@@ -172,7 +172,7 @@ impl<'a> Control<'a> {
     }
 }
 
-/// Encodes a message, and if it is the last one of its topic, says so. Updates of the hub have only one format.
+/// Encodes a message, marking the final one of a topic as such. Mercure hub updates ignore `format`.
 pub fn message(message: &Message, epoch: Epoch, format: Format, out: &mut String) {
     let id = Cursor { epoch, position: message.position };
     if message.topic.is_hub() {
@@ -228,7 +228,7 @@ mod tests {
 
     /// An event as a client sees it.
     #[derive(Debug, Default, PartialEq)]
-    struct Seen {
+    struct ParsedEvent {
         kind: String,
         id: String,
         data: String,
@@ -236,7 +236,7 @@ mod tests {
 
     /// The algorithm of the HTML standard, section 9.2.6, step by step. It also panics on what several clients show as an
     /// event although the standard doesn't: a blank line after a block without data.
-    fn parse(stream: &str) -> Vec<Seen> {
+    fn parse(stream: &str) -> Vec<ParsedEvent> {
         let stream = stream.strip_prefix('\u{feff}').unwrap_or(stream);
         let (mut seen, mut event, mut last_id, mut data) = (Vec::new(), String::new(), String::new(), None::<String>);
         // The three kinds of line ends are normalised first. What follows the last one is never dispatched.
@@ -247,7 +247,7 @@ mod tests {
                     data.take().expect("a blank line ends a block with data, or some clients show an empty event");
                 let kind = if event.is_empty() { "message".to_owned() } else { std::mem::take(&mut event) };
                 let data = data.strip_suffix('\n').unwrap_or(&data).to_owned();
-                seen.push(Seen { kind, id: last_id.clone(), data });
+                seen.push(ParsedEvent { kind, id: last_id.clone(), data });
                 continue;
             }
             let (field, value) = line.split_once(':').unwrap_or((line, ""));
@@ -290,8 +290,8 @@ mod tests {
                     .prop_map(|map| serde_json::Value::Object(map.into_iter().collect())),
             ]
         });
-        (tree, any::<bool>()).prop_map(|(value, spread)| {
-            let text = if spread { format!("\r\n {value:#}\n") } else { value.to_string() };
+        (tree, any::<bool>()).prop_map(|(value, pretty)| {
+            let text = if pretty { format!("\r\n {value:#}\n") } else { value.to_string() };
             JsonText::parse(&text).expect("JSON")
         })
     }
@@ -329,7 +329,7 @@ mod tests {
                 stream.push_str(COMMENT);
                 let mut json = String::new();
                 sent.write_json(epoch(), &mut json);
-                expected.push(Seen {
+                expected.push(ParsedEvent {
                     kind: sent.kind.as_ref().map_or("message", EventType::as_str).to_owned(),
                     id: at(sent.position.get()).to_string(),
                     data: if full { json } else { sent.value.as_str().to_owned() },
@@ -371,7 +371,7 @@ mod tests {
             let mut stream = String::new();
             control(&event, at(8), &mut stream);
             let data = data.replace("EPOCH", epoch().as_str());
-            assert_eq!(parse(&stream), [Seen { kind: kind.to_owned(), id: at(8).to_string(), data }]);
+            assert_eq!(parse(&stream), [ParsedEvent { kind: kind.to_owned(), id: at(8).to_string(), data }]);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Several logs read as one.
+//! A k-way merge of in-memory topic logs, for subscriptions to several topics. A *frame* is an encoded SSE event.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -19,11 +19,11 @@ use crate::domain::Selection;
 /// batch; 16 KiB are some 50 frames, so a write costs only 0.1 µs for each.
 const MERGED_BYTES_MAX: usize = 16 * 1024;
 
-/// Reads the logs of a selection in the order of their serial numbers. Polling costs as much as the number of logs that
-/// changed, however many there are.
+/// Reads the logs of the selected topics in event order (by serial number). The cost of a poll depends on the number of
+/// logs that changed, not on their total.
 ///
-/// When a flush wakes it, it reads up to the last sealed frame of any log. Earlier frames that are still pending in other
-/// logs are read there, since it is their turn. Later frames are left, or a busy log would be read one frame at a time.
+/// When a flush wakes it, it reads up to the last sealed (flushed) frame of any log. Earlier frames that are still
+/// pending in other logs are read too, to keep the order. Later ones wait, or a busy log would be read frame by frame.
 #[derive(Debug)]
 pub(super) struct Merge {
     format: Format,
@@ -94,9 +94,9 @@ impl Merge {
 
         if heads.len() == 1
             && let Some((log, _)) = heads.peek().and_then(|Reverse((_, at))| self.ready.get(*at))
-            && let Some(run) = log.batch_after(after).filter(|run| run.serial <= until)
+            && let Some(slice) = log.batch_after(after).filter(|slice| slice.serial <= until)
         {
-            return Polled::Ready(run);
+            return Polled::Ready(slice);
         }
 
         let (mut merged, mut frames, mut oldest, mut last) = (ChunkBuffer::default(), 0, None, None);
@@ -149,19 +149,20 @@ impl Merge {
 #[cfg(test)]
 mod tests {
     use super::super::BrokerOptions;
-    use super::super::tests::{World, select, without_delays};
+    use super::super::tests::{Fixture, select, without_delays};
     use super::*;
 
     #[test]
     fn a_log_that_becomes_ready_after_the_others_were_polled_still_gets_its_turn() {
-        // Rounds are cut at once, so that `a` seals although no subscriber waits there.
-        let mut world = World::with(BrokerOptions { ring_bytes_max: 1, ..without_delays() });
-        let (Start { serial, .. }, mut merge) = Merge::new(&world.broker.inner.registry, select("a x:*"), Format::Full);
+        // Every publish forces a flush, so that `a` seals although no subscriber waits there.
+        let mut fixture = Fixture::with(BrokerOptions { ring_bytes_max: 1, ..without_delays() });
+        let (Start { serial, .. }, mut merge) =
+            Merge::new(&fixture.broker.inner.registry, select("a x:*"), Format::Full);
         merge.take_ready();
-        world.publish(&["x:1", "a"]);
+        fixture.publish(&["x:1", "a"]);
         let [(a, _)] = merge.ready.as_slice() else { panic!("only `a` is ready") };
         let Polled::Ready(until) = a.peek(serial) else { panic!("`a` has been sealed") };
-        let Polled::Ready(run) = merge.read(serial, until) else { panic!("frames") };
-        assert_eq!((run.frames, run.serial), (2, until));
+        let Polled::Ready(slice) = merge.read(serial, until) else { panic!("frames") };
+        assert_eq!((slice.frames, slice.serial), (2, until));
     }
 }

@@ -1,28 +1,29 @@
 //! Fan-out: hands what this node has applied to the subscribers that are connected to it.
 //!
 //! Writing to a socket takes about 5 µs, and one more message in the same write 60 ns. So throughput depends on the number
-//! of writes, and the broker batches. Each topic with subscribers here has one log for each [`frame::Format`] in use, which
-//! they share. A message is encoded once and added to the log's pending frames. A flush seals these into a batch that never
-//! changes, and every subscriber writes the same bytes. A subscription is a cursor into one or several logs.
-//! The topic of the Mercure hub has a log for each view instead.
+//! of writes, and the broker batches. Each topic with subscribers here has one shared in-memory log per payload
+//! [`frame::Format`] in use. A message is encoded once, as an SSE *frame*, and added to the log's pending frames. A
+//! flush seals these into a batch that never changes, and every subscriber writes the same bytes. A subscription is a
+//! cursor into one or several logs. The topic of the Mercure hub has one log per *view* (topic selectors plus read
+//! permissions) instead.
 //!
 //! Subscribers set the pace: a log flushes when all those that took the last batch are ready for more. The time from one
 //! flush to the next is a *round*.
 //!
 //! | file | content |
 //! |---|---|
-//! | `feed` | the way in: groups of applied events |
+//! | `feed` | input: groups of applied events |
 //! | `frame` | encodes events as Server-Sent Events |
 //! | `registry` | orders events and subscriptions by *serial numbers* |
 //! | `subscription_index` | finds a topic's log, by name or by pattern |
 //! | `topic_log` | one log: a `ring` of `batch`es, its `subscriber_set`, and when to flush |
-//! | `subscription` | the way out: a cursor into one log, or a `merge` of several, which a `ready_list` notifies |
+//! | `subscription` | output: a cursor into one log, or a `merge` of several, which a `ready_list` notifies |
 //! | `chunk` | frames in the form in which connections write them |
-//! | `flush_timer` | a background task: cuts rounds that take too long, keeps memory within its budget |
+//! | `flush_timer` | a background task: ends rounds that time out, keeps memory within its budget |
 //!
-//! The broker is *not* a history. It keeps only what a subscriber may be about to take; one that falls behind is told so,
-//! reads from the store, and subscribes again. It has no queue for each subscriber either: nothing that belongs to one
-//! subscriber grows with what is published. It knows nothing of Raft, and never waits for a subscriber.
+//! The broker does *not* store history. It keeps only what a subscriber may be about to take; one that falls behind is
+//! notified, reads from the store, and subscribes again. It has no queue for each subscriber either: nothing that
+//! belongs to one subscriber grows with what is published. It knows nothing of Raft, and never waits for a subscriber.
 //!
 //! Invariants:
 //!
@@ -82,7 +83,7 @@ pub struct BrokerOptions {
     pub rest_per_round: u32,
     /// The size of a batch in bytes, unless a single frame is larger. Beyond 64 KiB, larger writes save next to nothing.
     pub batch_bytes_max: usize,
-    /// Bytes that a log keeps for subscribers that are catching up; also the pending bytes that cut a round at once.
+    /// Bytes that a log keeps for subscribers that are catching up; also the pending bytes that force a flush.
     pub ring_bytes_max: usize,
     /// Bytes that all logs together keep, however many have a stalled subscriber.
     pub budget_bytes_max: usize,
@@ -115,7 +116,7 @@ struct Inner {
     jobs: mpsc::UnboundedSender<Job>,
 }
 
-/// The part that logs share, too.
+/// State shared with the topic logs.
 #[derive(Debug)]
 struct Common {
     epoch: Epoch,
@@ -139,10 +140,10 @@ impl Common {
 }
 
 impl Broker {
-    /// A broker at position zero, with its feed and its background task, which the caller runs.
+    /// A broker at position zero, with its producer handle and its background task, which the caller runs.
     #[must_use]
     pub fn new(epoch: Epoch, options: BrokerOptions) -> (Self, Feed, FlushTimer) {
-        let (jobs, todo) = mpsc::unbounded_channel();
+        let (jobs, receiver) = mpsc::unbounded_channel();
         let common = Arc::new(Common {
             epoch,
             options,
@@ -152,7 +153,7 @@ impl Broker {
             last_end: AtomicU64::default(),
         });
         let registry = Arc::new(Registry::new(&common));
-        let timer = FlushTimer::new(Arc::clone(&common), Arc::clone(&registry), todo);
+        let timer = FlushTimer::new(Arc::clone(&common), Arc::clone(&registry), receiver);
         let inner = Arc::new(Inner { common, registry, jobs });
         (Self { inner: Arc::clone(&inner) }, Feed::new(inner), timer)
     }
@@ -164,8 +165,8 @@ impl Broker {
         Subscription::new(Arc::clone(&self.inner), selection, format)
     }
 
-    /// As [`Self::subscribe`], for the updates of the Mercure hub that a view includes. Equal views share one log, and the copy
-    /// that is returned.
+    /// As [`Self::subscribe`], for the updates of the Mercure hub that a view includes. Equal views share one log and
+    /// the returned `Arc`.
     pub(crate) fn subscribe_view(&self, view: View) -> (Subscription, Arc<View>) {
         Subscription::for_view(Arc::clone(&self.inner), view)
     }
@@ -188,7 +189,7 @@ impl Broker {
         self.inner.registry.subscribers(topic)
     }
 
-    /// Times from publish to delivery: for each delivery, that of the oldest message in its batch. In milliseconds, by the
+    /// Publish-to-delivery latency of the oldest message in each delivered batch. In milliseconds, by the
     /// clocks of this node and the leader.
     #[must_use]
     pub fn deliveries(&self) -> Durations {

@@ -1,4 +1,4 @@
-//! How logs notify a subscription that reads several of them.
+//! An epoll-style ready list: how in-memory topic logs notify a subscription that reads several of them.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Wake, Waker};
@@ -16,9 +16,9 @@ pub(super) struct Input {
     pub(super) named: bool,
 }
 
-/// The logs that have something for a subscription. A log adds itself at its first frame after the subscription went idle
-/// there, so each log is in the list at most once, and polling costs only as much as has changed. As a waker, the list
-/// wakes the task that polls the subscription. Its lock is the innermost one.
+/// The logs that have something for a subscription. A log adds itself at its first event after the subscription went
+/// idle there, so each log is in the list at most once, and polling costs only as much as has changed. As a waker, the
+/// list wakes the task that polls the subscription. Its lock is the innermost one.
 #[derive(Debug, Default)]
 pub(super) struct ReadyList {
     state: Mutex<State>,
@@ -42,7 +42,7 @@ impl ReadyList {
         self.lock().new_inputs.push(input);
     }
 
-    /// Everything up to `evicted` that the subscription has not taken is evicted.
+    /// Records that unread events up to serial number `evicted` have been dropped.
     pub(super) fn set_evicted(&self, evicted: Serial) {
         self.lock().evicted = evicted;
     }
@@ -55,7 +55,7 @@ impl ReadyList {
         state.evicted
     }
 
-    /// Sets the task to wake. `false` if there is something already for a subscription that has everything up to `after`.
+    /// Sets the task to wake. `false` if a log is already ready, or events after `after` were evicted.
     pub(super) fn register(&self, waker: &Waker, after: Serial) -> bool {
         let mut state = self.lock();
         match &mut state.waker {

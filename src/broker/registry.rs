@@ -1,4 +1,4 @@
-//! One order for events and subscriptions.
+//! Routes events to the in-memory topic logs, and orders them relative to new subscriptions.
 
 use std::borrow::Cow;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -16,8 +16,8 @@ use crate::mercure::{Envelope, View, ViewIndex};
 use crate::state::Event;
 
 /// Assigns serial numbers to events, and adds and removes subscriptions, under one lock. So each event comes either
-/// before or after a subscription. Frames are appended later, without the lock; a subscription skips those with earlier
-/// serial numbers than its own. The lock is the outermost one.
+/// before or after a subscription. Encoded events are appended later, without the lock; a subscription skips those with
+/// earlier serial numbers than its own. The lock is the outermost one.
 #[derive(Debug)]
 pub(super) struct Registry {
     state: Mutex<State>,
@@ -27,6 +27,7 @@ pub(super) struct Registry {
 struct State {
     /// The last event.
     now: Start,
+    /// One index per payload format: whole messages, or values only.
     full: SubscriptionIndex,
     value: SubscriptionIndex,
     views: ViewIndex<Arc<TopicLog>>,
@@ -90,7 +91,7 @@ impl Registry {
         (state.now, log, id)
     }
 
-    /// Adds a subscription to a view of the hub's topic.
+    /// Adds a subscription to the Mercure hub. A view is a stream's topic selectors plus its read permissions.
     pub(super) fn add_view(&self, view: View, common: &Arc<Common>) -> (Start, Arc<View>, Arc<TopicLog>, ReaderId) {
         let State { now, views, .. } = &mut *self.lock();
         let new_log = || Arc::new(TopicLog::new(TopicName::hub(), Format::Value, Arc::clone(common)));
@@ -98,7 +99,7 @@ impl Registry {
         (*now, view, Arc::clone(log), log.add_single())
     }
 
-    /// Adds a subscription to any selection. Returns the logs of its names; those of its patterns go to the ready list.
+    /// Adds a subscription to topic names and patterns. Returns the named logs; pattern matches go to the ready list.
     pub(super) fn add_merging(
         &self,
         mut selection: Selection,

@@ -1,11 +1,11 @@
-//! The frames of a topic that some subscriber may still need.
+//! A ring buffer of the frames (encoded SSE events) of a topic that a subscriber may still need.
 
 use std::collections::VecDeque;
 
 use super::batch::{Batch, BatchSlice, Copied, FrameInfo, OpenBatch, Serial};
 use super::chunk::ChunkBuffer;
 
-/// Frames in the order of their serial numbers: sealed batches, then pending frames.
+/// Frames in the order of their serial numbers: sealed (flushed, immutable) batches, then pending frames.
 #[derive(Debug, Default)]
 pub(super) struct Ring {
     sealed: VecDeque<Batch>,
@@ -44,7 +44,7 @@ impl Ring {
         let sealed = Sealed { batches: self.pending.len(), frames: self.pending_frames() };
         for batch in std::mem::take(&mut self.pending) {
             let batch = batch.seal();
-            self.kept_bytes += batch.cost();
+            self.kept_bytes += batch.memory_bytes();
             self.sealed.push_back(batch);
         }
         self.pending_bytes = 0;
@@ -55,7 +55,7 @@ impl Ring {
     pub(super) fn evict(&mut self, keep_bytes_max: usize) {
         while self.kept_bytes > keep_bytes_max {
             let Some(batch) = self.sealed.pop_front() else { break };
-            self.kept_bytes -= batch.cost();
+            self.kept_bytes -= batch.memory_bytes();
             self.evicted = batch.last();
         }
     }

@@ -8,21 +8,21 @@ use crate::histogram::Durations;
 /// Counters since the start, and some current values. They are not read at the same instant.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BrokerStats {
-    /// Current number.
+    /// Open subscriptions.
     pub subscriptions: u64,
-    /// Current number: one for each topic and format with subscribers.
+    /// Current in-memory logs: one per topic and payload format with subscribers.
     pub logs: u64,
     /// Current size of the batches kept for subscriptions that have not taken them, with their indexes.
     pub kept_bytes: u64,
-    /// Sealed batches.
+    /// Flushed batches.
     pub batches: u64,
-    /// Sealed frames: one for each message and format in use, however many subscriptions take it.
+    /// Flushed SSE frames: one for each message and format in use, however many subscriptions take it.
     pub frames: u64,
-    /// Rounds that were cut because some subscribers were still writing.
+    /// Flush cycles cut short while some subscribers were still writing.
     pub rounds_cut: u64,
     pub delivered_frames: u64,
     pub delivered_bytes: u64,
-    /// How often a subscription fell behind what is kept.
+    /// How often a subscription fell behind the buffered batches.
     pub behind: u64,
 }
 
@@ -41,7 +41,7 @@ pub(super) struct Counters {
 }
 
 impl Counters {
-    pub(super) fn kept(&self, before: usize, after: usize) {
+    pub(super) fn update_kept_bytes(&self, before: usize, after: usize) {
         if after >= before {
             self.kept_bytes.fetch_add(after - before, Ordering::Relaxed);
         } else {
@@ -58,7 +58,7 @@ impl Counters {
         self.frames.fetch_add(frames as u64, Ordering::Relaxed);
     }
 
-    pub(super) fn cut_round(&self) {
+    pub(super) fn forced_flush(&self) {
         self.rounds_cut.fetch_add(1, Ordering::Relaxed);
     }
 

@@ -1,4 +1,4 @@
-//! The subscriptions that read one log, and which of them the next flush waits for.
+//! The subscriptions that read one in-memory topic log, and which of them the next flush waits for.
 
 use std::sync::Arc;
 use std::task::Waker;
@@ -10,13 +10,13 @@ use super::ready_list::ReadyList;
 /// What a subscription is doing, as one of its logs sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ReaderState {
-    /// It has everything; the log's next frame puts the log on its ready list. Only subscriptions to several logs.
+    /// Caught up; the next event puts the log on the subscription's ready list. Only for multi-log subscriptions.
     Idle,
-    /// It has everything that is sealed; the next flush wakes it.
+    /// It has read all flushed events; the next flush wakes it.
     Waiting,
-    /// The last flush woke it, and it is not ready for more yet. The round lasts until it is.
+    /// The last flush woke it, and it is not ready for more yet. The flush cycle lasts until it is.
     Writing,
-    /// It reads at its own pace; no round waits for it.
+    /// It reads at its own pace; no flush waits for it.
     CatchingUp,
 }
 
@@ -121,7 +121,7 @@ impl SubscriberSet {
         }
     }
 
-    /// Hands out the ready lists of all idle readers, which wait from now on.
+    /// Moves all idle readers to `Waiting`, and calls `notify` with the ready list of each.
     pub(super) fn notify_idle(&mut self, mut notify: impl FnMut(&ReadyList, ReaderId)) {
         if self.counts.idle == 0 {
             return;
@@ -134,7 +134,7 @@ impl SubscriberSet {
         }
     }
 
-    /// Hands out the wakers of all waiting readers, which are writing from now on.
+    /// Moves all waiting readers to `Writing`, and collects their wakers.
     pub(super) fn wake_waiting(&mut self, wake: &mut Vec<Waker>) {
         if self.counts.waiting == 0 {
             return;
@@ -155,7 +155,7 @@ impl SubscriberSet {
     }
 
     /// Lets readers that are still writing catch up at their own pace.
-    pub(super) fn abandon_writing(&mut self) {
+    pub(super) fn stop_waiting_for_writers(&mut self) {
         let single = self.single.iter_mut().map(|(_, reader)| &mut reader.state);
         for state in single.chain(self.merging.iter_mut().map(|(_, reader)| &mut reader.state)) {
             if *state == ReaderState::Writing {
@@ -176,7 +176,7 @@ impl SubscriberSet {
         self.counts.writing > 0
     }
 
-    /// Whether every reader has taken everything that is sealed.
+    /// Whether every reader has taken all flushed events.
     pub(super) fn has_taken_all(&self) -> bool {
         self.counts.writing == 0 && self.counts.catching_up == 0
     }

@@ -1,4 +1,4 @@
-//! The way out of the broker.
+//! The broker's output: a subscriber's read handle. A *position* is a message's offset in the cluster-wide order.
 
 use std::fmt;
 use std::future::poll_fn;
@@ -20,7 +20,7 @@ use crate::mercure::View;
 /// What a subscription gets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Delivery {
-    /// Whole frames, ready to be written. Subscribers of one topic share the same bytes.
+    /// Complete SSE frames, ready to be written. Subscribers of one topic share the same bytes.
     Frames {
         /// One batch. If there are more, the next call returns the next one at once.
         chunk: Chunk,
@@ -49,7 +49,7 @@ enum Source {
     Topic {
         log: Arc<TopicLog>,
         id: ReaderId,
-        /// For the topic of the hub: the view whose log it is.
+        /// Mercure hub only: the topic selectors and read permissions that filter this log.
         view: Option<Arc<View>>,
     },
     Merge(Box<Merge>),

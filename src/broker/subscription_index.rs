@@ -1,4 +1,4 @@
-//! Finds the log of a topic by its name, and creates it when a pattern matches.
+//! Finds the in-memory log of a topic by name, and creates it when a pattern matches.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use super::ready_list::{Input, ReadyList};
 use super::topic_log::TopicLog;
 use crate::domain::{Selection, TopicName};
 
-/// The topics that have subscribers here in one format, each with its log.
+/// The topics that have subscribers here in one payload format, each with its log.
 ///
 /// Names are found by hash. Patterns are matched lazily: an event's topic is matched only against the patterns that were
 /// added since the topic's last event. So adding patterns costs nothing, and a message costs one or two look-ups however
@@ -72,7 +72,7 @@ impl SubscriptionIndex {
 
     /// The log of a topic, for one more subscription to its name.
     pub(super) fn add_name(&mut self, name: &TopicName) -> Arc<TopicLog> {
-        let topic = open(&mut self.topics, &mut self.unmatched, name, self.format, &self.common);
+        let topic = get_or_insert_topic(&mut self.topics, &mut self.unmatched, name, self.format, &self.common);
         topic.by_name += 1;
         Arc::clone(&topic.log)
     }
@@ -91,8 +91,8 @@ impl SubscriptionIndex {
         }
     }
 
-    /// Removes a subscription from a topic, and the topic with the last one. A deleted topic goes with the last
-    /// subscription to its name.
+    /// Removes a subscription from a topic, and drops the topic if none is left. A deleted topic is dropped once it has
+    /// no subscription by name.
     pub(super) fn remove(&mut self, log: &Arc<TopicLog>, named: bool) {
         // A log that was removed may have a successor of the same name.
         let Some(topic) = self.topics.get_mut(log.name()).filter(|topic| Arc::ptr_eq(&topic.log, log)) else { return };
@@ -156,7 +156,7 @@ impl SubscriptionIndex {
         self.topics.get(name).map_or(0, |topic| topic.by_name + topic.by_pattern)
     }
 
-    /// Adds the topic's log to the subscriptions whose patterns match it, as far as they are newer than its last event.
+    /// Adds the topic's log to the subscriptions with matching patterns that were added since its last event.
     fn match_new_patterns(&mut self, name: &TopicName) {
         let Some((&newest, _)) = self.patterns.last_key_value() else { return };
         let known = self.topics.get(name).map(|topic| topic.matched);
@@ -177,7 +177,7 @@ impl SubscriptionIndex {
             self.unmatched.insert(name.clone(), newest);
             return;
         }
-        let topic = open(&mut self.topics, &mut self.unmatched, name, self.format, &self.common);
+        let topic = get_or_insert_topic(&mut self.topics, &mut self.unmatched, name, self.format, &self.common);
         topic.matched = newest;
         for Patterns { ready_list, .. } in matching {
             topic.by_pattern += 1;
@@ -189,14 +189,14 @@ impl SubscriptionIndex {
 }
 
 impl Topic {
-    /// Whether only patterns keep a topic that doesn't exist.
+    /// Whether the topic is deleted, and has no subscription by name.
     fn is_abandoned(&self) -> bool {
         self.deleted && self.by_name == 0
     }
 }
 
 /// A function, not a method, so that the patterns can be borrowed at the same time.
-fn open<'a>(
+fn get_or_insert_topic<'a>(
     topics: &'a mut HashMap<TopicName, Topic>,
     unmatched: &mut HashMap<TopicName, PatternsId>,
     name: &TopicName,

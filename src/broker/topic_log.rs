@@ -1,4 +1,4 @@
-//! The shared log of one topic in one format.
+//! The shared in-memory log of one topic in one payload format. It holds *frames*: encoded SSE events.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -20,22 +20,23 @@ use crate::domain::TopicName;
 /// Timers count whole milliseconds, so there is no shorter delay.
 const DELAY_MIN: Duration = Duration::from_millis(1);
 
-/// If fewer frames arrived during a round, a delay would bring few.
+/// If fewer frames arrived during a round, a coalescing delay is not worthwhile.
 const DELAY_FRAMES_MIN: usize = 8;
 
 /// The frames of a topic, and the subscriptions that read them.
 ///
-/// A *round* begins when a flush seals the pending frames and wakes all waiting subscribers. It ends when they are all ready
-/// for more, which means that they have written what they got. Frames that arrive in the meantime stay pending. So batches
-/// grow with the load, and need no configured size. If no subscriber is writing, a frame is flushed at once.
+/// A *round* begins when a flush seals the pending frames into immutable batches and wakes all waiting subscribers. It
+/// ends when they are all ready for more, which means that they have written what they got. Frames that arrive in the
+/// meantime stay pending. So batches grow with the load, and need no configured size. If no subscriber is writing, a
+/// frame is flushed at once.
 ///
-/// When one round follows the other, writes are most of the work, and a batch is no larger than what is published in one
+/// When rounds run back to back, writes are most of the work, and a batch is no larger than what is published in one
 /// round. So a round in which much was published is followed by a [delay](super::BrokerOptions::rest_per_round), unless it
 /// took so long that batches are large anyway.
 ///
 /// Two things that look harmless would undo this. If a subscriber could seal the pending frames while others are writing,
 /// it would get a batch of one, and so would the next (a convoy). And if a round had no bound, everyone would wait for one
-/// stalled connection; so [`super::FlushTimer`] cuts it.
+/// stalled connection; so [`super::FlushTimer`] forces a flush after a timeout.
 ///
 /// The lock is taken after the registry's and before that of a ready list. Methods return wakers instead of waking.
 pub(super) struct TopicLog {
@@ -51,7 +52,7 @@ struct State {
     readers: SubscriberSet,
     /// The number of the current round.
     round: u64,
-    /// The timer has been told to cut this round.
+    /// A timeout is scheduled for this round.
     has_timer: bool,
     round_began: Option<Instant>,
     /// The round has ended; the next flush waits this long for more frames.
@@ -60,13 +61,13 @@ struct State {
     retired: bool,
 }
 
-/// What a subscription finds in a log.
+/// The result of polling a log.
 #[derive(Debug)]
 pub(super) enum Polled<T> {
     Ready(T),
-    /// Nothing new that is sealed.
+    /// No new sealed frames.
     Pending,
-    /// Some of what comes next has been dropped.
+    /// Unread frames have been evicted.
     Behind,
 }
 
@@ -107,15 +108,15 @@ impl TopicLog {
         state.readers.notify_idle(|ready_list, id| ready_list.push(Arc::clone(self), id));
     }
 
-    /// Flushes the pending frames unless they have to wait. In that case, returns the round to [cut](Self::cut_round) after
-    /// [`BrokerOptions::round_max`], once for each round.
+    /// Flushes the pending frames unless they have to wait. In that case, returns the round to [end](Self::force_flush)
+    /// after [`BrokerOptions::round_max`], once for each round.
     pub(super) fn flush(self: &Arc<Self>, wake: &mut Vec<Waker>) -> Option<u64> {
         self.change(|state, common| {
             if !state.ring.has_pending() {
                 return None;
             }
             if state.ring.pending_bytes() >= common.options.ring_bytes_max {
-                state.cut_round(common, wake);
+                state.force_flush(common, wake);
                 return None;
             }
             if state.readers.has_waiting() && !state.readers.has_writing() && state.delay.is_none() {
@@ -128,10 +129,10 @@ impl TopicLog {
     }
 
     /// Ends a round, if it is still the current one.
-    pub(super) fn cut_round(self: &Arc<Self>, round: u64, wake: &mut Vec<Waker>) {
+    pub(super) fn force_flush(self: &Arc<Self>, round: u64, wake: &mut Vec<Waker>) {
         self.change(|state, common| {
             if state.round == round && state.ring.has_pending() {
-                state.cut_round(common, wake);
+                state.force_flush(common, wake);
             }
         });
     }
@@ -155,7 +156,7 @@ impl TopicLog {
         self.change(|state, common| state.remove(id, common, wake));
     }
 
-    /// The next batch for a subscription to this log only that has everything up to `after`. If there is none, it waits.
+    /// The next batch after `after`, for a single-log subscription. If there is none, registers `waker`.
     pub(super) fn take(
         self: &Arc<Self>,
         id: ReaderId,
@@ -274,7 +275,7 @@ impl TopicLog {
         let mut state = self.lock();
         let (kept_bytes, was_delayed) = (state.ring.kept_bytes(), state.delay.is_some());
         let result = change(&mut state, &self.common);
-        self.common.counters.kept(kept_bytes, state.ring.kept_bytes());
+        self.common.counters.update_kept_bytes(kept_bytes, state.ring.kept_bytes());
         if let Some(within) = state.delay.filter(|_| !was_delayed)
             && let Some(jobs) = self.common.jobs.upgrade()
         {
@@ -296,7 +297,7 @@ impl fmt::Debug for TopicLog {
 }
 
 impl State {
-    /// What `read` finds for a subscription that has everything up to `after`. Its return may end the round.
+    /// Calls `read` for a subscription that has read up to `after`. If it was the last one writing, the round may end.
     fn poll<T>(
         &mut self,
         id: ReaderId,
@@ -346,11 +347,11 @@ impl State {
     }
 
     /// Starts the next round although some subscribers are still writing.
-    fn cut_round(&mut self, common: &Common, wake: &mut Vec<Waker>) {
+    fn force_flush(&mut self, common: &Common, wake: &mut Vec<Waker>) {
         if self.readers.has_writing() {
-            common.counters.cut_round();
+            common.counters.forced_flush();
         }
-        self.readers.abandon_writing();
+        self.readers.stop_waiting_for_writers();
         self.start_round(common, wake);
     }
 

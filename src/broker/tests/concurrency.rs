@@ -13,14 +13,14 @@ fn is_selected(selection: &Selection, position: u64) -> bool {
     selection.contains(&name(TOPICS[usize::try_from(position % 4).expect("small")]))
 }
 
-/// Reads until the last message, with a new subscription after every `readings_max` reads. Returns the number of messages.
-async fn read(broker: Broker, selection: Selection, readings_max: usize) -> usize {
+/// Reads until the last message, with a new subscription after every `reads_max` reads. Returns the number of messages.
+async fn read(broker: Broker, selection: Selection, reads_max: usize) -> usize {
     let last = (1..=MESSAGES).rev().find(|position| is_selected(&selection, *position)).expect("some message");
     let mut count = 0;
     loop {
         let mut subscription = broker.subscribe(selection.clone(), Format::Full);
         let mut at = subscription.from().get();
-        for _ in 0..readings_max {
+        for _ in 0..reads_max {
             if at >= last {
                 return count;
             }
@@ -29,7 +29,7 @@ async fn read(broker: Broker, selection: Selection, readings_max: usize) -> usiz
                 at = subscription.resubscribe().get();
                 continue;
             }
-            for id in seen(&delivery) {
+            for id in event_ids(&delivery) {
                 let expected = (at + 1..).find(|position| is_selected(&selection, *position)).expect("unbounded");
                 assert_eq!(id, expected.to_string(), "after {at}");
                 at = expected;
@@ -41,34 +41,34 @@ async fn read(broker: Broker, selection: Selection, readings_max: usize) -> usiz
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn no_subscription_misses_or_repeats_a_message_however_it_races_with_delivery() {
-    let mut world = World::with(BrokerOptions::default());
-    world.run_timer();
+    let mut fixture = Fixture::with(BrokerOptions::default());
+    fixture.run_timer();
     let readers: Vec<_> = ["t:0", "t:1", "t:0 t:1", "t:1 t:2 t:3", "t:*", "t:0 **"]
         .iter()
         .flat_map(|selection| [(*selection, 3), (*selection, 50), (*selection, usize::MAX)])
-        .map(|(selection, readings_max)| tokio::spawn(read(world.broker.clone(), select(selection), readings_max)))
+        .map(|(selection, reads_max)| tokio::spawn(read(fixture.broker.clone(), select(selection), reads_max)))
         .collect();
-    let broker = world.broker.clone();
-    let feeder = std::thread::spawn(move || {
+    let broker = fixture.broker.clone();
+    let publisher = std::thread::spawn(move || {
         let mut size = 0;
-        while world.last < MESSAGES {
+        while fixture.last < MESSAGES {
             size = size % 7 + 1;
-            let events: Vec<_> = (0..size.min(MESSAGES - world.last))
+            let events: Vec<_> = (0..size.min(MESSAGES - fixture.last))
                 .map(|_| {
-                    let topic = TOPICS[usize::try_from((world.last + 1) % 4).expect("small")];
-                    world.message(topic, 20)
+                    let topic = TOPICS[usize::try_from((fixture.last + 1) % 4).expect("small")];
+                    fixture.message(topic, 20)
                 })
                 .collect();
-            world.feed.deliver(&events);
+            fixture.feed.deliver(&events);
             std::thread::yield_now();
         }
-        world
+        fixture
     });
     for reader in readers {
         let count = tokio::time::timeout(Duration::from_secs(60), reader).await.expect("in time").expect("no panic");
         assert!(count > 0);
     }
-    let _world = feeder.join().expect("no panic");
+    let _fixture = publisher.join().expect("no panic");
     let stats = broker.stats();
     assert_eq!((stats.subscriptions, stats.logs, stats.kept_bytes), (0, 0, 0));
 }
@@ -77,8 +77,8 @@ async fn no_subscription_misses_or_repeats_a_message_however_it_races_with_deliv
 fn a_message_that_arrives_while_a_subscription_goes_idle_wakes_it() {
     const ROUNDS: u64 = 3_000;
     for selection in ["a", "a b", "*"] {
-        let mut world = World::new();
-        let mut subscription = world.subscribe(selection);
+        let mut fixture = Fixture::new();
+        let mut subscription = fixture.subscribe(selection);
         let seen_up_to = Arc::new(AtomicU64::new(0));
         let reader = std::thread::spawn({
             let seen_up_to = Arc::clone(&seen_up_to);
@@ -95,7 +95,7 @@ fn a_message_that_arrives_while_a_subscription_goes_idle_wakes_it() {
             }
         });
         for round in 1..=ROUNDS {
-            world.publish(&["a"]);
+            fixture.publish(&["a"]);
             let deadline = Instant::now() + Duration::from_secs(10);
             while seen_up_to.load(Ordering::SeqCst) < round {
                 assert!(Instant::now() < deadline, "{selection}: asleep before message {round}");

@@ -1,4 +1,4 @@
-//! When topic logs are flushed.
+//! When topic logs are flushed. A *round* is one flush cycle: it lasts until all subscribers have written the batch.
 
 use std::time::Duration;
 
@@ -6,14 +6,14 @@ use super::*;
 
 #[test]
 fn an_idle_topic_flushes_at_once() {
-    let mut world = World::new();
+    let mut fixture = Fixture::new();
     let wakes = Arc::new(WakeCounter::default());
-    let mut single = world.subscribe("a");
-    let mut several = world.subscribe("a b");
+    let mut single = fixture.subscribe("a");
+    let mut several = fixture.subscribe("a b");
     for subscription in [&mut single, &mut several] {
         wakes.wait(subscription);
     }
-    world.publish(&["a"]);
+    fixture.publish(&["a"]);
     assert_eq!(wakes.count(), 2);
     assert_eq!(drain(&mut single), ["1"]);
     assert_eq!(drain(&mut several), ["1"]);
@@ -22,39 +22,39 @@ fn an_idle_topic_flushes_at_once() {
 #[test]
 fn a_burst_becomes_few_batches_however_many_messages_and_subscribers_there_are() {
     for selection in ["a", "a b", "*"] {
-        let mut world = World::new();
-        let mut subscriptions: Vec<_> = (0..50).map(|_| world.subscribe(selection)).collect();
-        world.publish(&["a"]);
+        let mut fixture = Fixture::new();
+        let mut subscriptions: Vec<_> = (0..50).map(|_| fixture.subscribe(selection)).collect();
+        fixture.publish(&["a"]);
         for subscription in &mut subscriptions {
             drain(subscription);
         }
-        let before = world.broker.stats().batches;
+        let before = fixture.broker.stats().batches;
         for _ in 0..200 {
-            world.publish(&["a"]);
+            fixture.publish(&["a"]);
         }
         for _ in 0..2 {
             subscriptions.iter_mut().for_each(|subscription| {
                 drain(subscription);
             });
         }
-        let stats = world.broker.stats();
+        let stats = fixture.broker.stats();
         assert_eq!((stats.batches - before, stats.delivered_frames), (2, 50 * 201), "{selection}");
     }
 }
 
 #[test]
 fn a_subscriber_that_is_ready_for_more_gets_nothing_until_the_others_are() {
-    let mut world = World::new();
-    let mut quick = world.subscribe("a");
-    let mut slow = world.subscribe("a");
-    let mut several = world.subscribe("a b");
+    let mut fixture = Fixture::new();
+    let mut quick = fixture.subscribe("a");
+    let mut slow = fixture.subscribe("a");
+    let mut several = fixture.subscribe("a b");
     for subscription in [&mut quick, &mut slow, &mut several] {
         drain(subscription);
     }
-    world.publish(&["a"]);
+    fixture.publish(&["a"]);
     assert_eq!(drain(&mut quick), ["1"]);
     for _ in 0..3 {
-        world.publish(&["a"]);
+        fixture.publish(&["a"]);
         assert_eq!(drain(&mut quick), Vec::<String>::new());
     }
     assert!(poll(&mut slow).is_ready());
@@ -66,31 +66,31 @@ fn a_subscriber_that_is_ready_for_more_gets_nothing_until_the_others_are() {
     assert_eq!(drain(&mut several), ["2", "3", "4"]);
     assert_eq!(drain(&mut quick), ["2", "3", "4"]);
     assert_eq!(drain(&mut slow), ["2", "3", "4"]);
-    assert_eq!(world.broker.stats().batches, 2);
+    assert_eq!(fixture.broker.stats().batches, 2);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_stalled_subscriber_delays_one_round_up_to_its_bound_and_no_later_round() {
     for stalled_selection in ["a", "a b"] {
-        let mut world = World::new();
-        world.run_timer();
-        let mut stalled = world.subscribe(stalled_selection);
-        let mut other = world.subscribe("a");
+        let mut fixture = Fixture::new();
+        fixture.run_timer();
+        let mut stalled = fixture.subscribe(stalled_selection);
+        let mut other = fixture.subscribe("a");
         assert_eq!(drain(&mut stalled), Vec::<String>::new());
         assert_eq!(drain(&mut other), Vec::<String>::new());
 
-        world.publish(&["a"]);
+        fixture.publish(&["a"]);
         assert!(matches!(other.next().await, Delivery::Frames { .. }));
-        world.publish(&["a"]);
+        fixture.publish(&["a"]);
         let begun = tokio::time::Instant::now();
-        assert_eq!(seen(&other.next().await), ["2"]);
+        assert_eq!(event_ids(&other.next().await), ["2"]);
         let round_max = BrokerOptions::default().round_max;
         // The timer counts whole milliseconds.
         assert!((round_max..=round_max + Duration::from_millis(1)).contains(&begun.elapsed()), "{:?}", begun.elapsed());
-        assert_eq!(world.broker.stats().rounds_cut, 1);
+        assert_eq!(fixture.broker.stats().rounds_cut, 1);
 
         assert_eq!(drain(&mut other), Vec::<String>::new());
-        world.publish(&["a"]);
+        fixture.publish(&["a"]);
         assert_eq!(drain(&mut other), ["3"], "no round waits for the stalled one");
         assert_eq!(drain(&mut stalled), ["1", "2", "3"]);
     }
@@ -98,52 +98,52 @@ async fn a_stalled_subscriber_delays_one_round_up_to_its_bound_and_no_later_roun
 
 #[tokio::test(start_paused = true)]
 async fn messages_published_while_all_subscribers_write_are_flushed_within_the_bound() {
-    let mut world = World::new();
-    world.run_timer();
-    let mut subscription = world.subscribe("a");
-    world.publish(&["a"]);
-    world.publish(&["a"]);
+    let mut fixture = Fixture::new();
+    fixture.run_timer();
+    let mut subscription = fixture.subscribe("a");
+    fixture.publish(&["a"]);
+    fixture.publish(&["a"]);
     tokio::time::sleep(BrokerOptions::default().round_max * 2).await;
-    assert_eq!(world.broker.stats().batches, 1);
-    assert_eq!(seen(&subscription.next().await), ["1", "2"]);
+    assert_eq!(fixture.broker.stats().batches, 1);
+    assert_eq!(event_ids(&subscription.next().await), ["1", "2"]);
 }
 
 /// A topic in the middle of a round: one subscriber has taken the first message; the other, which selects `several`, has
 /// not.
-fn in_a_round(options: BrokerOptions, several: &str) -> (World, Subscription, Subscription) {
-    let mut world = World::with(options);
-    world.run_timer();
-    let (mut quick, mut slow) = (world.subscribe("a"), world.subscribe(several));
+fn in_a_round(options: BrokerOptions, several: &str) -> (Fixture, Subscription, Subscription) {
+    let mut fixture = Fixture::with(options);
+    fixture.run_timer();
+    let (mut quick, mut slow) = (fixture.subscribe("a"), fixture.subscribe(several));
     assert_eq!((drain(&mut quick), drain(&mut slow)), (Vec::new(), Vec::new()));
-    world.publish(&["a"]);
+    fixture.publish(&["a"]);
     assert_eq!(drain(&mut quick), ["1"], "an idle topic flushes at once");
-    (world, quick, slow)
+    (fixture, quick, slow)
 }
 
 /// The same at the end of a round of 2 ms: `count` more messages were published, and the second subscriber took the first.
-async fn after_a_round_of_2_ms(count: usize, several: &str) -> (World, Subscription, Subscription) {
+async fn after_a_round_of_2_ms(count: usize, several: &str) -> (Fixture, Subscription, Subscription) {
     let options = BrokerOptions { rest_per_round: 2, ..BrokerOptions::default() };
-    let (mut world, quick, mut slow) = in_a_round(options, several);
+    let (mut fixture, quick, mut slow) = in_a_round(options, several);
     tokio::time::advance(Duration::from_millis(2)).await;
-    world.publish(&vec!["a"; count]);
+    fixture.publish(&vec!["a"; count]);
     assert_eq!(drain(&mut slow)[0], "1");
-    (world, quick, slow)
+    (fixture, quick, slow)
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_round_with_many_messages_is_followed_by_a_delay() {
     for several in ["a", "a b"] {
-        let (mut world, mut quick, mut slow) = after_a_round_of_2_ms(8, several).await;
+        let (mut fixture, mut quick, mut slow) = after_a_round_of_2_ms(8, several).await;
         let begun = tokio::time::Instant::now();
         assert_eq!((drain(&mut quick), drain(&mut slow)), (Vec::new(), Vec::new()));
-        world.publish(&["a"]);
-        assert_eq!(seen(&quick.next().await).len(), 9);
+        fixture.publish(&["a"]);
+        assert_eq!(event_ids(&quick.next().await).len(), 9);
         assert!((4..=5).contains(&begun.elapsed().as_millis()), "{:?}", begun.elapsed());
         assert_eq!(drain(&mut slow).len(), 9);
-        assert_eq!((world.broker.stats().batches, world.broker.stats().rounds_cut), (2, 0));
+        assert_eq!((fixture.broker.stats().batches, fixture.broker.stats().rounds_cut), (2, 0));
         // The next one takes no time.
         assert_eq!(drain(&mut quick), Vec::<String>::new());
-        world.publish(&["a"; 8]);
+        fixture.publish(&["a"; 8]);
         assert_eq!((drain(&mut quick).len(), drain(&mut slow).len()), (8, 8));
     }
 }
@@ -151,7 +151,7 @@ async fn a_round_with_many_messages_is_followed_by_a_delay() {
 #[tokio::test(start_paused = true)]
 async fn a_round_with_few_messages_is_followed_by_no_delay() {
     for several in ["a", "a b"] {
-        let (_world, mut quick, mut slow) = after_a_round_of_2_ms(7, several).await;
+        let (_fixture, mut quick, mut slow) = after_a_round_of_2_ms(7, several).await;
         assert_eq!(drain(&mut quick).len(), 7);
         assert_eq!(drain(&mut slow), Vec::<String>::new());
     }
@@ -159,20 +159,20 @@ async fn a_round_with_few_messages_is_followed_by_no_delay() {
 
 #[tokio::test(start_paused = true)]
 async fn a_long_round_is_followed_by_no_delay() {
-    let (mut world, _quick, mut slow) = in_a_round(BrokerOptions::default(), "a");
+    let (mut fixture, _quick, mut slow) = in_a_round(BrokerOptions::default(), "a");
     tokio::time::advance(BrokerOptions::default().round_max / 2).await;
-    world.publish(&["a"; 8]);
+    fixture.publish(&["a"; 8]);
     assert_eq!(drain(&mut slow).len(), 9);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_delay_ends_when_the_bound_of_the_round_has_passed() {
-    let (mut world, mut quick, mut slow) = in_a_round(BrokerOptions::default(), "a");
+async fn a_delay_ends_when_the_round_times_out() {
+    let (mut fixture, mut quick, mut slow) = in_a_round(BrokerOptions::default(), "a");
     let begun = tokio::time::Instant::now();
-    world.publish(&["a"; 8]);
+    fixture.publish(&["a"; 8]);
     tokio::time::sleep(Duration::from_millis(2)).await;
     assert_eq!(drain(&mut slow), ["1"]);
-    assert_eq!(seen(&quick.next().await).len(), 8);
+    assert_eq!(event_ids(&quick.next().await).len(), 8);
     let round_max = BrokerOptions::default().round_max;
     assert!((round_max..=round_max + Duration::from_millis(1)).contains(&begun.elapsed()), "{:?}", begun.elapsed());
 }
@@ -180,16 +180,16 @@ async fn a_delay_ends_when_the_bound_of_the_round_has_passed() {
 #[test]
 fn a_subscriber_that_leaves_does_not_delay_the_round() {
     for leaving in ["a", "a b", "a *"] {
-        let mut world = World::new();
+        let mut fixture = Fixture::new();
         let wakes = Arc::new(WakeCounter::default());
-        let mut stays = world.subscribe("a");
-        let mut leaves = world.subscribe(leaving);
+        let mut stays = fixture.subscribe("a");
+        let mut leaves = fixture.subscribe(leaving);
         drain(&mut leaves);
         drain(&mut stays);
-        world.publish(&["a"]);
+        fixture.publish(&["a"]);
         assert_eq!(drain(&mut stays), ["1"]);
         wakes.wait(&mut stays);
-        world.publish(&["a"]);
+        fixture.publish(&["a"]);
         assert_eq!(wakes.count(), 0);
         drop(leaves);
         assert_eq!(wakes.count(), 1);
@@ -198,15 +198,15 @@ fn a_subscriber_that_leaves_does_not_delay_the_round() {
 }
 
 #[test]
-fn a_group_is_one_batch_unless_it_is_larger_than_one() {
-    let mut world = World::with(BrokerOptions { batch_bytes_max: 4_000, ..without_delays() });
-    let mut subscription = world.subscribe("a");
+fn events_delivered_together_form_one_batch_up_to_the_size_limit() {
+    let mut fixture = Fixture::with(BrokerOptions { batch_bytes_max: 4_000, ..without_delays() });
+    let mut subscription = fixture.subscribe("a");
     drain(&mut subscription);
-    world.publish(&["a"; 5]);
-    assert_eq!(world.broker.stats().batches, 1);
+    fixture.publish(&["a"; 5]);
+    assert_eq!(fixture.broker.stats().batches, 1);
     assert_eq!(drain(&mut subscription), ["1", "2", "3", "4", "5"]);
 
-    world.publish_bytes(&["a"; 5], 1_500);
+    fixture.publish_bytes(&["a"; 5], 1_500);
     let mut sizes = Vec::new();
     while let Poll::Ready(Delivery::Frames { chunk, .. }) = poll(&mut subscription) {
         sizes.push(chunk.as_ref().len());
@@ -214,66 +214,66 @@ fn a_group_is_one_batch_unless_it_is_larger_than_one() {
     assert_eq!(sizes.len(), 3, "two frames fit into one: {sizes:?}");
     assert!(sizes.iter().all(|size| *size <= 4_000), "{sizes:?}");
 
-    world.publish_bytes(&["a"], 5_000);
+    fixture.publish_bytes(&["a"], 5_000);
     assert_eq!(drain(&mut subscription), ["11"], "a frame larger than a batch is one of its own");
 }
 
 #[test]
-fn a_round_is_cut_when_too_many_bytes_are_pending() {
-    let mut world = World::with(BrokerOptions { ring_bytes_max: 10_000, ..without_delays() });
-    let mut waits = world.subscribe("a");
-    let mut stalled = world.subscribe("a");
+fn too_many_pending_bytes_force_a_flush() {
+    let mut fixture = Fixture::with(BrokerOptions { ring_bytes_max: 10_000, ..without_delays() });
+    let mut waits = fixture.subscribe("a");
+    let mut stalled = fixture.subscribe("a");
     drain(&mut waits);
     drain(&mut stalled);
-    world.publish(&["a"]);
+    fixture.publish(&["a"]);
     assert_eq!(drain(&mut waits), ["1"]);
     for _ in 0..10 {
-        world.publish_bytes(&["a"], 1_000);
+        fixture.publish_bytes(&["a"], 1_000);
     }
     assert!(!drain(&mut waits).is_empty(), "the round was cut by size");
 }
 
 #[tokio::test(start_paused = true)]
 async fn many_subscribers_are_woken_by_the_timer_and_few_at_once() {
-    let mut world = World::new();
+    let mut fixture = Fixture::new();
     let wakes = Arc::new(WakeCounter::default());
-    let mut subscriptions: Vec<_> = (0..100).map(|_| world.subscribe("a")).collect();
+    let mut subscriptions: Vec<_> = (0..100).map(|_| fixture.subscribe("a")).collect();
     subscriptions.iter_mut().for_each(|subscription| wakes.wait(subscription));
-    world.publish(&["a"]);
+    fixture.publish(&["a"]);
     assert_eq!(wakes.count(), 0, "not on the path of a publish");
-    world.run_timer();
+    fixture.run_timer();
     tokio::task::yield_now().await;
     assert_eq!(wakes.count(), 100);
 }
 
 #[test]
 fn a_subscription_that_has_not_begun_to_read_delays_no_round() {
-    let mut world = World::new();
-    let mut reads = world.subscribe("a");
-    let _in_history = ["a", "a b"].map(|selection| world.subscribe(selection));
+    let mut fixture = Fixture::new();
+    let mut active = fixture.subscribe("a");
+    let _in_history = ["a", "a b"].map(|selection| fixture.subscribe(selection));
     for id in 1..4 {
-        drain(&mut reads);
-        world.publish(&["a"]);
-        assert_eq!(drain(&mut reads), [id.to_string()]);
+        drain(&mut active);
+        fixture.publish(&["a"]);
+        assert_eq!(drain(&mut active), [id.to_string()]);
     }
 }
 
 #[tokio::test]
 async fn the_timer_ends_when_the_last_handle_is_gone() {
-    let mut world = World::new();
-    let timer = tokio::spawn(world.timer.take().expect("not spawned").run());
-    let subscription = world.subscribe("a");
-    drop(world);
+    let mut fixture = Fixture::new();
+    let timer = tokio::spawn(fixture.timer.take().expect("not spawned").run());
+    let subscription = fixture.subscribe("a");
+    drop(fixture);
     drop(subscription);
     tokio::time::timeout(Duration::from_secs(5), timer).await.expect("in time").expect("no panic");
 }
 
 #[test]
 fn messages_without_subscribers_are_not_encoded() {
-    let mut world = World::new();
-    let _other = world.subscribe("b c:*");
-    world.publish(&["a", "a", "c"]);
-    assert_eq!(world.broker.stats().logs, 1);
-    assert_eq!(world.broker.stats().frames, 0);
-    assert_eq!(world.broker.position(), Position::new(3));
+    let mut fixture = Fixture::new();
+    let _other = fixture.subscribe("b c:*");
+    fixture.publish(&["a", "a", "c"]);
+    assert_eq!(fixture.broker.stats().logs, 1);
+    assert_eq!(fixture.broker.stats().frames, 0);
+    assert_eq!(fixture.broker.position(), Position::new(3));
 }

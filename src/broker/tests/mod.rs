@@ -1,4 +1,4 @@
-//! The broker at its boundary: events go in, frames come out.
+//! Tests of the broker's API: events go in, SSE frames come out.
 
 mod concurrency;
 mod flushing;
@@ -15,19 +15,19 @@ use crate::domain::{Epoch, Headers, JsonText, Message, Pattern, Position, Select
 use crate::state::Event;
 
 /// A broker that is fed by hand. Nothing runs in the background unless a test calls [`Self::run_timer`].
-pub(super) struct World {
+pub(super) struct Fixture {
     pub(super) broker: Broker,
     feed: Feed,
     timer: Option<FlushTimer>,
     last: u64,
 }
 
-/// For tests with the real clock, by which the length of a round varies.
+/// Disables the coalescing delay, for tests on the real clock, where the length of a flush cycle varies.
 pub(super) fn without_delays() -> BrokerOptions {
     BrokerOptions { rest_per_round: 0, ..BrokerOptions::default() }
 }
 
-impl World {
+impl Fixture {
     fn new() -> Self {
         Self::with(without_delays())
     }
@@ -98,7 +98,7 @@ fn poll(subscription: &mut Subscription) -> Poll<Delivery> {
 }
 
 /// A delivery as text: `5` is a message, `5!` the deletion of a topic.
-fn seen(delivery: &Delivery) -> Vec<String> {
+fn event_ids(delivery: &Delivery) -> Vec<String> {
     let Delivery::Frames { chunk, position } = delivery else { return vec!["behind".to_owned()] };
     let text = std::str::from_utf8(chunk.as_ref()).expect("UTF-8");
     let frames: Vec<_> = text.split_terminator("\n\n").collect();
@@ -120,7 +120,7 @@ fn seen(delivery: &Delivery) -> Vec<String> {
 fn drain(subscription: &mut Subscription) -> Vec<String> {
     let mut all = Vec::new();
     while let Poll::Ready(delivery) = poll(subscription) {
-        all.extend(seen(&delivery));
+        all.extend(event_ids(&delivery));
         if delivery == Delivery::Behind {
             break;
         }

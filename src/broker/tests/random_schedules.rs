@@ -16,15 +16,15 @@ enum EventKind {
 #[derive(Clone, Debug)]
 enum Step {
     Subscribe(&'static str, Format),
-    /// One group.
+    /// Events that were applied together.
     Deliver(Vec<(usize, EventKind)>),
     /// One call of `next` by one of the subscriptions.
     Poll(prop::sample::Index),
     Drop(prop::sample::Index),
-    /// More time than a round may take.
+    /// Longer than the flush timeout.
     Pause,
     /// A millisecond.
-    Pass,
+    Tick,
     /// The state was replaced.
     Reset,
 }
@@ -34,16 +34,16 @@ const TOPICS: [&str; 5] = ["a", "b", "c:1", "c:2", "d"];
 fn step() -> impl Strategy<Value = Step> {
     let selection = prop::sample::select(vec!["a", "b", "a b", "a c:1 d", "c:*", "*", "**", "a c:*", "c:1"]);
     let format = prop_oneof![3 => Just(Format::Full), 1 => Just(Format::Value)];
-    let what =
+    let kind =
         prop_oneof![8 => Just(EventKind::Message), 1 => Just(EventKind::Creation), 1 => Just(EventKind::Deletion)];
-    let event = (0..TOPICS.len(), what);
+    let event = (0..TOPICS.len(), kind);
     prop_oneof![
         2 => (selection, format).prop_map(|(selection, format)| Step::Subscribe(selection, format)),
         5 => prop::collection::vec(event, 1..20).prop_map(Step::Deliver),
         12 => any::<prop::sample::Index>().prop_map(Step::Poll),
         1 => any::<prop::sample::Index>().prop_map(Step::Drop),
         1 => Just(Step::Pause),
-        2 => Just(Step::Pass),
+        2 => Just(Step::Tick),
         1 => prop::bool::weighted(0.2).prop_map(|reset| if reset { Step::Reset } else { Step::Pause }),
     ]
 }
@@ -68,7 +68,7 @@ impl Reader {
             return true;
         }
         let Poll::Ready(delivery) = polled else { return false };
-        self.got.extend(seen(&delivery));
+        self.got.extend(event_ids(&delivery));
         true
     }
 }
@@ -78,39 +78,39 @@ async fn pause() {
 }
 
 async fn run(steps: Vec<Step>) {
-    let mut world = World::with(BrokerOptions::default());
-    world.run_timer();
+    let mut fixture = Fixture::with(BrokerOptions::default());
+    fixture.run_timer();
     let mut readers: Vec<Reader> = Vec::new();
     for step in steps {
         match step {
             Step::Subscribe(selection, format) => {
                 let selection = select(selection);
-                let subscription = world.broker.subscribe(selection.clone(), format);
-                assert_eq!(subscription.from(), Position::new(world.last));
+                let subscription = fixture.broker.subscribe(selection.clone(), format);
+                assert_eq!(subscription.from(), Position::new(fixture.last));
                 readers.push(Reader { subscription, selection, expected: Vec::new(), got: Vec::new(), lost: false });
             }
             Step::Deliver(group) => {
                 let mut events = Vec::new();
-                for (topic, what) in group {
+                for (topic, kind) in group {
                     let topic = TOPICS[topic];
-                    let (event, mark) = match what {
-                        EventKind::Message => (world.message(topic, 10), Some("")),
-                        EventKind::Creation => (world.created(topic), None),
-                        EventKind::Deletion => (world.deleted(topic), Some("!")),
+                    let (event, mark) = match kind {
+                        EventKind::Message => (fixture.message(topic, 10), Some("")),
+                        EventKind::Creation => (fixture.created(topic), None),
+                        EventKind::Deletion => (fixture.deleted(topic), Some("!")),
                     };
                     events.push(event);
                     let Some(mark) = mark else { continue };
                     for reader in readers.iter_mut().filter(|reader| reader.selection.contains(&name(topic))) {
                         if !reader.lost {
-                            reader.expected.push(format!("{}{mark}", world.last));
+                            reader.expected.push(format!("{}{mark}", fixture.last));
                         }
                     }
                 }
-                world.feed.deliver(&events);
+                fixture.feed.deliver(&events);
             }
             Step::Poll(index) if !readers.is_empty() => {
                 let at = index.index(readers.len());
-                readers[at].read(world.last);
+                readers[at].read(fixture.last);
             }
             Step::Drop(index) if !readers.is_empty() => {
                 let at = index.index(readers.len());
@@ -118,10 +118,10 @@ async fn run(steps: Vec<Step>) {
             }
             Step::Poll(_) | Step::Drop(_) => {}
             Step::Pause => pause().await,
-            Step::Pass => tokio::time::sleep(Duration::from_millis(1)).await,
+            Step::Tick => tokio::time::sleep(Duration::from_millis(1)).await,
             Step::Reset => {
-                world.last += 10;
-                world.feed.reset(Position::new(world.last));
+                fixture.last += 10;
+                fixture.feed.reset(Position::new(fixture.last));
                 for reader in &mut readers {
                     reader.expected.clone_from(&reader.got);
                     reader.lost = true;
@@ -131,19 +131,19 @@ async fn run(steps: Vec<Step>) {
     }
     for _ in 0..4 {
         for reader in &mut readers {
-            while reader.read(world.last) {}
+            while reader.read(fixture.last) {}
         }
         pause().await;
     }
     for reader in &mut readers {
         assert_eq!(reader.got, reader.expected, "{:?}", reader.selection);
-        assert_eq!(reader.subscription.quiet_position(), Some(Position::new(world.last)));
+        assert_eq!(reader.subscription.quiet_position(), Some(Position::new(fixture.last)));
     }
-    assert_eq!(world.broker.stats().kept_bytes, 0);
+    assert_eq!(fixture.broker.stats().kept_bytes, 0);
     drop(readers);
     // Logs that were removed are dropped at the next event.
-    world.feed.deliver(&[world.created("a")]);
-    assert_eq!(world.broker.stats().logs, 0);
+    fixture.feed.deliver(&[fixture.created("a")]);
+    assert_eq!(fixture.broker.stats().logs, 0);
 }
 
 proptest! {
