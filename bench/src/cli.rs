@@ -34,7 +34,7 @@ pub(crate) enum Mode {
     Targets(targets::Options),
     /// Serves as the axum system under test.
     ServeAxum(SocketAddr),
-    /// Serves as the floor.
+    /// Serves as `floor`, the minimal baseline server.
     ServeFloor(SocketAddr),
 }
 
@@ -47,11 +47,11 @@ pub(crate) fn parse() -> Invocation {
         let mode = if name == SERVE_AXUM { Mode::ServeAxum(address) } else { Mode::ServeFloor(address) };
         return Invocation { mode, output: Output { json: false, page: None } };
     }
-    let delivery = |drive, batch| delivery::Options {
+    let delivery = |limit, batch| delivery::Options {
         under_test: under_test(matches, |system| system.fans_out() && system.takes_batches_of(batch)),
         subscribers: many(matches, "subscribers"),
         publishers: one(matches, "publishers"),
-        drive,
+        limit,
         batch,
         value_bytes: one(matches, "value-bytes"),
         seconds: one(matches, "seconds"),
@@ -212,13 +212,13 @@ fn command() -> Command {
             measure(),
             warm_up(),
         ]),
-        Command::new("scale").about("Start time, memory, checkpoints and publishes of a node that keeps much").args([
+        Command::new("scale").about("Start time, memory, checkpoints and publishes of a node with much data").args([
             list("topics", "100000,1000000", "Number of topics"),
             count("history", "10", "Messages that each topic keeps, up to 1000"),
             value_bytes("80"),
             measure(),
         ]),
-        Command::new("replay").about("A subscriber of the hub resumes after many updates to other topics").args([
+        Command::new("replay").about("A Mercure hub subscriber resumes after many updates to other topics").args([
             count("others", "100000", "Updates to other topics"),
             count("behind", "100", "Updates that the subscriber has missed"),
             value_bytes("200"),
@@ -265,24 +265,25 @@ fn common() -> [Arg; 7] {
 }
 
 fn setup(matches: &ArgMatches) -> Setup {
-    let beside = Setup::next_to_program();
-    let said = |name: &str| matches.get_one::<PathBuf>(name).cloned();
+    let defaults = Setup::next_to_program();
+    let path = |name: &str| matches.get_one::<PathBuf>(name).cloned();
     Setup {
-        repl: said("repl").unwrap_or(beside.repl),
-        dir: said("dir").unwrap_or(beside.dir),
-        peers: said("peers").unwrap_or(beside.peers),
+        repl: path("repl").unwrap_or(defaults.repl),
+        dir: path("dir").unwrap_or(defaults.dir),
+        peers: path("peers").unwrap_or(defaults.peers),
         pin: matches.get_one("pin").copied(),
         announce: matches.get_flag("announce"),
-        ..beside
+        ..defaults
     }
 }
 
 /// The named systems, or all that support this mode.
-fn under_test(matches: &ArgMatches, can: impl Fn(System) -> bool) -> SystemsUnderTest {
+fn under_test(matches: &ArgMatches, is_supported: impl Fn(System) -> bool) -> SystemsUnderTest {
     let named: Vec<String> = matches.get_many("systems").expect("the argument has a default").cloned().collect();
     let all = named.iter().any(|name| name == ALL);
     let named: Vec<_> = named.iter().filter_map(|name| System::parse(name)).collect();
-    let systems = System::ALL.into_iter().filter(|system| can(*system) && (all || named.contains(system))).collect();
+    let systems =
+        System::ALL.into_iter().filter(|system| is_supported(*system) && (all || named.contains(system))).collect();
     SystemsUnderTest { systems, setup: setup(matches) }
 }
 
@@ -319,20 +320,20 @@ fn list(name: &'static str, default: &'static str, help: &'static str) -> Arg {
     argument(name, default, help, positive).value_name("N,…").value_delimiter(',')
 }
 
-fn to_f64(name: &'static str, default: &'static str, help: &'static str, least: f64, most: f64) -> Arg {
+fn float_in_range(name: &'static str, default: &'static str, help: &'static str, min: f64, max: f64) -> Arg {
     let parse = move |text: &str| {
-        let number = text.parse::<f64>().ok().filter(|number| (least..=most).contains(number));
-        number.ok_or_else(|| format!("a number from {least} to {most}"))
+        let number = text.parse::<f64>().ok().filter(|number| (min..=max).contains(number));
+        number.ok_or_else(|| format!("a number from {min} to {max}"))
     };
     argument(name, default, help, parse)
 }
 
 fn seconds(name: &'static str, default: &'static str, help: &'static str) -> Arg {
-    to_f64(name, default, help, 0.0, 86_400.0).value_name("SECONDS")
+    float_in_range(name, default, help, 0.0, 86_400.0).value_name("SECONDS")
 }
 
 fn rate(name: &'static str, default: &'static str, help: &'static str) -> Arg {
-    to_f64(name, default, help, 0.1, 1e6).value_name("N")
+    float_in_range(name, default, help, 0.1, 1e6).value_name("N")
 }
 
 fn value_bytes(default: &'static str) -> Arg {
@@ -361,7 +362,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_grammar_holds_together() {
+    fn the_command_definition_is_valid() {
         command().debug_assert();
     }
 

@@ -58,7 +58,7 @@ fn assert_complete(row: &Value) {
 
 #[test]
 fn every_publish_is_counted_once_on_one_node_and_on_three() {
-    // With keys, so that an election on a busy machine causes no failure.
+    // With idempotency keys, so that an election on a busy machine causes no failure.
     let rows = rows("publish --systems repl,repl-3 --publishers 1,8 --topics 3 --keys --seconds 0.3 --warm-up 0.1");
     let loads: Vec<_> = rows.iter().map(|row| (row["system"].as_str(), count(row, "publishers"))).collect();
     assert_eq!(loads, [(Some("repl"), 1), (Some("repl-3"), 1), (Some("repl"), 8), (Some("repl-3"), 8)]);
@@ -143,7 +143,7 @@ fn a_filled_node_is_measured_and_restarted() {
 }
 
 #[test]
-fn a_subscriber_of_the_hub_gets_only_what_it_missed() {
+fn a_mercure_subscriber_gets_only_the_updates_it_missed() {
     let rows = rows("replay --others 500 --behind 7");
     assert_eq!(count(&rows[0], "replayed"), 7);
 }
@@ -153,9 +153,9 @@ fn a_failure_does_not_lose_the_results_of_other_systems() {
     let Output { status, stdout, .. } =
         bench("targets --systems repl,floor --repl /bin/false --divide 100 --seconds 0.1 --repeat 1 --json");
     assert_eq!(status.code(), Some(1));
-    let found: Value = serde_json::from_slice(&stdout).expect("JSON");
-    assert!(found["failures"].to_string().contains("scale: repl"), "the last part was tried: {found}");
-    let paced = &found["findings"]["paced"];
+    let report: Value = serde_json::from_slice(&stdout).expect("JSON");
+    assert!(report["failures"].to_string().contains("scale: repl"), "the last part was tried: {report}");
+    let paced = &report["findings"]["paced"];
     assert!(paced["pin"].is_number(), "{paced}");
     assert_eq!(paced["rows"][0]["system"], "floor");
     assert_positive(&paced["rows"][0], &["deliveries_per_second"]);
@@ -231,7 +231,7 @@ fn the_report_is_a_table_and_a_page() {
 }
 
 #[test]
-fn all_targets_are_judged_and_written_into_a_page() {
+fn all_targets_are_evaluated_and_written_into_a_page() {
     let dir = tempfile::tempdir().expect("a directory");
     let page = dir.path().join("performance.md");
     let template = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/performance.md");
@@ -241,16 +241,16 @@ fn all_targets_are_judged_and_written_into_a_page() {
         page.display()
     ));
     assert!(status.success(), "{}", String::from_utf8_lossy(&stderr));
-    let found: Value = serde_json::from_slice(&stdout).expect("JSON");
-    let targets = found["targets"].as_array().expect("targets");
+    let report: Value = serde_json::from_slice(&stdout).expect("JSON");
+    let targets = report["targets"].as_array().expect("targets");
     let text = |target: &Value, field: &str| target[field].as_str().expect("a text").to_owned();
-    // Only `repl` was measured, so targets that need another system are open.
-    let (open, own): (Vec<_>, Vec<_>) = targets.iter().partition(|target| {
+    // Only `repl` was measured, so targets that need another system are undecided.
+    let (undecided, own): (Vec<_>, Vec<_>) = targets.iter().partition(|target| {
         ["nchan", "node", "etcd", "jetstream", "redis-streams", "mercure"]
             .iter()
             .any(|name| text(target, "what").ends_with(name))
     });
-    assert!(!open.is_empty() && open.iter().all(|target| target["met"].is_null()), "{open:?}");
+    assert!(!undecided.is_empty() && undecided.iter().all(|target| target["met"].is_null()), "{undecided:?}");
     assert!(own.iter().any(|target| target["met"].is_boolean() && text(target, "measured") != "–"), "{own:?}");
     let page = fs::read_to_string(&page).expect("a page");
     assert!(page.contains("against nchan | – |") && page.contains("| repl-hub | "), "{page}");

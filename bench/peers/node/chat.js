@@ -2,10 +2,10 @@
 
 import {createServer} from 'node:http'
 
-const [port, to] = process.argv.slice(2)
+const [port, brokerUrl] = process.argv.slice(2)
 
 /** The URL of Redis or repl, from the command line. */
-export {to}
+export {brokerUrl}
 
 /**
  * Starts the server. `publish` forwards a message, and resolves when it can be acknowledged. `subscribers` are the

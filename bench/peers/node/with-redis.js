@@ -2,11 +2,11 @@
 
 import {createClient} from 'redis'
 
-import {deliver, serve, to} from './chat.js'
+import {deliver, serve, brokerUrl} from './chat.js'
 
 const subscribers = new Set()
-const publisher = await createClient({url: to}).connect()
-const subscriber = await createClient({url: to}).connect()
+const publisher = await createClient({url: brokerUrl}).connect()
+const subscriber = await createClient({url: brokerUrl}).connect()
 await subscriber.subscribe('chat', (message) => deliver(message, subscribers))
 
 serve((message) => publisher.publish('chat', message), subscribers)

@@ -3,7 +3,7 @@
 
 import {Agent, request} from 'node:http'
 
-import {serve, to} from './chat.js'
+import {serve, brokerUrl} from './chat.js'
 
 const agent = new Agent({keepAlive: true, maxSockets: 64})
 
@@ -11,9 +11,9 @@ function publish(message) {
   const body = `{"value":${message}}`
   const headers = {'Content-Type': 'application/json', 'Content-Length': Buffer.byteLength(body)}
   return new Promise((resolve, reject) => {
-    const publishing = request(to, {agent, method: 'POST', headers}, (answer) => {
-      answer.resume()
-      answer.on('end', () => (answer.statusCode === 201 ? resolve() : reject(new Error(`${answer.statusCode}`))))
+    const publishing = request(brokerUrl, {agent, method: 'POST', headers}, (response) => {
+      response.resume()
+      response.on('end', () => (response.statusCode === 201 ? resolve() : reject(new Error(`${response.statusCode}`))))
     })
     publishing.on('error', reject)
     publishing.end(body)

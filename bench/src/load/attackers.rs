@@ -11,7 +11,7 @@ use tokio::net::{TcpSocket, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::subscribers::{ensure_descriptors, source};
+use super::subscribers::{ensure_descriptors, source_address};
 use super::threads::LoadRuntime;
 
 /// Time between two bytes of a request's headers.
@@ -35,14 +35,14 @@ pub(crate) struct Attackers {
 
 impl Attackers {
     /// Opens all connections. They don't reconnect after the server closes them.
-    pub(crate) async fn start(server: SocketAddr, heads: usize, streams: usize, path: &str) -> Result<Self> {
-        ensure_descriptors(heads + streams)?;
+    pub(crate) async fn start(server: SocketAddr, slow_requests: usize, streams: usize, path: &str) -> Result<Self> {
+        ensure_descriptors(slow_requests + streams)?;
         let (threads, trickling) = (LoadRuntime::start("attackers")?, Arc::new(AtomicUsize::new(0)));
         let head = "GET /livez HTTP/1.1\r\nx: ".to_owned();
         let stream = format!("GET {path} HTTP/1.1\r\nhost: {server}\r\n\r\n");
         let streams = open(server, streams, &stream).await?;
         let mut tasks = JoinSet::new();
-        for socket in open(server, heads, &head).await? {
+        for socket in open(server, slow_requests, &head).await? {
             trickling.fetch_add(1, Ordering::Relaxed);
             let trickling = Arc::clone(&trickling);
             let trickle = async move {
@@ -61,19 +61,19 @@ impl Attackers {
 }
 
 /// Opens connections, and sends the beginning of a request on each.
-async fn open(server: SocketAddr, count: usize, begin: &str) -> Result<Vec<TcpStream>> {
+async fn open(server: SocketAddr, count: usize, prefix: &str) -> Result<Vec<TcpStream>> {
     let mut openers = JoinSet::new();
     for opener in 0..CONCURRENT_OPENS.min(count) {
-        let begin = begin.to_owned();
+        let prefix = prefix.to_owned();
         openers.spawn(async move {
             let mut sockets = Vec::new();
             for number in (opener..count).step_by(CONCURRENT_OPENS) {
                 let socket = TcpSocket::new_v4().context("no socket")?;
                 socket.set_recv_buffer_size(RECEIVE_BUFFER).context("no small socket")?;
                 socket.set_zero_linger()?;
-                socket.bind(SocketAddr::new(source(number)?, 0))?;
+                socket.bind(SocketAddr::new(source_address(number)?, 0))?;
                 let mut socket = socket.connect(server).await.context("an attacker can't connect")?;
-                socket.write_all(begin.as_bytes()).await.context("an attacker can't send")?;
+                socket.write_all(prefix.as_bytes()).await.context("an attacker can't send")?;
                 sockets.push(socket);
             }
             anyhow::Ok(sockets)

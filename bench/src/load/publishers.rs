@@ -33,7 +33,7 @@ pub(crate) struct Load {
     /// Number of topics, used in turn.
     pub(crate) topics: usize,
     /// The numbers of the requests to send, which select their topics.
-    pub(crate) turns: Range<usize>,
+    pub(crate) requests: Range<usize>,
     /// Messages per request.
     pub(crate) batch: usize,
     /// Prefix of idempotency keys, if messages have them.
@@ -64,7 +64,7 @@ struct Shared {
 #[derive(Debug)]
 pub(crate) struct Totals {
     pub(crate) acknowledged: u64,
-    /// No response, or one that leaves the outcome open.
+    /// No response, or one that leaves the outcome unknown.
     pub(crate) unknown: u64,
     pub(crate) refused: u64,
     /// Each publisher's last acknowledged number.
@@ -160,12 +160,12 @@ async fn publish(
 ) -> Result<Totals> {
     let Shared { load, .. } = &*shared;
     let mut totals = Totals::new(load.publishers);
-    let (mut draft, mut connection) = (PublishRequest::default(), None);
-    let (mut sent, mut turn, mut failures) = (0, load.turns.start + number, 0);
+    let (mut request, mut connection) = (PublishRequest::default(), None);
+    let (mut sent, mut request_number, mut failures) = (0, load.requests.start + number, 0);
     let count = u64::try_from(load.batch)?;
-    while turn < load.turns.end && !stopping.load(Ordering::Relaxed) {
+    while request_number < load.requests.end && !stopping.load(Ordering::Relaxed) {
         if let Pace::Window(window) = &load.pace
-            && window.enter(load.batch).await.is_err()
+            && window.acquire(load.batch).await.is_err()
         {
             break;
         }
@@ -174,11 +174,11 @@ async fn publish(
             None => Some(load.clock.now_us()),
         };
         let Some(due_us) = due_us else { break };
-        load.write(number, sent, due_us, &mut draft);
-        draft.topic = turn % load.topics;
-        turn += load.publishers;
+        load.write(number, sent, due_us, &mut request);
+        request.topic = request_number % load.topics;
+        request_number += load.publishers;
         sent += count;
-        let error = match request(load, number, &draft, &mut connection).await {
+        let error = match send(load, number, &request, &mut connection).await {
             Outcome::Acknowledged => {
                 totals.acknowledged += count;
                 if let Some(last) = totals.last.get_mut(number) {
@@ -215,7 +215,7 @@ async fn publish(
     Ok(totals)
 }
 
-async fn request(load: &Load, number: usize, draft: &PublishRequest, connection: &mut Option<Publisher>) -> Outcome {
+async fn send(load: &Load, number: usize, request: &PublishRequest, connection: &mut Option<Publisher>) -> Outcome {
     let open = match connection {
         Some(open) => open,
         None => match load.publish_endpoint.open(number).await {
@@ -223,7 +223,7 @@ async fn request(load: &Load, number: usize, draft: &PublishRequest, connection:
             Err(error) => return Outcome::Refused(error),
         },
     };
-    let outcome = open.publish(draft).await;
+    let outcome = open.publish(request).await;
     if matches!(outcome, Outcome::Unknown(_)) {
         *connection = None;
     }
@@ -231,14 +231,14 @@ async fn request(load: &Load, number: usize, draft: &PublishRequest, connection:
 }
 
 impl Load {
-    /// Single messages without keys, to one topic.
+    /// Single messages without idempotency keys, to one topic.
     pub(crate) fn new(publish_endpoint: PublishEndpoint, publishers: usize, value_bytes: usize, pace: Pace) -> Self {
         let (values, clock) = (Values::new(value_bytes), Clock::start());
         Self {
             publish_endpoint,
             publishers,
             topics: 1,
-            turns: 0..usize::MAX,
+            requests: 0..usize::MAX,
             batch: 1,
             keys: None,
             values,
@@ -248,13 +248,13 @@ impl Load {
     }
 
     /// Writes a publisher's next messages.
-    fn write(&self, publisher: usize, sent: u64, sent_us: u64, draft: &mut PublishRequest) {
-        draft.values.resize_with(self.batch, String::new);
-        draft.keys.clear();
-        for (number, value) in (sent + 1..).zip(&mut draft.values) {
+    fn write(&self, publisher: usize, sent: u64, sent_us: u64, request: &mut PublishRequest) {
+        request.values.resize_with(self.batch, String::new);
+        request.keys.clear();
+        for (number, value) in (sent + 1..).zip(&mut request.values) {
             value.clear();
             self.values.write(Tag { publisher, number }, sent_us, value);
-            draft.keys.extend(self.keys.as_ref().map(|keys| format!("{keys}-{publisher}-{number}")));
+            request.keys.extend(self.keys.as_ref().map(|keys| format!("{keys}-{publisher}-{number}")));
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Checks that a stream received its messages as promised.
+//! Checks that a stream received every message exactly once, in order and intact.
 
 use std::ops::AddAssign;
 

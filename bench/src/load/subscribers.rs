@@ -77,7 +77,7 @@ pub(crate) async fn open(subscribe_endpoint: &SubscribeEndpoint, count: usize) -
         openers.spawn(async move {
             let mut streams = Vec::new();
             for number in (opener..count).step_by(CONCURRENT_OPENS) {
-                let mut stream = subscribe_endpoint.open(source(number)?, number).await?;
+                let mut stream = subscribe_endpoint.open(source_address(number)?, number).await?;
                 stream.until_live(|_| ()).await?;
                 streams.push(stream);
             }
@@ -100,7 +100,7 @@ pub(crate) fn ensure_descriptors(streams: usize) -> Result<()> {
 }
 
 /// The local address for a stream. All of 127/8 is this machine.
-pub(crate) fn source(number: usize) -> Result<IpAddr> {
+pub(crate) fn source_address(number: usize) -> Result<IpAddr> {
     let last = u8::try_from(1 + number / STREAMS_PER_ADDRESS).context("too many streams")?;
     Ok(Ipv4Addr::new(127, 0, 0, last).into())
 }
@@ -127,7 +127,7 @@ impl Subscribers {
         let sequences: Vec<_> = streams.iter().map(|_| Arc::new(Mutex::new(Sequences::new(publishers)))).collect();
         let numbered = (0..).zip(streams).zip(&sequences);
         let tasks = numbered
-            .map(|((number, stream), sequences)| follow(number, stream, Arc::clone(sequences), Arc::clone(&shared)));
+            .map(|((number, stream), sequences)| consume(number, stream, Arc::clone(sequences), Arc::clone(&shared)));
         Self { tasks: tasks.collect(), sequences, shared }
     }
 
@@ -175,7 +175,7 @@ impl Subscribers {
 }
 
 /// Reads a stream until it breaks.
-async fn follow(number: u64, mut stream: Stream, sequences: Arc<Mutex<Sequences>>, shared: Arc<Shared>) -> Result<()> {
+async fn consume(number: u64, mut stream: Stream, sequences: Arc<Mutex<Sequences>>, shared: Arc<Shared>) -> Result<()> {
     let Shared { values, clock, window, sample, .. } = &*shared;
     loop {
         let mut count = 0;

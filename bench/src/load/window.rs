@@ -29,7 +29,7 @@ impl Window {
     ///
     /// # Errors
     /// The window was closed.
-    pub(crate) async fn enter(&self, messages: usize) -> Result<(), AcquireError> {
+    pub(crate) async fn acquire(&self, messages: usize) -> Result<(), AcquireError> {
         let permits = u32::try_from(messages).unwrap_or(u32::MAX);
         self.free.acquire_many(permits).await.map(|permits| permits.forget())
     }
@@ -53,7 +53,7 @@ impl Window {
         self.delivered.load(Ordering::Relaxed)
     }
 
-    /// Makes further and pending `enter` calls fail.
+    /// Makes further and pending `acquire` calls fail.
     pub(crate) fn close(&self) {
         self.free.close();
     }
@@ -66,7 +66,7 @@ mod tests {
     #[tokio::test]
     async fn a_message_leaves_the_window_after_a_delivery_per_subscriber() {
         let window = Window::new(2, 3);
-        window.enter(2).await.expect("open");
+        window.acquire(2).await.expect("open");
         window.delivered(2);
         assert_eq!(window.free.available_permits(), 0);
         window.delivered(1);
@@ -74,6 +74,6 @@ mod tests {
         window.delivered(3);
         assert_eq!((window.free.available_permits(), window.deliveries()), (2, 6));
         window.close();
-        assert!(window.enter(1).await.is_err());
+        assert!(window.acquire(1).await.is_err());
     }
 }

@@ -5,19 +5,19 @@ use std::fs;
 use anyhow::{Context, Result};
 use rustix::thread::{CpuSet, Pid, sched_getaffinity, sched_setaffinity};
 
-/// Gives this process its cores back when dropped.
+/// Restores the CPU affinity of this process when dropped.
 #[derive(Debug)]
-pub(crate) struct Vacated(CpuSet);
+pub(crate) struct AffinityGuard(CpuSet);
 
 /// Moves this process off a core, unless it has no other.
-pub(crate) fn vacate(core: usize) -> Result<Vacated> {
+pub(crate) fn avoid_core(core: usize) -> Result<AffinityGuard> {
     let before = allowed()?;
     let mut others = before;
     if before.count() > 1 && core < CpuSet::MAX_CPU {
         others.unset(core);
     }
     run_on(&others);
-    Ok(Vacated(before))
+    Ok(AffinityGuard(before))
 }
 
 /// The last core that this process may run on.
@@ -26,7 +26,7 @@ pub(crate) fn last_core() -> Result<usize> {
     (0..CpuSet::MAX_CPU).rfind(|core| cores.is_set(*core)).context("this process has no core")
 }
 
-impl Drop for Vacated {
+impl Drop for AffinityGuard {
     fn drop(&mut self) {
         run_on(&self.0);
     }

@@ -14,7 +14,7 @@ use crate::load::window::Window;
 use crate::meter::counts::{ratio, to_f64};
 use crate::meter::histogram::Summary;
 use crate::report::{Report, Row};
-use crate::systems::{Running, System, SystemsUnderTest};
+use crate::systems::{RunningSystem, System, SystemsUnderTest};
 
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Options {
@@ -24,7 +24,7 @@ pub(crate) struct Options {
     pub(crate) subscribers: Vec<usize>,
     pub(crate) publishers: usize,
     #[serde(flatten)]
-    pub(crate) drive: LoadLimit,
+    pub(crate) limit: LoadLimit,
     /// Messages per request.
     pub(crate) batch: usize,
     pub(crate) value_bytes: usize,
@@ -86,22 +86,22 @@ pub(crate) async fn run<R: Row + From<Measurement>>(
     // Systems take turns at each size, so that compared figures are measured close together.
     for subscribers in &options.subscribers {
         let load = format!("{subscribers} subscribers");
-        let measure = async |running: &mut Running| measure(running, *subscribers, options).await.map(R::from);
+        let measure = async |running: &mut RunningSystem| measure(running, *subscribers, options).await.map(R::from);
         measure_each(&mut report, &options.under_test, subscribers + options.publishers, &load, measure).await?;
     }
     Ok(report)
 }
 
 /// Measures a freshly started system.
-pub(crate) async fn measure(running: &Running, subscribers: usize, options: &Options) -> Result<Measurement> {
+pub(crate) async fn measure(running: &RunningSystem, subscribers: usize, options: &Options) -> Result<Measurement> {
     let publishers = options.publishers;
-    let each = u64::try_from(subscribers)?;
-    let (window, pace) = match options.drive {
+    let subscriber_count = u64::try_from(subscribers)?;
+    let (window, pace) = match options.limit {
         LoadLimit::InFlight(messages) => {
-            let window = Arc::new(Window::new(messages, each));
+            let window = Arc::new(Window::new(messages, subscriber_count));
             (Arc::clone(&window), Pace::Window(window))
         }
-        LoadLimit::Rate(rate) => (Arc::new(Window::unbounded(each)), Pace::Rate(rate)),
+        LoadLimit::Rate(rate) => (Arc::new(Window::unbounded(subscriber_count)), Pace::Rate(rate)),
     };
     let load = Load::new(running.publish_endpoint.clone(), publishers, options.value_bytes, pace);
     let streams = subscribers::open(running.subscribe_endpoint()?, subscribers).await?;
@@ -173,10 +173,10 @@ impl Measurement {
     pub(crate) fn violation(&self) -> Option<String> {
         let Self { system, subscribers, acknowledged, stored, orders, .. } = self;
         system.repl_nodes()?;
-        // A hub reports no count.
+        // A Mercure hub reports no count.
         let stored = stored.unwrap_or(*acknowledged);
-        let right = self.faults == Faults::default() && self.refused + self.unknown + self.broken as u64 == 0;
-        (!right || *orders != 1 || stored != *acknowledged).then(|| {
+        let is_valid = self.faults == Faults::default() && self.refused + self.unknown + self.broken as u64 == 0;
+        (!is_valid || *orders != 1 || stored != *acknowledged).then(|| {
             format!(
                 "{subscribers} subscribers of {acknowledged} messages, {stored} stored: {}; {orders} orders",
                 self.errors()

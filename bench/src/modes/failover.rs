@@ -66,7 +66,7 @@ pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement
         rounds_us.push(us);
         sent += tries;
         cluster.restart(leader).await?;
-        cluster.wait_until_complete().await?;
+        cluster.wait_for_voters().await?;
     }
     let (rounds, down, stored) = (options.rounds, down.summary(), cluster.stored("bench", 1).await?);
     report.add(System::Repl3, Ok(Measurement { system: System::Repl3, rounds, down, rounds_us, sent, stored }));
@@ -103,9 +103,9 @@ async fn publish_until_acknowledged(
     }
 }
 
-async fn publish(publish_endpoint: PublishEndpoint, number: u64, draft: PublishRequest) -> Option<Instant> {
+async fn publish(publish_endpoint: PublishEndpoint, number: u64, request: PublishRequest) -> Option<Instant> {
     let mut publisher = publish_endpoint.open(usize::try_from(number).ok()?).await.ok()?;
-    publisher.publish(&draft).await.into_result().ok().map(|()| Instant::now())
+    publisher.publish(&request).await.into_result().ok().map(|()| Instant::now())
 }
 
 impl Row for Measurement {
@@ -119,8 +119,8 @@ impl Row for Measurement {
     fn violation(&self) -> Option<String> {
         // Each round ends with the first acknowledgement.
         let Self { rounds, sent, stored, .. } = self;
-        let right = (*rounds as u64..=*sent).contains(stored);
-        (!right).then(|| format!("{sent} messages sent, {rounds} acknowledged, {stored} stored"))
+        let is_valid = (*rounds as u64..=*sent).contains(stored);
+        (!is_valid).then(|| format!("{sent} messages sent, {rounds} acknowledged, {stored} stored"))
     }
 
     fn plots(rows: &[&Self]) -> Vec<Plot> {

@@ -4,15 +4,15 @@ use serde::Serialize;
 
 use super::delivery;
 use crate::report::plot::{Plot, lines};
-use crate::report::{self, Row, latency, ms, number, of_repl};
+use crate::report::{self, Row, latency, ms, number, repl_only};
 
 /// The result of a saturated load.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Measurement(pub(crate) delivery::Measurement);
 
 impl From<delivery::Measurement> for Measurement {
-    fn from(found: delivery::Measurement) -> Self {
-        Self(found)
+    fn from(row: delivery::Measurement) -> Self {
+        Self(row)
     }
 }
 
@@ -39,25 +39,25 @@ impl Row for Measurement {
     ];
 
     fn cells(&self) -> Vec<String> {
-        let Self(found) = self;
-        let start = [found.system.name().to_owned(), report::count(found.subscribers)];
+        let Self(row) = self;
+        let start = [row.system.name().to_owned(), report::count(row.subscribers)];
         let figures = [
-            found.publishes_per_second,
-            found.deliveries_per_second,
-            found.server_cores,
-            found.publishes_per_server_cpu_second,
-            found.deliveries_per_server_cpu_second,
-            found.frames_per_read,
+            row.publishes_per_second,
+            row.deliveries_per_second,
+            row.server_cores,
+            row.publishes_per_server_cpu_second,
+            row.deliveries_per_server_cpu_second,
+            row.frames_per_read,
         ];
-        let own = [found.frames_per_batch, found.bytes_per_delivery].map(|figure| of_repl(found.system, figure));
-        let start = start.into_iter().chain(figures.map(number)).chain(own).chain(latency(&found.delivery));
+        let repl_figures = [row.frames_per_batch, row.bytes_per_delivery].map(|figure| repl_only(row.system, figure));
+        let start = start.into_iter().chain(figures.map(number)).chain(repl_figures).chain(latency(&row.delivery));
         let end = [
-            ms(found.ack.p50_us),
-            report::count(found.orders),
-            of_repl(found.system, found.elections),
-            number(found.load_cores),
+            ms(row.ack.p50_us),
+            report::count(row.orders),
+            repl_only(row.system, row.elections),
+            number(row.load_cores),
         ];
-        start.chain(end).chain([found.errors()]).collect()
+        start.chain(end).chain([row.errors()]).collect()
     }
 
     fn violation(&self) -> Option<String> {

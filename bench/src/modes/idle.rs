@@ -8,7 +8,7 @@ use crate::load::subscribers;
 use crate::meter::counts::to_f64;
 use crate::report::plot::Plot;
 use crate::report::{self, Report, Row, number};
-use crate::systems::{Running, System, SystemsUnderTest};
+use crate::systems::{RunningSystem, System, SystemsUnderTest};
 
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Options {
@@ -38,13 +38,13 @@ pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement
     let mut report = Report::begin("idle", &options.under_test.setup, options.clone())?;
     for subscribers in &options.subscribers {
         let load = format!("{subscribers} subscribers");
-        let measure = async |running: &mut Running| measure(running, *subscribers, options.seconds).await;
+        let measure = async |running: &mut RunningSystem| measure(running, *subscribers, options.seconds).await;
         measure_each(&mut report, &options.under_test, *subscribers, &load, measure).await?;
     }
     Ok(report)
 }
 
-async fn measure(running: &Running, count: usize, seconds: f64) -> Result<Measurement> {
+async fn measure(running: &RunningSystem, count: usize, seconds: f64) -> Result<Measurement> {
     // Make one request of each kind first, to exclude one-time allocations.
     drop(subscribers::open(running.subscribe_endpoint()?, 1).await?);
     running.counters().await?;
@@ -57,7 +57,7 @@ async fn measure(running: &Running, count: usize, seconds: f64) -> Result<Measur
     let open = interval.at_end("http_streams");
     ensure!(running.cluster.is_none() || open >= to_f64(count as u64), "only {open} of {count} streams are still open");
     drop(streams);
-    let each = |before: u64, after: u64| (to_f64(after) - to_f64(before)) / to_f64(count as u64);
+    let per_subscriber = |before: u64, after: u64| (to_f64(after) - to_f64(before)) / to_f64(count as u64);
     Ok(Measurement {
         system: running.system,
         subscribers: count,
@@ -65,8 +65,8 @@ async fn measure(running: &Running, count: usize, seconds: f64) -> Result<Measur
         rss_kib: after.rss_kib,
         pss_kib_before: before.pss_kib,
         pss_kib: after.pss_kib,
-        pss_kib_per_subscriber: each(before.pss_kib, after.pss_kib),
-        rss_kib_per_subscriber: each(before.rss_kib, after.rss_kib),
+        pss_kib_per_subscriber: per_subscriber(before.pss_kib, after.pss_kib),
+        rss_kib_per_subscriber: per_subscriber(before.rss_kib, after.rss_kib),
         server_cores: interval.server_cores(),
     })
 }

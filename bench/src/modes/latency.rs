@@ -12,8 +12,8 @@ use crate::report::{self, Row, latency, ms, number};
 pub(crate) struct Measurement(pub(crate) delivery::Measurement);
 
 impl From<delivery::Measurement> for Measurement {
-    fn from(found: delivery::Measurement) -> Self {
-        Self(found)
+    fn from(row: delivery::Measurement) -> Self {
+        Self(row)
     }
 }
 
@@ -35,12 +35,12 @@ impl Row for Measurement {
     ];
 
     fn cells(&self) -> Vec<String> {
-        let Self(found) = self;
-        let [p50, p99, max] = latency(&found.delivery);
-        let start = [found.system.name().to_owned(), report::count(found.subscribers)];
-        let figures = [number(found.publishes_per_second), number(found.server_us_per_delivery)];
-        let latencies = [p50, ms(found.delivery.p90_us), p99, max, ms(found.ack.p50_us), ms(found.ack.p99_us)];
-        let end = [number(found.server_cores), number(found.load_cores), found.errors()];
+        let Self(row) = self;
+        let [p50, p99, max] = latency(&row.delivery);
+        let start = [row.system.name().to_owned(), report::count(row.subscribers)];
+        let figures = [number(row.publishes_per_second), number(row.server_us_per_delivery)];
+        let latencies = [p50, ms(row.delivery.p90_us), p99, max, ms(row.ack.p50_us), ms(row.ack.p99_us)];
+        let end = [number(row.server_cores), number(row.load_cores), row.errors()];
         start.into_iter().chain(figures).chain(latencies).chain(end).collect()
     }
 

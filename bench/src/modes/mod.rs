@@ -22,7 +22,7 @@ use tokio::time::{sleep, timeout};
 use crate::meter::affinity;
 use crate::print_progress;
 use crate::report::{Report, Row};
-use crate::systems::{Running, SystemsUnderTest};
+use crate::systems::{RunningSystem, SystemsUnderTest};
 
 /// Starts each installed system, ready for this many connections, measures it under a load, and adds the result to the
 /// report.
@@ -31,10 +31,10 @@ async fn measure_each<P: Serialize, R: Row>(
     under_test: &SystemsUnderTest,
     connections: usize,
     load: &str,
-    measure: impl AsyncFn(&mut Running) -> Result<R>,
+    measure: impl AsyncFn(&mut RunningSystem) -> Result<R>,
 ) -> Result<()> {
-    let _vacated = under_test.setup.pin.map(affinity::vacate).transpose()?;
-    for system in report.present(under_test) {
+    let _affinity = under_test.setup.pin.map(affinity::avoid_core).transpose()?;
+    for system in report.installed_systems(under_test) {
         let what = format!("{}: {}, {load}", report.mode, system.name());
         print_progress(format_args!("{what}"));
         let measured = async {
@@ -42,9 +42,9 @@ async fn measure_each<P: Serialize, R: Row>(
             report.version(&running);
             measure(&mut running).await
         };
-        let found =
-            timeout(under_test.setup.timeout, measured).await.context("it takes too long").and_then(|found| found);
-        report.add(system, found.context(what));
+        let result =
+            timeout(under_test.setup.timeout, measured).await.context("it takes too long").and_then(|result| result);
+        report.add(system, result.context(what));
     }
     Ok(())
 }

@@ -12,8 +12,8 @@ use crate::meter::counts::{ratio, to_f64};
 use crate::meter::histogram::Summary;
 use crate::meter::process;
 use crate::report::plot::{Plot, lines};
-use crate::report::{self, Report, Row, latency, number, of_repl};
-use crate::systems::{Running, System, SystemsUnderTest};
+use crate::report::{self, Report, Row, latency, number, repl_only};
+use crate::systems::{RunningSystem, System, SystemsUnderTest};
 
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Options {
@@ -23,6 +23,7 @@ pub(crate) struct Options {
     pub(crate) publishers: Vec<usize>,
     /// Messages per request.
     pub(crate) batch: usize,
+    /// Whether messages have idempotency keys.
     pub(crate) keys: bool,
     pub(crate) topics: usize,
     pub(crate) value_bytes: usize,
@@ -67,13 +68,13 @@ pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement
     let mut report = Report::begin("publish", &options.under_test.setup, options.clone())?;
     for publishers in &options.publishers {
         let load = format!("{publishers} publishers");
-        let measure = async |running: &mut Running| measure(options, running, *publishers).await;
+        let measure = async |running: &mut RunningSystem| measure(options, running, *publishers).await;
         measure_each(&mut report, &options.under_test, *publishers, &load, measure).await?;
     }
     Ok(report)
 }
 
-async fn measure(options: &Options, running: &Running, publishers: usize) -> Result<Measurement> {
+async fn measure(options: &Options, running: &RunningSystem, publishers: usize) -> Result<Measurement> {
     let mut publish_endpoint = running.publish_endpoint.clone();
     if let Some(cluster) = &running.cluster {
         if running.system.uses_repl_api() {
@@ -169,11 +170,11 @@ impl Row for Measurement {
         let start = [self.system.name().to_owned(), report::count(self.publishers), report::count(self.batch)];
         let start = start.into_iter().chain([number(self.acks_per_second), p50, p99, max]);
         let figures = [self.server_cores, self.acks_per_server_cpu_second].map(number);
-        let own = [self.messages_per_fsync, self.entries_per_fsync, self.fsync_ms, self.elections];
-        let own = own.map(|figure| of_repl(self.system, figure));
+        let repl_figures = [self.messages_per_fsync, self.entries_per_fsync, self.fsync_ms, self.elections];
+        let repl_figures = repl_figures.map(|figure| repl_only(self.system, figure));
         let follower = report::optional(self.follower_us_per_entry);
         let errors = self.errors().unwrap_or_else(|| "–".to_owned());
-        start.chain(figures).chain(own).chain([follower, number(self.load_cores), errors]).collect()
+        start.chain(figures).chain(repl_figures).chain([follower, number(self.load_cores), errors]).collect()
     }
 
     fn violation(&self) -> Option<String> {

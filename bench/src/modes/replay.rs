@@ -1,5 +1,5 @@
-//! `replay`: a subscriber of the hub comes back, and its few updates lie among many to other topics. The node restarts
-//! in between, so that nothing is cached for it.
+//! `replay`: a Mercure hub subscriber reconnects, and the few updates it missed are spread among many to other topics.
+//! The node restarts in between, so that nothing is cached for it.
 
 use std::time::{Duration, Instant};
 
@@ -12,9 +12,9 @@ use crate::load::message::{Tag, Values};
 use crate::load::pace::Pace;
 use crate::load::publishers::{Load, Publishers};
 use crate::load::sequence::{Faults, Sequences};
-use crate::load::subscribers::source;
+use crate::load::subscribers::source_address;
 use crate::report::{self, Report, Row, number};
-use crate::systems::{Running, System, SystemsUnderTest};
+use crate::systems::{RunningSystem, System, SystemsUnderTest};
 use crate::wire::{Event, PublishRequest, Stream};
 
 /// Connections that publish to the other topics.
@@ -27,7 +27,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) struct Options {
     #[serde(skip)]
     pub(crate) under_test: SystemsUnderTest,
-    /// Updates to others, each with a topic of its own.
+    /// Unrelated updates, each with a topic of its own.
     pub(crate) others: usize,
     /// Updates that the subscriber has missed, spread evenly among them.
     pub(crate) behind: usize,
@@ -47,50 +47,51 @@ pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement
     let mut report = Report::begin("replay", &options.under_test.setup, options.clone())?;
     let under_test =
         options.under_test.with_flags(&[&format!("--mercure-history={}", 2 * (options.others + options.behind))]);
-    let measure = async |running: &mut Running| measure(options, running).await;
+    let measure = async |running: &mut RunningSystem| measure(options, running).await;
     measure_each(&mut report, &under_test, 4 * PUBLISHERS, &format!("{} other updates", options.others), measure)
         .await?;
     Ok(report)
 }
 
-async fn measure(options: &Options, running: &mut Running) -> Result<Measurement> {
+async fn measure(options: &Options, running: &mut RunningSystem) -> Result<Measurement> {
     let Options { others, behind, .. } = *options;
     let load = Load::new(running.publish_endpoint.clone(), PUBLISHERS, options.value_bytes, Pace::Responses);
     let mut reader = Reader { values: load.values.clone(), sequences: Sequences::new(1), last_id: String::new() };
-    let mut stream = running.subscribe_endpoint()?.open(source(0)?, 0).await?;
+    let mut stream = running.subscribe_endpoint()?.open(source_address(0)?, 0).await?;
     stream.until_live(|_| ()).await?;
     let mut published = 1;
-    publish_own(&load, published).await?;
+    publish_to_subscriber(&load, published).await?;
     reader.read_until(&mut stream, published).await?;
     drop(stream);
 
     // Topic 0 is the subscriber's.
     let first_topic = |round: usize| 1 + round * others / behind;
     for round in 0..behind {
-        let turns = first_topic(round)..first_topic(round + 1);
-        Publishers::complete(Load { topics: others + 1, turns, ..load.clone() }).await?;
+        let requests = first_topic(round)..first_topic(round + 1);
+        Publishers::complete(Load { topics: others + 1, requests, ..load.clone() }).await?;
         published += 1;
-        publish_own(&load, published).await?;
+        publish_to_subscriber(&load, published).await?;
     }
     running.restart().await?;
 
     let began = Instant::now();
-    let mut stream = running.subscribe_endpoint()?.with("lastEventID", &reader.last_id).open(source(0)?, 0).await?;
+    let mut stream =
+        running.subscribe_endpoint()?.with("lastEventID", &reader.last_id).open(source_address(0)?, 0).await?;
     reader.read_until(&mut stream, published).await?;
     let (caught_up_seconds, replayed) = (began.elapsed().as_secs_f64(), reader.sequences.count() - 1);
     // Anything that is sent twice comes before this one.
     published += 1;
-    publish_own(&load, published).await?;
+    publish_to_subscriber(&load, published).await?;
     reader.read_until(&mut stream, published).await?;
     let faults = reader.sequences.faults(&[published]);
     Ok(Measurement { system: running.system, others, replayed, caught_up_seconds, faults })
 }
 
-async fn publish_own(load: &Load, number: u64) -> Result<()> {
+async fn publish_to_subscriber(load: &Load, number: u64) -> Result<()> {
     let mut value = String::new();
     load.values.write(Tag { publisher: 0, number }, 0, &mut value);
-    let draft = PublishRequest { values: vec![value], ..PublishRequest::default() };
-    load.publish_endpoint.open(0).await?.publish(&draft).await.into_result()
+    let request = PublishRequest { values: vec![value], ..PublishRequest::default() };
+    load.publish_endpoint.open(0).await?.publish(&request).await.into_result()
 }
 
 /// What the subscriber has seen, over both its streams.

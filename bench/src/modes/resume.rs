@@ -12,11 +12,11 @@ use crate::load::message::{Tag, Values};
 use crate::load::pace::Pace;
 use crate::load::publishers::{Load, Publishers};
 use crate::load::sequence::{Faults, Sequences};
-use crate::load::subscribers::{ensure_descriptors, source};
+use crate::load::subscribers::{ensure_descriptors, source_address};
 use crate::meter::counts::to_f64;
 use crate::meter::histogram::{Latencies, Summary};
 use crate::report::{self, Report, Row, ms, number};
-use crate::systems::{Running, System, SystemsUnderTest};
+use crate::systems::{RunningSystem, System, SystemsUnderTest};
 use crate::wire::{Event, PublishRequest, Stream, SubscribeEndpoint};
 
 /// Timeout for all subscribers to catch up.
@@ -74,15 +74,15 @@ pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement
     for subscribers in &options.subscribers {
         ensure_descriptors(*subscribers)?;
         let load = format!("{subscribers} subscribers");
-        let measure = async |running: &mut Running| measure(options, running, *subscribers).await;
+        let measure = async |running: &mut RunningSystem| measure(options, running, *subscribers).await;
         measure_each(&mut report, &options.under_test, subscribers + PUBLISHERS, &load, measure).await?;
     }
     Ok(report)
 }
 
-async fn measure(options: &Options, running: &Running, count: usize) -> Result<Measurement> {
+async fn measure(options: &Options, running: &RunningSystem, count: usize) -> Result<Measurement> {
     let cluster = running.cluster.as_ref().context("only repl has cursors")?;
-    cluster.keep("missed:0", options.behind + 1).await?;
+    cluster.create_topic_with_retention("missed:0", options.behind + 1).await?;
     let values = Values::new(options.value_bytes);
     let mut history = cluster.publish_endpoint("missed").open(0).await?;
     // The last message that subscribers have seen, and its cursor.
@@ -92,18 +92,18 @@ async fn measure(options: &Options, running: &Running, count: usize) -> Result<M
         .into_result()?;
     let cursor = cluster.last_cursor("missed:0").await?;
     for first in (0..options.behind).step_by(BATCH) {
-        let mut draft = PublishRequest::default();
+        let mut request = PublishRequest::default();
         for number in first..(first + BATCH).min(options.behind) {
             let (mut value, number) = (String::new(), number as u64 + 1);
             values.write(Tag { publisher: 0, number }, 0, &mut value);
-            draft.values.push(value);
+            request.values.push(value);
         }
-        history.publish(&draft).await.into_result()?;
+        history.publish(&request).await.into_result()?;
     }
 
-    let calm = publish(options, running).await?;
+    let baseline = publish(options, running).await?;
     sleep_seconds(options.seconds).await;
-    let calm = calm.stop().await?;
+    let baseline = baseline.stop().await?;
 
     let storm = publish(options, running).await?;
     let before = running.begin().await?;
@@ -118,11 +118,11 @@ async fn measure(options: &Options, running: &Running, count: usize) -> Result<M
     let mut open = Vec::with_capacity(count);
     let all = async {
         while let Some(stream) = streams.join_next().await {
-            let found = stream.context("a reader panicked")??;
-            each.record(u64::try_from(found.took.as_micros())?);
-            faults += found.faults;
-            reconnects += found.reconnects;
-            open.push(found.stream);
+            let result = stream.context("a reader panicked")??;
+            each.record(u64::try_from(result.took.as_micros())?);
+            faults += result.faults;
+            reconnects += result.reconnects;
+            open.push(result.stream);
         }
         anyhow::Ok(())
     };
@@ -142,17 +142,17 @@ async fn measure(options: &Options, running: &Running, count: usize) -> Result<M
         server_us_per_message: interval.server_us_per(messages),
         server_cores: interval.server_cores(),
         load_cores: interval.load_cores(),
-        calm_ack: calm.latencies.summary(),
+        calm_ack: baseline.latencies.summary(),
         ack: storm.latencies.summary(),
         faults,
         reconnects,
-        refused: calm.refused + storm.refused,
-        unknown: calm.unknown + storm.unknown,
+        refused: baseline.refused + storm.refused,
+        unknown: baseline.unknown + storm.unknown,
     })
 }
 
 /// Publishes to a topic without subscribers, and records latencies once all publishers are connected.
-async fn publish(options: &Options, running: &Running) -> Result<Publishers> {
+async fn publish(options: &Options, running: &RunningSystem) -> Result<Publishers> {
     let load = Load::new(running.publish_endpoint.clone(), PUBLISHERS, options.value_bytes, Pace::Rate(options.rate));
     let load = Publishers::start(load)?;
     while load.acknowledged() < 2 * PUBLISHERS as u64 {
@@ -182,7 +182,7 @@ async fn reconnect(
     let began = Instant::now();
     let (mut sequences, mut last, mut reconnects) = (Sequences::new(1), cursor, 0);
     loop {
-        let mut stream = subscribe_endpoint.with("after", &last).open(source(number)?, number).await?;
+        let mut stream = subscribe_endpoint.with("after", &last).open(source_address(number)?, number).await?;
         let read = stream.until_live(|event| {
             let Event::Message(lines) = event else { return };
             match values.tag(lines) {
@@ -240,8 +240,8 @@ impl Row for Measurement {
     }
 
     fn violation(&self) -> Option<String> {
-        let right = self.faults == Faults::default() && self.refused + self.unknown == 0;
-        (!right).then(|| {
+        let is_valid = self.faults == Faults::default() && self.refused + self.unknown == 0;
+        (!is_valid).then(|| {
             let Faults { missing, repeated, out_of_order, damaged } = self.faults;
             format!(
                 "{} subscribers: {missing} missing, {repeated} repeated, {out_of_order} out of order, {damaged} damaged; \

@@ -10,7 +10,7 @@ use crate::load::pace::Pace;
 use crate::load::publishers::{Load, Publishers};
 use crate::meter::counts::to_f64;
 use crate::report::{self, Report, Row, number, optional};
-use crate::systems::{Running, System, SystemsUnderTest};
+use crate::systems::{RunningSystem, System, SystemsUnderTest};
 
 /// Connections that fill the node. One request creates a topic and stores all its messages.
 const FILLERS: usize = 256;
@@ -37,7 +37,7 @@ pub(crate) struct Measurement {
     pub(crate) messages: usize,
     fill_seconds: f64,
     pub(crate) server_us_per_publish: f64,
-    /// The mean of those that ended while measuring.
+    /// Mean duration of the checkpoints that ended while measuring.
     pub(crate) checkpoint_ms: Option<f64>,
     /// Under load.
     pub(crate) pss_mib: f64,
@@ -56,22 +56,22 @@ pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement
         "--log-level=warn,repl::consensus::checkpoint=debug",
     ]);
     for topics in &options.topics {
-        let measure = async |running: &mut Running| measure(options, running, *topics).await;
+        let measure = async |running: &mut RunningSystem| measure(options, running, *topics).await;
         measure_each(&mut report, &under_test, FILLERS + PUBLISHERS, &format!("{topics} topics"), measure).await?;
     }
     Ok(report)
 }
 
-async fn measure(options: &Options, running: &mut Running, topics: usize) -> Result<Measurement> {
+async fn measure(options: &Options, running: &mut RunningSystem, topics: usize) -> Result<Measurement> {
     let cluster = running.cluster.as_ref().context("only repl supports this mode")?;
     let load = Load::new(running.publish_endpoint.clone(), PUBLISHERS, options.value_bytes, Pace::Responses);
     let load = Load { topics, ..load };
     let began = Instant::now();
-    Publishers::complete(Load { publishers: FILLERS, batch: options.history, turns: 0..topics, ..load.clone() })
+    Publishers::complete(Load { publishers: FILLERS, batch: options.history, requests: 0..topics, ..load.clone() })
         .await?;
     let fill_seconds = began.elapsed().as_secs_f64();
 
-    // The checkpoint under way and the next one still write what was filled in.
+    // The checkpoint under way and the next one still write the initial data.
     let checkpoints = || cluster.checkpoints_ms().len();
     let (filled, load) = (checkpoints() + 2, Publishers::start(load)?);
     sleep_until_measured(0.0, || checkpoints() >= filled).await;

@@ -14,7 +14,7 @@ use crate::meter::counts::to_f64;
 use crate::meter::histogram::Summary;
 use crate::report::plot::Plot;
 use crate::report::{self, Report, Row, ms, number};
-use crate::systems::{Running, System, SystemsUnderTest};
+use crate::systems::{RunningSystem, System, SystemsUnderTest};
 use crate::wire::SubscribeEndpoint;
 
 /// Polling interval.
@@ -41,11 +41,12 @@ pub(crate) struct Options {
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Measurement {
     pub(crate) system: System,
+    /// Publish latency before the attack.
     calm: Summary,
     attacked: Summary,
     memory_kib_before: u64,
     memory_kib_max: u64,
-    /// From when all attackers were connected.
+    /// Time until all slow-header connections were closed, from when all attackers were connected.
     heads_gone_seconds: f64,
     all_gone_seconds: f64,
     server_cores: f64,
@@ -57,12 +58,12 @@ pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement
     let mut report = Report::begin("slowloris", &options.under_test.setup, options.clone())?;
     let Options { heads, streams, publishers, .. } = options;
     let load = format!("{heads} heads, {streams} streams");
-    let measure = async |running: &mut Running| measure(running, options).await;
+    let measure = async |running: &mut RunningSystem| measure(running, options).await;
     measure_each(&mut report, &options.under_test, heads + streams + publishers, &load, measure).await?;
     Ok(report)
 }
 
-async fn measure(running: &Running, options: &Options) -> Result<Measurement> {
+async fn measure(running: &RunningSystem, options: &Options) -> Result<Measurement> {
     let publishers = || {
         let pace = Pace::Rate(options.rate);
         Publishers::start(Load::new(running.publish_endpoint.clone(), options.publishers, options.value_bytes, pace))

@@ -11,7 +11,7 @@ use crate::load::publishers::{Load, Publishers};
 use crate::meter::counts::to_f64;
 use crate::report::plot::{Plot, lines};
 use crate::report::{self, Report, Row, number};
-use crate::systems::{Running, System, SystemsUnderTest};
+use crate::systems::{RunningSystem, System, SystemsUnderTest};
 
 /// Messages per batch when filling a topic.
 const BATCH: usize = 500;
@@ -24,7 +24,7 @@ pub(crate) struct Options {
     pub(crate) topics: Vec<usize>,
     /// One row per number of retained messages.
     pub(crate) history: Vec<usize>,
-    /// One row per number of remembered keys.
+    /// One row per number of remembered idempotency keys.
     pub(crate) keys: Vec<usize>,
     pub(crate) publishers: usize,
     /// Subscribers of the first topic, for the cost of a delivery.
@@ -57,6 +57,7 @@ pub(crate) struct Measurement {
     pub(crate) pss_mib: f64,
     refused: u64,
     unknown: u64,
+    /// A violated delivery guarantee, if any.
     wrong: Option<String>,
 }
 
@@ -71,17 +72,17 @@ pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement
     for (growing, count) in cases.concat() {
         let connections = options.publishers + options.subscribers;
         let load = format!("{count} {}", growing.name());
-        let measure = async |running: &mut Running| measure(options, running, growing, count).await;
+        let measure = async |running: &mut RunningSystem| measure(options, running, growing, count).await;
         measure_each(&mut report, &options.under_test, connections, &load, measure).await?;
     }
     Ok(report)
 }
 
-async fn measure(options: &Options, running: &Running, growing: Dimension, count: usize) -> Result<Measurement> {
+async fn measure(options: &Options, running: &RunningSystem, growing: Dimension, count: usize) -> Result<Measurement> {
     let cluster = running.cluster.as_ref().context("only repl supports this mode")?;
     match growing {
         Dimension::Topics => cluster.create_topics("many", count).await?,
-        Dimension::History => cluster.keep("many:0", count).await?,
+        Dimension::History => cluster.create_topic_with_retention("many:0", count).await?,
         Dimension::Keys => cluster.create_topics("many", 1).await?,
     }
     let load = Load {
@@ -104,7 +105,7 @@ async fn measure(options: &Options, running: &Running, growing: Dimension, count
         under_test: options.under_test.clone(),
         subscribers: Vec::new(),
         publishers: options.publishers,
-        drive: LoadLimit::InFlight(options.in_flight),
+        limit: LoadLimit::InFlight(options.in_flight),
         batch: 1,
         value_bytes: options.value_bytes,
         seconds: options.seconds,

@@ -19,7 +19,7 @@ use crate::meter::counts::to_f64;
 use crate::meter::histogram::Summary;
 use crate::meter::machine::Machine;
 use crate::print_progress;
-use crate::systems::{Running, Setup, System, SystemsUnderTest};
+use crate::systems::{RunningSystem, Setup, System, SystemsUnderTest};
 
 pub(crate) trait Row: Serialize {
     const COLUMNS: &'static [&'static str];
@@ -81,22 +81,22 @@ impl<P: Serialize, R: Row> Report<P, R> {
     }
 
     /// The installed systems. Records why others are skipped.
-    pub(crate) fn present(&mut self, under_test: &SystemsUnderTest) -> Vec<System> {
+    pub(crate) fn installed_systems(&mut self, under_test: &SystemsUnderTest) -> Vec<System> {
         for system in &under_test.systems {
-            if let Some(reason) = system.absent(&under_test.setup) {
+            if let Some(reason) = system.skip_reason(&under_test.setup) {
                 self.skip(*system, reason);
             }
         }
         under_test.systems.iter().copied().filter(|system| !self.skipped.contains_key(system.name())).collect()
     }
 
-    pub(crate) fn version(&mut self, running: &Running) {
+    pub(crate) fn version(&mut self, running: &RunningSystem) {
         self.versions.insert(running.system.name(), running.version.clone());
     }
 
     /// Adds the result of a system. A failure of `repl` fails the check; another system is skipped from then on.
-    pub(crate) fn add(&mut self, system: System, found: Result<R>) {
-        match found {
+    pub(crate) fn add(&mut self, system: System, result: Result<R>) {
+        match result {
             Ok(row) => self.rows.push(row),
             Err(error) if system.repl_nodes().is_some() => self.failures.push(format!("{error:#}")),
             Err(error) => self.skip(system, format!("{error:#}")),
@@ -118,7 +118,7 @@ impl<P: Serialize, R: Row> Report<P, R> {
         let text = if output.json { serde_json::to_string_pretty(self)? + "\n" } else { self.text() };
         io::stdout().write_all(text.as_bytes()).context("can't print the report")?;
         if let Some(file) = &output.page {
-            let page = html::page(self.mode, &self.head(), &self.table(), &self.plots());
+            let page = html::page(self.mode, &self.header(), &self.table(), &self.plots());
             fs::write(file, page).with_context(|| format!("can't write {}", file.display()))?;
         }
         self.check()
@@ -126,8 +126,8 @@ impl<P: Serialize, R: Row> Report<P, R> {
 
     /// Fails if a row has an error, or `repl` could not be measured.
     pub(crate) fn check(&self) -> Result<()> {
-        let wrong: Vec<String> = self.rows.iter().filter_map(Row::violation).chain(self.failures.clone()).collect();
-        ensure!(wrong.is_empty(), "{}", wrong.join("; "));
+        let errors: Vec<String> = self.rows.iter().filter_map(Row::violation).chain(self.failures.clone()).collect();
+        ensure!(errors.is_empty(), "{}", errors.join("; "));
         Ok(())
     }
 
@@ -140,11 +140,11 @@ impl<P: Serialize, R: Row> Report<P, R> {
     }
 
     fn text(&self) -> String {
-        format!("{}\n\n{}", self.head(), self.table().text())
+        format!("{}\n\n{}", self.header(), self.table().text())
     }
 
     /// Date, machine, versions and parameters.
-    fn head(&self) -> String {
+    fn header(&self) -> String {
         let mut text = format!("{}, {}\n{}\n", self.mode, self.date, self.machine);
         if let Some(core) = self.pin {
             let _ = writeln!(text, "servers pinned to core {core}");
@@ -176,36 +176,36 @@ impl fmt::Display for Machine {
 
 impl<P, R> Report<P, R> {
     /// Adds the results of another run.
-    pub(crate) fn merge(mut self, again: Self) -> Self {
-        self.versions.extend(again.versions);
-        self.rows.extend(again.rows);
-        self.skipped.extend(again.skipped);
-        self.failures.extend(again.failures);
+    pub(crate) fn merge(mut self, other: Self) -> Self {
+        self.versions.extend(other.versions);
+        self.rows.extend(other.rows);
+        self.skipped.extend(other.skipped);
+        self.failures.extend(other.failures);
         self
     }
 }
 
 #[derive(Clone, Debug)]
 pub(crate) struct Table {
-    heads: Vec<&'static str>,
+    headers: Vec<&'static str>,
     lines: Vec<Vec<String>>,
 }
 
 impl Table {
-    pub(crate) fn new(heads: &[&'static str], lines: Vec<Vec<String>>) -> Self {
-        Self { heads: heads.to_vec(), lines }
+    pub(crate) fn new(headers: &[&'static str], lines: Vec<Vec<String>>) -> Self {
+        Self { headers: headers.to_vec(), lines }
     }
 
     /// Plain text with right-aligned columns.
     pub(crate) fn text(&self) -> String {
-        let width = |at: usize, head: &str| {
+        let width = |at: usize, header: &str| {
             let cells = self.lines.iter().filter_map(|line| line.get(at)).map(|cell| cell.chars().count());
-            cells.chain([head.chars().count()]).max().unwrap_or(0)
+            cells.chain([header.chars().count()]).max().unwrap_or(0)
         };
-        let widths: Vec<usize> = self.heads.iter().enumerate().map(|(at, head)| width(at, head)).collect();
+        let widths: Vec<usize> = self.headers.iter().enumerate().map(|(at, header)| width(at, header)).collect();
         let mut text = String::new();
-        let heads: Vec<String> = self.heads.iter().map(|head| (*head).to_owned()).collect();
-        for line in [&heads].into_iter().chain(&self.lines) {
+        let headers: Vec<String> = self.headers.iter().map(|header| (*header).to_owned()).collect();
+        for line in [&headers].into_iter().chain(&self.lines) {
             let cells = line.iter().zip(&widths).map(|(cell, width)| format!("{cell:>width$}"));
             text.push_str(cells.collect::<Vec<_>>().join("  ").trim_end());
             text.push('\n');
@@ -215,17 +215,17 @@ impl Table {
 
     pub(crate) fn markdown(&self) -> String {
         let line = |cells: &[String]| format!("| {} |\n", cells.join(" | "));
-        let heads: Vec<String> = self.heads.iter().map(|head| (*head).to_owned()).collect();
-        let rule = format!("|{}\n", "--:|".repeat(heads.len()).replacen("--:", "---", 1));
-        [line(&heads), rule].into_iter().chain(self.lines.iter().map(|cells| line(cells))).collect()
+        let headers: Vec<String> = self.headers.iter().map(|header| (*header).to_owned()).collect();
+        let rule = format!("|{}\n", "--:|".repeat(headers.len()).replacen("--:", "---", 1));
+        [line(&headers), rule].into_iter().chain(self.lines.iter().map(|cells| line(cells))).collect()
     }
 
     fn html(&self) -> String {
         let row = |cells: Vec<String>| format!("<tr>{}</tr>\n", cells.concat());
-        let heads = row(self.heads.iter().map(|head| format!("<th>{}</th>", plot::escape(head))).collect());
+        let headers = row(self.headers.iter().map(|header| format!("<th>{}</th>", plot::escape(header))).collect());
         let lines = self.lines.iter();
         let lines = lines.map(|line| row(line.iter().map(|cell| format!("<td>{}</td>", plot::escape(cell))).collect()));
-        format!("<table>\n{heads}{}</table>\n", lines.collect::<String>())
+        format!("<table>\n{headers}{}</table>\n", lines.collect::<String>())
     }
 }
 
@@ -245,7 +245,7 @@ pub(crate) fn optional(value: Option<f64>) -> String {
 }
 
 /// Formats a figure that is only known for `repl`.
-pub(crate) fn of_repl(system: System, value: f64) -> String {
+pub(crate) fn repl_only(system: System, value: f64) -> String {
     if system.repl_nodes().is_some() { number(value) } else { "–".to_owned() }
 }
 

@@ -7,9 +7,9 @@ use anyhow::Result;
 use super::server::{Server, configure, free_address};
 use super::{Setup, Started};
 use crate::wire::http::{self, Body};
-use crate::wire::{Live, PublishEndpoint, SubscribeEndpoint};
+use crate::wire::{LiveSignal, PublishEndpoint, SubscribeEndpoint};
 
-pub(super) const NEEDS: &[&str] = &["centrifugo"];
+pub(super) const REQUIRED_FILES: &[&str] = &["centrifugo"];
 
 /// Connects with `{"subs":{"bench":{}}}`.
 const SUBSCRIBE: &str = "/connection/uni_sse?cf_connect=%7B%22subs%22%3A%7B%22bench%22%3A%7B%7D%7D%7D";
@@ -22,10 +22,10 @@ pub(super) async fn start(setup: &Setup, dir: &Path) -> Result<Started> {
     command.arg("--config").arg(&file);
     let mut server = Server::start(command, &dir.join("log"))?;
     server.wait_for_port(address).await?;
-    let body = Body::Within { before: r#"{"channel":"bench","data":"#, after: "}" };
+    let body = Body::Wrapped { before: r#"{"channel":"bench","data":"#, after: "}" };
     let publish = http::PublishEndpoint { servers: vec![address], path: "/api/publish".to_owned(), body };
     let subscribe =
-        SubscribeEndpoint::Sse { servers: vec![address], path: SUBSCRIBE.to_owned(), live: Live::FirstMessage };
+        SubscribeEndpoint::Sse { servers: vec![address], path: SUBSCRIBE.to_owned(), live: LiveSignal::FirstMessage };
     Ok(Started {
         version: setup.version("centrifugo", "version")?,
         publish_endpoint: PublishEndpoint::Http(publish),

@@ -13,7 +13,7 @@ use super::{Setup, Started};
 use crate::wire::http::{Body, Connection, PublishEndpoint, base64};
 use crate::wire::{self};
 
-pub(super) const NEEDS: &[&str] = &["etcd"];
+pub(super) const REQUIRED_FILES: &[&str] = &["etcd"];
 
 const MEMBERS: usize = 3;
 
@@ -43,7 +43,7 @@ pub(super) async fn start(setup: &Setup, dir: &Path) -> Result<Started> {
         publish_endpoint: wire::PublishEndpoint::Http(PublishEndpoint {
             servers: vec![leader(&clients).await?],
             path: "/v3/kv/put".to_owned(),
-            body: Body::Base64Within { before: format!(r#"{{"key":"{}","value":""#, base64("bench")), after: "\"}" },
+            body: Body::Base64Wrapped { before: format!(r#"{{"key":"{}","value":""#, base64("bench")), after: "\"}" },
         }),
         subscribe_endpoint: None,
         cluster: None,
@@ -56,7 +56,7 @@ async fn leader(clients: &[SocketAddr]) -> Result<SocketAddr> {
     let deadline = Instant::now() + START_TIMEOUT;
     loop {
         for client in clients {
-            let status = ask(*client, "/v3/maintenance/status", "{}").await?;
+            let status = post_json(*client, "/v3/maintenance/status", "{}").await?;
             let leader = status.get("leader").and_then(Value::as_str);
             if leader.is_some() && leader == status.pointer("/header/member_id").and_then(Value::as_str) {
                 return Ok(*client);
@@ -70,12 +70,12 @@ async fn leader(clients: &[SocketAddr]) -> Result<SocketAddr> {
 /// Number of writes to the key: its version.
 pub(super) async fn stored(publish_endpoint: &PublishEndpoint) -> Result<u64> {
     let server = *publish_endpoint.servers.first().context("no member")?;
-    let response = ask(server, "/v3/kv/range", &format!(r#"{{"key":"{}"}}"#, base64("bench"))).await?;
+    let response = post_json(server, "/v3/kv/range", &format!(r#"{{"key":"{}"}}"#, base64("bench"))).await?;
     let version = response.pointer("/kvs/0/version").and_then(Value::as_str);
     version.map_or(Ok(0), |version| version.parse().context("not a version"))
 }
 
-async fn ask(client: SocketAddr, path: &str, body: &str) -> Result<Value> {
+async fn post_json(client: SocketAddr, path: &str, body: &str) -> Result<Value> {
     let mut connection = Connection::open(client).await?;
     connection.post(path, "content-type: application/json\r\n", body).await?.json(&[200, 503])
 }

@@ -1,5 +1,5 @@
-//! The floor for the cost of a delivery: a server that answers the publisher, and then only writes the same bytes to
-//! each socket. One thread, no storage, and no care for slow subscribers. Runs as a separate process of this program.
+//! A lower bound for the cost of a delivery: a server that answers the publisher, and then only writes the same bytes
+//! to each socket. One thread, no storage, and no handling of slow subscribers. Runs as a subprocess of this program.
 
 use std::cell::RefCell;
 use std::io::Write;
@@ -11,7 +11,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{LocalSet, spawn_local};
 
-/// Stands for the id, topic, time and seq that `repl` sends with a value, so that events are about as long.
+/// Padding in place of the id, topic, time and sequence number that `repl` sends, so that events are about as long.
 const ENVELOPE_BYTES: usize = 127;
 
 const CREATED: &[u8] = b"HTTP/1.1 201 Created\r\ncontent-length: 0\r\n\r\n";
@@ -29,12 +29,12 @@ async fn accept(listener: TcpListener) -> Result<()> {
     loop {
         let (socket, _) = listener.accept().await?;
         socket.set_nodelay(true)?;
-        spawn_local(answer(BufReader::new(socket), Rc::clone(&subscribers)));
+        spawn_local(handle_connection(BufReader::new(socket), Rc::clone(&subscribers)));
     }
 }
 
 /// A request with a body publishes it. One without subscribes.
-async fn answer(mut socket: BufReader<TcpStream>, subscribers: Subscribers) -> Result<()> {
+async fn handle_connection(mut socket: BufReader<TcpStream>, subscribers: Subscribers) -> Result<()> {
     while let Some(len) = read_content_length(&mut socket).await? {
         let mut event = format!("id: {:0ENVELOPE_BYTES$}\ndata: ", 0).into_bytes();
         (&mut socket).take(len).read_to_end(&mut event).await?;

@@ -1,4 +1,4 @@
-//! Mercure hubs: that of `repl`, and the reference hub. Both get the same requests, in the 0.x dialect: public updates,
+//! Mercure hubs: `repl`'s and the reference hub. Both get the same requests, in protocol version 0.x: public updates,
 //! and anonymous subscribers.
 
 use std::fs;
@@ -10,9 +10,9 @@ use anyhow::{Context, Result};
 use super::server::{Server, configure, free_address};
 use super::{Cluster, Setup, Started};
 use crate::wire::http::{self, Body};
-use crate::wire::{Live, PublishEndpoint, SubscribeEndpoint};
+use crate::wire::{LiveSignal, PublishEndpoint, SubscribeEndpoint};
 
-pub(super) const NEEDS: &[&str] = &["mercure"];
+pub(super) const REQUIRED_FILES: &[&str] = &["mercure"];
 
 const PATH: &str = "/.well-known/mercure";
 
@@ -64,7 +64,7 @@ fn started(version: String, servers: Vec<SocketAddr>) -> Started {
     Started {
         version,
         publish_endpoint: PublishEndpoint::Http(publish_endpoint),
-        subscribe_endpoint: Some(SubscribeEndpoint::Sse { servers, path, live: Live::Response }),
+        subscribe_endpoint: Some(SubscribeEndpoint::Sse { servers, path, live: LiveSignal::Response }),
         cluster: None,
         servers: Vec::new(),
     }

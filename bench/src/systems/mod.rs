@@ -2,8 +2,8 @@
 //!
 //! A [`System`] is started for one measurement, with an empty directory and a fixed configuration, and killed
 //! afterwards. While it runs, the load only needs to know where to publish and subscribe, and which processes to
-//! measure, so load, window and checks are the same for all systems. Each system has a file here, and its configuration
-//! in `bench/peers`.
+//! measure, so load, in-flight limit and checks are the same for all systems. Each system has a file here, and its
+//! configuration in `bench/peers`.
 
 mod axum;
 mod centrifugo;
@@ -36,7 +36,7 @@ use crate::meter::counts::{Counters, Interval, Snapshot};
 use crate::meter::process::{self, Memory};
 use crate::print_progress;
 use crate::wire::http::{self, Body};
-use crate::wire::{Live, PublishEndpoint, SubscribeEndpoint};
+use crate::wire::{LiveSignal, PublishEndpoint, SubscribeEndpoint};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum System {
@@ -51,6 +51,7 @@ pub(crate) enum System {
     NodeRedis,
     NodeRepl,
     Axum,
+    /// A minimal baseline server.
     Floor,
     Nats,
     JetstreamSync,
@@ -87,7 +88,7 @@ pub(crate) struct SystemsUnderTest {
 
 /// A running system.
 #[derive(Debug)]
-pub(crate) struct Running {
+pub(crate) struct RunningSystem {
     pub(crate) system: System,
     pub(crate) version: String,
     pub(crate) publish_endpoint: PublishEndpoint,
@@ -205,17 +206,17 @@ impl System {
     }
 
     /// Why it can't be measured, if something is missing.
-    pub(crate) fn absent(self, setup: &Setup) -> Option<String> {
+    pub(crate) fn skip_reason(self, setup: &Setup) -> Option<String> {
         let needs: &[&str] = match self {
             Self::Repl | Self::Repl3 | Self::ReplHub | Self::ReplHub3 | Self::Axum | Self::Floor => &[],
-            Self::Centrifugo => centrifugo::NEEDS,
-            Self::Mercure => mercure::NEEDS,
-            Self::Nchan => nchan::NEEDS,
-            Self::Node | Self::NodeRepl => node::NEEDS,
-            Self::NodeRedis => node::NEEDS_WITH_REDIS,
-            Self::Nats | Self::JetstreamSync | Self::Jetstream => nats::NEEDS,
-            Self::RedisStreams => redis::NEEDS,
-            Self::Etcd => etcd::NEEDS,
+            Self::Centrifugo => centrifugo::REQUIRED_FILES,
+            Self::Mercure => mercure::REQUIRED_FILES,
+            Self::Nchan => nchan::REQUIRED_FILES,
+            Self::Node | Self::NodeRepl => node::REQUIRED_FILES,
+            Self::NodeRedis => node::REQUIRED_FILES_WITH_REDIS,
+            Self::Nats | Self::JetstreamSync | Self::Jetstream => nats::REQUIRED_FILES,
+            Self::RedisStreams => redis::REQUIRED_FILES,
+            Self::Etcd => etcd::REQUIRED_FILES,
         };
         let missing: Vec<_> = needs.iter().copied().filter(|name| setup.find(name).is_none()).collect();
         let remedy = if self == Self::Mercure { "put it on PATH" } else { "run bench/peers/install" };
@@ -226,9 +227,9 @@ impl System {
     ///
     /// # Errors
     /// It doesn't start.
-    pub(crate) async fn start(self, setup: &Setup, connections: usize) -> Result<Running> {
-        let within = || format!("can't make a directory in {}", setup.dir.display());
-        let dir = tempfile::Builder::new().prefix("repl-bench-").tempdir_in(&setup.dir).with_context(within)?;
+    pub(crate) async fn start(self, setup: &Setup, connections: usize) -> Result<RunningSystem> {
+        let context = || format!("can't make a directory in {}", setup.dir.display());
+        let dir = tempfile::Builder::new().prefix("repl-bench-").tempdir_in(&setup.dir).with_context(context)?;
         let flags = ["--max-connections", &(connections + 100).to_string()];
         let nodes = self.repl_nodes().unwrap_or(1);
         let started = match self {
@@ -245,8 +246,8 @@ impl System {
             Self::Nchan => nchan::start(setup, dir.path()).await,
             Self::Node => node::start(setup, dir.path()).await,
             Self::NodeRedis => node::start_with_redis(setup, dir.path()).await,
-            Self::Axum => Started::own(setup, dir.path(), "serve-axum", "0.8").await,
-            Self::Floor => Started::own(setup, dir.path(), "serve-floor", env!("CARGO_PKG_VERSION")).await,
+            Self::Axum => Started::built_in(setup, dir.path(), "serve-axum", "0.8").await,
+            Self::Floor => Started::built_in(setup, dir.path(), "serve-floor", env!("CARGO_PKG_VERSION")).await,
             Self::Centrifugo => centrifugo::start(setup, dir.path()).await,
             Self::Nats => nats::start_core(setup, dir.path()).await,
             Self::JetstreamSync => nats::start_jetstream(setup, dir.path(), true).await,
@@ -256,7 +257,7 @@ impl System {
         };
         let Started { version, publish_endpoint, subscribe_endpoint, cluster, servers } =
             started.with_context(|| format!("{} does not start", self.name()))?;
-        Ok(Running {
+        Ok(RunningSystem {
             system: self,
             version,
             publish_endpoint,
@@ -299,7 +300,7 @@ impl Started {
             subscribe_endpoint: Some(SubscribeEndpoint::Sse {
                 servers: at,
                 path: subscribe.to_owned(),
-                live: Live::Response,
+                live: LiveSignal::Response,
             }),
             cluster: None,
             servers,
@@ -307,7 +308,7 @@ impl Started {
     }
 
     /// Starts a server that is part of this program.
-    async fn own(setup: &Setup, dir: &Path, mode: &str, version: &str) -> Result<Self> {
+    async fn built_in(setup: &Setup, dir: &Path, mode: &str, version: &str) -> Result<Self> {
         let address = free_address()?;
         let mut command = setup.command(&env::current_exe().context("can't find this program")?);
         command.args([mode, &address.to_string()]);
@@ -327,7 +328,7 @@ impl Started {
     }
 }
 
-impl Running {
+impl RunningSystem {
     /// Metrics of `repl`, summed over all nodes. Empty for other systems.
     pub(crate) async fn counters(&self) -> Result<Counters> {
         match &self.cluster {
@@ -443,11 +444,11 @@ impl Setup {
 
     /// Finds a program or file of another system, installed by `bench/peers/install` or Debian.
     fn find(&self, name: &str) -> Option<PathBuf> {
-        let own = [self.peers.join("bin")];
+        let installed = [self.peers.join("bin")];
         let path = env::var_os("PATH").unwrap_or_default();
         let debian = ["/usr/sbin", "/usr/lib/nginx/modules"].map(PathBuf::from);
-        let modules = [source("node/node_modules")];
-        let folders = own.into_iter().chain(env::split_paths(&path)).chain(debian).chain(modules);
+        let modules = [peers_path("node/node_modules")];
+        let folders = installed.into_iter().chain(env::split_paths(&path)).chain(debian).chain(modules);
         folders.map(|folder| folder.join(name)).find(|file| file.exists())
     }
 
@@ -466,15 +467,15 @@ impl Setup {
     /// The version that a program reports.
     fn version(&self, program: &str, argument: &str) -> Result<String> {
         let output = self.program(program)?.arg(argument).output().with_context(|| format!("can't start {program}"))?;
-        let said = [output.stdout, output.stderr].concat();
-        let said = String::from_utf8_lossy(&said).into_owned();
+        let text = [output.stdout, output.stderr].concat();
+        let text = String::from_utf8_lossy(&text).into_owned();
         let version = |word: &&str| word.contains('.') && word.contains(|c: char| c.is_ascii_digit());
-        let word = said.split([' ', '\n', '/', '=', ',', '(', ')']).find(version).unwrap_or("unknown");
+        let word = text.split([' ', '\n', '/', '=', ',', '(', ')']).find(version).unwrap_or("unknown");
         Ok(word.trim_start_matches('v').to_owned())
     }
 }
 
 /// The path of a file in `bench/peers`.
-fn source(path: &str) -> PathBuf {
+fn peers_path(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("peers").join(path)
 }

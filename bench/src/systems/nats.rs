@@ -12,7 +12,7 @@ use super::server::{START_TIMEOUT, Server, configure, free_address};
 use super::{Setup, Started};
 use crate::wire::{Ack, PublishEndpoint, SUBJECT, SubscribeEndpoint, nats_request};
 
-pub(super) const NEEDS: &[&str] = &["nats-server"];
+pub(super) const REQUIRED_FILES: &[&str] = &["nats-server"];
 
 const SERVERS: usize = 3;
 
@@ -92,8 +92,8 @@ async fn create_stream(server: SocketAddr) -> Result<String> {
     loop {
         ensure!(Instant::now() < deadline, "the servers do not become a cluster");
         let subject = format!("$JS.API.STREAM.CREATE.{SUBJECT}");
-        let asked = timeout(RESPONSE_TIMEOUT, nats_request(server, &subject, &stream.to_string())).await;
-        if let Ok(Ok(response)) = asked {
+        let result = timeout(RESPONSE_TIMEOUT, nats_request(server, &subject, &stream.to_string())).await;
+        if let Ok(Ok(response)) = result {
             let response: Value = serde_json::from_str(&response).context("not a response of the API")?;
             if let Some(leader) = response.pointer("/cluster/leader").and_then(Value::as_str) {
                 return Ok(leader.to_owned());

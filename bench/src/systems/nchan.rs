@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 use super::server::{Server, configure, free_address};
 use super::{Setup, Started};
 
-pub(super) const NEEDS: &[&str] = &["nginx", "ngx_nchan_module.so"];
+pub(super) const REQUIRED_FILES: &[&str] = &["nginx", "ngx_nchan_module.so"];
 
 pub(super) async fn start(setup: &Setup, dir: &Path) -> Result<Started> {
     let address = free_address()?;

@@ -8,10 +8,10 @@ use anyhow::Result;
 
 use super::repl::Cluster;
 use super::server::{Server, free_address};
-use super::{Setup, Started, redis, source};
+use super::{Setup, Started, peers_path, redis};
 
-pub(super) const NEEDS: &[&str] = &["node"];
-pub(super) const NEEDS_WITH_REDIS: &[&str] = &["node", "redis-server", "@redis/client"];
+pub(super) const REQUIRED_FILES: &[&str] = &["node"];
+pub(super) const REQUIRED_FILES_WITH_REDIS: &[&str] = &["node", "redis-server", "@redis/client"];
 
 pub(super) async fn start(setup: &Setup, dir: &Path) -> Result<Started> {
     let (server, address) = run(setup, dir, "monolith.js", "").await?;
@@ -32,10 +32,10 @@ pub(super) async fn start_with_repl(setup: &Setup, dir: &Path, cluster: Cluster)
 }
 
 /// Starts one of the applications, with the URL that it forwards messages to.
-async fn run(setup: &Setup, dir: &Path, application: &str, to: &str) -> Result<(Server, SocketAddr)> {
+async fn run(setup: &Setup, dir: &Path, application: &str, broker_url: &str) -> Result<(Server, SocketAddr)> {
     let address = free_address()?;
     let mut command = setup.program("node")?;
-    command.arg(source("node").join(application)).arg(address.port().to_string()).arg(to);
+    command.arg(peers_path("node").join(application)).arg(address.port().to_string()).arg(broker_url);
     let mut server = Server::start(command, &dir.join("node.log"))?;
     server.wait_for_port(address).await?;
     Ok((server, address))

@@ -9,7 +9,7 @@ use super::server::{Server, configure, free_address};
 use super::{Setup, Started};
 use crate::wire::{PublishEndpoint, redis_command};
 
-pub(super) const NEEDS: &[&str] = &["redis-server"];
+pub(super) const REQUIRED_FILES: &[&str] = &["redis-server"];
 
 pub(super) async fn start(setup: &Setup, dir: &Path) -> Result<Started> {
     let (server, address) = run(setup, dir, include_str!("../../peers/redis/streams.conf")).await?;

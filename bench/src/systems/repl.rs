@@ -16,7 +16,7 @@ use super::Setup;
 use super::server::{START_TIMEOUT, Server, free_address};
 use crate::meter::counts::Counters;
 use crate::wire::http::{self, Body, Connection};
-use crate::wire::{Live, PublishEndpoint, SubscribeEndpoint};
+use crate::wire::{LiveSignal, PublishEndpoint, SubscribeEndpoint};
 
 /// Polling interval.
 const POLL_EVERY: Duration = Duration::from_millis(10);
@@ -37,12 +37,12 @@ struct Node {
     flags: Vec<String>,
     /// `None` while it is down.
     server: Option<Server>,
-    ready: Ready,
+    ready: ReadyFile,
 }
 
-/// The contents of a node's ready file.
+/// The contents of the `--ready-file` that a node writes once it serves requests.
 #[derive(Clone, Debug, Deserialize)]
-struct Ready {
+struct ReadyFile {
     version: String,
     node: u64,
     listen: SocketAddr,
@@ -50,7 +50,7 @@ struct Ready {
 }
 
 #[derive(Debug, Deserialize)]
-struct View {
+struct ClusterStatus {
     leader: Option<u64>,
     nodes: Vec<Member>,
 }
@@ -82,19 +82,19 @@ impl Cluster {
             let node = Node::start(setup, &dir.join(number.to_string()), &flags).await?;
             cluster.nodes.push(node);
         }
-        cluster.wait_until_complete().await?;
+        cluster.wait_for_voters().await?;
         Ok(cluster)
     }
 
     /// Waits until every node sees all others as up and as voters.
-    pub(crate) async fn wait_until_complete(&self) -> Result<()> {
+    pub(crate) async fn wait_for_voters(&self) -> Result<()> {
         let deadline = Instant::now() + START_TIMEOUT;
         for node in &self.nodes {
             loop {
-                let view: View = node.get("/cluster").await?;
+                let status: ClusterStatus = node.get("/cluster").await?;
                 let voting =
-                    view.nodes.iter().filter(|member| member.role != "learner" && member.state == "up").count();
-                if view.leader.is_some() && voting == self.nodes.len() {
+                    status.nodes.iter().filter(|member| member.role != "learner" && member.state == "up").count();
+                if status.leader.is_some() && voting == self.nodes.len() {
                     break;
                 }
                 ensure!(Instant::now() < deadline, "only {voting} of {} nodes vote", self.nodes.len());
@@ -108,8 +108,8 @@ impl Cluster {
     pub(crate) async fn leader(&self) -> Result<usize> {
         let deadline = Instant::now() + START_TIMEOUT;
         let leader = loop {
-            let view: View = self.running()?.get("/cluster").await?;
-            if let Some(leader) = view.leader {
+            let status: ClusterStatus = self.running()?.get("/cluster").await?;
+            if let Some(leader) = status.leader {
                 break leader;
             }
             ensure!(Instant::now() < deadline, "the cluster has no leader");
@@ -180,7 +180,11 @@ impl Cluster {
 
     /// Where to subscribe to the first topic of this name, on all running nodes.
     pub(crate) fn subscribe_endpoint(&self, name: &str) -> SubscribeEndpoint {
-        SubscribeEndpoint::Sse { servers: self.addresses(), path: format!("/topics/{name}:0/sse"), live: Live::Ready }
+        SubscribeEndpoint::Sse {
+            servers: self.addresses(),
+            path: format!("/topics/{name}:0/sse"),
+            live: LiveSignal::Ready,
+        }
     }
 
     /// The URL to publish to the first topic of this name.
@@ -196,11 +200,11 @@ impl Cluster {
     pub(crate) async fn create_topics(&self, name: &str, count: usize) -> Result<()> {
         let name = name.to_owned();
         let body = move |topic: usize| json!({ "name": format!("{name}:{topic}") }).to_string();
-        self.on_topics(count, move |topic| ("/topics".to_owned(), Some(body(topic)))).await.map(drop)
+        self.request_per_topic(count, move |topic| ("/topics".to_owned(), Some(body(topic)))).await.map(drop)
     }
 
     /// Creates a topic that retains this many messages of any size.
-    pub(crate) async fn keep(&self, topic: &str, messages: usize) -> Result<()> {
+    pub(crate) async fn create_topic_with_retention(&self, topic: &str, messages: usize) -> Result<()> {
         let body = json!({ "name": topic, "retention": { "maxMessages": messages, "maxBytes": 1_u64 << 40 } });
         let mut connection = Connection::open(self.running()?.ready.listen).await?;
         let response = connection.post("/topics", "content-type: application/json\r\n", &body.to_string()).await?;
@@ -224,12 +228,12 @@ impl Cluster {
     /// Number of messages published to these topics.
     pub(crate) async fn stored(&self, name: &str, topics: usize) -> Result<u64> {
         let name = name.to_owned();
-        let topics = self.on_topics(topics, move |topic| (format!("/topics/{name}:{topic}"), None)).await?;
+        let topics = self.request_per_topic(topics, move |topic| (format!("/topics/{name}:{topic}"), None)).await?;
         Ok(topics.iter().map(|topic| topic.next_seq - 1).sum())
     }
 
     /// Sends a request per topic: a path, and a body to post.
-    async fn on_topics(
+    async fn request_per_topic(
         &self,
         count: usize,
         request: impl Fn(usize) -> (String, Option<String>) + Clone + Send + 'static,
@@ -289,7 +293,7 @@ impl Node {
 }
 
 /// Starts a node, and waits until it is ready.
-async fn run(setup: &Setup, dir: &Path, flags: &[String]) -> Result<(Server, Ready)> {
+async fn run(setup: &Setup, dir: &Path, flags: &[String]) -> Result<(Server, ReadyFile)> {
     let ready_file = dir.join("ready.json");
     let _ = fs::remove_file(&ready_file);
     let mut command = setup.command(&setup.repl);

@@ -45,14 +45,14 @@ impl Server {
         self.child.id()
     }
 
-    /// Polls until `look` returns something.
+    /// Polls until `probe` returns something.
     ///
     /// # Errors
     /// The program has exited, or it takes too long.
-    pub(super) async fn wait_for<T>(&mut self, what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> Result<T> {
+    pub(super) async fn wait_for<T>(&mut self, what: &str, mut probe: impl AsyncFnMut() -> Option<T>) -> Result<T> {
         let deadline = Instant::now() + START_TIMEOUT;
         loop {
-            if let Some(found) = look().await {
+            if let Some(found) = probe().await {
                 return Ok(found);
             }
             let Self { name, child, log } = self;

@@ -35,9 +35,9 @@ pub(crate) enum Body {
     /// Only the value.
     Bare,
     /// The value between two pieces of JSON.
-    Within { before: &'static str, after: &'static str },
+    Wrapped { before: &'static str, after: &'static str },
     /// The value as Base64, between two pieces of JSON.
-    Base64Within { before: String, after: &'static str },
+    Base64Wrapped { before: String, after: &'static str },
     /// A form, with a bearer token. The topic is the prefix, which is already encoded, and the topic's number.
     Mercure { topic_prefix: &'static str, token: &'static str },
 }
@@ -76,23 +76,23 @@ impl PublishEndpoint {
 }
 
 impl Body {
-    fn write(&self, draft: &PublishRequest, body: &mut String) {
+    fn write(&self, request: &PublishRequest, body: &mut String) {
         body.clear();
-        let value = draft.values.first().map_or("", String::as_str);
+        let value = request.values.first().map_or("", String::as_str);
         match self {
             Self::Repl => {
-                for (number, value) in draft.values.iter().enumerate() {
+                for (number, value) in request.values.iter().enumerate() {
                     let _ = write!(body, r#"{{"value":{value}"#);
-                    if let Some(key) = draft.keys.get(number) {
+                    if let Some(key) = request.keys.get(number) {
                         let _ = write!(body, r#","key":"{key}""#);
                     }
                     body.push_str("}\n");
                 }
             }
             Self::Bare => body.push_str(value),
-            Self::Within { before, after } => body.extend([*before, value, *after]),
+            Self::Wrapped { before, after } => body.extend([*before, value, *after]),
             Self::Mercure { topic_prefix, .. } => {
-                let _ = write!(body, "topic={topic_prefix}{}&data=", draft.topic);
+                let _ = write!(body, "topic={topic_prefix}{}&data=", request.topic);
                 for byte in value.bytes() {
                     if byte.is_ascii_alphanumeric() {
                         body.push(byte.into());
@@ -101,20 +101,20 @@ impl Body {
                     }
                 }
             }
-            Self::Base64Within { before, after } => {
+            Self::Base64Wrapped { before, after } => {
                 let _ = write!(body, "{before}{}{after}", Base64Display::new(value.as_bytes(), &STANDARD));
             }
         }
     }
 
-    fn write_headers(&self, draft: &PublishRequest, headers: &mut String) {
+    fn write_headers(&self, request: &PublishRequest, headers: &mut String) {
         headers.clear();
         let content_type = match self {
-            Self::Repl if draft.values.len() > 1 => "application/x-ndjson",
-            Self::Repl | Self::Bare | Self::Within { .. } | Self::Base64Within { .. } => "application/json",
+            Self::Repl if request.values.len() > 1 => "application/x-ndjson",
+            Self::Repl | Self::Bare | Self::Wrapped { .. } | Self::Base64Wrapped { .. } => "application/json",
             Self::Mercure { token, .. } => {
                 headers.extend(["authorization: Bearer ", token, "\r\n"]);
-                if let Some(key) = draft.keys.first() {
+                if let Some(key) = request.keys.first() {
                     headers.extend(["idempotency-key: ", key, "\r\n"]);
                 }
                 "application/x-www-form-urlencoded"
@@ -125,11 +125,11 @@ impl Body {
 }
 
 impl Publisher {
-    pub(crate) async fn publish(&mut self, draft: &PublishRequest) -> Outcome {
+    pub(crate) async fn publish(&mut self, request: &PublishRequest) -> Outcome {
         let Self { publish_endpoint, connection, path, headers, body } = self;
-        publish_endpoint.write_path(draft.topic, path);
-        publish_endpoint.body.write_headers(draft, headers);
-        publish_endpoint.body.write(draft, body);
+        publish_endpoint.write_path(request.topic, path);
+        publish_endpoint.body.write_headers(request, headers);
+        publish_endpoint.body.write(request, body);
         match connection.post(path, headers, body).await {
             Ok(response) if matches!(response.status, 200..=299) => Outcome::Acknowledged,
             Ok(response) => {
@@ -176,15 +176,15 @@ impl Connection {
     }
 
     pub(crate) async fn get(&mut self, path: &str) -> Result<Response<'_>> {
-        self.request("GET", path, "", "").await
+        self.send("GET", path, "", "").await
     }
 
     /// `headers` are complete lines, including line breaks.
     pub(crate) async fn post(&mut self, path: &str, headers: &str, body: &str) -> Result<Response<'_>> {
-        self.request("POST", path, headers, body).await
+        self.send("POST", path, headers, body).await
     }
 
-    async fn request(&mut self, method: &str, path: &str, headers: &str, body: &str) -> Result<Response<'_>> {
+    async fn send(&mut self, method: &str, path: &str, headers: &str, body: &str) -> Result<Response<'_>> {
         let mut head = String::with_capacity(256);
         let _ = write!(head, "{method} {path} HTTP/1.1\r\nhost: {}\r\n{headers}", self.host);
         let _ = write!(head, "content-length: {}\r\n\r\n", body.len());

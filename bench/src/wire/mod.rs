@@ -14,7 +14,7 @@ use anyhow::{Error, Result};
 pub(crate) use self::nats::{Ack, SUBJECT, request as nats_request};
 pub(crate) use self::redis::command as redis_command;
 pub(crate) use self::sse::Event;
-pub(crate) use self::stream::{Live, Stream, SubscribeEndpoint};
+pub(crate) use self::stream::{LiveSignal, Stream, SubscribeEndpoint};
 
 /// Where and how to publish.
 #[derive(Clone, Debug)]
@@ -81,11 +81,11 @@ impl PublishEndpoint {
 
 impl Publisher {
     /// Publishes. After an unknown outcome, the connection can't be reused.
-    pub(crate) async fn publish(&mut self, draft: &PublishRequest) -> Outcome {
+    pub(crate) async fn publish(&mut self, request: &PublishRequest) -> Outcome {
         let result = match self {
-            Self::Http(publisher) => return publisher.publish(draft).await,
-            Self::Nats(publisher) => publisher.publish(draft).await,
-            Self::Redis(publisher) => publisher.publish(draft).await,
+            Self::Http(publisher) => return publisher.publish(request).await,
+            Self::Nats(publisher) => publisher.publish(request).await,
+            Self::Redis(publisher) => publisher.publish(request).await,
         };
         match result {
             Ok(Ok(())) => Outcome::Acknowledged,

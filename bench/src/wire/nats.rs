@@ -38,8 +38,8 @@ impl Publisher {
         Ok(Self { ack, connection, inbox: format!("_INBOX.{number}") })
     }
 
-    pub(crate) async fn publish(&mut self, draft: &PublishRequest) -> PublishResult {
-        let value = draft.values.first().map_or("", String::as_str);
+    pub(crate) async fn publish(&mut self, request: &PublishRequest) -> PublishResult {
+        let value = request.values.first().map_or("", String::as_str);
         match self.ack {
             Ack::Read => {
                 self.connection.send(SUBJECT, "", value, "PING\r\n").await?;

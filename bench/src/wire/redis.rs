@@ -18,8 +18,8 @@ impl Publisher {
         Connection::open(server).await.map(Self)
     }
 
-    pub(crate) async fn publish(&mut self, draft: &PublishRequest) -> PublishResult {
-        let value = draft.values.first().map_or("", String::as_str);
+    pub(crate) async fn publish(&mut self, request: &PublishRequest) -> PublishResult {
+        let value = request.values.first().map_or("", String::as_str);
         let response = self.0.request(&["XADD", "bench", "*", "value", value]).await?;
         Ok(if response.starts_with('-') { Err(response) } else { Ok(()) })
     }

@@ -60,7 +60,7 @@ impl Events {
 enum Chunks {
     /// In the line with a chunk's length.
     #[default]
-    Length0,
+    LengthStart,
     Length(usize),
     LengthEnd(usize),
     /// Remaining bytes of a chunk.
@@ -73,7 +73,7 @@ impl Chunks {
     fn feed(&mut self, mut bytes: &[u8], mut each: impl FnMut(&[u8])) -> Result<()> {
         while let Some((first, rest)) = bytes.split_first() {
             match *self {
-                Self::Length0 | Self::Length(_) | Self::LengthEnd(_) => {
+                Self::LengthStart | Self::Length(_) | Self::LengthEnd(_) => {
                     self.length(*first)?;
                     bytes = rest;
                 }
@@ -84,7 +84,7 @@ impl Chunks {
                     bytes = after;
                 }
                 Self::End(left) => {
-                    *self = if left == 1 { Self::Length0 } else { Self::End(left - 1) };
+                    *self = if left == 1 { Self::LengthStart } else { Self::End(left - 1) };
                     bytes = rest;
                 }
             }
@@ -95,7 +95,7 @@ impl Chunks {
     fn length(&mut self, byte: u8) -> Result<()> {
         let so_far = if let Self::Length(so_far) = *self { so_far } else { 0 };
         *self = match (&self, char::from(byte).to_digit(16), byte) {
-            (Self::Length0 | Self::Length(_), Some(digit), _) if so_far < CHUNK_BYTES_MAX / 16 => {
+            (Self::LengthStart | Self::Length(_), Some(digit), _) if so_far < CHUNK_BYTES_MAX / 16 => {
                 Self::Length(so_far * 16 + usize::try_from(digit)?)
             }
             (Self::Length(length), None, b'\r') => {

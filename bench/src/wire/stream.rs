@@ -29,7 +29,7 @@ pub(crate) enum SubscribeEndpoint {
         /// Streams are distributed over these.
         servers: Vec<SocketAddr>,
         path: String,
-        live: Live,
+        live: LiveSignal,
     },
     Nats {
         server: SocketAddr,
@@ -38,7 +38,7 @@ pub(crate) enum SubscribeEndpoint {
 
 /// When a stream starts to receive new messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Live {
+pub(crate) enum LiveSignal {
     /// With the response.
     Response,
     /// With a `repl.ready` event.
@@ -51,7 +51,7 @@ pub(crate) enum Live {
 pub(crate) struct Stream {
     socket: TcpStream,
     frames: Frames,
-    live: Live,
+    live: LiveSignal,
 }
 
 #[derive(Debug)]
@@ -75,7 +75,7 @@ impl SubscribeEndpoint {
                 (server, hello, Frames::Head { partial: Vec::new() }, *live)
             }
             Self::Nats { server } => {
-                (*server, nats::SUBSCRIBE.to_owned(), Frames::Nats(nats::Frames::default()), Live::Ready)
+                (*server, nats::SUBSCRIBE.to_owned(), Frames::Nats(nats::Frames::default()), LiveSignal::Ready)
             }
         };
         let socket = TcpSocket::new_v4().context("no socket for a stream")?;
@@ -102,14 +102,14 @@ impl SubscribeEndpoint {
 impl Stream {
     /// Reads until the stream is live, and passes the events before that to `each`.
     pub(crate) async fn until_live(&mut self, mut each: impl FnMut(Event<'_>)) -> Result<()> {
-        let (mut live, with_message) = (false, self.live == Live::FirstMessage);
+        let (mut live, with_message) = (false, self.live == LiveSignal::FirstMessage);
         while !live {
             self.read(|event| {
                 live |= event == Event::LIVE || (with_message && matches!(event, Event::Message(_)));
                 each(event);
             })
             .await?;
-            live |= self.live == Live::Response && matches!(self.frames, Frames::Sse(_));
+            live |= self.live == LiveSignal::Response && matches!(self.frames, Frames::Sse(_));
         }
         Ok(())
     }

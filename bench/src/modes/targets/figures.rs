@@ -1,22 +1,22 @@
-//! The tables and plots of the page: few columns, and the median of each figure.
+//! The tables and plots of the performance page: few columns, and the median of each figure.
 
 use std::collections::BTreeSet;
 
 use super::Options;
-use super::judge::ms;
-use super::part::Part;
-use super::plan::{Fanouts, Measurements, Publishes};
+use super::evaluate::ms;
+use super::plan::{FanoutRuns, Measurements, PublishRuns};
+use super::runs::Runs;
 use crate::report::plot::Plot;
 use crate::report::{Row, Table, count, optional};
 use crate::systems::System;
 
-/// A head, and the figure below it.
+/// A column header, and the function that reads its value from a row.
 type Column<R> = (&'static str, fn(&R) -> Option<f64>);
 
-/// Tables by the name of their marker.
-pub(super) fn tables(found: &Measurements) -> Vec<(&'static str, Table)> {
+/// Tables by the name of their `<!-- marker -->` in the page.
+pub(super) fn tables(results: &Measurements) -> Vec<(&'static str, Table)> {
     let paced = table(
-        &found.paced,
+        &results.paced,
         &["System"],
         |row| vec![name(row.0.system)],
         &[
@@ -27,7 +27,7 @@ pub(super) fn tables(found: &Measurements) -> Vec<(&'static str, Table)> {
         ],
     );
     let resume = table(
-        &found.resume,
+        &results.resume,
         &["Subscribers"],
         |row| vec![count(row.subscribers)],
         &[
@@ -37,13 +37,13 @@ pub(super) fn tables(found: &Measurements) -> Vec<(&'static str, Table)> {
         ],
     );
     let failover = table(
-        &found.failover,
+        &results.failover,
         &["Leaders killed"],
         |row| vec![count(row.rounds)],
         &[("Median ms", |row| Some(ms(row.down.p50_us))), ("Longest ms", |row| Some(ms(row.down.max_us)))],
     );
     let scale = table(
-        &found.scale,
+        &results.scale,
         &["Topics"],
         |row| vec![count(row.topics)],
         &[
@@ -55,19 +55,19 @@ pub(super) fn tables(found: &Measurements) -> Vec<(&'static str, Table)> {
     );
     vec![
         ("latency", paced),
-        ("wide", fanouts(&found.wide)),
-        ("publish", publishes(&found.publish)),
-        ("batches", publishes(&found.batches)),
-        ("hub-fanout", fanouts(&found.hub_saturated)),
-        ("hub-publish", publishes(&found.hub_publish)),
+        ("wide", fanouts(&results.wide)),
+        ("publish", publishes(&results.publish)),
+        ("batches", publishes(&results.batches)),
+        ("hub-fanout", fanouts(&results.hub_saturated)),
+        ("hub-publish", publishes(&results.hub_publish)),
         ("resume", resume),
         ("failover", failover),
         ("scale", scale),
     ]
 }
 
-pub(super) fn plots(found: &Measurements, options: &Options) -> Vec<Plot> {
-    let Measurements { paced, saturated, idle, publish, .. } = found;
+pub(super) fn plots(results: &Measurements, options: &Options) -> Vec<Plot> {
+    let Measurements { paced, saturated, idle, publish, .. } = results;
     let cpu = bars(|system| paced.median(|row| row.0.system == system, |row| row.0.server_us_per_delivery));
     let deliveries = bars(|system| saturated.per_cpu_second(system));
     let memory = bars(|system| idle.median(|row| row.system == system, |row| row.pss_kib_per_subscriber));
@@ -90,9 +90,9 @@ pub(super) fn plots(found: &Measurements, options: &Options) -> Vec<Plot> {
     ]
 }
 
-fn fanouts(part: &Fanouts) -> Table {
+fn fanouts(runs: &FanoutRuns) -> Table {
     table(
-        part,
+        runs,
         &["System", "Subscribers"],
         |row| vec![name(row.0.system), count(row.0.subscribers)],
         &[
@@ -103,9 +103,9 @@ fn fanouts(part: &Fanouts) -> Table {
     )
 }
 
-fn publishes(part: &Publishes) -> Table {
+fn publishes(runs: &PublishRuns) -> Table {
     table(
-        part,
+        runs,
         &["System", "Publishers"],
         |row| vec![name(row.system), count(row.publishers)],
         &[
@@ -116,20 +116,20 @@ fn publishes(part: &Publishes) -> Table {
     )
 }
 
-/// One line per load, which its first cells name.
+/// One row per load; the first cells identify the load.
 fn table<P, R: Row>(
-    part: &Part<P, R>,
-    heads: &[&'static str],
+    runs: &Runs<P, R>,
+    headers: &[&'static str],
     load: fn(&R) -> Vec<String>,
     columns: &[Column<R>],
 ) -> Table {
-    let heads: Vec<_> = heads.iter().copied().chain(columns.iter().map(|(head, _)| *head)).collect();
+    let headers: Vec<_> = headers.iter().copied().chain(columns.iter().map(|(header, _)| *header)).collect();
     let line = |cells: Vec<String>| {
-        let figures = columns.iter().map(|(_, figure)| optional(part.median(|row| load(row) == cells, figure)));
+        let figures = columns.iter().map(|(_, figure)| optional(runs.median(|row| load(row) == cells, figure)));
         cells.iter().cloned().chain(figures).collect()
     };
     let mut seen = BTreeSet::new();
-    Table::new(&heads, part.rows().map(load).filter(|cells| seen.insert(cells.clone())).map(line).collect())
+    Table::new(&headers, runs.rows().map(load).filter(|cells| seen.insert(cells.clone())).map(line).collect())
 }
 
 fn bars(figure: impl Fn(System) -> Option<f64>) -> Vec<(String, f64)> {

@@ -1,21 +1,21 @@
 //! `targets`: measures everything that has a performance target, and reports which ones are met.
 //!
-//! [`plan`] lists the loads, [`judge`] the targets, and [`figures`] what the page shows. Every figure is the median of
-//! its runs. A measurement that fails leaves its targets open, and fails the mode only after all results are written.
+//! [`plan`] lists the loads, [`evaluate`] the targets, and [`figures`] the tables and plots. Every figure is the median
+//! of its runs. A failed measurement leaves its targets undecided, and fails the mode once all results are written.
 
+mod evaluate;
 mod figures;
-mod judge;
-mod part;
 mod plan;
+mod runs;
 
 use std::io::{self, Write as _};
 
 use anyhow::{Context, Result};
 use serde_json::json;
 
-use self::judge::Target;
-use self::part::Overview;
+use self::evaluate::Target;
 use self::plan::Measurements;
+use self::runs::Overview;
 use crate::report::{Output, page};
 use crate::systems::SystemsUnderTest;
 
@@ -35,19 +35,19 @@ pub(crate) struct Options {
 /// Measures everything, prints the targets, and updates the page.
 pub(crate) async fn run(options: &Options, output: &Output) -> Result<()> {
     let mut overview = Overview::begin(&options.under_test.setup)?;
-    let found = Measurements::measure(options, &mut overview).await?;
-    let targets = judge::targets(&found, options);
+    let results = Measurements::measure(options, &mut overview).await?;
+    let targets = evaluate::targets(&results, options);
     let table = Target::table(&targets);
     let text = if output.json {
-        format!("{:#}\n", json!({ "targets": targets, "findings": found, "failures": overview.failures }))
+        format!("{:#}\n", json!({ "targets": targets, "findings": results, "failures": overview.failures }))
     } else {
         format!("{overview}\n{}", table.text())
     };
     io::stdout().write_all(text.as_bytes()).context("can't print the targets")?;
     if let Some(file) = &output.page {
         let mut parts = vec![("machine", format!("```text\n{overview}```")), ("targets", table.markdown())];
-        parts.extend(figures::tables(&found).into_iter().map(|(name, table)| (name, table.markdown())));
-        page::fill(file, &parts, &figures::plots(&found, options))?;
+        parts.extend(figures::tables(&results).into_iter().map(|(name, table)| (name, table.markdown())));
+        page::fill(file, &parts, &figures::plots(&results, options))?;
     }
     overview.check()
 }

@@ -1,4 +1,4 @@
-//! The results of one kind of load over all its runs, and what all results have in common.
+//! The results of one kind of load over all its runs, and the metadata that all results share.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -13,9 +13,9 @@ use crate::print_progress;
 use crate::report::{Report, Row};
 use crate::systems::{Setup, System};
 
-/// A report with one row per load and run. `None` if no run gave one.
+/// A report with one row per load and run. `None` if no run produced a report.
 #[derive(Debug, Serialize)]
-pub(super) struct Part<P, R>(Option<Report<P, R>>);
+pub(super) struct Runs<P, R>(Option<Report<P, R>>);
 
 /// When, where and what was measured, and what could not be.
 #[derive(Debug)]
@@ -28,8 +28,8 @@ pub(super) struct Overview {
     pub(super) failures: BTreeSet<String>,
 }
 
-impl<P, R: Row> Part<P, R> {
-    /// The rows whose figures mean something.
+impl<P, R: Row> Runs<P, R> {
+    /// The valid rows: those without a violated guarantee.
     pub(super) fn rows(&self) -> impl Iterator<Item = &R> {
         self.0.iter().flat_map(|report| &report.rows).filter(|row| row.violation().is_none())
     }
@@ -37,14 +37,14 @@ impl<P, R: Row> Part<P, R> {
     /// The median of a figure over the rows of one load.
     pub(super) fn median<F: Into<Option<f64>>>(
         &self,
-        of: impl Fn(&R) -> bool,
+        include: impl Fn(&R) -> bool,
         figure: impl Fn(&R) -> F,
     ) -> Option<f64> {
-        median(self.rows().filter(|row| of(row)).filter_map(|row| figure(row).into()).collect())
+        median(self.rows().filter(|row| include(row)).filter_map(|row| figure(row).into()).collect())
     }
 
     /// Adds the rows of further runs.
-    pub(super) fn and(self, more: Self) -> Self {
+    pub(super) fn merge(self, more: Self) -> Self {
         Self(self.0.into_iter().chain(more.0).reduce(Report::merge))
     }
 }
@@ -66,8 +66,8 @@ impl Overview {
         &mut self,
         runs: usize,
         mode: impl AsyncFn() -> Result<Report<P, R>>,
-    ) -> Part<P, R> {
-        let mut part = Part(None);
+    ) -> Runs<P, R> {
+        let mut results = Runs(None);
         for run in 1..=runs {
             let checked = Box::pin(mode()).await.and_then(|report| {
                 let elapsed = self.began.elapsed().as_secs();
@@ -79,7 +79,7 @@ impl Overview {
                 self.versions.extend(report.versions.clone());
                 self.skipped.extend(report.skipped.clone());
                 let checked = report.check();
-                part = Part(part.0.take()).and(Part(Some(report)));
+                results = Runs(results.0.take()).merge(Runs(Some(report)));
                 checked
             });
             if let Err(error) = checked {
@@ -87,7 +87,7 @@ impl Overview {
                 self.failures.insert(format!("{error:#}"));
             }
         }
-        part
+        results
     }
 
     pub(super) fn check(self) -> Result<()> {

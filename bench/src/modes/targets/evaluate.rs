@@ -1,10 +1,10 @@
-//! Compares measurements with the performance targets. A target names its full load, even with `--divide`.
+//! Compares measurements with the performance targets. Labels show the unscaled load, even with `--divide`.
 
 use serde::Serialize;
 
 use self::Bound::{AtLeast, AtMost};
 use super::Options;
-use super::plan::{Fanouts, Measurements, Publishes};
+use super::plan::{FanoutRuns, Measurements, PublishRuns};
 use crate::meter::counts::to_f64;
 use crate::modes::{publish, scale, topics};
 use crate::report::{Table, count, number};
@@ -28,15 +28,15 @@ enum Bound {
     AtMost(f64),
 }
 
-pub(super) fn targets(found: &Measurements, options: &Options) -> Vec<Target> {
+pub(super) fn targets(results: &Measurements, options: &Options) -> Vec<Target> {
     [
-        paced(found),
-        saturated(found, options),
-        idle(found),
-        durable(found, options),
-        growth(found, options),
-        recovery(found),
-        hub(found, options),
+        paced(results),
+        saturated(results, options),
+        idle(results),
+        durable(results, options),
+        growth(results, options),
+        recovery(results),
+        mercure_hub(results, options),
     ]
     .concat()
 }
@@ -53,6 +53,7 @@ fn paced(Measurements { paced, .. }: &Measurements) -> Vec<Target> {
     ]
 }
 
+/// Fan-out at full load. `narrow` has few messages in flight; `wide` varies the number of subscribers.
 fn saturated(Measurements { saturated, narrow, wide, .. }: &Measurements, options: &Options) -> Vec<Target> {
     let what = |subscribers| format!("fan-out to {}: deliveries/CPU-s", count(subscribers));
     let wide = |size| {
@@ -84,7 +85,7 @@ fn durable(Measurements { publish, batches, .. }: &Measurements, options: &Optio
     let per_second = |count| move |system| publish.at(system, options.scaled(count), |row| row.acks_per_second);
     let per_cpu = |count| move |system| publish.at(system, options.scaled(count), |row| row.acks_per_server_cpu_second);
     let batched = [batches.median(|_| true, |row| row.acks_per_server_cpu_second), per_cpu(64)(JetstreamSync)];
-    let alone = publish.at(Repl3, 1, |row| ms(row.ack.p50_us));
+    let single_publisher = publish.at(Repl3, 1, |row| ms(row.ack.p50_us));
     let follower = publish.at(Repl3, 1, |row| row.follower_us_per_entry);
     vec![
         Target::against("1 node, 64 publishers: acks/s", per_second(64), [Repl, RedisStreams], AtLeast(1.0)),
@@ -96,7 +97,7 @@ fn durable(Measurements { publish, batches, .. }: &Measurements, options: &Optio
         Target::against("3 nodes, 64 publishers: acks/CPU-s", per_cpu(64), [Repl3, Etcd], AtLeast(5.0)),
         Target::against("3 nodes, 64 publishers: acks/s", per_second(64), [Repl3, Etcd], AtLeast(5.0)),
         Target::ratio("3 nodes, batches of 64: acks/CPU-s, against unbatched jetstream-sync", batched, AtLeast(8.0)),
-        Target::new("3 nodes, 1 publisher: ack p50", alone, AtMost(0.6), " ms"),
+        Target::new("3 nodes, 1 publisher: ack p50", single_publisher, AtMost(0.6), " ms"),
         Target::new("3 nodes, 1 publisher: CPU of a follower per entry", follower, AtMost(220.0), " µs"),
     ]
 }
@@ -125,20 +126,20 @@ fn growth(Measurements { topics, scale, .. }: &Measurements, options: &Options) 
 fn recovery(Measurements { resume, failover, .. }: &Measurements) -> Vec<Target> {
     let caught_up = resume.median(|_| true, |row| row.caught_up_seconds);
     let storm = resume.median(|_| true, |row| ms(row.ack.p99_us));
-    let calm = resume.median(|_| true, |row| ms(row.calm_ack.p99_us));
+    let baseline = resume.median(|_| true, |row| ms(row.calm_ack.p99_us));
     let down = failover.median(|_| true, |row| ms(row.down.p90_us));
     vec![
         Target::new("10,000 reconnect: all caught up", caught_up, AtMost(5.0), " s"),
-        Target::ratio("10,000 reconnect: ack p99, against calm", [storm, calm], AtMost(3.0)),
+        Target::ratio("10,000 reconnect: ack p99, against calm", [storm, baseline], AtMost(3.0)),
         Target::new("leader killed: next ack, p90", down, AtMost(1_000.0), " ms"),
     ]
 }
 
-fn hub(found: &Measurements, options: &Options) -> Vec<Target> {
-    let cpu = |system| found.paced.median(|row| row.0.system == system, |row| row.0.server_us_per_delivery);
-    let deliveries = |system| found.hub_saturated.per_cpu_second(system);
-    let acks = |system| found.hub_publish.at(system, options.scaled(16), |row| row.acks_per_second);
-    let caught_up = found.replay.median(|_| true, |row| row.caught_up_seconds);
+fn mercure_hub(results: &Measurements, options: &Options) -> Vec<Target> {
+    let cpu = |system| results.paced.median(|row| row.0.system == system, |row| row.0.server_us_per_delivery);
+    let deliveries = |system| results.hub_saturated.per_cpu_second(system);
+    let acks = |system| results.hub_publish.at(system, options.scaled(16), |row| row.acks_per_second);
+    let caught_up = results.replay.median(|_| true, |row| row.caught_up_seconds);
     vec![
         Target::against("hub, paced: CPU of a delivery", cpu, [ReplHub, Mercure], AtMost(0.6)),
         Target::against("hub, fan-out to 1,000: deliveries/CPU-s", deliveries, [ReplHub, Mercure], AtLeast(25.0)),
@@ -147,13 +148,13 @@ fn hub(found: &Measurements, options: &Options) -> Vec<Target> {
     ]
 }
 
-impl Fanouts {
+impl FanoutRuns {
     pub(super) fn per_cpu_second(&self, system: System) -> Option<f64> {
         self.median(|row| row.0.system == system, |row| row.0.deliveries_per_server_cpu_second)
     }
 }
 
-impl Publishes {
+impl PublishRuns {
     pub(super) fn at<F: Into<Option<f64>>>(
         &self,
         system: System,
@@ -206,7 +207,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_target_is_met_at_its_bound_and_open_without_a_measurement() {
+    fn a_target_is_met_at_its_bound_and_undecided_without_a_measurement() {
         let met = |measured, bound| Target::new("", measured, bound, "").met;
         assert_eq!(met(Some(2.0), AtLeast(2.0)), Some(true));
         assert_eq!(met(Some(1.9), AtLeast(2.0)), Some(false));
