@@ -8,7 +8,7 @@
 # To add nodes, run `kubectl scale statefulset repl --replicas 5`. Before scaling down, remove the nodes with the highest
 # numbers: `kubectl exec repl-0 -- repl cluster remove <NODE>`.
 #
-# tests/it/containers.rs checks settings, names and ports without Kubernetes. Valid by the schemas of Kubernetes 1.37
+# tests/it/containers.rs checks settings, names and ports without Kubernetes. Passes the schemas of Kubernetes 1.37
 # (kubernetes-validate --strict).
 apiVersion: v1
 kind: Service

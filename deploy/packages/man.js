@@ -6,9 +6,9 @@ import {join} from 'node:path'
 const [program, folder] = process.argv.slice(2)
 
 /** @type {(...words: string[]) => string} */
-const ask = (...words) => execFileSync(program, words, {env: {}, encoding: 'utf8'}).trim()
+const run = (...words) => execFileSync(program, words, {env: {}, encoding: 'utf8'}).trim()
 
-const VERSION = ask('--version')
+const VERSION = run('--version')
 const DATE = new Date(1000 * Number(process.env.SOURCE_DATE_EPOCH)).toISOString().slice(0, 10)
 
 /** The first line of a list entry: an option, an argument, or a word in a column of its own. */
@@ -17,12 +17,12 @@ const ENTRY = /^(?: {2}| {6})([-<[]\S+(?: \S+)*|\S+(?= {2}))(.*)/
 writePages(['repl'])
 
 /**
- * Writes the pages of a command and of those below it.
+ * Writes the pages of a command and its subcommands.
  *
  * @param {string[]} command
  */
 function writePages(command) {
-  const [summary, ...blocks] = ask(...command.slice(1), '--help').split(/\n\n+/)
+  const [summary, ...blocks] = run(...command.slice(1), '--help').split(/\n\n+/)
   const names = blocks.find((block) => block.startsWith('Commands:'))?.match(/(?<=^ {2})\S+/gm) ?? []
   const children = names.filter((name) => name !== 'help').map((name) => [...command, name])
   const related = [command.slice(0, -1), ...children].filter((words) => words.length > 0)
@@ -62,7 +62,7 @@ function verbatim(text) {
 }
 
 /**
- * Keeps roff from taking text for requests, and from prettifying what people copy into a shell.
+ * Keeps roff from reading text as directives, and from prettifying what people copy into a shell.
  *
  * @param {string} text
  */

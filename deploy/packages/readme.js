@@ -14,7 +14,7 @@ const LINK = /```[^]*?```|!?\[([^[\]]*)\]\(([^):#]+)(#[^)]*)?\)/g
 const paths = repository ? [] : [...readFileSync(README, 'utf8').matchAll(LINK)].map(([, , path]) => path)
 const pages = paths.filter((path) => path?.endsWith('.md')).map((path) => join(dirname(README), path))
 
-/** The place of each page in the package. */
+/** The path of each page in the package. */
 const places = new Map(pages.map((page) => [page, join('manual', page)])).set(README, 'README.md')
 
 for (const [page, place] of places) {
