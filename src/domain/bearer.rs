@@ -1,4 +1,4 @@
-//! The sender of a request, and what can be revoked.
+//! The identity of a request's credential, and the targets of revocations.
 
 use std::fmt;
 
@@ -7,7 +7,7 @@ use sha2::{Digest, Sha256};
 
 use super::Timestamp;
 
-/// The SHA-256 of a ticket. The cluster never stores the ticket itself, so logs and backups grant no access.
+/// The SHA-256 of a short-lived stream ticket. The ticket itself is never stored, so logs and backups grant no access.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TicketId([u8; 32]);
 
@@ -25,7 +25,7 @@ impl fmt::Debug for TicketId {
     }
 }
 
-/// What identifies the token or ticket of a request, for revocations.
+/// The identity of a request's token or ticket, which is checked against revocations.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Bearer {
     /// The token's `sub`.
@@ -39,11 +39,11 @@ pub struct Bearer {
 }
 
 impl Bearer {
-    /// In bytes, of a `sub` or `jti`: they are stored with revocations, and a subject may be a level of a topic name.
+    /// The limit for `sub` and `jti`: they are stored with revocations, and a subject may be a level of a topic name.
     pub const NAME_BYTES_MAX: usize = 255;
 }
 
-/// What is revoked.
+/// The target of a revocation.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Revoked {
     /// A token, by its `jti`.

@@ -1,4 +1,4 @@
-//! How far clocks are apart.
+//! Clock skew between a machine and the Raft log, whose time is the latest leader timestamp in it.
 
 use std::fmt;
 use std::time::Duration;

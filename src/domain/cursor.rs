@@ -1,4 +1,4 @@
-//! The text form of a position, which clients hand back to resume.
+//! Cursors: the text form of a position (a message's cluster-wide offset), which clients send back to resume.
 
 use std::fmt;
 
@@ -54,8 +54,8 @@ impl fmt::Display for Epoch {
     }
 }
 
-/// `<epoch>-<position>`: one place in the cluster's one order. As an SSE `id` it needs no escaping. Since it is short and only
-/// has `[A-Za-z0-9._-]`, cross-origin reconnects need no CORS preflight (Fetch standard, CORS-safelisted request header).
+/// `<epoch>-<position>`: a point in the cluster's total order. As an SSE `id` it needs no escaping. It is short and only
+/// has `[A-Za-z0-9._-]`, so cross-origin reconnects need no preflight (Fetch standard, CORS-safelisted request header).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Cursor {
     pub epoch: Epoch,

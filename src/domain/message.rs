@@ -92,12 +92,12 @@ pub enum HeadersError {
 }
 
 impl Headers {
-    /// For the message that records that a member has joined the hub's topic, or left it.
+    /// The headers of the message that records a presence join or leave in the Mercure hub's topic.
     pub(crate) fn recording_presence(is_present: bool) -> Self {
         Self(JsonText::parse(if is_present { JOINED } else { LEFT }).expect("an object"))
     }
 
-    /// The reverse of [`Self::recording_presence`].
+    /// The inverse of [`Self::recording_presence`]. `None` for other headers.
     pub(crate) fn records_presence(&self) -> Option<bool> {
         matches!(self.as_str(), JOINED | LEFT).then(|| self.as_str() == JOINED)
     }
@@ -162,9 +162,9 @@ pub struct NewMessage {
     /// `{}` if there are none.
     pub headers: Headers,
     pub kind: Option<EventType>,
-    /// Whether it is the last message of its topic.
+    /// Whether it is the final message, which closes its topic.
     pub end: bool,
-    /// While a key is remembered, its message is stored only once. The node that receives the message computes the fingerprint,
+    /// Deduplicates retries while the key is remembered. The node that receives the message computes the fingerprint,
     /// to keep work away from the single thread that applies entries.
     pub key: Option<(IdempotencyKey, Fingerprint)>,
 }
@@ -180,7 +180,7 @@ impl NewMessage {
         Self { value, headers, kind, end: false, key }
     }
 
-    /// The same message as the last one of its topic.
+    /// Marks this as the final message, which closes its topic.
     #[must_use]
     pub fn ending(mut self) -> Self {
         self.end = true;
@@ -244,8 +244,8 @@ impl Serialize for NewMessage {
     }
 }
 
-/// The type of a message, and whether it is the last one of its topic. The first two have the bytes of an `Option`, which older
-/// programs read and write.
+/// The type of a message, and whether it closes its topic. The first two variants are encoded like an `Option`, which
+/// older releases read and write.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum KindAndEnd<T> {
     None,
@@ -292,7 +292,7 @@ pub struct Message {
     /// `{}` if there are none.
     pub headers: Headers,
     pub kind: Option<EventType>,
-    /// Whether it is the last message of its topic.
+    /// Whether it is the final message, which closes its topic.
     pub end: bool,
 }
 

@@ -3,7 +3,7 @@
 //! A value is parsed once, where it enters, into a type with a private field, and is valid from then on. Nothing here does
 //! I/O, reads a clock (except [`Timestamp::now`]), or depends on how messages are sent.
 
-/// Conversions of a type that is parsed from a text and wraps it, for serde and `Display`.
+/// Implements `Display` and serde's `String` conversions for a validated string newtype.
 macro_rules! text_conversions {
     ($name:ident, $error:ident) => {
         impl std::fmt::Display for $name {

@@ -14,14 +14,14 @@ use super::UserId;
 #[serde(try_from = "StoredName", into = "String")]
 pub struct TopicName(Arc<str>);
 
-/// A name in the log or the store, which may also be that of the hub.
+/// A name in the log or the store, which may also be the Mercure hub's internal topic.
 #[derive(Deserialize)]
 #[serde(transparent)]
 struct StoredName(String);
 
 const HUB: &str = "$mercure";
 
-/// The first level of inbox names.
+/// The first level of a per-user topic, `inbox:<user>`.
 const INBOX: &str = "inbox";
 
 /// Why a text is not a [`TopicName`].
@@ -86,7 +86,7 @@ impl TopicName {
         Self(format!("$presence:{self}").into())
     }
 
-    /// An internal name, for the status events of this user in the broker.
+    /// An internal name, for the online/offline events of this user in the broker.
     pub(crate) fn status_of(user: &UserId) -> Self {
         Self(format!("$user:{user}").into())
     }

@@ -1,11 +1,11 @@
-//! What topics are created with.
+//! Topic policies: default settings for new topics.
 
 use serde::{Deserialize, Serialize};
 
 use super::{Expiry, SettingsChange};
 
-/// What topics whose names match a pattern are created with. `None` leaves a value to the settings of the node that is asked
-/// for the topic.
+/// Default settings for new topics whose names match a pattern. `None` falls back to the configuration of the node that
+/// handles the request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicPolicy {
     pub settings: SettingsChange,

@@ -39,16 +39,16 @@ impl From<RetentionChange> for SettingsChange {
     }
 }
 
-/// When a topic is deleted without a request.
+/// When an idle topic is deleted automatically.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Expiry {
     #[default]
     Never,
-    /// When nothing was published to it for so long, by the leader's clock.
+    /// After this long without a publish, by the leader's clock.
     AfterSeconds(u64),
 }
 
-/// New values for what a request can set. `None` keeps the old one.
+/// New settings and expiry for a topic. `None` keeps the old one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TopicChange {
     pub settings: SettingsChange,
@@ -65,7 +65,7 @@ impl From<SettingsChange> for TopicChange {
 /// it is the same on every node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Retention {
-    /// 0 makes the topic live-only.
+    /// With 0, messages only reach connected subscribers.
     pub max_messages: u64,
     /// As [`crate::domain::Message::size_bytes`] counts them.
     pub max_bytes: u64,

@@ -15,7 +15,7 @@ pub struct TraceId(NonZeroU128);
 #[serde(transparent)]
 pub struct SpanId(NonZeroU64);
 
-/// What is passed from a span to its children.
+/// The context that a span propagates to its children.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TraceContext {
     pub trace: TraceId,

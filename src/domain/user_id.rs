@@ -36,7 +36,7 @@ impl UserId {
 
 text_conversions!(UserId, UserIdError);
 
-/// What other users see of a member of a topic, in addition to the user id. Any JSON, such as a display name.
+/// Presence data, shown to other users next to a topic member's user id. Any JSON, such as a display name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct MemberData(JsonText);
@@ -46,7 +46,7 @@ pub struct MemberData(JsonText);
 pub struct MemberDataError;
 
 impl MemberData {
-    /// In bytes. Every watcher of a topic receives the data of each member.
+    /// In bytes. Every presence subscriber of a topic receives the data of each member.
     pub const LEN_BYTES_MAX: usize = 1_024;
 
     /// # Errors

@@ -1,4 +1,4 @@
-//! Tickets and revocations.
+//! Short-lived stream tickets, and revocations of tokens and tickets.
 
 use serde::{Deserialize, Serialize};
 
@@ -16,22 +16,22 @@ pub const REVOCATIONS_MAX: u64 = 10_000;
 /// Temporary read access, for clients that can't send a token. It is revoked together with the token that created it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ticket {
-    /// The bearer of the token that created it.
+    /// The identity of the token that created it.
     pub bearer: Bearer,
     pub subscribe: Vec<Pattern>,
     pub presence: Vec<Pattern>,
-    /// What other users see in the rosters of topics.
+    /// Presence data, shown to other users in the member lists of topics.
     pub data: Option<MemberData>,
 }
 
 impl Ticket {
-    /// The token's subject, or else its id: whose quota the ticket counts towards.
+    /// The owner for the ticket quota: the token's subject, or else its id.
     fn owner(&self) -> Option<&str> {
         self.bearer.subject.as_deref().or(self.bearer.token.as_deref())
     }
 }
 
-/// The log's time of the revocation. Tokens issued later are not affected.
+/// The time of the revocation's log entry. Tokens issued later are not affected.
 pub(super) type RevokedAt = Timestamp;
 
 pub(super) type TicketItem = Item<TicketId, Ticket>;
@@ -74,7 +74,7 @@ impl Access {
     fn is_revoked(&self, bearer: &Bearer) -> bool {
         let Bearer { subject, token, issued_at, ticket } = bearer;
         if let Some(ticket) = ticket {
-            // A revocation removes the tickets of those it names.
+            // Revoking a token or subject deletes its tickets.
             return self.tickets.get(ticket).is_none();
         }
         let by_token = token.clone().is_some_and(|token| self.revocations.get(&Revoked::Token(token)).is_some());
@@ -100,7 +100,7 @@ impl Machine {
         if is_new && self.access.tickets.len() >= TICKETS_MAX {
             return Err(Refusal::TicketsFull);
         }
-        if is_new && self.access.tickets.owned_by_same(&ticket) >= quotas.subject_tickets {
+        if is_new && self.access.tickets.count_for_owner(&ticket) >= quotas.subject_tickets {
             return Err(Refusal::SubjectTicketsFull);
         }
         self.access.tickets.insert(Item { key, value: ticket, expires_at });

@@ -28,9 +28,9 @@ enum Target<'a> {
 
 impl Machine {
     /// Applies a committed entry. Returns the outcomes of its commands, in order, and appends the events in log order.
-    /// Every node computes the same.
+    /// Every node computes the same result.
     ///
-    /// The log's time advances first, and what has expired by then is removed; publishing evicts by number and bytes
+    /// The log's time advances first, and expired items are removed; publishing evicts by number and bytes
     /// only. So with an age limit of zero, messages stay until the next entry.
     pub fn apply(&mut self, index: LogIndex, entry: Entry, events: &mut Vec<Event>) -> Vec<Outcome> {
         self.skip(index);
@@ -45,7 +45,7 @@ impl Machine {
         commands.into_iter().map(|command| self.execute(command, key_window, quotas, events)).collect()
     }
 
-    /// Counts an entry of Raft itself as applied. It doesn't change the state.
+    /// Marks a Raft-internal entry as applied. It doesn't change the state.
     pub fn skip(&mut self, index: LogIndex) {
         self.applied = index;
     }
@@ -157,8 +157,8 @@ impl Machine {
             self.reset_presence(id, events);
         }
         let topic = self.topics.remove(&name).ok_or(Refusal::TopicNotFound)?;
-        for kept in topic.retained.range(topic.retained.numbers()) {
-            self.payloads.evict(topic.id, kept.position);
+        for meta in topic.retained.range(topic.retained.numbers()) {
+            self.payloads.evict(topic.id, meta.position);
         }
         let last_message = topic.last_message.max(topic.inherited_tombstone.last_message);
         let deleted = Deleted { last_message, deleted_at: Some(self.position) };

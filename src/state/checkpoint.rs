@@ -1,4 +1,4 @@
-//! Checkpoints: writing what has changed to the store.
+//! Checkpoints: writing the changed rows of the state machine to the on-disk store.
 
 use std::sync::Arc;
 
@@ -17,12 +17,12 @@ use super::{Format, Machine, codec};
 use crate::domain::{LogIndex, Position, Seq};
 
 /// The difference between the store and the machine at one moment. Taking it only lists the changed rows;
-/// [`Self::changes`] encodes them while the machine goes on.
+/// [`Self::changes`] encodes them while the machine keeps applying entries.
 #[derive(Debug)]
 pub struct Checkpoint {
     format: Format,
     meta: MetaRow,
-    policy_numbers: PolicyCounters,
+    policy_counters: PolicyCounters,
     topics: Vec<ChangedTopic>,
     deleted: Vec<TopicId>,
     /// All of them were retained when the checkpoint began.
@@ -52,7 +52,7 @@ impl Machine {
         let frozen = self.payloads.freeze(self.position)?;
         let (topics, deleted) = self.topics.take_changes(|topic, keys| {
             let first =
-                topic.retained.oldest().map(|kept| kept.position).filter(|first| frozen.messages.follows(*first));
+                topic.retained.oldest().map(|meta| meta.position).filter(|first| frozen.messages.follows(*first));
             let deletion = first.map_or(Deletion::All, |first| Deletion::Before(first.get()));
             let evicted = frozen.evicted.contains(&topic.id).then_some(deletion);
             ChangedTopic { id: topic.id, row: row(topic), lifetime: topic.lifetime(), evicted, keys }
@@ -64,7 +64,7 @@ impl Machine {
         Some(Checkpoint {
             format: self.format,
             meta: self.meta(),
-            policy_numbers: self.policy_numbers(),
+            policy_counters: self.policy_counters(),
             topics,
             deleted,
             messages: frozen.messages,
@@ -80,7 +80,7 @@ impl Machine {
     /// short.
     pub fn end_checkpoint(&mut self, checkpoint: &Checkpoint) {
         debug_assert!(checkpoint.applied() <= self.applied, "the checkpoint in progress");
-        self.payloads.thaw();
+        self.payloads.drop_frozen();
     }
 
     /// About how many rows a checkpoint would write now, without idempotency keys.
@@ -122,7 +122,7 @@ impl Machine {
         }
     }
 
-    pub(super) fn policy_numbers(&self) -> PolicyCounters {
+    pub(super) fn policy_counters(&self) -> PolicyCounters {
         PolicyCounters { count: self.policies.0.len() as u64, next: self.policies.0.next() }
     }
 }
@@ -157,7 +157,7 @@ impl Checkpoint {
 
     /// The changes, encoded lazily. They belong in one atomic commit.
     pub fn changes(&self) -> impl Iterator<Item = RowChange> {
-        let meta = put(RowKey::Meta, rows::encode_meta(self.format, &self.meta, &self.policy_numbers));
+        let meta = put(RowKey::Meta, rows::encode_meta(self.format, &self.meta, &self.policy_counters));
         let topics = self.topics.iter().flat_map(ChangedTopic::changes);
         let deleted = self.deleted.iter().flat_map(|id| {
             [delete(RowKey::Topic(*id)), Deletion::All.change(messages_of(*id)), Deletion::All.change(keys_of(*id))]

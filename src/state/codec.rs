@@ -39,12 +39,12 @@ pub(super) fn decode_bare<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecE
     Ok(value)
 }
 
-/// Adds what a later format has added to a value, unless it is the default: then the bytes stay as they were.
+/// Appends the fields that a later format version added. Defaults are omitted, so that the old encoding is unchanged.
 pub(super) fn extend<T: Serialize + Default + PartialEq>(bytes: Vec<u8>, added: &T) -> Vec<u8> {
     if *added == T::default() { bytes } else { append(bytes, added) }
 }
 
-/// Reads a value without a version, and what [`extend`] has added.
+/// Reads a value without a version, and the fields that [`extend`] appended.
 pub(super) fn decode_extended<T: DeserializeOwned, U: DeserializeOwned + Default>(
     bytes: &[u8],
 ) -> Result<(T, U), CodecError> {

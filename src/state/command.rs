@@ -1,4 +1,4 @@
-//! Commands: what nodes propose to the log.
+//! The commands that nodes propose to the Raft log.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -10,7 +10,7 @@ use crate::domain::{
     TopicSettings, UserId,
 };
 
-/// A change of the state. New variants go to the end, and need a new [`Format`].
+/// A change of the state. New variants go to the end, and need a new format version ([`Format`]).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     /// Creates a topic. An existing one stays as it is.
@@ -21,7 +21,7 @@ pub enum Command {
         /// For settings that the request leaves out.
         default: TopicSettings,
     },
-    /// Changes the settings of a topic, and evicts what it may no longer retain.
+    /// Changes the settings of a topic, and evicts messages beyond the new limits.
     ChangeTopic {
         name: TopicName,
         change: SettingsChange,
@@ -34,16 +34,16 @@ pub enum Command {
     Publish {
         topic: TopicName,
         messages: Vec<NewMessage>,
-        /// Settings to create the topic with if it doesn't exist. `None` refuses the command then.
+        /// Settings to create the topic with if it doesn't exist. With `None`, a missing topic is an error.
         create: Option<TopicSettings>,
     },
     /// Allocates the id of a new node.
     AllotNode,
     /// Does nothing itself, but its entry advances the log's time, so that old messages expire.
     Tick,
-    /// Takes a [`DigestCheckpoint`](super::DigestCheckpoint) on each node, so that nodes can be compared at this entry.
+    /// Records a [hash of the state](super::DigestCheckpoint) on each node, to compare the nodes at this entry.
     Mark,
-    /// Creates a ticket, or replaces the one with this id.
+    /// Creates a short-lived stream ticket, or replaces the one with this id.
     CreateTicket {
         id: TicketId,
         ticket: Ticket,
@@ -67,7 +67,7 @@ pub enum Command {
     Dismiss {
         node: NodeId,
     },
-    /// Creates or replaces a policy. Existing topics stay as they are.
+    /// Creates or replaces a policy: defaults for new topics that match a pattern. Existing topics stay as they are.
     SetPolicy {
         pattern: Pattern,
         policy: TopicPolicy,
@@ -108,7 +108,7 @@ impl Command {
         EncodedCommand(codec::encode(self.format().get(), self).into())
     }
 
-    /// The lowest format that has this command.
+    /// The lowest format version that supports this command.
     #[must_use]
     pub fn format(&self) -> Format {
         match self {
@@ -163,7 +163,7 @@ impl EncodedCommand {
         &self.0
     }
 
-    /// The format, and the command without it: an entry has one format for all of its commands.
+    /// The format version, and the bytes after it: an entry has one version for all of its commands.
     pub(super) fn parts(&self) -> (Format, &[u8]) {
         Format::take(&self.0).expect("it was encoded or checked")
     }

@@ -1,10 +1,10 @@
-//! Digests: eight bytes that show whether two nodes hold the same state.
+//! Digests: 64-bit hashes that show whether two nodes hold the same state.
 //!
-//! A digest is the sum of the hashes of *what exists now*: a new message is added, an evicted one subtracted, and the order
-//! doesn't matter. A hash chain over the log would be as cheap, but would only show that two nodes have the same history.
-//! The sum shows that they *hold* the same, no matter how they got it (log, checkpoint, snapshot of another node), and can
-//! be recomputed from what is stored: each start does so, and treats a checkpoint whose sums differ as damaged. Each topic
-//! has its own sums, so that a difference can be located.
+//! A digest is the sum of the hashes of the *current* items: a new message is added, an evicted one subtracted, and the
+//! order doesn't matter. A hash chain over the log would be as cheap, but would only show that two nodes have the same
+//! history. The sum shows that they *hold* the same, no matter how they got it (log, checkpoint, snapshot of another
+//! node), and can be recomputed from what is stored: each start does so, and treats a checkpoint whose sums differ as
+//! damaged. Each topic has its own sums, so that a difference can be located.
 //!
 //! It detects damage and bugs, not forgery: it covers the CRC-32C and the length of a payload.
 
@@ -56,7 +56,7 @@ impl Digest {
     }
 }
 
-/// Checksum of what the publisher has sent. It has no separators, since damage doesn't move bytes between the parts.
+/// Checksum of a message's type, headers and value. No separators, since damage doesn't move bytes between the parts.
 pub(super) fn checksum(message: &Message) -> u32 {
     let Message { value, headers, kind, .. } = message;
     let kind = kind.as_ref().map_or("", EventType::as_str);
@@ -64,10 +64,10 @@ pub(super) fn checksum(message: &Message) -> u32 {
     parts.iter().fold(0, |crc, part| crc32c::crc32c_append(crc, part.as_bytes()))
 }
 
-/// Digest checkpoints that are kept. They are asked for at once. They are not part of the state: a restart forgets them.
+/// Digest checkpoints to keep. They are fetched immediately, and are not part of the state: a restart drops them.
 const DIGEST_CHECKPOINTS_MAX: usize = 4;
 
-/// The version of what a digest covers. It is part of the digest, so nodes that cover different things differ.
+/// The version of the digest's inputs. It is part of the digest, so nodes that cover different things differ.
 const VERSION: u8 = 5;
 
 /// The digest of a node's whole state at one log entry, so that nodes can be compared while writes go on.
@@ -77,11 +77,11 @@ pub struct DigestCheckpoint {
     /// The newest message at this entry.
     pub position: Position,
     pub digest: Digest,
-    /// The digest of each topic with its messages and keys, by id.
+    /// The digest of each topic with its messages and idempotency keys, by id.
     pub topics: Vec<(TopicId, Digest)>,
 }
 
-/// The digests of the messages that a node retains of a topic.
+/// The digests of the messages that a node retains in one topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicDigest {
     /// The newest message that was evicted, or zero.
@@ -109,7 +109,7 @@ impl Machine {
     pub(super) fn checkpoint_digest(&mut self) {
         let mut digest = Digest::of_row(
             &RowKey::Meta.encode(),
-            &codec::extend(codec::encode(VERSION, &self.meta()), &self.policy_numbers()),
+            &codec::extend(codec::encode(VERSION, &self.meta()), &self.policy_counters()),
         );
         let of_topic =
             |topic: &Topic| Digest::of_row(&[], &rows::encode_topic(&checkpoint::row(topic), &topic.lifetime()));

@@ -9,7 +9,7 @@ use super::codec::{self, CodecError};
 use super::{Command, EncodedCommand, Format};
 use crate::domain::Timestamp;
 
-/// A log entry: commands that are applied together, with all that isn't deterministic, filled in by the leader.
+/// A log entry: commands that are applied together, plus all non-deterministic inputs, set by the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     /// The leader's clock. The log's time advances to it, or stays if a former leader's clock was ahead.
@@ -28,8 +28,8 @@ struct Header {
 }
 
 impl Entry {
-    /// Encodes an entry: format, time, key window, quotas and number of commands, then the commands as their nodes encoded
-    /// them.
+    /// Encodes an entry: format version, time, deduplication window, quotas and number of commands, then the commands
+    /// as their nodes encoded them.
     #[must_use]
     pub fn join(time: Timestamp, key_window: KeyWindow, quotas: Quotas, commands: &[EncodedCommand]) -> Bytes {
         let header = Header { time, key_window, quotas, commands: commands.len() as u64 };
@@ -57,9 +57,9 @@ impl Entry {
         let (header, mut rest) = codec::take::<Header>(body)?;
         let mut commands = Vec::new();
         for _ in 0..header.commands {
-            let (command, behind) = codec::take(rest)?;
+            let (command, remaining) = codec::take(rest)?;
             commands.push(command);
-            rest = behind;
+            rest = remaining;
         }
         codec::end(rest)?;
         let Header { time, key_window, quotas, .. } = header;
@@ -67,8 +67,8 @@ impl Entry {
     }
 }
 
-/// How long idempotency keys are remembered. The leader's settings, which it puts into each entry, so that all nodes use the
-/// same.
+/// The deduplication window: how long idempotency keys are remembered. The leader puts its own settings into each
+/// entry, so that all nodes use the same values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyWindow {
     /// By the leader's clock, since the message was published.
@@ -78,7 +78,7 @@ pub struct KeyWindow {
 }
 
 impl Default for KeyWindow {
-    /// Ten minutes, 100,000 keys a topic.
+    /// Ten minutes, 100,000 keys per topic.
     fn default() -> Self {
         Self { max_age_ms: 600_000, max_keys: 100_000 }
     }
@@ -90,12 +90,12 @@ impl KeyWindow {
     }
 }
 
-/// Configurable limits. The leader's settings, which it puts into each entry, so that all nodes refuse the same commands.
+/// Configurable limits. The leader puts its own settings into each entry, so that all nodes refuse the same commands.
 /// Lowering a limit removes nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Quotas {
     pub topics: u64,
-    /// Tickets of one subject, or of one token if it has no subject.
+    /// Stream tickets per JWT subject, or per token if it has no subject.
     pub subject_tickets: u64,
 }
 
@@ -177,7 +177,7 @@ mod tests {
 
     /// If this fails, existing logs can no longer be read.
     #[test]
-    fn format_6_keeps_its_bytes() {
+    fn the_encoding_of_format_version_6_is_stable() {
         assert_eq!(
             hex(&entry().encode()),
             concat!(
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_has_the_lowest_format_that_its_commands_need() {
+    fn an_entry_has_the_lowest_format_version_that_its_commands_need() {
         let Entry { time, key_window, quotas, mut commands } = entry();
         let policy =
             TopicPolicy { expiry: Expiry::AfterSeconds(60), auto_create: Some(true), ..TopicPolicy::default() };
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn the_topic_of_the_hub_needs_a_format_of_its_own() {
+    fn the_mercure_hub_topic_needs_a_newer_format_version() {
         let command = Command::Publish { topic: TopicName::hub(), messages: Vec::new(), create: None }.encode();
         assert_eq!(hex(command.as_bytes()), "080308246d6572637572650000");
         assert_eq!(EncodedCommand::parse(command.as_bytes().clone()), Ok(command));

@@ -43,7 +43,7 @@ impl<K: Clone + Ord, V: Clone> ExpiringMap<K, V> {
     }
 
     /// How many items have the same owner as this one.
-    pub(super) fn owned_by_same(&self, value: &V) -> u64 {
+    pub(super) fn count_for_owner(&self, value: &V) -> u64 {
         (self.owner)(value).and_then(|owner| self.owned.get(owner)).copied().unwrap_or(0)
     }
 

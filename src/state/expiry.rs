@@ -1,4 +1,4 @@
-//! When messages and keys expire.
+//! Expiry of messages, idempotency keys and idle topics.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -29,9 +29,9 @@ pub(super) fn is_expired(created_at: Timestamp, max_age: Duration, now: Timestam
 /// corrected when it is reached. It is stored in the topic's row, so that a restored machine checks the same topics in the
 /// same entries.
 #[derive(Debug, Default)]
-pub(super) struct Due(BTreeSet<(Timestamp, TopicId)>);
+pub(super) struct ExpiryQueue(BTreeSet<(Timestamp, TopicId)>);
 
-impl Due {
+impl ExpiryQueue {
     pub(super) fn reschedule(&mut self, id: TopicId, from: Option<Timestamp>, to: Option<Timestamp>) {
         if from == to {
             return;

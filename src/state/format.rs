@@ -1,9 +1,9 @@
-//! What the programs of a cluster can read.
+//! Format versions of log entries and checkpoints, for clusters with mixed releases.
 //!
-//! A format adds commands and rows to the one before it, and changes none. An entry has the lowest format that its commands
-//! need, so a cluster writes nothing that an older program can't read until somebody uses what that program lacks. Nodes
-//! propose such a command only when all of them can read it. It raises the format of the state for good: older programs can't
-//! take part any more, and refuse the log and the checkpoints that follow.
+//! Each version only adds commands and rows. An entry has the lowest version that its commands need, so an older
+//! release can read everything until a newer feature is used. Nodes propose such a command only when all of them can
+//! read it. It permanently raises the version of the state: older releases can no longer take part, and refuse the log
+//! and the checkpoints that follow.
 
 use super::codec::CodecError;
 
@@ -11,10 +11,10 @@ use super::codec::CodecError;
 pub struct Format(u8);
 
 impl Format {
-    /// The format of a new cluster.
+    /// The version of a new cluster.
     pub const FIRST: Self = Self(6);
 
-    /// Adds policies, the expiry of topics, and their last messages.
+    /// Adds policies (defaults for new topics), topic expiry, and final messages that close a topic.
     pub const POLICIES: Self = Self(7);
 
     /// Adds the topic of the Mercure hub.
@@ -34,7 +34,7 @@ impl Format {
         self.0
     }
 
-    /// Reads a format, and returns the bytes after it.
+    /// Reads the version byte, and returns the bytes after it.
     pub(super) fn take(bytes: &[u8]) -> Result<(Self, &[u8]), CodecError> {
         let (&found, rest) = bytes.split_first().ok_or(CodecError::Empty)?;
         let format = Self::new(found).ok_or(CodecError::Version { found, expected: Self::NEWEST.0 })?;

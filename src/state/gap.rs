@@ -5,7 +5,7 @@ use super::tombstones::Deleted;
 use super::topic::Topic;
 use crate::domain::{Position, Selection, TopicName};
 
-/// What a reader has to be told before it continues after its cursor. Exact as long as the tombstones of all topics that
+/// The losses to report to a reader that resumes after its cursor. Exact as long as the tombstones of all topics that
 /// were deleted after the cursor are kept; when in doubt, a gap is reported. So no gap is silent, and a false one is only
 /// possible for a cursor older than the last [`super::TOMBSTONES_MAX`] deletions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -33,7 +33,7 @@ impl Machine {
             return Self::gap_in(topic, cursor);
         }
         // It may never have existed, or its tombstone was dropped.
-        self.tombstones.deleted(name).gap(cursor).if_any()
+        self.tombstones.deleted(name).gap(cursor).non_empty()
     }
 
     /// What a reader has missed after `cursor`: the selected topics with gaps, each once. Doesn't include deleted topics
@@ -78,22 +78,22 @@ impl Machine {
 
     fn gap_in(topic: &Topic, cursor: Position) -> Option<Gap> {
         let Gap { deleted, missed } = topic.inherited_tombstone.gap(cursor);
-        // If it is only possible that there was another one, a gap says enough.
+        // If it is uncertain whether an earlier topic had this name, report only the missed messages.
         let deleted = deleted && topic.inherited_tombstone.deleted_at.is_some();
         let up_to = topic.evicted.position;
         let evicted = (cursor < up_to).then_some(Missed::Evicted { up_to });
-        Gap { deleted, missed: missed.or(evicted) }.if_any()
+        Gap { deleted, missed: missed.or(evicted) }.non_empty()
     }
 }
 
 impl Gap {
-    fn if_any(self) -> Option<Self> {
+    fn non_empty(self) -> Option<Self> {
         (self != Self::default()).then_some(self)
     }
 }
 
 impl Deleted {
-    /// A reader whose cursor is the position of the deletion may have read before or after it, so it is told.
+    /// A reader whose cursor is the position of the deletion may have read before or after it, so it is notified.
     fn gap(self, cursor: Position) -> Gap {
         let Self { last_message, deleted_at } = self;
         let missed = (cursor < last_message).then_some(Missed::Deleted { up_to: last_message });

@@ -1,4 +1,4 @@
-//! Reading: which messages a reader gets, and where each of them is stored.
+//! History reads: which messages a reader gets, and where each of them is stored.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, VecDeque};
@@ -35,14 +35,14 @@ impl Slot {
     }
 }
 
-/// Where the next message of a reader is.
+/// The topic and position (cluster-wide offset) of a message that a reader will need.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Located {
     pub topic: TopicName,
     pub position: Position,
 }
 
-/// How many messages a reader of few topics locates in advance, and one of many.
+/// Bounds on the messages located in advance. The number grows with the reader's topics.
 const LOCATE_AHEAD: RangeInclusive<usize> = 256..=64 * 1024;
 
 /// The maximum size of a page. It ends before the message that would exceed it, but has at least one.
@@ -76,8 +76,8 @@ impl Machine {
     pub fn history(&self, name: &TopicName, range: HistoryRange, limit: PageLimit) -> Option<Page> {
         let topic = self.topics.get(name)?;
         let start = topic.seq_after(range.after);
-        let end = range.before.map_or(u64::MAX, |before| topic.retained.partition_point(|kept| kept.position < before));
-        let messages = topic.retained.range(start..end).map(|kept| (topic, kept));
+        let end = range.before.map_or(u64::MAX, |before| topic.retained.partition_point(|meta| meta.position < before));
+        let messages = topic.retained.range(start..end).map(|meta| (topic, meta));
         Some(if range.reverse { self.page(messages.rev(), limit) } else { self.page(messages, limit) })
     }
 
@@ -88,9 +88,9 @@ impl Machine {
         self.page(merge(self.unread(selection, after), up_to), limit)
     }
 
-    /// Where the next messages of all selected topics are, by position: those after `after` and up to `up_to`. Since this
-    /// looks at each topic, it locates as many messages as there are topics with any, so that one costs O(log topics); but at
-    /// least 256, and at most 65,536.
+    /// Locates the next messages of all selected topics, by position: those after `after` and up to `up_to`. This
+    /// visits every topic, so it locates as many messages as there are topics with unread ones (clamped to
+    /// 256..=65,536), for an amortised O(log topics) per message.
     #[must_use]
     pub fn locate(&self, selection: &Selection, after: Position, up_to: Position) -> VecDeque<Located> {
         located(self.unread(selection, after), up_to)
@@ -112,8 +112,8 @@ impl Machine {
     pub fn read_located(&self, located: &VecDeque<Located>, limit: PageLimit) -> Page {
         let find = |Located { topic, position }: &Located| {
             let topic = self.topics.get(topic)?;
-            let kept = topic.retained.get(topic.seq_after(before(*position)))?;
-            (kept.position == *position).then_some((topic, kept))
+            let meta = topic.retained.get(topic.seq_after(before(*position)))?;
+            (meta.position == *position).then_some((topic, meta))
         };
         self.page(located.iter().filter_map(find), limit)
     }
@@ -121,7 +121,7 @@ impl Machine {
     /// The position of the first message that [`Self::read`] would return.
     #[must_use]
     pub fn first(&self, selection: &Selection, after: Position, up_to: Position) -> Option<Position> {
-        merge(self.unread(selection, after), up_to).next().map(|(_, kept)| kept.position)
+        merge(self.unread(selection, after), up_to).next().map(|(_, meta)| meta.position)
     }
 
     /// For each selected topic, the position before its last `count` retained messages.
@@ -166,7 +166,7 @@ impl Machine {
             if topic.evicted.position > Position::ZERO && topic.evicted.created_at >= time {
                 return Some(topic.evicted.position);
             }
-            let seq = topic.retained.partition_point(|kept| kept.created_at < time);
+            let seq = topic.retained.partition_point(|meta| meta.created_at < time);
             Some(topic.retained.get(seq)?.position)
         };
         self.topics.selected(selection).into_iter().filter_map(first_since).min().map_or(self.position, before)
@@ -175,21 +175,21 @@ impl Machine {
     fn page<'a>(&self, messages: impl Iterator<Item = (&'a Topic, &'a MessageMeta)>, limit: PageLimit) -> Page {
         let mut page = Page::default();
         let mut bytes = 0;
-        for (topic, kept) in messages {
-            bytes += kept.size_bytes();
+        for (topic, meta) in messages {
+            bytes += meta.size_bytes();
             if !page.slots.is_empty() && (page.slots.len() >= limit.messages || bytes > limit.bytes) {
                 page.more = true;
                 break;
             }
-            page.slots.push(self.slot(topic, kept));
+            page.slots.push(self.slot(topic, meta));
         }
         page
     }
 
-    fn slot(&self, topic: &Topic, kept: &MessageMeta) -> Slot {
-        match self.payloads.get(kept.position) {
+    fn slot(&self, topic: &Topic, meta: &MessageMeta) -> Slot {
+        match self.payloads.get(meta.position) {
             Some(message) => Slot::Memory(Arc::clone(message)),
-            None => Slot::Stored { topic: topic.id, name: topic.name.clone(), position: kept.position },
+            None => Slot::Stored { topic: topic.id, name: topic.name.clone(), position: meta.position },
         }
     }
 }
@@ -197,16 +197,16 @@ impl Machine {
 fn located(unread: Vec<(&Topic, Position)>, up_to: Position) -> VecDeque<Located> {
     let count = unread.len().clamp(*LOCATE_AHEAD.start(), *LOCATE_AHEAD.end());
     let located =
-        |(topic, kept): (&Topic, &MessageMeta)| Located { topic: topic.name.clone(), position: kept.position };
+        |(topic, meta): (&Topic, &MessageMeta)| Located { topic: topic.name.clone(), position: meta.position };
     merge(unread, up_to).take(count).map(located).collect()
 }
 
 /// Merges the messages of topics by position, each topic from its own start position, up to `up_to`.
 fn merge(unread: Vec<(&Topic, Position)>, up_to: Position) -> impl Iterator<Item = (&Topic, &MessageMeta)> {
-    // The next message of a topic: its position, which topic, its seq there.
+    // The next message of a topic: its position, the topic's index, and its sequence number there.
     let peek = move |topic: &Topic, index: usize, seq: u64| {
-        let kept = topic.retained.get(seq)?;
-        (kept.position <= up_to).then_some(Reverse((kept.position, index, seq)))
+        let meta = topic.retained.get(seq)?;
+        (meta.position <= up_to).then_some(Reverse((meta.position, index, seq)))
     };
     let first = |(index, (topic, after)): (usize, &(&Topic, Position))| peek(topic, index, topic.seq_after(*after));
     let mut next: BinaryHeap<_> = unread.iter().enumerate().filter_map(first).collect();

@@ -35,7 +35,7 @@ impl KeyRecord {
         Digest::of([checksum.into(), position.get(), seq.get(), created_at.as_millis()])
     }
 
-    /// The answer to a repeated publish.
+    /// The reply to a duplicate publish.
     pub(super) fn repeated(&self) -> Published {
         let Self { position, seq, created_at, .. } = *self;
         Published { position, seq, created_at, repeated: true }
@@ -52,7 +52,7 @@ pub(super) struct Keys {
     stored: Range<u64>,
 }
 
-/// What a checkpoint has to write.
+/// The changes for the next checkpoint.
 #[derive(Debug)]
 pub(super) struct KeyChanges {
     pub(super) forgotten: Option<Deletion>,
@@ -78,9 +78,8 @@ impl Keys {
         self.digest
     }
 
-    /// How far back every key is remembered: less than the maximum age while there are so many that new ones displace old
-    /// ones.
-    pub(super) fn memory(&self, window: KeyWindow, now: Timestamp) -> Duration {
+    /// The effective deduplication window: shorter than the maximum age while the count limit evicts keys early.
+    pub(super) fn effective_window(&self, window: KeyWindow, now: Timestamp) -> Duration {
         if self.records.len() < window.max_keys {
             return window.max_age();
         }

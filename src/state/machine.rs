@@ -54,13 +54,13 @@ impl Machine {
         }
     }
 
-    /// Reserves the id of a node, so that only higher ones are allocated. For nodes that found a cluster together: they have
-    /// ids from the start.
+    /// Reserves the id of a node, so that only higher ones are allocated. For nodes that bootstrap a cluster together:
+    /// they have ids from the start.
     pub fn reserve_node_id(&mut self, node: NodeId) {
         self.last_node = self.last_node.max(node);
     }
 
-    /// The highest format of all commands so far. Each node of the cluster can read it.
+    /// The highest format version of all commands so far. Each node of the cluster can read it.
     #[must_use]
     pub fn format(&self) -> Format {
         self.format
@@ -84,9 +84,9 @@ impl Machine {
         self.time
     }
 
-    /// When topics, messages, keys, tickets or revocations may expire next: then an idle leader should propose a
-    /// [`super::Command::Tick`]. It may be too early, but not too late, except for the keys of idle topics after the key
-    /// window was shortened. It isn't after [`Self::time`] if one entry was not enough for everything that was due.
+    /// When topics, messages, idempotency keys, stream tickets or revocations may next expire: an idle leader then
+    /// proposes a [`super::Command::Tick`]. It may be too early, but not too late, except for the keys of idle topics
+    /// after the deduplication window shrank. At most [`Self::time`] if the last entry left expiry work undone.
     #[must_use]
     pub fn next_expiry(&self) -> Option<Timestamp> {
         self.topics.next_due().into_iter().chain(self.access.next_due()).min()
@@ -98,7 +98,7 @@ impl Machine {
         self.payloads.evictions()
     }
 
-    /// Without the topic of the hub, which no list has either.
+    /// Excludes the Mercure hub's internal topic, as topic listings do.
     #[must_use]
     pub fn topic_count(&self) -> usize {
         self.topics.len() - usize::from(self.topics.get(&TopicName::hub()).is_some())
@@ -109,8 +109,8 @@ impl Machine {
         Some(self.topics.get(name)?.info())
     }
 
-    /// The first of these messages that the topic could not keep, and the topic's limit in bytes: stored, it would evict all
-    /// others and itself. Repetitions don't count, as they are not stored again. `create`: the settings if there is no topic.
+    /// The index of the first message over the topic's byte limit, and that limit. Storing it would evict all others
+    /// and itself. Ignores duplicates, which aren't stored again. `create` holds the settings for a missing topic.
     #[must_use]
     pub fn find_too_large(
         &self,
@@ -128,7 +128,7 @@ impl Machine {
         messages.iter().position(is_too_large).map(|line| (line, retention.max_bytes))
     }
 
-    /// How far back a topic remembers every idempotency key, unless it remembers those of these messages anyway.
+    /// A topic's effective deduplication window, or the full one if it has the idempotency keys of all these messages.
     #[must_use]
     pub fn key_memory(
         &self,
@@ -142,7 +142,7 @@ impl Machine {
         let is_known = |message: &NewMessage| {
             message.key.as_ref().is_some_and(|(key, _)| topic.keys.get(key, window, now).is_some())
         };
-        if messages.iter().all(is_known) { window.max_age() } else { topic.keys.memory(window, now) }
+        if messages.iter().all(is_known) { window.max_age() } else { topic.keys.effective_window(window, now) }
     }
 
     /// The topics that match a pattern, sorted by name.

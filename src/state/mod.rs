@@ -20,9 +20,9 @@
 //!
 //! # Invariants
 //!
-//! - Positions are dense in the cluster, and seqs in a topic. Only a new, accepted message uses one.
+//! - Positions (cluster-wide offsets) and seqs (per-topic ones) have no gaps. Only a new, accepted message uses one.
 //! - A topic retains its newest messages, without a gap. So seqs needn't be stored, and a message that alone exceeds
-//!   `maxBytes` evicts all messages of its topic and itself. Nodes refuse such a message before the log.
+//!   `maxBytes` evicts all messages of its topic and itself. Nodes refuse such a message before proposing it.
 //! - For every cursor, however old, it is known whether its reader has missed something: see [`Gap`].
 //! - The work for one entry is bounded by its commands and [`EXPIRY_STEPS_PER_ENTRY_MAX`], not by the time that has passed.
 //!
@@ -30,7 +30,6 @@
 
 mod access;
 mod apply;
-mod bundle;
 mod checkpoint;
 mod codec;
 mod command;
@@ -44,6 +43,7 @@ mod history;
 mod keys;
 mod machine;
 mod outcome;
+mod packing;
 mod payloads;
 mod policies;
 mod presence;

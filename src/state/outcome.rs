@@ -29,11 +29,11 @@ pub enum Reply {
     /// The id that was allocated for a new node.
     NodeAllotted(NodeId),
     Ticked,
-    /// A digest was taken. See [`Machine::digest_checkpoint`](super::Machine::digest_checkpoint).
+    /// The state was hashed. See [`Machine::digest_checkpoint`](super::Machine::digest_checkpoint).
     Marked {
         entry: LogIndex,
     },
-    /// The ticket is valid on each node that has applied this entry.
+    /// The stream ticket is valid on each node that has applied this entry.
     TicketCreated,
     /// The revocation is in force on each node that has applied this entry.
     Revoked,
@@ -53,13 +53,12 @@ pub enum Reply {
     PolicyDeleted,
 }
 
-/// What the cluster adds to a [`crate::domain::NewMessage`] to make it a
-/// [`Message`].
+/// The fields that the cluster assigns to a [`crate::domain::NewMessage`] to make it a [`Message`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Published {
-    /// In the cluster's order.
+    /// The cluster-wide offset.
     pub position: Position,
-    /// In the topic.
+    /// The sequence number within the topic.
     pub seq: Seq,
     pub created_at: Timestamp,
     /// The idempotency key was known. Nothing was stored; the other fields are those of the first message.
@@ -104,7 +103,7 @@ pub enum Refusal {
     PoliciesFull,
 }
 
-/// Something that subscribers are told. `position` is the last one assigned before it.
+/// An event for subscribers. `position` is the last one assigned before it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
     TopicCreated {

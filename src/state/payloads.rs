@@ -1,9 +1,9 @@
-//! The payloads of messages that are not in the store yet.
+//! The payloads of messages that are not in the checkpoint store yet.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::bundle;
+use super::packing;
 use super::topic::TopicId;
 use crate::domain::{Message, Position};
 
@@ -74,7 +74,7 @@ pub(super) struct Payloads {
     evictions: u64,
 }
 
-/// What a checkpoint has to write.
+/// The changes for a checkpoint to write.
 #[derive(Debug)]
 pub(super) struct Frozen {
     /// All of them were retained when the memtable was frozen.
@@ -120,13 +120,13 @@ impl Payloads {
     }
 
     /// To be called when the frozen memtable is in the store.
-    pub(super) fn thaw(&mut self) {
+    pub(super) fn drop_frozen(&mut self) {
         self.frozen = None;
     }
 
     /// An upper bound on the message rows that a checkpoint would write now, given the number of changed topics.
     pub(super) fn changed_rows(&self, topics: usize) -> usize {
-        bundle::rows_max(self.current.messages, topics, self.current.bytes)
+        packing::rows_max(self.current.messages, topics, self.current.bytes)
     }
 
     pub(super) fn changed_bytes(&self) -> u64 {

@@ -1,4 +1,4 @@
-//! Policies: what topics are created with, by pattern.
+//! Topic policies: default settings for new topics, by name pattern.
 
 use std::cmp::Ordering;
 
@@ -9,7 +9,7 @@ use super::outcome::{Outcome, Refusal, Reply};
 use super::row_set::RowSet;
 use crate::domain::{Expiry, Pattern, TopicName, TopicPolicy, TopicSettings};
 
-/// Each publish compares its topic with all of them.
+/// Kept small, since each publish matches its topic against all policies.
 pub const POLICIES_MAX: usize = 256;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,7 +36,7 @@ impl Policies {
     }
 }
 
-/// What a topic is created with.
+/// The initial settings of a topic.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct NewTopic {
     pub(super) settings: TopicSettings,
@@ -78,7 +78,7 @@ impl Machine {
         policies
     }
 
-    /// What a topic is created with. The default counts where no policy says more.
+    /// The settings for a new topic: `default`, overridden by the matching policy.
     pub(super) fn new_topic(&self, name: &TopicName, default: TopicSettings) -> NewTopic {
         let policy = self.policy(name).copied().unwrap_or_default();
         NewTopic { settings: policy.settings.applied_to(default), expiry: policy.expiry }

@@ -17,13 +17,13 @@ use super::topic::TopicId;
 use super::{KeyWindow, Machine};
 use crate::domain::{Headers, MemberData, NewMessage, NodeId, Position, Timestamp, TopicName, UserId};
 
-/// For each topic. Every new watcher is sent all of them.
+/// Every new presence subscriber receives the whole member list.
 pub const MEMBERS_PER_TOPIC_MAX: usize = 5_000;
 
 /// For all topics together. A member takes about half a kilobyte without its data.
 pub const MEMBERS_MAX: usize = 200_000;
 
-/// For the topic of the hub, whose members are subscriptions, and have no watchers.
+/// For the Mercure hub's topic, whose members are subscriptions. It has no presence subscribers.
 const HUB_MEMBERS_MAX: usize = MEMBERS_MAX / 2;
 
 /// Topics that one user can be a member of, so that one user can't use up [`MEMBERS_MAX`].
@@ -73,9 +73,9 @@ pub struct RosterChange {
 /// Where a user is online.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UserStatus {
-    /// The log's time since when the user has always been a member of some topic.
+    /// The log's time when the user came online. They have been a member of some topic ever since.
     pub since: Timestamp,
-    /// The user's topics, since when, and through which nodes.
+    /// The user's topics, each with the join time and the nodes that they read it through.
     pub topics: Vec<(TopicName, Timestamp, Vec<NodeId>)>,
 }
 
@@ -85,7 +85,7 @@ pub(super) struct MemberRow {
     pub(super) topic: TopicId,
     pub(super) user: UserId,
     since: Timestamp,
-    /// Since when the user has been online, in any topic.
+    /// When the user came online, in any topic.
     online_since: Timestamp,
     data: Option<MemberData>,
     nodes: BTreeSet<NodeId>,
@@ -108,11 +108,11 @@ pub(super) struct Presence {
 struct Changes {
     topics: BTreeMap<TopicId, RosterChange>,
     /// Users who were offline before.
-    arrived: BTreeSet<UserId>,
+    came_online: BTreeSet<UserId>,
     /// Users who may be offline now.
     left: BTreeSet<UserId>,
     /// The data of members who have left, by topic.
-    departed: BTreeMap<TopicId, Vec<MemberData>>,
+    left_data: BTreeMap<TopicId, Vec<MemberData>>,
 }
 
 impl MemberRow {
@@ -146,7 +146,7 @@ impl Presence {
         self.rosters.get(&topic).map_or(0, BTreeMap::len)
     }
 
-    /// Since when a user has been online.
+    /// When a user came online.
     fn online_since(&self, user: &UserId) -> Option<Timestamp> {
         let number = self.users.get(user)?.first()?;
         Some(self.rows.get(*number)?.online_since)
@@ -159,7 +159,7 @@ impl Presence {
         presence_entry: PresenceEntry,
         node: NodeId,
         now: Timestamp,
-        to: &mut Changes,
+        changes: &mut Changes,
     ) -> bool {
         let PresenceEntry { topic: name, user, data } = presence_entry;
         if let Some(number) = self.number(topic, &user) {
@@ -168,7 +168,7 @@ impl Presence {
             let has_new_data = row.data != data;
             if has_new_data {
                 row.data = data;
-                to.topics.entry(topic).or_default().updated.push(row.member());
+                changes.topics.entry(topic).or_default().updated.push(row.member());
             }
             if is_new_here || has_new_data {
                 self.rows.mark_changed(number);
@@ -183,18 +183,18 @@ impl Presence {
             return false;
         }
         let online_since = self.online_since(&user).unwrap_or_else(|| {
-            to.arrived.insert(user.clone());
+            changes.came_online.insert(user.clone());
             now
         });
         let row = MemberRow { topic, user, since: now, online_since, data, nodes: BTreeSet::from([node]) };
-        to.topics.entry(topic).or_default().joined.push(row.member());
+        changes.topics.entry(topic).or_default().joined.push(row.member());
         self.index(self.rows.next(), &row);
         self.rows.insert(row);
         true
     }
 
     /// Records that a user no longer reads a topic through a node.
-    fn leave(&mut self, number: u64, node: NodeId, to: &mut Changes) {
+    fn leave(&mut self, number: u64, node: NodeId, changes: &mut Changes) {
         let Some(row) = self.rows.get_mut(number) else { return };
         if !row.nodes.remove(&node) {
             return;
@@ -202,7 +202,7 @@ impl Presence {
         let is_gone = row.nodes.is_empty();
         self.rows.mark_changed(number);
         if is_gone {
-            self.remove(number, to);
+            self.remove(number, changes);
         }
         remove_number(&mut self.nodes, &node, number);
     }
@@ -215,7 +215,7 @@ impl Presence {
         }
     }
 
-    fn remove(&mut self, number: u64, to: &mut Changes) {
+    fn remove(&mut self, number: u64, changes: &mut Changes) {
         let Some(row) = self.rows.remove(number) else { return };
         if let Some(roster) = self.rosters.get_mut(&row.topic) {
             roster.remove(&row.user);
@@ -224,9 +224,9 @@ impl Presence {
             }
         }
         remove_number(&mut self.users, &row.user, number);
-        to.topics.entry(row.topic).or_default().left.push(row.user.clone());
-        to.departed.entry(row.topic).or_default().extend(row.data);
-        to.left.insert(row.user);
+        changes.topics.entry(row.topic).or_default().left.push(row.user.clone());
+        changes.left_data.entry(row.topic).or_default().extend(row.data);
+        changes.left.insert(row.user);
     }
 }
 
@@ -297,13 +297,13 @@ impl Machine {
         self.emit_presence(changes, events);
     }
 
-    /// Turns the changes among the members of the hub's topic into messages of it. In Mercure they are updates like any other,
+    /// Publishes joins and leaves in the Mercure hub's topic as messages. In Mercure they are updates like any other,
     /// which a client that resumes must not miss.
     fn record_hub_members(&mut self, changes: &mut Changes, window: KeyWindow, events: &mut Vec<Event>) {
         let Some(id) = self.topics.get(&TopicName::hub()).map(|topic| topic.id) else { return };
         let Some(change) = changes.topics.remove(&id) else { return };
         let joined = change.joined.into_iter().filter_map(|member| Some((member.data?, true)));
-        let left = changes.departed.remove(&id).into_iter().flatten().map(|data| (data, false));
+        let left = changes.left_data.remove(&id).into_iter().flatten().map(|data| (data, false));
         let (now, position, payloads) = (self.time, &mut self.position, &mut self.payloads);
         self.topics.update(id, window, |topic| {
             for (data, is_present) in joined.chain(left) {
@@ -325,9 +325,9 @@ impl Machine {
             }
         }
         let is_online = |user: &UserId| self.presence.users.contains_key(user);
-        let arrived = changes.arrived.iter().filter(|user| is_online(user));
-        let gone = changes.left.iter().filter(|user| !is_online(user) && !changes.arrived.contains(user));
-        for user in arrived.chain(gone).cloned().collect::<Vec<_>>() {
+        let came_online = changes.came_online.iter().filter(|user| is_online(user));
+        let gone = changes.left.iter().filter(|user| !is_online(user) && !changes.came_online.contains(user));
+        for user in came_online.chain(gone).cloned().collect::<Vec<_>>() {
             self.presence.version += 1;
             let (since, version) = (self.presence.online_since(&user), self.presence.version);
             events.push(Event::Status { user, position, version, since });
@@ -354,7 +354,7 @@ impl Machine {
         Some(Roster { version, count: roster.len(), members: members.collect() })
     }
 
-    /// Since when a user has been online.
+    /// When a user came online.
     #[must_use]
     pub fn online_since(&self, user: &UserId) -> Option<Timestamp> {
         self.presence.online_since(user)
@@ -402,8 +402,8 @@ impl Machine {
         self.presence.rows.len()
     }
 
-    /// Increases when nodes may have to report their readers again: a topic has got presence, or a node was cleared that may
-    /// still exist.
+    /// Increases when nodes may have to report their readers again: presence was enabled on a topic, or cleared for a
+    /// node that may still be running.
     #[must_use]
     pub fn presence_resets(&self) -> u64 {
         self.presence.resets

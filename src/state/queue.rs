@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-/// A FIFO queue whose items are numbered consecutively and keep their numbers: the seqs of messages, the order of keys.
+/// A FIFO queue whose items have stable, consecutive sequence numbers. Holds a topic's messages or idempotency keys.
 #[derive(Debug)]
 pub(super) struct Queue<T> {
     first: u64,

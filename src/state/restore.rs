@@ -1,4 +1,4 @@
-//! Restoring the machine from the rows of its last checkpoint.
+//! Restoring the state machine from the rows of its last checkpoint.
 
 use std::collections::BTreeMap;
 
@@ -46,23 +46,23 @@ pub enum Contradiction {
     /// Its id or name is used twice, or its id was never assigned.
     #[error("topic {0} conflicts with another, or was never created")]
     Topic(TopicId),
-    /// There are messages or keys, but no topic.
+    /// There are messages or idempotency keys, but no topic.
     #[error("the row of topic {0} is missing")]
     Orphan(TopicId),
     #[error("the messages of topic {0} don't match its row")]
     Messages(TopicId),
     #[error("the idempotency keys of topic {0} don't match its row")]
     Keys(TopicId),
-    /// The number is wrong, or two conflict.
+    /// The count is wrong, or two conflict.
     #[error("the tombstones don't match the meta row")]
     Tombstones,
-    /// The number is wrong, or two conflict.
+    /// The count is wrong, or two conflict.
     #[error("the tickets and revocations don't match the meta row")]
     Access,
-    /// The number is wrong, two conflict, or one has no topic.
+    /// The count is wrong, two conflict, or one has no topic.
     #[error("the members of topics don't match the meta row")]
     Presence,
-    /// The number is wrong, or two conflict.
+    /// The count is wrong, or two conflict.
     #[error("the policies don't match the meta row")]
     Policies,
 }

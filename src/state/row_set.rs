@@ -1,4 +1,4 @@
-//! Numbered rows that know what a checkpoint has to write.
+//! Numbered rows with dirty tracking for checkpoints.
 
 use std::collections::{BTreeMap, BTreeSet};
 

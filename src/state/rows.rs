@@ -4,20 +4,20 @@
 //!
 //! | kind      | key                           | value, in postcard                                             |
 //! |-----------|-------------------------------|----------------------------------------------------------------|
-//! | meta      | `01`                          | format (one byte), `MetaRow`, `PolicyCounters`                  |
+//! | meta      | `01`                          | format version (one byte), `MetaRow`, `PolicyCounters`         |
 //! | topic     | `02` topic id                 | `TopicRow`, `TopicLifetime`                                    |
 //! | messages  | `03` topic id, position of the first | for each: seq, time, value, headers, type               |
 //! | keys      | `04` topic id, number of the first   | for each: key, fingerprint, position, seq, time         |
 //! | tombstone | `05` number                   | name, last message, last position at its deletion              |
-//! | ticket    | `06` number                   | id, bearer, patterns, expiry                                   |
-//! | revocation | `07` number                  | what is revoked, time, expiry                                  |
+//! | ticket    | `06` number                   | stream ticket id, token identity, patterns, expiry             |
+//! | revocation | `07` number                  | revoked token or subject, time, expiry                         |
 //! | member    | `08` number                   | topic id, user, times, data, nodes                             |
-//! | policy    | `09` number                   | pattern, what topics are created with                          |
+//! | policy    | `09` number                   | pattern, defaults for new topics                               |
 //! | –         | [`RESERVED_CONSENSUS`] …      | reserved for consensus; opaque here                            |
 //!
-//! Fields are written in the order of the structs and functions below. `PolicyCounters` and `TopicLifetime` came with format 7, and
-//! are left out if they have their default values. Messages and keys are in [bundles](super::bundle), which may begin with some
-//! that are no longer retained.
+//! Fields are written in the order of the structs and functions below. `PolicyCounters` and `TopicLifetime` came with
+//! format version 7, and are left out if they have their default values. Messages and idempotency keys are
+//! [packed](super::packing) several to a row, which may begin with some that are no longer retained.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -29,15 +29,15 @@ use super::digest::Digest;
 use super::keys::KeyRecord;
 use super::tombstones::Deleted;
 use super::topic::{Evicted, TopicId};
-use super::{Format, bundle};
+use super::{Format, packing};
 use crate::domain::{
     Expiry, KindAndEnd, LogIndex, Message, NodeId, Position, Seq, Timestamp, TopicName, TopicSettings,
 };
 
-/// The format before [`Format::FIRST`], which can be read like it: its bundles have one record each.
+/// The format version before [`Format::FIRST`]. It decodes the same way, with one record per row.
 const SINGLE_RECORDS: u8 = 5;
 
-/// The first byte of the keys of consensus: its last applied id and membership, which must change atomically with the
+/// The key prefix for Raft's rows: its last applied id and membership, which must change atomically with the
 /// state. [`super::Machine::restore`] ignores these rows.
 pub const RESERVED_CONSENSUS: u8 = 0x10;
 
@@ -106,10 +106,10 @@ pub(super) fn unpack_messages(topic: &TopicName, first: Position, value: &[u8]) 
         let (position, topic) = (Position::new(position), topic.clone());
         Message { position, topic, seq, created_at, value, headers, kind, end }
     };
-    Ok(bundle::unpack(first.get(), value)?.into_iter().map(message).collect())
+    Ok(packing::unpack(first.get(), value)?.into_iter().map(message).collect())
 }
 
-/// The rows of messages of one topic.
+/// Packs the messages of one topic into rows.
 pub(super) fn pack_messages<'a>(
     id: TopicId,
     messages: impl Iterator<Item = &'a Message>,
@@ -118,10 +118,10 @@ pub(super) fn pack_messages<'a>(
         let Message { position, topic: _, seq, created_at, value, headers, kind, end } = message;
         (position.get(), (seq, created_at, value, headers, KindAndEnd::new(kind.as_ref(), *end)))
     });
-    bundle::pack(records).map(move |(first, row)| (RowKey::Messages(id, Position::new(first)), row))
+    packing::pack(records).map(move |(first, row)| (RowKey::Messages(id, Position::new(first)), row))
 }
 
-/// The rows of keys of one topic.
+/// Packs the idempotency keys of one topic into rows.
 pub(super) fn pack_keys<'a>(
     id: TopicId,
     records: impl Iterator<Item = &'a (u64, KeyRecord)>,
@@ -130,14 +130,14 @@ pub(super) fn pack_keys<'a>(
         let KeyRecord { key, fingerprint, position, seq, created_at } = record;
         (*number, (key.as_ref(), fingerprint, position, seq, created_at))
     });
-    bundle::pack(records).map(move |(first, row)| (RowKey::Keys(id, first), row))
+    packing::pack(records).map(move |(first, row)| (RowKey::Keys(id, first), row))
 }
 
 pub(super) fn unpack_keys(first: u64, value: &[u8]) -> Result<Vec<(u64, KeyRecord)>, CodecError> {
     let record = |(number, (key, fingerprint, position, seq, created_at))| {
         (number, KeyRecord { key: Arc::new(key), fingerprint, position, seq, created_at })
     };
-    Ok(bundle::unpack(first, value)?.into_iter().map(record).collect())
+    Ok(packing::unpack(first, value)?.into_iter().map(record).collect())
 }
 
 /// A row's key.
@@ -180,7 +180,7 @@ impl RowKey {
     /// `None` if no row has such a key.
     pub(super) fn parse(key: &[u8]) -> Option<Self> {
         let (kind, rest) = key.split_first()?;
-        let (numbers, odd) = rest.as_chunks::<8>();
+        let (numbers, remainder) = rest.as_chunks::<8>();
         let mut numbers = numbers.iter().map(|bytes| u64::from_be_bytes(*bytes));
         let mut next = || numbers.next();
         let parsed = match *kind {
@@ -196,7 +196,7 @@ impl RowKey {
             POLICY => Self::Policy(next()?),
             _ => return None,
         };
-        (odd.is_empty() && next().is_none()).then_some(parsed)
+        (remainder.is_empty() && next().is_none()).then_some(parsed)
     }
 }
 
@@ -220,7 +220,7 @@ pub(super) struct MetaRow {
     pub(super) presence_version: u64,
 }
 
-/// The number of policies, and the number of the next one.
+/// The count of topic policies, and the row number of the next one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct PolicyCounters {
     pub(super) count: u64,
@@ -258,13 +258,13 @@ pub(super) struct TopicRow {
     pub(super) expiry_check_at: Option<Timestamp>,
 }
 
-/// When a topic ends.
+/// When a topic expires, and whether it is closed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct TopicLifetime {
     pub(super) expiry: Expiry,
     /// When the expiry was set.
     pub(super) expiry_since: Timestamp,
-    /// Whether it has its last message.
+    /// Whether a final message has closed the topic.
     pub(super) ended: bool,
 }
 

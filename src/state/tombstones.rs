@@ -7,11 +7,11 @@ use serde::{Deserialize, Serialize};
 use super::row_set::RowSet;
 use crate::domain::{Position, TopicName};
 
-/// Tombstones that are kept, at a few hundred bytes each. When the oldest are dropped, a single position still tells what
-/// their readers may have missed.
+/// Tombstones that are kept, at a few hundred bytes each. When the oldest are dropped, a single position still bounds
+/// what their readers may have missed.
 pub const TOMBSTONES_MAX: usize = 10_000;
 
-/// How one or more topics of the same name ended.
+/// The last positions (cluster-wide offsets) of one or more deleted topics of the same name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Deleted {
     /// No message has a higher position. Zero if there was none.
@@ -42,7 +42,7 @@ impl Tombstones {
         Self { rows: RowSet::starting_at(next), numbers: BTreeMap::new(), forgotten_up_to }
     }
 
-    /// How earlier topics of this name ended, if there were any. If unknown, an upper bound.
+    /// The last positions of earlier topics of this name, if there were any. If unknown, an upper bound.
     pub(super) fn deleted(&self, name: &TopicName) -> Deleted {
         let tombstone = self.numbers.get(name).and_then(|number| self.rows.get(*number));
         let forgotten = Deleted { last_message: self.forgotten_up_to, deleted_at: None };
@@ -61,8 +61,8 @@ impl Tombstones {
         }
     }
 
-    /// Removes the tombstone of a topic that is created again. Returns how earlier topics of its name ended, for the new topic to
-    /// remember.
+    /// Removes the tombstone of a topic that is created again. Returns the last positions of its predecessors, for the
+    /// new topic to inherit.
     pub(super) fn take_deleted(&mut self, name: &TopicName) -> Deleted {
         let deleted = self.deleted(name);
         if let Some(number) = self.numbers.remove(name) {

@@ -43,10 +43,10 @@ impl fmt::Display for TopicId {
 pub struct TopicInfo {
     pub name: TopicName,
     pub settings: TopicSettings,
-    /// Not a part of answers between nodes, whose format is older.
+    /// Not sent in replies between nodes, whose wire format predates it.
     #[serde(skip)]
     pub expiry: Expiry,
-    /// Whether it has its last message. Not a part of answers between nodes, either.
+    /// Whether a final message has closed the topic. Not sent between nodes either.
     #[serde(skip)]
     pub ended: bool,
     pub created_at: Timestamp,
@@ -54,10 +54,10 @@ pub struct TopicInfo {
     pub messages: u64,
     /// The size of the retained messages, as [`Message::size_bytes`] counts them.
     pub bytes: u64,
-    /// The seq of the oldest retained message, or [`Self::next_seq`] if there is none.
+    /// The sequence number of the oldest retained message, or [`Self::next_seq`] if there is none.
     pub first_seq: Seq,
     pub next_seq: Seq,
-    /// The position of the newest message, even if it was evicted. Zero if there was none.
+    /// The cluster-wide offset of the newest message, even if it was evicted. Zero if there was none.
     pub last_position: Position,
 }
 
@@ -67,7 +67,7 @@ pub(super) struct MessageMeta {
     pub(super) position: Position,
     pub(super) created_at: Timestamp,
     size_bytes: u32,
-    /// Checksum of the payload, so that an evicted message can leave the digest without being read.
+    /// Payload checksum, so that eviction can update the topic's digest (a sum of hashes) without reading the message.
     checksum: u32,
 }
 
@@ -111,7 +111,7 @@ pub(super) struct Topic {
     pub(super) expiry: Expiry,
     /// When the expiry was set. A topic that has been idle for long isn't deleted at once.
     pub(super) expiry_since: Timestamp,
-    /// Whether it has its last message.
+    /// Whether a final message has closed the topic.
     pub(super) ended: bool,
     pub(super) created_at: Timestamp,
     pub(super) inherited_tombstone: Deleted,
@@ -123,7 +123,7 @@ pub(super) struct Topic {
     /// Digest of the retained messages.
     pub(super) digest: Digest,
     pub(super) keys: Keys,
-    /// Its key in [`super::expiry::Due`].
+    /// Its key in [`super::expiry::ExpiryQueue`].
     pub(super) expiry_check_at: Option<Timestamp>,
     /// Whether its row differs from the store's. Maintained by [`super::topic_map::TopicMap`].
     pub(super) changed: bool,
@@ -213,11 +213,11 @@ impl Topic {
         message
     }
 
-    pub(super) fn retain(&mut self, kept: MessageMeta) {
-        self.last_message = kept.position;
-        self.bytes += kept.size_bytes();
-        self.digest.add(kept.digest());
-        self.retained.push(kept);
+    pub(super) fn retain(&mut self, meta: MessageMeta) {
+        self.last_message = meta.position;
+        self.bytes += meta.size_bytes();
+        self.digest.add(meta.digest());
+        self.retained.push(meta);
     }
 
     /// Evicts the oldest messages until number and bytes are within their limits.
@@ -242,7 +242,7 @@ impl Topic {
     /// Evicts expired messages, at most `steps_max`. Returns how many.
     pub(super) fn evict_expired(&mut self, now: Timestamp, steps_max: usize, payloads: &mut Payloads) -> usize {
         let max_age = self.max_age();
-        let is_expired = |kept: &MessageMeta| is_expired(kept.created_at, max_age, now);
+        let is_expired = |meta: &MessageMeta| is_expired(meta.created_at, max_age, now);
         let mut steps = 0;
         while steps < steps_max && self.retained.oldest().is_some_and(is_expired) {
             self.evict_oldest(payloads);
@@ -252,28 +252,28 @@ impl Topic {
     }
 
     fn evict_oldest(&mut self, payloads: &mut Payloads) {
-        let Some(kept) = self.retained.pop() else { return };
-        self.bytes -= kept.size_bytes();
-        self.digest.remove(kept.digest());
-        self.evicted = Evicted { position: kept.position, created_at: kept.created_at };
-        payloads.evict(self.id, kept.position);
+        let Some(meta) = self.retained.pop() else { return };
+        self.bytes -= meta.size_bytes();
+        self.digest.remove(meta.digest());
+        self.evicted = Evicted { position: meta.position, created_at: meta.created_at };
+        payloads.evict(self.id, meta.position);
     }
 
-    /// When the next message or key expires, or the topic.
+    /// The next expiry of a message, an idempotency key, or the topic itself.
     pub(super) fn next_expiry(&self, window: KeyWindow) -> Option<Timestamp> {
-        let message = self.retained.oldest().and_then(|kept| expires_at(kept.created_at, self.max_age()));
+        let message = self.retained.oldest().and_then(|meta| expires_at(meta.created_at, self.max_age()));
         let key = self.keys.next_expiry(window);
         message.into_iter().chain(key).chain(self.expires_at()).min()
     }
 
-    /// When the topic expires unless something is published before. Not while it remembers idempotency keys: a publish that is
-    /// repeated would be stored again.
+    /// When the topic expires unless something is published before. `None` while it holds idempotency keys: a retried
+    /// publish would be stored again.
     pub(super) fn expires_at(&self) -> Option<Timestamp> {
         let Expiry::AfterSeconds(after) = self.expiry else { return None };
         if !self.keys.remembered().is_empty() {
             return None;
         }
-        let published = self.retained.newest().map_or(self.evicted.created_at, |kept| kept.created_at);
+        let published = self.retained.newest().map_or(self.evicted.created_at, |meta| meta.created_at);
         expires_at(published.max(self.expiry_since), Duration::from_secs(after))
     }
 
@@ -283,6 +283,6 @@ impl Topic {
 
     /// The seq of the first retained message after a position.
     pub(super) fn seq_after(&self, position: Position) -> u64 {
-        self.retained.partition_point(|kept| kept.position <= position)
+        self.retained.partition_point(|meta| meta.position <= position)
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use super::KeyWindow;
-use super::expiry::{Due, EXPIRY_STEPS_PER_ENTRY_MAX};
+use super::expiry::{EXPIRY_STEPS_PER_ENTRY_MAX, ExpiryQueue};
 use super::keys::KeyChanges;
 use super::payloads::Payloads;
 use super::policies::NewTopic;
@@ -20,8 +20,8 @@ pub(super) struct TopicMap {
     by_id: BTreeMap<TopicId, Topic>,
     next_id: TopicId,
     /// The store has no rows of topics from this id on.
-    unstored: TopicId,
-    due: Due,
+    first_unstored_id: TopicId,
+    due: ExpiryQueue,
     /// Topics whose rows differ from the store's. Some may have been deleted since.
     changed: Vec<TopicId>,
     deleted: Vec<TopicId>,
@@ -33,8 +33,8 @@ impl TopicMap {
             ids: BTreeMap::new(),
             by_id: BTreeMap::new(),
             next_id,
-            unstored: next_id,
-            due: Due::default(),
+            first_unstored_id: next_id,
+            due: ExpiryQueue::default(),
             changed: Vec::new(),
             deleted: Vec::new(),
         }
@@ -61,7 +61,7 @@ impl TopicMap {
         self.next_id
     }
 
-    /// When the next topic has to be checked for expired messages and keys.
+    /// When the next topic has to be checked for expired messages and idempotency keys.
     pub(super) fn next_due(&self) -> Option<Timestamp> {
         self.due.first().map(|(at, _)| at)
     }
@@ -119,7 +119,7 @@ impl TopicMap {
     pub(super) fn remove(&mut self, name: &TopicName) -> Option<Topic> {
         let topic = self.by_id.remove(&self.ids.remove(name)?)?;
         self.due.reschedule(topic.id, topic.expiry_check_at, None);
-        if topic.id < self.unstored {
+        if topic.id < self.first_unstored_id {
             self.deleted.push(topic.id);
         }
         Some(topic)
@@ -176,7 +176,7 @@ impl TopicMap {
     /// The changes since the last call, or since the machine was restored: changed topics with the changes of their keys, and
     /// deleted ones.
     pub(super) fn take_changes<R>(&mut self, mut row: impl FnMut(&Topic, KeyChanges) -> R) -> (Vec<R>, Vec<TopicId>) {
-        self.unstored = self.next_id;
+        self.first_unstored_id = self.next_id;
         let mut changed = std::mem::take(&mut self.changed);
         // In memory order, which is faster: `apply` waits for this.
         changed.sort_unstable();

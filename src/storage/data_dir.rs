@@ -29,7 +29,7 @@ const FORMAT_VERSION: u32 = 2;
 const NODE: &str = "node.json";
 const LOG: &str = "log";
 const STATE: &str = "state";
-const STATE_SET_ASIDE: &str = "state-damaged-";
+const DAMAGED_STATE_PREFIX: &str = "state-damaged-";
 const INCOMING: &str = "incoming";
 const EXPORT: &str = "export";
 const PEERS: &str = "peers";
@@ -151,7 +151,7 @@ impl DataDir {
         self.path.join(EXPORT)
     }
 
-    /// For the plan of a new cluster.
+    /// For the bootstrap plan that the initial nodes of a cluster agree on.
     #[must_use]
     pub fn plan_file(&self) -> PlanFile {
         PlanFile(self.path.join(PLAN))
@@ -176,7 +176,7 @@ impl DataDir {
     }
 }
 
-/// The file with what a node has agreed to before it belongs to a cluster. Cheap to clone. The [`DataDir`] locks it.
+/// A file with the bootstrap plan that a node accepted before its cluster formed. Cheap to clone. [`DataDir`] locks it.
 #[derive(Clone, Debug)]
 pub struct PlanFile(PathBuf);
 
@@ -241,7 +241,7 @@ fn is_ours(name: &OsStr) -> bool {
         .iter()
         .any(|ours| name == *ours)
         || [NODE, PLAN].iter().any(|file| name == unfinished(Path::new(file)).as_os_str())
-        || name.to_str().is_some_and(|name| name.starts_with(STATE_SET_ASIDE))
+        || name.to_str().is_some_and(|name| name.starts_with(DAMAGED_STATE_PREFIX))
 }
 
 /// The version of any `node.json`.
@@ -256,7 +256,7 @@ struct NodeFile {
     format: u32,
     cluster: String,
     node: NodeId,
-    /// Over cluster and node, so that a flipped bit doesn't change the node's identity.
+    /// Covers cluster and node, so that a flipped bit doesn't change the node's identity.
     crc32c: String,
 }
 

@@ -30,7 +30,7 @@ impl Drop for DirectoryLock {
     }
 }
 
-/// Makes it durable that files in a directory were created, renamed or removed.
+/// Fsyncs a directory, so that file creations, renames and removals in it are durable.
 pub(super) fn sync_directory(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }

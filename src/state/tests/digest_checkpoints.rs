@@ -1,4 +1,4 @@
-//! Finding where two nodes differ.
+//! Finding where two nodes differ, from the state hashes (digests) that `Command::Mark` records.
 
 use super::replica::Replica;
 use crate::domain::{

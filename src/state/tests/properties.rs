@@ -1,4 +1,4 @@
-//! Properties of any log, whenever nodes restart, checked against a naive model.
+//! Properties that hold for any log and any timing of restarts, checked against a naive model.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -34,7 +34,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// Entries with clocks that jump back and forth, by up to the lifetime of messages and keys.
+/// Entries with clocks that jump back and forth, by up to the lifetime of messages and idempotency keys.
 fn entry() -> impl Strategy<Value = Entry> {
     let window = (0..3_000_u64, 0..5_u64).prop_map(|(max_age_ms, max_keys)| KeyWindow { max_age_ms, max_keys });
     let time = (0..20_000_u64).prop_map(Timestamp::from_millis);
@@ -64,8 +64,8 @@ fn command() -> impl Strategy<Value = Command> {
             ticket: Ticket { bearer, subscribe: vec![Pattern::parse("a:*").expect("a pattern")], presence: Vec::new(), data: None },
             expires_at: Timestamp::from_millis(until),
         }),
-        1 => (revoked(), 0..20_000_u64).prop_map(|(whom, until)| {
-            Command::Revoke { whom, until: Timestamp::from_millis(until) }
+        1 => (revoked(), 0..20_000_u64).prop_map(|(target, until)| {
+            Command::Revoke { whom: target, until: Timestamp::from_millis(until) }
         }),
         4 => (node(), prop::collection::vec(presence_entry(), 0..4), prop::collection::vec((name(), user()), 0..3))
             .prop_map(|(node, joined, left)| Command::update_presence(node, joined, left)),
@@ -151,7 +151,7 @@ fn message() -> impl Strategy<Value = NewMessage> {
     })
 }
 
-/// Everything that was ever published, and what watchers know of presence.
+/// Everything that was ever published, and presence as subscribers see it.
 #[derive(Default)]
 struct Model {
     published: Vec<Arc<Message>>,
@@ -159,9 +159,9 @@ struct Model {
     topics: BTreeMap<TopicName, usize>,
     /// Deleted names, with the number of messages published before the last deletion.
     deleted: BTreeMap<TopicName, u64>,
-    /// The members of topics, as a watcher knows them from events.
+    /// The members of topics, reconstructed from presence events.
     rosters: BTreeMap<TopicName, BTreeMap<UserId, PresentUser>>,
-    /// Since when users have been online, as a watcher knows it from events.
+    /// When users came online, reconstructed from presence events.
     online: BTreeMap<UserId, Timestamp>,
     version: u64,
 }
@@ -202,7 +202,7 @@ impl Model {
                 }
                 Event::Published(message) => {
                     assert_eq!(message.position.get(), self.published.len() as u64 + 1, "positions are dense");
-                    assert_eq!(message.seq.get(), self.of_topic(&message.topic).len() as u64 + 1, "seqs are dense");
+                    assert_eq!(message.seq.get(), self.messages_of(&message.topic).len() as u64 + 1, "seqs are dense");
                     let times_rise = self.published.last().is_none_or(|last| last.created_at <= message.created_at);
                     assert!(times_rise, "createdAt never runs backwards");
                     self.published.push(Arc::clone(message));
@@ -217,7 +217,7 @@ impl Model {
     }
 
     /// The messages of an existing topic.
-    fn of_topic(&self, name: &TopicName) -> Vec<&Arc<Message>> {
+    fn messages_of(&self, name: &TopicName) -> Vec<&Arc<Message>> {
         let from = self.topics.get(name).copied().unwrap_or(self.published.len());
         self.published[from..].iter().filter(|message| message.topic == *name).collect()
     }
@@ -240,11 +240,11 @@ fn check(replica: &Replica, model: &Model, published_before_this_entry: usize) {
         let kept: Vec<Arc<Message>> = slots.iter().flatten().map(|slot| replica.fetch(slot)).collect();
 
         if let Some(info) = info {
-            let newest: Vec<_> = model.of_topic(&name).into_iter().rev().take(kept.len()).rev().cloned().collect();
+            let newest: Vec<_> = model.messages_of(&name).into_iter().rev().take(kept.len()).rev().cloned().collect();
             assert_eq!(kept, newest, "a topic retains its newest messages, unchanged");
             let bytes: u64 = kept.iter().map(|message| message.size_bytes() as u64).sum();
             assert_eq!((info.messages, info.bytes), (kept.len() as u64, bytes));
-            assert_eq!(info.next_seq.get(), model.of_topic(&name).len() as u64 + 1);
+            assert_eq!(info.next_seq.get(), model.messages_of(&name).len() as u64 + 1);
             assert!(
                 info.messages <= info.settings.retention.max_messages && bytes <= info.settings.retention.max_bytes
             );
@@ -332,35 +332,35 @@ proptest! {
 
     #[test]
     fn restarts_and_checkpoints_change_nothing(steps in prop::collection::vec(step(), 0..60)) {
-        let (mut uninterrupted, mut stopping, mut model) = (Replica::default(), Replica::default(), Model::default());
+        let (mut uninterrupted, mut restarted, mut model) = (Replica::default(), Replica::default(), Model::default());
         for step in steps {
             match step {
                 Step::Apply(entry) => {
                     let before = model.published.len();
                     let result = uninterrupted.apply(&entry);
-                    prop_assert_eq!(&stopping.apply(&entry), &result);
+                    prop_assert_eq!(&restarted.apply(&entry), &result);
                     model.observe(&result.1);
                     check(&uninterrupted, &model, before);
-                    check(&stopping, &model, before);
+                    check(&restarted, &model, before);
                 }
-                Step::BeginCheckpoint => stopping.begin_checkpoint(),
-                Step::EndCheckpoint => stopping.end_checkpoint(),
-                Step::Restart => stopping.restart(),
+                Step::BeginCheckpoint => restarted.begin_checkpoint(),
+                Step::EndCheckpoint => restarted.end_checkpoint(),
+                Step::Restart => restarted.restart(),
             }
-            prop_assert_eq!(stopping.machine.next_expiry(), uninterrupted.machine.next_expiry());
+            prop_assert_eq!(restarted.machine.next_expiry(), uninterrupted.machine.next_expiry());
         }
         let (key_window, quotas) = (KeyWindow::default(), Quotas::default());
         let take_digest = Entry { time: Timestamp::default(), key_window, quotas, commands: vec![Command::Mark] };
         uninterrupted.apply(&take_digest);
-        stopping.apply(&take_digest);
+        restarted.apply(&take_digest);
         let entry = uninterrupted.machine.applied();
         prop_assert!(uninterrupted.machine.digest_checkpoint(entry).is_some());
-        prop_assert_eq!(stopping.machine.digest_checkpoint(entry), uninterrupted.machine.digest_checkpoint(entry));
-        prop_assert_eq!(records_after_checkpoint(stopping), records_after_checkpoint(uninterrupted));
+        prop_assert_eq!(restarted.machine.digest_checkpoint(entry), uninterrupted.machine.digest_checkpoint(entry));
+        prop_assert_eq!(records_after_checkpoint(restarted), records_after_checkpoint(uninterrupted));
     }
 
     #[test]
-    fn a_key_stores_its_message_once_within_the_window(
+    fn an_idempotency_key_deduplicates_within_the_window(
         batches in prop::collection::vec((prop::collection::vec(message(), 0..4), any::<bool>()), 0..30),
     ) {
         let topic = TopicName::parse("orders").expect("a name");
@@ -424,18 +424,18 @@ fn expiry_work_is_bounded_and_continues_with_the_next_entry() {
     let left = |replica: &Replica| -> u64 {
         (0..4).filter_map(|number| replica.machine.topic(&name(number))).map(|info| info.messages).sum()
     };
-    let mut lefts = vec![left(&replica)];
+    let mut remaining = vec![left(&replica)];
     while replica.machine.next_expiry().is_some() {
         replica.apply(&entry(1_000, vec![Command::Tick]));
-        lefts.push(left(&replica));
+        remaining.push(left(&replica));
         replica.begin_checkpoint();
         replica.end_checkpoint();
         replica.restart();
     }
     let steps_max = EXPIRY_STEPS_PER_ENTRY_MAX as u64;
-    assert_eq!(lefts.last(), Some(&0));
-    assert!(lefts.len() >= 3, "it took several entries");
-    assert!(lefts.windows(2).all(|pair| pair[0] - pair[1] <= steps_max), "{lefts:?}");
+    assert_eq!(remaining.last(), Some(&0));
+    assert!(remaining.len() >= 3, "it took several entries");
+    assert!(remaining.windows(2).all(|pair| pair[0] - pair[1] <= steps_max), "{remaining:?}");
 }
 
 #[test]

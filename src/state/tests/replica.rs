@@ -1,4 +1,4 @@
-//! A machine with a store and a log, as in a node.
+//! A state machine with a checkpoint store and a log, as in a node.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -70,7 +70,7 @@ impl Replica {
         self.rows.clone().into_iter().map(Ok)
     }
 
-    /// The rows, with bundles split into one row for each record, so that it doesn't matter how records were bundled. Fails
+    /// The rows, split into one per record, so that comparisons don't depend on how records were packed. Fails
     /// if a row holds nothing that is still needed.
     pub(super) fn records(&self) -> Rows {
         let topic = |id| -> TopicRow {

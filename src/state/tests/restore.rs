@@ -124,7 +124,7 @@ fn an_unknown_version_is_reported() {
 fn rows_of_the_previous_version_can_be_read() {
     let expected = restore(rows()).expect("the rows of a checkpoint");
     let mut rows = rows();
-    // It had a row for each message and each key.
+    // That version had one row per message and per idempotency key.
     for (key, value) in rows.clone() {
         match RowKey::parse(&key).expect("a key") {
             RowKey::Messages(id, _) => {

@@ -1,5 +1,5 @@
-//! Runs the scripts. `UPDATE_GOLDENFILES=1 cargo test state::tests::scripts` records their output; read it before you
-//! commit it.
+//! Runs the golden scripts. `UPDATE_GOLDENFILES=1 cargo test state::tests::scripts` records their output; read it
+//! before you commit it.
 
 use std::error::Error;
 use std::iter;
@@ -34,8 +34,8 @@ scripts! {
     a_page_of_history_is_a_range_of_positions
     a_repeated_key_gives_the_first_message
     a_selection_is_read_in_one_order
-    keys_are_forgotten_by_age
-    keys_are_forgotten_by_number
+    idempotency_keys_are_evicted_by_age
+    idempotency_keys_are_evicted_by_number
     members_come_and_go
     messages_are_evicted_by_age
     messages_are_evicted_by_bytes
@@ -43,10 +43,10 @@ scripts! {
     messages_have_positions_and_seqs
     node_ids_are_never_used_again
     only_what_is_retained_is_written
-    policies_say_what_topics_are_created_with
+    policies_set_defaults_for_new_topics
     quotas_limit_topics_and_tickets
-    readers_are_told_of_deleted_topics
-    rows_keep_their_bytes
+    readers_are_notified_of_deleted_topics
+    row_encoding_is_stable
     tickets_are_valid_until_they_expire_or_are_revoked
     time_never_runs_backwards
     topics_are_created_once
@@ -143,12 +143,12 @@ fn parse_command(name: &str, args: &mut Args<'_>) -> Fallible<Option<Command>> {
             Command::CreateTicket { id, ticket, expires_at: args.time("until")? }
         }
         "revoke" => {
-            let whom = match args.bearer()? {
+            let target = match args.bearer()? {
                 Bearer { token: Some(token), .. } => Revoked::Token(token),
                 Bearer { subject: Some(subject), .. } => Revoked::Subject(subject),
-                Bearer { ticket, .. } => Revoked::Ticket(ticket.ok_or("whom?")?),
+                Bearer { ticket, .. } => Revoked::Ticket(ticket.ok_or("nothing to revoke")?),
             };
-            Command::Revoke { whom, until: args.time("until")? }
+            Command::Revoke { whom: target, until: args.time("until")? }
         }
         "update-presence" => update_presence(args)?,
         "clear-presence" => Command::clear_node_presence(args.node()?),
@@ -188,12 +188,12 @@ impl Runner {
                 lines(machine.policies().into_iter().map(|(pattern, policy)| format!("{pattern}: {policy:?}")))
             }
             "format" => machine.format().get().to_string(),
-            "key-memory" => {
+            "dedup-window" => {
                 let (topic, now) = (args.topic()?, Timestamp::from_millis(self.clock_ms));
                 let messages = args.0.iter().map(message).collect::<Fallible<Vec<_>>>()?;
                 format!("{} ms", machine.key_memory(&topic, &messages, self.window, now).as_millis())
             }
-            "admits" => if machine.is_revoked(&args.bearer()?) { "no" } else { "yes" }.into(),
+            "is-valid" => if machine.is_revoked(&args.bearer()?) { "no" } else { "yes" }.into(),
             "roster" => {
                 let after = args.option::<String>("after")?.map(|after| UserId::parse(&after)).transpose()?;
                 let roster = machine.roster(&args.topic()?, after.as_ref(), args.limit()?);

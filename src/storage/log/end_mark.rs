@@ -1,4 +1,4 @@
-//! The end mark: a separate file with the offset up to which the log is known to be on disk.
+//! The end mark: a separate file with the log's fsync watermark, the offset up to which it is known to be on disk.
 //!
 //! ```text
 //! segment number │ its length │ crc32c        (hexadecimal, one line)

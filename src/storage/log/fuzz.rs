@@ -22,7 +22,7 @@ fn log() -> (tempfile::TempDir, std::path::PathBuf) {
     log.truncate_from(LogIndex::new(8), on_durable());
     log.purge(LogIndex::new(2), Bytes::from_static(b"a mark"), on_durable());
     log.append(vec![entry(8)], on_durable());
-    assert!((0..5).all(|_| is_done.recv().expect("it is told")));
+    assert!((0..5).all(|_| is_done.recv().expect("`done` is called")));
     drop(log);
     let segment = segment::path(dir.path(), 1);
     (dir, segment)

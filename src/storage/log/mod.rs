@@ -28,8 +28,8 @@
 //! - Opening repairs one thing: it cuts off a torn last write that was never acknowledged. The log refuses to open with any
 //!   other damage, and names the file and the offset. Nothing is skipped.
 //!
-//! Later records and the [end mark](end_mark) tell damage from a torn write. After a power cut the end mark may be a few
-//! seconds old: then damage to the last write looks like a torn one, and is cut off although it may have been acknowledged.
+//! Later records and the [end mark](end_mark) (the last fsynced offset) distinguish damage from a torn write. After a
+//! power cut the mark may be seconds old: a damaged last write then looks torn, and is cut off even if acknowledged.
 //!
 //! Limits: about 1 MiB for a write ([`Writer`]), [`LogOptions::cache_bytes`] for the cache, plus what isn't durable yet. The
 //! queue has no limit of its own: consensus limits the appends in flight.
@@ -87,7 +87,7 @@ impl Default for LogOptions {
     }
 }
 
-/// Counters since the log was opened, and current sizes. Entries per fsync tell how well group commit works.
+/// Counters since the log was opened, and current sizes. Entries per fsync show how well group commit works.
 #[derive(Clone, Debug, Default)]
 pub struct LogMetrics {
     /// Written entries.
@@ -170,11 +170,11 @@ impl Log {
         self.handle.shared.enqueue(vec![Record::Truncate { from }], Some(Box::new(done)));
     }
 
-    /// Removes the entries up to an index. `mark` describes the last of them and is returned in [`LogState::purged`].
+    /// Removes the entries up to an index. `log_id` identifies the last one and is returned in [`LogState::purged`].
     /// Segments that contain nothing else are deleted soon after. If the index is beyond the last entry, the log continues
     /// after it. If it was purged before, nothing changes.
-    pub fn purge(&self, upto: LogIndex, mark: Bytes, done: impl FnOnce(io::Result<()>) + Send + 'static) {
-        self.handle.shared.enqueue(vec![Record::Purge { upto, mark }], Some(Box::new(done)));
+    pub fn purge(&self, upto: LogIndex, log_id: Bytes, done: impl FnOnce(io::Result<()>) + Send + 'static) {
+        self.handle.shared.enqueue(vec![Record::Purge { upto, log_id }], Some(Box::new(done)));
     }
 
     /// Reads the existing entries of a range: the newest from memory, others from disk, which blocks. Returns at most

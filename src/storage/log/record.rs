@@ -8,7 +8,7 @@
 //! nor bytes in a message can be mistaken for a record.
 //!
 //! *Confirmed* is the length up to which the segment was known to be on disk when the record was written. It proves that
-//! everything before that offset had been fsynced. This is how recovery tells damage from a torn, unacknowledged write.
+//! everything before that offset was fsynced. Recovery thus distinguishes damage from a torn, unacknowledged write.
 
 use bytes::Bytes;
 
@@ -27,10 +27,10 @@ pub(super) enum Record {
     Truncate {
         from: LogIndex,
     },
-    /// Removes the entries up to this index. `mark` describes the last of them.
+    /// Removes the entries up to this index. `log_id` identifies the last of them.
     Purge {
         upto: LogIndex,
-        mark: Bytes,
+        log_id: Bytes,
     },
 }
 
@@ -60,7 +60,7 @@ impl Record {
 
     pub(super) fn body_bytes(&self) -> usize {
         match self {
-            Self::Entry { payload: bytes, .. } | Self::Purge { mark: bytes, .. } => 8 + bytes.len(),
+            Self::Entry { payload: bytes, .. } | Self::Purge { log_id: bytes, .. } => 8 + bytes.len(),
             Self::Vote(bytes) | Self::Committed(bytes) => bytes.len(),
             Self::Truncate { .. } => 8,
         }
@@ -72,7 +72,7 @@ impl Record {
             Self::Vote(vote) => (kind::VOTE, None, vote),
             Self::Committed(id) => (kind::COMMITTED, None, id),
             Self::Truncate { from } => (kind::TRUNCATE, Some(*from), &[]),
-            Self::Purge { upto, mark } => (kind::PURGE, Some(*upto), mark),
+            Self::Purge { upto, log_id } => (kind::PURGE, Some(*upto), log_id),
         };
         let body_bytes = u32::try_from(self.body_bytes()).expect("bounded by BODY_BYTES_MAX");
         let index = index.map(|index| index.get().to_le_bytes());
@@ -142,7 +142,7 @@ impl<'a> Frame<'a> {
             kind::VOTE => Some(Record::Vote(Bytes::copy_from_slice(self.body))),
             kind::COMMITTED => Some(Record::Committed(Bytes::copy_from_slice(self.body))),
             kind::TRUNCATE => indexed().map(|(from, _)| Record::Truncate { from }),
-            kind::PURGE => indexed().map(|(upto, mark)| Record::Purge { upto, mark }),
+            kind::PURGE => indexed().map(|(upto, log_id)| Record::Purge { upto, log_id }),
             _ => None,
         }
     }
@@ -162,7 +162,7 @@ mod tests {
             Record::Vote(bytes.clone()),
             Record::Committed(Bytes::new()),
             Record::Truncate { from: LogIndex::new(0) },
-            Record::Purge { upto: LogIndex::new(3), mark: bytes },
+            Record::Purge { upto: LogIndex::new(3), log_id: bytes },
         ]
     }
 

@@ -25,7 +25,7 @@ pub(super) struct Recovered {
     /// The length of the last segment. All of it is on disk.
     pub(super) end: u64,
     /// The number of the first segment.
-    begins_at: u64,
+    first_segment: u64,
 }
 
 /// Reads the log in `dir`, or creates one. Everything that is returned is durable.
@@ -39,7 +39,7 @@ pub(super) fn recover(dir: &Path, options: &LogOptions) -> Result<(Recovered, En
     let recorded = mark.as_ref().map(|(_, recorded)| *recorded);
     let found = match (numbers.last(), recorded) {
         (Some(&last), _) => read(dir, options, &numbers, last, recorded)?,
-        (None, None) => begin(dir)?,
+        (None, None) => create(dir)?,
         (None, Some(recorded)) => return Err(LogError::Missing { file: segment::path(dir, recorded.segment) }),
     };
     let segment = *found.segments.keys().next_back().expect("a log has a segment");
@@ -55,7 +55,7 @@ pub(super) fn recover(dir: &Path, options: &LogOptions) -> Result<(Recovered, En
 }
 
 /// Creates a new log.
-fn begin(dir: &Path) -> Result<Recovered, LogError> {
+fn create(dir: &Path) -> Result<Recovered, LogError> {
     let state = LogState::default();
     let (segment, end) = Segment::create(dir, 1, 0, &state)?;
     Ok(Recovered {
@@ -64,11 +64,11 @@ fn begin(dir: &Path) -> Result<Recovered, LogError> {
         segments: BTreeMap::from([(1, Arc::new(segment))]),
         disk_bytes: end,
         end,
-        begins_at: 1,
+        first_segment: 1,
     })
 }
 
-/// Reads the segments with these numbers. `recorded` is the offset of the end mark.
+/// Reads the segments with these numbers. `recorded` is the last fsynced offset, from the end mark file.
 fn read(
     dir: &Path,
     options: &LogOptions,
@@ -102,9 +102,9 @@ fn read(
                 }
                 Some(_) | None => {}
             }
-            so_far.refuse_missing_entries(dir)?;
+            so_far.check_no_entries_missing(dir)?;
             segment::sync_dir(dir)?;
-            secure(&segment, &bytes, &scan, options)?;
+            truncate_and_sync(&segment, &bytes, &scan, options)?;
         }
         so_far.end = scan.end as u64;
         so_far.disk_bytes += so_far.end;
@@ -154,7 +154,7 @@ impl Recovered {
             segments: BTreeMap::new(),
             disk_bytes: 0,
             end: 0,
-            begins_at: header.number,
+            first_segment: header.number,
         }
     }
 
@@ -191,18 +191,18 @@ impl Recovered {
     }
 
     /// Entries are purged before their segments are deleted, so all others must exist.
-    fn refuse_missing_entries(&self, dir: &Path) -> Result<(), LogError> {
-        if self.written.known_from() <= self.written.state.first {
+    fn check_no_entries_missing(&self, dir: &Path) -> Result<(), LogError> {
+        if self.written.first_index() <= self.written.state.first {
             return Ok(());
         }
-        Err(LogError::Missing { file: segment::path(dir, self.begins_at.saturating_sub(1)) })
+        Err(LogError::Missing { file: segment::path(dir, self.first_segment.saturating_sub(1)) })
     }
 }
 
 /// Cuts off a torn write and preallocated space, and makes the rest durable. The last write may not have reached the disk even
 /// though it can be read: after a kill it may be only in the page cache, and after a failed fsync the kernel may consider its
 /// pages clean. So it is written again before it is synced.
-fn secure(segment: &Segment, bytes: &[u8], scan: &Scan, options: &LogOptions) -> Result<(), LogError> {
+fn truncate_and_sync(segment: &Segment, bytes: &[u8], scan: &Scan, options: &LogOptions) -> Result<(), LogError> {
     let rest = bytes.get(scan.end..).unwrap_or_default();
     if !rest.is_empty() {
         if let Some(last) = rest.iter().rposition(|byte| *byte != 0) {

@@ -1,4 +1,4 @@
-//! The state that callers and the writer share.
+//! The state shared by the write-ahead log's callers and its writer thread.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -38,14 +38,14 @@ struct State {
     segments: BTreeMap<u64, Arc<Segment>>,
     queue: VecDeque<Work>,
     /// The number of callbacks in the queue.
-    awaited: usize,
-    /// Records queued since the log was opened. The number of a record is its ticket.
+    callbacks: usize,
+    /// Records queued since the log was opened. Also the sequence number of the newest record.
     queued: u64,
     /// Records written since the log was opened.
-    taken: u64,
+    records_written: u64,
     closing: bool,
-    /// A full disk is an error now.
-    gives_up: bool,
+    /// Whether a full disk fails the log instead of being retried.
+    fail_when_full: bool,
     metrics: LogMetrics,
 }
 
@@ -89,11 +89,11 @@ impl Shared {
                 written: found.written,
                 segments: found.segments,
                 queue: VecDeque::new(),
-                awaited: 0,
+                callbacks: 0,
                 queued: 0,
-                taken: 0,
+                records_written: 0,
                 closing: false,
-                gives_up: false,
+                fail_when_full: false,
                 metrics,
             }),
             wake: Condvar::new(),
@@ -110,7 +110,7 @@ impl Shared {
     /// Makes the records visible to readers and queues them for the writer. `done` is always called. Without one the writer is
     /// not woken: the records are written with the next ones that have a callback, or when the log is closed.
     pub(super) fn enqueue(&self, records: Vec<Record>, done: Option<Done>) {
-        let is_awaited = done.is_some();
+        let has_callback = done.is_some();
         let refused = {
             let mut state = self.lock();
             let refused = self.failed.borrow().as_ref().map(LogFailure::to_io).or_else(|| state.refusal(&records));
@@ -119,18 +119,18 @@ impl Shared {
                 None => {
                     for record in records {
                         state.queued += 1;
-                        let ticket = state.queued;
-                        state.tail.remember(&record, ticket);
+                        let seq = state.queued;
+                        state.tail.remember(&record, seq);
                         state.queue.push_back(Work::Write(record));
                     }
-                    state.awaited += usize::from(is_awaited);
+                    state.callbacks += usize::from(has_callback);
                     state.queue.extend(done.map(Work::Notify));
                     None
                 }
             }
         };
         match refused {
-            None if is_awaited => self.wake.notify_one(),
+            None if has_callback => self.wake.notify_one(),
             None => {}
             Some((error, Some(done))) => done(Err(error)),
             Some((_, None)) => {}
@@ -151,15 +151,15 @@ impl Shared {
 
     /// Records whether the disk is full. If so, waits a moment and returns whether to retry: `false` when the log is closing
     /// or callers have given up.
-    pub(super) fn wait_for_space(&self, lack: Option<&LogError>) -> bool {
-        let known = self.full.borrow().is_some();
-        match lack {
-            None if known => drop(self.full.send_replace(None)),
-            Some(error) if !known => drop(self.full.send_replace(Some(error.to_string()))),
+    pub(super) fn wait_for_space(&self, disk_full: Option<&LogError>) -> bool {
+        let was_full = self.full.borrow().is_some();
+        match disk_full {
+            None if was_full => drop(self.full.send_replace(None)),
+            Some(error) if !was_full => drop(self.full.send_replace(Some(error.to_string()))),
             None | Some(_) => {}
         }
-        let ends = |state: &State| state.closing || state.gives_up;
-        lack.is_some() && {
+        let ends = |state: &State| state.closing || state.fail_when_full;
+        disk_full.is_some() && {
             let still_waits = |state: &mut State| !ends(state);
             let waited = self.wake.wait_timeout_while(self.lock(), DISK_FULL_RETRY_INTERVAL, still_waits);
             let (state, _) = waited.expect("nothing panics while holding the lock");
@@ -169,7 +169,7 @@ impl Shared {
 
     /// From now on a full disk is an error like any other.
     pub(super) fn give_up(&self) {
-        self.lock().gives_up = true;
+        self.lock().fail_when_full = true;
         self.wake.notify_one();
     }
 
@@ -178,7 +178,7 @@ impl Shared {
         LogMetrics {
             segments: state.segments.len() as u64,
             cached_bytes: state.tail.cached_bytes(),
-            queued_records: state.queued - state.taken,
+            queued_records: state.queued - state.records_written,
             ..state.metrics.clone()
         }
     }
@@ -223,7 +223,7 @@ impl Shared {
 
     /// Waits for records with a callback. `None` when the log is closed and the queue is empty.
     pub(super) fn next_batch(&self, bytes_max: usize) -> Option<Batch> {
-        let waits = |state: &mut State| state.awaited == 0 && !state.closing;
+        let waits = |state: &mut State| state.callbacks == 0 && !state.closing;
         let mut state = self.wake.wait_while(self.lock(), waits).expect("nothing panics while holding the lock");
         let mut batch = Batch::default();
         let mut bytes = 0;
@@ -238,7 +238,7 @@ impl Shared {
                     batch.records.push(record);
                 }
                 Work::Notify(done) => {
-                    state.awaited -= 1;
+                    state.callbacks -= 1;
                     batch.waiting.push_back(done);
                 }
             }
@@ -256,11 +256,11 @@ impl Shared {
             state.metrics.bytes += location.bytes as u64;
             state.metrics.disk_bytes += location.bytes as u64;
         }
-        state.taken += written.records.len() as u64;
+        state.records_written += written.records.len() as u64;
         if let Some(took) = written.fsync {
             state.metrics.fsyncs.record(took);
             // An fsync covers all that was written before it.
-            state.tail.evict(state.taken, self.cache_bytes);
+            state.tail.evict(state.records_written, self.cache_bytes);
         }
     }
 
@@ -292,7 +292,7 @@ impl Shared {
         let kept_from = (newest + 1).saturating_sub(segments);
         let older = state.written.entries.partition_point(|location| location.segment < kept_from);
         let older = u64::try_from(older).ok()?.checked_sub(1)?;
-        Some(LogIndex::new(state.written.known_from().get() + older))
+        Some(LogIndex::new(state.written.first_index().get() + older))
     }
 
     pub(super) fn remove_segment(&self, number: u64, bytes: u64) {
@@ -308,7 +308,7 @@ impl Shared {
         let queue = {
             let mut state = self.lock();
             self.failed.send_replace(Some(failure.clone()));
-            state.awaited = 0;
+            state.callbacks = 0;
             std::mem::take(&mut state.queue)
         };
         let queued = queue.into_iter().filter_map(|work| match work {

@@ -14,7 +14,7 @@ pub struct LogState {
     pub first: LogIndex,
     /// The index that the next entry will get.
     pub next: LogIndex,
-    /// The last purged index, and the `mark` that was passed to [`Log::purge`](super::Log::purge).
+    /// The last purged index, and the `log_id` that was passed to [`Log::purge`](super::Log::purge).
     pub purged: Option<(LogIndex, Bytes)>,
     pub vote: Option<Bytes>,
     pub committed: Option<Bytes>,
@@ -51,7 +51,7 @@ impl LogState {
 
     /// The records that recreate this state, without the entries.
     pub(super) fn records(&self) -> Vec<Record> {
-        let purge = self.purged.clone().map(|(upto, mark)| Record::Purge { upto, mark });
+        let purge = self.purged.clone().map(|(upto, log_id)| Record::Purge { upto, log_id });
         let vote = self.vote.clone().map(Record::Vote);
         let committed = self.committed.clone().map(Record::Committed);
         [purge, vote, committed].into_iter().flatten().collect()
@@ -73,53 +73,53 @@ impl<E> LogView<E> {
     }
 
     /// The index of the first item in `entries`, or `state.next` if it is empty.
-    pub(super) fn known_from(&self) -> LogIndex {
+    pub(super) fn first_index(&self) -> LogIndex {
         LogIndex::new(self.state.next.get() - self.entries.len() as u64)
     }
 
     pub(super) fn get(&self, index: LogIndex) -> Option<&E> {
-        let slot = index.get().checked_sub(self.known_from().get())?;
+        let slot = index.get().checked_sub(self.first_index().get())?;
         self.entries.get(usize::try_from(slot).ok()?)
     }
 
-    /// Applies the next record, which must not be [refused](LogState::refusal). `about` makes the `E` of an entry.
-    pub(super) fn apply(&mut self, record: &Record, about: impl FnOnce(&Bytes) -> E) {
+    /// Applies the next record, which must not be [refused](LogState::refusal). `to_item` builds an entry's `E`.
+    pub(super) fn apply(&mut self, record: &Record, to_item: impl FnOnce(&Bytes) -> E) {
         match record {
             Record::Entry { index, payload } => {
                 if self.state.first == self.state.next {
                     self.state.first = *index;
                 }
                 self.state.next = index.next();
-                self.entries.push_back(about(payload));
+                self.entries.push_back(to_item(payload));
             }
             Record::Vote(vote) => self.state.vote = Some(vote.clone()),
             Record::Committed(id) => self.state.committed = Some(id.clone()),
             Record::Truncate { from } => self.truncate(*from),
-            Record::Purge { upto, mark } => self.purge(*upto, mark),
+            Record::Purge { upto, log_id } => self.purge(*upto, log_id),
         }
     }
 
     fn truncate(&mut self, from: LogIndex) {
         let from = from.max(self.state.first);
         if from < self.state.next {
-            let kept = from.get().saturating_sub(self.known_from().get());
+            let kept = from.get().saturating_sub(self.first_index().get());
             self.entries.truncate(usize::try_from(kept).expect("not more than the number of entries"));
             self.state.next = from;
         }
     }
 
-    fn purge(&mut self, upto: LogIndex, mark: &Bytes) {
+    fn purge(&mut self, upto: LogIndex, log_id: &Bytes) {
         if self.state.purged.as_ref().is_some_and(|(purged, _)| upto <= *purged) {
             return;
         }
-        self.state.purged = Some((upto, mark.clone()));
+        self.state.purged = Some((upto, log_id.clone()));
         self.state.first = self.state.first.max(upto.next());
         // A snapshot may be ahead of the log: then the log continues after it.
         if self.state.next < self.state.first {
             self.state.next = self.state.first;
             self.entries.clear();
         }
-        while self.known_from() < self.state.first {
+        while self.first_index() < self.state.first {
             self.entries.pop_front();
         }
     }
@@ -131,7 +131,7 @@ pub(super) struct Cached {
     pub(super) payload: Bytes,
     /// The number of its record, counted since the log was opened. Unlike an index it is never reused, so it shows whether
     /// *this* entry is durable.
-    ticket: u64,
+    seq: u64,
     /// Running total of payload bytes, including this one.
     total_bytes: u64,
 }
@@ -140,11 +140,11 @@ pub(super) struct Cached {
 pub(super) type Tail = LogView<Cached>;
 
 impl Tail {
-    pub(super) fn remember(&mut self, record: &Record, ticket: u64) {
+    pub(super) fn remember(&mut self, record: &Record, seq: u64) {
         let before = self.entries.back().map_or(0, |entry| entry.total_bytes);
         self.apply(record, |payload| Cached {
             payload: payload.clone(),
-            ticket,
+            seq,
             total_bytes: before + payload.len() as u64,
         });
     }
@@ -157,10 +157,10 @@ impl Tail {
         }
     }
 
-    /// Drops the oldest payloads until at most `limit_bytes` are left, but keeps those that are not durable: whose ticket is
-    /// greater than `durable`.
+    /// Drops the oldest payloads until at most `limit_bytes` are left, but keeps those that are not durable: whose
+    /// sequence number is greater than `durable`.
     pub(super) fn evict(&mut self, durable: u64, limit_bytes: u64) {
-        while self.cached_bytes() > limit_bytes && self.entries.front().is_some_and(|oldest| oldest.ticket <= durable) {
+        while self.cached_bytes() > limit_bytes && self.entries.front().is_some_and(|oldest| oldest.seq <= durable) {
             self.entries.pop_front();
         }
     }

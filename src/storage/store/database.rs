@@ -73,7 +73,7 @@ impl Database {
         let file = File::open(&path).map_err(StoreError::io("cannot open", &path))?;
         let mut database = Self { db, file, dir: dir.to_owned(), flush };
         let mut batch = Batch::default();
-        batch.0.insert(layout::meta_key(VERSION), seal(VERSION, &FORMAT_VERSION.to_le_bytes()));
+        batch.0.insert(layout::meta_key(VERSION), add_crc(VERSION, &FORMAT_VERSION.to_le_bytes()));
         batch.set_checksum(StoreChecksum::default());
         database.apply(batch)?;
         database.sync_all()?;
@@ -149,7 +149,7 @@ impl Database {
         }
     }
 
-    /// The head of a row, without its parts.
+    /// The head of a row (its checksum and length), without reading the remaining parts of its value.
     pub(super) fn head(&self, key: &[u8]) -> Result<Option<Head>, StoreError> {
         match self.stored(&layout::head_key(key))? {
             Some(stored) => Ok(Some(self.decode(key, &stored)?.0)),
@@ -234,8 +234,8 @@ impl Database {
 
     fn meta<const LEN: usize>(&self, name: &str) -> Result<[u8; LEN], StoreError> {
         let stored = self.stored(&layout::meta_key(name))?;
-        let unsealed = stored.and_then(|stored| unseal(name, &stored));
-        unsealed.ok_or_else(|| self.damaged(format!("its row `{name}` is missing or damaged")))
+        let payload = stored.and_then(|stored| strip_crc(name, &stored));
+        payload.ok_or_else(|| self.damaged(format!("its row `{name}` is missing or damaged")))
     }
 
     fn assemble(&self, key: &[u8], stored: &[u8]) -> Result<(Head, Vec<u8>), StoreError> {
@@ -304,7 +304,7 @@ impl Batch {
 
     /// Sets the checksum of all rows after this batch. Needed in each batch that changes rows.
     pub(super) fn set_checksum(&mut self, checksum: StoreChecksum) {
-        self.0.insert(layout::meta_key(CHECKSUM), seal(CHECKSUM, &checksum.encode()));
+        self.0.insert(layout::meta_key(CHECKSUM), add_crc(CHECKSUM, &checksum.encode()));
     }
 }
 
@@ -357,15 +357,15 @@ fn wait_for_former_handle(dir: &Path, file: &File) -> Result<(), StoreError> {
     }
 }
 
-/// Adds a checksum to a row about the store itself.
-fn seal(name: &str, payload: &[u8]) -> Vec<u8> {
+/// Adds a checksum to a metadata row.
+fn add_crc(name: &str, payload: &[u8]) -> Vec<u8> {
     let crc = crc32c::crc32c_append(crc32c::crc32c(name.as_bytes()), payload);
     [&crc.to_le_bytes(), payload].concat()
 }
 
-fn unseal<const LEN: usize>(name: &str, stored: &[u8]) -> Option<[u8; LEN]> {
+fn strip_crc<const LEN: usize>(name: &str, stored: &[u8]) -> Option<[u8; LEN]> {
     let payload = stored.get(4..)?;
-    (seal(name, payload) == stored).then_some(payload)?.try_into().ok()
+    (add_crc(name, payload) == stored).then_some(payload)?.try_into().ok()
 }
 
 #[cfg(test)]
@@ -434,7 +434,7 @@ mod tests {
             database.db.flush()
         };
         after_each_batch(|database, batch| {
-            database.rebalance(batch).expect("settles");
+            database.rebalance(batch).expect("rebalances");
             database.sync().expect("syncs");
             assert_eq!(read_all_then_flush(database), Ok(0));
         });
@@ -507,7 +507,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let path = dir.path().join("db");
         let database = Database::create(&path, Flush::Synced).expect("creates");
-        database.db.insert(layout::meta_key(VERSION), seal(VERSION, &7_u32.to_le_bytes())).expect("writes");
+        database.db.insert(layout::meta_key(VERSION), add_crc(VERSION, &7_u32.to_le_bytes())).expect("writes");
         database.sync().expect("syncs");
         drop(database);
         let refused = Database::open(&path, Flush::Synced);

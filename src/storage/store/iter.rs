@@ -17,8 +17,8 @@ pub struct Rows {
 }
 
 impl Rows {
-    pub(super) fn new(store: Store, heads: Range<Vec<u8>>, reverse: bool) -> Self {
-        Self { store, rest: Some(heads), reverse, ahead: Vec::new().into_iter() }
+    pub(super) fn new(store: Store, keys: Range<Vec<u8>>, reverse: bool) -> Self {
+        Self { store, rest: Some(keys), reverse, ahead: Vec::new().into_iter() }
     }
 
     fn read_ahead(&mut self) -> Result<(), StoreError> {

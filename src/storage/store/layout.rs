@@ -24,7 +24,7 @@ pub const KEY_BYTES_MAX: usize = 400;
 /// Bounds the memory for a single row.
 pub const VALUE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// The first byte of rows about the store itself.
+/// The first byte of the store's metadata rows.
 const META: u8 = 0;
 const HEAD: u8 = 1;
 const PART: u8 = 2;
@@ -57,7 +57,7 @@ impl Head {
         Some((head, first))
     }
 
-    /// The rows of sled for `value`: the head, then the parts.
+    /// The sled entries for `value`: the head, then the parts.
     pub(super) fn encode<'a>(self, key: &'a [u8], value: &'a [u8]) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> + 'a {
         let (first, rest) = value.split_at(value.len().min(PART_BYTES));
         let mut stored = Vec::with_capacity(Self::BYTES + first.len());
@@ -115,7 +115,7 @@ impl StoreChecksum {
     }
 }
 
-/// sled's key for a row about the store itself.
+/// sled's key for a metadata row.
 pub(super) fn meta_key(name: &str) -> Vec<u8> {
     prefixed(META, name.as_bytes())
 }

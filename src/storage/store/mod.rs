@@ -1,8 +1,8 @@
 //! The checkpoint store: a sorted key-value store with atomic, durable commits.
 //!
-//! It contains what is older than the Raft log: the state machine commits the changed rows together with the index of the
-//! last applied entry, and then the log can be purged up to there. It doesn't know the meaning of rows. It is not involved in
-//! a publish: writing to it for each applied entry, or using it as the log, cost more than half of the throughput.
+//! It contains the state older than the Raft log: the state machine commits the changed rows together with the index of
+//! the last applied entry, and then the log can be purged up to there. It doesn't know the meaning of rows. It is not
+//! involved in a publish: writing to it for each applied entry, or using it as the log, cost over half the throughput.
 //!
 //! It is built on sled 0.34, with these rules, which are explained where they are implemented:
 //!
@@ -242,7 +242,7 @@ impl Store {
     }
 
     /// Reserves disk space for the next commits, so that they don't fail halfway if something else fills the disk. `false` if
-    /// there isn't enough. Calls don't add up.
+    /// there isn't enough. Reservations are not cumulative.
     ///
     /// # Errors
     /// [`StoreError::Io`].

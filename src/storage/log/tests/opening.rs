@@ -86,9 +86,9 @@ fn an_unfinished_segment_is_ignored() {
     assert_eq!(read_all(&log), entries(0..150, 256));
 }
 
-/// A log of one segment whose last write has the entries 10 to 14, and the offset of entry 11. The end mark doesn't include
-/// that write, as after a power cut.
-fn one_group() -> (TempDir, u64) {
+/// A log of one segment whose last write has the entries 10 to 14, and the offset of entry 11. The end mark (the file
+/// with the last fsynced offset) doesn't include that write, as after a power cut.
+fn log_with_unconfirmed_write() -> (TempDir, u64) {
     let dir = TempDir::new().expect("a directory");
     let log = Log::open(dir.path(), LogOptions::default()).expect("a new log");
     append(&log, 0..10, 256);
@@ -113,11 +113,11 @@ fn without_mark<T>(dir: &TempDir, write: impl FnOnce() -> T) -> T {
 
 #[test]
 fn a_torn_write_is_cut_off_with_the_intact_records_that_follow() {
-    let (dir, tear) = one_group();
+    let (dir, tear) = log_with_unconfirmed_write();
     patch(&segments(&dir)[0], tear, &[0; 256]);
     let log = Log::open(dir.path(), small()).expect("reopens");
     assert_eq!(read_all(&log), entries(0..11, 256));
-    // As long as the torn record: the intact ones after it must not reappear.
+    // The same length as the torn record: the intact ones after it must not reappear.
     append(&log, 11..12, 256);
     drop(log);
     let log = Log::open(dir.path(), small()).expect("reopens");
@@ -168,7 +168,7 @@ fn after_a_crash_preallocated_space_is_cut_off_with_a_torn_write_in_it() {
 
 #[test]
 fn a_torn_record_is_damage_if_a_later_write_proves_that_it_was_on_disk() {
-    let (dir, tear) = one_group();
+    let (dir, tear) = log_with_unconfirmed_write();
     let log = Log::open(dir.path(), LogOptions::default()).expect("reopens");
     append(&log, 15..16, 256);
     drop(log);
@@ -182,7 +182,7 @@ fn a_forged_record_in_a_message_proves_nothing() {
     let log = Log::open(dir.path(), LogOptions::default()).expect("a new log");
     append(&log, 0..10, 256);
     let end = log.metrics().disk_bytes;
-    // A publisher could send this who knows the format and the offset, but not the segment's salt.
+    // A publisher who knows the format and the offset, but not the segment's salt, could send this.
     let mut forged = Vec::new();
     Record::Vote(Bytes::from_static(b"forged")).encode(0, end + 1, &mut forged);
     without_mark(&dir, || {

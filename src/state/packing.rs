@@ -1,7 +1,7 @@
-//! Bundles: consecutive records of one topic in one row of the store.
+//! Packs consecutive records (messages or idempotency keys) of one topic into one row of the checkpoint store.
 //!
 //! A row costs the store 10 to 20 µs however short it is (measured on sled 0.34 with 200 bytes), as much as the rest of a
-//! publish. So what is new in a topic since the last checkpoint is packed into as few rows as possible. Rows are never
+//! publish. So a topic's new records since the last checkpoint are packed into as few rows as possible. Rows are never
 //! appended to. A row is deleted when the last of its records has been removed.
 
 use serde::Serialize;
@@ -20,18 +20,18 @@ pub(super) fn rows_max(records: usize, topics: usize, bytes: u64) -> usize {
 }
 
 /// Packs numbered records, in order, into rows. Each row comes with the number of its first record; the other records are
-/// preceded by the difference of their number to the one before.
+/// preceded by the delta from the previous number.
 pub(super) fn pack<T: Serialize>(records: impl Iterator<Item = (u64, T)>) -> impl Iterator<Item = (u64, Vec<u8>)> {
     let mut records = records.peekable();
     std::iter::from_fn(move || {
         let (first, record) = records.next()?;
         let (mut row, mut last) = (codec::encode_bare(&record), first);
         while let Some((number, record)) = records.peek() {
-            let longer_by = codec::encode_bare(&(number - last, record));
-            if row.len() + longer_by.len() > ROW_BYTES_MAX {
+            let encoded = codec::encode_bare(&(number - last, record));
+            if row.len() + encoded.len() > ROW_BYTES_MAX {
                 break;
             }
-            row.extend_from_slice(&longer_by);
+            row.extend_from_slice(&encoded);
             last = *number;
             records.next();
         }
@@ -44,10 +44,10 @@ pub(super) fn unpack<T: DeserializeOwned>(first: u64, row: &[u8]) -> Result<Vec<
     let (record, mut rest) = codec::take(row)?;
     let (mut records, mut last) = (vec![(first, record)], first);
     while !rest.is_empty() {
-        let ((distance, record), behind): ((u64, T), _) = codec::take(rest)?;
-        last = last.saturating_add(distance);
+        let ((delta, record), remaining): ((u64, T), _) = codec::take(rest)?;
+        last = last.saturating_add(delta);
         records.push((last, record));
-        rest = behind;
+        rest = remaining;
     }
     Ok(records)
 }
@@ -67,8 +67,8 @@ mod tests {
             let mut last = first;
             let records: Vec<_> = lengths
                 .into_iter()
-                .map(|(distance, length)| {
-                    last += distance;
+                .map(|(delta, length)| {
+                    last += delta;
                     (last, "x".repeat(length))
                 })
                 .collect();
