@@ -1,4 +1,4 @@
-//! Full disks.
+//! The write-ahead log and the checkpoint store on a full disk.
 
 use std::time::Duration;
 
@@ -7,20 +7,20 @@ use tempfile::TempDir;
 
 use super::ext4::Ext4;
 use super::log::LogWorkload;
-use super::workload::{Fsync, Running, Workload};
+use super::workload::{Fsync, Worker, Workload};
 
 /// Limits files to 30 or 60 KiB, depending on the shell. Longer writes fail instead of killing the process.
-const LIMITED: [&str; 3] = ["sh", "-c", r#"trap "" XFSZ; ulimit -f 60; exec "$0" "$@""#];
+const FILE_SIZE_LIMIT: [&str; 3] = ["sh", "-c", r#"trap "" XFSZ; ulimit -f 60; exec "$0" "$@""#];
 
 #[test]
 fn a_log_whose_write_fails_keeps_everything_acknowledged() {
     let dir = TempDir::new().expect("a directory");
     let mut workload = LogWorkload::default();
-    let acknowledged = Running::start::<LogWorkload>(dir.path(), 1, Fsync::Done, &LIMITED).end();
+    let acknowledged = Worker::start::<LogWorkload>(dir.path(), 1, Fsync::Done, &FILE_SIZE_LIMIT).end();
     assert!(acknowledged.is_some());
     workload.verify(dir.path(), 1, acknowledged).expect("all there");
     // Without the limit it continues.
-    let mut running = Running::start::<LogWorkload>(dir.path(), 2, Fsync::Done, &[]);
+    let mut running = Worker::start::<LogWorkload>(dir.path(), 2, Fsync::Done, &[]);
     running.wait_for(200);
     let acknowledged = running.kill();
     assert!(acknowledged >= Some(200));
@@ -32,15 +32,15 @@ fn a_log_on_a_full_disk_can_be_opened_and_continues_when_there_is_space() {
     let Some(disk) = Ext4::new(8 << 20) else { return };
     let dir = disk.path().join("log");
     let mut workload = LogWorkload::default();
-    let mut running = Running::start::<LogWorkload>(&dir, 1, Fsync::Done, &[]);
+    let mut running = Worker::start::<LogWorkload>(&dir, 1, Fsync::Done, &[]);
     running.wait_for(100);
     disk.fill();
     let acknowledged = running.run_for(Duration::from_millis(500));
     running.kill();
     workload.verify(&dir, 1, acknowledged).expect("all there");
 
-    // It waits for space and doesn't end.
-    let mut running = Running::start::<LogWorkload>(&dir, 2, Fsync::Done, &[]);
+    // It waits for space and doesn't exit.
+    let mut running = Worker::start::<LogWorkload>(&dir, 2, Fsync::Done, &[]);
     running.run_for(Duration::from_millis(500));
     disk.free();
     running.wait_for(200);

@@ -1,11 +1,11 @@
-//! Killed processes.
+//! The write-ahead log and the checkpoint store after a SIGKILL of the process that writes to them.
 
 use fastrand::Rng;
 use tempfile::TempDir;
 
 use super::log::LogWorkload;
 use super::store::{Imported, Mixed, StoreWorkload};
-use super::workload::{Fsync, Running, Workload};
+use super::workload::{Fsync, Worker, Workload};
 
 fn check_kills<W: Workload>(kills: u64) {
     let dir = TempDir::new().expect("a directory");
@@ -13,14 +13,14 @@ fn check_kills<W: Workload>(kills: u64) {
     let mut rng = Rng::with_seed(1);
     let mut steps = 0;
     for seed in 0..kills {
-        let mut running = Running::start::<W>(dir.path(), seed, Fsync::Done, &[]);
+        let mut running = Worker::start::<W>(dir.path(), seed, Fsync::Done, &[]);
         running.wait_for(rng.u64(..W::STEPS));
         running.run_for(W::STEP_TIME_MAX.mul_f64(rng.f64()));
         let acknowledged = running.kill();
         steps += acknowledged.unwrap_or(0);
-        let beyond = workload.verify(dir.path(), seed, acknowledged);
-        let is_there = beyond.as_ref().is_ok_and(|beyond| *beyond <= W::IN_FLIGHT_MAX);
-        assert!(is_there, "kill {seed}, {acknowledged:?} was acknowledged: {beyond:?}");
+        let extra_steps = workload.verify(dir.path(), seed, acknowledged);
+        let is_intact = extra_steps.as_ref().is_ok_and(|extra_steps| *extra_steps <= W::IN_FLIGHT_MAX);
+        assert!(is_intact, "kill {seed}, {acknowledged:?} was acknowledged: {extra_steps:?}");
     }
     assert!(steps > kills * W::STEPS / 8, "only {steps} steps were acknowledged: too few for a useful test");
 }

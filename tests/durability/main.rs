@@ -1,6 +1,6 @@
 //! Acknowledged data survives random histories, kills, power cuts, full disks and damaged bytes.
 //!
-//! A [`Workload`](workload::Workload) runs steps on a log or store, and can check afterwards that everything acknowledged
+//! A [`Workload`](workload::Workload) runs steps on the Raft log or checkpoint store, and checks that acknowledged data
 //! exists. It runs in a child process (this binary), which reports acknowledged steps through a pipe, so that it can be
 //! killed, or the power of its disk cut, at any moment. [`kill`], [`power_cut`] and [`full_disk`] do that with any workload.
 //! [`log`] and [`store`] have the workloads, and more specific tests. A new workload also needs a line in [`run_workload`].

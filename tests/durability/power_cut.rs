@@ -7,18 +7,18 @@ use fastrand::Rng;
 use super::ext4::Ext4;
 use super::log::LogWorkload;
 use super::store::{Bulky, Imported, Mixed, StoreWorkload};
-use super::workload::{Fsync, Running, Workload};
+use super::workload::{Fsync, Worker, Workload};
 
 const CUTS: u64 = 8;
 
 const DISK_BYTES: u64 = 64 << 20;
 
 /// When to cut the power.
-struct Moment {
+struct CutPoint {
     /// After this many acknowledged steps,
     steps: u64,
     /// and then this much time.
-    later: Duration,
+    delay: Duration,
 }
 
 /// Runs a workload, cuts the power, and verifies what is left.
@@ -28,18 +28,18 @@ fn cut<W: Workload>(
     name: &str,
     seed: u64,
     fsync: Fsync,
-    moment: &Moment,
+    cut_point: &CutPoint,
 ) -> Result<u64, String> {
     let dir = disk.path().join(name);
     let power_switch = disk.power_switch();
-    let mut running = Running::start::<W>(&dir, seed, fsync, &[]);
-    running.wait_for(moment.steps);
+    let mut running = Worker::start::<W>(&dir, seed, fsync, &[]);
+    running.wait_for(cut_point.steps);
     // Acknowledgements during the cut don't count: an fsync that runs while ext4 is shut down may report success although its
     // transaction is dropped (seen on Linux 6.18). In a real power cut no process would see that.
-    let acknowledged = running.run_for(moment.later);
+    let acknowledged = running.run_for(cut_point.delay);
     power_switch.cut_power();
     running.kill();
-    assert!(acknowledged >= Some(moment.steps), "the workload stopped early, after {acknowledged:?}");
+    assert!(acknowledged >= Some(cut_point.steps), "the workload stopped early, after {acknowledged:?}");
     disk.restart();
     workload.verify(&dir, seed, acknowledged)
 }
@@ -50,8 +50,8 @@ fn check_power_cuts<W: Workload>() {
     let mut rng = Rng::with_seed(2);
     for seed in 0..CUTS {
         let steps = rng.u64(W::STEPS / 20..W::STEPS);
-        let moment = Moment { steps, later: W::STEP_TIME_MAX.mul_f64(rng.f64()) };
-        let outcome = cut(&disk, &mut workload, W::NAME, seed, Fsync::Done, &moment);
+        let cut_point = CutPoint { steps, delay: W::STEP_TIME_MAX.mul_f64(rng.f64()) };
+        let outcome = cut(&disk, &mut workload, W::NAME, seed, Fsync::Done, &cut_point);
         assert!(outcome.is_ok(), "power cut {seed}, after {steps} steps: {outcome:?}");
     }
 }
@@ -59,10 +59,10 @@ fn check_power_cuts<W: Workload>() {
 /// Uses a new store for each cut, since the first thing that gets lost is the new length of a file.
 fn check_power_cuts_are_noticed<W: Workload>() {
     let Some(disk) = Ext4::new(DISK_BYTES) else { return };
-    let moment = Moment { steps: W::STEPS / 4, later: Duration::ZERO };
+    let cut_point = CutPoint { steps: W::STEPS / 4, delay: Duration::ZERO };
     let lost = (0..CUTS).filter(|seed| {
         let name = format!("{}-{seed}", W::NAME);
-        cut(&disk, &mut W::default(), &name, *seed, Fsync::Skipped, &moment).is_err()
+        cut(&disk, &mut W::default(), &name, *seed, Fsync::Skipped, &cut_point).is_err()
     });
     assert!(lost.count() > 0, "no power cut lost data without fsync: the test would not detect a missing one");
 }

@@ -8,7 +8,7 @@ use std::sync::mpsc::{self, Receiver};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// A load on a log or store.
+/// A sequence of writes to the write-ahead log or the checkpoint store.
 pub(crate) trait Workload: Default {
     /// Identifies the workload to the child process.
     const NAME: &'static str;
@@ -34,7 +34,7 @@ pub(crate) trait Workload: Default {
     fn verify(&mut self, dir: &Path, seed: u64, acknowledged: Option<u64>) -> Result<u64, String>;
 }
 
-/// Whether the store calls fsync. Leaving it out shows that a test would detect that.
+/// Whether the store calls fsync. Skipping it proves that the tests detect a missing fsync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fsync {
     Done,
@@ -70,31 +70,31 @@ impl Task {
     /// Runs the workload until its store fails.
     pub(crate) fn run<W: Workload>(&self) {
         // The test harness hasn't ended its line. `println` would be captured.
-        let say = |text: &str| {
+        let print = |text: &str| {
             let _ = std::io::stdout().lock().write_all(text.as_bytes());
         };
-        say("\n");
-        W::run(&self.dir, self.seed, self.fsync, move |step| say(&format!("{ACKNOWLEDGED}{step}.\n")));
-        say("\n");
+        print("\n");
+        W::run(&self.dir, self.seed, self.fsync, move |step| print(&format!("{ACKNOWLEDGED}{step}.\n")));
+        print("\n");
     }
 }
 
 const ACKNOWLEDGED: &str = "acknowledged ";
 
 /// A running child process.
-pub(crate) struct Running {
+pub(crate) struct Worker {
     child: Child,
     steps: Receiver<u64>,
     acknowledged: Option<u64>,
 }
 
-impl Running {
+impl Worker {
     /// Starts a workload. `wrapper` is a command that runs the command in its last arguments.
     pub(crate) fn start<W: Workload>(dir: &Path, seed: u64, fsync: Fsync, wrapper: &[&str]) -> Self {
-        let this = env::current_exe().expect("this binary has a path");
-        let mut words = wrapper.iter().map(AsRef::as_ref).chain([this.as_os_str()]);
-        let mut child = Command::new(words.next().expect("this binary at least"))
-            .args(words)
+        let test_binary = env::current_exe().expect("this binary has a path");
+        let mut args = wrapper.iter().map(AsRef::as_ref).chain([test_binary.as_os_str()]);
+        let mut child = Command::new(args.next().expect("this binary at least"))
+            .args(args)
             .args(["--exact", "run_workload", "--nocapture", "--test-threads=1"])
             .env(WORKLOAD, W::NAME)
             .env(DIR, dir)
@@ -108,8 +108,8 @@ impl Running {
         let (sender, steps) = mpsc::channel();
         thread::spawn(move || {
             // A kill may leave an incomplete line, which must be ignored.
-            let whole = output.split(b'\n').map_while(Result::ok);
-            let lines = whole.filter_map(|line| String::from_utf8(line).ok());
+            let raw_lines = output.split(b'\n').map_while(Result::ok);
+            let lines = raw_lines.filter_map(|line| String::from_utf8(line).ok());
             lines
                 .filter_map(|line| line.strip_prefix(ACKNOWLEDGED)?.strip_suffix('.')?.parse().ok())
                 .try_for_each(|step| sender.send(step))

@@ -1,4 +1,4 @@
-//! Tokens and tickets: changes of keys on a running node, revocation, and the `repl token` command.
+//! JWTs and stream tickets (short-lived credentials for SSE URLs): key rotation, revocation, and `repl token`.
 
 use std::fs;
 use std::path::Path;
@@ -127,7 +127,7 @@ fn jwks(directory: &Path, name: &str) -> String {
 }
 
 /// Finds the `repl.auth` event that ends a stream for this reason.
-fn end(reason: &str) -> impl FnMut(&[Seen]) -> Option<()> {
+fn closed_because(reason: &str) -> impl FnMut(&[Seen]) -> Option<()> {
     let data = format!("{{\"reason\":\"{reason}\"}}");
     move |seen| {
         let is_found =
@@ -174,7 +174,7 @@ async fn a_ticket_is_valid_on_every_node_until_it_is_revoked_on_any() {
 
     send(2, "/revocations", &admin, serde_json::json!({ "ticket": one })).await.expect(204);
     for stream in &streams[1..3] {
-        stream.until("the end of a ticket", end("revoked")).await;
+        stream.until("the end of a ticket", closed_because("revoked")).await;
     }
     let second = publish(1, 2).await;
     for stream in [&streams[0], &streams[3]] {
@@ -188,7 +188,7 @@ async fn a_ticket_is_valid_on_every_node_until_it_is_revoked_on_any() {
     // Revocations survive a restart of all nodes.
     send(0, "/revocations", &admin, serde_json::json!({ "subject": "eve" })).await.expect(204);
     for stream in [&streams[0], &streams[3]] {
-        stream.until("the end of a subject", end("revoked")).await;
+        stream.until("the end of a subject", closed_because("revoked")).await;
     }
     for node in &mut cluster.nodes {
         node.kill();
@@ -236,24 +236,24 @@ async fn secrets_and_payloads_never_reach_the_log() {
             client.send_with_retries(request.header("content-type", "application/json")).await
         };
         let bearer = format!("Bearer {good}");
-        let ask =
+        let call =
             async |method: Method, path: &str, body: String| send(method, path, "authorization", &bearer, body).await;
         // Requests that succeed,
-        ask(Method::POST, "/topics/a", text("value")).await.expect(201);
+        call(Method::POST, "/topics/a", text("value")).await.expect(201);
         let keyed = format!("{{\"value\":1,\"key\":\"{CANARY}{}\"}}", tickets.len());
-        let answer = ask(Method::POST, "/topics/a", keyed).await;
+        let answer = call(Method::POST, "/topics/a", keyed).await;
         assert!(matches!(answer.status, 200 | 201), "{answer:?}");
-        ask(Method::GET, "/topics/a/messages", String::new()).await.expect(200);
-        ask(Method::POST, "/revocations", text("token")).await.expect(204);
-        let ticket = ask(Method::POST, "/tickets", "{\"topics\":[\"a\"]}".to_owned()).await.expect(201).json();
+        call(Method::GET, "/topics/a/messages", String::new()).await.expect(200);
+        call(Method::POST, "/revocations", text("token")).await.expect(204);
+        let ticket = call(Method::POST, "/tickets", "{\"topics\":[\"a\"]}".to_owned()).await.expect(201).json();
         let ticket = ticket["ticket"].as_str().expect("a ticket").to_owned();
         Subscriber::live(&client, &url, &format!("/sse?topic=a&ticket={ticket}")).await;
         tickets.push(ticket);
         // and requests that are refused.
         for body in [text("valeu"), format!("{{\"value\":{CANARY}"), CANARY.to_owned(), text("key")] {
-            ask(Method::POST, "/topics/a", body.clone()).await.expect(400);
-            ask(Method::POST, "/tickets", body.clone()).await.expect(400);
-            ask(Method::POST, "/revocations", body).await.expect(400);
+            call(Method::POST, "/topics/a", body.clone()).await.expect(400);
+            call(Method::POST, "/tickets", body.clone()).await.expect(400);
+            call(Method::POST, "/revocations", body).await.expect(400);
         }
         for path in ["/topics?x=", "/sse?topic=a&ticket=", "/sse?topic=a&after=", "/topics/a/messages?before="] {
             let answer = client.refused(&url, &format!("{path}{CANARY}")).await;

@@ -13,11 +13,11 @@ fn id(cluster: &Cluster, node: usize) -> String {
     cluster.nodes[node].started().node.to_string()
 }
 
-/// Waits until a command is refused with this problem. Other transient errors may come first.
-async fn is_refused(node: &Node, words: &[&str], problem: &str) {
-    until(&format!("{words:?} is refused: {problem}"), async || {
-        let (code, text) = node.try_admin(words).await;
-        assert_eq!(code, Some(1), "{words:?}: {text}");
+/// Waits until a command is refused with this error code. Other transient errors may come first.
+async fn is_refused(node: &Node, args: &[&str], problem: &str) {
+    until(&format!("{args:?} is refused: {problem}"), async || {
+        let (code, text) = node.try_admin(args).await;
+        assert_eq!(code, Some(1), "{args:?}: {text}");
         text.contains(&format!("({problem})")).then_some(())
     })
     .await;
@@ -27,15 +27,15 @@ async fn is_refused(node: &Node, words: &[&str], problem: &str) {
 async fn any_node_shows_the_cluster_and_can_transfer_leadership() {
     let mut cluster = Cluster::with(3, &STABLE_LEADER).await;
     for to in [0, 1, 2, 2] {
-        let by = cluster.follower().await;
-        let text = cluster.nodes[by].admin(&["transfer-leader", &id(&cluster, to)]).await;
+        let via = cluster.follower().await;
+        let text = cluster.nodes[via].admin(&["transfer-leader", &id(&cluster, to)]).await;
         assert_eq!(text, format!("node {} leads\n", id(&cluster, to)));
         assert_eq!(cluster.leader().await, to);
     }
     // Without a target, another node is chosen. Whichever node runs the command reports the new leader.
-    for by in [0, 1, 2, 0, 1, 2, 0, 1, 2] {
+    for via in [0, 1, 2, 0, 1, 2, 0, 1, 2] {
         let before = cluster.leader().await;
-        let text = cluster.nodes[by].admin(&["transfer-leader"]).await;
+        let text = cluster.nodes[via].admin(&["transfer-leader"]).await;
         let leader = cluster.leader().await;
         assert_eq!((text, leader != before), (format!("node {} leads\n", id(&cluster, leader)), true));
     }
@@ -68,21 +68,21 @@ async fn a_removed_node_stops_and_is_refused_until_it_joins_as_a_new_one() {
             cluster.nodes[gone].kill();
         }
         alive.retain(|node| *node != gone);
-        let by = alive[0];
+        let via = alive[0];
         if alive.len() == 1 {
             // Two voters need each other, whichever of them led.
-            let (code, text) = cluster.nodes[by].try_admin(&["remove", &old]).await;
+            let (code, text) = cluster.nodes[via].try_admin(&["remove", &old]).await;
             let why = ["(no-leader)", "(quorum-at-risk)"];
             assert!(code == Some(1) && why.iter().any(|why| text.contains(why)), "{text}");
             cluster.nodes[gone].start().await;
         }
-        cluster.nodes[by].admin(&["remove", &old]).await;
-        cluster.nodes[by].admin(&["remove", &old]).await;
+        cluster.nodes[via].admin(&["remove", &old]).await;
+        cluster.nodes[via].admin(&["remove", &old]).await;
         let (code, text) = cluster.nodes[gone].exits().await;
         assert!(code == REMOVED && text.contains("was removed from its cluster"), "{text}");
-        // Its data doesn't help.
+        // It can't restart with its old data either.
         assert_eq!(cluster.nodes[gone].fails_to_start().await.0, REMOVED);
-        messages.push(client.publish(cluster.url(by), "orders", json!(old)).await);
+        messages.push(client.publish(cluster.url(via), "orders", json!(old)).await);
     }
     let last = alive[0];
     let only = id(&cluster, last);
@@ -104,13 +104,13 @@ async fn a_leader_that_is_removed_transfers_leadership_first() {
     let mut cluster = Cluster::of(3).await;
     let client = cluster.client.clone();
     let leader = cluster.leader().await;
-    let by = (leader + 1) % 3;
-    client.ensure_topic(cluster.url(by), "orders").await;
-    let mut messages = client.publish_all(cluster.url(by), "orders", 0..10).await;
+    let via = (leader + 1) % 3;
+    client.ensure_topic(cluster.url(via), "orders").await;
+    let mut messages = client.publish_all(cluster.url(via), "orders", 0..10).await;
     cluster.nodes[leader].admin(&["remove", &id(&cluster, leader)]).await;
     assert_eq!(cluster.nodes[leader].exits().await.0, REMOVED);
-    messages.extend(client.publish_all(cluster.url(by), "orders", 10..20).await);
-    for node in [by, (leader + 2) % 3] {
+    messages.extend(client.publish_all(cluster.url(via), "orders", 10..20).await);
+    for node in [via, (leader + 2) % 3] {
         client.sees(cluster.url(node), "two voters", |view| view.voters() == 2 && view.nodes.len() == 2).await;
         client.stores(cluster.url(node), "orders", &messages).await;
     }
@@ -149,8 +149,8 @@ async fn a_learner_replicates_without_a_vote_until_it_is_promoted() {
     let mut cluster = Cluster::of(1).await;
     let client = cluster.client.clone();
     client.ensure_topic(cluster.url(0), "orders").await;
-    let how = cluster.nodes[0].admin(&["add", "--learner"]).await;
-    let line = how.lines().find_map(|line| line.trim().strip_prefix("repl ")).expect("a line to start it with");
+    let help = cluster.nodes[0].admin(&["add", "--learner"]).await;
+    let line = help.lines().find_map(|line| line.trim().strip_prefix("repl ")).expect("a line to start it with");
     let learner = cluster.add(&line.split(' ').collect::<Vec<_>>()).await;
     let learner_id = id(&cluster, learner);
     let messages = client.publish_all(cluster.url(learner), "orders", 0..100).await;
@@ -164,7 +164,7 @@ async fn a_learner_replicates_without_a_vote_until_it_is_promoted() {
 
     cluster.nodes[learner].admin(&["promote", &learner_id]).await;
     cluster.all_see("two voters", |view| view.voters() == 2).await;
-    // A vote is kept although the arguments still say `--learner`, also at a new address.
+    // It stays a voter although the arguments still say `--learner`, also at a new address.
     assert_eq!(cluster.nodes[learner].stop().await, Some(0));
     cluster.nodes[learner].set_arguments(&["--learner", "--listen", "127.0.0.1:0", "--peer-listen", "127.0.0.1:0"]);
     cluster.nodes[learner].start().await;
@@ -182,11 +182,11 @@ async fn a_copy_of_a_node_does_not_start_while_the_original_runs() {
     let mut messages = client.publish_all(cluster.url(0), "orders", 0..10).await;
     let copied = cluster.follower().await;
     assert_eq!(cluster.nodes[copied].stop().await, Some(0));
-    let twin = cluster.prepare(&[]);
-    copy_dir(&cluster.nodes[copied].data_dir(), &cluster.nodes[twin].data_dir());
+    let copy = cluster.prepare(&[]);
+    copy_dir(&cluster.nodes[copied].data_dir(), &cluster.nodes[copy].data_dir());
     let original = cluster.nodes[copied].start().await;
 
-    let (code, text) = cluster.nodes[twin].fails_to_start().await;
+    let (code, text) = cluster.nodes[copy].fails_to_start().await;
     assert!(
         code == Some(1) && text.contains(&format!("another process runs as this node, at {}", original.peer)),
         "{text}"
@@ -195,7 +195,7 @@ async fn a_copy_of_a_node_does_not_start_while_the_original_runs() {
 
     // While the original is down, the copy can start, and then the original is refused.
     assert_eq!(cluster.nodes[copied].stop().await, Some(0));
-    let now = cluster.nodes[twin].start().await;
+    let now = cluster.nodes[copy].start().await;
     assert_eq!(now.node, original.node);
     let others: Vec<usize> = (0..3).filter(|node| *node != copied).collect();
     for node in &others {
@@ -204,8 +204,8 @@ async fn a_copy_of_a_node_does_not_start_while_the_original_runs() {
     }
     let (code, text) = cluster.nodes[copied].fails_to_start().await;
     assert!(code == Some(1) && text.contains(&format!("another process runs as this node, at {}", now.peer)), "{text}");
-    messages.push(client.publish(cluster.url(twin), "orders", json!("in its place")).await);
-    for node in others.into_iter().chain([twin]) {
+    messages.push(client.publish(cluster.url(copy), "orders", json!("in its place")).await);
+    for node in others.into_iter().chain([copy]) {
         client.stores(cluster.url(node), "orders", &messages).await;
     }
 }
@@ -216,14 +216,14 @@ async fn a_cluster_grows_to_five_nodes_and_shrinks_to_one_under_load() {
     cluster.add(&["--bootstrap"]).await;
     let client = cluster.client.clone();
     client.ensure_topic_keeping(cluster.url(0), "orders", 1_000_000).await;
-    let (first_node, stays) = (cluster.url(0).to_owned(), ReservedAddress::new());
-    let both = [first_node.clone(), format!("http://{}", stays.address)];
+    let (first_node, survivor) = (cluster.url(0).to_owned(), ReservedAddress::new());
+    let both = [first_node.clone(), format!("http://{}", survivor.address)];
     let both = both.each_ref().map(String::as_str);
     let first_subscriber = Subscriber::start(&client, Subscription::new(both, "/topics/orders/sse?after=earliest"));
     let mut publishers: Vec<_> = (0..3).map(|_| Publisher::start(&client, cluster.urls(), "orders")).collect();
 
     let peer = cluster.nodes[0].started().peer.clone();
-    cluster.add(&["--join", &peer, "--listen", &stays.address]).await;
+    cluster.add(&["--join", &peer, "--listen", &survivor.address]).await;
     for size in [3, 5] {
         while cluster.nodes.len() < size {
             cluster.join().await;

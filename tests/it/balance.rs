@@ -54,7 +54,7 @@ async fn streams_move_from_an_overloaded_node_and_miss_nothing() {
     let moved = moved.count();
     assert!((15..STREAMS).contains(&moved), "{moved} of {STREAMS} were told to move");
     let ended = subscribers.iter().filter(|subscriber| {
-        subscriber.seen().iter().any(|seen| matches!(seen, Seen::Closed { in_order: true, within_event: false, .. }))
+        subscriber.seen().iter().any(|seen| matches!(seen, Seen::Closed { graceful: true, within_event: false, .. }))
     });
     assert!(ended.count() <= moved, "streams that stay are not interrupted");
 

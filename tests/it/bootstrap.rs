@@ -101,16 +101,16 @@ async fn a_node_that_dies_during_bootstrap_is_waited_for() {
     nodes.form_one_cluster(3).await;
 }
 
-/// The files mark three steps: the node has promised, has decided, and serves.
+/// The files mark three steps: the node has accepted the proposed cluster, has saved its identity, and serves.
 #[tokio::test]
 async fn one_cluster_forms_whichever_node_is_killed_during_bootstrap() {
     for file in ["plan.json", "node.json", "peers"] {
         for victim in 0..3 {
             let mut nodes = Peers::of(3, 3);
             nodes.spawn(0..3);
-            let sign = nodes.node(victim).data_dir().join(file);
+            let marker = nodes.node(victim).data_dir().join(file);
             let node = nodes.node(victim).data_dir().join("node.json");
-            until("the node has reached this step", async || (sign.exists() || node.exists()).then_some(())).await;
+            until("the node has reached this step", async || (marker.exists() || node.exists()).then_some(())).await;
             nodes.node(victim).kill();
             nodes.spawn([victim]);
             nodes.form_one_cluster(3).await;

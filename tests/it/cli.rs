@@ -82,13 +82,13 @@ impl Drop for Running {
 
 #[test]
 fn help_is_also_a_command() {
-    let output_of = |words: &[&str]| {
-        let output = repl(words).output().expect("it runs");
-        assert_eq!(output.status.code(), Some(0), "{words:?}");
+    let output_of = |args: &[&str]| {
+        let output = repl(args).output().expect("it runs");
+        assert_eq!(output.status.code(), Some(0), "{args:?}");
         printed(output)
     };
-    for words in [&["cluster", "add"][..], &["pub"], &[]] {
-        assert_eq!(output_of(&[&["help"], words].concat()), output_of(&[words, &["--help"]].concat()), "{words:?}");
+    for args in [&["cluster", "add"][..], &["pub"], &[]] {
+        assert_eq!(output_of(&[&["help"], args].concat()), output_of(&[args, &["--help"]].concat()), "{args:?}");
     }
 }
 
@@ -112,9 +112,9 @@ fn completion_scripts_work_in_their_shells() {
         printed(output)
     };
     // Bash loads it, and it completes commands and flags.
-    let words =
+    let args =
         "source /dev/stdin; COMP_WORDS=(repl topic list --p); COMP_CWORD=3; _repl repl --p list; echo ${COMPREPLY[@]}";
-    let mut bash = Command::new("bash").args(["-c", words]).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
+    let mut bash = Command::new("bash").args(["-c", args]).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
     let bash = bash.as_mut().expect("bash");
     bash.stdin.take().expect("a pipe").write_all(script("bash").as_bytes()).expect("it reads");
     let mut completed = String::new();
@@ -248,8 +248,8 @@ fn the_banner_suggests_what_to_try_next() {
         asks_for_tokens: false,
     };
     golden::check("banner.txt", &repl::cli::banner(&advertised));
-    let asking = StartupReport { asks_for_tokens: true, ..advertised.clone() };
-    golden::check("banner-tokens.txt", &repl::cli::banner(&asking));
+    let with_tokens = StartupReport { asks_for_tokens: true, ..advertised.clone() };
+    golden::check("banner-tokens.txt", &repl::cli::banner(&with_tokens));
     let encrypted = StartupReport { serves_tls: true, ..advertised.clone() };
     golden::check("banner-tls.txt", &repl::cli::banner(&encrypted));
     // The URL is on loopback although the node listens on all interfaces, so other machines can't use it.
@@ -265,14 +265,14 @@ fn free_ports() -> u16 {
 }
 
 #[tokio::test]
-async fn keys_add_and_kill_nodes_of_a_development_cluster() {
+async fn key_presses_add_and_kill_nodes_of_a_development_cluster() {
     let temporary = tempfile::tempdir().expect("a temporary directory");
     let first = free_ports();
     let url = |node: u16| format!("http://127.0.0.1:{}", first + 10 * (node - 1));
     let port = first.to_string();
     // Long enough that a new leader is elected only after a node was killed.
-    let words = ["dev", "--nodes", "2", "--port", &port, "--", "--auto-create", "--election-timeout", "2s"];
-    let mut command = repl(&words);
+    let args = ["dev", "--nodes", "2", "--port", &port, "--", "--auto-create", "--election-timeout", "2s"];
+    let mut command = repl(&args);
     let mut cluster = Running::start(command.env("TMPDIR", temporary.path()).stdin(Stdio::piped()));
     let mut keys = cluster.child.stdin.take().expect("a pipe");
     let mut press = move |key: &str| keys.write_all(key.as_bytes()).expect("it reads");

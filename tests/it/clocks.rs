@@ -1,4 +1,4 @@
-//! Wall clocks that are wrong.
+//! Clock skew. The "time of the log" is the timestamp that the leader puts on Raft entries; it never goes back.
 
 use std::fs;
 
@@ -12,12 +12,12 @@ use crate::cluster::{Client, Cluster, STABLE_LEADER, Subscriber, WallClock, unti
 const YEAR_SECONDS: i64 = 365 * 86_400;
 
 /// Creates a topic that keeps messages for a second.
-async fn create_short(client: &Client, node: &str) {
+async fn create_short_topic(client: &Client, node: &str) {
     let topic = json!({ "name": "short", "retention": { "maxAgeSeconds": 1 } });
     client.ensure_topic_with(node, &topic).await;
 }
 
-/// Publishes a message. Returns by how many hours its date is ahead of the right time.
+/// Publishes a message. Returns by how many hours its timestamp is ahead of the real time.
 async fn hours_ahead(client: &Client, node: &str) -> i64 {
     let stored = client.send(client.publish_request(node, "short", &json!("hello"))).await.expect(201).json();
     let at: Timestamp = stored["createdAt"].as_str().expect("a date").parse().expect("RFC 3339");
@@ -37,7 +37,7 @@ async fn a_clock_that_is_wrong_for_a_while_is_reported_and_changes_no_dates() {
     clock.attach(&mut cluster.nodes[0]);
     cluster.nodes[0].start().await;
     let (client, url) = (&cluster.client, cluster.url(0));
-    create_short(client, url).await;
+    create_short_topic(client, url).await;
 
     for (ahead, offset) in [(YEAR_SECONDS, "8760h ahead of"), (-YEAR_SECONDS, "8760h behind")] {
         clock.set(ahead);
@@ -58,7 +58,7 @@ async fn a_leader_whose_clock_is_wrong_from_the_start_uses_those_of_the_others()
     let mut cluster = Cluster::with(3, &STABLE_LEADER).await;
     let Some(clock) = WallClock::new(&cluster.path("")) else { return };
     clock.set(YEAR_SECONDS);
-    create_short(&cluster.client, cluster.url(1)).await;
+    create_short_topic(&cluster.client, cluster.url(1)).await;
     clock.attach(&mut cluster.nodes[0]);
     assert_eq!(cluster.nodes[0].stop().await, Some(0));
     cluster.nodes[0].start().await;
@@ -79,7 +79,7 @@ async fn while_the_log_is_ahead_messages_expire_tickets_work_and_revoked_users_c
     // With no other clock to compare, the node trusts its own.
     clock.set(YEAR_SECONDS);
     cluster.nodes[0].start().await;
-    create_short(&cluster.client, cluster.url(0)).await;
+    create_short_topic(&cluster.client, cluster.url(0)).await;
     assert_eq!(cluster.nodes[0].stop().await, Some(0));
     clock.set(0);
     let secret = cluster.path("secret");
@@ -90,8 +90,8 @@ async fn while_the_log_is_ahead_messages_expire_tickets_work_and_revoked_users_c
 
     let (client, url) = (&cluster.client, cluster.url(0));
     let token = |subject: &str| {
-        let words = ["token", "create", "--secret-file", &secret, "--subscribe", "**", "--admin", "--subject", subject];
-        let output = repl(&words).output().expect("it runs");
+        let args = ["token", "create", "--secret-file", &secret, "--subscribe", "**", "--admin", "--subject", subject];
+        let output = repl(&args).output().expect("it runs");
         String::from_utf8(output.stdout).expect("a token").trim().to_owned()
     };
     let get = async |token: &str| {
@@ -108,7 +108,7 @@ async fn while_the_log_is_ahead_messages_expire_tickets_work_and_revoked_users_c
 
     post("/revocations", &admin, json!({ "subject": "eve" })).await.expect(204);
     get(&before).await.expect(401);
-    // A token says only in which second it was issued.
+    // A token's `iat` has a resolution of one second.
     let after = until("eve can sign in again", async || {
         let token = token("eve");
         (get(&token).await.status == 200).then_some(token)
@@ -116,7 +116,7 @@ async fn while_the_log_is_ahead_messages_expire_tickets_work_and_revoked_users_c
     .await;
     let ticket = post("/tickets", &after, json!({ "topics": ["short"] })).await.expect(201).json();
     let ticket = ticket["ticket"].as_str().expect("a ticket");
-    // Each entry removes what has expired by the time of the log.
+    // Applying an entry purges everything that has expired by the time of the log, which must spare the stream ticket.
     hours_ahead(client, url).await;
     get(&before).await.expect(401);
     get(&after).await.expect(200);

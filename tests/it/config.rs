@@ -9,8 +9,8 @@ use crate::cli::repl;
 use crate::golden;
 
 /// Runs `repl config`. Returns the exit code, and standard output followed by standard error.
-fn config(words: &[&str], variables: &[(&str, &str)]) -> (Option<i32>, String) {
-    let mut command = repl(&[&["config"], words].concat());
+fn config(args: &[&str], variables: &[(&str, &str)]) -> (Option<i32>, String) {
+    let mut command = repl(&[&["config"], args].concat());
     let Output { status, stdout, stderr } = command.envs(variables.iter().copied()).output().expect("it runs");
     (status.code(), String::from_utf8([stdout, stderr].concat()).expect("UTF-8"))
 }
@@ -27,9 +27,9 @@ fn settings_are_shown_with_their_origin_and_without_secrets() {
     )
     .expect("written");
     let variables = [("REPL_CONFIG", file.as_str()), ("REPL_MAX_BYTES", "1MiB"), ("REPL_HEARTBEAT", "50ms")];
-    let words = ["show", "--origin", "--insecure", "--listen", "127.0.0.1:1"];
+    let args = ["show", "--origin", "--insecure", "--listen", "127.0.0.1:1"];
 
-    let (code, text) = config(&words, &variables);
+    let (code, text) = config(&args, &variables);
     assert_eq!(code, Some(0), "{text}");
     let has = |row: [&str; 3]| assert!(text.contains(&format!("{}\n", row.join("\t"))), "{row:?}\n{text}");
     has(["SETTING", "VALUE", "ORIGIN"]);
@@ -44,7 +44,7 @@ fn settings_are_shown_with_their_origin_and_without_secrets() {
     let (_, short) = config(&["show"], &variables);
     assert!(short.contains("max-messages\t3\n") && !short.contains(", line 2"), "{short}");
 
-    let (_, document) = config(&[&words[..], &["--output", "json"]].concat(), &variables);
+    let (_, document) = config(&[&args[..], &["--output", "json"]].concat(), &variables);
     let document: Value = serde_json::from_str(&document).expect("JSON");
     let setting = |name: &str| {
         let mut settings = document["settings"].as_array().expect("settings").iter();
@@ -69,7 +69,7 @@ fn config_check_finds_what_a_node_would_refuse() {
     fs::write(&key, "no key").expect("written");
     fs::write(&file, "max-messages = 'many'\nlisen = 'a'\n").expect("written");
 
-    let faults: [&[&str]; 7] = [
+    let invalid: [&[&str]; 7] = [
         &["--config", &file],
         &["--listen", "0.0.0.0:1"],
         &["--log-level", "inof"],
@@ -79,10 +79,10 @@ fn config_check_finds_what_a_node_would_refuse() {
         &["--tls-cert", &key, "--tls-key", &key],
     ];
     let mut texts = String::new();
-    for words in faults {
-        let (code, text) = config(&[&["check"], words].concat(), &[]);
-        assert_eq!(code, Some(2), "{words:?}");
-        texts += &format!("$ repl config check {}\n{text}\n", words.join(" "));
+    for args in invalid {
+        let (code, text) = config(&[&["check"], args].concat(), &[]);
+        assert_eq!(code, Some(2), "{args:?}");
+        texts += &format!("$ repl config check {}\n{text}\n", args.join(" "));
     }
     golden::check("config-faults.txt", &texts.replace(&path(""), ""));
 
@@ -90,7 +90,7 @@ fn config_check_finds_what_a_node_would_refuse() {
     let document: Value = serde_json::from_str(&document).expect("JSON");
     assert_eq!((code, &document["valid"]), (Some(2), &json!(false)));
     let errors = document["errors"].as_array().expect("a list");
-    let error = |of: &Value| of["error"].as_str().expect("a text").to_owned();
+    let error = |entry: &Value| entry["error"].as_str().expect("a text").to_owned();
     assert!(errors.len() == 2 && errors.iter().map(error).any(|text| text.contains("line 1")), "{document}");
     let (code, document) = config(&["check", "--output", "json"], &[]);
     assert_eq!((code, document.as_str()), (Some(0), "{\"valid\":true}\n"));

@@ -11,8 +11,8 @@ use serde_json::Value;
 
 use crate::cluster::Cluster;
 
-/// What a shutdown may take beyond the drain window.
-const STOP: Duration = Duration::from_secs(30);
+/// The time that a shutdown may take beyond the drain window.
+const SHUTDOWN_MARGIN: Duration = Duration::from_secs(30);
 
 fn read(path: &str) -> String {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(path);
@@ -83,26 +83,26 @@ fn the_image_matches_the_settings_and_the_toolchain() {
     let known: BTreeSet<String> = SETTINGS.iter().map(|setting| setting.variable()).collect();
     assert!(image.keys().all(|name| known.contains(name)), "{image:?}");
     assert_eq!(instructions("VOLUME"), [image["REPL_DATA_DIR"].as_str()]);
-    // The image listens on all interfaces, so a container must be given access rules, or this.
+    // The image listens on all interfaces, so a container must be given access rules or `REPL_INSECURE`.
     let mut open = image.clone();
     open.insert("REPL_INSECURE".to_owned(), "true".to_owned());
     check(&open);
 
     let manifest = read("Cargo.toml");
-    let least = manifest.lines().find_map(|line| line.strip_prefix("rust-version = \"")).expect("there is one");
+    let msrv = manifest.lines().find_map(|line| line.strip_prefix("rust-version = \"")).expect("there is one");
     let dockerfile = read("deploy/docker/Dockerfile");
     let builder = dockerfile.split_once("FROM rust:").expect("a builder").1.split_once('-').expect("a version").0;
     let version =
         |text: &str| text.trim_end_matches('"').split('.').map(|part| part.parse().unwrap()).collect::<Vec<u32>>();
-    assert!(version(builder) >= version(least), "the image is built with Rust {builder}, but {least} is required");
+    assert!(version(builder) >= version(msrv), "the image is built with Rust {builder}, but {msrv} is required");
 }
 
 #[tokio::test]
 async fn the_health_check_of_the_image_shows_whether_a_node_runs() {
     let check = instructions("HEALTHCHECK").concat();
-    let (_, words) = check.split_once("CMD ").expect("a command");
-    let words: Vec<String> = serde_json::from_str(words).expect("a list");
-    let (program, words) = words.split_first().expect("a program");
+    let (_, args) = check.split_once("CMD ").expect("a command");
+    let args: Vec<String> = serde_json::from_str(args).expect("a list");
+    let (program, args) = args.split_first().expect("a program");
     assert_eq!(instructions("ENTRYPOINT"), [format!("[\"{program}\"]")]);
     let copied = |line: &String| line.starts_with("--from=build ") && line.ends_with(&format!(" {program}"));
     assert!(instructions("COPY").iter().any(copied), "{program} is there");
@@ -111,7 +111,7 @@ async fn the_health_check_of_the_image_shows_whether_a_node_runs() {
     let data_dir = cluster.nodes[0].data_dir();
     let healthy = || {
         let mut command = Command::new(env!("CARGO_BIN_EXE_repl"));
-        command.env_clear().env("REPL_DATA_DIR", &data_dir).args(words);
+        command.env_clear().env("REPL_DATA_DIR", &data_dir).args(args);
         command.output().expect("it runs").status.success()
     };
     assert!(healthy());
@@ -142,7 +142,7 @@ fn the_nodes_of_the_compose_file_find_each_other() {
         assert!(file["secrets"].get(secret).is_some());
         assert_eq!(variables["REPL_CLUSTER_SECRET_FILE"], format!("/run/secrets/{secret}"));
         let grace = duration(text(service, "/stop_grace_period")).expect("a time");
-        assert!(grace > drain_window() + STOP, "{grace:?}");
+        assert!(grace > drain_window() + SHUTDOWN_MARGIN, "{grace:?}");
         let dockerfile = text(service, "/build/dockerfile");
         assert!(read(dockerfile).contains("FROM"));
     }
@@ -209,7 +209,7 @@ fn the_pods_of_the_stateful_set_find_each_other() {
     }
     let seconds = |value: &Value| Duration::from_secs(value.as_u64().expect("a number"));
     let before = seconds(&container["lifecycle"]["preStop"]["sleep"]["seconds"]);
-    assert!(seconds(&pod["terminationGracePeriodSeconds"]) > before + drain_window() + STOP);
+    assert!(seconds(&pod["terminationGracePeriodSeconds"]) > before + drain_window() + SHUTDOWN_MARGIN);
 
     let mounted: BTreeMap<&str, &str> = list(container, "/volumeMounts")
         .iter()

@@ -1,4 +1,4 @@
-//! `repl context`, and how commands use it.
+//! `repl context`: named sets of servers and credentials, as in kubectl, and how commands use them.
 
 use std::fs;
 use std::io::Write;
@@ -25,18 +25,18 @@ impl Home {
     }
 
     /// Returns the exit code and the output.
-    fn run(&self, words: &[&str]) -> (Option<i32>, String) {
-        self.run_with(words, &[], "")
+    fn run(&self, args: &[&str]) -> (Option<i32>, String) {
+        self.run_with(args, &[], "")
     }
 
-    fn start(&self, words: &[&str], variables: &[(&str, &str)]) -> Child {
-        let mut command = repl(words);
+    fn start(&self, args: &[&str], variables: &[(&str, &str)]) -> Child {
+        let mut command = repl(args);
         command.env("HOME", self.0.path()).envs(variables.iter().copied()).stdin(Stdio::piped());
         command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it runs")
     }
 
-    fn run_with(&self, words: &[&str], variables: &[(&str, &str)], input: &str) -> (Option<i32>, String) {
-        let mut child = self.start(words, variables);
+    fn run_with(&self, args: &[&str], variables: &[(&str, &str)], input: &str) -> (Option<i32>, String) {
+        let mut child = self.start(args, variables);
         // A command that reads no input may have exited.
         let _ = child.stdin.take().expect("a pipe").write_all(input.as_bytes());
         let Output { status, stdout, stderr } = child.wait_with_output().expect("it ends");
@@ -69,9 +69,9 @@ async fn commands_use_the_cluster_of_the_context_unless_told_otherwise() {
         (&["--server", second], &[("REPL_CONTEXT", "one"), ("REPL_SERVER", first)], "of-two"),
         (&["--context", "two"], &[("REPL_CONTEXT", "one")], "of-two"),
     ];
-    for (words, variables, topic) in cases {
-        let (code, text) = home.run_with(&[&["topic", "list"], words].concat(), variables, "");
-        assert!(code == Some(0) && text.contains(topic), "{words:?} {variables:?}: {text}");
+    for (args, variables, topic) in cases {
+        let (code, text) = home.run_with(&[&["topic", "list"], args].concat(), variables, "");
+        assert!(code == Some(0) && text.contains(topic), "{args:?} {variables:?}: {text}");
     }
     assert_eq!(home.run(&["topic", "list", "--context", "two", "--server", first]).0, Some(2), "ambiguous");
 
@@ -116,14 +116,14 @@ async fn the_token_of_a_context_is_private_and_sent_only_to_its_servers() {
     assert!(home.run(&["context", "list"]).1.contains("other users can read the tokens in "));
     fs::set_permissions(home.file(), fs::Permissions::from_mode(0o600)).expect("changed");
 
-    let publish = |words: &[&str], variables: &[(&str, &str)]| {
-        home.run_with(&[&["pub", "a", "1", "--patience", "5s"], words].concat(), variables, "").0
+    let publish = |args: &[&str], variables: &[(&str, &str)]| {
+        home.run_with(&[&["pub", "a", "1", "--patience", "5s"], args].concat(), variables, "").0
     };
     assert_eq!(publish(&[], &[]), Some(0));
     assert_eq!(publish(&["--context", "read"], &[]), Some(0));
     assert_eq!(publish(&["--context", "none"], &[]), Some(6));
     assert_eq!(publish(&["--context", "none"], &[("REPL_TOKEN", token)]), Some(0));
-    // The token of a context is not sent to servers named otherwise.
+    // The token of a context is not sent to servers given by `--server` or `REPL_SERVER`.
     assert_eq!(publish(&["--server", url], &[]), Some(6));
     assert_eq!(publish(&[], &[("REPL_SERVER", url)]), Some(6));
 
@@ -170,9 +170,9 @@ fn a_damaged_context_file_is_reported_and_left_alone() {
     let damaged = fs::read_to_string(home.file()).expect("written") + "token = 'half of a tok";
     fs::write(home.file(), &damaged).expect("written");
     let add = ["context", "add", "b", "--server", "http://127.0.0.1:1"];
-    for words in [&add[..], &["context", "remove", "a"], &["context", "list"], &["topic", "list"]] {
-        let (code, text) = home.run(words);
-        assert!(code == Some(2) && text.contains("contexts.toml, line 5: invalid context"), "{words:?}: {text}");
+    for args in [&add[..], &["context", "remove", "a"], &["context", "list"], &["topic", "list"]] {
+        let (code, text) = home.run(args);
+        assert!(code == Some(2) && text.contains("contexts.toml, line 5: invalid context"), "{args:?}: {text}");
         assert!(!text.contains("half of a tok"), "{text}");
     }
     assert_eq!(fs::read_to_string(home.file()).expect("it is there"), damaged);
@@ -188,8 +188,8 @@ fn a_damaged_context_file_is_reported_and_left_alone() {
         &["context", "use", "a"],
         &["context", "list", "--data-dir", "here"],
     ];
-    for words in refused {
-        assert_eq!(home.run(words).0, Some(2), "{words:?}");
+    for args in refused {
+        assert_eq!(home.run(args).0, Some(2), "{args:?}");
     }
     let missing = ["context", "add", "a", "--server", "http://127.0.0.1:1", "--token-file", "/nowhere/token"];
     assert_eq!(home.run(&missing).0, Some(1));

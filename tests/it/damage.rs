@@ -45,7 +45,7 @@ impl Damage {
 
 /// One file of each kind, by its path without digits. If there are several, the first and the last. Files that the node has set
 /// aside as damaged are skipped.
-pub(crate) fn kinds(dir: &Path) -> BTreeMap<String, PathBuf> {
+pub(crate) fn files_by_kind(dir: &Path) -> BTreeMap<String, PathBuf> {
     let mut files = Vec::new();
     collect(dir, &mut files);
     files.sort();
@@ -58,8 +58,8 @@ pub(crate) fn kinds(dir: &Path) -> BTreeMap<String, PathBuf> {
         // The names of sled's snapshots contain hexadecimal numbers.
         let name = name.split_once("/snap.").map_or(name.clone(), |(dir, _)| format!("{dir}/snap"));
         let kind: String = name.chars().filter(|character| !character.is_ascii_digit()).collect();
-        let first = kinds.contains_key(&kind);
-        kinds.insert(if first { format!("{kind}, the newest") } else { kind }, file);
+        let has_first = kinds.contains_key(&kind);
+        kinds.insert(if has_first { format!("{kind}, the newest") } else { kind }, file);
     }
     kinds
 }
@@ -79,19 +79,19 @@ fn collect(dir: &Path, files: &mut Vec<PathBuf>) {
 /// Returns the outcome of each.
 async fn damage_all(cluster: &mut Cluster, node: usize, messages: &mut Vec<Message>) -> BTreeMap<String, &'static str> {
     let client = cluster.client.clone();
-    let (data_dir, whole) = (cluster.nodes[node].data_dir(), cluster.path("whole"));
+    let (data_dir, intact) = (cluster.nodes[node].data_dir(), cluster.path("whole"));
     let others: Vec<usize> = (0..cluster.nodes.len()).filter(|other| *other != node).collect();
-    let wanted = kinds(&data_dir).into_keys().flat_map(|kind| Damage::ALL.map(|damage| (kind.clone(), damage)));
+    let wanted = files_by_kind(&data_dir).into_keys().flat_map(|kind| Damage::ALL.map(|damage| (kind.clone(), damage)));
     let mut outcomes = BTreeMap::new();
     for (kind, damage) in wanted {
-        let by = others.first().copied().unwrap_or(node);
+        let via = others.first().copied().unwrap_or(node);
         for value in 0..5 {
-            messages.push(client.publish(cluster.url(by), "orders", json!([value, "x".repeat(1_000)])).await);
+            messages.push(client.publish(cluster.url(via), "orders", json!([value, "x".repeat(1_000)])).await);
         }
         client.stores(cluster.url(node), "orders", messages).await;
         cluster.nodes[node].kill();
-        copy_dir(&data_dir, &whole);
-        let Some(file) = kinds(&data_dir).remove(&kind) else {
+        copy_dir(&data_dir, &intact);
+        let Some(file) = files_by_kind(&data_dir).remove(&kind) else {
             // A restored store has no snapshot of sled for a while.
             cluster.nodes[node].start().await;
             continue;
@@ -105,11 +105,11 @@ async fn damage_all(cluster: &mut Cluster, node: usize, messages: &mut Vec<Messa
             let (_, report) = log[logged..].rsplit_once("error: ").expect("a report");
             assert!(report.contains(data_dir.to_str().expect("ASCII")), "{damage:?} of {kind} names no file: {report}");
             fs::remove_dir_all(&data_dir).expect("removed");
-            fs::rename(&whole, &data_dir).expect("put back");
+            fs::rename(&intact, &data_dir).expect("put back");
             cluster.nodes[node].start().await;
             "refuses"
         };
-        let _ = fs::remove_dir_all(&whole);
+        let _ = fs::remove_dir_all(&intact);
         outcomes.insert(format!("{damage:?} of {kind}"), outcome);
         client.stores(cluster.url(node), "orders", messages).await;
     }

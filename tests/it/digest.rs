@@ -67,13 +67,13 @@ async fn a_message_that_differs_on_one_node_is_found() {
     client.publish(cluster.url(0), "orders", json!("one")).await;
     client.publish(cluster.url(0), "billing", json!("two")).await;
     client.publish(cluster.url(0), "billing", json!("three")).await;
-    let odd = cluster.follower().await;
+    let tampered = cluster.follower().await;
     cluster.nodes[0].admin(&["verify"]).await;
-    cluster.nodes[odd].kill();
-    forge(&cluster.nodes[odd].data_dir().join("log"), b"\"three\"", b"\"seven\"");
-    cluster.nodes[odd].start().await;
+    cluster.nodes[tampered].kill();
+    forge(&cluster.nodes[tampered].data_dir().join("log"), b"\"three\"", b"\"seven\"");
+    cluster.nodes[tampered].start().await;
     for node in &cluster.nodes {
-        let id = cluster.nodes[odd].started().node;
+        let id = cluster.nodes[tampered].started().node;
         let found = format!("and {id} have different data");
         let place = "first in topic \"billing\", at position 3";
         until("the difference is found", async || {
@@ -85,7 +85,7 @@ async fn a_message_that_differs_on_one_node_is_found() {
     }
 }
 
-/// Replaces bytes in the entries of a log, with valid checksums, as no disk would.
+/// Replaces bytes in the entries of a log, with valid checksums, unlike real disk corruption.
 fn forge(dir: &Path, from: &[u8], to: &[u8]) {
     let log = Log::open(dir, LogOptions::default()).expect("a log");
     let state = log.state();

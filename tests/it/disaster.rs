@@ -12,14 +12,14 @@ use tokio::net::UnixListener;
 use crate::cluster::{Client, Cluster, Message, Seen, Subscriber, Subscription};
 use crate::terminal::Terminal;
 
-/// Runs `repl` with these words. Returns its exit code and its output.
-fn repl(words: &[&str], data_dir: &Path) -> (Option<i32>, String) {
+/// Runs `repl` with these arguments. Returns its exit code and its output.
+fn repl(args: &[&str], data_dir: &Path) -> (Option<i32>, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_repl"));
-    let output = command.env_clear().args(words).arg("--data-dir").arg(data_dir).output().expect("it runs");
+    let output = command.env_clear().args(args).arg("--data-dir").arg(data_dir).output().expect("it runs");
     (output.status.code(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
 }
 
-/// Messages with their position as id, to compare those of different clusters.
+/// Strips the cluster's epoch from ids (`<epoch>-<position>`), so that messages of different clusters can be compared.
 fn without_epoch(messages: &[Message]) -> Vec<Message> {
     let strip = |message: &Message| {
         let (_, position) = message.id.rsplit_once('-').expect("an id");
@@ -62,7 +62,7 @@ async fn a_backup_taken_under_load_restores_as_a_new_cluster() {
     let directory = tempfile::tempdir().expect("a directory");
     let file = directory.path().join("backup");
     let path = file.to_str().expect("ASCII");
-    let backup = async |words: &[&str]| cluster.nodes[2].run(&[&["backup"], words].concat()).await;
+    let backup = async |args: &[&str]| cluster.nodes[2].run(&[&["backup"], args].concat()).await;
     let (code, text) = backup(&["save", path]).await;
     assert!(code == Some(0) && text.starts_with("saved 1 topic with "), "{text}");
     let after = publishing.await.expect("all was published");
@@ -125,34 +125,34 @@ async fn an_invalid_backup_is_refused_and_nothing_is_changed() {
     save.env_clear().args(["backup", "save", "-", "--data-dir"]).arg(cluster.nodes[0].data_dir());
     let output = tokio::task::spawn_blocking(move || save.output()).await.expect("no panic").expect("it runs");
     fs::write(&file, &output.stdout).expect("written");
-    let whole = output.stdout;
+    let intact = output.stdout;
 
     let target = directory.path().join("target");
     let refused = |bytes: &[u8], why: &str| {
         fs::write(&file, bytes).expect("written");
-        for words in [["backup", "verify", path], ["backup", "restore", path]] {
-            let (code, text) = repl(&words, &target);
+        for args in [["backup", "verify", path], ["backup", "restore", path]] {
+            let (code, text) = repl(&args, &target);
             assert!(code == Some(1) && text.contains(why), "{why}: {text}");
         }
         assert!(!target.exists(), "{why}");
     };
     refused(b"#!/bin/sh\necho hello, this is something else\n", "it has another file format");
     refused(b"", "it is incomplete");
-    refused(&whole[..whole.len() - 1], "it is incomplete");
-    refused(&whole[..whole.len() / 2], &format!("error: {path} is not a complete backup or snapshot"));
-    let mut flipped = whole.clone();
-    flipped[whole.len() / 2] ^= 1;
+    refused(&intact[..intact.len() - 1], "it is incomplete");
+    refused(&intact[..intact.len() / 2], &format!("error: {path} is not a complete backup or snapshot"));
+    let mut flipped = intact.clone();
+    flipped[intact.len() / 2] ^= 1;
     refused(&flipped, "checksum");
-    refused(&[&whole[..], b"x"].concat(), "data after its end");
+    refused(&[&intact[..], b"x"].concat(), "data after its end");
 
-    fs::write(&file, &whole).expect("written");
+    fs::write(&file, &intact).expect("written");
     fs::create_dir(&target).expect("created");
     fs::write(target.join("thesis.txt"), "chapter one").expect("written");
     let (code, text) = repl(&["backup", "restore", path], &target);
     assert!(code == Some(1) && text.contains("is not empty"), "{text}");
     let (code, _) = repl(&["backup", "save", path, "--force"], &directory.path().join("no-node"));
     assert_eq!(code, Some(4));
-    assert_eq!(fs::read(&file).expect("still there"), whole);
+    assert_eq!(fs::read(&file).expect("still there"), intact);
 }
 
 #[tokio::test]

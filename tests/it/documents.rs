@@ -68,11 +68,11 @@ fn pages() -> BTreeMap<String, Page> {
 }
 
 /// Why a link is broken, or `None`.
-fn fault(pages: &BTreeMap<String, Page>, page: &Page, label: &str, target: &str) -> Option<String> {
+fn check(pages: &BTreeMap<String, Page>, page: &Page, label: &str, target: &str) -> Option<String> {
     let (path, anchor) = target.split_once('#').unwrap_or((target, ""));
     let file = page.resolve(path);
-    let place = root().join(&file);
-    if !place.exists() {
+    let full_path = root().join(&file);
+    if !full_path.exists() {
         return Some(format!("there is no {file}"));
     }
     if !anchor.is_empty() && !pages.get(&file).is_some_and(|page| page.anchors().iter().any(|known| known == anchor)) {
@@ -80,7 +80,7 @@ fn fault(pages: &BTreeMap<String, Page>, page: &Page, label: &str, target: &str)
     }
     // A label in backquotes names a test of the file.
     let test = label.strip_prefix('`').and_then(|label| label.strip_suffix('`')).filter(|_| is_test(&file))?;
-    let text = fs::read_to_string(place).expect("a test is text");
+    let text = fs::read_to_string(full_path).expect("a test is text");
     let title = if file.ends_with(".rs") { format!("fn {test}(") } else { test.to_owned() };
     (!text.contains(&title)).then(|| format!("{file} has no test {test}"))
 }
@@ -92,13 +92,13 @@ fn is_test(file: &str) -> bool {
 #[test]
 fn every_link_in_the_documentation_resolves() {
     let pages = pages();
-    let mut faults = Vec::new();
+    let mut errors = Vec::new();
     for page in pages.values() {
         for (label, target) in page.links() {
-            faults.extend(fault(&pages, page, label, target).map(|what| format!("{}: {target}: {what}", page.file)));
+            errors.extend(check(&pages, page, label, target).map(|what| format!("{}: {target}: {what}", page.file)));
         }
     }
-    assert!(faults.is_empty(), "\n{}\n", faults.join("\n"));
+    assert!(errors.is_empty(), "\n{}\n", errors.join("\n"));
     assert!(pages["README.md"].links().count() > 20, "links are found");
 }
 
@@ -106,7 +106,7 @@ fn every_link_in_the_documentation_resolves() {
 fn a_broken_link_is_found() {
     let pages = pages();
     let page = Page { file: "docs/new.md".to_owned(), prose: "# A `b`, c\n".to_owned() };
-    let found = |label: &str, target: &str| fault(&pages, &page, label, target);
+    let found = |label: &str, target: &str| check(&pages, &page, label, target);
     assert_eq!(found("it", "../README.md#limits"), None);
     assert_eq!(found("it", "nowhere.md"), Some("there is no docs/nowhere.md".to_owned()));
     assert_eq!(found("it", "../README.md#nothing"), Some("README.md has no heading nothing".to_owned()));

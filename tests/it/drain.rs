@@ -10,7 +10,7 @@ const ENDLESS_DRAIN: [&str; 2] = ["--drain-window", "1h"];
 
 fn closed_between_events(seen: &Seen) -> bool {
     match seen {
-        Seen::Closed { in_order, within_event, .. } => *in_order && !within_event,
+        Seen::Closed { graceful, within_event, .. } => *graceful && !within_event,
         Seen::Opened | Seen::Event(_) | Seen::Refused { .. } => true,
     }
 }

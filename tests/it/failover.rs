@@ -31,7 +31,7 @@ enum Fault {
     /// It can send, but receives nothing.
     DropInbound,
     /// It and one follower can't reach each other. The other follower reaches both.
-    Bridge,
+    PartialPartition,
 }
 
 /// A cluster that goes through several rounds of a fault.
@@ -69,7 +69,7 @@ impl Trial {
             Fault::DropInbound => {
                 [one, other].iter().for_each(|node| self.cluster.network().cut_one_way(*node, leader));
             }
-            Fault::Bridge => self.cluster.network().cut(leader, one),
+            Fault::PartialPartition => self.cluster.network().cut(leader, one),
         }
         let urls = [one, other].map(|node| self.cluster.url(node).to_owned());
         let first = select_ok(urls.map(|url| Box::pin(publish(self.cluster.client.clone(), url))));
@@ -99,7 +99,7 @@ impl Trial {
                 client.readiness(&url, 503).await;
                 self.cluster.network().heal();
             }
-            Fault::DropInbound | Fault::Bridge => {
+            Fault::DropInbound | Fault::PartialPartition => {
                 // Whichever node leads now keeps doing so, and writes continue.
                 for _ in 0..5 {
                     let url = self.cluster.url((one + 1) % 3);
@@ -127,7 +127,7 @@ impl Trial {
 
     fn report(mut self, fault: Fault) {
         self.took.sort_unstable();
-        let at = |share: usize| self.took[(self.took.len() * share / 100).min(self.took.len() - 1)].as_millis();
+        let at = |pct: usize| self.took[(self.took.len() * pct / 100).min(self.took.len() - 1)].as_millis();
         // Not `eprintln`, which the test harness captures.
         let _ = writeln!(
             std::io::stderr(),
@@ -175,5 +175,5 @@ async fn writes_continue_without_a_leader_that_receives_nothing() {
 #[tokio::test]
 async fn writes_continue_when_the_leader_is_cut_off_from_one_follower() {
     let Some(cluster) = Cluster::in_namespaces(3).await else { return };
-    Trial::run(cluster, Fault::Bridge).await;
+    Trial::run(cluster, Fault::PartialPartition).await;
 }

@@ -20,8 +20,8 @@ struct Site {
 #[derive(Default)]
 struct Application {
     requests: Vec<HeaderMap>,
-    /// What it answers to everybody instead. With status 408 it never answers.
-    fixed: Option<(u16, String)>,
+    /// Overrides the response to every request. With status 408 it never answers.
+    forced: Option<(u16, String)>,
 }
 
 impl Application {
@@ -32,7 +32,7 @@ impl Application {
         self.requests.push(headers);
         let exp = jiff::Timestamp::now().as_second() + if user == "brief" { 4 } else { 600 };
         let claims = json!({ "sub": user, "exp": exp, "repl": { "subscribe": ["of:{sub}"], "publish": ["of:{sub}"], "admin": user == "root" } });
-        self.fixed.clone().unwrap_or(if user == "nobody" { (401, String::new()) } else { (200, claims.to_string()) })
+        self.forced.clone().unwrap_or(if user == "nobody" { (401, String::new()) } else { (200, claims.to_string()) })
     }
 }
 
@@ -74,8 +74,8 @@ impl Site {
         self.application.lock().unwrap().requests.len()
     }
 
-    fn fix(&self, answer: Option<(u16, &str)>) {
-        self.application.lock().unwrap().fixed = answer.map(|(status, body)| (status, body.to_owned()));
+    fn force_answer(&self, answer: Option<(u16, &str)>) {
+        self.application.lock().unwrap().forced = answer.map(|(status, body)| (status, body.to_owned()));
     }
 }
 
@@ -116,12 +116,12 @@ async fn pages_of_other_origins_can_not_use_a_session() {
 }
 
 #[tokio::test]
-async fn while_the_application_fails_nothing_new_passes_and_streams_are_told_to_retry() {
+async fn while_the_application_fails_new_sessions_are_refused_and_streams_are_told_to_retry() {
     let site = Site::start().await;
     assert_eq!(site.publish("known=ada").await, 201);
     let large = " ".repeat(10_000);
     for failure in [(500, ""), (408, ""), (302, ""), (200, "<html>"), (200, &large), (200, r#"{"sub":"ada"}"#)] {
-        site.fix(Some(failure));
+        site.force_answer(Some(failure));
         assert_eq!([site.publish("session=ada").await, site.publish("known=ada").await], [503, 201], "{}", failure.0);
     }
     let stream =
@@ -130,7 +130,7 @@ async fn while_the_application_fails_nothing_new_passes_and_streams_are_told_to_
     site.cluster.nodes[0].logs("Node 1 gets no valid answer from the auth URL").await;
     let status = async || site.cluster.nodes[0].admin(&["status"]).await;
     until("the cause is named", async || status().await.contains("has no `exp`").then_some(())).await;
-    site.fix(None);
+    site.force_answer(None);
     assert_eq!(site.publish("session=ada").await, 201);
     assert!(!site.cluster.nodes[0].log().contains("session=ada"));
 }
@@ -143,9 +143,9 @@ async fn the_application_is_asked_again_after_an_expiry_or_a_revocation() {
     assert!(stream.text.contains("repl.auth"), "{stream:?}");
     assert_eq!(site.publish("session=ada").await, 201);
     site.send(Method::POST, "/revocations", &[("x-api-key", "root")]).await.expect(204);
-    site.fix(Some((403, "")));
+    site.force_answer(Some((403, "")));
     assert_eq!(site.publish("session=ada").await, 401);
     site.send(Method::GET, "/sse?topic=of:brief", &brief).await.expect(401);
-    site.fix(None);
+    site.force_answer(None);
     until("Ada can sign in again", async || (site.publish("session=ada").await == 201).then_some(())).await;
 }

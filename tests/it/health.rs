@@ -11,7 +11,7 @@ use crate::cli::repl;
 use crate::cluster::{Cluster, Fsync, ReservedAddress, STABLE_LEADER, WallClock, until};
 use crate::ext4::Ext4;
 
-/// A node, and the token to ask it with.
+/// A node, and the token to query it with.
 struct Observer<'a> {
     cluster: &'a Cluster,
     node: usize,
@@ -23,14 +23,14 @@ fn at(cluster: &Cluster, node: usize) -> Observer<'_> {
 }
 
 impl Observer<'_> {
-    /// Waits until all four say the same: what is wrong, how bad it is, and what to do. Returns the health.
+    /// Waits until all four sources report the same fault, severity and advice. Returns `health` from `/cluster`.
     async fn reports(&self, code: &str, status: &str, text: &str, advice: &str) -> Value {
         let says_both = |line: &str| line.contains(text) && line.contains(advice);
         let (exit_code, level) = if status == "critical" { (2, " ERROR ") } else { (1, " WARN ") };
         let health = until(&format!("/cluster says: {text}"), async || {
             let health = self.json("/cluster").await["health"].take();
-            let is_it = |finding: &&Value| finding["code"] == code && says_both(&finding.to_string());
-            let finding = health["findings"].as_array()?.iter().find(is_it)?;
+            let matches = |finding: &&Value| finding["code"] == code && says_both(&finding.to_string());
+            let finding = health["findings"].as_array()?.iter().find(matches)?;
             assert_eq!(finding["status"], status);
             let (page, section) = finding["help"].as_str()?.split_once('#')?;
             assert!(self.get(&format!("/docs/{page}")).await.contains(&format!("id=\"{section}\"")), "{finding}");
@@ -198,7 +198,7 @@ async fn other_nodes_report_a_failed_disk_after_its_node_has_exited() {
 async fn a_node_whose_disk_hangs_is_reported_as_lagging() {
     let Some((cluster, fsync)) = with_fsync().await else { return };
     fsync.hang();
-    // More than it can take without flushing.
+    // More entries than the node accepts without flushing.
     cluster.client.publish_all(cluster.url(0), "orders", 0..200).await;
     let health =
         at(&cluster, 0).reports("node_lags", "warning", " messages behind.", "check its disk, CPU and network").await;

@@ -78,9 +78,9 @@ fn no_published_text_forges_an_event_or_a_field() {
             let path = format!("/topics/{}", utf8_percent_encode(&topic, NON_ALPHANUMERIC));
             let answer = client.post(node, &path, &message).await;
             let after = last_id.lock().expect("no panic").clone();
-            let (whole, values) =
+            let (full, values) =
                 (events(&client, node, "message", &after).await, events(&client, node, "value", &after).await);
-            whole.last().expect("it is live").id.clone_into(&mut last_id.lock().expect("no panic"));
+            full.last().expect("it is live").id.clone_into(&mut last_id.lock().expect("no panic"));
             if answer.status == 201 {
                 let sent = answer.json();
                 assert_eq!((&sent["topic"], &sent["value"]), (&json!(topic), &message["value"]));
@@ -95,11 +95,11 @@ fn no_published_text_forges_an_event_or_a_field() {
                     [event, _ready] => Event { data: event.json().to_string(), ..event.clone() },
                     other => panic!("{other:?}"),
                 };
-                assert_eq!((seen(&whole), seen(&values)), (event(&sent), event(&message["value"])));
+                assert_eq!((seen(&full), seen(&values)), (event(&sent), event(&message["value"])));
                 stored.fetch_add(1, Ordering::Relaxed);
             } else {
                 assert!(matches!(answer.status, 400 | 404), "{answer:?}");
-                assert_eq!((whole.len(), values.len()), (1, 1), "refused messages are not sent: {whole:?}");
+                assert_eq!((full.len(), values.len()), (1, 1), "refused messages are not sent: {full:?}");
                 refused.fetch_add(1, Ordering::Relaxed);
             }
         });

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::sources::{Faults, check_all, check_planted, root, tests_at, tracked_files, without_comments, words};
+use crate::sources::{Violations, check_all, check_sample, root, tests_at, tracked_files, without_comments, words};
 
 /// All top-level modules, the lowest first, and which others each may import. A new dependency changes the architecture.
 const LAYERS: &[(&str, &[&str])] = &[
@@ -124,19 +124,19 @@ fn modules_import_only_what_they_may() {
     check_all(check);
 }
 
-fn check(file: &str, text: &str) -> Faults {
+fn check(file: &str, text: &str) -> Violations {
     let module = module_of(file).filter(|_| file.ends_with(".rs"));
     module.map(|module| check_imports(file, module, &without_comments(text))).unwrap_or_default()
 }
 
-fn check_imports(file: &str, module: &str, code: &str) -> Faults {
+fn check_imports(file: &str, module: &str, code: &str) -> Violations {
     let Some((_, allowed)) = LAYERS.iter().find(|(layer, _)| *layer == module) else {
         return vec![(0, format!("`{module}` is not among the layers"))];
     };
-    let mut faults = Vec::new();
+    let mut violations = Vec::new();
     for (at, import) in imports(code).into_iter().chain(imports_by_parent(code, depth(file))) {
         if import != module && import != FOR_TESTS && !allowed.contains(&import) {
-            faults.push((at, format!("`{module}` must not import `{import}`")));
+            violations.push((at, format!("`{module}` must not import `{import}`")));
         }
     }
     // Tests may use any crate.
@@ -145,11 +145,11 @@ fn check_imports(file: &str, module: &str, code: &str) -> Faults {
         for at in words(code, name).filter(|at| code[at + name.len()..].starts_with("::")) {
             // In `crate::http::axum::…` it would be a module.
             if !code[..at].ends_with("::") {
-                faults.push((at, format!("`{module}` must not name `{name}`, only {owners:?} may")));
+                violations.push((at, format!("`{module}` must not name `{name}`, only {owners:?} may")));
             }
         }
     }
-    faults
+    violations
 }
 
 /// The top-level module that a file belongs to. `None` for the root of the crate.
@@ -230,51 +230,51 @@ fn layers_import_only_lower_layers() {
 
 #[test]
 fn an_upward_import_is_found() {
-    let fault = "src/state/topic.rs:1: `state` must not import `broker`";
-    check_planted(check, "src/state/topic.rs", "use crate::broker::Broker;", &[fault]);
-    check_planted(check, "src/state/topic.rs", "use crate::{broker::{Broker, frame}, domain::Seq};", &[fault]);
-    check_planted(check, "src/state/topic.rs", "fn f(b: &crate::broker::Broker) {}", &[fault]);
-    check_planted(
+    let violation = "src/state/topic.rs:1: `state` must not import `broker`";
+    check_sample(check, "src/state/topic.rs", "use crate::broker::Broker;", &[violation]);
+    check_sample(check, "src/state/topic.rs", "use crate::{broker::{Broker, frame}, domain::Seq};", &[violation]);
+    check_sample(check, "src/state/topic.rs", "fn f(b: &crate::broker::Broker) {}", &[violation]);
+    check_sample(
         check,
         "src/storage/log.rs",
         "\nuse crate::{\n    state,\n};",
         &["src/storage/log.rs:2: `storage` must not import `state`"],
     );
-    check_planted(check, "src/main.rs", "repl::node::run();", &["src/main.rs:1: `main` must not import `node`"]);
-    check_planted(check, "src/state/topic.rs", "use super::super::broker::Broker;", &[fault]);
-    check_planted(check, "src/new.rs", "", &["src/new.rs:1: `new` is not among the layers"]);
+    check_sample(check, "src/main.rs", "repl::node::run();", &["src/main.rs:1: `main` must not import `node`"]);
+    check_sample(check, "src/state/topic.rs", "use super::super::broker::Broker;", &[violation]);
+    check_sample(check, "src/new.rs", "", &["src/new.rs:1: `new` is not among the layers"]);
 }
 
 #[test]
 fn a_downward_import_passes() {
-    check_planted(
+    check_sample(
         check,
         "src/broker/log.rs",
         "use crate::{domain::{Seq, Cursor}, state::Event};\nuse crate::broker::frame;",
         &[],
     );
-    check_planted(
+    check_sample(
         check,
         "src/state/topic.rs",
         "//! See [`crate::broker`].\nuse super::Machine; // not crate::http",
         &[],
     );
-    check_planted(check, "src/rpc/tests/attack.rs", "use super::super::hello::Hello;", &[]);
-    check_planted(check, "src/lib.rs", "pub mod http;", &[]);
-    check_planted(check, "tests/it/cli.rs", "use repl::server::Started;", &[]);
+    check_sample(check, "src/rpc/tests/attack.rs", "use super::super::hello::Hello;", &[]);
+    check_sample(check, "src/lib.rs", "pub mod http;", &[]);
+    check_sample(check, "tests/it/cli.rs", "use repl::server::Started;", &[]);
 }
 
 #[test]
 fn an_external_crate_outside_its_owner_is_found() {
-    let fault = "src/node/mod.rs:1: `node` must not name `openraft`, only [\"consensus\"] may";
-    check_planted(check, "src/node/mod.rs", "use openraft::Raft;", &[fault]);
-    check_planted(check, "src/node/mod.rs", "fn f(raft: &openraft::Raft) {}", &[fault]);
-    check_planted(check, "src/consensus/mod.rs", "use openraft::Raft;", &[]);
-    check_planted(check, "src/rpc/tests/calls.rs", "use tracing_subscriber::fmt;", &[]);
-    check_planted(check, "src/logging/mod.rs", "// openraft::Raft\nconst NAME: &str = \"openraft=info\";", &[]);
+    let violation = "src/node/mod.rs:1: `node` must not name `openraft`, only [\"consensus\"] may";
+    check_sample(check, "src/node/mod.rs", "use openraft::Raft;", &[violation]);
+    check_sample(check, "src/node/mod.rs", "fn f(raft: &openraft::Raft) {}", &[violation]);
+    check_sample(check, "src/consensus/mod.rs", "use openraft::Raft;", &[]);
+    check_sample(check, "src/rpc/tests/calls.rs", "use tracing_subscriber::fmt;", &[]);
+    check_sample(check, "src/logging/mod.rs", "// openraft::Raft\nconst NAME: &str = \"openraft=info\";", &[]);
 }
 
-/// Folders of `http`, and what they may import from beside them.
+/// Folders of `http`, and which sibling modules they may import.
 const HTTP_FOLDERS: [(&str, &[&str]); 2] = [("limits", &[]), ("server", &["limits"])];
 
 #[test]

@@ -18,7 +18,7 @@ fn publish_until_refused(client: &Client, node: &str, topic: &str) -> JoinHandle
     tokio::spawn(async move {
         let mut acknowledged = Vec::new();
         loop {
-            // With a key, the node itself retries during an election.
+            // With an idempotency key, the node itself retries during an election.
             let request = client.publish_request(&node, &topic, &json!(acknowledged.len()));
             let request = request.header("Idempotency-Key", format!("{:032x}", fastrand::u128(..)));
             match client.try_send(request).await {
@@ -146,15 +146,15 @@ async fn a_node_that_can_not_write_exits_with_the_cause_and_keeps_all_it_acknowl
     assert!(acknowledged.len() > 10, "{} acknowledged", acknowledged.len());
 
     let directory = cluster.nodes[0].data_dir().display().to_string();
-    let tells_why = |text: &str| {
+    let names_cause = |text: &str| {
         let (_, report) = text.rsplit_once("\nerror: ").expect("a report");
         report.contains(&directory) && report.contains("because: File too large")
     };
     let (code, text) = cluster.nodes[0].exits().await;
-    assert!(code == Some(1) && tells_why(&text), "{text}");
+    assert!(code == Some(1) && names_cause(&text), "{text}");
     // It can't start, either, while writes fail.
     let (code, more) = cluster.nodes[0].fails_to_start().await;
-    assert!(code == Some(1) && tells_why(&more[text.len()..]), "{more}");
+    assert!(code == Some(1) && names_cause(&more[text.len()..]), "{more}");
 
     cluster.nodes[0].limit_file_size(false);
     cluster.nodes[0].start().await;
@@ -187,7 +187,7 @@ async fn a_node_refuses_to_start_on_part_of_its_data() {
     assert!(text.contains("node.json is gone"), "{text}");
     fs::rename(cluster.path("node.json"), dir.join("node.json")).expect("put back");
 
-    // An empty directory, as of a volume that isn't mounted, is refused like a missing one.
+    // An empty directory, such as that of a volume that isn't mounted, is refused like a missing one.
     let (log, lost) = (dir.join("log"), cluster.path("lost"));
     fs::rename(&log, &lost).expect("there was a log");
     fs::create_dir(&log).expect("created");
@@ -223,7 +223,7 @@ async fn a_signal_stops_a_node_and_ends_its_streams_between_events() {
         for subscriber in subscribers {
             let closed = |seen: &[Seen]| seen.iter().find(|seen| matches!(seen, Seen::Closed { .. })).cloned();
             let closed = subscriber.until("the end of the stream", closed).await;
-            let between_events = matches!(closed, Seen::Closed { in_order: true, within_event: false, .. });
+            let between_events = matches!(closed, Seen::Closed { graceful: true, within_event: false, .. });
             assert!(between_events, "{closed:?}");
         }
 
@@ -232,8 +232,8 @@ async fn a_signal_stops_a_node_and_ends_its_streams_between_events() {
         for publisher in publishers {
             // Older messages may have been evicted.
             let acknowledged = publisher.await.expect("it ended");
-            let due = acknowledged.iter().filter(|message| message.seq >= kept[0].seq);
-            let lost: Vec<_> = due.filter(|message| !kept.contains(message)).collect();
+            let retained = acknowledged.iter().filter(|message| message.seq >= kept[0].seq);
+            let lost: Vec<_> = retained.filter(|message| !kept.contains(message)).collect();
             assert!(lost.is_empty(), "{lost:?}");
         }
     }
@@ -386,8 +386,8 @@ async fn writes_in_flight_to_a_paused_leader_are_retried_with_the_next() {
 }
 
 #[tokio::test]
-async fn a_write_in_flight_is_not_retried_once_its_key_may_be_forgotten() {
-    // The next election begins after the key's time.
+async fn a_write_in_flight_is_not_retried_once_its_idempotency_key_may_have_expired() {
+    // The next election begins after the idempotency key has expired.
     let arguments = ["--publish-timeout", "60s", "--election-timeout", "2s", "--key-max-age", "1s"];
     let mut cluster = Cluster::with(3, &arguments).await;
     let client = cluster.client.clone();

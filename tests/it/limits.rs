@@ -7,16 +7,16 @@ use serde_json::json;
 
 use crate::cluster::{Client, Cluster, DEADLINE, IdleConnections, SlowHeaders, StalledSubscriber, until};
 
-/// A node uses half of them for clients.
+/// The limit of open files. A node uses half of them for clients.
 const DESCRIPTORS: u64 = 300;
 
 /// Counts idle client connections that were closed, also to make room for others.
 const IDLE: &str = r#"repl_http_connections_closed_total{reason="idle"}"#;
 
-/// The limit of connections to the nodes' port.
+/// The limit of connections to the peer port.
 const PEERS_MAX: usize = 1_000;
 
-/// The kind of a status request between nodes.
+/// The RPC type of a status request between nodes.
 const STATUS: u8 = 11;
 
 #[tokio::test]
@@ -48,9 +48,9 @@ async fn idle_connections_that_exhaust_descriptors_block_neither_publishes_nor_o
     }
 
     drop((peers, clients));
-    let newcomer = Client::new();
-    newcomer.readiness(cluster.url(0), 200).await;
-    messages.push(newcomer.publish(cluster.url(0), "orders", json!("below the limit")).await);
+    let new_client = Client::new();
+    new_client.readiness(cluster.url(0), 200).await;
+    messages.push(new_client.publish(cluster.url(0), "orders", json!("below the limit")).await);
     cluster.all_store("orders", &messages).await;
 }
 
@@ -67,11 +67,11 @@ async fn a_node_out_of_descriptors_serves_open_connections_and_later_accepts_new
     let mut messages = client.publish_all(node.url(), "orders", 0..5).await;
 
     drop(idle);
-    let newcomer = Client::new();
-    newcomer.readiness(node.url(), 200).await;
+    let new_client = Client::new();
+    new_client.readiness(node.url(), 200).await;
     node.logs("accepting connections again").await;
-    messages.push(newcomer.publish(node.url(), "orders", json!("again")).await);
-    newcomer.stores(node.url(), "orders", &messages).await;
+    messages.push(new_client.publish(node.url(), "orders", json!("again")).await);
+    new_client.stores(node.url(), "orders", &messages).await;
 }
 
 #[tokio::test]
@@ -79,7 +79,7 @@ async fn slow_headers_and_stalled_streams_are_closed_while_publishes_continue() 
     let cluster = Cluster::of(1).await;
     let (client, node) = (cluster.client.clone(), cluster.url(0));
     client.ensure_topic(node, "orders").await;
-    let heads = SlowHeaders::send(node, 300).await;
+    let slow_headers = SlowHeaders::send(node, 300).await;
     let mut streams = Vec::new();
     for _ in 0..30 {
         streams.push(StalledSubscriber::open(node, "/topics/orders/sse").await);
@@ -90,7 +90,7 @@ async fn slow_headers_and_stalled_streams_are_closed_while_publishes_continue() 
     }
     let stalled = r#"repl_http_connections_closed_total{reason="stalled"}"#;
     until("stalled streams are closed", async || client.metric(node, stalled).await.filter(|count| *count == 30)).await;
-    heads.are_closed().await;
+    slow_headers.are_closed().await;
     client.publish(node, "orders", json!("afterwards")).await;
 }
 

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::cli::repl;
 use crate::cluster::{Client, until};
 
-/// Runs a node that writes its log there until lines are lost. It must serve all the time, and stop when asked to.
+/// Runs a node that logs to `log` until lines are dropped. It must serve all the time, and stop when asked to.
 async fn loses_lines_and_keeps_serving(log: impl Into<Stdio>, output: impl Into<Stdio>) {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = |name: &str| directory.path().join(name).to_str().expect("a path of ASCII").to_owned();

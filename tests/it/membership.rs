@@ -127,11 +127,11 @@ async fn all_nodes_report_the_same_cluster() {
     let (name, ids) = (cluster.nodes[0].started().cluster.clone(), cluster.ids());
     cluster
         .all_see("three nodes that are up", |view| {
-            let places: Vec<&str> = view.nodes.iter().map(|member| member.client_url.as_str()).collect();
+            let listed: Vec<&str> = view.nodes.iter().map(|member| member.client_url.as_str()).collect();
             view.cluster == name
                 && view.ids(|member| member.role == "leader").len() == 1
                 && view.ids(|member| member.state == "up") == ids
-                && urls.iter().all(|url| places.contains(&url.as_str()))
+                && urls.iter().all(|url| listed.contains(&url.as_str()))
         })
         .await;
     let follower = cluster.follower().await;
@@ -252,13 +252,13 @@ async fn a_node_that_missed_purged_entries_catches_up_by_snapshot() {
     let mut cluster = Cluster::with(3, &SMALL_CHECKPOINTS).await;
     let client = cluster.client.clone();
     let leader = cluster.leader().await;
-    let (away, url) = ((leader + 1) % 3, cluster.url(leader).to_owned());
+    let (offline, url) = ((leader + 1) % 3, cluster.url(leader).to_owned());
     client.ensure_topic_keeping(&url, "busy", 10).await;
     client.ensure_topic(&url, "calm").await;
     let mut calm = client.publish_all(&url, "calm", 0..20).await;
     cluster.all_store("calm", &calm).await;
-    let last = client.metric(cluster.url(away), "repl_raft_last_log_index").await.expect("a number");
-    cluster.nodes[away].kill();
+    let last = client.metric(cluster.url(offline), "repl_raft_last_log_index").await.expect("a number");
+    cluster.nodes[offline].kill();
     let topics = |topic: usize| format!("while-away-{topic}");
     for topic in 0..5 {
         client.ensure_topic(&url, &topics(topic)).await;
@@ -271,10 +271,10 @@ async fn a_node_that_missed_purged_entries_catches_up_by_snapshot() {
     let kept = client.messages(cluster.url(other), "busy").await.expect("a page");
     assert_eq!(kept.len(), 10);
 
-    let before = Subscription::new([cluster.url(away)], "/sse?topic=busy&topic=calm").after(&calm[19].id);
+    let before = Subscription::new([cluster.url(offline)], "/sse?topic=busy&topic=calm").after(&calm[19].id);
     let subscriber = Subscriber::start(&client, before);
-    cluster.nodes[away].start().await;
-    cluster.nodes[away].logs("installed a snapshot").await;
+    cluster.nodes[offline].start().await;
+    cluster.nodes[offline].logs("installed a snapshot").await;
     cluster.all_store("busy", &kept).await;
     cluster.all_store("calm", &calm).await;
     for topic in 0..5 {
@@ -287,9 +287,9 @@ async fn a_node_that_missed_purged_entries_catches_up_by_snapshot() {
     assert!(busy.len() > 10);
 
     // The snapshot is durable.
-    cluster.nodes[away].kill();
-    cluster.nodes[away].start().await;
-    calm.push(client.publish(cluster.url(away), "calm", json!("again")).await);
+    cluster.nodes[offline].kill();
+    cluster.nodes[offline].start().await;
+    calm.push(client.publish(cluster.url(offline), "calm", json!("again")).await);
     cluster.all_store("busy", &kept).await;
     cluster.all_store("calm", &calm).await;
 }

@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use serde_json::Value;
 
 use crate::chaos::history::Update;
-use crate::cluster::hub::{self, Key, PATH};
+use crate::cluster::hub::{self, KeyFile, PATH};
 use crate::cluster::{Cluster, STABLE_LEADER, Seen, Subscriber, Subscription, until};
 
 const TOPIC: &str = "https://example.com/books/1";
@@ -26,7 +26,7 @@ async fn replay(cluster: &Cluster, node: usize, after: &str, last: &str) -> Vec<
 }
 
 /// Waits until a node lists subscriptions of exactly these topics. Returns them, ordered by topic.
-async fn lists(cluster: &Cluster, node: usize, topics: &[&str]) -> Vec<Value> {
+async fn wait_for_list(cluster: &Cluster, node: usize, topics: &[&str]) -> Vec<Value> {
     let path = format!("{PATH}/subscriptions?authorization={}", hub::token());
     until(&format!("subscriptions of {topics:?}"), async || {
         let answer = cluster.client.get(cluster.url(node), &path).await;
@@ -40,7 +40,7 @@ async fn lists(cluster: &Cluster, node: usize, topics: &[&str]) -> Vec<Value> {
 
 #[tokio::test]
 async fn a_publishers_own_id_resumes_on_another_node_and_after_a_restart() {
-    let key = Key::new();
+    let key = KeyFile::new();
     let mut cluster = Cluster::with(3, &key.arguments(&[])).await;
     for id in ["one", "two", "three"] {
         publish(&cluster, id).await;
@@ -57,10 +57,10 @@ async fn a_publishers_own_id_resumes_on_another_node_and_after_a_restart() {
 }
 
 #[tokio::test]
-async fn publishes_without_a_key_outlive_the_leader_and_arrive_once() {
+async fn publishes_without_an_idempotency_key_survive_a_failover_and_arrive_once() {
     const PUBLISHERS: usize = 8;
     const UPDATES_EACH: usize = 20;
-    let key = Key::new();
+    let key = KeyFile::new();
     // On a busy machine an election may take longer than the default.
     let mut cluster = Cluster::with(3, &key.arguments(&["--publish-timeout", "25s"])).await;
     let leader = cluster.leader().await;
@@ -93,7 +93,7 @@ async fn publishes_without_a_key_outlive_the_leader_and_arrive_once() {
 
 #[tokio::test]
 async fn subscriptions_are_listed_on_every_node_and_end_with_their_node() {
-    let key = Key::new();
+    let key = KeyFile::new();
     let arguments = [&["--mercure-subscriptions", "--presence-grace", "2s"], &STABLE_LEADER[..]].concat();
     let mut cluster = Cluster::with(3, &key.arguments(&arguments)).await;
     let survivor = cluster.leader().await;
@@ -101,9 +101,9 @@ async fn subscriptions_are_listed_on_every_node_and_end_with_their_node() {
     let path = format!("{}&authorization={}", hub::history_of("*"), hub::token());
     let watcher = Subscriber::of(&cluster.client, cluster.url(survivor), &path);
     let subscriber = Subscriber::of(&cluster.client, cluster.url(killed), &format!("{PATH}?topic=a&topic=b"));
-    let listed = lists(&cluster, survivor, &["*", "a", "b"]).await;
+    let listed = wait_for_list(&cluster, survivor, &["*", "a", "b"]).await;
     for node in 0..3 {
-        lists(&cluster, node, &["*", "a", "b"]).await;
+        wait_for_list(&cluster, node, &["*", "a", "b"]).await;
     }
 
     cluster.nodes[killed].kill();
@@ -119,14 +119,14 @@ async fn subscriptions_are_listed_on_every_node_and_end_with_their_node() {
     }
     cluster.nodes[killed].start().await;
     for node in 0..3 {
-        lists(&cluster, node, &["*"]).await;
+        wait_for_list(&cluster, node, &["*"]).await;
     }
     cluster.nodes[survivor].admin(&["verify"]).await;
 }
 
 #[tokio::test]
 async fn a_changed_history_limit_applies_after_a_restart() {
-    let key = Key::new();
+    let key = KeyFile::new();
     let mut cluster = Cluster::with(1, &key.arguments(&["--mercure-history", "4"])).await;
     for id in ["a", "b", "c", "d", "e"] {
         publish(&cluster, id).await;

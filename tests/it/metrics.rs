@@ -15,7 +15,7 @@ struct Node<'a> {
 
 impl Node<'_> {
     /// Waits until a metric has this value.
-    async fn counts(&self, metric: &str, expected: u64) {
+    async fn wait_for(&self, metric: &str, expected: u64) {
         let what = format!("{metric} is {expected}");
         until(&what, async || self.client.metric(self.url, metric).await.filter(|found| *found == expected)).await;
     }
@@ -41,9 +41,9 @@ async fn messages_and_streams_are_counted() {
         let once = client.publish_request(url, "orders", &json!("once")).header("idempotency-key", "once");
         client.send(once).await.expect(status);
     }
-    node.counts(r#"repl_messages_published_total{result="stored"}"#, 4).await;
-    node.counts(r#"repl_messages_published_total{result="repeated"}"#, 1).await;
-    node.counts("repl_messages_evicted_total", 2).await;
+    node.wait_for(r#"repl_messages_published_total{result="stored"}"#, 4).await;
+    node.wait_for(r#"repl_messages_published_total{result="repeated"}"#, 1).await;
+    node.wait_for("repl_messages_evicted_total", 2).await;
     assert_eq!(node.metric("repl_commit_duration_seconds_count").await - commits, 5);
     let fsyncs = node.metric("repl_log_fsync_duration_seconds_count").await - fsyncs;
     assert!((1..=5).contains(&fsyncs), "{fsyncs} for five requests one after the other");
@@ -55,7 +55,7 @@ async fn messages_and_streams_are_counted() {
     for (message, result) in [(&messages[0], "gap"), (&messages[2], "whole")] {
         let after = message.id.clone();
         StalledSubscriber::open(url, &format!("/topics/orders/sse?after={after}")).await;
-        node.counts(&format!(r#"repl_stream_resumes_total{{result="{result}"}}"#), 1).await;
+        node.wait_for(&format!(r#"repl_stream_resumes_total{{result="{result}"}}"#), 1).await;
     }
 }
 
@@ -69,8 +69,8 @@ async fn the_other_nodes_report_a_node_that_is_down() {
     let check = async |up: u64| {
         for url in &others {
             let node = Node { client: &client, url };
-            node.counts(&format!(r#"repl_node_up{{node="{id}"}}"#), up).await;
-            node.counts("repl_voters_up", 2 + up).await;
+            node.wait_for(&format!(r#"repl_node_up{{node="{id}"}}"#), up).await;
+            node.wait_for("repl_voters_up", 2 + up).await;
             assert_eq!(node.metric("repl_voters").await, 3);
         }
     };
@@ -90,10 +90,10 @@ async fn a_stream_counts_as_slow_until_it_has_caught_up() {
     // Concurrently, as a stalled stream is closed after 25 seconds.
     join_all((0..100).map(|_| client.publish(url, "orders", large.clone()))).await;
     client.publish(url, "orders", json!("the last")).await;
-    node.counts("repl_slow_subscribers", 0).await;
+    node.wait_for("repl_slow_subscribers", 0).await;
     stalled.reads_up_to("the last message", |event| event.data.contains("the last")).await;
     assert!(node.metric("repl_subscriptions_behind_total").await > 0);
-    node.counts("repl_slow_subscribers", 0).await;
+    node.wait_for("repl_slow_subscribers", 0).await;
 }
 
 #[tokio::test]
@@ -103,5 +103,5 @@ async fn callers_of_the_peer_port_that_are_not_nodes_are_counted() {
     let address = cluster.nodes[0].started().peer.clone();
     let mut caller = TcpStream::connect(address).expect("it listens");
     caller.write_all(b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n").expect("sent");
-    node.counts(r#"repl_peer_callers_turned_away_total{reason="refused"}"#, 1).await;
+    node.wait_for(r#"repl_peer_callers_turned_away_total{reason="refused"}"#, 1).await;
 }

@@ -18,19 +18,19 @@ use crate::cli::repl;
 use crate::cluster::{Cluster, ReservedAddress, until};
 
 /// Returns the exit code and the standard output.
-async fn check(servers: &str, words: &[&str]) -> (Option<i32>, String) {
-    let mut command = repl(&[&["check", "--server", servers], words].concat());
+async fn check(servers: &str, args: &[&str]) -> (Option<i32>, String) {
+    let mut command = repl(&[&["check", "--server", servers], args].concat());
     let output = spawn_blocking(move || command.output()).await.expect("no panic").expect("it runs");
     (output.status.code(), String::from_utf8(output.stdout).expect("UTF-8"))
 }
 
 /// Waits until a check exits with this code and prints this text. Returns the output.
-async fn check_until(servers: &str, words: &[&str], code: i32, expected: &str) -> String {
-    let what = format!("{words:?} ends with {code} and prints {expected}");
+async fn check_until(servers: &str, args: &[&str], code: i32, expected: &str) -> String {
+    let what = format!("{args:?} ends with {code} and prints {expected}");
     until(&what, async || {
-        let (ended, text) = check(servers, words).await;
+        let (exit_code, text) = check(servers, args).await;
         eprint!("{text}");
-        (ended == Some(code) && text.contains(expected)).then_some(text)
+        (exit_code == Some(code) && text.contains(expected)).then_some(text)
     })
     .await
 }
@@ -100,9 +100,9 @@ async fn check_reports_unknown_when_it_can_not_see_the_cluster() {
         &["--token-file", "/nowhere/token"],
         &["--data-dir", "here"],
     ];
-    for words in unknown {
-        let (code, text) = check(url, words).await;
-        assert!(code == Some(3) && text.starts_with("UNKNOWN: "), "{words:?}: {text}");
+    for args in unknown {
+        let (code, text) = check(url, args).await;
+        assert!(code == Some(3) && text.starts_with("UNKNOWN: "), "{args:?}: {text}");
     }
     assert_eq!(check("not an address", &[]).await.0, Some(3));
     // A refused connection is critical, and not unknown.
@@ -160,22 +160,22 @@ async fn check_warns_of_certificates_that_expire() {
     let plain = cluster.add(&peer_tls).await;
     let (secure, plain) = (cluster.url(secure).to_owned(), cluster.url(plain).to_owned());
 
-    let words = ["--ca-file", &trusted, "--certificate-warning"];
-    let text = check_until(&secure, &[&words[..], &["1"]].concat(), 0, "OK: ").await;
+    let args = ["--ca-file", &trusted, "--certificate-warning"];
+    let text = check_until(&secure, &[&args[..], &["1"]].concat(), 0, "OK: ").await;
     assert!(text.contains(" certificateDays=") && text.ends_with(";1:;0:\n"), "{text}");
     // The certificates are valid until the year 2100.
     let text =
-        check_until(&secure, &[&words[..], &["100000"]].concat(), 1, "WARNING: the certificate of https://").await;
+        check_until(&secure, &[&args[..], &["100000"]].concat(), 1, "WARNING: the certificate of https://").await;
     assert!(
         text.contains(&format!("; the certificate of {secure}'s port for other nodes expires at 2100-01-01T")),
         "{text}"
     );
-    let whose = format!("WARNING: the certificate of {plain}'s port for other nodes expires");
-    check_until(&plain, &["--certificate-warning", "100000"], 1, &whose).await;
+    let expected = format!("WARNING: the certificate of {plain}'s port for other nodes expires");
+    check_until(&plain, &["--certificate-warning", "100000"], 1, &expected).await;
 
     let expired = serve_expired(&authority, &directory).await;
-    let whose = format!("CRITICAL: the certificate of {expired} has expired");
-    check_until(&format!("{expired},{secure}"), &["--ca-file", &trusted], 2, &whose).await;
+    let expected = format!("CRITICAL: the certificate of {expired} has expired");
+    check_until(&format!("{expired},{secure}"), &["--ca-file", &trusted], 2, &expected).await;
 }
 
 #[tokio::test]

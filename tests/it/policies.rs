@@ -1,4 +1,4 @@
-//! What applications with a topic for each order, or for each answer of a language model, would lose without policies.
+//! Topic policies (settings for new topics that match a pattern), as used with one topic per order or per LLM answer.
 
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -27,7 +27,7 @@ async fn topics_of_old_orders_make_room_for_new_ones() {
 }
 
 #[tokio::test]
-async fn a_new_page_shows_orders_that_have_not_changed_for_long() {
+async fn a_new_subscriber_gets_the_last_message_of_a_long_idle_topic() {
     let policy = json!({ "retention": { "maxMessages": 1, "maxAgeSeconds": 315_360_000 } });
     let cluster = with_policy(&["--auto-create", "--max-age", "1s"], "orders:*", policy).await;
     let (client, node) = (&cluster.client, cluster.url(0));
@@ -41,7 +41,7 @@ async fn a_new_page_shows_orders_that_have_not_changed_for_long() {
 }
 
 #[tokio::test]
-async fn a_long_answer_is_whole_after_a_reload() {
+async fn a_long_llm_answer_is_complete_after_a_page_reload() {
     let policy = json!({ "autoCreate": true, "retention": { "maxMessages": 100_000 } });
     let cluster = with_policy(&[], "answers:*", policy).await;
     let (client, node) = (&cluster.client, cluster.url(0));
@@ -58,7 +58,7 @@ async fn a_long_answer_is_whole_after_a_reload() {
 }
 
 #[tokio::test]
-async fn everybody_can_tell_whether_an_answer_is_complete() {
+async fn late_subscribers_learn_that_a_topic_has_ended() {
     let cluster = with_policy(&[], "answers:*", json!({ "autoCreate": true })).await;
     let (client, node) = (&cluster.client, cluster.url(0));
     client.publish(node, "answers:1", json!("It")).await;

@@ -10,7 +10,7 @@ use crate::cluster::{Client, Cluster, Event, Network, Seen, Subscriber, Subscrip
 
 /// The members of a topic, as computed from `repl.presence` events.
 #[derive(Debug, Default)]
-struct Watched {
+struct MemberList {
     version: u64,
     members: BTreeSet<String>,
     /// How often each user joined or left, by the events that report changes.
@@ -18,15 +18,15 @@ struct Watched {
     left: BTreeMap<String, usize>,
 }
 
-impl Watched {
+impl MemberList {
     fn of(seen: &[Seen]) -> Self {
-        let mut watched = Self::default();
+        let mut list = Self::default();
         let events = seen.iter().filter_map(Seen::as_event).filter(|event| event.kind == "repl.presence");
-        events.map(Event::json).filter(|event| event["topic"] == "room").for_each(|event| watched.take(&event));
-        watched
+        events.map(Event::json).filter(|event| event["topic"] == "room").for_each(|event| list.apply(&event));
+        list
     }
 
-    fn take(&mut self, event: &Value) {
+    fn apply(&mut self, event: &Value) {
         let version = event["version"].as_u64().expect("a version");
         if let Some(members) = event["members"].as_array() {
             self.version = version;
@@ -57,7 +57,7 @@ fn names(names: &[&str]) -> BTreeSet<String> {
 /// Waits until a watcher sees exactly these members.
 async fn sees(watcher: &Subscriber, members: &BTreeSet<String>) {
     let what = format!("a watcher sees {} members", members.len());
-    watcher.until(&what, |seen| (Watched::of(seen).members == *members).then_some(())).await;
+    watcher.until(&what, |seen| (MemberList::of(seen).members == *members).then_some(())).await;
 }
 
 /// Waits until a node lists exactly these members.
@@ -121,8 +121,8 @@ async fn users_stay_present_when_the_node_of_one_is_killed() {
     // Only the user that didn't reconnect has left, and only once.
     for watcher in &watchers {
         sees(watcher, &names(&["ada", "bob"])).await;
-        let watched = Watched::of(&watcher.seen());
-        assert_eq!(watched.left, BTreeMap::from([("eve".to_owned(), 1)]), "no other user has left");
+        let list = MemberList::of(&watcher.seen());
+        assert_eq!(list.left, BTreeMap::from([("eve".to_owned(), 1)]), "no other user has left");
     }
     let status: Vec<Value> =
         watchers[0].events().iter().map(Event::json).filter(|event| event["user"] == "ada").collect();
@@ -149,7 +149,7 @@ async fn users_stay_present_when_the_node_of_one_is_killed() {
     for url in [&urls[leader], &urls[other]] {
         lists(&client, url, &names(&["ada", "bob"])).await;
     }
-    let left = Watched::of(&watchers[1].seen()).left;
+    let left = MemberList::of(&watchers[1].seen()).left;
     assert_eq!(left, BTreeMap::from([("eve".to_owned(), 1)]));
 }
 
@@ -180,7 +180,7 @@ async fn every_watcher_sees_a_thousand_users_of_a_killed_node_leave_once() {
     for watcher in &watchers {
         sees(watcher, &names(&["stays"])).await;
     }
-    let [one, other] = [&watchers[0], &watchers[1]].map(|watcher| Watched::of(&watcher.seen()));
+    let [one, other] = [&watchers[0], &watchers[1]].map(|watcher| MemberList::of(&watcher.seen()));
     assert_eq!(one.left, users.iter().map(|user| (user.clone(), 1)).collect(), "each user once, and no other");
     assert_eq!((one.version, &one.left, &one.joined), (other.version, &other.left, &other.joined));
     let lines: Vec<String> = others.into_iter().flat_map(|node| presumed_dead(&cluster, node)).collect();
@@ -283,7 +283,7 @@ async fn subscribers_of_topics_without_presence_cause_no_log_entries() {
         let stream = Subscriber::live(&client, url, &format!("/sse?topic=room&as={user}")).await;
         drop(stream);
     }
-    // When a later change to a topic with presence has taken effect, one to `room` would have, too.
+    // A barrier: once this later join is applied, any entry for `room` would have been applied, too.
     client.ensure_topic_with(url, &json!({"name": "other", "presence": true})).await;
     let other = Subscriber::live(&client, url, "/sse?topic=other&as=ada").await;
     until("the other topic has a member", async || {
@@ -300,7 +300,7 @@ async fn a_private_message_reaches_its_user_on_any_node() {
     let mut cluster = Cluster::with(3, &["--inboxes", "--presence", "inbox:*"]).await;
     let client = cluster.client.clone();
     let urls = cluster.urls();
-    // No topic was created. An inbox exists once its user reads it or another user publishes to it.
+    // No topic was created. A user's inbox topic exists once its user reads it or another user publishes to it.
     let ada = Subscriber::live(&client, &urls[1], "/topics/inbox:ada/sse?as=ada").await;
     let mut to_ada = Vec::new();
     for url in &urls {
@@ -372,7 +372,7 @@ async fn users_of_a_removed_node_have_the_grace_period_to_reconnect() {
     let id = cluster.nodes[removed].started().node.to_string();
     cluster.nodes[leader].admin(&["remove", &id]).await;
     sees(&watcher, &names(&["ada"])).await;
-    assert_eq!(Watched::of(&watcher.seen()).left, BTreeMap::from([("eve".to_owned(), 1)]));
+    assert_eq!(MemberList::of(&watcher.seen()).left, BTreeMap::from([("eve".to_owned(), 1)]));
     drop((ada, eve));
 }
 
@@ -383,7 +383,7 @@ async fn a_user_whose_network_is_gone_is_no_longer_present() {
     let cluster = Cluster::build(1, &arguments, Some(network), &[]).await;
     create_room(&cluster).await;
     let (client, node) = (&cluster.client, cluster.url(0));
-    // A phone, in the place of a second node.
+    // curl acts as a phone, in the network namespace that a second node would have.
     let mut phone = Command::new("ip");
     phone.args(["netns", "exec", &cluster.network().namespace(1), "curl", "--no-buffer", "--max-time", "120"]);
     phone.arg(format!("{node}/sse?topic=room&as=ada")).stdout(Stdio::null()).stderr(Stdio::null());

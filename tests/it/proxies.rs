@@ -39,7 +39,7 @@ impl Proxy {
     }
 
     /// Runs `repl topic list` with these variables, each of which names this proxy. Returns the exit code and what the proxy saw.
-    async fn lists(&self, server: &str, variables: &[&str]) -> (Option<i32>, Vec<String>) {
+    async fn list_topics(&self, server: &str, variables: &[&str]) -> (Option<i32>, Vec<String>) {
         let mut command = repl(&["topic", "list", "--server", server]);
         command.env("REPL_TOKEN", "secret").envs(variables.iter().map(|name| (name, &self.url)));
         let Output { status, .. } = spawn_blocking(move || command.output()).await.expect("no panic").expect("it runs");
@@ -68,7 +68,7 @@ async fn commands_send_nothing_for_this_machine_to_a_proxy() {
     let port = cluster.url(0).rsplit(':').next().expect("a port");
     for variable in ["http_proxy", "HTTP_PROXY", "all_proxy", "ALL_PROXY"] {
         for host in ["127.0.0.1", "localhost"] {
-            let listed = proxy.lists(&format!("http://{host}:{port}"), &[variable]).await;
+            let listed = proxy.list_topics(&format!("http://{host}:{port}"), &[variable]).await;
             assert_eq!(listed, (Some(0), Vec::new()), "{variable}, {host}");
         }
     }
@@ -77,10 +77,10 @@ async fn commands_send_nothing_for_this_machine_to_a_proxy() {
 #[tokio::test]
 async fn commands_reach_other_machines_through_the_proxy_that_curl_would_use() {
     let proxy = Proxy::start("http");
-    let plain = proxy.lists("http://repl.invalid", &["http_proxy"]).await;
+    let plain = proxy.list_topics("http://repl.invalid", &["http_proxy"]).await;
     assert_eq!(plain, (Some(6), vec!["GET http://repl.invalid/topics?prefix= HTTP/1.1".to_owned()]));
     for variable in ["https_proxy", "HTTPS_PROXY", "ALL_PROXY"] {
-        let (_, requests) = proxy.lists("https://repl.invalid", &[variable]).await;
+        let (_, requests) = proxy.list_topics("https://repl.invalid", &[variable]).await;
         assert!(requests.iter().all(|request| request == "CONNECT repl.invalid:443 HTTP/1.1"), "{requests:?}");
         assert!(!requests.is_empty(), "{variable}");
     }
@@ -89,6 +89,6 @@ async fn commands_reach_other_machines_through_the_proxy_that_curl_would_use() {
 #[tokio::test]
 async fn commands_reach_other_machines_through_a_socks_proxy() {
     let proxy = Proxy::start("socks5h");
-    let listed = proxy.lists("http://repl.invalid", &["ALL_PROXY"]).await;
+    let listed = proxy.list_topics("http://repl.invalid", &["ALL_PROXY"]).await;
     assert_eq!(listed, (Some(6), vec!["repl.invalid:80 GET /topics?prefix= HTTP/1.1".to_owned()]));
 }

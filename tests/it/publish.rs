@@ -48,7 +48,7 @@ async fn a_publish_retried_with_its_idempotency_key_is_stored_once() {
 }
 
 #[tokio::test]
-async fn a_node_that_lags_behind_stores_no_message_again_whose_key_was_displaced() {
+async fn a_lagging_node_refuses_a_retry_whose_idempotency_key_was_evicted() {
     let mut cluster = Cluster::with(3, &["--key-max-count", "1"]).await;
     let client = cluster.client.clone();
     let leader = cluster.leader().await;

@@ -16,9 +16,9 @@ use crate::cli::Running;
 use crate::cluster::{Cluster, ReservedAddress, Subscriber, until, within};
 use crate::terminal::Terminal;
 
-fn repl(servers: &str, words: &[&str]) -> Command {
+fn repl(servers: &str, args: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_repl"));
-    command.env_clear().env("REPL_SERVER", servers).args(words).stdin(Stdio::null());
+    command.env_clear().env("REPL_SERVER", servers).args(args).stdin(Stdio::null());
     command
 }
 
@@ -44,8 +44,8 @@ async fn an_unresponsive_server_is_skipped() {
     let cluster = Cluster::of(1).await;
     cluster.client.ensure_topic(cluster.url(0), "a").await;
     // The kernel accepts connections for it, but no answer comes.
-    let still = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let servers = format!("http://{},{}", still.local_addr().expect("an address"), cluster.url(0));
+    let unresponsive = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let servers = format!("http://{},{}", unresponsive.local_addr().expect("an address"), cluster.url(0));
     let (written, read) = tokio::join!(
         run(repl(&servers, &["pub", "a", "1"])),
         run(repl(&servers, &["sub", "a", "--from", "earliest", "-n", "1", "--format", "{value}"])),
@@ -98,8 +98,8 @@ async fn answers_of_unrelated_servers_are_errors() {
 async fn lines_are_sent_in_batches_that_servers_accept_however_long_their_encoding() {
     let cluster = Cluster::of(1).await;
     cluster.client.ensure_topic(cluster.url(0), "a").await;
-    let publishes = async |words: &[&str], input: &str| {
-        run_with_input(repl(cluster.url(0), &[&["pub", "a"], words].concat()), input).await
+    let publishes = async |args: &[&str], input: &str| {
+        run_with_input(repl(cluster.url(0), &[&["pub", "a"], args].concat()), input).await
     };
     // In JSON, each character takes six bytes: 10 MB.
     let escaped = format!("{}\n", "\u{1}".repeat(9_000)).repeat(200);
@@ -109,45 +109,45 @@ async fn lines_are_sent_in_batches_that_servers_accept_however_long_their_encodi
 }
 
 #[tokio::test]
-async fn streaming_commands_look_for_a_server_as_long_as_patience_says() {
+async fn streaming_commands_retry_until_the_timeout_of_the_patience_flag() {
     let follow = ["sub", "a", "--from", "earliest", "--format", "{value}", "--patience"];
-    for words in [&[&follow[..], &["1h", "-n", "1"]].concat(), &vec!["top", "--once", "--patience", "1h"]] {
-        let place = ReservedAddress::new();
-        let address = &place.address;
-        let mute = tokio::net::TcpListener::bind(address).await.expect("its own");
-        let looking = spawn_blocking({
-            let mut command = repl(address, words);
+    for args in [&[&follow[..], &["1h", "-n", "1"]].concat(), &vec!["top", "--once", "--patience", "1h"]] {
+        let reserved = ReservedAddress::new();
+        let address = &reserved.address;
+        let listener = tokio::net::TcpListener::bind(address).await.expect("its own");
+        let retrying = spawn_blocking({
+            let mut command = repl(address, args);
             move || command.output()
         });
         // The command has failed at least once.
-        drop(within("a connection", mute.accept()).await.expect("a connection"));
-        drop(mute);
+        drop(within("a connection", listener.accept()).await.expect("a connection"));
+        drop(listener);
         let mut cluster = Cluster::without_nodes(&["--auto-create", "--listen", address]);
         let node = cluster.add(&[]).await;
         cluster.client.publish(cluster.url(node), "a", json!("found")).await;
-        let output = within("it is found", looking).await.expect("no panic").expect("it runs");
-        assert_eq!(output.status.code(), Some(0), "{words:?}: {}", String::from_utf8_lossy(&output.stderr));
+        let output = within("it is found", retrying).await.expect("no panic").expect("it runs");
+        assert_eq!(output.status.code(), Some(0), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
 
-        let follower = Running::start(&mut repl(address, &[&follow[..], &["5s"]].concat()));
-        follower.read_until("found");
+        let subscriber = Running::start(&mut repl(address, &[&follow[..], &["5s"]].concat()));
+        subscriber.read_until("found");
         cluster.nodes[node].kill();
         // The connection is refused, or the time is up during an attempt.
-        let code = spawn_blocking(|| follower.exits()).await.expect("no panic");
+        let code = spawn_blocking(|| subscriber.exits()).await.expect("no panic");
         assert!(matches!(code, Some(4 | 7)), "{code:?}");
     }
 
-    let still = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let address = still.local_addr().expect("an address").to_string();
-    for words in [&["sub", "a"][..], &["top"], &["presence", "a", "--follow"]] {
-        assert_eq!(run(repl(&address, &[words, &["--patience", "100ms"]].concat())).await.0, Some(7), "{words:?}");
+    let unresponsive = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let address = unresponsive.local_addr().expect("an address").to_string();
+    for args in [&["sub", "a"][..], &["top"], &["presence", "a", "--follow"]] {
+        assert_eq!(run(repl(&address, &[args, &["--patience", "100ms"]].concat())).await.0, Some(7), "{args:?}");
     }
 }
 
 #[tokio::test]
 async fn pub_sub_and_topic_work_together() {
     let cluster = Cluster::of(1).await;
-    let execute = async |words: &[&str]| run(repl(cluster.url(0), words)).await;
-    let pipe = async |words: &[&str], input: &str| run_with_input(repl(cluster.url(0), words), input).await;
+    let execute = async |args: &[&str]| run(repl(cluster.url(0), args)).await;
+    let pipe = async |args: &[&str], input: &str| run_with_input(repl(cluster.url(0), args), input).await;
     assert_eq!(execute(&["pub", "a", "1"]).await.0, Some(5), "there is no such topic");
     let text = stderr_of(repl(cluster.url(0), &["pub", "a", "1"])).await;
     assert!(
@@ -201,8 +201,8 @@ async fn pub_sub_and_topic_work_together() {
 #[tokio::test]
 async fn sub_exits_after_the_last_message_of_its_topic() {
     let cluster = Cluster::with(1, &["--auto-create"]).await;
-    let sub = async |words: &[&str]| {
-        run(repl(cluster.url(0), &[&["sub", "answer", "--format", "{value}"], words].concat())).await
+    let sub = async |args: &[&str]| {
+        run(repl(cluster.url(0), &[&["sub", "answer", "--format", "{value}"], args].concat())).await
     };
     let answer = "{\"value\": 4}\n{\"value\": 2, \"end\": true}\n";
     assert_eq!(run_with_input(repl(cluster.url(0), &["pub", "answer", "--jsonl"]), answer).await.0, Some(0));
@@ -215,7 +215,7 @@ async fn sub_exits_after_the_last_message_of_its_topic() {
 #[tokio::test(flavor = "multi_thread")]
 async fn presence_is_shown_and_followed() {
     let cluster = Cluster::with(1, &["--presence-grace", "100ms"]).await;
-    let execute = async |words: &[&str]| run(repl(cluster.url(0), words)).await;
+    let execute = async |args: &[&str]| run(repl(cluster.url(0), args)).await;
     assert_eq!(execute(&["presence", "room"]).await.0, Some(5), "there is no such topic");
     assert_eq!(execute(&["topic", "create", "room", "--presence", "true"]).await.0, Some(0));
     assert_eq!(execute(&["presence", "room"]).await, (Some(0), "MEMBER\tSINCE\tDATA\n".to_owned()));
@@ -234,8 +234,7 @@ async fn presence_is_shown_and_followed() {
     let (_, status) = execute(&["presence", "--user", "bob", "--output", "json"]).await;
     assert_eq!(status, "{\"id\":\"bob\",\"online\":false,\"topics\":[]}\n");
 
-    let follow =
-        |words: &[&str]| Running::start(&mut repl(cluster.url(0), &[&["presence", "--follow"], words].concat()));
+    let follow = |args: &[&str]| Running::start(&mut repl(cluster.url(0), &[&["presence", "--follow"], args].concat()));
     let (room, user) = (follow(&["room"]), follow(&["--user", "bob"]));
     assert!(room.read_until("\n").starts_with("present\tada\t"));
     assert_eq!(user.read_until("bob"), "away\tbob\n");
@@ -250,8 +249,8 @@ async fn presence_is_shown_and_followed() {
 #[tokio::test]
 async fn a_closed_pipe_is_a_success_for_sub_and_an_error_for_pub() {
     let cluster = Cluster::with(1, &["--auto-create"]).await;
-    let without_reader = async |words: &[&str]| {
-        let mut command = repl(cluster.url(0), words);
+    let without_reader = async |args: &[&str]| {
+        let mut command = repl(cluster.url(0), args);
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("it runs");
         drop(child.stdout.take());
         // A command that reads no input may have exited.
@@ -275,11 +274,11 @@ async fn commands_send_their_token_only_to_trusted_tls_servers() {
     let node = cluster
         .add(&["--auto-create", "--tls-cert", &certificate, "--tls-key", &key, "--token-secret-file", &secret])
         .await;
-    let words = ["token", "create", "--secret-file", &secret, "--publish", "a", "--subscribe", "a"];
-    let (_, token) = run(repl("", &words)).await;
+    let args = ["token", "create", "--secret-file", &secret, "--publish", "a", "--subscribe", "a"];
+    let (_, token) = run(repl("", &args)).await;
     let trusted = path(&authority.publish(&directory, "trusted"));
-    let execute = async |words: &[&str], token: &str| {
-        let mut command = repl(cluster.nodes[node].url(), words);
+    let execute = async |args: &[&str], token: &str| {
+        let mut command = repl(cluster.nodes[node].url(), args);
         command.env("REPL_TOKEN", token.trim());
         run(command).await.0
     };
@@ -310,9 +309,9 @@ async fn tls_errors_say_what_to_change() {
     let key = write("own.key", &own.serialize_pem());
     let encrypted = cluster.add(&["--tls-cert", &certificate, "--tls-key", &key]).await;
     let plain = Cluster::of(1).await;
-    let execute = async |server: &str, words: &[&str]| {
+    let execute = async |server: &str, args: &[&str]| {
         let list = ["topic", "list", "--patience", "5s"];
-        stderr_of(repl(server, &[&list[..], words].concat())).await
+        stderr_of(repl(server, &[&list[..], args].concat())).await
     };
     let url = cluster.nodes[encrypted].url();
     let error = execute(url, &["--ca-file", &certificate]).await;
@@ -371,8 +370,8 @@ async fn an_invalid_line_is_reported_by_its_place_in_the_input() {
     }
     let numbers = "{\"value\": 1.00000000000000000001}\n{\"key\": \"once\", \"value\": 2.50 }\n";
     assert_eq!((publishes(numbers).await, publishes(numbers).await), (String::new(), String::new()));
-    let words = ["sub", "a", "--from", "earliest", "--exit-at-ready", "--format", "{value}"];
-    let (_, values) = run(repl(cluster.url(0), &words)).await;
+    let args = ["sub", "a", "--from", "earliest", "--exit-at-ready", "--format", "{value}"];
+    let (_, values) = run(repl(cluster.url(0), &args)).await;
     assert!(values.ends_with("1.00000000000000000001\n2.50\n1.00000000000000000001\n"), "{values}");
 }
 
@@ -438,8 +437,8 @@ async fn commands_continue_at_another_server_when_theirs_dies() {
     cluster.client.ensure_topic_keeping(cluster.url(0), "a", LINES as u64).await;
     let servers = cluster.urls().join(",");
     let count = LINES.to_string();
-    let words = ["sub", "a", "--from", "earliest", "-n", &count, "--format", "{value}"];
-    let mut reader = repl(&servers, &words).stdout(Stdio::piped()).spawn().expect("it runs");
+    let args = ["sub", "a", "--from", "earliest", "-n", &count, "--format", "{value}"];
+    let mut reader = repl(&servers, &args).stdout(Stdio::piped()).spawn().expect("it runs");
     let mut writer = repl(&servers, &["pub", "a", "--lines"]).stdin(Stdio::piped()).spawn().expect("it runs");
     let mut lines = writer.stdin.take().expect("a pipe");
     let mut write = move |numbers: std::ops::Range<usize>| {

@@ -1,4 +1,4 @@
-//! Streams that resume after a cursor: without a gap or a duplicate, or with a `repl.gap` event.
+//! Streams that resume after a cursor (`Last-Event-ID`): without a gap or a duplicate, or with a `repl.gap` event.
 
 use futures_util::future::join_all;
 use reqwest::Method;

@@ -13,7 +13,7 @@ use crate::cluster::Cluster;
 
 const SECRET: &str = "0123456789abcdef0123456789abcdef";
 
-fn marked(text: &str) -> Vec<u8> {
+fn with_bom(text: &str) -> Vec<u8> {
     format!("\u{feff}{text}").into_bytes()
 }
 
@@ -38,8 +38,8 @@ impl Folder {
 }
 
 /// Runs a command. Returns its exit code, standard output and standard error.
-async fn run(words: &[&str], variables: &[(&str, &str)]) -> (Option<i32>, String, String) {
-    let mut command = repl(words);
+async fn run(args: &[&str], variables: &[(&str, &str)]) -> (Option<i32>, String, String) {
+    let mut command = repl(args);
     command.envs(variables.iter().copied());
     let output = spawn_blocking(move || command.output()).await.expect("no panic").expect("it runs");
     let Output { status, stdout, stderr } = output;
@@ -56,28 +56,28 @@ async fn values(cluster: &Cluster, topic: &str) -> Vec<Value> {
 async fn pub_reads_files_as_they_are_saved() {
     let (cluster, folder) = (Cluster::with(1, &["--auto-create"]).await, Folder::new());
     let cases: [(_, &[_], _, &[_]); 7] = [
-        ("json", &[], marked("{\"a\": 1}"), &[json!({"a": 1})]),
-        ("text", &["--text"], marked("hello\r\n"), &[json!("hello")]),
+        ("json", &[], with_bom("{\"a\": 1}"), &[json!({"a": 1})]),
+        ("text", &["--text"], with_bom("hello\r\n"), &[json!("hello")]),
         // Only the last line break is not part of the message.
         ("whole", &["--text"], b"\"a\"\r\nb\n\n".to_vec(), &[json!("\"a\"\r\nb\n")]),
-        ("values", &["--lines"], marked("1\r\n\r\n2\r\n"), &[json!(1), json!(2)]),
-        ("lines", &["--lines", "--text"], marked("Zoë\nBob"), &[json!("Zoë"), json!("Bob")]),
-        ("jsonl", &["--jsonl"], marked("{\"value\": 1}\r\n"), &[json!(1)]),
+        ("values", &["--lines"], with_bom("1\r\n\r\n2\r\n"), &[json!(1), json!(2)]),
+        ("lines", &["--lines", "--text"], with_bom("Zoë\nBob"), &[json!("Zoë"), json!("Bob")]),
+        ("jsonl", &["--jsonl"], with_bom("{\"value\": 1}\r\n"), &[json!(1)]),
         ("mark", &["--lines", "--text"], "a\n\u{feff}b".into(), &[json!("a"), json!("\u{feff}b")]),
     ];
     for (topic, options, content, expected) in cases {
         let file = folder.write(topic, content);
-        let words = [&["pub", topic, "--server", cluster.url(0), "--file", &file], options].concat();
-        let (code, _, error) = run(&words, &[]).await;
+        let args = [&["pub", topic, "--server", cluster.url(0), "--file", &file], options].concat();
+        let (code, _, error) = run(&args, &[]).await;
         assert_eq!((code, error.as_str()), (Some(0), ""), "{topic}");
         assert_eq!(values(&cluster, topic).await, expected, "{topic}");
     }
 
-    let wide = utf_16("{\"value\": 1}\r\n");
-    for file in [folder.write("wide", &wide), folder.write("wide-without-mark", &wide[2..])] {
+    let utf_16_bytes = utf_16("{\"value\": 1}\r\n");
+    for file in [folder.write("wide", &utf_16_bytes), folder.write("wide-without-mark", &utf_16_bytes[2..])] {
         for options in [&["--jsonl"][..], &["--lines", "--text"], &["--text"], &[]] {
-            let words = [&["pub", "wide", "--server", cluster.url(0), "--file", &file], options].concat();
-            let (code, _, error) = run(&words, &[]).await;
+            let args = [&["pub", "wide", "--server", cluster.url(0), "--file", &file], options].concat();
+            let (code, _, error) = run(&args, &[]).await;
             assert!(code != Some(0) && error.contains("UTF-16"), "{file}, {options:?}: {error}");
         }
     }
@@ -106,8 +106,8 @@ async fn pub_asks_whether_a_value_is_the_name_of_a_file() {
 async fn a_topic_moves_to_another_cluster_by_a_pipe() {
     let (from, to) = (Cluster::with(1, &["--auto-create"]).await, Cluster::with(1, &["--auto-create"]).await);
     let number = "{\"n\":1.00000000000000000001}";
-    for words in [&[number, "--type", "paid", "--header", "by=me"][..], &["2"]] {
-        assert_eq!(run(&[&["pub", "orders", "--server", from.url(0)], words].concat(), &[]).await.0, Some(0));
+    for args in [&[number, "--type", "paid", "--header", "by=me"][..], &["2"]] {
+        assert_eq!(run(&[&["pub", "orders", "--server", from.url(0)], args].concat(), &[]).await.0, Some(0));
     }
     let read = async |cluster: &Cluster, output: &[&str]| {
         let all = ["sub", "orders", "--from", "earliest", "--exit-at-ready", "--server", cluster.url(0)];
@@ -132,8 +132,8 @@ async fn bodies_may_have_a_byte_order_mark_and_end_with_an_empty_line() {
         let request = cluster.client.request(Method::POST, &format!("{}/topics/a", cluster.url(0)));
         cluster.client.send(request.header("content-type", kind).body(body)).await
     };
-    post("application/json", marked("{\"value\": 1}")).await.expect(201);
-    post("application/x-ndjson", marked("{\"value\": 2}\r\n{\"value\": 3}\r\n\r\n")).await.expect(201);
+    post("application/json", with_bom("{\"value\": 1}")).await.expect(201);
+    post("application/x-ndjson", with_bom("{\"value\": 2}\r\n{\"value\": 3}\r\n\r\n")).await.expect(201);
     assert_eq!(values(&cluster, "a").await, [json!(1), json!(2), json!(3)]);
     let refused = post("application/json", utf_16("{\"value\": 4}")).await.expect(400);
     assert!(refused.text.contains("UTF-16"), "{refused:?}");
@@ -142,35 +142,35 @@ async fn bodies_may_have_a_byte_order_mark_and_end_with_an_empty_line() {
 #[tokio::test]
 async fn settings_and_keys_may_have_a_byte_order_mark() {
     let folder = Folder::new();
-    let checks = async |words: &[&str]| run(&[&["config", "check"], words].concat(), &[]).await;
+    let checks = async |args: &[&str]| run(&[&["config", "check"], args].concat(), &[]).await;
     let files: [(&str, String); 3] = [
         ("--config", "max-messages = 5\r\n".to_owned()),
         ("--cluster-secret-file", SECRET.to_owned()),
         ("--token-secret-file", SECRET.to_owned()),
     ];
     for (setting, text) in files {
-        let (code, _, error) = checks(&[setting, &folder.write("marked", marked(&text))]).await;
+        let (code, _, error) = checks(&[setting, &folder.write("marked", with_bom(&text))]).await;
         assert_eq!((code, error.as_str()), (Some(0), ""), "{setting}");
         let (code, _, error) = checks(&[setting, &folder.write("wide", utf_16(&text))]).await;
         assert!(code == Some(2) && error.contains("this is UTF-16: save it as UTF-8"), "{setting}: {error}");
     }
     let Files { certificate, key } = Authority::new().issue(folder.0.path(), "node", &["localhost"]);
     let [certificate, key] = [("certificate", certificate), ("key", key)]
-        .map(|(name, path)| folder.write(name, marked(&fs::read_to_string(path).expect("issued"))));
+        .map(|(name, path)| folder.write(name, with_bom(&fs::read_to_string(path).expect("issued"))));
     assert_eq!(checks(&["--tls-cert", &certificate, "--tls-key", &key]).await.0, Some(0));
 }
 
 #[tokio::test]
-async fn a_token_is_found_behind_marks_and_quotes() {
+async fn a_token_may_have_a_byte_order_mark_or_quotes() {
     let (mut cluster, folder) = (Cluster::without_nodes(&[]), Folder::new());
-    // The mark is not part of the secret: tokens are signed without it.
-    let node = cluster.add(&["--token-secret-file", &folder.write("marked", marked(SECRET))]).await;
+    // The byte-order mark is not part of the secret: tokens are signed without it.
+    let node = cluster.add(&["--token-secret-file", &folder.write("marked", with_bom(SECRET))]).await;
     let server = cluster.url(node).to_owned();
     let secret = folder.write("secret", SECRET);
     let (_, token, _) = run(&["token", "create", "--secret-file", &secret, "--manage", "**"], &[]).await;
     let token = token.trim();
     let list = ["topic", "list", "--server", &server];
-    for content in [marked(&format!("{token}\r\n")), format!("\"{token}\"\n").into_bytes()] {
+    for content in [with_bom(&format!("{token}\r\n")), format!("\"{token}\"\n").into_bytes()] {
         let (code, _, error) =
             run(&[&list[..], &["--token-file", &folder.write("token", content)]].concat(), &[]).await;
         assert_eq!((code, error.as_str()), (Some(0), ""));

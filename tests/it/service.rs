@@ -23,11 +23,11 @@ impl Manager {
         Self { socket: UnixDatagram::from_std(socket).expect("a socket"), lines: Vec::new() }
     }
 
-    /// Waits for a line with this end. Returns all lines up to it since the previous call.
-    async fn receives(&mut self, end: &str) -> Vec<String> {
+    /// Waits for a line with this suffix. Returns all lines up to it since the previous call.
+    async fn receives(&mut self, suffix: &str) -> Vec<String> {
         let received = async {
             loop {
-                if let Some(at) = self.lines.iter().position(|line| line.ends_with(end)) {
+                if let Some(at) = self.lines.iter().position(|line| line.ends_with(suffix)) {
                     let after = self.lines.split_off(at + 1);
                     return std::mem::replace(&mut self.lines, after);
                 }
@@ -37,7 +37,7 @@ impl Manager {
                 self.lines.extend(text.lines().map(str::to_owned));
             }
         };
-        within(end, received).await
+        within(suffix, received).await
     }
 }
 

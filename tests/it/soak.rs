@@ -1,7 +1,7 @@
 //! Soak tests: memory, open files and disk space stay bounded while many messages are published, and many topics come and go.
 //!
 //! `REPL_SOAK_MESSAGES` and `REPL_SOAK_TOPICS` set their numbers. `make soak` publishes five million messages, `make soak-topics`
-//! creates a million topics. Both print what each node uses.
+//! creates a million topics. Both print each node's resource usage.
 
 use std::env;
 use std::io::Write;
@@ -38,12 +38,12 @@ const DESCRIPTORS_SLACK: u64 = 32;
 /// usage grows over the first ten.
 const ARGUMENTS: [&str; 6] = ["--checkpoint-bytes", "256KiB", "--checkpoint-interval", "1m", "--key-max-count", "1000"];
 
-/// The number of messages or topics, and whether to print what the nodes use: somebody asked for that number.
+/// The number of messages or topics, and whether to print resource usage, which is done if the variable is set.
 fn goal(variable: &str, default: u64) -> (u64, bool) {
     env::var(variable).map_or((default, false), |text| (text.parse().expect("a number"), true))
 }
 
-/// What each node uses, in the course of a test.
+/// The resource usage of each node during a test.
 struct Samples {
     by_node: Vec<Vec<Usage>>,
     are_printed: bool,
@@ -68,7 +68,7 @@ impl Samples {
         }
     }
 
-    /// Not `eprintln`, which the test harness would keep to itself.
+    /// Not `eprintln`, which the test harness captures.
     fn print_progress(&self, text: &str) {
         if self.are_printed {
             let _ = writeln!(std::io::stderr(), "{text}");
@@ -79,14 +79,14 @@ impl Samples {
     fn assert_no_growth(&self) {
         for (number, samples) in self.by_node.iter().enumerate() {
             let node = number + 1;
-            let grows = |of: fn(&Usage) -> u64, slack: u64| {
+            let grows = |field: fn(&Usage) -> u64, slack: u64| {
                 let [early, late] = [1, 3].map(|quarter| {
                     let len = samples.len() / 4;
-                    let mut values: Vec<u64> = samples[quarter * len..][..len].iter().map(of).collect();
+                    let mut values: Vec<u64> = samples[quarter * len..][..len].iter().map(field).collect();
                     values.sort_unstable();
                     values
                 });
-                // Checkpoints take more for a moment. What is never freed remains in the lowest sample.
+                // Checkpoints cause brief spikes. A leak shows even in the lowest sample.
                 late[0] > early[early.len() / 2] + slack
             };
             assert!(!grows(|usage| usage.memory_kib, MEMORY_SLACK_KIB), "memory of node {node}: {samples:#?}");
@@ -210,7 +210,7 @@ async fn resources_stay_bounded_under_sustained_load() {
 #[tokio::test]
 async fn resources_stay_bounded_while_topics_come_and_go() {
     let (topics, is_printed) = goal("REPL_SOAK_TOPICS", 4_000);
-    let share = (topics / SAMPLES / PUBLISHERS).max(1);
+    let per_publisher = (topics / SAMPLES / PUBLISHERS).max(1);
     // A topic that remembers an idempotency key doesn't expire.
     let cluster = Cluster::with(3, &[&ARGUMENTS[..], &["--key-max-age", "10s"]].concat()).await;
     let client = cluster.client.clone();
@@ -224,7 +224,7 @@ async fn resources_stay_bounded_while_topics_come_and_go() {
         let on_event = move |event: &Event| match event.kind.as_str() {
             "message" => _ = counts.0.fetch_add(1, Ordering::Relaxed),
             "repl.topic" => _ = counts.1.fetch_add(1, Ordering::Relaxed),
-            // It was slow, and many topics have expired meanwhile.
+            // The reader was slow, and many topics have expired meanwhile.
             "repl.gap" => [&counts.0, &counts.1].iter().for_each(|count| count.store(u64::MAX / 2, Ordering::Relaxed)),
             _ => {}
         };
@@ -237,15 +237,15 @@ async fn resources_stay_bounded_while_topics_come_and_go() {
     for _ in 0..SAMPLES {
         let mut publishers = JoinSet::new();
         for (publisher, node) in (0..PUBLISHERS).zip(cluster.urls().into_iter().cycle()) {
-            let (client, first) = (client.clone(), created + publisher * share);
+            let (client, first) = (client.clone(), created + publisher * per_publisher);
             publishers.spawn(async move {
-                for order in first..first + share {
+                for order in first..first + per_publisher {
                     client.publish(&node, &format!("orders:{order}"), json!(order)).await;
                 }
             });
         }
         publishers.join_all().await;
-        created += share * PUBLISHERS;
+        created += per_publisher * PUBLISHERS;
         samples.take(&cluster, created);
     }
     for (reader, published, expired) in &readers {

@@ -4,11 +4,11 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-/// Finds the faults of a file, given its name and its text.
-pub(crate) type Rule = fn(&str, &str) -> Faults;
+/// Finds the violations in a file, given its name and its text.
+pub(crate) type Rule = fn(&str, &str) -> Violations;
 
-/// Offset and description of each.
-pub(crate) type Faults = Vec<(usize, String)>;
+/// Offset and description of each violation.
+pub(crate) type Violations = Vec<(usize, String)>;
 
 /// Asserts that all text files follow a rule.
 #[track_caller]
@@ -17,22 +17,22 @@ pub(crate) fn check_all(rule: Rule) {
     assert!(files.iter().any(|file| file == "tests/it/sources.rs"), "{files:?}");
     // A deleted file is listed until the deletion is committed.
     let texts = files.iter().filter_map(|file| Some((file, fs::read_to_string(root().join(file)).ok()?)));
-    let faults: Vec<String> = texts.flat_map(|(file, text)| report(rule, file, &text)).collect();
-    assert!(faults.is_empty(), "\n{}\n", faults.join("\n"));
+    let violations: Vec<String> = texts.flat_map(|(file, text)| report(rule, file, &text)).collect();
+    assert!(violations.is_empty(), "\n{}\n", violations.join("\n"));
 }
 
-/// Asserts which faults a rule finds in a text.
+/// Asserts which violations a rule finds in a text.
 #[track_caller]
-pub(crate) fn check_planted(rule: Rule, file: &str, text: &str, expected: &[&str]) {
+pub(crate) fn check_sample(rule: Rule, file: &str, text: &str, expected: &[&str]) {
     assert_eq!(report(rule, file, text), expected, "{text}");
 }
 
-/// One line for each fault.
+/// One line for each violation.
 fn report(rule: Rule, file: &str, text: &str) -> Vec<String> {
-    let mut faults = rule(file, text);
-    faults.sort_by_key(|(at, _)| *at);
+    let mut violations = rule(file, text);
+    violations.sort_by_key(|(at, _)| *at);
     let line = |at: usize| text[..at].matches('\n').count() + 1;
-    faults.into_iter().map(|(at, what)| format!("{file}:{}: {what}", line(at))).collect()
+    violations.into_iter().map(|(at, what)| format!("{file}:{}: {what}", line(at))).collect()
 }
 
 pub(crate) fn root() -> &'static Path {

@@ -60,7 +60,7 @@ async fn a_stalled_subscriber_holds_up_neither_publishers_nor_other_subscribers(
     healthy.has_seen(&orders).await;
     elsewhere.has_seen(&all).await;
     assert_eq!((healthy.streams(), elsewhere.streams()), (1, 1));
-    // Of the 18 MB published, the broker holds only what the buffer of a topic may take.
+    // Of the 18 MB published, the broker holds no more than a topic's fan-out buffer.
     let kept = client.metric(node, "repl_fanout_kept_bytes").await.expect("a number");
     assert!(kept < 2_000_000, "{kept} bytes are kept");
 }
@@ -103,8 +103,8 @@ async fn keep_alives_on_an_idle_stream_are_not_taken_for_events() {
 
     let closed = |seen: &[Seen]| seen.iter().find(|seen| matches!(seen, Seen::Closed { .. })).cloned();
     let closed = subscriber.until("the end of the stream", closed).await;
-    let Seen::Closed { in_order, within_event, comments, empty_blocks } = closed else { panic!("it is closed") };
-    assert!(in_order && !within_event && comments >= 4, "{comments} comments");
+    let Seen::Closed { graceful, within_event, comments, empty_blocks } = closed else { panic!("it is closed") };
+    assert!(graceful && !within_event && comments >= 4, "{comments} comments");
     assert_eq!(empty_blocks, 0);
 }
 

@@ -17,23 +17,23 @@ use crate::cluster::until;
 /// A command that runs on a pseudoterminal.
 pub(crate) struct Terminal {
     child: Child,
-    keys: File,
+    input: File,
     device: OwnedFd,
     seen: Arc<Mutex<String>>,
 }
 
 impl Terminal {
-    pub(crate) fn start(words: &[&str]) -> Self {
+    pub(crate) fn start(args: &[&str]) -> Self {
         let master = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).expect("a terminal");
         grantpt(&master).expect("ours");
         unlockpt(&master).expect("unlocked");
         let name = ptsname(&master, Vec::new()).expect("a name");
         let device = open(name.as_c_str(), OFlags::RDWR | OFlags::NOCTTY, Mode::empty()).expect("the device");
         tcsetwinsize(&device, Winsize { ws_row: 20, ws_col: 100, ws_xpixel: 0, ws_ypixel: 0 }).expect("resized");
-        let side = || Stdio::from(device.try_clone().expect("a copy"));
-        let child = repl(words).stdin(side()).stdout(side()).stderr(side()).spawn().expect("it runs");
-        let keys = File::from(master);
-        let (mut output, seen) = (keys.try_clone().expect("a copy"), Arc::new(Mutex::new(String::new())));
+        let stdio = || Stdio::from(device.try_clone().expect("a copy"));
+        let child = repl(args).stdin(stdio()).stdout(stdio()).stderr(stdio()).spawn().expect("it runs");
+        let input = File::from(master);
+        let (mut output, seen) = (input.try_clone().expect("a copy"), Arc::new(Mutex::new(String::new())));
         let shown = Arc::clone(&seen);
         thread::spawn(move || {
             let mut bytes = [0; 4096];
@@ -41,7 +41,7 @@ impl Terminal {
                 *shown.lock().expect("no panic") += &String::from_utf8_lossy(&bytes[..count]);
             }
         });
-        Self { child, keys, device, seen }
+        Self { child, input, device, seen }
     }
 
     /// All output so far.
@@ -65,7 +65,7 @@ impl Terminal {
     }
 
     pub(crate) fn press(&mut self, keys: &str) {
-        self.keys.write_all(keys.as_bytes()).expect("it reads");
+        self.input.write_all(keys.as_bytes()).expect("it reads");
     }
 
     /// Whether typed characters are echoed.

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::sources::{Faults, check_all, check_planted, root, tests_at, tracked_files, without_comments, words};
+use crate::sources::{Violations, check_all, check_sample, root, tests_at, tracked_files, without_comments, words};
 
 /// Longer files have more than one subject.
 const LINES_MAX: usize = 600;
@@ -10,8 +10,8 @@ const LINES_MAX: usize = 600;
 /// Larger files are probably build products.
 const TRACKED_BYTES_MAX: u64 = 200_000;
 
-/// Plans belong in issues. (Split up, so that this file passes.)
-const PLANS: [&str; 3] = [concat!("FIX", "ME"), concat!("TO", "DO"), concat!("XX", "X")];
+/// Tags for unfinished work, which belongs in issues. (Split up, so that this file passes.)
+const TAGS: [&str; 3] = [concat!("FIX", "ME"), concat!("TO", "DO"), concat!("XX", "X")];
 
 /// A test that sleeps is slow on a fast machine, and fails on a slow one.
 const SLEEP: &str = concat!("sle", "ep(");
@@ -30,23 +30,23 @@ fn no_large_file_is_committed() {
     }
 }
 
-fn check(file: &str, text: &str) -> Faults {
-    let mut faults = check_text(file, text);
+fn check(file: &str, text: &str) -> Violations {
+    let mut violations = check_text(file, text);
     if file.ends_with(".rs") {
-        faults.extend(check_waiting(file, &without_comments(text)));
+        violations.extend(check_sleeps(file, &without_comments(text)));
     }
-    faults
+    violations
 }
 
-fn check_text(file: &str, text: &str) -> Faults {
-    let plans = PLANS.iter().flat_map(|plan| words(text, plan).map(move |at| (at, format!("{plan} is for issues"))));
+fn check_text(file: &str, text: &str) -> Violations {
+    let tags = TAGS.iter().flat_map(|tag| words(text, tag).map(move |at| (at, format!("{tag} is for issues"))));
     let lines = text.lines().count();
     let is_long = (file.ends_with(".rs") || file.ends_with(".ts")) && lines > LINES_MAX;
     let long = is_long.then(|| (0, format!("{lines} lines, the limit is {LINES_MAX}")));
-    plans.chain(long).collect()
+    tags.chain(long).collect()
 }
 
-fn check_waiting(file: &str, code: &str) -> Faults {
+fn check_sleeps(file: &str, code: &str) -> Violations {
     // With tokio's paused clock, a sleep takes no time.
     if code.contains("start_paused") {
         return Vec::new();
@@ -59,11 +59,11 @@ fn check_waiting(file: &str, code: &str) -> Faults {
 fn a_test_that_sleeps_is_found() {
     let sleep = format!("tokio::time::{SLEEP}second).await;");
     let expected = |file: &str, line: u32| format!("{file}:{line}: tests wait for a condition, with a deadline");
-    check_planted(check, "tests/it/cli.rs", &sleep, &[&expected("tests/it/cli.rs", 1)]);
+    check_sample(check, "tests/it/cli.rs", &sleep, &[&expected("tests/it/cli.rs", 1)]);
     let in_tests = format!("\n#[cfg(test)]\nmod tests {{ {sleep} }}");
-    check_planted(check, "src/rpc/peer.rs", &in_tests, &[&expected("src/rpc/peer.rs", 3)]);
-    check_planted(check, "src/rpc/peer.rs", &sleep, &[]);
-    check_planted(
+    check_sample(check, "src/rpc/peer.rs", &in_tests, &[&expected("src/rpc/peer.rs", 3)]);
+    check_sample(check, "src/rpc/peer.rs", &sleep, &[]);
+    check_sample(
         check,
         "tests/it/cli.rs",
         &format!("#[tokio::test(start_paused = true)]\nasync fn f() {{ {sleep} }}"),
@@ -73,14 +73,14 @@ fn a_test_that_sleeps_is_found() {
 
 #[test]
 fn planning_notes_and_overlong_files_are_found() {
-    let plan = PLANS[1];
-    check_planted(check, "docs/a.md", &format!("# A\n{plan}: b"), &[&format!("docs/a.md:2: {plan} is for issues")]);
-    check_planted(check, "docs/a.md", &format!("{plan}S and m{plan}"), &[]);
-    check_planted(
+    let tag = TAGS[1];
+    check_sample(check, "docs/a.md", &format!("# A\n{tag}: b"), &[&format!("docs/a.md:2: {tag} is for issues")]);
+    check_sample(check, "docs/a.md", &format!("{tag}S and m{tag}"), &[]);
+    check_sample(
         check,
         "clients/ts/src/a.ts",
         &"\n".repeat(601),
         &["clients/ts/src/a.ts:1: 601 lines, the limit is 600"],
     );
-    check_planted(check, "docs/a.md", &"\n".repeat(601), &[]);
+    check_sample(check, "docs/a.md", &"\n".repeat(601), &[]);
 }

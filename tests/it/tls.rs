@@ -23,20 +23,20 @@ impl Drop for Reader {
     }
 }
 
-fn curl(authority: &Path, words: &[&str]) -> Command {
+fn curl(authority: &Path, args: &[&str]) -> Command {
     let mut command = Command::new("curl");
-    command.args(["--silent", "--show-error", "--no-buffer", "--noproxy", "*", "--cacert"]).arg(authority).args(words);
+    command.args(["--silent", "--show-error", "--no-buffer", "--noproxy", "*", "--cacert"]).arg(authority).args(args);
     command
 }
 
 /// Sends a request with curl. Returns the output, or `None` if the connection failed.
-async fn ask(authority: &Path, words: &[&str]) -> Option<String> {
-    let mut command = curl(authority, words);
+async fn call(authority: &Path, args: &[&str]) -> Option<String> {
+    let mut command = curl(authority, args);
     let output = tokio::task::spawn_blocking(move || command.output()).await.expect("no panic").expect("curl runs");
     output.status.success().then(|| String::from_utf8(output.stdout).expect("UTF-8"))
 }
 
-fn words(files: &Files) -> [String; 4] {
+fn tls_args(files: &Files) -> [String; 4] {
     let path = |path: &Path| path.to_str().expect("UTF-8").to_owned();
     ["--tls-cert".to_owned(), path(&files.certificate), "--tls-key".to_owned(), path(&files.key)]
 }
@@ -46,11 +46,11 @@ async fn read_topic(node: &Node, authority: &Path, path: &Path) -> Reader {
     let output = File::create(path).expect("a file");
     let reader =
         Reader(curl(authority, &["--http1.1", &url]).stdout(output).stderr(Stdio::null()).spawn().expect("curl"));
-    shows(path, "event: repl.ready").await;
+    wait_for_text(path, "event: repl.ready").await;
     reader
 }
 
-async fn shows(path: &Path, text: &str) {
+async fn wait_for_text(path: &Path, text: &str) {
     until(text, async || fs::read_to_string(path).ok()?.contains(text).then_some(())).await;
 }
 
@@ -61,21 +61,20 @@ async fn a_node_reloads_its_certificate_without_closing_streams() {
     let directory = cluster.path("");
     let (trusts_first, trusts_second) = (first.publish(&directory, "first"), second.publish(&directory, "second"));
     let files = first.issue(&directory, "node", &["127.0.0.1"]);
-    let words = words(&files);
+    let args = tls_args(&files);
     // So that certificates are reloaded only on SIGHUP.
-    let words: Vec<&str> =
-        words.iter().map(String::as_str).chain(["--auto-create", "--reload-interval", "1h"]).collect();
-    let node = cluster.add(&words).await;
+    let args: Vec<&str> = args.iter().map(String::as_str).chain(["--auto-create", "--reload-interval", "1h"]).collect();
+    let node = cluster.add(&args).await;
     let node = &cluster.nodes[node];
     assert!(node.url().starts_with("https://127.0.0.1:"), "{}", node.url());
     let livez = format!("{}/livez", node.url());
-    let asked = ask(&trusts_first, &["--write-out", "%{http_version}", &livez]).await.expect("an answer");
-    assert!(asked.ends_with("}\n2"), "{asked}");
-    assert_eq!(ask(&trusts_second, &[&livez]).await, None);
+    let response = call(&trusts_first, &["--write-out", "%{http_version}", &livez]).await.expect("an answer");
+    assert!(response.ends_with("}\n2"), "{response}");
+    assert_eq!(call(&trusts_second, &[&livez]).await, None);
 
     let publish = async |authority: &Path, value: &str| {
         let (url, body) = (format!("{}/topics/news", node.url()), format!("{{\"value\":\"{value}\"}}"));
-        ask(authority, &["--json", &body, &url]).await.expect("published");
+        call(authority, &["--json", &body, &url]).await.expect("published");
     };
     publish(&trusts_first, "before").await;
     let output = cluster.path("stream");
@@ -83,15 +82,15 @@ async fn a_node_reloads_its_certificate_without_closing_streams() {
     second.issue(&directory, "node", &["127.0.0.1"]);
     node.signal(Signal::HUP);
     node.logs("reloaded the certificate in").await;
-    assert!(ask(&trusts_second, &[&livez]).await.is_some());
-    assert_eq!(ask(&trusts_first, &[&livez]).await, None);
+    assert!(call(&trusts_second, &[&livez]).await.is_some());
+    assert_eq!(call(&trusts_first, &[&livez]).await, None);
 
     first.issue(&directory, "other", &["127.0.0.1"]);
     fs::copy(directory.join("other.key"), &files.key).expect("copied");
     node.signal(Signal::HUP);
     node.logs("doesn't match the certificate").await;
     publish(&trusts_second, "after").await;
-    shows(&output, "after").await;
+    wait_for_text(&output, "after").await;
 }
 
 #[tokio::test]
@@ -99,19 +98,19 @@ async fn changed_certificates_are_reloaded_automatically() {
     let mut cluster = Cluster::without_nodes(&[]);
     let (first, second) = (Authority::new(), Authority::new());
     let directory = cluster.path("");
-    let words = words(&first.issue(&directory, "node", &["127.0.0.1"]));
-    let words: Vec<&str> = words.iter().map(String::as_str).chain(["--reload-interval", "50ms"]).collect();
-    let node = cluster.add(&words).await;
+    let args = tls_args(&first.issue(&directory, "node", &["127.0.0.1"]));
+    let args: Vec<&str> = args.iter().map(String::as_str).chain(["--reload-interval", "50ms"]).collect();
+    let node = cluster.add(&args).await;
     let trusts_second = second.publish(&directory, "second");
     second.issue(&directory, "node", &["127.0.0.1"]);
     let livez = format!("{}/livez", cluster.nodes[node].url());
-    until("the new certificate is shown", async || ask(&trusts_second, &[&livez]).await).await;
+    until("the new certificate is shown", async || call(&trusts_second, &[&livez]).await).await;
 }
 
 /// The TLS files of a node, and the arguments that name them.
 struct PeerFiles {
     files: MutualFiles,
-    words: [String; 6],
+    args: [String; 6],
 }
 
 /// Issues a certificate for a node at `host`.
@@ -120,14 +119,14 @@ fn peer_files(authority: &Authority, directory: &Path, name: &str, host: &str) -
     let files =
         MutualFiles { certificate, key, authority: authority.publish(directory, &format!("authority-of-{name}")) };
     let path = |path: &Path| path.to_str().expect("UTF-8").to_owned();
-    let words =
+    let args =
         [("--peer-tls-cert", &files.certificate), ("--peer-tls-key", &files.key), ("--peer-tls-ca", &files.authority)];
-    let words = words.map(|(flag, file)| [flag.to_owned(), path(file)]).concat();
-    PeerFiles { words: words.try_into().expect("three pairs"), files }
+    let args = args.map(|(flag, file)| [flag.to_owned(), path(file)]).concat();
+    PeerFiles { args: args.try_into().expect("three pairs"), files }
 }
 
-fn with<'a>(words: &[&'a str], files: &'a PeerFiles) -> Vec<&'a str> {
-    words.iter().copied().chain(files.words.iter().map(String::as_str)).collect()
+fn with_tls<'a>(args: &[&'a str], files: &'a PeerFiles) -> Vec<&'a str> {
+    args.iter().copied().chain(files.args.iter().map(String::as_str)).collect()
 }
 
 #[tokio::test]
@@ -135,13 +134,13 @@ async fn nodes_with_certificates_form_a_cluster_and_others_are_refused() {
     let mut cluster = Cluster::without_nodes(&[]);
     let (authority, directory) = (Authority::new(), cluster.path(""));
     let first_node = peer_files(&authority, &directory, "founder", "127.0.0.1");
-    cluster.add(&with(&["--bootstrap"], &first_node)).await;
+    cluster.add(&with_tls(&["--bootstrap"], &first_node)).await;
     let peer = cluster.nodes[0].started().peer.clone();
 
     let untrusted = peer_files(&Authority::new(), &directory, "untrusted", "127.0.0.1");
     let cases = [
         (vec!["--join", &peer], "the other side speaks TLS, and this node does not", "received corrupt message"),
-        (with(&["--join", &peer], &untrusted), "invalid peer certificate", "received fatal alert"),
+        (with_tls(&["--join", &peer], &untrusted), "invalid peer certificate", "received fatal alert"),
     ];
     for (arguments, caller_error, callee_error) in cases {
         let node = cluster.prepare(&arguments);
@@ -150,7 +149,7 @@ async fn nodes_with_certificates_form_a_cluster_and_others_are_refused() {
         cluster.nodes[0].logs(callee_error).await;
         assert_eq!(cluster.nodes[node].stop().await, Some(1));
         let right = peer_files(&authority, &directory, &format!("node-{node}"), "127.0.0.1");
-        cluster.nodes[node].set_arguments(&with(&["--join", &peer], &right));
+        cluster.nodes[node].set_arguments(&with_tls(&["--join", &peer], &right));
         cluster.nodes[node].start().await;
     }
     cluster.all_see("three voters", |view| view.voters() == 3 && view.leader.is_some()).await;
@@ -171,11 +170,11 @@ async fn a_node_of_another_cluster_of_the_same_authority_is_refused() {
     let mut cluster = Cluster::without_nodes(&[]);
     let (authority, directory) = (Authority::new(), cluster.path(""));
     let [ours, theirs] = ["ours", "theirs"].map(|name| peer_files(&authority, &directory, name, "127.0.0.1"));
-    cluster.add(&with(&["--bootstrap"], &ours)).await;
-    let other = cluster.add(&with(&["--bootstrap"], &theirs)).await;
+    cluster.add(&with_tls(&["--bootstrap"], &ours)).await;
+    let other = cluster.add(&with_tls(&["--bootstrap"], &theirs)).await;
     cluster.nodes[other].stop().await;
     let peer = cluster.nodes[0].started().peer.clone();
-    cluster.nodes[other].set_arguments(&with(&["--join", &peer], &theirs));
+    cluster.nodes[other].set_arguments(&with_tls(&["--join", &peer], &theirs));
     let [ours, foreign] = [0, other].map(|node| cluster.nodes[node].started().cluster.clone());
     let (code, text) = cluster.nodes[other].fails_to_start().await;
     assert!(code == Some(2) && text.contains(&format!("belongs to cluster {foreign}, but --join leads")), "{text}");
@@ -204,12 +203,12 @@ async fn a_certificate_for_another_address_does_not_authenticate_a_node() {
     let mut cluster = Cluster::without_nodes(&[]);
     let (authority, directory) = (Authority::new(), cluster.path(""));
     let first_node = peer_files(&authority, &directory, "founder", "127.0.0.1");
-    cluster.add(&with(&["--bootstrap"], &first_node)).await;
+    cluster.add(&with_tls(&["--bootstrap"], &first_node)).await;
     let node = cluster.nodes[0].started().clone();
 
     // The program refuses to start with such a certificate.
     let elsewhere = peer_files(&authority, &directory, "elsewhere", "127.0.0.2");
-    let refused_by_itself = cluster.prepare(&with(&["--join", &node.peer], &elsewhere));
+    let refused_by_itself = cluster.prepare(&with_tls(&["--join", &node.peer], &elsewhere));
     let (code, text) = cluster.nodes[refused_by_itself].fails_to_start().await;
     assert!(code == Some(2) && text.contains("for 127.0.0.1, the address that this node advertises"), "{text}");
 
@@ -220,12 +219,12 @@ async fn a_certificate_for_another_address_does_not_authenticate_a_node() {
         tls: Some(Mutual::new(elsewhere.files, "127.0.0.2".to_owned()).expect("files of use")),
         ..Endpoint::default()
     };
-    let ask = async |endpoint: Endpoint, channel: Channel, kind: u8, request: &[u8]| {
+    let call = async |endpoint: Endpoint, channel: Channel, kind: u8, request: &[u8]| {
         let target = Target::new(node.peer.clone(), None, channel);
         Peer::new(endpoint, target).call(kind, Bytes::copy_from_slice(request), DEADLINE).await
     };
     for channel in [Channel::Append, Channel::Control, Channel::Snapshot, Channel::Forward] {
-        let refused = ask(endpoint.clone(), channel, 1, b"").await;
+        let refused = call(endpoint.clone(), channel, 1, b"").await;
         assert!(matches!(refused, Err(CallError::Refused(Refusal::Certificate))), "{refused:?}");
     }
 }

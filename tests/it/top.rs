@@ -48,8 +48,8 @@ async fn top_prints_once_into_a_pipe() {
     let secret = secret.to_str().expect("UTF-8").to_owned();
     let node = cluster.add(&["--auto-create", "--token-secret-file", &secret]).await;
     let url = cluster.nodes[node].url().to_owned();
-    let run = async |words: &[&str], token: &str| {
-        let mut command = repl(words);
+    let run = async |args: &[&str], token: &str| {
+        let mut command = repl(args);
         command.env("REPL_SERVER", &url).env("REPL_TOKEN", token.trim());
         let output = spawn_blocking(move || command.output()).await.expect("no panic").expect("it runs");
         (output.status.code(), String::from_utf8(output.stdout).expect("UTF-8"))

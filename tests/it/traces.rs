@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use crate::cluster::{Cluster, STABLE_LEADER, until};
 
 const TRACE: &str = "0af7651916cd43dd8448eb211c80319c";
-const CALLER: &str = "00b7ad6b71692033";
+const CALLER_SPAN: &str = "00b7ad6b71692033";
 
 /// A fake OTLP collector.
 #[derive(Clone)]
@@ -29,7 +29,7 @@ struct Collector {
 /// A status, and the body.
 type Answer = (StatusCode, String);
 
-/// With the id of the node that exported it.
+/// A span, with the id of the node that exported it.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct Span {
@@ -47,7 +47,7 @@ struct Span {
 }
 
 impl Span {
-    fn took(&self) -> (u64, u64) {
+    fn time_range(&self) -> (u64, u64) {
         let nanos = |text: &str| text.parse().expect("a number as text");
         (nanos(&self.start_time_unix_nano), nanos(&self.end_time_unix_nano))
     }
@@ -67,23 +67,23 @@ impl Collector {
         let url = format!("http://{}", listener.local_addr().expect("an address"));
         let collector =
             Self { url, spans: Arc::default(), answer: watch::Sender::new(Some((StatusCode::OK, String::new()))) };
-        let router = axum::Router::new().route("/v1/traces", post(Self::take)).with_state(collector.clone());
+        let router = axum::Router::new().route("/v1/traces", post(Self::receive)).with_state(collector.clone());
         tokio::spawn(async { axum::serve(listener, router).await });
         collector
     }
 
     /// Answers with this status from now on. `None` delays answers until the next call.
-    fn answers(&self, status: impl Into<Option<StatusCode>>) {
+    fn respond_with(&self, status: impl Into<Option<StatusCode>>) {
         self.answer.send_replace(status.into().map(|status| (status, String::new())));
     }
 
-    /// Accepts requests from now on, but says this about their spans.
-    fn says(&self, rejected: &Value, message: &str) {
+    /// Accepts requests from now on, but responds with an OTLP `partialSuccess`.
+    fn partial_success(&self, rejected: &Value, message: &str) {
         let body = json!({"partialSuccess": {"rejectedSpans": rejected, "errorMessage": message}});
         self.answer.send_replace(Some((StatusCode::OK, body.to_string())));
     }
 
-    async fn take(State(collector): State<Self>, body: Bytes) -> Answer {
+    async fn receive(State(collector): State<Self>, body: Bytes) -> Answer {
         let mut answer = collector.answer.subscribe();
         let answer = answer.wait_for(Option::is_some).await.expect("the sender exists").clone();
         let answer = answer.expect("by the line before");
@@ -124,7 +124,7 @@ async fn a_publish_to_a_follower_is_one_trace_through_both_nodes() {
     let (client, node) = (&cluster.client, cluster.url(follower));
     client.ensure_topic(node, "orders").await;
     let request = client.publish_request(node, "orders", &json!(1));
-    client.send(request.header("traceparent", format!("00-{TRACE}-{CALLER}-01"))).await.expect(201);
+    client.send(request.header("traceparent", format!("00-{TRACE}-{CALLER_SPAN}-01"))).await.expect(201);
 
     let spans = until("three spans", async || Some(collector.spans()).filter(|spans| spans.len() >= 3)).await;
     assert!(spans.iter().all(|span| span.trace_id == TRACE), "only this trace is sampled: {spans:?}");
@@ -132,13 +132,13 @@ async fn a_publish_to_a_follower_is_one_trace_through_both_nodes() {
     let [request, forward, commit] = ["POST /topics/{topic}", "forward", "commit"].map(|name| by_name[name]);
     let id = |number: usize| cluster.nodes[number].started().node.to_string();
     assert_eq!([&request.node, &forward.node, &commit.node], [&id(follower), &id(follower), &id(leader)]);
-    assert_eq!([&request.parent_span_id, &forward.parent_span_id], [CALLER, &request.span_id]);
+    assert_eq!([&request.parent_span_id, &forward.parent_span_id], [CALLER_SPAN, &request.span_id]);
     assert_eq!(commit.parent_span_id, forward.span_id);
     assert_eq!([request.kind, forward.kind, commit.kind], [2, 3, 2], "server, client, server");
     assert_eq!(request.attribute("http.response.status_code"), json!({"intValue": "201"}));
     assert!(commit.attribute("repl.entry")["intValue"].is_string(), "{commit:?}");
     assert!([request, forward, commit].iter().all(|span| span.status == json!({"code": 0})));
-    let [request, forward, commit] = [request, forward, commit].map(Span::took);
+    let [request, forward, commit] = [request, forward, commit].map(Span::time_range);
     assert!(request.0 <= forward.0 && forward.0 <= commit.0, "{request:?} {forward:?} {commit:?}");
     assert!(commit.0 < commit.1 && commit.1 - commit.0 <= forward.1 - forward.0, "{forward:?} {commit:?}");
 
@@ -153,13 +153,13 @@ async fn a_node_that_shuts_down_sends_its_remaining_spans() {
     let mut cluster = Cluster::with(1, &["--otlp-endpoint", &collector.url]).await;
     let (client, node) = (&cluster.client, cluster.url(0));
     client.ensure_topic(node, "orders").await;
-    collector.answers(None);
+    collector.respond_with(None);
     for value in 0..20 {
         client.send(client.publish_request(node, "orders", &json!(value))).await.expect(201);
     }
     cluster.nodes[0].signal(Signal::TERM);
     cluster.nodes[0].logs("stopping: waiting for the last traces to be sent").await;
-    collector.answers(StatusCode::OK);
+    collector.respond_with(StatusCode::OK);
     assert_eq!(cluster.nodes[0].exits().await.0, Some(0));
     let spans = collector.spans();
     let publishes: Vec<_> = spans.iter().filter(|span| span.name == "POST /topics/{topic}").collect();
@@ -174,13 +174,13 @@ async fn a_node_that_shuts_down_sends_its_remaining_spans() {
 #[tokio::test]
 async fn a_failing_collector_costs_spans_and_nothing_else() {
     let collector = Collector::start().await;
-    collector.answers(StatusCode::SERVICE_UNAVAILABLE);
+    collector.respond_with(StatusCode::SERVICE_UNAVAILABLE);
     let mut cluster = Cluster::with(1, &["--otlp-endpoint", &collector.url, "--trace-ratio", "0"]).await;
     let (client, node) = (&cluster.client, cluster.url(0));
     client.ensure_topic(node, "orders").await;
     let publish = async || {
         let request = client.publish_request(node, "orders", &json!(1));
-        client.send(request.header("traceparent", format!("00-{TRACE}-{CALLER}-01"))).await.expect(201);
+        client.send(request.header("traceparent", format!("00-{TRACE}-{CALLER_SPAN}-01"))).await.expect(201);
     };
     let counts = async |metric: &str, expected: u64| {
         let metric = format!("repl_trace_spans_{metric}_total");
@@ -189,13 +189,13 @@ async fn a_failing_collector_costs_spans_and_nothing_else() {
     publish().await;
     counts("dropped", 2).await;
     cluster.nodes[0].logs("can't export traces (--otlp-endpoint)").await;
-    collector.answers(StatusCode::OK);
+    collector.respond_with(StatusCode::OK);
     publish().await;
     counts("exported", 2).await;
     cluster.nodes[0].logs("exporting traces again").await;
     counts("dropped", 2).await;
 
-    collector.answers(None);
+    collector.respond_with(None);
     publish().await;
     publish().await;
     assert_eq!(cluster.nodes[0].stop().await, Some(0));
@@ -212,27 +212,27 @@ async fn spans_that_a_collector_refuses_are_lost_and_the_log_says_why() {
     // Each publish has two spans. They may be sent one by one.
     let counts = async |exported: u64, dropped: u64| {
         let request = client.publish_request(node, "orders", &json!(1));
-        client.send(request.header("traceparent", format!("00-{TRACE}-{CALLER}-01"))).await.expect(201);
+        client.send(request.header("traceparent", format!("00-{TRACE}-{CALLER_SPAN}-01"))).await.expect(201);
         until("the spans are counted", async || {
             let count = async |what: &str| client.metric(node, &format!("repl_trace_spans_{what}_total")).await;
             (count("exported").await == Some(exported) && count("dropped").await == Some(dropped)).then_some(())
         })
         .await;
     };
-    collector.says(&json!("1000"), "quota used up");
+    collector.partial_success(&json!("1000"), "quota used up");
     counts(0, 2).await;
     cluster.nodes[0].logs("the collector refuses traces (--otlp-endpoint)").await;
     cluster.nodes[0].logs("quota used up").await;
-    collector.answers(StatusCode::OK);
+    collector.respond_with(StatusCode::OK);
     counts(2, 2).await;
     cluster.nodes[0].logs("exporting traces again").await;
-    collector.says(&json!(0), "send protobuf instead");
+    collector.partial_success(&json!(0), "send protobuf instead");
     counts(4, 2).await;
     cluster.nodes[0].logs("send protobuf instead").await;
 }
 
 #[tokio::test]
-async fn the_trace_id_of_a_problem_is_in_the_log() {
+async fn the_trace_id_of_an_error_response_is_in_the_log() {
     let cluster = Cluster::with(1, &["--log-format", "json", "--log-level", "debug"]).await;
     let missing = cluster.client.get(cluster.url(0), "/topics/missing").await.expect(404).json();
     let trace = missing["traceId"].as_str().expect("an id");

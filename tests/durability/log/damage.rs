@@ -12,7 +12,7 @@ use super::history::{Model, Step};
 use crate::directory_in_memory;
 
 /// A log, with its state after each step.
-struct Recorded {
+struct RecordedLog {
     /// Contains all segments that ever existed, as after a crash before a deletion.
     dir: TempDir,
     /// The content of the log after each record.
@@ -38,7 +38,7 @@ fn newest(dir: &Path) -> PathBuf {
     segments(dir).pop().expect("a log has a segment")
 }
 
-/// The end of the newest segment according to the end mark. Preallocated space follows.
+/// The last synced offset of the newest segment, from the end mark file. Preallocated space follows.
 fn marked_end(dir: &Path) -> usize {
     let mark = fs::read_to_string(dir.join("end")).expect("a mark");
     let newest = mark.lines().max().expect("it has two lines");
@@ -46,7 +46,7 @@ fn marked_end(dir: &Path) -> usize {
     usize::from_str_radix(bytes, 16).expect("hexadecimal")
 }
 
-impl Recorded {
+impl RecordedLog {
     fn new(seed: u64) -> Self {
         let dir = directory_in_memory();
         let live = dir.path().join("live");
@@ -103,7 +103,7 @@ impl Recorded {
     }
 
     /// With a current end mark, as after a kill.
-    fn with_mark(self) -> Self {
+    fn with_end_mark(self) -> Self {
         fs::copy(self.dir.path().join("live/end"), self.dir.path().join("end")).expect("copied");
         self
     }
@@ -117,13 +117,13 @@ impl Recorded {
 #[test]
 fn a_truncated_newest_segment_has_what_was_acknowledged_at_that_length() {
     for seed in 0..4 {
-        let recorded = Recorded::new(seed);
+        let recorded = RecordedLog::new(seed);
         let path = newest(recorded.dir.path());
-        let whole = fs::read(&path).expect("a segment");
-        for length in 0..=whole.len() {
+        let intact = fs::read(&path).expect("a segment");
+        for length in 0..=intact.len() {
             let (end, state) = recorded.acknowledged_at(length);
             for padding in [0, 100] {
-                let content = [&whole[..length], &vec![0; padding]].concat();
+                let content = [&intact[..length], &vec![0; padding]].concat();
                 match recorded.open_with(&path, &content) {
                     Ok(found) => {
                         assert!(
@@ -142,16 +142,16 @@ fn a_truncated_newest_segment_has_what_was_acknowledged_at_that_length() {
 #[test]
 fn a_flipped_bit_is_detected_unless_it_is_in_the_last_write() {
     for seed in 0..2 {
-        let recorded = Recorded::new(seed);
+        let recorded = RecordedLog::new(seed);
         let mut rng = Rng::with_seed(seed);
         let newest = newest(recorded.dir.path());
         // Damage to the last write can't be distinguished from a torn write.
-        let whole = fs::read(&newest).expect("a segment").len();
-        let (last_write, state) = recorded.acknowledged_at(whole - 1);
+        let intact = fs::read(&newest).expect("a segment").len();
+        let (last_write, state) = recorded.acknowledged_at(intact - 1);
         for path in segments(recorded.dir.path()) {
-            let whole = fs::read(&path).expect("a segment");
-            for byte in 0..whole.len() {
-                let mut flipped = whole.clone();
+            let intact = fs::read(&path).expect("a segment");
+            for byte in 0..intact.len() {
+                let mut flipped = intact.clone();
                 flipped[byte] ^= 1 << rng.u32(..8);
                 let Ok(found) = recorded.open_with(&path, &flipped) else { continue };
                 assert!(path == newest, "seed {seed}: byte {byte} of {} was not detected", path.display());
@@ -165,17 +165,17 @@ fn a_flipped_bit_is_detected_unless_it_is_in_the_last_write() {
 #[test]
 fn with_a_current_end_mark_all_damage_is_detected() {
     for seed in 0..2 {
-        let recorded = Recorded::new(seed).with_mark();
+        let recorded = RecordedLog::new(seed).with_end_mark();
         let path = newest(recorded.dir.path());
-        let whole = fs::read(&path).expect("a segment");
+        let intact = fs::read(&path).expect("a segment");
         let (end, _) = *recorded.acknowledged.last().expect("begins at 0");
         for length in 0..end {
-            let outcome = recorded.open_with(&path, &whole[..length]);
+            let outcome = recorded.open_with(&path, &intact[..length]);
             assert!(outcome.is_err(), "seed {seed}: {length} of {end} bytes was not detected");
         }
         let mut rng = Rng::with_seed(seed);
         for byte in 0..end {
-            let mut flipped = whole.clone();
+            let mut flipped = intact.clone();
             flipped[byte] ^= 1 << rng.u32(..8);
             assert!(recorded.open_with(&path, &flipped).is_err(), "seed {seed}: byte {byte} was not detected");
         }

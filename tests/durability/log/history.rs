@@ -18,7 +18,7 @@ pub(crate) enum Step {
 }
 
 impl Step {
-    /// Calls the log. `done` is called when the step is durable, but never for a committed id.
+    /// Calls the log. `done` is called when the step is durable, but never for `Step::Committed`.
     pub(crate) fn queue(self, log: &Log, done: impl FnOnce(std::io::Result<()>) + Send + 'static) {
         match self {
             Self::Append(entries) => log.append(entries, done),
@@ -59,7 +59,7 @@ impl Model {
     /// A random valid step.
     pub(crate) fn random_step(&self, rng: &mut Rng) -> Step {
         let (first, next) = (self.state.first.get(), self.state.next.get());
-        let word = |rng: &mut Rng| Bytes::from(format!("word {}", rng.u32(..)));
+        let random_text = |rng: &mut Rng| Bytes::from(format!("word {}", rng.u32(..)));
         match rng.u32(..20) {
             0..=11 => {
                 let count = if rng.u32(..4) == 0 { rng.u64(2..=16) } else { 1 };
@@ -75,10 +75,10 @@ impl Model {
                 let oldest = first.max(next.saturating_sub(Self::ENTRIES_MAX));
                 // Sometimes beyond the end, as after a snapshot.
                 let newest = if rng.u32(..20) == 0 { next + 10 } else { next.max(oldest + 1) - 1 };
-                Step::Purge(LogIndex::new(rng.u64(oldest..=newest)), word(rng))
+                Step::Purge(LogIndex::new(rng.u64(oldest..=newest)), random_text(rng))
             }
-            16 | 17 => Step::Vote(word(rng)),
-            _ => Step::Committed(word(rng)),
+            16 | 17 => Step::Vote(random_text(rng)),
+            _ => Step::Committed(random_text(rng)),
         }
     }
 

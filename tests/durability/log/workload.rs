@@ -1,4 +1,4 @@
-//! The workload of the log.
+//! The crash test workload for the write-ahead log.
 
 use std::path::Path;
 use std::sync::mpsc;
@@ -34,7 +34,7 @@ impl Workload for LogWorkload {
     const NAME: &'static str = "log";
     const STEPS: u64 = 400;
     const STEP_TIME_MAX: Duration = Duration::from_millis(10);
-    // One in ten has no callback.
+    // One step in ten has no callback.
     const IN_FLIGHT_MAX: u64 = 4 * PENDING_CALLBACKS_MAX;
 
     fn run(dir: &Path, seed: u64, fsync: Fsync, acknowledge: impl Fn(u64) + Clone + Send + 'static) {
@@ -74,14 +74,14 @@ impl Workload for LogWorkload {
             let step = self.model.random_step(&mut rng);
             self.model.apply(&step);
         }
-        for beyond in 0..STEPS_AHEAD_MAX {
+        for extra_steps in 0..STEPS_AHEAD_MAX {
             if self.model == found {
-                return Ok(beyond);
+                return Ok(extra_steps);
             }
             for part in self.model.random_step(&mut rng).parts() {
                 self.model.apply(&part);
                 if self.model == found {
-                    return Ok(beyond + 1);
+                    return Ok(extra_steps + 1);
                 }
             }
         }

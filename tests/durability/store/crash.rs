@@ -22,13 +22,13 @@ const PAGE_BYTES: usize = 4096;
 
 /// The results of opening stores after a crash.
 #[derive(Debug, Default)]
-struct Found {
-    /// How often a store was how many generations behind the newest.
+struct Outcomes {
+    /// Number of stores, by how many generations (numbered commits) they were behind the newest.
     behind: BTreeMap<u64, u32>,
     damaged: BTreeMap<String, u32>,
 }
 
-impl Found {
+impl Outcomes {
     /// Opens a copy of the store with `db` as its file. It must have a complete generation and accept further commits, or
     /// report damage.
     fn open(&mut self, dir: &Path, db: &[u8], newest: u64, what: &str) {
@@ -37,27 +37,27 @@ impl Found {
         fs::write(crashed.path().join(DB), db).expect("writes");
         let store = match Store::open(crashed.path()) {
             Ok(store) => store,
-            Err(StoreError::Damaged { what: how, .. }) => {
-                *self.damaged.entry(format!("{what}: {how}")).or_default() += 1;
+            Err(StoreError::Damaged { what: cause, .. }) => {
+                *self.damaged.entry(format!("{what}: {cause}")).or_default() += 1;
                 return;
             }
             Err(error) => unreachable!("{what}: {error}"),
         };
-        let found = generations::whole(&store, varied_changes).expect(what);
+        let found = generations::verify(&store, varied_changes).expect(what);
         let behind = newest.checked_sub(found).expect("not newer than the last commit");
         *self.behind.entry(behind).or_default() += 1;
         generations::commit_up_to(&store, found + 2, varied_changes);
         drop(store);
         let store = Store::open(crashed.path()).expect(what);
-        assert_eq!(generations::whole(&store, varied_changes), Ok(found + 2), "{what}");
+        assert_eq!(generations::verify(&store, varied_changes), Ok(found + 2), "{what}");
     }
 }
 
 /// Copies of sled's file after each sync.
 #[derive(Clone, Default)]
-struct Synced(Arc<Mutex<Vec<Vec<u8>>>>);
+struct SyncedCopies(Arc<Mutex<Vec<Vec<u8>>>>);
 
-impl Synced {
+impl SyncedCopies {
     fn open(&self, dir: &Path) -> Store {
         let (synced, db) = (Arc::clone(&self.0), dir.join(DB));
         let add = move || {
@@ -76,8 +76,8 @@ impl Synced {
 
 /// Commits one generation after the other, and reopens the store now and then. Calls `crash` for each interval between two
 /// syncs, with the generation, and sled's file before and after.
-fn each_sync(dir: &Path, generations: u64, mut crash: impl FnMut(u64, &[u8], &[u8])) {
-    let synced = Synced::default();
+fn for_each_sync(dir: &Path, generations: u64, mut crash: impl FnMut(u64, &[u8], &[u8])) {
+    let synced = SyncedCopies::default();
     let mut store = synced.open(dir);
     let mut files = vec![read_when_stable(&dir.join(DB))];
     for generation in 1..=generations {
@@ -109,7 +109,7 @@ fn partly_written(rng: &mut Rng, before: &[u8], after: &[u8]) -> Vec<u8> {
     let segments = db.chunks_mut(SEGMENT_BYTES).zip(after.chunks(SEGMENT_BYTES));
     for (segment, new) in segments {
         let pages = segment.len().min(new.len()).div_ceil(PAGE_BYTES);
-        let somewhere = rng.usize(0..=pages);
+        let pivot = rng.usize(0..=pages);
         let density = *rng.choice(&[0.02, 0.5, 0.98]).expect("not empty");
         let shape = rng.u8(0..7);
         for (number, (page, new)) in segment.chunks_mut(PAGE_BYTES).zip(new.chunks(PAGE_BYTES)).enumerate() {
@@ -117,9 +117,9 @@ fn partly_written(rng: &mut Rng, before: &[u8], after: &[u8]) -> Vec<u8> {
                 0 => false,
                 1 => true,
                 2 => number == 0,
-                3 => number < somewhere,
-                4 => number >= somewhere,
-                5 => number != somewhere,
+                3 => number < pivot,
+                4 => number >= pivot,
+                5 => number != pivot,
                 _ => rng.f64() < density,
             };
             if is_new {
@@ -132,10 +132,10 @@ fn partly_written(rng: &mut Rng, before: &[u8], after: &[u8]) -> Vec<u8> {
 
 #[test]
 fn a_power_cut_during_a_commit_leaves_that_commit_or_the_previous_one() {
-    let mut found = Found::default();
+    let mut found = Outcomes::default();
     let mut rng = Rng::with_seed(7);
     let dir = directory_in_memory();
-    each_sync(dir.path(), 24, |generation, before, after| {
+    for_each_sync(dir.path(), 24, |generation, before, after| {
         found.open(dir.path(), before, generation, "nothing written");
         for _ in 0..3 {
             found.open(dir.path(), &partly_written(&mut rng, before, after), generation, "partly written");
@@ -151,13 +151,13 @@ fn a_power_cut_during_a_commit_leaves_that_commit_or_the_previous_one() {
 /// doesn't reach back to it.
 #[test]
 fn a_damaged_file_has_a_complete_generation_or_is_reported_as_damaged() {
-    let mut found = Found::default();
+    let mut found = Outcomes::default();
     let mut rng = Rng::with_seed(11);
     let dir = directory_in_memory();
-    each_sync(dir.path(), 20, |generation, _, whole| {
-        let at = rng.usize(..whole.len());
+    for_each_sync(dir.path(), 20, |generation, _, intact| {
+        let at = rng.usize(..intact.len());
         let mut damaged = |what: &str, damage: &dyn Fn(&mut Vec<u8>)| {
-            let mut db = whole.to_vec();
+            let mut db = intact.to_vec();
             damage(&mut db);
             found.open(dir.path(), &db, generation, what);
         };
@@ -182,7 +182,7 @@ fn a_damaged_store_can_be_moved_away_and_replaced() {
         assert!(matches!(Store::open(&state), Err(StoreError::Damaged { .. })));
         let aside = Store::set_aside(&state).expect("sets aside");
         assert_eq!(aside, dir.path().join(format!("state-damaged-{number}")));
-        assert_eq!(generations::whole(&Store::open(&state).expect("opens"), varied_changes), Ok(0));
+        assert_eq!(generations::verify(&Store::open(&state).expect("opens"), varied_changes), Ok(0));
     }
     assert_eq!(files::names(dir.path()), ["state", "state-damaged-1", "state-damaged-2"]);
 }

@@ -1,4 +1,4 @@
-//! Exports and imports.
+//! Export of the checkpoint store to a snapshot file, and import from one.
 
 use std::fs;
 use std::path::Path;
@@ -10,14 +10,14 @@ use super::files::{self, rows};
 use super::generations::{self, changes, commit_up_to};
 use crate::directory_in_memory;
 
-/// A store with this generation.
+/// A store after this many generations (numbered test commits).
 fn store(dir: &Path, generations: u64) -> Store {
     let store = Store::open(dir).expect("opens");
     commit_up_to(&store, generations, changes);
     store
 }
 
-/// An export of this generation.
+/// An export of such a store.
 fn exported(dir: &TempDir, generations: u64) -> Export {
     let store = store(&dir.path().join("exported"), generations);
     store.export(&dir.path().join("rows")).expect("exports")
@@ -36,13 +36,13 @@ fn an_import_replaces_all_rows_with_the_exported_ones() {
     let target = dir.path().join("target");
     let old = store(&target, 7);
     let new = old.import(&export.file).expect("imports");
-    assert_eq!(generations::whole(&new, changes), Ok(30));
-    assert_eq!(generations::whole(&old, changes), Ok(7), "the old store can still be read");
+    assert_eq!(generations::verify(&new, changes), Ok(30));
+    assert_eq!(generations::verify(&old, changes), Ok(7), "the old store can still be read");
     assert!(matches!(old.commit(changes(8)), Err(StoreError::Replaced)));
     assert!(matches!(old.import(&export.file), Err(StoreError::Replaced)));
     commit_up_to(&new, 33, changes);
     drop((old, new));
-    assert_eq!(generations::whole(&Store::open(&target).expect("opens"), changes), Ok(33));
+    assert_eq!(generations::verify(&Store::open(&target).expect("opens"), changes), Ok(33));
     assert_eq!(files::names(&target), ["lock", "state-2"]);
 }
 
@@ -68,7 +68,7 @@ fn an_empty_store_can_be_exported_and_imported() {
 #[test]
 fn a_damaged_export_is_refused_and_changes_nothing() {
     let dir = directory_in_memory();
-    let whole = fs::read(exported(&dir, 2).file).expect("reads");
+    let intact = fs::read(exported(&dir, 2).file).expect("reads");
     let target = dir.path().join("target");
     let store = store(&target, 4);
     let file = dir.path().join("changed");
@@ -80,16 +80,16 @@ fn a_damaged_export_is_refused_and_changes_nothing() {
         }
     };
     // All bytes near both ends, and samples in between.
-    let step = (whole.len() / 40).max(1);
-    let sampled = |at: &usize| *at < 40 || *at + 60 > whole.len() || at.is_multiple_of(step);
-    for at in (0..whole.len()).filter(sampled) {
-        let mut bytes = whole.clone();
+    let step = (intact.len() / 40).max(1);
+    let sampled = |at: &usize| *at < 40 || *at + 60 > intact.len() || at.is_multiple_of(step);
+    for at in (0..intact.len()).filter(sampled) {
+        let mut bytes = intact.clone();
         bytes[at] ^= 1 << (at % 8);
         refused(&bytes, &format!("byte {at} changed"));
-        refused(&whole[..at], &format!("cut off at {at}"));
+        refused(&intact[..at], &format!("cut off at {at}"));
     }
-    refused(&[&whole[..], b"\0"].concat(), "a byte added");
-    assert_eq!(generations::whole(&store, changes), Ok(4));
+    refused(&[&intact[..], b"\0"].concat(), "a byte added");
+    assert_eq!(generations::verify(&store, changes), Ok(4));
     assert_eq!(files::names(&target), ["lock", "state-1"]);
     commit_up_to(&store, 6, changes);
 }
@@ -120,7 +120,7 @@ fn a_crash_during_an_import_leaves_the_old_rows_or_the_new_ones() {
         files::copy(&before, crashed.path());
         prepare(crashed.path());
         let store = Store::open(crashed.path()).expect(what);
-        assert_eq!(generations::whole(&store, changes), Ok(expected), "{what}");
+        assert_eq!(generations::verify(&store, changes), Ok(expected), "{what}");
         assert_eq!(files::names(crashed.path()), ["lock", if expected == 5 { "state-1" } else { "state-2" }], "{what}");
     };
     let new = after.join("state-2");

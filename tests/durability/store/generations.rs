@@ -16,7 +16,7 @@ const WINDOW: u64 = 10;
 
 const BULKY_ROWS: u64 = 160;
 
-const NUMBER: &[u8] = b"generation";
+const NUMBER_KEY: &[u8] = b"generation";
 
 /// Returns the changes of a generation.
 pub(crate) type Changes = fn(u64) -> Vec<Change>;
@@ -47,26 +47,26 @@ pub(crate) fn commit_up_to(store: &Store, last: u64, changes: Changes) {
 ///
 /// # Errors
 /// The rows belong to several generations.
-pub(crate) fn whole(store: &Store, changes: Changes) -> Result<u64, String> {
+pub(crate) fn verify(store: &Store, changes: Changes) -> Result<u64, String> {
     let found = number(store);
-    let is_whole = files::rows(store) == rows(found, changes);
-    is_whole.then_some(found).ok_or_else(|| format!("not all rows belong to generation {found}"))
+    let is_consistent = files::rows(store) == rows(found, changes);
+    is_consistent.then_some(found).ok_or_else(|| format!("not all rows belong to generation {found}"))
 }
 
 /// The generation of the store, according to its own row.
 pub(crate) fn number(store: &Store) -> u64 {
-    let row = store.get(NUMBER).expect("reads");
+    let row = store.get(NUMBER_KEY).expect("reads");
     row.map_or(0, |row| u64::from_be_bytes(row.try_into().expect("eight bytes")))
 }
 
 /// The changes of a generation.
 pub(crate) fn changes(generation: u64) -> Vec<Change> {
     let put = |key: String, seed: u64| Change::Put { key: key.into_bytes(), value: value(seed) };
-    let mut changes = vec![numbered(generation)];
+    let mut changes = vec![put_number(generation)];
     for slot in (0..SLOTS).filter(|slot| mix(generation ^ slot << 32).is_multiple_of(4)) {
         changes.push(put(format!("slot/{slot}"), generation ^ slot << 32));
     }
-    for row in 0..per_generation(generation) {
+    for row in 0..new_row_count(generation) {
         changes.push(put(format!("window/{generation:020}/{row}"), generation << 20 | row));
     }
     if let Some(oldest) = generation.checked_sub(WINDOW) {
@@ -79,7 +79,7 @@ pub(crate) fn changes(generation: u64) -> Vec<Change> {
 /// Changes that make sled move a lot of data, in cycles of four: half of the large rows are written, all are written, most
 /// shrink, all are deleted.
 pub(crate) fn bulky_changes(generation: u64) -> Vec<Change> {
-    let mut changes = vec![numbered(generation)];
+    let mut changes = vec![put_number(generation)];
     changes.extend((0..BULKY_ROWS).filter_map(|row| {
         let seed = mix(generation ^ row << 32);
         let key = format!("bulky/{row}").into_bytes();
@@ -98,7 +98,7 @@ pub(crate) fn bulky_changes(generation: u64) -> Vec<Change> {
 pub(crate) fn varied_changes(generation: u64) -> Vec<Change> {
     let bits = mix(generation);
     let mut changes = if bits.is_multiple_of(3) { bulky_changes(bits / 3) } else { changes(generation) };
-    changes.push(numbered(generation));
+    changes.push(put_number(generation));
     changes
 }
 
@@ -109,12 +109,12 @@ pub(crate) fn rows(generation: u64, changes: Changes) -> Rows {
     model.rows
 }
 
-fn numbered(generation: u64) -> Change {
-    Change::Put { key: NUMBER.to_vec(), value: generation.to_be_bytes().to_vec() }
+fn put_number(generation: u64) -> Change {
+    Change::Put { key: NUMBER_KEY.to_vec(), value: generation.to_be_bytes().to_vec() }
 }
 
 /// The number of new rows. Usually few, sometimes enough for several of sled's segments.
-fn per_generation(generation: u64) -> u64 {
+fn new_row_count(generation: u64) -> u64 {
     match mix(generation) % 8 {
         0 => 300,
         other => other * 6,

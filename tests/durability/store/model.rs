@@ -1,4 +1,4 @@
-//! The store, checked against a map.
+//! The checkpoint store, checked against a map.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, RangeInclusive};
@@ -17,7 +17,7 @@ enum Step {
     Reopen,
 }
 
-/// Few keys, so that they are reused. Some look like another key with the number of a part.
+/// Few keys, so that they are reused. Some look like the key of one part of a split value.
 fn key() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![
         prop::collection::vec(0_u8..3, 0..4),
@@ -75,7 +75,7 @@ proptest! {
                     }
                 }
                 Step::Range(from, to) => {
-                    let expected = within(&model, &from, &to);
+                    let expected = rows_in_range(&model, &from, &to);
                     let found = collect(&store, &from, &to, false);
                     prop_assert_eq!(&found, &expected);
                     let backwards: Vec<_> = expected.into_iter().rev().collect();
@@ -97,7 +97,7 @@ proptest! {
     }
 }
 
-fn within(model: &Rows, from: &[u8], to: &[u8]) -> Vec<Row> {
+fn rows_in_range(model: &Rows, from: &[u8], to: &[u8]) -> Vec<Row> {
     if from >= to {
         return Vec::new();
     }

@@ -10,7 +10,7 @@ use super::files;
 use super::generations::{self, Model};
 use crate::workload::{Fsync, Workload};
 
-/// How a store gets from one generation to the next.
+/// How a store gets from one generation (numbered test commit) to the next.
 pub(crate) trait Generations: Default {
     const NAME: &'static str;
     const STEPS: u64;
@@ -19,8 +19,8 @@ pub(crate) trait Generations: Default {
     /// The changes of a generation.
     fn changes(generation: u64) -> Vec<Change>;
 
-    /// Advances the store to the next generation. `_beside` is a directory for other files.
-    fn advance(store: Store, _beside: &Path, generation: u64) -> Store {
+    /// Advances the store to the next generation. `_scratch_dir` is a directory for other files.
+    fn advance(store: Store, _scratch_dir: &Path, generation: u64) -> Store {
         store.commit(Self::changes(generation)).expect("commits");
         store
     }
@@ -67,13 +67,13 @@ impl Generations for Imported {
         generations::changes(generation)
     }
 
-    fn advance(store: Store, beside: &Path, generation: u64) -> Store {
-        let source = Store::open(&beside.join("source")).expect("opens");
+    fn advance(store: Store, scratch_dir: &Path, generation: u64) -> Store {
+        let source = Store::open(&scratch_dir.join("source")).expect("opens");
         // After a crash between the export and the import, the source is ahead.
         if generations::number(&source) < generation {
             source.commit(Self::changes(generation)).expect("commits");
         }
-        let export = source.export(&beside.join("rows")).expect("exports");
+        let export = source.export(&scratch_dir.join("rows")).expect("exports");
         store.import(&export.file).expect("imports")
     }
 }
@@ -82,7 +82,7 @@ impl Generations for Imported {
 #[derive(Default)]
 pub(crate) struct StoreWorkload<G> {
     model: Model,
-    way: PhantomData<G>,
+    strategy: PhantomData<G>,
 }
 
 impl<G: Generations> Workload for StoreWorkload<G> {
@@ -110,7 +110,7 @@ impl<G: Generations> Workload for StoreWorkload<G> {
         let store = Store::open(&path).map_err(|error| error.to_string())?;
         let acknowledged = self.model.generation + acknowledged.map_or(0, |last| last + 1);
         let found = generations::number(&store);
-        let Some(beyond) = found.checked_sub(acknowledged) else {
+        let Some(extra_steps) = found.checked_sub(acknowledged) else {
             return Err(format!("generation {acknowledged} was acknowledged, found {found}"));
         };
         self.model.advance(found, G::changes);
@@ -118,7 +118,7 @@ impl<G: Generations> Workload for StoreWorkload<G> {
             return Err(format!("not all rows belong to generation {found}"));
         }
         match files::names(&path) {
-            names if names.len() == 2 => Ok(beyond),
+            names if names.len() == 2 => Ok(extra_steps),
             names => Err(format!("more than the lock and one database: {names:?}")),
         }
     }

@@ -25,7 +25,7 @@ pub(crate) enum Violation {
         node: String,
         topic: String,
     },
-    /// The positions of a topic don't increase, or its seqs aren't consecutive.
+    /// A topic's cluster-wide positions don't increase, or its own sequence numbers aren't consecutive.
     OutOfOrder {
         node: String,
         topic: String,
@@ -45,12 +45,12 @@ pub(crate) enum Violation {
         node: String,
         key: String,
     },
-    /// Two publishes with the same key were answered with different messages.
+    /// Two publishes with the same idempotency key were answered with different messages.
     KeyMoved {
         key: String,
         ids: [String; 2],
     },
-    /// A message is ordered after one whose publish began only when the first was already acknowledged.
+    /// A message (`key`) is ordered after another (`by`), although it was acknowledged before that publish began.
     RealTimeOrder {
         key: String,
         by: String,
@@ -84,45 +84,45 @@ pub(crate) enum Violation {
 /// Returns all violations; none if the guarantees were kept.
 pub(crate) fn check(history: &History) -> Vec<Violation> {
     let mut violations = check_agreement(history);
-    for (node, kept) in &history.nodes {
-        violations.extend(check_deletions(history, node, kept));
-        violations.extend(check_order(node, kept));
-        violations.extend(check_keys(history, node, kept));
+    for (node, state) in &history.nodes {
+        violations.extend(check_deletions(history, node, state));
+        violations.extend(check_order(node, state));
+        violations.extend(check_keys(history, node, state));
     }
     violations.extend(check_answers(history));
     violations.extend(check_real_time(history));
     violations.extend(check_isolations(history));
     violations.extend(check_hub(&history.hub));
-    if let Some(kept) = history.nodes.values().next() {
-        let delivered = deliverable(history, kept);
+    if let Some(state) = history.nodes.values().next() {
+        let delivered = deliverable(history, state);
         violations.extend(history.subscribers.iter().flat_map(|one| check_subscriber(history, one, &delivered)));
     }
     violations
 }
 
-/// All nodes store the same.
+/// All nodes store the same messages and have the same state digest.
 fn check_agreement(history: &History) -> Vec<Violation> {
     let mut nodes = history.nodes.iter();
     let Some((first, expected)) = nodes.next() else { return Vec::new() };
-    let differ = |(other, kept): (&String, &StoredState)| {
+    let differ = |(other, state): (&String, &StoredState)| {
         let nodes = || [first.clone(), other.clone()];
-        let names: BTreeSet<&String> = expected.topics.keys().chain(kept.topics.keys()).collect();
-        let differing = names.into_iter().filter(|name| expected.topics.get(*name) != kept.topics.get(*name));
+        let names: BTreeSet<&String> = expected.topics.keys().chain(state.topics.keys()).collect();
+        let differing = names.into_iter().filter(|name| expected.topics.get(*name) != state.topics.get(*name));
         let diverged = differing.map(|topic| Violation::Diverged { nodes: nodes(), topic: topic.clone() });
-        let digests = (expected.digest != kept.digest).then(|| Violation::DigestsDiffer { nodes: nodes() });
+        let digests = (expected.digest != state.digest).then(|| Violation::DigestsDiffer { nodes: nodes() });
         diverged.chain(digests).collect::<Vec<_>>()
     };
     nodes.flat_map(differ).collect()
 }
 
-fn check_deletions(history: &History, node: &str, kept: &StoredState) -> Vec<Violation> {
-    let back = history.deleted.iter().filter(|topic| kept.topics.contains_key(*topic));
-    back.map(|topic| Violation::Resurrected { node: node.to_owned(), topic: topic.clone() }).collect()
+fn check_deletions(history: &History, node: &str, state: &StoredState) -> Vec<Violation> {
+    let resurrected = history.deleted.iter().filter(|topic| state.topics.contains_key(*topic));
+    resurrected.map(|topic| Violation::Resurrected { node: node.to_owned(), topic: topic.clone() }).collect()
 }
 
-fn check_order(node: &str, kept: &StoredState) -> Vec<Violation> {
+fn check_order(node: &str, state: &StoredState) -> Vec<Violation> {
     let mut violations = Vec::new();
-    for (topic, messages) in &kept.topics {
+    for (topic, messages) in &state.topics {
         for pair in messages.windows(2) {
             let (one, next) = (&pair[0], &pair[1]);
             if next.position <= one.position || next.seq != one.seq + 1 {
@@ -138,13 +138,13 @@ fn check_order(node: &str, kept: &StoredState) -> Vec<Violation> {
 }
 
 /// The message of a key is stored exactly once if it was acknowledged, and otherwise at most once.
-fn check_keys(history: &History, node: &str, kept: &StoredState) -> Vec<Violation> {
+fn check_keys(history: &History, node: &str, state: &StoredState) -> Vec<Violation> {
     let node = || node.to_owned();
     let possible = history.attempts.iter().filter(|attempt| attempt.outcome != Outcome::Refused);
     let possible: BTreeSet<&String> = possible.map(|attempt| &attempt.key).collect();
     let mut violations = Vec::new();
     let mut stored = BTreeMap::new();
-    for message in kept.topics.values().flatten() {
+    for message in state.topics.values().flatten() {
         if !possible.contains(&message.key) {
             violations.push(Violation::Phantom { node: node(), key: message.key.clone() });
         }
@@ -153,19 +153,19 @@ fn check_keys(history: &History, node: &str, kept: &StoredState) -> Vec<Violatio
         }
     }
     let is_evicted = |message: &Message| {
-        let oldest = kept.topics.get(&message.topic).and_then(|messages| messages.first());
+        let oldest = state.topics.get(&message.topic).and_then(|messages| messages.first());
         history.bounded.contains(&message.topic) && oldest.is_some_and(|oldest| message.seq < oldest.seq)
     };
-    let is_gone = |acknowledged: &Message| !history.deleted.contains(&acknowledged.topic) && !is_evicted(acknowledged);
+    let must_exist = |message: &Message| !history.deleted.contains(&message.topic) && !is_evicted(message);
     let lost = history
         .acknowledged()
-        .filter(|(_, acknowledged)| stored.get(&acknowledged.key) != Some(acknowledged) && is_gone(acknowledged));
+        .filter(|(_, acknowledged)| stored.get(&acknowledged.key) != Some(acknowledged) && must_exist(acknowledged));
     let lost: BTreeSet<&String> = lost.map(|(_, acknowledged)| &acknowledged.key).collect();
     violations.extend(lost.into_iter().map(|key| Violation::Lost { node: node(), key: key.clone() }));
     violations
 }
 
-/// All answers for a key name the same message.
+/// All responses for an idempotency key name the same message.
 fn check_answers(history: &History) -> Vec<Violation> {
     let mut first = BTreeMap::new();
     let mut violations = Vec::new();
@@ -228,13 +228,13 @@ fn check_isolations(history: &History) -> Vec<Violation> {
 }
 
 /// What subscribers should receive: stored messages, and those that were evicted. By topic and position.
-fn deliverable<'a>(history: &'a History, kept: &'a StoredState) -> BTreeMap<&'a str, BTreeMap<u64, &'a Message>> {
+fn deliverable<'a>(history: &'a History, state: &'a StoredState) -> BTreeMap<&'a str, BTreeMap<u64, &'a Message>> {
     let evicted = history
         .acknowledged()
         .map(|(_, acknowledged)| acknowledged)
         .filter(|acknowledged| history.bounded.contains(&acknowledged.topic));
     let mut topics: BTreeMap<&str, BTreeMap<u64, &Message>> = BTreeMap::new();
-    for message in evicted.chain(kept.topics.values().flatten()) {
+    for message in evicted.chain(state.topics.values().flatten()) {
         topics.entry(&message.topic).or_default().insert(message.position, message);
     }
     topics
@@ -260,7 +260,7 @@ fn check_subscriber(
         let missing: Vec<String> = silent.map(|message| message.id.clone()).collect();
         (!missing.is_empty()).then(|| Violation::SilentGap { subscriber: name(), missing })
     };
-    let (mut next, mut announced, mut had) = (0, 0, BTreeSet::new());
+    let (mut next, mut announced, mut received) = (0, 0, BTreeSet::new());
     for seen in &subscriber.seen {
         let message = match seen {
             Seen::Gap { first_available } => {
@@ -276,18 +276,18 @@ fn check_subscriber(
                 violations.extend(gap(next, index, announced));
                 next = index + 1;
             }
-            Some(_) if had.contains(&message.position) => {
+            Some(_) if received.contains(&message.position) => {
                 violations.push(Violation::DuplicateDelivery { subscriber: name(), id: message.id.clone() });
             }
             Some(_) => violations.push(Violation::Reordered { subscriber: name(), id: message.id.clone() }),
         }
-        had.insert(message.position);
+        received.insert(message.position);
     }
     violations.extend(gap(next, expected.len(), announced));
     violations
 }
 
-/// Each subscriber of the hub receives each update once, in the order of the ids, which keeps the order of each publisher.
+/// Each subscriber of the Mercure hub receives each update once, in id order, which preserves each publisher's order.
 fn check_hub(history: &HubHistory) -> Vec<Violation> {
     let pairs = history.publishers.iter().flat_map(|updates| updates.windows(2));
     let mut violations: Vec<Violation> = pairs
@@ -296,19 +296,19 @@ fn check_hub(history: &HubHistory) -> Vec<Violation> {
         .collect();
     let acknowledged: BTreeSet<_> = history.publishers.iter().flatten().collect();
     for (name, updates) in &history.subscribers {
-        let mut had = BTreeSet::new();
+        let mut received = BTreeSet::new();
         for update in updates {
             let (subscriber, id) = (name.clone(), update.id.clone());
             if !acknowledged.contains(update) {
                 // Also the copy of an update that was stored twice: only one of its ids was acknowledged.
                 violations.push(Violation::Unknown { subscriber, id });
-            } else if !had.insert(update) {
+            } else if !received.insert(update) {
                 violations.push(Violation::DuplicateDelivery { subscriber, id });
-            } else if had.last() != Some(&update) {
+            } else if received.last() != Some(&update) {
                 violations.push(Violation::Reordered { subscriber, id });
             }
         }
-        let missing: Vec<String> = acknowledged.difference(&had).map(|update| update.id.clone()).collect();
+        let missing: Vec<String> = acknowledged.difference(&received).map(|update| update.id.clone()).collect();
         if !missing.is_empty() {
             violations.push(Violation::SilentGap { subscriber: name.clone(), missing });
         }

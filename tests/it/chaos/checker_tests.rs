@@ -39,10 +39,10 @@ fn correct() -> History {
     let subscriber = Subscriber { name: reader(), topics: topics.keys().cloned().collect(), seen };
     let acknowledged =
         |message: &Message| attempt(message, message.position * 10, Outcome::Acknowledged(message.clone()));
-    let kept = StoredState { topics, digest: "same".to_owned() };
+    let state = StoredState { topics, digest: "same".to_owned() };
     History {
         attempts: messages.iter().map(acknowledged).collect(),
-        nodes: BTreeMap::from(["one", "two"].map(|node| (node.to_owned(), kept.clone()))),
+        nodes: BTreeMap::from(["one", "two"].map(|node| (node.to_owned(), state.clone()))),
         subscribers: vec![subscriber],
         ..History::default()
     }
@@ -50,18 +50,18 @@ fn correct() -> History {
 
 /// Asserts which violations are found after a change to a correct history.
 #[track_caller]
-fn check_planted(tamper: impl FnOnce(&mut History), expected: &[Violation]) {
+fn check_tampered(tamper: impl FnOnce(&mut History), expected: &[Violation]) {
     let mut history = correct();
     tamper(&mut history);
     assert_eq!(check(&history), expected);
 }
 
-fn on<'a>(history: &'a mut History, node: &str, topic: &str) -> &'a mut Vec<Message> {
-    history.nodes.get_mut(node).and_then(|kept| kept.topics.get_mut(topic)).expect("it is there")
+fn stored_on<'a>(history: &'a mut History, node: &str, topic: &str) -> &'a mut Vec<Message> {
+    history.nodes.get_mut(node).and_then(|state| state.topics.get_mut(topic)).expect("it is there")
 }
 
 fn on_both(history: &mut History, topic: &str, tamper: impl Fn(&mut Vec<Message>)) {
-    ["one", "two"].into_iter().for_each(|node| tamper(on(history, node, topic)));
+    ["one", "two"].into_iter().for_each(|node| tamper(stored_on(history, node, topic)));
 }
 
 fn seen(history: &mut History) -> &mut Vec<Seen> {
@@ -74,7 +74,7 @@ fn both(violation: impl Fn(String) -> Violation) -> [Violation; 2] {
 
 #[test]
 fn a_correct_history_has_no_violations() {
-    check_planted(|_| {}, &[]);
+    check_tampered(|_| {}, &[]);
     assert_eq!(check(&History::default()), []);
 }
 
@@ -83,14 +83,14 @@ fn nodes_that_keep_different_messages_have_diverged() {
     let nodes = || ["one".to_owned(), "two".to_owned()];
     let diverged = Violation::Diverged { nodes: nodes(), topic: "b".to_owned() };
     let lost = |position| Violation::Lost { node: "two".to_owned(), key: key(position) };
-    check_planted(|history| drop(on(history, "two", "b").pop()), &[diverged.clone(), lost(9)]);
-    let renamed = |history: &mut History| on(history, "two", "b")[2].topic = "c".to_owned();
-    check_planted(renamed, &[diverged.clone(), lost(5)]);
+    check_tampered(|history| drop(stored_on(history, "two", "b").pop()), &[diverged.clone(), lost(9)]);
+    let renamed = |history: &mut History| stored_on(history, "two", "b")[2].topic = "c".to_owned();
+    check_tampered(renamed, &[diverged.clone(), lost(5)]);
     let swapped = Violation::OutOfOrder { node: "two".to_owned(), topic: "b".to_owned(), id: id(1) };
     let back = Violation::OutOfOrder { node: "two".to_owned(), topic: "b".to_owned(), id: id(5) };
-    check_planted(|history| on(history, "two", "b").swap(0, 1), &[diverged, swapped, back]);
+    check_tampered(|history| stored_on(history, "two", "b").swap(0, 1), &[diverged, swapped, back]);
     let digest = |history: &mut History| history.nodes.get_mut("two").expect("a node").digest = "other".to_owned();
-    check_planted(digest, &[Violation::DigestsDiffer { nodes: nodes() }]);
+    check_tampered(digest, &[Violation::DigestsDiffer { nodes: nodes() }]);
 }
 
 #[test]
@@ -102,15 +102,15 @@ fn a_message_that_is_stored_twice_is_a_duplicate() {
     };
     let violations = both(|node| Violation::Duplicated { node, key: key(2) });
     let lost = both(|node| Violation::Lost { node, key: key(2) });
-    check_planted(again, &[violations[0].clone(), lost[0].clone(), violations[1].clone(), lost[1].clone()]);
+    check_tampered(again, &[violations[0].clone(), lost[0].clone(), violations[1].clone(), lost[1].clone()]);
 }
 
 #[test]
 fn a_stored_message_that_was_never_published_or_was_refused_is_a_phantom() {
     let phantom = both(|node| Violation::Phantom { node, key: key(3) });
-    check_planted(|history| drop(history.attempts.remove(2)), &phantom);
-    check_planted(|history| history.attempts[2].outcome = Outcome::Refused, &phantom);
-    check_planted(|history| history.attempts[2].outcome = Outcome::Unknown, &[]);
+    check_tampered(|history| drop(history.attempts.remove(2)), &phantom);
+    check_tampered(|history| history.attempts[2].outcome = Outcome::Refused, &phantom);
+    check_tampered(|history| history.attempts[2].outcome = Outcome::Unknown, &[]);
 }
 
 #[test]
@@ -121,13 +121,13 @@ fn an_acknowledged_message_that_is_missing_or_misplaced_is_lost() {
             history.attempts.push(attempt(&gone, 110, outcome(gone.clone())));
         }
     };
-    check_planted(published(Outcome::Acknowledged), &both(|node| Violation::Lost { node, key: key(11) }));
-    check_planted(published(|_| Outcome::Unknown), &[]);
-    check_planted(published(|_| Outcome::Refused), &[]);
+    check_tampered(published(Outcome::Acknowledged), &both(|node| Violation::Lost { node, key: key(11) }));
+    check_tampered(published(|_| Outcome::Unknown), &[]);
+    check_tampered(published(|_| Outcome::Refused), &[]);
     let elsewhere = |history: &mut History| {
         history.attempts[3].outcome = Outcome::Acknowledged(message("a", 4, 3));
     };
-    check_planted(elsewhere, &both(|node| Violation::Lost { node, key: key(4) }));
+    check_tampered(elsewhere, &both(|node| Violation::Lost { node, key: key(4) }));
 }
 
 #[test]
@@ -136,46 +136,46 @@ fn messages_evicted_by_retention_are_not_lost_but_a_hole_among_the_others_is() {
         history.bounded.insert("a".to_owned());
         on_both(history, "a", |messages| drop(messages.drain(..2)));
     };
-    check_planted(evict, &[]);
+    check_tampered(evict, &[]);
     let remove_one = |history: &mut History| {
         evict(history);
         on_both(history, "a", |messages| drop(messages.remove(1)));
     };
     let out_of_order = both(|node| Violation::OutOfOrder { node, topic: "a".to_owned(), id: id(10) });
     let lost = both(|node| Violation::Lost { node, key: key(8) });
-    check_planted(remove_one, &[out_of_order[0].clone(), lost[0].clone(), out_of_order[1].clone(), lost[1].clone()]);
+    check_tampered(remove_one, &[out_of_order[0].clone(), lost[0].clone(), out_of_order[1].clone(), lost[1].clone()]);
     let unbounded = |history: &mut History| {
         evict(history);
         history.bounded.clear();
         seen(history).retain(|seen| matches!(seen, Seen::Message(message) if ![2, 4].contains(&message.position)));
     };
     let lost = ["one", "two"].map(|node| [2, 4].map(|at| Violation::Lost { node: node.to_owned(), key: key(at) }));
-    check_planted(unbounded, lost.as_flattened());
+    check_tampered(unbounded, lost.as_flattened());
 }
 
 #[test]
-fn a_deleted_topic_that_still_exists_has_returned() {
+fn a_deleted_topic_that_still_exists_is_found() {
     let delete = |history: &mut History| history.deleted = BTreeSet::from(["a".to_owned()]);
-    check_planted(delete, &both(|node| Violation::Resurrected { node, topic: "a".to_owned() }));
+    check_tampered(delete, &both(|node| Violation::Resurrected { node, topic: "a".to_owned() }));
     let gone = |history: &mut History| {
         delete(history);
-        history.nodes.values_mut().for_each(|kept| drop(kept.topics.remove("a")));
+        history.nodes.values_mut().for_each(|state| drop(state.topics.remove("a")));
         history.subscribers.clear();
     };
-    check_planted(gone, &[]);
+    check_tampered(gone, &[]);
 }
 
 #[test]
-fn a_key_that_is_answered_with_different_messages_has_moved() {
+fn an_idempotency_key_acknowledged_with_different_messages_is_found() {
     let again = |position: u64| {
         move |history: &mut History| {
             let answer = Message { key: key(4), ..message("a", position, position / 2) };
             history.attempts.push(attempt(&answer, 200, Outcome::Acknowledged(answer.clone())));
         }
     };
-    check_planted(again(4), &[]);
+    check_tampered(again(4), &[]);
     let [one, two] = both(|node| Violation::Lost { node, key: key(4) });
-    check_planted(again(6), &[one, two, Violation::KeyMoved { key: key(4), ids: [id(4), id(6)] }]);
+    check_tampered(again(6), &[one, two, Violation::KeyMoved { key: key(4), ids: [id(4), id(6)] }]);
 }
 
 #[test]
@@ -184,13 +184,13 @@ fn a_message_ordered_after_one_that_began_later_violates_real_time_order() {
         history.attempts[6].begun = 200;
         history.attempts[6].ended = 201;
     };
-    check_planted(late, &[Violation::RealTimeOrder { key: key(10), by: key(7) }]);
+    check_tampered(late, &[Violation::RealTimeOrder { key: key(10), by: key(7) }]);
     // Concurrent publishes may be ordered either way.
     let together = |history: &mut History| {
         late(history);
         history.attempts[6].begun = 70;
     };
-    check_planted(together, &[]);
+    check_tampered(together, &[]);
 }
 
 #[test]
@@ -198,13 +198,13 @@ fn an_isolated_node_that_acknowledges_is_found() {
     let isolate = |node: &'static str, begun, ended| {
         move |history: &mut History| history.isolations.push(Isolation { node: node.to_owned(), begun, ended })
     };
-    check_planted(
+    check_tampered(
         isolate("one", 35, 55),
         &[4, 5].map(|position| Violation::AcknowledgedAlone { node: "one".to_owned(), key: key(position) }),
     );
-    check_planted(isolate("two", 35, 55), &[]);
+    check_tampered(isolate("two", 35, 55), &[]);
     // Attempts that began before the isolation or ended after it don't count.
-    check_planted(isolate("one", 40, 51), &[]);
+    check_tampered(isolate("one", 40, 51), &[]);
 }
 
 #[test]
@@ -213,10 +213,10 @@ fn a_message_missing_from_a_stream_is_a_silent_gap() {
         subscriber: reader(),
         missing: missing.iter().map(|position| id(*position)).collect(),
     };
-    check_planted(|history| drop(seen(history).remove(4)), &[gap(&[5])]);
-    check_planted(|history| drop(seen(history).drain(..3)), &[gap(&[1, 2, 3])]);
-    check_planted(|history| seen(history).truncate(8), &[gap(&[9, 10])]);
-    check_planted(|history| seen(history).clear(), &[gap(&[1, 2, 3, 4, 5, 6, 7, 8, 9, 10])]);
+    check_tampered(|history| drop(seen(history).remove(4)), &[gap(&[5])]);
+    check_tampered(|history| drop(seen(history).drain(..3)), &[gap(&[1, 2, 3])]);
+    check_tampered(|history| seen(history).truncate(8), &[gap(&[9, 10])]);
+    check_tampered(|history| seen(history).clear(), &[gap(&[1, 2, 3, 4, 5, 6, 7, 8, 9, 10])]);
 }
 
 #[test]
@@ -227,20 +227,20 @@ fn an_announced_gap_is_not_a_violation() {
             drop(seen(history).splice(at..at + count, [Seen::Gap { first_available }]));
         }
     };
-    check_planted(announce(4, 2, 7), &[]);
-    let whole = |history: &mut History| {
+    check_tampered(announce(4, 2, 7), &[]);
+    let unbounded = |history: &mut History| {
         announce(4, 2, 7)(history);
         history.bounded.remove("a");
     };
-    check_planted(whole, &[Violation::SilentGap { subscriber: reader(), missing: vec![id(6)] }]);
+    check_tampered(unbounded, &[Violation::SilentGap { subscriber: reader(), missing: vec![id(6)] }]);
     let rest = Violation::SilentGap { subscriber: reader(), missing: vec![id(6)] };
-    check_planted(announce(4, 2, 6), &[rest]);
+    check_tampered(announce(4, 2, 6), &[rest]);
     let late = |history: &mut History| {
         announce(4, 2, 7)(history);
         seen(history).swap(4, 5);
     };
     let late_violation = Violation::SilentGap { subscriber: reader(), missing: vec![id(5), id(6)] };
-    check_planted(late, &[late_violation]);
+    check_tampered(late, &[late_violation]);
 }
 
 #[test]
@@ -252,34 +252,34 @@ fn a_message_that_is_sent_twice_is_a_duplicate_delivery() {
             seen(history).insert(to, repeated);
         }
     };
-    check_planted(again(3, 4), &[violation(4)]);
-    check_planted(again(0, 10), &[violation(1)]);
+    check_tampered(again(3, 4), &[violation(4)]);
+    check_tampered(again(0, 10), &[violation(1)]);
 }
 
 #[test]
 fn a_message_that_arrives_late_is_out_of_order() {
     let gap = Violation::SilentGap { subscriber: reader(), missing: vec![id(3)] };
     let late = Violation::Reordered { subscriber: reader(), id: id(3) };
-    check_planted(|history| seen(history).swap(2, 3), &[gap, late]);
+    check_tampered(|history| seen(history).swap(2, 3), &[gap, late]);
 }
 
 #[test]
 fn a_delivered_message_that_no_node_stores_is_unknown() {
     let unknown = |position| Violation::Unknown { subscriber: reader(), id: id(position) };
-    check_planted(|history| seen(history).push(Seen::Message(message("a", 11, 6))), &[unknown(11)]);
+    check_tampered(|history| seen(history).push(Seen::Message(message("a", 11, 6))), &[unknown(11)]);
     let other_value = |history: &mut History| {
         let Seen::Message(message) = &mut seen(history)[1] else { panic!("a message") };
         message.key = "another".to_owned();
     };
     let gap = Violation::SilentGap { subscriber: reader(), missing: vec![id(2)] };
-    check_planted(other_value, &[unknown(2), gap]);
+    check_tampered(other_value, &[unknown(2), gap]);
     // Messages of a topic that it didn't subscribe to.
     let narrow = |history: &mut History| assert!(history.subscribers[0].topics.remove("b"));
-    check_planted(narrow, &[1, 3, 5, 7, 9].map(unknown));
+    check_tampered(narrow, &[1, 3, 5, 7, 9].map(unknown));
 }
 
 #[test]
-fn lost_doubled_and_reordered_updates_of_the_hub_are_found() {
+fn lost_duplicated_and_reordered_mercure_updates_are_found() {
     let update = |number| Update { id: id(number), data: key(number) };
     let hub = |published: [u64; 3], received: &[Update]| {
         let subscribers = BTreeMap::from([(reader(), received.to_vec())]);
@@ -288,17 +288,17 @@ fn lost_doubled_and_reordered_updates_of_the_hub_are_found() {
         }
     };
     let all = [1, 2, 3];
-    check_planted(hub(all, &all.map(update)), &[]);
-    check_planted(
+    check_tampered(hub(all, &all.map(update)), &[]);
+    check_tampered(
         hub(all, &[1, 3].map(update)),
         &[Violation::SilentGap { subscriber: reader(), missing: vec![id(2)] }],
     );
-    check_planted(
+    check_tampered(
         hub(all, &[1, 2, 2, 3].map(update)),
         &[Violation::DuplicateDelivery { subscriber: reader(), id: id(2) }],
     );
     let stored_twice = [update(1), update(2), update(3), Update { id: id(4), ..update(3) }];
-    check_planted(hub(all, &stored_twice), &[Violation::Unknown { subscriber: reader(), id: id(4) }]);
-    check_planted(hub(all, &[1, 3, 2].map(update)), &[Violation::Reordered { subscriber: reader(), id: id(2) }]);
-    check_planted(hub([1, 3, 2], &all.map(update)), &[Violation::RealTimeOrder { key: key(3), by: key(2) }]);
+    check_tampered(hub(all, &stored_twice), &[Violation::Unknown { subscriber: reader(), id: id(4) }]);
+    check_tampered(hub(all, &[1, 3, 2].map(update)), &[Violation::Reordered { subscriber: reader(), id: id(2) }]);
+    check_tampered(hub([1, 3, 2], &all.map(update)), &[Violation::RealTimeOrder { key: key(3), by: key(2) }]);
 }

@@ -7,12 +7,12 @@ use super::history::{Clock, Isolation};
 use super::load::{Load, PublishRequest, Publisher, Topics};
 use super::testbed::{NODES_MAX, Testbed, VOTERS};
 use crate::cluster::{Cluster, View};
-use crate::damage::{Damage, kinds};
+use crate::damage::{Damage, files_by_kind};
 
 /// Messages that have to be acknowledged during a fault that leaves a majority.
 const ACKS_DURING_FAULT: usize = 20;
 
-/// Each ends with all voters running again.
+/// Every fault ends with all voters running again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Fault {
     /// By SIGKILL.
@@ -121,11 +121,11 @@ impl Injector<'_> {
             Fault::IsolateFollower => self.isolate(follower).await,
             Fault::DeafenLeader => {
                 [one, other].iter().for_each(|node| self.cluster().network().cut_one_way(*node, leader));
-                self.continues_and_heals().await;
+                self.heal_after_acks().await;
             }
             Fault::Bridge => {
                 self.cluster().network().cut(leader, follower);
-                self.continues_and_heals().await;
+                self.heal_after_acks().await;
             }
             Fault::PowerCut => {
                 self.testbed.cut_power().await;
@@ -134,37 +134,37 @@ impl Injector<'_> {
             Fault::FullDisk => {
                 let node = self.rng.usize(..VOTERS);
                 self.testbed.disks[node].fill();
-                self.load.acknowledges(5 * ACKS_DURING_FAULT).await;
+                self.load.wait_for_acks(5 * ACKS_DURING_FAULT).await;
                 self.testbed.disks[node].free();
             }
             Fault::DamageLog => self.damage(follower, "log/.seg, the newest").await,
             Fault::DamageCheckpoint => self.damage(follower, "state/db").await,
             Fault::LoseDisk => {
                 self.cluster().nodes[follower].kill();
-                self.load.acknowledges(ACKS_DURING_FAULT).await;
-                self.rejoins(follower).await;
+                self.load.wait_for_acks(ACKS_DURING_FAULT).await;
+                self.rejoin(follower).await;
             }
             Fault::Remove => {
                 let node = self.rng.usize(..VOTERS);
-                let [by, _] = self.testbed.others(node);
-                self.remove(node, by).await;
-                self.load.acknowledges(ACKS_DURING_FAULT).await;
-                self.rejoins(node).await;
+                let [via, _] = self.testbed.others(node);
+                self.remove(node, via).await;
+                self.load.wait_for_acks(ACKS_DURING_FAULT).await;
+                self.rejoin(node).await;
             }
             Fault::GrowAndShrink => self.grow_and_shrink(leader).await,
             Fault::TransferLeader => {
                 for node in [one, other, leader] {
                     let id = self.cluster().nodes[node].started().node.to_string();
                     self.cluster().nodes[follower].admin(&["transfer-leader", &id]).await;
-                    self.load.acknowledges(ACKS_DURING_FAULT).await;
+                    self.load.wait_for_acks(ACKS_DURING_FAULT).await;
                 }
             }
             Fault::Backup => self.back_up(follower).await,
             Fault::Stall => {
                 for number in 0..Self::BURST {
                     let (topic, key) = (self.topics.bounded.clone(), format!("burst-{number}"));
-                    let draft = PublishRequest { topic, key, bytes: Self::BURST_BYTES, gives_up: false };
-                    self.publisher.publish(&draft).await;
+                    let request = PublishRequest { topic, key, bytes: Self::BURST_BYTES, gives_up: false };
+                    self.publisher.publish(&request).await;
                 }
             }
         }
@@ -182,7 +182,7 @@ impl Injector<'_> {
         self.cluster().nodes[node].kill();
         // Sometimes it restarts before the others notice.
         if self.rng.bool() {
-            self.load.acknowledges(ACKS_DURING_FAULT).await;
+            self.load.wait_for_acks(ACKS_DURING_FAULT).await;
         }
         self.cluster().nodes[node].start().await;
     }
@@ -194,48 +194,48 @@ impl Injector<'_> {
 
     async fn pause(&mut self, node: usize) {
         self.cluster().nodes[node].signal(Signal::STOP);
-        self.load.acknowledges(ACKS_DURING_FAULT).await;
+        self.load.wait_for_acks(ACKS_DURING_FAULT).await;
         self.cluster().nodes[node].signal(Signal::CONT);
     }
 
     async fn stop(&mut self, node: usize) {
         assert_eq!(self.cluster().nodes[node].stop().await, Some(0));
-        self.load.acknowledges(ACKS_DURING_FAULT).await;
+        self.load.wait_for_acks(ACKS_DURING_FAULT).await;
         self.cluster().nodes[node].start().await;
     }
 
     async fn isolate(&mut self, node: usize) {
         self.cluster().network().isolate(node);
         let begun = self.clock.now();
-        self.load.acknowledges(ACKS_DURING_FAULT).await;
+        self.load.wait_for_acks(ACKS_DURING_FAULT).await;
         let ended = self.clock.now();
         self.cluster().network().heal();
         let node = self.cluster().url(node).to_owned();
         self.isolations.push(Isolation { node, begun, ended });
     }
 
-    async fn continues_and_heals(&mut self) {
-        self.load.acknowledges(ACKS_DURING_FAULT).await;
+    async fn heal_after_acks(&mut self) {
+        self.load.wait_for_acks(ACKS_DURING_FAULT).await;
         self.cluster().network().heal();
     }
 
     /// The node repairs itself, or refuses to start and is replaced.
     async fn damage(&mut self, node: usize, kind: &str) {
         self.cluster().nodes[node].kill();
-        let mut files = kinds(&self.cluster().nodes[node].data_dir());
+        let mut files = files_by_kind(&self.cluster().nodes[node].data_dir());
         if let Some(file) = files.remove(kind) {
             Damage::BitInMiddle.apply(&file);
         }
-        self.load.acknowledges(ACKS_DURING_FAULT).await;
+        self.load.wait_for_acks(ACKS_DURING_FAULT).await;
         if !self.cluster().nodes[node].tries_to_start().await {
-            self.rejoins(node).await;
+            self.rejoin(node).await;
         } else {
             self.cluster().nodes[node].serves().await;
         }
     }
 
     /// Starts a stopped node without its data, and waits until it votes under its new id.
-    async fn rejoins(&mut self, node: usize) {
+    async fn rejoin(&mut self, node: usize) {
         self.cluster().nodes[node].wipe();
         let new = self.cluster().nodes[node].start().await.node;
         let url = self.cluster().url(node).to_owned();
@@ -243,20 +243,20 @@ impl Injector<'_> {
         self.cluster().client.sees(&url, "the new node votes", votes).await;
     }
 
-    async fn remove(&mut self, node: usize, by: usize) {
+    async fn remove(&mut self, node: usize, via: usize) {
         let id = self.cluster().nodes[node].started().node.to_string();
-        self.cluster().nodes[by].admin(&["remove", &id]).await;
+        self.cluster().nodes[via].admin(&["remove", &id]).await;
         assert_eq!(self.cluster().nodes[node].exits().await.0, Some(3));
     }
 
-    async fn grow_and_shrink(&mut self, by: usize) {
+    async fn grow_and_shrink(&mut self, via: usize) {
         for node in VOTERS..NODES_MAX {
             assert_eq!(self.cluster().join().await, node);
         }
         self.cluster().all_see("all vote", |view: &View| view.voters() == NODES_MAX).await;
-        self.load.acknowledges(ACKS_DURING_FAULT).await;
+        self.load.wait_for_acks(ACKS_DURING_FAULT).await;
         for node in VOTERS..NODES_MAX {
-            self.remove(node, by).await;
+            self.remove(node, via).await;
             self.cluster().nodes[node].wipe();
         }
         self.cluster().nodes.truncate(VOTERS);
@@ -265,8 +265,8 @@ impl Injector<'_> {
     async fn back_up(&mut self, node: usize) {
         let file = self.cluster().path("backup");
         let file = file.to_str().expect("ASCII").to_owned();
-        for words in [&["backup", "save", "--force", &file][..], &["backup", "verify", &file]] {
-            let (code, text) = self.cluster().nodes[node].run(words).await;
+        for args in [&["backup", "save", "--force", &file][..], &["backup", "verify", &file]] {
+            let (code, text) = self.cluster().nodes[node].run(args).await;
             assert_eq!(code, Some(0), "{text}");
         }
     }

@@ -22,20 +22,20 @@ pub(crate) struct History {
 /// One topic of the Mercure hub. All publishes were retried until acknowledged, and none was evicted.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct HubHistory {
-    /// The updates of each publisher, which sent one after the other.
+    /// The updates of each publisher, in the order in which it sent them.
     pub(crate) publishers: Vec<Vec<Update>>,
     /// What each subscriber received over all its streams, by name.
     pub(crate) subscribers: BTreeMap<String, Vec<Update>>,
 }
 
-/// As acknowledged to a publisher, or received by a subscriber.
+/// A Mercure update, as acknowledged to a publisher or received by a subscriber.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Update {
     pub(crate) id: String,
     pub(crate) data: String,
 }
 
-/// One publish request. There may be several for a key.
+/// One publish request. Retries have the same idempotency key.
 #[derive(Clone, Debug)]
 pub(crate) struct Attempt {
     pub(crate) key: String,
@@ -56,12 +56,12 @@ pub(crate) enum Outcome {
     Unknown,
 }
 
-/// As stored by a node, acknowledged to a publisher, or received by a subscriber.
+/// A message, as stored by a node, acknowledged to a publisher, or received by a subscriber.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Message {
     pub(crate) topic: String,
     pub(crate) id: String,
-    /// The number in the id, which is the place in the cluster's order.
+    /// The number in the id, which is the message's place in the cluster-wide order.
     pub(crate) position: u64,
     pub(crate) seq: u64,
     pub(crate) key: String,
@@ -71,11 +71,11 @@ pub(crate) struct Message {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct StoredState {
     pub(crate) topics: BTreeMap<String, Vec<Message>>,
-    /// The digest of its whole state.
+    /// A checksum of its whole state.
     pub(crate) digest: String,
 }
 
-/// Reads these topics from their first message.
+/// A subscriber that reads these topics from their first message.
 #[derive(Clone, Debug)]
 pub(crate) struct Subscriber {
     pub(crate) name: String,
@@ -83,7 +83,7 @@ pub(crate) struct Subscriber {
     pub(crate) seen: Vec<Seen>,
 }
 
-/// Received over all its streams, in order.
+/// An event that a subscriber received on any of its streams.
 #[derive(Clone, Debug)]
 pub(crate) enum Seen {
     Message(Message),

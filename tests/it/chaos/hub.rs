@@ -73,17 +73,17 @@ struct Publisher {
 
 impl Publisher {
     async fn run(mut self, number: usize, stop: CancellationToken) -> Vec<Update> {
-        let mut pauses = interval(POLL_INTERVAL);
-        pauses.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticks = interval(POLL_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut updates = Vec::new();
         while updates.len() < UPDATES_MAX && !stop.is_cancelled() {
-            pauses.tick().await;
+            ticks.tick().await;
             updates.push(self.publish(format!("{number}-{}", updates.len())).await);
         }
         updates
     }
 
-    /// Retries on random nodes, with one key, until the update is acknowledged.
+    /// Retries on random nodes, with the same idempotency key, until the update is acknowledged.
     async fn publish(&mut self, data: String) -> Update {
         let Self { client, nodes, topic, rng } = self;
         let mut attempts = interval(POLL_INTERVAL);

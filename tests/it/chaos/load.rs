@@ -19,8 +19,8 @@ const PUBLISHERS: usize = 8;
 /// One in this many messages is given up when its outcome is unknown.
 const GIVE_UP_ONE_IN: usize = 8;
 
-/// After one in this many messages, an acknowledged one is published again with its key.
-const REPEATED: usize = 20;
+/// After one in this many messages, an acknowledged one is published again with its idempotency key.
+const REPEAT_ONE_IN: usize = 20;
 
 /// Size of a message.
 const BYTES: Range<usize> = 0..200;
@@ -29,7 +29,7 @@ const BYTES: Range<usize> = 0..200;
 pub(super) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A sampled trace. Nodes of all builds have to accept it from each other.
-const RECORDED: &str = "00-0af7651916cd43dd8448eb211c80319c-00b7ad6b71692033-01";
+const TRACEPARENT: &str = "00-0af7651916cd43dd8448eb211c80319c-00b7ad6b71692033-01";
 
 /// Messages after which a subscriber moves to another node.
 const MESSAGES_PER_STREAM: Range<usize> = 20..80;
@@ -37,7 +37,7 @@ const MESSAGES_PER_STREAM: Range<usize> = 20..80;
 #[derive(Clone, Debug)]
 pub(super) struct Topics {
     /// Without eviction.
-    pub(super) whole: Vec<String>,
+    pub(super) unbounded: Vec<String>,
     /// Retains only its newest messages.
     pub(super) bounded: String,
 }
@@ -46,12 +46,12 @@ impl Topics {
     pub(super) const BOUNDED_MESSAGES: u64 = 100;
 
     pub(super) fn named(prefix: &str) -> Self {
-        let whole = (0..4).map(|number| format!("{prefix}:{number}")).collect();
-        Self { whole, bounded: format!("{prefix}:bounded") }
+        let unbounded = (0..4).map(|number| format!("{prefix}:{number}")).collect();
+        Self { unbounded, bounded: format!("{prefix}:bounded") }
     }
 
     pub(super) fn all(&self) -> impl Iterator<Item = &String> {
-        self.whole.iter().chain([&self.bounded])
+        self.unbounded.iter().chain([&self.bounded])
     }
 }
 
@@ -60,7 +60,7 @@ impl Topics {
 pub(super) struct PublishRequest {
     pub(super) topic: String,
     pub(super) key: String,
-    /// Padding beside the key.
+    /// Bytes of padding in the payload.
     pub(super) bytes: usize,
     /// Whether the publisher gives up when the outcome is unknown.
     pub(super) gives_up: bool,
@@ -78,14 +78,14 @@ pub(super) struct Publisher {
 
 impl Publisher {
     /// Retries until the message is acknowledged or given up. Returns whether it was acknowledged.
-    pub(super) async fn publish(&mut self, draft: &PublishRequest) -> bool {
+    pub(super) async fn publish(&mut self, request: &PublishRequest) -> bool {
         let mut polls = interval(POLL_INTERVAL);
         let outcome = async {
             loop {
                 polls.tick().await;
-                match self.attempt(draft).await {
+                match self.attempt(request).await {
                     Outcome::Acknowledged(_) => return true,
-                    Outcome::Unknown if draft.gives_up => return false,
+                    Outcome::Unknown if request.gives_up => return false,
                     Outcome::Unknown | Outcome::Refused => {}
                 }
             }
@@ -93,13 +93,13 @@ impl Publisher {
         within("an acknowledgement", outcome).await
     }
 
-    async fn attempt(&mut self, draft: &PublishRequest) -> Outcome {
-        let PublishRequest { topic, key, bytes, .. } = draft;
+    async fn attempt(&mut self, request: &PublishRequest) -> Outcome {
+        let PublishRequest { topic, key, bytes, .. } = request;
         let node = self.rng.choice(&self.nodes).cloned().expect("a node");
         let value = json!({ "key": key, "padding": "x".repeat(*bytes) });
         let begun = self.clock.now();
         let request = self.client.publish_request(&node, topic, &value).header("Idempotency-Key", key);
-        let request = request.header("traceparent", RECORDED);
+        let request = request.header("traceparent", TRACEPARENT);
         let answer = timeout(ATTEMPT_TIMEOUT, self.client.try_send(request)).await;
         let outcome = match answer {
             Ok(Ok(answer)) => outcome(&answer),
@@ -126,27 +126,27 @@ impl Publisher {
             }
             let topic = String::clone(self.rng.choice(&topics_all).expect("a topic"));
             let gives_up = topic != topics.bounded && self.rng.usize(..GIVE_UP_ONE_IN) == 0;
-            let draft =
+            let request =
                 PublishRequest { topic, key: format!("{name}-{number}"), bytes: self.rng.usize(BYTES), gives_up };
-            if self.publish(&draft).await {
-                acknowledged.push(draft);
+            if self.publish(&request).await {
+                acknowledged.push(request);
                 count.send_modify(|count| *count += 1);
             }
-            if self.rng.usize(..REPEATED) == 0
-                && let Some(draft) = self.rng.choice(&acknowledged).cloned()
+            if self.rng.usize(..REPEAT_ONE_IN) == 0
+                && let Some(request) = self.rng.choice(&acknowledged).cloned()
             {
-                self.publish(&draft).await;
+                self.publish(&request).await;
             }
         }
         self.attempts
     }
 }
 
-/// Publishes answers, each to a topic of its own that ends and expires. What comes of it is in the digest of each node.
-async fn answer(client: Client, nodes: Vec<String>, mut rng: Rng, mut stop: watch::Receiver<bool>) {
-    let mut pauses = interval(POLL_INTERVAL);
+/// Creates short-lived `answers:*` topics, each with one final message. Only state checksums verify the result.
+async fn churn_topics(client: Client, nodes: Vec<String>, mut rng: Rng, mut stop: watch::Receiver<bool>) {
+    let mut ticks = interval(POLL_INTERVAL);
     for number in 0.. {
-        pauses.tick().await;
+        ticks.tick().await;
         if *stop.borrow_and_update() {
             break;
         }
@@ -159,7 +159,7 @@ async fn answer(client: Client, nodes: Vec<String>, mut rng: Rng, mut stop: watc
                 .json(&json!({ "value": 1, "end": true })),
         ];
         for request in requests {
-            // The node may be down, or of a build without policies.
+            // The node may be down, or run a build without topic policies.
             let _ = timeout(ATTEMPT_TIMEOUT, client.try_send(request)).await;
         }
     }
@@ -178,7 +178,7 @@ fn outcome(answer: &Answer) -> Outcome {
 #[derive(Debug)]
 pub(super) struct Load {
     publishers: Vec<JoinHandle<Vec<Attempt>>>,
-    answers: JoinHandle<()>,
+    topic_churn: JoinHandle<()>,
     acknowledged: watch::Receiver<usize>,
     stop: watch::Sender<bool>,
 }
@@ -194,18 +194,18 @@ impl Load {
         };
         let publishers = (0..PUBLISHERS).map(start).collect();
         let Publisher { client, nodes, .. } = publisher.clone();
-        let answers = tokio::spawn(answer(client, nodes, rng.fork(), stopped));
-        Self { publishers, answers, acknowledged, stop }
+        let topic_churn = tokio::spawn(churn_topics(client, nodes, rng.fork(), stopped));
+        Self { publishers, topic_churn, acknowledged, stop }
     }
 
     /// Waits until `more` further messages are acknowledged.
-    pub(super) async fn acknowledges(&mut self, more: usize) {
+    pub(super) async fn wait_for_acks(&mut self, more: usize) {
         let target = *self.acknowledged.borrow() + more;
-        self.has_acknowledged(target).await;
+        self.wait_for_total_acks(target).await;
     }
 
     /// Waits until `target` messages are acknowledged in all.
-    pub(super) async fn has_acknowledged(&mut self, target: usize) {
+    pub(super) async fn wait_for_total_acks(&mut self, target: usize) {
         let enough = self.acknowledged.wait_for(|count| *count >= target);
         within("more acknowledgements", enough).await.expect("publishers run");
     }
@@ -217,7 +217,7 @@ impl Load {
         for publisher in self.publishers {
             attempts.extend(within("the last acknowledgement", publisher).await.expect("no panic"));
         }
-        within("the last answer", self.answers).await.expect("no panic");
+        within("the last answer", self.topic_churn).await.expect("no panic");
         attempts
     }
 }
@@ -227,7 +227,7 @@ impl Load {
 pub(super) struct RoamingSubscriber {
     name: String,
     subscriber: Subscriber,
-    /// How much of what it has seen was already returned.
+    /// Number of recorded items that were already returned.
     consumed: usize,
 }
 
@@ -248,18 +248,18 @@ impl RoamingSubscriber {
 
     /// Waits until it has seen the last message of each of these topics. Returns what it has seen since the previous call.
     pub(super) async fn wait_for_last_messages(&mut self, topics: &BTreeSet<String>) -> history::Subscriber {
-        let lasts: BTreeSet<String> = topics.iter().map(|topic| last_key(topic)).collect();
+        let last_keys: BTreeSet<String> = topics.iter().map(|topic| last_key(topic)).collect();
         let from = self.consumed;
         let has_last_messages = |seen: &[Seen]| {
             let events = || seen[from..].iter().filter_map(Seen::as_event);
             let texts = events().filter(|event| event.data.contains(r#""last-"#));
             let keys: BTreeSet<String> = texts.map(|event| text(&event.json()["value"]["key"])).collect();
-            lasts.is_subset(&keys).then(|| (seen.len(), events().cloned().collect::<Vec<_>>()))
+            last_keys.is_subset(&keys).then(|| (seen.len(), events().cloned().collect::<Vec<_>>()))
         };
         let what = format!("the last messages, by {}", self.name);
         let (consumed, events) = self.subscriber.until(&what, has_last_messages).await;
         self.consumed = consumed;
-        recorded(&self.name, topics, &events)
+        to_history(&self.name, topics, &events)
     }
 
     /// How many of its streams after the first have delivered messages.
@@ -277,7 +277,7 @@ pub(super) fn last_key(topic: &str) -> String {
 }
 
 /// Converts the events of a subscriber for the checker.
-pub(super) fn recorded(name: &str, topics: &BTreeSet<String>, events: &[Event]) -> history::Subscriber {
+pub(super) fn to_history(name: &str, topics: &BTreeSet<String>, events: &[Event]) -> history::Subscriber {
     let seen = |event: &Event| match event.kind.as_str() {
         "message" => {
             let message = message(event.json());

@@ -43,7 +43,7 @@ async fn a_message_that_is_not_delivered_is_noticed() {
 
 #[tokio::test]
 async fn a_stream_that_resumes_too_early_is_noticed() {
-    let violations = violations_of(Bug::ReplaysResume).await;
+    let violations = violations_of(Bug::ResumesTooEarly).await;
     assert!(
         !violations.is_empty()
             && violations.iter().all(|violation| matches!(violation, Violation::DuplicateDelivery { .. })),
@@ -53,7 +53,7 @@ async fn a_stream_that_resumes_too_early_is_noticed() {
 
 #[tokio::test]
 async fn a_key_that_is_ignored_is_noticed() {
-    let violations = violations_of(Bug::IgnoresKeys).await;
+    let violations = violations_of(Bug::IgnoresIdempotencyKeys).await;
     assert!(violations.iter().any(|violation| matches!(violation, Violation::KeyMoved { .. })), "{violations:#?}");
     assert!(violations.iter().any(|violation| matches!(violation, Violation::Duplicated { .. })), "{violations:#?}");
 }
@@ -67,9 +67,9 @@ async fn violations_after_power_cut(testbed: &mut Testbed, topic: &str) -> Optio
         rng: Rng::new(),
         attempts: Vec::new(),
     };
-    let draft = |key: String| PublishRequest { topic: topic.to_owned(), key, bytes: 0, gives_up: false };
+    let request = |key: String| PublishRequest { topic: topic.to_owned(), key, bytes: 0, gives_up: false };
     for number in 0..MESSAGES {
-        publisher.publish(&draft(format!("{topic}-{number}"))).await;
+        publisher.publish(&request(format!("{topic}-{number}"))).await;
     }
     testbed.cut_power().await;
     let nodes = &mut testbed.cluster.nodes;
@@ -81,9 +81,9 @@ async fn violations_after_power_cut(testbed: &mut Testbed, topic: &str) -> Optio
     if !all_serve.await {
         return None;
     }
-    publisher.publish(&draft(last_key(topic))).await;
-    let mut nodes = testbed.kept(&[&topic.to_owned()]).await;
-    nodes.values_mut().for_each(|kept| kept.topics.retain(|name, _| name == topic));
+    publisher.publish(&request(last_key(topic))).await;
+    let mut nodes = testbed.stored_states(&[&topic.to_owned()]).await;
+    nodes.values_mut().for_each(|state| state.topics.retain(|name, _| name == topic));
     Some(check(&History { attempts: publisher.attempts, nodes, ..History::default() }))
 }
 

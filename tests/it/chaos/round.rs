@@ -10,7 +10,7 @@ use super::checker::{Violation, check};
 use super::fault::{Fault, Injector};
 use super::history::{self, Clock, History, Outcome};
 use super::hub::HubLoad;
-use super::load::{Load, PublishRequest, Publisher, RoamingSubscriber, Topics, last_key, recorded};
+use super::load::{Load, PublishRequest, Publisher, RoamingSubscriber, Topics, last_key, to_history};
 use super::testbed::Testbed;
 use crate::cluster::{Event, Seen, StalledSubscriber, Subscriber, Subscription};
 
@@ -18,9 +18,9 @@ use crate::cluster::{Event, Seen, StalledSubscriber, Subscriber, Subscription};
 const PREFIX: &str = "chaos";
 
 /// Retention that is large enough to evict nothing.
-const WHOLE_MESSAGES: u64 = 1_000_000;
+const UNBOUNDED_MESSAGES: u64 = 1_000_000;
 
-/// What is shared by all rounds.
+/// State shared by all rounds.
 pub(super) struct Run {
     pub(super) testbed: Testbed,
     pub(super) messages_min: usize,
@@ -38,7 +38,7 @@ pub(super) struct Stats {
     pub(super) acknowledged: usize,
     pub(super) unknown: usize,
     pub(super) refused: usize,
-    /// Moves of subscribers to another stream.
+    /// How often subscribers continued on a new stream.
     pub(super) reconnects: usize,
     pub(super) hub_updates: usize,
 }
@@ -96,8 +96,8 @@ impl Run {
         let start_hub = || HubLoad::start(&publisher.client, &publisher.nodes, &mut self.rng, &prefix);
         let hub = self.testbed.hub.is_some().then(start_hub);
         let mut history = History { bounded: BTreeSet::from([topics.bounded.clone()]), ..History::default() };
-        load.acknowledges(self.messages_min / 4).await;
-        self.delete_another(&prefix).await;
+        load.wait_for_acks(self.messages_min / 4).await;
+        self.create_and_delete_topic(&prefix).await;
         let mut injector = Injector {
             testbed: &mut self.testbed,
             load: &mut load,
@@ -108,28 +108,28 @@ impl Run {
             isolations: &mut history.isolations,
         };
         injector.inject(fault).await;
-        self.testbed.recovers().await;
-        load.has_acknowledged(self.messages_min).await;
+        self.testbed.wait_for_recovery().await;
+        load.wait_for_total_acks(self.messages_min).await;
         history.attempts = load.stop().await;
         if let Some(hub) = hub {
             history.hub = hub.stop().await;
         }
         for topic in topics.all() {
-            let draft = PublishRequest { topic: topic.clone(), key: last_key(topic), bytes: 0, gives_up: false };
-            publisher.publish(&draft).await;
+            let last = PublishRequest { topic: topic.clone(), key: last_key(topic), bytes: 0, gives_up: false };
+            publisher.publish(&last).await;
         }
         history.attempts.extend(publisher.attempts);
 
         for (subscriber, topics) in &mut subscribers {
             history.subscribers.push(subscriber.wait_for_last_messages(topics).await);
         }
-        for start in &mut self.long_lived {
-            history.subscribers.push(start.wait_for_last_messages(&names).await);
+        for subscriber in &mut self.long_lived {
+            history.subscribers.push(subscriber.wait_for_last_messages(&names).await);
         }
         for stalled in stalled {
-            history.subscribers.push(resumes(&self.testbed, stalled, &topics.bounded).await);
+            history.subscribers.push(resume_stalled(&self.testbed, stalled, &topics.bounded).await);
         }
-        history.nodes = self.testbed.kept(&topics.all().collect::<Vec<_>>()).await;
+        history.nodes = self.testbed.stored_states(&topics.all().collect::<Vec<_>>()).await;
         history.deleted.clone_from(&self.deleted);
         let violations = check(&history);
         if !violations.is_empty() {
@@ -148,8 +148,8 @@ impl Run {
 
     async fn create_topics(&self, topics: &Topics) {
         let (client, url) = (&self.testbed.cluster.client, self.testbed.cluster.url(0));
-        for topic in &topics.whole {
-            client.ensure_topic_keeping(url, topic, WHOLE_MESSAGES).await;
+        for topic in &topics.unbounded {
+            client.ensure_topic_keeping(url, topic, UNBOUNDED_MESSAGES).await;
         }
         client.ensure_topic_keeping(url, &topics.bounded, Topics::BOUNDED_MESSAGES).await;
     }
@@ -157,17 +157,17 @@ impl Run {
     /// One for each topic, and two that read several.
     fn subscribers(&mut self, prefix: &str, topics: &Topics) -> Vec<(RoamingSubscriber, BTreeSet<String>)> {
         let each = topics.all().map(|topic| (stream_of(topic), BTreeSet::from([topic.clone()])));
-        let whole: Vec<String> = topics.whole.iter().map(|topic| format!("topic={topic}")).collect();
-        let whole = (format!("/sse?{}", whole.join("&")), topics.whole.iter().cloned().collect());
+        let unbounded: Vec<String> = topics.unbounded.iter().map(|topic| format!("topic={topic}")).collect();
+        let unbounded = (format!("/sse?{}", unbounded.join("&")), topics.unbounded.iter().cloned().collect());
         let all = (format!("/sse?match={prefix}:*"), topics.all().cloned().collect());
         let (client, urls) = (&self.testbed.cluster.client, &self.testbed.urls);
         let start =
             |(path, topics): (String, _)| (RoamingSubscriber::start(client, urls, &mut self.rng, &path), topics);
-        each.chain([whole, all]).map(start).collect()
+        each.chain([unbounded, all]).map(start).collect()
     }
 
     /// Deletes a topic right before the fault. No node may bring it back.
-    async fn delete_another(&mut self, prefix: &str) {
+    async fn create_and_delete_topic(&mut self, prefix: &str) {
         let topic = format!("deleted-{prefix}");
         let (client, url) = (self.testbed.cluster.client.clone(), self.testbed.cluster.url(0).to_owned());
         client.ensure_topic(&url, &topic).await;
@@ -189,7 +189,7 @@ fn stream_of(topic: &str) -> String {
 }
 
 /// Lets a stalled subscriber read up to the last message, on a new stream if the broker has closed the old one.
-async fn resumes(testbed: &Testbed, mut stalled: StalledSubscriber, topic: &str) -> history::Subscriber {
+async fn resume_stalled(testbed: &Testbed, mut stalled: StalledSubscriber, topic: &str) -> history::Subscriber {
     let text = format!("\"{}\"", last_key(topic));
     let is_last = |event: &Event| event.data.contains(&text);
     let mut events = stalled.reads_up_to("the last message", is_last).await;
@@ -205,12 +205,12 @@ async fn resumes(testbed: &Testbed, mut stalled: StalledSubscriber, topic: &str)
         };
         events.extend(subscriber.until("the last message", all).await);
     }
-    recorded("stalled subscriber", &BTreeSet::from([topic.to_owned()]), &events)
+    to_history("stalled subscriber", &BTreeSet::from([topic.to_owned()]), &events)
 }
 
 fn stats(history: &History, reconnects: usize) -> Stats {
     let attempts = &history.attempts;
-    let count = |is: fn(&Outcome) -> bool| attempts.iter().filter(|attempt| is(&attempt.outcome)).count();
+    let count = |matches: fn(&Outcome) -> bool| attempts.iter().filter(|attempt| matches(&attempt.outcome)).count();
     let keys: BTreeSet<&String> = attempts
         .iter()
         .filter(|attempt| matches!(attempt.outcome, Outcome::Acknowledged(_)))

@@ -1,4 +1,4 @@
-//! What faults are injected into: three voters, with disks and a network of their own where this machine allows it.
+//! The cluster under test: three voters, with disks and a network of their own where this machine allows it.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -27,7 +27,7 @@ pub(super) struct Testbed {
     pub(super) disks: Vec<Ext4>,
     pub(super) has_network: bool,
     /// Set if the nodes are a Mercure hub.
-    pub(super) hub: Option<hub::Key>,
+    pub(super) hub: Option<hub::KeyFile>,
 }
 
 impl Testbed {
@@ -38,7 +38,7 @@ impl Testbed {
         let disks = Self::disks();
         let network = Network::new(NODES_MAX);
         let has_network = network.is_some();
-        let (key, history) = (hub::Key::new(), HISTORY_UPDATES.to_string());
+        let (key, history) = (hub::KeyFile::new(), HISTORY_UPDATES.to_string());
         let arguments = [&ARGUMENTS[..], &key.arguments(&["--mercure-history", &history])].concat();
         let cluster = Cluster::build(VOTERS, &arguments, network, &disks).await;
         let mut testbed = Self { urls: cluster.urls(), cluster, disks, has_network, hub: Some(key) };
@@ -62,7 +62,7 @@ impl Testbed {
         }
     }
 
-    /// Without disks and a network of its own, and without a hub, which older builds lack.
+    /// Without disks and a network of its own, and without a Mercure hub, which older builds lack.
     pub(super) fn of(cluster: Cluster) -> Self {
         Self { urls: cluster.urls(), cluster, disks: Vec::new(), has_network: false, hub: None }
     }
@@ -72,10 +72,10 @@ impl Testbed {
     }
 
     /// Waits until all nodes vote and are ready.
-    pub(super) async fn recovers(&mut self) {
+    pub(super) async fn wait_for_recovery(&mut self) {
         let voters = self.cluster.ids();
-        let is_whole = |view: &View| view.leader.is_some() && view.ids(|member| member.role != "learner") == voters;
-        self.cluster.all_see("all vote", is_whole).await;
+        let all_vote = |view: &View| view.leader.is_some() && view.ids(|member| member.role != "learner") == voters;
+        self.cluster.all_see("all vote", all_vote).await;
         for node in &self.cluster.nodes {
             self.cluster.client.readiness(node.url(), 200).await;
         }
@@ -104,11 +104,11 @@ impl Testbed {
     }
 
     /// What every node stores, once it has the last message of each of these topics.
-    pub(super) async fn kept(&self, topics: &[&String]) -> BTreeMap<String, StoredState> {
+    pub(super) async fn stored_states(&self, topics: &[&String]) -> BTreeMap<String, StoredState> {
         let digests = self.digests().await;
         let mut nodes = BTreeMap::new();
         for node in &self.cluster.nodes {
-            let mut kept = StoredState { digest: digests[&node.started().node].clone(), ..StoredState::default() };
+            let mut state = StoredState { digest: digests[&node.started().node].clone(), ..StoredState::default() };
             for topic in self.topics(node.url()).await {
                 let last = load::last_key(&topic);
                 let is_awaited = topics.contains(&&topic);
@@ -118,14 +118,14 @@ impl Testbed {
                     (has_last || !is_awaited).then_some(messages)
                 });
                 let messages: Vec<Message> = messages.await.iter().map(load::stored).collect();
-                kept.topics.insert(topic, messages);
+                state.topics.insert(topic, messages);
             }
-            nodes.insert(node.url().to_owned(), kept);
+            nodes.insert(node.url().to_owned(), state);
         }
         nodes
     }
 
-    /// The topics of a node, except those of answers, which expire at any moment.
+    /// The topics of a node, except the short-lived `answers:*`, which may expire at any moment.
     async fn topics(&self, url: &str) -> Vec<String> {
         let page = self.cluster.client.get(url, "/topics?limit=1000").await.expect(200).json();
         let topics = page["topics"].as_array().expect("a list");
@@ -133,7 +133,7 @@ impl Testbed {
         names.filter(|name| !name.starts_with("answers:")).collect()
     }
 
-    /// The digest of each node by id, from `repl cluster verify`, once it could compare all of them.
+    /// The state checksum of each node by id, from `repl cluster verify`, once it could compare all of them.
     async fn digests(&self) -> BTreeMap<u64, String> {
         until("all nodes can be compared", async || {
             let (_, text) = self.cluster.nodes[0].try_admin(&["verify"]).await;

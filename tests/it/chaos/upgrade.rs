@@ -1,4 +1,4 @@
-//! A rolling upgrade under load. What older programs can't read is refused until all nodes are upgraded.
+//! A rolling upgrade under load. Writes that older builds can't decode are refused until all nodes are upgraded.
 
 use std::env;
 use std::path::PathBuf;
@@ -31,7 +31,7 @@ async fn a_rolling_upgrade_keeps_the_guarantees() {
     }
     let mut testbed = Testbed::of(cluster);
     testbed.allow_rejoining();
-    testbed.recovers().await;
+    testbed.wait_for_recovery().await;
     let mut run = Run::new(testbed, Rng::with_seed(seed), messages);
     for node in 0..VOTERS {
         run.testbed.cluster.nodes[node].set_program(&next);
@@ -40,11 +40,11 @@ async fn a_rolling_upgrade_keeps_the_guarantees() {
             let (_, violations) = run.round(fault).await;
             assert!(violations.is_empty(), "seed {seed}, {fault:?} with {} nodes upgraded: {violations:#?}", node + 1);
         }
-        let is_whole = before == next || node + 1 == VOTERS;
+        let all_upgraded = before == next || node + 1 == VOTERS;
         let Cluster { client, nodes, .. } = &run.testbed.cluster;
         let policy = client.request(Method::PUT, &format!("{}/policies/orders:*", nodes[node].url())).json(&json!({}));
         let answer = client.send(policy).await;
-        if is_whole {
+        if all_upgraded {
             assert!(answer.status < 300, "{answer:?}");
         } else {
             assert_eq!(answer.code().as_deref(), Some("not-upgraded"), "{answer:?}");

@@ -18,10 +18,10 @@ use super::client::Client;
 pub(crate) enum Bug {
     /// One message of a stream is not sent.
     DropsDelivery,
-    /// A stream resumes from a position before its cursor.
-    ReplaysResume,
+    /// A stream resumes from before its cursor (`Last-Event-ID`).
+    ResumesTooEarly,
     /// A retried publish is stored again.
-    IgnoresKeys,
+    IgnoresIdempotencyKeys,
 }
 
 /// Which message is dropped, counted over all streams.
@@ -66,8 +66,8 @@ async fn forward(State(upstream): State<Upstream>, request: Request) -> Response
     let (mut head, body) = request.into_parts();
     head.headers.remove("host");
     match upstream.bug {
-        Bug::IgnoresKeys => drop(head.headers.remove("idempotency-key")),
-        Bug::ReplaysResume => {
+        Bug::IgnoresIdempotencyKeys => drop(head.headers.remove("idempotency-key")),
+        Bug::ResumesTooEarly => {
             if let Some(cursor) = head.headers.get_mut("last-event-id") {
                 *cursor = earlier(cursor);
             }

@@ -32,7 +32,7 @@ impl Answer {
         serde_json::from_str(&self.text).unwrap_or_else(|error| panic!("{self:?}: {error}"))
     }
 
-    /// The code of a problem. `None` if the answer isn't one.
+    /// The `code` of an error response (RFC 9457 problem details). `None` for other responses.
     pub(crate) fn code(&self) -> Option<String> {
         let problem: Value = serde_json::from_str(&self.text).ok()?;
         let is_problem = self.media_type == "application/problem+json";
@@ -81,15 +81,15 @@ pub(crate) struct Member {
 }
 
 /// Some tests open more than a thousand connections, and all tests share one process.
-fn raise_descriptors() {
+fn raise_open_file_limit() {
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).expect("up to the hard limit");
 }
 
 impl View {
     /// The ids of the members that match, in ascending order.
-    pub(crate) fn ids(&self, is: impl Fn(&Member) -> bool) -> Vec<u64> {
-        let mut ids: Vec<u64> = self.nodes.iter().filter(|member| is(member)).map(|member| member.id).collect();
+    pub(crate) fn ids(&self, matches: impl Fn(&Member) -> bool) -> Vec<u64> {
+        let mut ids: Vec<u64> = self.nodes.iter().filter(|member| matches(member)).map(|member| member.id).collect();
         ids.sort_unstable();
         ids
     }
@@ -101,7 +101,7 @@ impl View {
 
 impl Client {
     pub(crate) fn new() -> Self {
-        raise_descriptors();
+        raise_open_file_limit();
         let http = reqwest::Client::builder().no_proxy().connect_timeout(REQUEST_TIMEOUT).build();
         Self { http: http.expect("a client") }
     }
@@ -211,7 +211,7 @@ impl Client {
         self.history(node, topic).await
     }
 
-    /// The same, with as much of each message as `T` has.
+    /// As [`Self::messages`], with each message deserialized as `T`.
     pub(crate) async fn history<T: DeserializeOwned>(&self, node: &str, topic: &str) -> Option<Vec<T>> {
         #[derive(Deserialize)]
         struct Page<T> {
@@ -245,8 +245,8 @@ impl Client {
     }
 
     /// Waits until a condition holds for a node's view of the cluster.
-    pub(crate) async fn sees(&self, node: &str, what: &str, is: impl Fn(&View) -> bool) -> View {
-        until(what, async || self.view(node).await.filter(&is)).await
+    pub(crate) async fn sees(&self, node: &str, what: &str, matches: impl Fn(&View) -> bool) -> View {
+        until(what, async || self.view(node).await.filter(&matches)).await
     }
 
     /// The value of a metric. `None` if the node doesn't report it.

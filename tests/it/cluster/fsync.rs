@@ -13,7 +13,7 @@ pub(crate) struct Fsync {
 }
 
 impl Fsync {
-    /// Works normally at first. `None`, after saying why, if this machine can't replace it.
+    /// Works normally at first. Prints the reason and returns `None` if this machine can't replace it.
     pub(crate) fn new(dir: &Path) -> Option<Self> {
         let (library, mode) = (dir.join("fsync.so"), dir.join("fsync"));
         compile("fsync.c", &library).then_some(Self { library, mode })

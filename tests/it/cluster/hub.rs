@@ -1,4 +1,4 @@
-//! The key of a Mercure hub, and the requests of its clients.
+//! The JWT key of a Mercure hub, and the requests of its clients.
 
 use std::fs;
 
@@ -18,9 +18,9 @@ const SECRET: &str = "the-secret-of-a-hub-that-only-tests-use";
 
 /// A key file for both publishers and subscribers. It has to outlive the nodes.
 #[derive(Debug)]
-pub(crate) struct Key(NamedTempFile);
+pub(crate) struct KeyFile(NamedTempFile);
 
-impl Key {
+impl KeyFile {
     pub(crate) fn new() -> Self {
         let file = NamedTempFile::new().expect("a temporary file");
         fs::write(&file, SECRET).expect("written");
@@ -48,7 +48,7 @@ pub(crate) fn publish_request(client: &Client, node: &str, fields: &[(&str, &str
     request.header("Content-Type", "application/x-www-form-urlencoded").body(form)
 }
 
-/// The path of a stream that begins with all that is kept of a topic, unless the request has a `Last-Event-ID`.
+/// The path of a stream that first replays a topic's retained updates, unless the request has a `Last-Event-ID`.
 pub(crate) fn history_of(topic: &str) -> String {
     format!("{PATH}?topic={topic}&lastEventID=earliest")
 }

@@ -76,8 +76,8 @@ impl Cluster {
         Self::build(size, arguments, None, &[]).await
     }
 
-    /// As [`Self::of`], with each node in a network namespace of its own. `None`, after saying why, if this machine can't make
-    /// them.
+    /// As [`Self::of`], with each node in a network namespace of its own. Prints the reason and returns `None` if this
+    /// machine can't create them.
     pub(crate) async fn in_namespaces(size: usize) -> Option<Self> {
         Some(Self::build(size, &[], Some(Network::new(size)?), &[]).await)
     }
@@ -185,9 +185,9 @@ impl Cluster {
     }
 
     /// Waits until a condition holds for every node's view of the cluster.
-    pub(crate) async fn all_see(&self, what: &str, is: impl Fn(&View) -> bool) {
+    pub(crate) async fn all_see(&self, what: &str, matches: impl Fn(&View) -> bool) {
         for node in &self.nodes {
-            self.client.sees(node.url(), what, &is).await;
+            self.client.sees(node.url(), what, &matches).await;
         }
     }
 

@@ -7,11 +7,11 @@ use std::io::Write;
 use std::process::Command;
 use std::sync::atomic::{AtomicU8, Ordering};
 
-/// The nodes' port is the next one.
+/// The peer port is one higher.
 const CLIENT_PORT: u16 = 7375;
 
 /// No interface has this address.
-const NOWHERE: &str = "02:00:00:00:ff:ff";
+const BLACKHOLE_MAC: &str = "02:00:00:00:ff:ff";
 
 /// Makes names and addresses unique within this process.
 static NETWORKS: AtomicU8 = AtomicU8::new(0);
@@ -25,7 +25,7 @@ pub(crate) struct Network {
 }
 
 impl Network {
-    /// `None`, after saying why, if this machine can't create network namespaces.
+    /// Prints the reason and returns `None` if this machine can't create network namespaces.
     pub(crate) fn new(size: usize) -> Option<Self> {
         let (pid, number) = (std::process::id(), NETWORKS.fetch_add(1, Ordering::Relaxed));
         // An interface name has at most 15 bytes.
@@ -78,7 +78,7 @@ impl Network {
 
     /// Drops what one node sends to another.
     pub(crate) fn cut_one_way(&self, from: usize, to: usize) {
-        self.neighbour(from, &format!("replace {} lladdr {NOWHERE} nud permanent", self.address(to)));
+        self.neighbour(from, &format!("replace {} lladdr {BLACKHOLE_MAC} nud permanent", self.address(to)));
     }
 
     /// Cuts the link between two nodes in both directions.
@@ -114,10 +114,10 @@ impl Drop for Network {
     }
 }
 
-fn ip(words: &str) -> Result<(), String> {
-    let output = Command::new("ip").args(words.split(' ')).output().map_err(|error| format!("ip: {error}"))?;
+fn ip(args: &str) -> Result<(), String> {
+    let output = Command::new("ip").args(args.split(' ')).output().map_err(|error| format!("ip: {error}"))?;
     if output.status.success() {
         return Ok(());
     }
-    Err(format!("ip {words}: {}", String::from_utf8_lossy(&output.stderr).trim()))
+    Err(format!("ip {args}: {}", String::from_utf8_lossy(&output.stderr).trim()))
 }

@@ -13,7 +13,7 @@ use super::fsync::Fsync;
 use super::reserved_address::ReservedAddress;
 use super::wait::until;
 
-/// Shown of each node's log when a test fails.
+/// Lines of each node's log that are shown when a test fails.
 const TAIL_LINES: usize = 60;
 
 /// Errors of admin commands after which the same command may succeed.
@@ -36,7 +36,7 @@ pub(crate) struct Node {
     arguments: Vec<String>,
     /// For clients and for peers, unless its arguments name others. Reserved while it is down, too.
     addresses: [ReservedAddress; 2],
-    /// `None`: that of the test.
+    /// Its network namespace, if not that of the test.
     namespace: Option<String>,
     /// Limits files to a few megabytes, beyond which writes fail.
     limits_file_size: bool,
@@ -48,7 +48,7 @@ pub(crate) struct Node {
     started: Option<Started>,
 }
 
-/// The content of the ready file.
+/// The content of the `--ready-file`, which a node writes once it accepts requests.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Started {
@@ -60,7 +60,7 @@ pub(crate) struct Started {
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Usage {
-    /// Resident.
+    /// Resident set size.
     pub(crate) memory_kib: u64,
     pub(crate) descriptors: u64,
     /// Size of the data directory.
@@ -112,9 +112,9 @@ impl Node {
             .into_iter()
             .filter(|_| self.limits_file_size);
         let descriptors = ulimit.iter().flat_map(|script| ["sh", "-c", script]);
-        let mut words = namespace.chain(limit).chain(descriptors).chain([program]);
-        let mut command = Command::new(words.next().expect("the program at least"));
-        command.args(words);
+        let mut args = namespace.chain(limit).chain(descriptors).chain([program]);
+        let mut command = Command::new(args.next().expect("the program at least"));
+        command.args(args);
         command.env_clear().envs(self.fsync.iter().flat_map(Fsync::variables)).envs(self.variables.iter().cloned());
         for (flag, value) in defaults {
             if !self.arguments.iter().any(|argument| argument == flag) {
@@ -203,25 +203,25 @@ impl Node {
         .await;
     }
 
-    /// Runs `repl cluster` with these words on this node. Returns its exit code and its output.
-    pub(crate) async fn try_admin(&self, words: &[&str]) -> (Option<i32>, String) {
-        self.run(&[&["cluster"], words].concat()).await
+    /// Runs `repl cluster` with these arguments on this node. Returns its exit code and its output.
+    pub(crate) async fn try_admin(&self, args: &[&str]) -> (Option<i32>, String) {
+        self.run(&[&["cluster"], args].concat()).await
     }
 
-    /// Runs `repl` with these words and the data directory of this node. Returns its exit code and its output.
-    pub(crate) async fn run(&self, words: &[&str]) -> (Option<i32>, String) {
+    /// Runs `repl` with these arguments and the data directory of this node. Returns its exit code and its output.
+    pub(crate) async fn run(&self, args: &[&str]) -> (Option<i32>, String) {
         let mut command = Command::new(&self.program);
-        command.env_clear().args(words).arg("--data-dir").arg(self.data_dir());
+        command.env_clear().args(args).arg("--data-dir").arg(self.data_dir());
         let output = tokio::task::spawn_blocking(move || command.output()).await.expect("no panic").expect("it runs");
         (output.status.code(), String::from_utf8([output.stdout, output.stderr].concat()).expect("UTF-8"))
     }
 
     /// As [`Self::try_admin`], with retries while the error is transient, as on a busy machine. Returns the output.
-    pub(crate) async fn admin(&self, words: &[&str]) -> String {
-        until(&format!("{words:?} succeeds"), async || {
-            let (code, text) = self.try_admin(words).await;
+    pub(crate) async fn admin(&self, args: &[&str]) -> String {
+        until(&format!("{args:?} succeeds"), async || {
+            let (code, text) = self.try_admin(args).await;
             let is_transient = TRANSIENT.iter().any(|why| text.contains(why));
-            assert!(code == Some(0) || is_transient, "{words:?}: {code:?}, {text}");
+            assert!(code == Some(0) || is_transient, "{args:?}: {code:?}, {text}");
             (code == Some(0)).then_some(text)
         })
         .await
@@ -237,7 +237,7 @@ impl Node {
         self.exited().is_none() && self.child.is_some()
     }
 
-    /// What the process uses now.
+    /// The current resource usage of the process.
     pub(crate) fn usage(&self) -> Usage {
         let process = format!("/proc/{}", self.child.as_ref().expect("it runs").id());
         let status = fs::read_to_string(format!("{process}/status")).expect("it runs");
@@ -271,12 +271,12 @@ impl Node {
 
     /// Makes it join through these peers when it has no data, instead of what its arguments say.
     pub(crate) fn join_via(&mut self, peers: &[String]) {
-        let mut words = std::mem::take(&mut self.arguments).into_iter();
-        while let Some(word) = words.next() {
-            match word.as_str() {
+        let mut args = std::mem::take(&mut self.arguments).into_iter();
+        while let Some(arg) = args.next() {
+            match arg.as_str() {
                 "--bootstrap" => {}
-                "--join" => drop(words.next()),
-                _ => self.arguments.push(word),
+                "--join" => drop(args.next()),
+                _ => self.arguments.push(arg),
             }
         }
         self.arguments.extend(peers.iter().flat_map(|peer| ["--join".to_owned(), peer.clone()]));

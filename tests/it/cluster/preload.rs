@@ -1,10 +1,10 @@
-//! Libraries that replace functions of libc for a node. The program is unchanged.
+//! `LD_PRELOAD` libraries that replace functions of libc for a node. The program is unchanged.
 
 use std::io::Write;
 use std::path::Path;
 use std::process::Command;
 
-/// Compiles such a library from a file in this directory. `false`, after saying why, if this machine can't.
+/// Compiles such a library from a file in this directory. Prints the reason and returns `false` if that fails.
 pub(super) fn compile(source: &str, library: &Path) -> bool {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/cluster").join(source);
     let made = Command::new("cc").args(["-shared", "-fPIC", "-O1", "-o"]).arg(library).arg(path).output();

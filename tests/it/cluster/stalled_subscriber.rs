@@ -19,7 +19,7 @@ pub(crate) struct StalledSubscriber {
 }
 
 impl StalledSubscriber {
-    /// Opens a stream, and reads up to `repl.ready`.
+    /// Opens a stream, and reads up to the `repl.ready` event, after which it is live.
     pub(crate) async fn open(node: &str, path: &str) -> Self {
         let address: SocketAddr = node.trim_start_matches("http://").parse().expect("a URL of an address");
         let socket = TcpSocket::new_v4().expect("a socket");
@@ -55,14 +55,14 @@ impl StalledSubscriber {
 
     /// Reads up to the next event that matches, or to the end of the stream: the broker closes one that stalls for too long.
     /// Returns all events up to there; those that arrived with the last one are dropped.
-    pub(crate) async fn reads_up_to(&mut self, what: &str, is: impl Fn(&Event) -> bool) -> Vec<Event> {
+    pub(crate) async fn reads_up_to(&mut self, what: &str, matches: impl Fn(&Event) -> bool) -> Vec<Event> {
         let mut events = Vec::new();
         let mut buffer = vec![0; 16 * 1024];
         let read = async {
             while let Some(count) = self.socket.read(&mut buffer).await.ok().filter(|count| *count > 0) {
                 for event in self.parser.feed(&buffer[..count]) {
                     events.push(event);
-                    if events.last().is_some_and(&is) {
+                    if events.last().is_some_and(&matches) {
                         return;
                     }
                 }

@@ -20,7 +20,7 @@ pub(crate) enum Seen {
     /// The stream ended, or the subscriber left it.
     Closed {
         /// Whether the server completed the response.
-        in_order: bool,
+        graceful: bool,
         /// Whether the last event was incomplete.
         within_event: bool,
         comments: usize,
@@ -37,7 +37,7 @@ pub(crate) enum Seen {
 pub(crate) struct Subscription {
     /// URLs of nodes. It starts with the first, and continues with the next whenever a stream ends.
     pub(crate) nodes: Vec<String>,
-    /// With the query.
+    /// Includes the query string.
     pub(crate) path: String,
     /// Sent as `Last-Event-ID` with the first request.
     pub(crate) last_id: Option<String>,
@@ -60,7 +60,7 @@ impl Subscriber {
         Self::start(client, Subscription::new([node], path))
     }
 
-    /// As [`Self::of`], and waits for `repl.ready`.
+    /// As [`Self::of`], and waits for the `repl.ready` event, which marks the end of the replay.
     pub(crate) async fn live(client: &Client, node: &str, path: &str) -> Self {
         let subscriber = Self::of(client, node, path);
         subscriber.event("repl.ready").await;
@@ -101,7 +101,7 @@ impl Subscriber {
         self.events().into_iter().filter(|event| event.kind == "message").map(|event| event.id).collect()
     }
 
-    /// Waits until `find` has a result for all that was seen so far.
+    /// Waits until `find` returns `Some`. It is called with everything recorded so far.
     pub(crate) async fn until<T>(&self, what: &str, mut find: impl FnMut(&[Seen]) -> Option<T>) -> T {
         let mut count = self.count.clone();
         let found = async {
@@ -129,7 +129,7 @@ impl Subscriber {
         self.until(&format!("{streams} streams"), enough).await;
     }
 
-    /// Waits for as many messages, and asserts that they are these, in this order.
+    /// Waits for `expected.len()` messages, and asserts that their ids match `expected`, in order.
     pub(crate) async fn has_seen(&self, expected: &[Message]) {
         let what = format!("{} messages", expected.len());
         let is_message = |seen: &Seen| seen.as_event().is_some_and(|event| event.kind == "message");
@@ -177,8 +177,8 @@ impl Seen {
     }
 }
 
-fn count(seen: &[Seen], is: impl Fn(&Seen) -> bool) -> usize {
-    seen.iter().filter(|seen| is(seen)).count()
+fn count(seen: &[Seen], matches: impl Fn(&Seen) -> bool) -> usize {
+    seen.iter().filter(|seen| matches(seen)).count()
 }
 
 /// The background task of a subscriber.
@@ -226,8 +226,8 @@ impl Reader {
         }
         self.record([Seen::Opened]);
         let (mut parser, mut messages) = (Parser::default(), 0);
-        let (in_order, node) = loop {
-            if self.subscription.messages_per_stream.is_some_and(|most| messages >= most) {
+        let (graceful, node) = loop {
+            if self.subscription.messages_per_stream.is_some_and(|max| messages >= max) {
                 break (false, Some((self.node + fastrand::usize(1..nodes)) % nodes));
             }
             tokio::select! {
@@ -240,7 +240,7 @@ impl Reader {
             }
         };
         let (comments, empty_blocks) = (parser.comments(), parser.empty_blocks());
-        self.record([Seen::Closed { in_order, within_event: parser.is_within_event(), comments, empty_blocks }]);
+        self.record([Seen::Closed { graceful, within_event: parser.is_within_event(), comments, empty_blocks }]);
         self.continue_at(node)
     }
 
@@ -261,7 +261,7 @@ impl Reader {
         self.counter.send_replace(seen.len());
     }
 
-    /// Without a node it ends: the subscriber was dropped.
+    /// Selects the next node. `None` means that the subscriber was dropped, and stops the task.
     fn continue_at(&mut self, node: Option<usize>) -> ControlFlow<()> {
         match node {
             Some(node) => {

@@ -1,4 +1,4 @@
-//! Makes a node's wall clock wrong, and right again.
+//! Skews a node's wall clock, and resets it.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,13 +14,13 @@ pub(crate) struct WallClock {
 }
 
 impl WallClock {
-    /// Right at first. `None`, after saying why, if this machine can't replace it.
+    /// Starts without skew. Prints the reason and returns `None` if this machine can't replace it.
     pub(crate) fn new(dir: &Path) -> Option<Self> {
         let (library, ahead) = (dir.join("wall_clock.so"), dir.join("ahead"));
         compile("wall_clock.c", &library).then_some(Self { library, ahead })
     }
 
-    /// Sets the clock, this many seconds ahead of the right time.
+    /// Sets the clock this many seconds ahead of the real time.
     pub(crate) fn set(&self, ahead_seconds: i64) {
         // Renamed, so that no node reads half a number.
         let new = self.ahead.with_extension("new");

@@ -1,4 +1,4 @@
-//! The pages of the HTTP API, generated from a node's `/openapi.json` and the list of problem codes.
+//! The pages of the HTTP API, generated from a node's `/openapi.json` and the list of problem (error) codes.
 
 use std::fmt::Write;
 
@@ -18,7 +18,7 @@ pub(super) fn problems(api: &Value, old: &str) -> String {
          otherwise. 503 means that nothing was done. 504 `outcome-unknown` means that the write may have been done: retry it with\n\
          the same `Idempotency-Key`. Streams never answer with a temporary error: see [the protocol](../protocol.md).",
     );
-    let operations = described_operations(api);
+    let operations = parse_operations(api);
     for code in Code::ALL {
         let name = code.as_str();
         let _ = write!(text, "\n## {name}\n\n{}: {}.\n\n", code.status().as_u16(), code.title());
@@ -43,14 +43,14 @@ pub(super) fn problems(api: &Value, old: &str) -> String {
 struct Operation<'a> {
     method: String,
     path: &'a str,
-    is: &'a Value,
+    spec: &'a Value,
     /// The problems that it may answer with.
     codes: Vec<&'static str>,
 }
 
 impl Operation<'_> {
     fn summary(&self) -> &str {
-        self.is["summary"].as_str().expect("a summary")
+        self.spec["summary"].as_str().expect("a summary")
     }
 
     /// A link to its section on a page.
@@ -60,14 +60,14 @@ impl Operation<'_> {
     }
 }
 
-fn described_operations(api: &Value) -> Vec<Operation<'_>> {
+fn parse_operations(api: &Value) -> Vec<Operation<'_>> {
     let mut found = Vec::new();
     for (path, methods) in api["paths"].as_object().expect("paths") {
-        for (method, is) in methods.as_object().expect("methods") {
-            let answers = is["responses"].to_string();
+        for (method, spec) in methods.as_object().expect("methods") {
+            let answers = spec["responses"].to_string();
             let codes = Code::ALL.iter().map(|code| code.as_str());
             let codes = codes.filter(|code| answers.contains(&format!("`{code}`"))).collect();
-            found.push(Operation { method: method.to_uppercase(), path, is, codes });
+            found.push(Operation { method: method.to_uppercase(), path, spec, codes });
         }
     }
     found
@@ -78,7 +78,7 @@ const COMMON_PROBLEMS: [&str; 6] =
     ["host-not-allowed", "internal", "unauthenticated", "invalid-token", "forbidden", "origin-not-allowed"];
 
 /// Tags and headings, in the order of the page.
-const PARTS: [(&str, &str); 7] = [
+const SECTIONS: [(&str, &str); 7] = [
     ("topics", "Topics"),
     ("policies", "Policies"),
     ("messages", "Messages"),
@@ -90,7 +90,7 @@ const PARTS: [(&str, &str); 7] = [
 
 /// A section for each operation and each schema.
 pub(super) fn operations(api: &Value) -> String {
-    let everywhere = COMMON_PROBLEMS.map(problem_link).join(", ");
+    let common = COMMON_PROBLEMS.map(problem_link).join(", ");
     let about = [
         "Bodies are JSON. This page is also available as OpenAPI 3.1: [openapi.json](openapi.json), or `/openapi.json` of a \
          node. Members with a `?` are optional, and unknown ones are refused. See [the protocol](../protocol.md) for the events of \
@@ -99,32 +99,32 @@ pub(super) fn operations(api: &Value) -> String {
         "Requests may carry a `traceparent` header (W3C Trace Context), and each problem has the id of its trace. See \
          [traces](../operations.md#a-request-in-the-log-and-in-traces)."
             .to_owned(),
-        format!("Any operation may also answer with {everywhere}."),
+        format!("Any operation may also answer with {common}."),
     ];
     let mut text = page("The HTTP API", about.map(|paragraph| wrapped(&paragraph, "")).join("\n").trim_end());
-    let operations = described_operations(api);
-    for (tag, title) in PARTS {
+    let operations = parse_operations(api);
+    for (tag, title) in SECTIONS {
         let _ = write!(text, "\n## {title}\n");
-        for operation in operations.iter().filter(|operation| operation.is["tags"][0] == tag) {
+        for operation in operations.iter().filter(|operation| operation.spec["tags"][0] == tag) {
             text += &section(operation);
         }
     }
-    assert!(operations.iter().all(|operation| PARTS.iter().any(|(tag, _)| operation.is["tags"][0] == *tag)));
+    assert!(operations.iter().all(|operation| SECTIONS.iter().any(|(tag, _)| operation.spec["tags"][0] == *tag)));
     text += "\n## Objects\n";
     for (name, schema) in api["components"]["schemas"].as_object().expect("schemas") {
-        let _ = write!(text, "\n### {name}\n\n{}", wrapped(&described(schema), ""));
+        let _ = write!(text, "\n### {name}\n\n{}", wrapped(&describe_schema(schema), ""));
         text += &table("member", members(schema));
     }
     text
 }
 
 fn section(operation: &Operation<'_>) -> String {
-    let Operation { method, path, is, codes } = operation;
+    let Operation { method, path, spec, codes } = operation;
     let mut text = format!("\n### {}\n\n`{method} {path}`\n", operation.summary());
-    if let Some(description) = is["description"].as_str() {
+    if let Some(description) = spec["description"].as_str() {
         let _ = write!(text, "\n{}", wrapped(description, ""));
     }
-    let parameters = is["parameters"].as_array().into_iter().flatten();
+    let parameters = spec["parameters"].as_array().into_iter().flatten();
     text += &table(
         "parameter",
         parameters.map(|parameter| {
@@ -139,12 +139,12 @@ fn section(operation: &Operation<'_>) -> String {
         }),
     );
     text.push('\n');
-    if let Some(content) = is["requestBody"]["content"].as_object() {
+    if let Some(content) = spec["requestBody"]["content"].as_object() {
         for (media, body) in content {
             let _ = writeln!(text, "- Body: `{media}`, {}", kind(&body["schema"]));
         }
     }
-    for (status, answer) in is["responses"].as_object().expect("responses") {
+    for (status, answer) in spec["responses"].as_object().expect("responses") {
         if status.as_str() < "400" {
             let body = answer["content"].as_object().and_then(|content| content.iter().next());
             let body = body.map(|(media, body)| match kind(&body["schema"]) {
@@ -185,7 +185,7 @@ fn table(what: &str, rows: impl Iterator<Item = (String, String, String)>) -> St
 }
 
 /// The description of a schema, with its type if it has no members.
-fn described(schema: &Value) -> String {
+fn describe_schema(schema: &Value) -> String {
     let description = sentence(text_of(schema, "description"), schema);
     match schema["properties"].is_object() {
         true => description,

@@ -158,8 +158,8 @@ fn the_commands_page_is_up_to_date() {
         "The output of `--help` for each command. The [settings](settings.md) of a node have their own page.",
     );
     text += "\n## Exit codes\n\n| code | meaning |\n|---|---|\n";
-    for (code, means) in EXIT_CODES {
-        let _ = writeln!(text, "| {code} | {means} |");
+    for (code, meaning) in EXIT_CODES {
+        let _ = writeln!(text, "| {code} | {meaning} |");
     }
     text += "\n`repl check` has [other codes](#repl-check), which monitoring systems expect.\n";
     for command in commands {
@@ -179,11 +179,11 @@ fn without_settings(help: &str) -> String {
 async fn the_pages_of_the_http_api_and_of_metrics_are_up_to_date() {
     let cluster = Cluster::of(1).await;
     let (client, node) = (&cluster.client, cluster.url(0));
-    let described = client.get(node, "/openapi.json").await.json();
+    let openapi = client.get(node, "/openapi.json").await.json();
     let problems = fs::read_to_string(root().join("docs/reference/problems.md")).expect("the page");
-    golden::check_at("docs/reference/problems.md", &api::problems(&described, &problems));
-    golden::check_at("docs/reference/http.md", &api::operations(&described));
-    golden::check_at("docs/reference/openapi.json", &format!("{described:#}\n"));
+    golden::check_at("docs/reference/problems.md", &api::problems(&openapi, &problems));
+    golden::check_at("docs/reference/http.md", &api::operations(&openapi));
+    golden::check_at("docs/reference/openapi.json", &format!("{openapi:#}\n"));
 
     // Metrics with labels exist only after the first event, so cause one of each.
     client.ensure_topic(node, "a").await;

@@ -1,4 +1,4 @@
-//! What commands print with `--output json`: documents whose members programs rely on.
+//! What commands print with `--output json`: JSON documents whose fields programs rely on.
 
 use std::fmt::Write;
 use std::fs;
@@ -11,7 +11,7 @@ use crate::cli::repl;
 use crate::cluster::{Cluster, until};
 use crate::golden;
 
-/// The members of a document, with what kind of value each has.
+/// The fields of a document, with placeholders that show the type of each value.
 fn shape(document: &Value) -> Value {
     match document {
         Value::Null | Value::Bool(_) => document.clone(),
@@ -33,8 +33,8 @@ async fn the_json_output_page_is_up_to_date() {
     fs::write(&settings, "listen = '127.0.0.1:1'").expect("written");
     fs::write(&secret, "0123456789abcdef0123456789abcdef").expect("written");
     let (url, home) = (cluster.url(0).to_owned(), path("home"));
-    let run = async |words: &[&str]| {
-        let mut command = repl(words);
+    let run = async |args: &[&str]| {
+        let mut command = repl(args);
         command.env("REPL_SERVER", &url).env("XDG_CONFIG_HOME", &home);
         let output = spawn_blocking(move || command.output()).await.expect("no panic").expect("it runs");
         (output.status.code(), String::from_utf8(output.stdout).expect("UTF-8"))
@@ -48,7 +48,7 @@ async fn the_json_output_page_is_up_to_date() {
     })
     .await;
 
-    // Each command with its further arguments and its exit code.
+    // Each command with its extra arguments and its exit code.
     let commands: [(&str, &[&str], i32); 27] = [
         ("version", &[], 0),
         ("context list", &[], 0),
@@ -84,10 +84,10 @@ async fn the_json_output_page_is_up_to_date() {
          Members keep their names and meaning, and new ones may be added. Here `…` stands for any text and `0` for any number,\n\
          and lists are cut after the first item. Errors go to standard error, with an [exit code](commands.md#exit-codes).",
     );
-    for (command, further, code) in commands {
-        let words: Vec<&str> = command.split(' ').chain(further.iter().copied()).chain(["--output", "json"]).collect();
-        let (ended, printed) = run(&words).await;
-        assert_eq!(ended, Some(code), "{command}: {printed}");
+    for (command, extra, code) in commands {
+        let args: Vec<&str> = command.split(' ').chain(extra.iter().copied()).chain(["--output", "json"]).collect();
+        let (exit_code, printed) = run(&args).await;
+        assert_eq!(exit_code, Some(code), "{command}: {printed}");
         if !printed.is_empty() {
             let document: Value = serde_json::from_str(&printed).unwrap_or_else(|error| panic!("{command}: {error}"));
             let document = serde_json::to_string_pretty(&shape(&document)).expect("JSON");

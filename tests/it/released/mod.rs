@@ -1,10 +1,10 @@
-//! Data of released builds opens in this one, complete. A folder for each commit that was released holds
+//! This build reads all data that released builds wrote. There is a folder for each released commit, with
 //!
 //! - `node.tar.gz`, the data directory of a node that was killed while it wrote: a checkpoint, and a log that goes further;
-//! - `backup.repl`, made of that node by `repl backup save`;
+//! - `backup.repl`, taken from that node by `repl backup save`;
 //! - `expected.json`, all topics and messages that the released build then served from them.
 //!
-//! When a format changes, the old one is migrated, and the new one gets a folder of its own. These files never change.
+//! When an on-disk format changes, the old one is migrated, and the new one gets a folder. These files never change.
 
 use std::fs;
 use std::path::PathBuf;
@@ -22,7 +22,7 @@ fn file(commit: &str, name: &str) -> PathBuf {
     root().join("tests/it/released").join(commit).join(name)
 }
 
-/// Asserts that a node serves all that the released build did. It may add members to topics and messages.
+/// Asserts that a node serves all that the released build did. It may add fields to topics and messages.
 async fn check(client: &Client, node: &str, commit: &str, is_restored: bool) {
     client.readiness(node, 200).await;
     let expected = fs::read(file(commit, "expected.json")).expect("a file");
@@ -30,31 +30,31 @@ async fn check(client: &Client, node: &str, commit: &str, is_restored: bool) {
     for topic in expected["topics"].as_array().expect("a list") {
         let name = topic["name"].as_str().expect("a name");
         let encoded = utf8_percent_encode(name, NON_ALPHANUMERIC).to_string();
-        check_members(topic, &client.get(node, &format!("/topics/{encoded}")).await.expect(200).json());
+        check_fields(topic, &client.get(node, &format!("/topics/{encoded}")).await.expect(200).json());
 
         let expected = expected["messages"][name].as_array().expect("a list");
         let messages: Vec<Value> = client.history(node, &encoded).await.expect("a topic");
         assert_eq!(messages.len(), expected.len(), "messages of {name}");
         for (expected, message) in expected.iter().zip(&messages) {
             if is_restored {
-                check_members(&without_epoch(expected), &without_epoch(message));
+                check_fields(&without_epoch(expected), &without_epoch(message));
             } else {
-                check_members(expected, message);
+                check_fields(expected, message);
             }
             assert_eq!(message["type"], expected["type"], "{message}");
         }
     }
 }
 
-/// Asserts that each member of `expected` has the same value in `found`.
+/// Asserts that each field of `expected` has the same value in `found`.
 #[track_caller]
-fn check_members(expected: &Value, found: &Value) {
+fn check_fields(expected: &Value, found: &Value) {
     for (name, value) in expected.as_object().expect("an object") {
         assert_eq!(found[name], *value, "{name} of {found}");
     }
 }
 
-/// A message with its position instead of its id: a restored cluster has a new epoch.
+/// Strips the epoch from a message's id (`<epoch>-<position>`): a restored cluster has a new one.
 fn without_epoch(message: &Value) -> Value {
     let mut message = message.clone();
     message["id"] = message["id"].as_str().and_then(|id| id.rsplit('-').next()).expect("an id").into();
@@ -81,8 +81,8 @@ async fn the_backup_of_a_released_build_is_restored_complete() {
         let mut cluster = Cluster::without_nodes(&[]);
         let node = cluster.prepare(&[]);
         let backup = file(commit, "backup.repl");
-        let words = ["backup", "restore", backup.to_str().expect("UTF-8")];
-        let (code, text) = cluster.nodes[node].run(&words).await;
+        let args = ["backup", "restore", backup.to_str().expect("UTF-8")];
+        let (code, text) = cluster.nodes[node].run(&args).await;
         assert_eq!(code, Some(0), "{text}");
         cluster.nodes[node].start().await;
         check(&cluster.client, cluster.url(node), commit, true).await;
