@@ -1,16 +1,16 @@
-//! What one node knows about the cluster.
+//! One node's observations of the cluster.
 
 use std::fmt;
 
 use super::{Finding, FindingCode};
 use crate::domain::{ClockOffset, NodeId};
 
-/// What [`Health`](super::Health) is judged by.
+/// The input from which [`Health`](super::Health) is computed.
 #[derive(Clone, Debug)]
 pub(crate) struct Facts {
-    /// The node that knows them.
+    /// The observing node.
     pub(crate) node: NodeId,
-    /// The leader, if it is heard.
+    /// The leader, if this node is in contact with it.
     pub(crate) leader: Option<NodeId>,
     /// Whether that leader can commit, by its own report.
     pub(crate) writable: bool,
@@ -31,17 +31,17 @@ impl Facts {
 #[derive(Clone, Debug)]
 pub(crate) struct NodeFacts {
     pub(crate) id: NodeId,
-    /// Where clients reach it.
+    /// Its client URL.
     pub(crate) url: String,
     pub(crate) is_voter: bool,
     pub(crate) is_draining: bool,
-    /// `None` if it answers.
+    /// Why it doesn't respond. `None` if it does.
     pub(crate) absence: Option<Absence>,
     pub(crate) hears_leader: bool,
-    /// The messages that it lacks, if some of them are seconds old.
+    /// How many messages it lags behind, if some of them are seconds old.
     pub(crate) lag: Option<u64>,
     pub(crate) clock_offset: Option<ClockOffset>,
-    /// What it has found itself.
+    /// Problems that it reports itself.
     pub(crate) findings: Vec<Finding>,
 }
 
@@ -82,14 +82,14 @@ impl fmt::Display for NodeFacts {
 /// Why a node doesn't answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Absence {
-    /// Its machine says that nothing listens at its port.
+    /// Connection refused: nothing listens on its port.
     Down,
     /// It has reported this fatal error, and exited.
     Failed(String),
     /// Something listens there, but the handshake fails with this error.
     Rejected(String),
-    /// It is still heard, but doesn't answer in time.
+    /// It still sends traffic, but doesn't answer in time.
     Slow,
-    /// Nothing comes back. With the error, once there is one.
+    /// No response at all. Holds the error, once there is one.
     Unreachable(Option<String>),
 }

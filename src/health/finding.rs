@@ -1,4 +1,4 @@
-//! Everything that can be wrong, and what to do about it.
+//! Findings: the problems that a health check can detect, each with advice for the operator.
 
 use std::time::Duration;
 
@@ -59,7 +59,7 @@ impl FindingCode {
     }
 }
 
-/// Something that is wrong.
+/// A problem detected by the health check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub(crate) struct Finding {
     pub(crate) code: FindingCode,
@@ -67,7 +67,7 @@ pub(crate) struct Finding {
     /// The id of the node that it is about.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) node: Option<u64>,
-    /// What is wrong, for people.
+    /// Human-readable description.
     pub(crate) text: String,
     /// What to do.
     pub(crate) advice: String,
@@ -152,7 +152,7 @@ impl Finding {
         Self::new(FindingCode::ClockSkew, Some(node), text, "Synchronize the clocks of all machines (NTP).")
     }
 
-    /// `None` if it is valid for long enough. `setting` names its file.
+    /// `None` if the certificate is not close to expiry. `setting` is the flag that names its file.
     pub(crate) fn certificate(node: NodeId, setting: &str, expires: Timestamp, now: Timestamp) -> Option<Self> {
         let (code, verb) = match expires.since(now) {
             Duration::ZERO => (FindingCode::CertificateExpired, "expired"),
@@ -187,7 +187,7 @@ impl Finding {
         Self::new(FindingCode::RemovedNode, Some(node), text, advice)
     }
 
-    /// Says that it is over, if that is worth saying.
+    /// The message for when the problem is resolved, if it needs one.
     pub(super) fn resolution(&self, node: &NodeFacts) -> Option<String> {
         let id = node.id;
         Some(match self.code {
@@ -233,7 +233,7 @@ impl Finding {
     }
 }
 
-/// RFC 3339 without a fraction.
+/// RFC 3339 without fractional seconds.
 pub(super) fn to_the_second(time: Timestamp) -> String {
     jiff::Timestamp::from_second((time.as_millis() / 1_000).cast_signed()).unwrap_or_default().to_string()
 }

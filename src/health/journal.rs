@@ -1,4 +1,4 @@
-//! The events of a cluster: each fault once when it begins, and once when it ends.
+//! The cluster's event log: each problem (a [`Finding`]) is recorded once when it begins, and once when it ends.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
@@ -12,7 +12,7 @@ use crate::domain::Timestamp;
 
 const EVENTS_MAX: usize = 200;
 
-/// Updates in a row that must have a finding before it is an event. A late answer is none.
+/// Consecutive updates that must contain a finding before it becomes an event. Filters out a single late reply.
 const DEBOUNCE: u32 = 2;
 
 /// The same for a missing leader: by then an election is over, or it is known which nodes are down.
@@ -27,18 +27,18 @@ pub(crate) struct Event {
     at: u64,
     pub(crate) status: Severity,
     pub(crate) text: String,
-    /// The finding that begins with it.
+    /// The finding whose start this event records.
     #[serde(skip)]
     pub(crate) finding: Option<Finding>,
 }
 
-/// Turns successive judgements into events, and keeps the last ones.
+/// Turns successive health checks into events, and keeps the most recent ones.
 #[derive(Debug, Default)]
 pub(crate) struct Journal {
     events: VecDeque<Event>,
     open: BTreeMap<Key, OpenFinding>,
     outage: Option<Outage>,
-    /// At the last update.
+    /// The cluster's nodes at the last update.
     members: Vec<NodeFacts>,
 }
 
@@ -50,7 +50,7 @@ struct OpenFinding {
     is_recorded: bool,
 }
 
-/// A time without writes, whose reason may change.
+/// A period in which writes fail. Its cause may change.
 #[derive(Clone, Copy, Debug)]
 struct Outage {
     since: Timestamp,
@@ -60,8 +60,8 @@ struct Outage {
 impl Journal {
     /// Returns the new events.
     pub(crate) fn update(&mut self, facts: &Facts, health: &Health, now: Timestamp) -> Vec<Event> {
-        let good_news = [self.update_members(facts), self.close(facts, health, now)].concat();
-        let mut events: Vec<Event> = good_news.into_iter().map(|text| self.record(text, None, now)).collect();
+        let notices = [self.update_members(facts), self.close(facts, health, now)].concat();
+        let mut events: Vec<Event> = notices.into_iter().map(|text| self.record(text, None, now)).collect();
         // Causes before their effect.
         let (outages, others): (Vec<_>, Vec<_>) = health.findings.iter().partition(|finding| finding.code.is_outage());
         events.extend(others.into_iter().chain(outages).filter_map(|finding| self.raise(finding, health, now)));
@@ -84,7 +84,7 @@ impl Journal {
         self.events.iter().filter(|event| event.at >= since.as_millis()).cloned().collect()
     }
 
-    /// The worst of the findings that have an event, and are not over.
+    /// The highest severity among the unresolved findings that have an event.
     pub(crate) fn status(&self) -> Severity {
         let recorded = self.open.values().filter(|open| open.is_recorded);
         recorded.map(|open| open.finding.status).max().unwrap_or_default()
@@ -105,7 +105,7 @@ impl Journal {
         joined.chain(removed.map(|node| format!("Node {node} was removed from the cluster."))).collect()
     }
 
-    /// Forgets the findings that are over, and says so.
+    /// Removes resolved findings, and returns the texts of their events.
     fn close(&mut self, facts: &Facts, health: &Health, now: Timestamp) -> Vec<String> {
         let mut texts = Vec::new();
         let has = |key: Key| health.findings.iter().any(|finding| finding.key() == key);
@@ -114,7 +114,7 @@ impl Journal {
             if code == FindingCode::CertificateExpires && has((FindingCode::CertificateExpired, id)) {
                 return false;
             }
-            // A finding that a worse one hides is not over.
+            // A finding that is masked by a worse one is not resolved.
             let is_hidden = node.is_some_and(|node| match code {
                 FindingCode::NodeLags | FindingCode::NodeCutOff => {
                     !(health.writable && node.is_available() && node.hears_leader)
@@ -134,7 +134,7 @@ impl Journal {
         texts
     }
 
-    /// Counts a finding. Returns its event once it has lasted.
+    /// Counts one more occurrence of a finding. Returns its event once it reaches the debounce threshold.
     fn raise(&mut self, finding: &Finding, health: &Health, now: Timestamp) -> Option<Event> {
         let outage =
             finding.code.is_outage().then(|| self.outage.get_or_insert(Outage { since: now, is_recorded: false }));
@@ -152,14 +152,14 @@ impl Journal {
             return None;
         }
         open.is_recorded = true;
-        let costs_a_node =
+        let reduces_redundancy =
             matches!(finding.code, FindingCode::NodeDown | FindingCode::NodeCutOff | FindingCode::DiskFull);
         let text = match outage {
             Some(outage) => {
                 outage.is_recorded = true;
                 format!("Nothing can be written since {}. {}", to_the_second(outage.since), finding.text)
             }
-            None if costs_a_node && health.writable => format!("{} {}", finding.text, health.summary),
+            None if reduces_redundancy && health.writable => format!("{} {}", finding.text, health.summary),
             None => finding.text.clone(),
         };
         Some(self.record(text, Some(finding.clone()), now))

@@ -21,7 +21,7 @@ const POINTS_MAX: usize = 720;
 /// Intervals that the current load is averaged over. Two samples in a row may hold the same report of a node.
 const CURRENT_INTERVALS: usize = 3;
 
-/// What a node has counted since its start.
+/// A node's counters since it started.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct Counters {
@@ -46,7 +46,7 @@ pub(crate) struct Counters {
 /// The counters of the nodes that answer.
 type Sample = BTreeMap<NodeId, Counters>;
 
-/// The load of some nodes together. Fractions are per second.
+/// The combined load of one or more nodes. The `f64` fields are rates per second.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Load {
@@ -76,10 +76,10 @@ pub(crate) struct Point {
     load: Load,
 }
 
-/// The last hour.
+/// The load over the last hour.
 #[derive(Debug, Default)]
 pub(crate) struct LoadHistory {
-    /// Those that span the last [`POINT_INTERVAL`], oldest first.
+    /// The samples of the last [`POINT_INTERVAL`], oldest first.
     samples: VecDeque<Sample>,
     /// Health at each sample since the last point.
     statuses: Vec<Severity>,
@@ -117,7 +117,7 @@ impl LoadHistory {
         self.points.iter().filter(|point| point.at >= since.as_millis()).cloned().collect()
     }
 
-    /// The newest position of a [`POINT_INTERVAL`] ago. A node that has not reached it lags.
+    /// The position of the newest message one [`POINT_INTERVAL`] ago. A node that has not reached it is lagging.
     pub(crate) fn overdue_position(&self) -> u64 {
         let oldest = self.samples.front().filter(|_| self.samples.len() > SAMPLES_PER_POINT);
         oldest.into_iter().flat_map(Sample::values).map(|counters| counters.position).max().unwrap_or_default()
@@ -128,24 +128,24 @@ impl LoadHistory {
         let window = || self.samples.iter().rev().take(intervals + 1).rev();
         let nodes =
             self.samples.back().into_iter().flatten().filter(|(node, _)| only.is_none_or(|only| only == **node));
-        let spans = nodes.map(|(node, end)| {
-            // Not from before a restart.
+        let deltas = nodes.map(|(node, end)| {
+            // Skip samples from before a restart.
             let start = window().filter_map(|sample| sample.get(node)).find(|start| start.uptime_ms <= end.uptime_ms);
-            Span { start: start.unwrap_or(end), end }
+            CounterDelta { start: start.unwrap_or(end), end }
         });
-        Load::of(&spans.collect::<Vec<_>>())
+        Load::of(&deltas.collect::<Vec<_>>())
     }
 }
 
 /// The counters of one node at two times.
-struct Span<'a> {
+struct CounterDelta<'a> {
     start: &'a Counters,
     end: &'a Counters,
 }
 
 type Counter = fn(&Counters) -> u64;
 
-impl Span<'_> {
+impl CounterDelta<'_> {
     fn increase(&self, counter: Counter) -> u64 {
         counter(self.end).saturating_sub(counter(self.start))
     }
@@ -156,29 +156,29 @@ impl Span<'_> {
 }
 
 impl Load {
-    fn of(spans: &[Span<'_>]) -> Self {
+    fn of(deltas: &[CounterDelta<'_>]) -> Self {
         let rounded = |rate: f64| (rate * 100.0).round() / 100.0;
-        let rate = |counter: Counter| rounded(spans.iter().fold(0.0, |sum, span| sum + span.rate(counter)));
-        let increase = |counter: Counter| spans.iter().map(|span| span.increase(counter)).sum::<u64>();
+        let rate = |counter: Counter| rounded(deltas.iter().fold(0.0, |sum, delta| sum + delta.rate(counter)));
+        let increase = |counter: Counter| deltas.iter().map(|delta| delta.increase(counter)).sum::<u64>();
         let mut latencies = BTreeMap::<u64, u64>::new();
-        for Span { start, end } in spans {
+        for CounterDelta { start, end } in deltas {
             let before: BTreeMap<u64, u64> = start.publishes.iter().copied().collect();
             for (micros, count) in &end.publishes {
                 *latencies.entry(*micros).or_default() += count.saturating_sub(*before.get(micros).unwrap_or(&0));
             }
         }
         // Every node applies every message. One that catches up does so faster than they are published.
-        let measured = spans.iter().filter(|span| span.start.uptime_ms < span.end.uptime_ms);
-        let most_advanced = measured.max_by_key(|span| (span.start.position, span.end.position));
+        let measured = deltas.iter().filter(|delta| delta.start.uptime_ms < delta.end.uptime_ms);
+        let most_advanced = measured.max_by_key(|delta| (delta.start.position, delta.end.position));
         Self {
-            messages: most_advanced.map_or(0.0, |span| rounded(span.rate(|counters| counters.position))),
+            messages: most_advanced.map_or(0.0, |delta| rounded(delta.rate(|counters| counters.position))),
             publishes: rate(|counters| counters.publishes.iter().map(|(_, count)| count).sum()),
             deliveries: rate(|counters| counters.deliveries),
             delivered_bytes: rate(|counters| counters.delivered_bytes),
             behind: rate(|counters| counters.behind),
             stalled: rate(|counters| counters.stalled),
-            streams: spans.iter().map(|span| span.end.streams).sum(),
-            connections: spans.iter().map(|span| span.end.connections).sum(),
+            streams: deltas.iter().map(|delta| delta.end.streams).sum(),
+            connections: deltas.iter().map(|delta| delta.end.connections).sum(),
             median_micros: percentile(&latencies, 50),
             p99_micros: percentile(&latencies, 99),
             fsync_micros: increase(|counters| counters.fsync_micros).checked_div(increase(|counters| counters.fsyncs)),
@@ -200,16 +200,16 @@ fn percentile(histogram: &BTreeMap<u64, u64>, percent: u64) -> Option<u64> {
 mod tests {
     use super::*;
 
-    /// A node that takes 10 publishes a second, each in `micros`, of 20 in the cluster.
+    /// A node that handles 10 of the cluster's 20 publishes a second, with a latency of `micros`.
     fn node(id: u64, seconds: u64, micros: u64) -> (NodeId, Counters) {
         let (uptime_ms, position, publishes) = (seconds * 1_000, 20 * seconds, vec![(micros, 10 * seconds)]);
         (NodeId::new(id), Counters { uptime_ms, position, publishes, streams: id, ..Counters::default() })
     }
 
-    fn history(seconds: u64, uptime_of_second: fn(u64) -> u64) -> LoadHistory {
+    fn history(seconds: u64, node_2_uptime: fn(u64) -> u64) -> LoadHistory {
         let mut history = LoadHistory::default();
         for second in 1..=seconds {
-            let sample = [node(1, second, 100), node(2, uptime_of_second(second), 900)].into();
+            let sample = [node(1, second, 100), node(2, node_2_uptime(second), 900)].into();
             let status = if second == 7 { Severity::Critical } else { Severity::Ok };
             history.add(sample, status, Timestamp::from_millis(second * 1_000));
         }

@@ -1,7 +1,7 @@
 //! The health of a cluster: whether it can write, how many more nodes may fail, what is wrong, and what to do.
 //!
-//! This is the only place that judges, and the only one with sentences about faults. The log, `/cluster`, the console, the
-//! metrics and the commands show its result. It is pure: the node collects the [`Facts`], and keeps the time.
+//! Only this module evaluates health and describes problems ([`Finding`]s). The log, `/cluster`, the web console, the
+//! metrics and the CLI show its result. It is pure: the node supplies its observations ([`Facts`]) and the time.
 //!
 //! ```text
 //! Facts → Health ─→ Journal: what has changed, for the log and the console
@@ -45,9 +45,9 @@ pub(crate) struct Health {
     pub(crate) writable: bool,
     /// How many more voters may fail before writes stop.
     pub(crate) failure_tolerance: usize,
-    /// The same in words.
+    /// Human-readable summary.
     pub(crate) summary: String,
-    /// What is wrong, the worst first.
+    /// Detected problems, most severe first.
     pub(crate) findings: Vec<Finding>,
 }
 
@@ -55,10 +55,10 @@ impl Health {
     pub(crate) fn of(facts: &Facts) -> Self {
         let writable = facts.writable;
         let outage = (!writable).then(|| outage(facts));
-        let of_nodes = facts.nodes.iter().flat_map(|node| findings_of(node, writable));
-        let mut findings: Vec<Finding> = outage.into_iter().chain(of_nodes).collect();
+        let per_node = facts.nodes.iter().flat_map(|node| findings_of(node, writable));
+        let mut findings: Vec<Finding> = outage.into_iter().chain(per_node).collect();
         findings.sort_by_key(|finding| (Reverse(finding.status), finding.key()));
-        // Several nodes may report the same.
+        // Several nodes may report the same problem.
         findings.dedup_by_key(|finding| finding.key());
 
         let in_sync = facts.voters().filter(|node| node.is_in_sync());
@@ -94,7 +94,7 @@ fn findings_of(node: &NodeFacts, writable: bool) -> Vec<Finding> {
     if let Some(absence) = &node.absence {
         return vec![Finding::node_down(node, absence, writable)];
     }
-    // Only the cause: a node with a full disk also loses the leader, and lags.
+    // Report only the root cause: a node with a full disk also loses the leader, and lags.
     let should_keep_up = writable && node.is_available();
     let cut_off = (!node.hears_leader).then(|| Finding::node_cut_off(node));
     let lags = node.lag.map(|lag| Finding::node_lags(node.id, lag));

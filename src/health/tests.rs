@@ -1,4 +1,4 @@
-//! Judgements and their events. `tests/it/health.rs` causes the faults in real clusters.
+//! Health evaluation and its events. `tests/it/health.rs` injects the faults into real clusters.
 
 use std::time::Duration;
 
@@ -53,7 +53,7 @@ fn health_names_the_causes_and_how_many_nodes_may_fail() {
 
 #[test]
 fn each_fault_is_one_event_when_it_begins_and_one_when_it_ends() {
-    let night = [
+    let timeline = [
         ("uuu", true, 5),
         ("uud", true, 55),
         ("uud", false, 2),
@@ -69,11 +69,11 @@ fn each_fault_is_one_event_when_it_begins_and_one_when_it_ends() {
         "Writes work again, after 10m 2s.",
         "Node 3 (n3) was removed from the cluster.",
     ];
-    assert_eq!(events(&night), expected);
+    assert_eq!(events(&timeline), expected);
 }
 
 #[test]
-fn an_election_and_a_late_answer_are_no_events() {
+fn an_election_or_a_late_reply_causes_no_event() {
     assert_eq!(events(&[("uuu", false, 3), ("uud", true, 1), ("uuu", true, 1), ("uud", true, 1)]), [""; 0]);
 }
 

@@ -1,14 +1,14 @@
 //! The rules of the [Mercure](https://mercure.rocks) protocol, in its versions 0.x and 1.x: what an update is, and who gets it.
 //!
-//! The hub's history is one topic of the broker, [`TopicName::hub`](crate::domain::TopicName::hub), and an [`Update`] is one
-//! message in it. So order, durability and retention are those of any topic. What Mercure calls a topic is only a text in that
-//! message, and is never created.
+//! The Mercure hub's history is one broker topic, [`TopicName::hub`](crate::domain::TopicName::hub), and an [`Update`]
+//! is one message in it, so ordering, durability and retention work as for any topic. What Mercure calls a topic is
+//! only a string in that message, and is never created.
 //!
-//! A stream has a [`View`]: the [`Selector`]s that it subscribes to, and those that its token may read.
+//! A stream has a filter, its [`View`]: the topic [`Selector`]s it subscribes to, and those that its token may read.
 //!
 //! Invariants:
 //!
-//! - No text of a publisher or subscriber can add a field or an event to a stream.
+//! - No input from a publisher or subscriber can inject an SSE field or event into a stream.
 //! - Matching takes time linear in the length of the topic.
 //!
 //! Nothing here does I/O, or knows HTTP or tokens.

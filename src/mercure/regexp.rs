@@ -6,17 +6,17 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use regex::bytes::{Regex, RegexBuilder};
 use urlpattern::RegexSyntax;
 
-/// Matching takes time in proportion to it. Enough for dozens of wildcards.
+/// Size limit of a compiled expression. Matching time is proportional to it. Enough for dozens of wildcards.
 const COMPILED_BYTES_MAX: usize = 32 * 1024;
 
-/// What matching may cache, for each expression and thread.
+/// Size limit of the DFA cache, per expression and thread.
 const CACHE_BYTES_MAX: usize = 32 * 1024;
 
-/// The expressions in use, by source. Of the eight of a URL pattern, most are the same for all subscribers.
+/// The expressions in use, by source. A URL pattern has eight, most of which are the same for all subscribers.
 static IN_USE: Mutex<BTreeMap<Box<str>, Weak<Compiled>>> = Mutex::new(BTreeMap::new());
 
-/// A regular expression that is compiled once, however many selectors have it. It never backtracks. Classes such as `\d` are
-/// ASCII, as in JavaScript.
+/// A regular expression that is compiled once and shared by all topic selectors that use it. It never backtracks.
+/// Classes such as `\d` are ASCII, as in JavaScript.
 #[derive(Debug)]
 pub(super) struct Regexp(Arc<Compiled>);
 
@@ -24,7 +24,7 @@ pub(super) struct Regexp(Arc<Compiled>);
 struct Compiled(Regex);
 
 impl Regexp {
-    /// `None` if the source is invalid, or compiles to too much.
+    /// `None` if the source is invalid, or exceeds the compiled size limit.
     pub(super) fn new(source: &str) -> Option<Self> {
         let known = in_use().get(source).and_then(Weak::upgrade);
         known.or_else(|| compile(source)).map(Self)
@@ -66,7 +66,7 @@ impl urlpattern::regexp::RegExp for Regexp {
         Self::new(source).ok_or(())
     }
 
-    /// Without groups: only whether it matches counts.
+    /// Returns no capture groups: callers only need to know whether it matches.
     fn matches<'a>(&self, text: &'a str) -> Option<Vec<Option<&'a str>>> {
         self.is_match(text).then(Vec::new)
     }

@@ -1,4 +1,4 @@
-//! Selectors: how subscribers and tokens name topics.
+//! Mercure topic selectors: the names and patterns with which subscribers and tokens refer to topics.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use super::regexp::Regexp;
 use super::topic::{self, TEXT_BYTES_MAX};
 use super::{HubUrl, Topic, template};
 
-/// How the text of a selector is read. In each of them, `*` matches all topics.
+/// How a selector is interpreted. In every syntax, `*` matches all topics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Syntax {
@@ -24,10 +24,10 @@ pub(crate) enum Syntax {
 }
 
 impl Syntax {
-    /// What a regular expression in a URL pattern counts as.
+    /// A regular expression in a URL pattern counts as this many wildcards.
     const REGEXP_WILDCARDS: usize = 16;
 
-    /// The wildcards of a text, or a few more: what it would cost to compile and to match.
+    /// An upper bound on the number of wildcards in `text`, to estimate the cost of compiling and matching it.
     pub(crate) fn wildcards(self, text: &str) -> usize {
         match self {
             Self::Exact => 0,
@@ -39,7 +39,7 @@ impl Syntax {
         }
     }
 
-    /// By its name in 1.x, which has no templates.
+    /// Parses a match type of Mercure 1.x, which has no templates.
     pub(crate) fn from_match_type(name: &str) -> Option<Self> {
         match name {
             "exact" => Some(Self::Exact),
@@ -82,7 +82,7 @@ enum Matcher {
     },
 }
 
-/// What all topics of a selector have in common, to find it without trying every one.
+/// The literal text that all topics of a selector share. Selectors are indexed by it, to avoid trying every one.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Literal<'a> {
     Whole(&'a str),
@@ -138,7 +138,7 @@ impl Selector {
         }
     }
 
-    /// All that it was made from.
+    /// The comparison key: all inputs that the selector was parsed from.
     pub(super) fn identity(&self) -> (Syntax, &str, Option<&Url>) {
         let base = if let Matcher::UrlPattern { base, .. } = &*self.matcher { Some(&**base) } else { None };
         (self.syntax, &self.text, base)

@@ -1,15 +1,15 @@
-//! Finds the selectors that match a topic.
+//! Finds the Mercure topic selectors that match a topic.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use super::selector::Literal;
 use super::{Selector, Topic};
 
-/// The numbers of the views that have a selector.
-pub(super) type Owners = BTreeSet<usize>;
+/// The ids of the stream filters ([`View`](super::View)s) that contain a selector.
+pub(super) type ViewIds = BTreeSet<usize>;
 
-/// Selectors with their owners. A topic is matched only against those whose [`Literal`] it has, and against each of them once,
-/// however many own it.
+/// Maps selectors to the views that contain them. A topic is matched only against selectors whose [`Literal`] it
+/// contains, and only once against each, however many views share it.
 #[derive(Debug, Default)]
 pub(super) struct SelectorIndex {
     whole: ByLiteral,
@@ -20,24 +20,24 @@ pub(super) struct SelectorIndex {
 /// By the length of the literal first, so that finding all prefixes of a text takes one look-up for each length in use.
 type ByLiteral = BTreeMap<usize, HashMap<Box<str>, Bucket>>;
 
-type Bucket = Vec<(Selector, Owners)>;
+type Bucket = Vec<(Selector, ViewIds)>;
 
 impl SelectorIndex {
-    pub(super) fn insert(&mut self, selector: &Selector, owner: usize) {
+    pub(super) fn insert(&mut self, selector: &Selector, view: usize) {
         let (map, literal) = self.bucket_of(selector);
         let buckets = map.entry(literal.len()).or_default();
         let bucket = buckets.entry(literal.into()).or_insert_with(|| Vec::with_capacity(1));
         match bucket.iter_mut().find(|(known, _)| known == selector) {
-            Some((_, owners)) => owners.extend([owner]),
-            None => bucket.push((selector.clone(), Owners::from([owner]))),
+            Some((_, views)) => views.extend([view]),
+            None => bucket.push((selector.clone(), ViewIds::from([view]))),
         }
     }
 
-    pub(super) fn remove(&mut self, selector: &Selector, owner: usize) {
+    pub(super) fn remove(&mut self, selector: &Selector, view: usize) {
         let (map, literal) = self.bucket_of(selector);
         let Some(buckets) = map.get_mut(&literal.len()) else { return };
         let Some(bucket) = buckets.get_mut(literal) else { return };
-        bucket.retain_mut(|(known, owners)| !(known == selector && owners.remove(&owner) && owners.is_empty()));
+        bucket.retain_mut(|(known, views)| !(known == selector && views.remove(&view) && views.is_empty()));
         if bucket.is_empty() {
             buckets.remove(literal);
         }
@@ -46,19 +46,18 @@ impl SelectorIndex {
         }
     }
 
-    /// The owners of each selector that matches one of the topics.
-    pub(super) fn matching(&self, topics: &[Topic<'_>]) -> Vec<&Owners> {
+    /// The view ids of each selector that matches one of the topics.
+    pub(super) fn matching(&self, topics: &[Topic<'_>]) -> Vec<&ViewIds> {
         let mut found = BTreeMap::new();
         for topic in topics {
             let text = topic.as_str();
             let path = if self.path_prefixes.is_empty() { None } else { topic.path() };
             let whole = self.whole.get(&text.len()).and_then(|buckets| buckets.get(text));
             let by_path = path.into_iter().flat_map(|path| prefixes_of(path, &self.path_prefixes));
-            for (selector, owners) in
-                whole.into_iter().chain(prefixes_of(text, &self.prefixes)).chain(by_path).flatten()
+            for (selector, views) in whole.into_iter().chain(prefixes_of(text, &self.prefixes)).chain(by_path).flatten()
             {
                 if !found.contains_key(&selector.identity()) && selector.matches(topic) {
-                    found.insert(selector.identity(), owners);
+                    found.insert(selector.identity(), views);
                 }
             }
         }

@@ -1,6 +1,6 @@
-//! Active subscriptions: who subscribes to what, as the hub tells others.
+//! Mercure's active subscriptions: who subscribes to what, as exposed by the hub's API and events.
 //!
-//! Each is a member of the hub's topic, so presence keeps the list for the whole cluster.
+//! Each is stored as a presence member of the hub's topic, which replicates the list across the cluster.
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 use serde::{Deserialize, Serialize};
@@ -9,13 +9,13 @@ use serde_json::Value;
 use super::{Dialect, PATH, Selector, Syntax};
 use crate::domain::{JsonText, MemberData};
 
-/// The JSON-LD context of documents in 0.x.
+/// The JSON-LD context of documents in Mercure 0.x.
 const CONTEXT: &str = "https://mercure.rocks/";
 
 /// All but the unreserved characters of RFC 3986.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
-/// One selector of one stream. Stored as the data of a member.
+/// One topic selector of one stream. Stored as the data of a presence member.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct ActiveSubscription {
     subscriber: String,
@@ -25,7 +25,7 @@ pub(crate) struct ActiveSubscription {
     payload: Option<Value>,
 }
 
-/// A document of either dialect.
+/// A JSON document of either protocol version.
 #[derive(Serialize)]
 struct Document<'a, T> {
     #[serde(rename = "@context", skip_serializing_if = "Option::is_none")]
@@ -79,7 +79,7 @@ impl ActiveSubscription {
         serde_json::from_str(member_data).ok()
     }
 
-    /// The one that its subscriber speaks.
+    /// The protocol version that its subscriber uses.
     pub(super) fn dialect(&self) -> Dialect {
         if self.syntax == Syntax::Template { Dialect::V0 } else { Dialect::V1 }
     }
@@ -138,17 +138,17 @@ impl SubscriptionsPath {
         last_event_id: &str,
         dialect: Dialect,
     ) -> Option<String> {
-        let (is_single, named) = match self.0.as_slice() {
+        let (is_single, required) = match self.0.as_slice() {
             [] => (false, None),
             [_] => (false, Some(Dialect::V0)),
             [first, _] if Syntax::from_match_type(first).is_some() => (false, Some(Dialect::V1)),
             [_, _] => (true, Some(Dialect::V0)),
             _ => (true, Some(Dialect::V1)),
         };
-        let is_here = |one: &ActiveSubscription| {
-            named.is_none_or(|named| named == one.dialect()) && one.segments().take(self.0.len()).eq(&self.0)
+        let is_under_path = |one: &ActiveSubscription| {
+            required.is_none_or(|required| required == one.dialect()) && one.segments().take(self.0.len()).eq(&self.0)
         };
-        let found: Vec<_> = all.filter(is_here).collect();
+        let found: Vec<_> = all.filter(is_under_path).collect();
         if is_single {
             return Some(found.first()?.to_document(true, Some(last_event_id)));
         }

@@ -1,4 +1,4 @@
-//! URI templates (RFC 6570) as selectors: a template matches the topics that it could expand to.
+//! URI templates (RFC 6570) as Mercure topic selectors: a template matches the topics that it could expand to.
 
 /// Characters that a value may always have, besides `%XX`. Lists are expanded with commas.
 const UNRESERVED: &str = r"A-Za-z0-9\-._~,";
@@ -21,7 +21,7 @@ fn literal(text: &str) -> Option<String> {
     (!text.contains('}')).then(|| regex::escape(text))
 }
 
-/// What stands between braces: an operator, and variables (RFC 6570, appendix A).
+/// Translates the text between braces: an operator, and variables (RFC 6570, appendix A).
 fn expression(text: &str) -> Option<String> {
     let variables = text.strip_prefix(['+', '#', '.', '/', ';', '?', '&']).unwrap_or(text);
     let (first, separator, allowed) = match text.chars().next()? {
@@ -43,7 +43,7 @@ fn expression(text: &str) -> Option<String> {
     Some(format!("(?:{first}{value}(?:{separator}{value}){further})?"))
 }
 
-/// A name, which `*` or a maximum length may follow.
+/// A variable is a name, optionally followed by `*` or a maximum length.
 fn is_variable(text: &str) -> bool {
     let name = match text.split_once(':') {
         Some((name, length)) if length.parse().is_ok_and(|length: u16| (1..10_000).contains(&length)) => name,

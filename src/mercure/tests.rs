@@ -30,7 +30,7 @@ fn stored(update: &Update) -> Message {
     Message { position, topic, seq, created_at, value, headers, kind, end }
 }
 
-/// Selectors, with topics that they match and that they don't.
+/// Mercure topic selectors, each with topics that it matches and topics that it doesn't.
 const CASES: &[(Syntax, &str, &[&str], &[&str])] = &[
     (Syntax::Exact, "*", &["a", "/b/1"], &[]),
     (Syntax::Exact, "/b/{id}", &["/b/{id}"], &["/b/1"]),
@@ -74,7 +74,7 @@ fn selectors_match_as_the_protocol_says_and_are_found_by_their_topics() {
 }
 
 #[test]
-fn patterns_that_backtrack_or_explode_are_refused() {
+fn patterns_that_backtrack_or_are_too_large_are_refused() {
     for text in ["/(a(?=b))", "/(a{1000}{1000})", "/(", "/a\n"] {
         assert!(parse(Syntax::UrlPattern, text).is_err(), "{text}");
     }

@@ -1,4 +1,4 @@
-//! Topics: any text, mostly a URL, which may be relative to the hub's.
+//! Mercure topics: any string, usually a URL, which may be relative to the URL of the Mercure hub.
 
 use std::cell::OnceCell;
 use std::sync::LazyLock;
@@ -9,13 +9,13 @@ use url::Url;
 
 use super::PATH;
 
-/// For a topic or a selector.
+/// Maximum length of a topic or a topic selector.
 pub(super) const TEXT_BYTES_MAX: usize = 4096;
 
 /// Control and format characters: the latter are invisible, and let one topic look like another.
 static INVISIBLE: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"[\p{Cc}\p{Cf}]").expect("a regular expression"));
 
-/// Resolves the path of a relative topic, which is the same for every hub.
+/// Placeholder base URL for resolving the path of a relative topic, which is the same for every hub.
 static ANY_HUB: LazyLock<HubUrl> = LazyLock::new(|| HubUrl::parse("http://hub.invalid").expect("a URL"));
 
 /// Whether a topic or a selector may have this text.
@@ -27,7 +27,7 @@ pub(super) fn is_valid(text: &str) -> bool {
 #[derive(Clone, Debug)]
 pub(crate) struct HubUrl {
     text: String,
-    /// For relative topics and patterns.
+    /// Base URL for relative topics and patterns.
     pub(super) base: Url,
 }
 
@@ -37,7 +37,7 @@ impl HubUrl {
         matches!(base.scheme(), "http" | "https").then(|| Self { text: text.to_owned(), base })
     }
 
-    /// As it was given: tokens have to name exactly this audience.
+    /// The URL without normalization: a token's audience must match it exactly.
     pub(crate) fn as_str(&self) -> &str {
         &self.text
     }
@@ -68,7 +68,7 @@ impl<'a> Topic<'a> {
         self.resolved().map(Url::path)
     }
 
-    /// The URLs that it stands for. A relative one is at the hub, and also matches patterns for any host that name no port.
+    /// The URLs to match. A relative topic resolves against the hub, and also matches any-host patterns without a port.
     pub(super) fn urls(&self, base: &Url) -> impl Iterator<Item = Url> {
         let is_relative = self.resolved().is_some_and(|url| url.host() == ANY_HUB.base.host());
         is_relative.then(|| base.join(self.text).ok()).flatten().into_iter().chain(self.resolved().cloned())

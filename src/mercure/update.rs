@@ -1,4 +1,4 @@
-//! Updates: as publishers send them, as they are stored, and as subscribers get them.
+//! Mercure updates (published messages): as publishers send them, as they are stored, and as subscribers get them.
 
 use std::borrow::Cow;
 use std::fmt::Write;
@@ -16,10 +16,10 @@ const TOPICS_MAX: usize = 1_000;
 
 const ID_BYTES_MAX: usize = 1_024;
 
-/// The type of the hub's own events.
+/// The SSE event type of the Mercure hub's own events.
 const HUB_TYPE: &str = "mercure";
 
-/// Why a form is not an update.
+/// Why a form body is not a valid update.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub(crate) enum UpdateError {
     #[error("the form is not UTF-8")]
@@ -50,14 +50,14 @@ pub(crate) struct Update {
     data: String,
 }
 
-/// An update without its content. Stored as the headers of its message, so all values are texts.
+/// The metadata of an update. Stored as message headers, so all values are strings.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Envelope {
-    /// One on each line.
+    /// Newline-separated.
     topics: Box<str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     private: Option<Private>,
-    /// The publisher's own.
+    /// The id set by the publisher.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) id: Option<Box<str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -86,9 +86,9 @@ impl Envelope {
 }
 
 impl Update {
-    /// Parses `application/x-www-form-urlencoded`. Unknown fields are ignored; of repeated ones but `topic` the first counts.
+    /// Parses `application/x-www-form-urlencoded`. Ignores unknown fields, and repeats of any field except `topic`.
     pub(crate) fn parse(form: &[u8]) -> Result<Self, UpdateError> {
-        // The parser of forms would replace what is invalid.
+        // The form parser would silently replace invalid UTF-8.
         percent_decode(form).decode_utf8().map_err(|_| UpdateError::Encoding)?;
         let mut topics = Vec::new();
         let [mut data, mut private, mut id, mut kind, mut retry] = [const { None }; 5];
@@ -129,16 +129,16 @@ impl Update {
         NewMessage::new(value, headers, self.kind.clone(), Some(key))
     }
 
-    /// The update in a message of the hub's topic: a publisher's, or the record of a subscription that began or ended.
+    /// Decodes a message of the hub's topic: a published update, or the record of a subscription that began or ended.
     pub(crate) fn of(message: &Message) -> Option<Self> {
         if let Some(active) = message.headers.records_presence() {
-            return Some(Self::announcing(&ActiveSubscription::from_json(message.value.as_str())?, active));
+            return Some(Self::for_subscription(&ActiveSubscription::from_json(message.value.as_str())?, active));
         }
         let envelope = serde_json::from_str(message.headers.as_str()).ok()?;
         Some(Self { envelope, kind: message.kind.clone(), data: serde_json::from_str(message.value.as_str()).ok()? })
     }
 
-    fn announcing(subscription: &ActiveSubscription, active: bool) -> Self {
+    fn for_subscription(subscription: &ActiveSubscription, active: bool) -> Self {
         Self {
             envelope: Envelope { topics: subscription.id().into(), private: Some(Private::On), id: None, retry: None },
             kind: EventType::parse(HUB_TYPE).ok().filter(|_| subscription.dialect() == Dialect::V1),
@@ -177,7 +177,7 @@ fn parse_topic(text: Cow<'_, str>) -> Result<Cow<'_, str>, UpdateError> {
     Ok(text)
 }
 
-/// An id has to come back unchanged in a header.
+/// An id must survive the round trip through the `Last-Event-ID` header.
 fn parse_id(text: &str) -> Result<Box<str>, UpdateError> {
     let fits_header =
         text.len() <= ID_BYTES_MAX && text.bytes().all(|byte| matches!(byte, b' '..=b'~')) && text.trim() == text;

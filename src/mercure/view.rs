@@ -1,4 +1,4 @@
-//! Views: which updates a stream gets.
+//! A view is the filter of a Mercure stream: the topic selectors that decide which updates it gets.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use slab::Slab;
 
 use super::selector::Literal;
-use super::selector_index::{Owners, SelectorIndex};
+use super::selector_index::{SelectorIndex, ViewIds};
 use super::{Envelope, Selector, Topic};
 
 /// What a stream subscribes to, and what its token may read. Streams with equal views get the same bytes.
@@ -26,8 +26,8 @@ impl View {
         Self { subscribed, readable }
     }
 
-    /// Whether it subscribes to one of an update's topics and, if that is private, may read one. They need not be the same:
-    /// applications address a user by adding a topic that only this user may read.
+    /// Whether the view subscribes to one of the update's topics and, for a private update, may read one. The two may
+    /// differ: applications address a user by adding a topic that only this user may read.
     pub(crate) fn includes(&self, update: &Envelope) -> bool {
         let any = |selectors: &[Selector]| update.topics().any(|topic| selectors.iter().any(|one| one.matches(&topic)));
         any(&self.subscribed) && (!update.is_private() || any(&self.readable))
@@ -40,10 +40,10 @@ impl View {
     }
 }
 
-/// A value for each view that is in use, found by the updates that the view includes.
+/// Maps each view in use to a value, and finds the views that include an update.
 #[derive(Debug)]
 pub(crate) struct ViewIndex<T> {
-    numbers: BTreeMap<Arc<View>, usize>,
+    ids: BTreeMap<Arc<View>, usize>,
     entries: Slab<Entry<T>>,
     subscribed: SelectorIndex,
     readable: SelectorIndex,
@@ -53,40 +53,40 @@ pub(crate) struct ViewIndex<T> {
 struct Entry<T> {
     view: Arc<View>,
     value: T,
-    uses: usize,
+    ref_count: usize,
 }
 
 impl<T> Default for ViewIndex<T> {
     fn default() -> Self {
         let (subscribed, readable) = Default::default();
-        Self { numbers: BTreeMap::new(), entries: Slab::new(), subscribed, readable }
+        Self { ids: BTreeMap::new(), entries: Slab::new(), subscribed, readable }
     }
 }
 
 impl<T> ViewIndex<T> {
-    /// Counts one more use of a view. Returns the copy that all uses share, and its value.
+    /// Increments a view's reference count. Returns the shared copy of the view, and its value.
     pub(crate) fn acquire(&mut self, view: View, value: impl FnOnce() -> T) -> (Arc<View>, &T) {
-        let number = *self.numbers.entry(Arc::new(view)).or_insert_with_key(|view| {
-            let number = self.entries.insert(Entry { view: Arc::clone(view), value: value(), uses: 0 });
-            view.subscribed.iter().for_each(|selector| self.subscribed.insert(selector, number));
-            view.readable.iter().for_each(|selector| self.readable.insert(selector, number));
-            number
+        let id = *self.ids.entry(Arc::new(view)).or_insert_with_key(|view| {
+            let id = self.entries.insert(Entry { view: Arc::clone(view), value: value(), ref_count: 0 });
+            view.subscribed.iter().for_each(|selector| self.subscribed.insert(selector, id));
+            view.readable.iter().for_each(|selector| self.readable.insert(selector, id));
+            id
         });
-        let entry = self.entries.get_mut(number).expect("each view has an entry");
-        entry.uses += 1;
+        let entry = self.entries.get_mut(id).expect("each view has an entry");
+        entry.ref_count += 1;
         (Arc::clone(&entry.view), &entry.value)
     }
 
-    /// Counts one use less, and removes the view with the last one.
+    /// Decrements the reference count, and removes the view at zero.
     pub(crate) fn release(&mut self, view: &View) {
-        let Some(&number) = self.numbers.get(view) else { return };
-        let entry = self.entries.get_mut(number).expect("each view has an entry");
-        entry.uses -= 1;
-        if entry.uses == 0 {
-            self.entries.remove(number);
-            self.numbers.remove(view);
-            view.subscribed.iter().for_each(|selector| self.subscribed.remove(selector, number));
-            view.readable.iter().for_each(|selector| self.readable.remove(selector, number));
+        let Some(&id) = self.ids.get(view) else { return };
+        let entry = self.entries.get_mut(id).expect("each view has an entry");
+        entry.ref_count -= 1;
+        if entry.ref_count == 0 {
+            self.entries.remove(id);
+            self.ids.remove(view);
+            view.subscribed.iter().for_each(|selector| self.subscribed.remove(selector, id));
+            view.readable.iter().for_each(|selector| self.readable.remove(selector, id));
         }
     }
 
@@ -94,12 +94,12 @@ impl<T> ViewIndex<T> {
     pub(crate) fn including(&self, update: &Envelope) -> impl Iterator<Item = &T> {
         let topics: Vec<Topic<'_>> = update.topics().collect();
         let subscribed = self.subscribed.matching(&topics);
-        let numbers = if update.is_private() {
+        let ids = if update.is_private() {
             intersection([subscribed, self.readable.matching(&topics)])
         } else {
             subscribed.into_iter().flatten().copied().collect()
         };
-        numbers.into_iter().filter_map(|number| Some(&self.entries.get(number)?.value))
+        ids.into_iter().filter_map(|id| Some(&self.entries.get(id)?.value))
     }
 
     pub(crate) fn values(&self) -> impl ExactSizeIterator<Item = &T> {
@@ -111,10 +111,10 @@ impl<T> ViewIndex<T> {
     }
 }
 
-/// The owners in both unions. Goes through the smaller one: all users may subscribe to a topic, while one of them may
-/// read it.
-fn intersection(mut unions: [Vec<&Owners>; 2]) -> Owners {
+/// The view ids in both unions. Iterates over the smaller one: all users may subscribe to a topic that only one of them
+/// may read.
+fn intersection(mut unions: [Vec<&ViewIds>; 2]) -> ViewIds {
     unions.sort_by_key(|sets| sets.iter().map(|set| set.len()).sum::<usize>());
     let [smaller, larger] = unions;
-    smaller.into_iter().flatten().copied().filter(|number| larger.iter().any(|set| set.contains(number))).collect()
+    smaller.into_iter().flatten().copied().filter(|id| larger.iter().any(|set| set.contains(id))).collect()
 }

@@ -29,11 +29,11 @@ const RETRY_AFTER: Duration = Duration::from_millis(250);
 /// Timeout for the effect of a command to become visible on this node.
 const VISIBLE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Between two checks whether it is visible.
+/// Interval between checks for that effect.
 const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 impl Node {
-    /// Has a command executed, by the leader or by the node that it names, and waits until its effect is visible on this
+    /// Executes a command on the leader or on the node that it names, and waits until its effect is visible on this
     /// node. Commands are idempotent, so this retries until `deadline`.
     ///
     /// # Errors
@@ -70,7 +70,7 @@ impl Node {
     pub(crate) async fn execute_locally(&self, command: AdminCommand) -> Result<(), AdminCommandRefused> {
         match command {
             AdminCommand::Drain { node } if node == self.inner.consensus.node() => {
-                self.inner.drain.order();
+                self.inner.drain.request_stop();
                 Ok(())
             }
             AdminCommand::Rebalance { node } if node == self.inner.consensus.node() => {
@@ -98,7 +98,7 @@ impl Node {
         if node == consensus.node() {
             return self.execute_locally(command).await.map_err(AdminCommandError::Refused);
         }
-        // Not with forwarded writes, where it would wait behind megabytes.
+        // Avoids the channel for forwarded writes, where it could queue behind megabytes.
         let peer = consensus.peers().connect(&member.peer, Some(node), Channel::Status);
         let reply = peer.call(kind::ADMIN_COMMAND, wire::encode(&command), ATTEMPT_TIMEOUT).await;
         let done = reply.ok().and_then(|reply| wire::decode::<Result<(), AdminCommandRefused>>(&reply).ok());
@@ -121,5 +121,5 @@ impl Node {
     }
 }
 
-/// Timeout of one attempt. Longer than those of the leader.
+/// Timeout of one attempt. Longer than the leader's own timeouts.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(8);

@@ -11,13 +11,13 @@ use std::cmp::Ordering;
 use super::Node;
 use super::status::{ClusterView, NodeState, NodeView};
 
-/// CPU usage, from 0 to 1, that differs by less than this is equal.
+/// Differences in CPU usage (0 to 1) below this are ignored.
 const CPU_TOLERANCE: f64 = 0.15;
 
-/// Connections per core that differ by less than this fraction are equal.
+/// Relative differences in connections per core below this are ignored.
 const CONNECTIONS_TOLERANCE: f64 = 0.1;
 
-/// Connections per core that differ by less than this number are equal.
+/// Absolute differences in connections per core below this are ignored.
 const CONNECTIONS_DIFFERENCE_MIN: f64 = 8.0;
 
 impl Node {
@@ -40,12 +40,12 @@ impl Node {
 /// Chooses each place in the order by the power of two choices: of two random nodes, the less loaded one. (Mitzenmacher,
 /// The power of two choices in randomized load balancing, 2001.)
 fn for_new_stream(nodes: Vec<NodeView>) -> Vec<NodeView> {
-    let mut left: Vec<NodeView> = nodes.into_iter().filter(|node| node.state == NodeState::Up).collect();
-    fastrand::shuffle(&mut left);
-    let mut ordered = Vec::with_capacity(left.len());
-    while let Some(one) = left.pop() {
-        let index = fastrand::usize(..left.len().max(1));
-        ordered.push(match left.get_mut(index) {
+    let mut remaining: Vec<NodeView> = nodes.into_iter().filter(|node| node.state == NodeState::Up).collect();
+    fastrand::shuffle(&mut remaining);
+    let mut ordered = Vec::with_capacity(remaining.len());
+    while let Some(one) = remaining.pop() {
+        let index = fastrand::usize(..remaining.len().max(1));
+        ordered.push(match remaining.get_mut(index) {
             Some(other) if compare(other, &one) == Ordering::Less => std::mem::replace(other, one),
             _ => one,
         });
@@ -66,11 +66,11 @@ fn compare(one: &NodeView, other: &NodeView) -> Ordering {
 }
 
 fn per_core(node: &NodeView) -> f64 {
-    real(node.connections) / f64::from(node.cores.max(1))
+    to_f64(node.connections) / f64::from(node.cores.max(1))
 }
 
 #[expect(clippy::cast_precision_loss, reason = "counts of connections are far below 2^52")]
-fn real(count: u64) -> f64 {
+fn to_f64(count: u64) -> f64 {
     count as f64
 }
 
@@ -83,13 +83,13 @@ struct Excess {
     nodes: Vec<String>,
 }
 
-/// The excess of the node whose view this is. Shares are in proportion to cores.
+/// The excess of the local node. Fair shares are proportional to cores.
 fn excess(view: &ClusterView) -> Option<Excess> {
     let (own, others): (Vec<&NodeView>, Vec<_>) =
         view.nodes.iter().filter(|node| node.state == NodeState::Up).partition(|node| node.id == view.node);
     let own = *own.first()?;
     let nodes = || others.iter().copied().chain([own]);
-    let connections = real(nodes().map(|node| node.connections).sum());
+    let connections = to_f64(nodes().map(|node| node.connections).sum());
     let cores: f64 = nodes().map(|node| f64::from(node.cores.max(1))).sum();
     let fair = connections / cores;
     let surplus = per_core(own) - fair;
@@ -120,27 +120,27 @@ mod tests {
     }
 
     /// How often each node comes first, for 1,000 new streams.
-    fn firsts(nodes: &[NodeView]) -> Vec<usize> {
-        let firsts: Vec<u64> = (0..1_000).map(|_| for_new_stream(nodes.to_vec())[0].id.get()).collect();
-        nodes.iter().map(|node| firsts.iter().filter(|first| **first == node.id.get()).count()).collect()
+    fn first_picks(nodes: &[NodeView]) -> Vec<usize> {
+        let first_picks: Vec<u64> = (0..1_000).map(|_| for_new_stream(nodes.to_vec())[0].id.get()).collect();
+        nodes.iter().map(|node| first_picks.iter().filter(|first| **first == node.id.get()).count()).collect()
     }
 
     #[test]
     fn new_streams_spread_over_nodes_of_similar_load() {
         for loads in [[(0, 2, 0.0); 3], [(1_000, 2, 0.3), (1_050, 2, 0.2), (1_080, 2, 0.3)]] {
-            let firsts = firsts(&nodes(&loads));
-            assert!(firsts.iter().all(|first| (200..470).contains(first)), "{firsts:?}");
+            let first_picks = first_picks(&nodes(&loads));
+            assert!(first_picks.iter().all(|first| (200..470).contains(first)), "{first_picks:?}");
         }
     }
 
     #[test]
     fn a_node_with_more_load_gets_fewer_new_streams() {
         // Two different nodes are compared, so the one with more load never comes first.
-        let busy = firsts(&nodes(&[(100, 2, 0.9), (100, 2, 0.2), (100, 2, 0.2)]));
-        let crowded = firsts(&nodes(&[(9_000, 2, 0.2), (1_000, 2, 0.2), (1_000, 2, 0.2)]));
-        let small = firsts(&nodes(&[(1_000, 1, 0.2), (1_000, 4, 0.2), (1_000, 4, 0.2)]));
-        for firsts in [busy, crowded, small] {
-            assert!(firsts[0] == 0 && firsts[1].min(firsts[2]) > 300, "{firsts:?}");
+        let busy = first_picks(&nodes(&[(100, 2, 0.9), (100, 2, 0.2), (100, 2, 0.2)]));
+        let crowded = first_picks(&nodes(&[(9_000, 2, 0.2), (1_000, 2, 0.2), (1_000, 2, 0.2)]));
+        let small = first_picks(&nodes(&[(1_000, 1, 0.2), (1_000, 4, 0.2), (1_000, 4, 0.2)]));
+        for first_picks in [busy, crowded, small] {
+            assert!(first_picks[0] == 0 && first_picks[1].min(first_picks[2]) > 300, "{first_picks:?}");
         }
     }
 

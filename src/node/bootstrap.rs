@@ -12,7 +12,7 @@
 //!   collecting promises for another plan or none. (A node that lost its disk doesn't know its promise: it comes back as a
 //!   new node, and never takes its place in the plan.)
 //! - Only the coordinator decides, on one plan at most, and not if it has promised something itself.
-//! - Even a coordinator that the others gave up, and that decides late, can't do harm: all voters of the plan are
+//! - Even a coordinator that decides late, after the others gave up on it, does no harm: all voters of the plan are
 //!   voters from the first entry on, so nothing is acknowledged without a majority of them.
 //!
 //! What can't be detected is an existing cluster whose nodes can't be reached while the expected number of nodes are new. So
@@ -44,7 +44,7 @@ const RETRIED_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for the answer of a node that is asked only once.
 const SINGLE_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The part of a node that takes part in bootstrapping a cluster. Cheap to clone.
+/// A node's side of the bootstrap protocol. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Bootstrap {
     inner: Arc<Inner>,
@@ -54,19 +54,19 @@ pub struct Bootstrap {
 struct Inner {
     member: ClusterNode,
     instance: [u8; 16],
-    /// The number of nodes that found a cluster; `None` if this node only joins one.
+    /// The number of nodes that bootstrap a cluster; `None` if this node only joins one.
     expected: Option<usize>,
     /// Whether to answer other nodes.
     open: watch::Sender<bool>,
     state: Mutex<State>,
 }
 
-/// Locked for a few lines, and while a promise is written to disk, which has to come first.
+/// Locked only briefly, except while a promise is written to disk, which must happen before it is given.
 #[derive(Debug, Default)]
 struct State {
     /// Where promises are kept. `None` while this node gives none.
     file: Option<PlanFile>,
-    /// The other new nodes that answered last.
+    /// The other new nodes that answered in the last round.
     seen: BTreeSet<String>,
     /// The plan that this node has promised to take part in, and when. `None` if that was before a restart.
     promise: Option<(Plan, Option<Instant>)>,
@@ -107,7 +107,7 @@ impl Bootstrap {
         self.inner.open.send_replace(true);
     }
 
-    /// Tells other nodes from now on that this one belongs to a cluster.
+    /// From now on, answers other nodes that this one belongs to a cluster.
     pub(super) fn joined(&self, cluster: Uuid) {
         self.state().cluster = Some(*cluster.as_bytes());
     }
@@ -136,7 +136,7 @@ impl Bootstrap {
     ///
     /// # Errors
     /// The directory can't be read or written.
-    pub(super) async fn found(&self, seeds: &[Seed], peers: &Peers, file: PlanFile) -> Result<Option<Plan>, NodeError> {
+    pub(super) async fn run(&self, seeds: &[Seed], peers: &Peers, file: PlanFile) -> Result<Option<Plan>, NodeError> {
         let Some(expected) = self.inner.expected else { return Ok(None) };
         {
             let mut state = self.state();
@@ -221,8 +221,8 @@ impl Bootstrap {
         }
         let coordinator = plan.coordinator()?;
         let given_up = if coordinator == self.inner.member.peer {
-            // This node is the coordinator. It ended before its identity was on disk, so no other node has considered it
-            // decided.
+            // This node is the coordinator. It stopped before its identity was on disk, so no other node considers the
+            // plan decided.
             answers.clusters.is_empty()
         } else {
             let asked_after = promised.is_none_or(|promised| promised < asked);
@@ -248,8 +248,8 @@ impl Bootstrap {
             );
             return None;
         }
-        if let Some(double) = answers.candidates.get(&member.peer).filter(|other| other.instance != *instance) {
-            let peer = &double.member.peer;
+        if let Some(duplicate) = answers.candidates.get(&member.peer).filter(|other| other.instance != *instance) {
+            let peer = &duplicate.member.peer;
             warn!(peer, "can't found a cluster: another node has the same address as this one; see --advertise-peer");
             return None;
         }
@@ -398,14 +398,14 @@ mod tests {
         assert!(!promises(&bootstrap, "a", &first), "it has not seen the other voters");
         let here = ["a", "aa", "c", "d"].map(|peer| candidate(peer, None));
         bootstrap.evaluate(&answers(here), Instant::now());
-        assert!(!promises(&bootstrap, "c", &first), "the founder has to ask");
+        assert!(!promises(&bootstrap, "c", &first), "the coordinator has to ask");
         assert!(!promises(&bootstrap, "a", &plan(1, ["a", "c", "d"])), "it is not a voter");
         assert!(!promises(&bootstrap, "a", &plan(1, ["a", "b"])), "it expects three nodes");
 
         assert!(promises(&bootstrap, "a", &first));
         assert!(!promises(&bootstrap, "aa", &second), "it has given a promise");
         let renewed = plan(3, ["a", "b", "d"]);
-        assert!(promises(&bootstrap, "a", &renewed), "a founder may replace its plan");
+        assert!(promises(&bootstrap, "a", &renewed), "a coordinator may replace its plan");
 
         drop(bootstrap);
         let bootstrap = node(&dir);
@@ -428,21 +428,21 @@ mod tests {
         assert!(promises(&bootstrap, "a", &first));
 
         bootstrap.evaluate(&answers(here()), before);
-        assert!(!promises(&bootstrap, "aa", &second), "its founder was asked before the promise");
+        assert!(!promises(&bootstrap, "aa", &second), "its coordinator was asked before the promise");
         let mut collects = here();
         collects[0].plan = Some(first.clone());
         bootstrap.evaluate(&answers(collects), Instant::now() + JOIN_RETRY_INTERVAL);
-        assert!(!promises(&bootstrap, "aa", &second), "its founder is still collecting");
+        assert!(!promises(&bootstrap, "aa", &second), "its coordinator is still collecting");
         bootstrap
             .evaluate(&answers([candidate("aa", None), candidate("c", None)]), Instant::now() + JOIN_RETRY_INTERVAL);
-        assert!(!promises(&bootstrap, "aa", &second), "its founder is silent");
-        let there = Answers { clusters: [first.cluster].into(), ..Answers::default() };
+        assert!(!promises(&bootstrap, "aa", &second), "its coordinator is silent");
+        let existing = Answers { clusters: [first.cluster].into(), ..Answers::default() };
         bootstrap.evaluate(&answers(here()), Instant::now() + JOIN_RETRY_INTERVAL);
         assert!(promises(&bootstrap, "aa", &second));
 
-        assert_eq!(bootstrap.evaluate(&there, Instant::now()), None, "another cluster");
-        let there = Answers { clusters: [second.cluster].into(), ..Answers::default() };
-        assert_eq!(bootstrap.evaluate(&there, Instant::now()), Some(second.clone()));
+        assert_eq!(bootstrap.evaluate(&existing, Instant::now()), None, "another cluster");
+        let existing = Answers { clusters: [second.cluster].into(), ..Answers::default() };
+        assert_eq!(bootstrap.evaluate(&existing, Instant::now()), Some(second.clone()));
         assert_eq!(identity(&second, &member("b")).map(|identity| identity.node), Some(NodeId::new(2)));
         assert!(!promises(&bootstrap, "a", &first), "it takes its place in the cluster");
     }

@@ -11,7 +11,7 @@ use super::lifecycle::is_empty;
 use crate::consensus::{self, Contents, NewCluster, NewClusterError, SnapshotError};
 use crate::storage::{DataDir, DataDirError, Identity, Log, LogOptions};
 
-/// No new cluster was made.
+/// Why no new cluster was created.
 #[derive(Debug, Error)]
 pub enum DisasterRecoveryError {
     /// A backup is only restored to an empty directory.
@@ -27,7 +27,7 @@ pub enum DisasterRecoveryError {
 }
 
 impl Node {
-    /// Writes a backup of everything that is applied here to an unnamed file.
+    /// Writes a backup of this node's applied state to an anonymous temporary file.
     ///
     /// # Errors
     /// See [`SnapshotError`].
@@ -55,8 +55,8 @@ pub fn restore_backup(backup: &Path, data_dir: &Path) -> Result<Contents, Disast
     Ok(contents)
 }
 
-/// Makes a node, which must not run, the only one of a new cluster with the node's data. `None` if it is already alone in its
-/// cluster: then nothing has changed. Blocks.
+/// Turns a stopped node into a new single-node cluster that keeps its data. `None` if it is already the only node of
+/// its cluster: then nothing has changed. Blocks.
 ///
 /// # Errors
 /// See [`DisasterRecoveryError`]. Nothing was written, unless the disk failed halfway: then retrying completes it.

@@ -6,11 +6,11 @@ use tokio_util::sync::CancellationToken;
 use super::Node;
 use super::status::{ClusterView, NodeState};
 
-/// How far a node is with its stop.
+/// Progress of a graceful stop.
 #[derive(Debug, Default)]
 pub(super) struct Drain {
-    /// An operator has told the node to stop.
-    ordered: CancellationToken,
+    /// An operator has requested the stop.
+    requested: CancellationToken,
     /// New clients are sent elsewhere.
     begun: CancellationToken,
 }
@@ -20,15 +20,15 @@ impl Drain {
         self.begun.is_cancelled()
     }
 
-    pub(super) fn order(&self) {
-        self.ordered.cancel();
+    pub(super) fn request_stop(&self) {
+        self.requested.cancel();
     }
 }
 
 impl Node {
     /// Completes when an operator tells this node to stop.
     pub async fn stop_requested(&self) {
-        self.inner.drain.ordered.cancelled().await;
+        self.inner.drain.requested.cancelled().await;
     }
 
     /// Transfers leadership, and sends the streams to other nodes. Returns once all of them are closed, at the latest

@@ -13,14 +13,14 @@ use crate::rpc::{CallError, Channel, Peer};
 use crate::state::EncodedCommand;
 use crate::trace::{self, Kind, Span};
 
-/// Calls to the leader that wait for an answer. Commands that arrive in the meantime go with the next one.
+/// Maximum concurrent calls to the leader. Commands that arrive in the meantime are batched into the next one.
 const CALLS_IN_FLIGHT: usize = 4;
 
-/// Timeout for a former leader to answer what it proposed while it led: its successor commits that first. If the former
-/// leader is dead, an election takes this much longer for the callers.
+/// How long to wait for a former leader to answer for its pending proposals, which its successor commits first. If the
+/// former leader is dead, callers see an election take this much longer.
 const FORMER_LEADER_TIMEOUT: Duration = Duration::from_millis(400);
 
-/// The deadline of a command, and the trace that it is part of, if that is recorded.
+/// A command's deadline, and its trace context if the trace is sampled.
 type Context = (Instant, Option<TraceContext>);
 
 /// Forwards commands in batches. Cheap to clone.
@@ -35,7 +35,7 @@ impl Forwarder {
         (Self(batcher), batching)
     }
 
-    /// Has the leader propose a command. The answer holds the one outcome.
+    /// Forwards a command for the leader to propose. The result holds exactly one outcome.
     pub(super) async fn propose(&self, command: EncodedCommand, deadline: Instant) -> Result<Proposed, ProposeError> {
         let mut span = trace::span(Kind::Client, "forward");
         let trace = span.as_ref().and_then(Span::context_to_propagate);
@@ -66,7 +66,7 @@ async fn forward(
     }
 }
 
-/// Waits until another node has led for a while. A former leader still answers what it had proposed, unless it is cut off.
+/// Waits until another node has led for a while. A former leader still answers pending proposals, unless partitioned.
 async fn leader_replaced(consensus: &Consensus, leader: NodeId) {
     consensus.wait(|now| now.stopped || now.leader.is_some_and(|other| other != leader)).await;
     sleep(FORMER_LEADER_TIMEOUT).await;

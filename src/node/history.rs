@@ -49,7 +49,7 @@ pub enum HistoryError {
 pub enum ReadError {
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// A row is not a message.
+    /// A stored row can't be decoded as a message.
     #[error(transparent)]
     Row(#[from] CodecError),
 }
@@ -70,7 +70,7 @@ impl Node {
     }
 }
 
-/// Loads the messages of these slots, in the same order. Leaves out messages that have been evicted in the meantime.
+/// Loads messages from their locations (`slots`), in the same order. Skips those evicted in the meantime.
 pub(super) async fn load(replica: &Replica, slots: Vec<Slot>) -> Result<Vec<Arc<Message>>, ReadError> {
     if slots.iter().all(|slot| matches!(slot, Slot::Memory(_))) {
         return Ok(slots.into_iter().filter_map(in_memory).collect());

@@ -1,4 +1,4 @@
-//! Joining a cluster, and telling it when this node's address changes.
+//! Joining a cluster, and announcing changes of this node's address.
 
 use std::collections::BTreeMap;
 
@@ -15,10 +15,10 @@ use crate::rpc::Channel;
 use crate::storage::Identity;
 use crate::text::with_causes;
 
-/// Between two attempts to join or to announce.
+/// Interval between attempts to join or to announce.
 pub(super) const JOIN_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// For the answer to an attempt, for which the leader commits an entry.
+/// Timeout of one attempt, during which the leader commits an entry.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How often the same problem is logged.
@@ -38,7 +38,7 @@ impl Node {
                 .map(|(_, member, _)| member.peer.clone())
                 .collect();
             if !others.is_empty() && others != known {
-                // It waits for an fsync. On this thread, a disk that hangs would silence the whole node.
+                // Saving waits for an fsync. On this thread, a hung disk would make the whole node unresponsive.
                 let (node, peers) = (self.clone(), others.clone());
                 let Ok(saved) = tokio::task::spawn_blocking(move || node.inner.dir.save_peers(&peers)).await else {
                     return;
@@ -65,12 +65,12 @@ impl Node {
         }
     }
 
-    /// Asks the other nodes until one of them gives the cluster's answer.
+    /// Tries the other nodes until one of them gives an authoritative answer.
     async fn announce_once(&self, others: &[String], mut throttle: Option<&mut LogThrottle>) {
         let consensus = &self.inner.consensus;
         let announce = Announce { node: consensus.node(), member: consensus.member().clone() };
         if consensus.leads() && consensus.hears_leader() {
-            return self.leave_if_expelled(consensus.announce(announce).await);
+            return self.stop_if_expelled(consensus.announce(announce).await);
         }
         let leader = consensus.leader().map(|(_, member)| member.peer);
         let mut addresses = resolve(&self.inner.settings.join).await;
@@ -82,10 +82,10 @@ impl Node {
                 Ok(AnnounceReply::NotLeader { leader: None }) => {}
                 Ok(AnnounceReply::NotLeader { leader: Some(leader) }) => {
                     if let Ok(reply) = ask(&leader).await {
-                        return self.leave_if_expelled(reply);
+                        return self.stop_if_expelled(reply);
                     }
                 }
-                Ok(reply) => return self.leave_if_expelled(reply),
+                Ok(reply) => return self.stop_if_expelled(reply),
                 Err(error) => {
                     if throttle.as_mut().is_some_and(|throttle| throttle.allows(address, &error)) {
                         warn!(peer = address, error, "can't announce this node's address yet, retrying");
@@ -95,7 +95,7 @@ impl Node {
         }
     }
 
-    fn leave_if_expelled(&self, reply: AnnounceReply) {
+    fn stop_if_expelled(&self, reply: AnnounceReply) {
         match reply {
             AnnounceReply::Expelled(reason) => {
                 let _ = self.inner.expelled.set(reason);

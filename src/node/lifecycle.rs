@@ -1,4 +1,4 @@
-//! Start, readiness and end of a node.
+//! Startup, readiness and shutdown of a node.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -46,13 +46,13 @@ pub enum NodeError {
          directory, so that it joins under a new id", dir.display()
     )]
     LogMissing { dir: PathBuf, node: NodeId },
-    /// There is a log, but no identity. Under another identity it would be another history.
+    /// There is a log, but no identity file. Under a new identity, the log would count as a different history.
     #[error(
         "{} holds a node's log or state, but its node.json is gone: restore that file, or start the node with an empty \
          data directory, so that it joins under a new id", dir.display()
     )]
     IdentityMissing { dir: PathBuf },
-    /// The node belongs to one cluster, and was told to join another one.
+    /// The node belongs to one cluster, but is configured to join another.
     #[error(
         "{} belongs to cluster {own}, but --join leads to cluster {other} ({seed}): to join that one, choose another \
          --data-dir; to start the node as what it is, leave out --join", dir.display()
@@ -98,15 +98,15 @@ pub enum NotReady {
 /// The id of a cluster's first node.
 const FIRST_NODE: NodeId = NodeId::new(1);
 
-/// How often the leader looks for messages and keys that have expired.
+/// How often the leader looks for expired messages and idempotency keys.
 const TICK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// How many log entries a ready node may lag behind: what commits within a heartbeat.
+/// How many log entries a ready node may lag behind: about as many as commit within a heartbeat.
 const READY_LAG: u64 = 256;
 
 impl Node {
-    /// Starts the node of a data directory. If the directory is empty, the node bootstraps or joins a cluster. Returns as soon
-    /// as the node takes part; [`Self::readiness`] tells when it serves.
+    /// Starts a node from its data directory. If the directory is empty, the node bootstraps or joins a cluster.
+    /// Returns as soon as the node takes part in Raft; [`Self::readiness`] reports when it serves clients.
     ///
     /// The peer listener must already answer at `settings.member.peer`, with the answers of `bootstrap` until this returns.
     /// Tasks run in `tasks` until `stop` is cancelled, which the node also does after a fatal error.
@@ -157,11 +157,11 @@ impl Node {
         let Identity { cluster, node } = identity;
         let peers = Peers::new(Endpoint { cluster: Some(cluster), node: Some(node), ..endpoint });
         let log = Log::open(&dir.log_dir(), log_options)?;
-        // An empty log in a cluster with other nodes: the node must not found the cluster again, or vote twice.
+        // An empty log in a cluster with other nodes: the node must not bootstrap the cluster again, or vote twice.
         if log.state().is_blank() && !dir.peers().is_empty() {
             return Err(NodeError::LogMissing { dir: settings.data_dir, node });
         }
-        // Ignore a plan of another cluster.
+        // Ignore a bootstrap plan (cluster id and initial voters) of another cluster.
         let plan = bootstrap::read_plan(&dir.plan_file())?.filter(|plan| plan.cluster == *cluster.as_bytes());
         let initial_members: Option<BTreeMap<NodeId, ClusterNode>> = match &plan {
             Some(plan) => Some(plan.nodes().collect()),
@@ -171,7 +171,7 @@ impl Node {
         let recovered = recover(log, &dir.state_dir(), &dir.incoming_dir(), &peers, &repair_peers).await?;
 
         let epoch = Epoch::from_seed(*cluster.as_bytes());
-        let (broker, feed, timer) = Broker::new(epoch, BrokerOptions::default());
+        let (broker, sink, timer) = Broker::new(epoch, BrokerOptions::default());
         tasks.spawn_on(stop.clone().run_until_cancelled_owned(timer.run()), &settings.fan_out);
         let options = Options {
             cluster,
@@ -185,7 +185,7 @@ impl Node {
             export_dir: dir.export_dir(),
             incoming_dir: dir.incoming_dir(),
         };
-        let consensus = Consensus::start(options, recovered, feed, initial_members, &tasks, stop.clone()).await?;
+        let consensus = Consensus::start(options, recovered, sink, initial_members, &tasks, stop.clone()).await?;
         // Now that the log has its first entry, the plan is no longer needed.
         if let Some(plan) = plan {
             let others = plan.nodes().filter(|(id, _)| *id != node);
@@ -230,7 +230,7 @@ impl Node {
     /// Whether this node serves requests: it has caught up, and hears from a leader that can commit.
     ///
     /// # Errors
-    /// Why not.
+    /// The reason why it is not ready.
     pub fn readiness(&self) -> Result<(), NotReady> {
         if self.is_stopping() {
             return Err(NotReady::Stopping);
@@ -277,12 +277,12 @@ impl Node {
         self.inner.consensus.fault()
     }
 
-    /// Leaves the Raft group to the other nodes. The caller then cancels `stop` and waits for the tasks.
+    /// Shuts down Raft on this node. The caller then cancels `stop` and waits for the tasks.
     pub async fn shut_down(&self) {
         self.inner.consensus.shut_down().await;
     }
 
-    /// Waits until the node serves streams. `false` if it is stopped before.
+    /// Waits until the node serves streams. `false` if it is stopped first.
     pub async fn served(&self) -> bool {
         tokio::select! {
             () = self.inner.serving.cancelled() => true,
@@ -290,7 +290,7 @@ impl Node {
         }
     }
 
-    /// Allows streams once everything committed before the start is applied, so that they don't get what is replayed.
+    /// Allows streams once everything committed before startup is applied, so that they don't get replayed entries.
     async fn catch_up(self) {
         let caught_up = async {
             self.inner.consensus.recovered().await;
@@ -307,7 +307,7 @@ impl Node {
         }
     }
 
-    /// While this node leads, advances the time of the log when something has expired.
+    /// While this node leads, proposes a tick, which advances the log's clock, whenever something has expired.
     async fn tick(self) {
         let consensus = &self.inner.consensus;
         let mut ticks = interval(TICK_INTERVAL);
@@ -317,7 +317,7 @@ impl Node {
                 _ = ticks.tick() => {}
                 () = self.inner.stop.cancelled() => return,
             }
-            // On every node and also if nothing expires: this is how the clock notices that it was set.
+            // Read on every node, even if nothing expires: this is how jumps of the system clock are detected.
             let now = consensus.clock().now();
             let due = consensus.replica().read(Machine::next_expiry).is_some_and(|at| at <= now);
             if consensus.leads() && due {
@@ -327,7 +327,7 @@ impl Node {
         }
     }
 
-    /// Why the leader of a term no longer leads. Learners can't tell: only voters hear of a transfer.
+    /// Why the leader of a term was replaced. Unknown to learners: only voters are notified of a leadership transfer.
     fn why_replaced(&self, leader: NodeId, term: u64) -> Option<&'static str> {
         let consensus = &self.inner.consensus;
         let is_voter = consensus.roles().iter().any(|(id, _, role)| *id == consensus.node() && *role != Role::Learner);
@@ -392,7 +392,7 @@ async fn bootstrap_or_join(
     peers: &Peers,
     plan: PlanFile,
 ) -> Result<Identity, NodeError> {
-    let plan = bootstrap.found(&settings.join, peers, plan).await?;
+    let plan = bootstrap.run(&settings.join, peers, plan).await?;
     match plan.and_then(|plan| bootstrap::identity(&plan, &settings.member)) {
         Some(identity) => Ok(identity),
         None => Ok(join(peers, &settings.join, &settings.member).await),

@@ -1,8 +1,8 @@
 //! Sending streams to other nodes: all of them before a stop, some of them when another node has fewer.
 //!
-//! Each stream is told at once where to go (`repl.move`). A client that understands this reconnects in the first third of
-//! the window. The streams that are still open in its second half are closed one by one, and their clients reconnect
-//! elsewhere as after any other end.
+//! Each stream immediately gets a `repl.move` event with the target nodes. A client that supports it reconnects in the
+//! first third of the migration window. Streams that are still open in the second half are closed one by one, and their
+//! clients reconnect elsewhere as after any other disconnect.
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,9 +18,9 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 /// Where streams go, and by when.
 #[derive(Debug)]
 pub(super) struct StreamMigration {
-    /// URLs.
+    /// URLs of the target nodes.
     nodes: Vec<String>,
-    /// The fraction of all streams that goes.
+    /// The fraction of all streams to move.
     share: f64,
     window: Duration,
     begun: Instant,
@@ -48,7 +48,7 @@ impl StreamMigration {
 #[derive(Debug, Default)]
 pub(super) struct StreamMigrations {
     latest: Mutex<Option<Arc<StreamMigration>>>,
-    /// How many there were. Lets streams look for a new one without the lock.
+    /// The number of migrations so far. Lets streams check for a new one without the lock.
     count: AtomicU64,
     begun: Arc<Notify>,
     streams: TaskTracker,
@@ -71,7 +71,7 @@ impl StreamMigrations {
         let _ = timeout(limit, self.streams.wait()).await;
     }
 
-    /// For a new stream, which keeps it for as long as it is open.
+    /// Creates the listener for a new stream, which holds it while it is open.
     pub(super) fn listen(&self) -> MigrationListener {
         MigrationListener {
             begun: Box::pin(Arc::clone(&self.begun).notified_owned()),
@@ -94,11 +94,11 @@ impl MigrationListener {
     /// Completes when a migration begins.
     pub(super) async fn begun(&mut self, migrations: &StreamMigrations) {
         self.begun.as_mut().await;
-        // Before the stream looks for the migration, so that none is missed.
+        // Re-armed before the stream checks for the migration, so that none is missed.
         self.begun = Box::pin(Arc::clone(&migrations.begun).notified_owned());
     }
 
-    /// The latest migration, if it is new and this stream is among those that go.
+    /// The latest migration, if it is new and this stream is picked to move.
     pub(super) fn take(&mut self, migrations: &StreamMigrations) -> Option<Arc<StreamMigration>> {
         if migrations.count.load(Ordering::Acquire) == self.seen {
             return None;
@@ -124,14 +124,14 @@ mod tests {
     }
 
     #[test]
-    fn a_share_of_the_streams_goes_and_each_is_asked_once() {
+    fn a_share_of_the_streams_migrates_and_each_is_considered_once() {
         let migrations = StreamMigrations::default();
         let mut streams: Vec<_> = (0..1_000).map(|_| migrations.listen()).collect();
         assert_eq!(count_migrating(&mut streams, &migrations), 0);
         migrations.begin(Vec::new(), 0.25, WINDOW);
         // Nine standard deviations on either side.
-        let going = count_migrating(&mut streams, &migrations);
-        assert!((127..373).contains(&going), "{going} of 1,000");
+        let migrating = count_migrating(&mut streams, &migrations);
+        assert!((127..373).contains(&migrating), "{migrating} of 1,000");
         assert_eq!(count_migrating(&mut streams, &migrations), 0);
         assert!(migrations.listen().take(&migrations).is_none(), "it was opened later");
         migrations.begin(Vec::new(), 1.0, WINDOW);

@@ -5,14 +5,14 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `lifecycle` | start, readiness and end of a node |
+//! | `lifecycle` | startup, readiness and shutdown |
 //! | `seeds`, `bootstrap`, `join` | finding other nodes, bootstrapping a cluster with them, or joining theirs |
 //! | `write`, `forward`, `admin_command` | send writes and an operator's commands to the leader |
 //! | `topics`, `history`, `stream` | reads |
 //! | `hub` | the Mercure hub |
 //! | `presence` | which users are online |
-//! | `policies` | what topics are created with |
-//! | `tickets` | short-lived credentials, and revocations |
+//! | `policies` | settings for new topics, by name pattern |
+//! | `tickets` | short-lived stream credentials, and token revocations |
 //! | `status`, `cpu` | the status of all nodes |
 //! | `monitor` | the health of the cluster, its events and its load |
 //! | `balance`, `drain`, `migration` | moving streams to other nodes |
@@ -74,7 +74,7 @@ pub use self::status::{ClusterView, NodeState, NodeView};
 pub(crate) use self::stream::HubStreamRequest;
 use self::stream::{BlockCache, StreamRegistry};
 pub use self::stream::{
-    Lease, NotServing, Profile, Start, Stream, StreamPhase, StreamRequest, StreamStats, StreamView,
+    Lease, NotServing, Start, Stream, StreamMetadata, StreamPhase, StreamRequest, StreamStats, StreamView,
 };
 pub use self::topics::{Occupancy, TopicView};
 pub use self::verify::{Difference, Verification};
@@ -109,12 +109,12 @@ struct Inner {
     peer_health: PeerHealth,
     monitor: Monitor,
     presence: LocalPresence,
-    /// Changes whenever members have been reported.
+    /// Notified whenever this node has replicated presence changes.
     presence_reports: watch::Sender<()>,
     updates: Mutex<UpdateIndex>,
     /// Holds the lock of the data directory.
     dir: DataDir,
-    /// Cancelled when the node begins to serve streams: a token is a flag that tasks can wait for.
+    /// Cancelled when the node begins to serve streams: used as a flag that tasks can await.
     serving: CancellationToken,
     drain: Drain,
     migrations: StreamMigrations,
@@ -129,7 +129,7 @@ struct Inner {
 pub struct Counts {
     pub broker: BrokerStats,
     pub streams: StreamStats,
-    /// Times from a command's arrival until it was applied, while this node led.
+    /// Latencies from a command's arrival until it was applied, while this node led.
     pub commits: Durations,
     /// See [`Broker::deliveries`].
     pub deliveries: Durations,
@@ -144,7 +144,7 @@ pub struct Counts {
     pub topics: usize,
     /// Members of all topics with presence.
     pub members: usize,
-    /// The time of the log: that of the last entry applied.
+    /// The timestamp of the last log entry applied.
     pub time: Timestamp,
     pub clock_offset: ClockOffset,
 }
@@ -162,14 +162,14 @@ impl Node {
         Cursor { epoch: self.epoch(), position: self.inner.consensus.progress().borrow().position }
     }
 
-    /// Whether a publish to a missing topic creates it, unless a policy says otherwise.
+    /// Whether a publish to a missing topic creates it, unless a topic policy overrides that.
     #[must_use]
     #[deprecated(note = "policies decide for each topic: use `creates_topic`")]
     pub fn creates_topics(&self) -> bool {
         self.inner.settings.new_topics.auto_create
     }
 
-    /// Whether a publish to this topic creates it, if it isn't an inbox.
+    /// Whether a publish to this topic creates it, unless it is a per-user inbox topic.
     #[must_use]
     pub fn creates_topic(&self, name: &TopicName) -> bool {
         let by_policy = self.inner.consensus.replica().read(|machine| machine.policy(name)?.auto_create);
@@ -223,6 +223,8 @@ pub use crate::consensus::{Member, Order, OrderRefused, RefoundError, Refounded}
 pub type OrderError = AdminCommandError;
 #[deprecated(note = "renamed to `DisasterRecoveryError`")]
 pub type DisasterError = DisasterRecoveryError;
+#[deprecated(note = "renamed to `StreamMetadata`")]
+pub type Profile = StreamMetadata;
 
 impl Node {
     #[deprecated(note = "renamed to `stop_requested`")]

@@ -1,4 +1,4 @@
-//! Collects the facts for [`health`](crate::health), logs its events, and keeps the last hour.
+//! Collects the input for [`health`](crate::health) checks, logs their events, and keeps the last hour of load.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -21,26 +21,26 @@ use crate::health::{
 use crate::rpc::{Channel, Endpoint};
 use crate::text::with_causes;
 
-/// Samples in a row without contact to a leader, after which a node reports that. Fewer are an election.
+/// Consecutive samples without leader contact before a node reports it. A shorter gap is just an election.
 const LEADERLESS_SAMPLES: u32 = 2;
 
-/// Samples in a row with entries that wait and none committed, after which writes count as failing: by default they have
-/// timed out.
+/// Consecutive samples with pending entries and no commit before writes count as failing: with the default settings
+/// they have timed out by then.
 const STALLED_SAMPLES: u32 = 5;
 
 /// How long a removed node is reported after it has tried to come back: long enough for a monitor to see it.
-const REMOVED_NODE_FOR: Duration = Duration::from_secs(300);
+const REMOVED_NODE_WARNING_TTL: Duration = Duration::from_secs(300);
 
 /// A node that is removed while it runs learns of it within this time.
 const REMOVAL_GRACE: Duration = Duration::from_secs(10);
 
-/// Delays the exit of a failed node if another one is unreachable.
+/// The longest that an unreachable peer can delay the exit of a failed node.
 const REPORT_FAULT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What a node tells the others about itself. Sent as JSON, so that versions can add to it.
+/// The health data that a node sends to its peers. Sent as JSON, so that later versions can add fields.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub(super) struct Report {
+pub(super) struct HealthReport {
     /// It is not in contact with a leader.
     leaderless: bool,
     /// The term in which it leads without being able to commit.
@@ -56,7 +56,7 @@ pub(super) struct Monitor(Mutex<State>);
 #[derive(Debug, Default)]
 struct State {
     counters: Option<Counters>,
-    /// What the server has found.
+    /// Problems detected by the server's probe.
     probed: Vec<Finding>,
     leaderless_samples: u32,
     stalled_samples: u32,
@@ -77,7 +77,7 @@ impl Monitor {
 }
 
 impl Node {
-    /// The health of the cluster, by a view that was just taken.
+    /// The health of the cluster, computed from a fresh `view`.
     pub(crate) fn health(&self, view: &ClusterView) -> Health {
         let mut health = Health::of(&self.facts(view.clone()));
         let state = self.inner.monitor.lock();
@@ -87,7 +87,7 @@ impl Node {
         health
     }
 
-    /// Reads what [`Self::monitor`] has recorded.
+    /// Reads the load history and the event log that [`Self::monitor`] has recorded.
     pub(crate) fn recorded<T>(&self, read: impl FnOnce(&LoadHistory, &Journal) -> T) -> T {
         let state = self.inner.monitor.lock();
         read(&state.history, &state.journal)
@@ -121,13 +121,13 @@ impl Node {
         stalled_term != Some(leadership.term)
     }
 
-    pub(super) fn own_report(&self) -> Report {
+    pub(super) fn own_report(&self) -> HealthReport {
         let consensus = &self.inner.consensus;
         let disk_full = consensus.is_disk_full().then(|| Finding::disk_full(consensus.node()));
         let (hears_leader, stalled_term) = (consensus.hears_leader(), self.stalled_term());
         let state = self.inner.monitor.lock();
         let returned = state.returned.values().map(|(_, finding)| finding);
-        Report {
+        HealthReport {
             leaderless: !hears_leader && state.leaderless_samples >= LEADERLESS_SAMPLES,
             stalled_term,
             findings: state.probed.iter().chain(returned).cloned().chain(disk_full).collect(),
@@ -135,13 +135,13 @@ impl Node {
         }
     }
 
-    /// Logs an event, and keeps it for the console.
+    /// Logs an event, and keeps it for the web console.
     pub(super) fn record_event(&self, text: String) {
         let event = self.inner.monitor.lock().journal.record(text, None, Timestamp::now());
         log(&event);
     }
 
-    /// Notes that a node was told that it has been removed.
+    /// Records that a node was notified of its removal from the cluster.
     pub(crate) fn record_removed(&self, node: NodeId, url: &str) {
         let mut state = self.inner.monitor.lock();
         if state.running.remove(&node).is_none() {
@@ -149,7 +149,7 @@ impl Node {
         }
     }
 
-    /// Tells the other nodes of the storage error that has stopped this one, if any: they are the ones left to report it.
+    /// Sends the storage error that stopped this node, if any, to its peers: only they can still report it.
     pub(crate) async fn report_fault(&self) {
         let Some(fault @ (Fault::Log(_) | Fault::Checkpoint(_))) = self.fault() else { return };
         let consensus = &self.inner.consensus;
@@ -162,12 +162,12 @@ impl Node {
         join_all(others.iter().map(|peer| peer.call(kind::FAILED, request.clone(), REPORT_FAULT_TIMEOUT))).await;
     }
 
-    /// Notes the fatal error of another node.
+    /// Records the fatal error of another node.
     pub(crate) fn record_fault(&self, Failed { node, error }: Failed) {
-        self.inner.peer_health.record_absence(node, Absence::Failed(error));
+        self.inner.peer_health.record_down_reason(node, Absence::Failed(error));
     }
 
-    /// See [`Report::stalled_term`]. It takes some samples to begin, and ends at once.
+    /// See [`HealthReport::stalled_term`]. Set only after several samples, but cleared immediately.
     fn stalled_term(&self) -> Option<u64> {
         let consensus = &self.inner.consensus;
         let (leadership, has_quorum, is_full) =
@@ -176,10 +176,10 @@ impl Node {
             return None;
         }
         // With a long election timeout, this is known before Raft gives up.
-        let is_alone = self.is_majority_down();
+        let is_majority_down = self.is_majority_down();
         let state = self.inner.monitor.lock();
         let is_stalled = is_full
-            || is_alone
+            || is_majority_down
             || !has_quorum && state.leaderless_samples >= LEADERLESS_SAMPLES
             || state.committed == leadership.committed && state.stalled_samples >= STALLED_SAMPLES;
         is_stalled.then_some(leadership.term)
@@ -196,10 +196,10 @@ impl Node {
         state.committed = leadership.committed;
         state.counters = self.inner.serving.is_cancelled().then_some(counters);
         state.probed = probed;
-        state.returned.retain(|_, (at, _)| at.elapsed() < REMOVED_NODE_FOR);
+        state.returned.retain(|_, (at, _)| at.elapsed() < REMOVED_NODE_WARNING_TTL);
     }
 
-    /// Returns what has happened since the last sample.
+    /// Returns the events since the last sample.
     fn sample_cluster(&self) -> Vec<Event> {
         let facts = self.facts(self.cluster());
         // A node that joins knows nothing yet.
@@ -212,8 +212,8 @@ impl Node {
         let mut state = self.inner.monitor.lock();
         state.running.extend(answering().map(|node| (node, Instant::now())));
         state.running.retain(|node, at| {
-            let is_absent = facts.nodes.iter().any(|member| member.id == *node && member.absence.is_some());
-            !is_absent && at.elapsed() < REMOVAL_GRACE
+            let is_down = facts.nodes.iter().any(|member| member.id == *node && member.absence.is_some());
+            !is_down && at.elapsed() < REMOVAL_GRACE
         });
         let events = state.journal.update(&facts, &health, now);
         let status = state.journal.status();
@@ -230,7 +230,7 @@ impl Node {
                 url: node.client_url,
                 is_voter: node.role != Role::Learner,
                 is_draining: node.state == NodeState::Draining,
-                absence: (!node.state.answers()).then(|| self.inner.peer_health.absence(node.id)),
+                absence: (!node.state.answers()).then(|| self.inner.peer_health.down_reason(node.id)),
                 hears_leader: !report.leaderless,
                 lag: node.lag.filter(|lag| *lag > 0 && node.applied.get() < overdue),
                 clock_offset: node.clock_offset,
@@ -241,7 +241,7 @@ impl Node {
         Facts { node: view.node, leader: view.leader, writable: self.is_writable(), nodes }
     }
 
-    fn report_of(&self, node: NodeId) -> Arc<Report> {
+    fn report_of(&self, node: NodeId) -> Arc<HealthReport> {
         if node == self.inner.consensus.node() {
             Arc::new(self.own_report())
         } else {

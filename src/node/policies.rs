@@ -1,4 +1,4 @@
-//! Policies: what topics are created with, by pattern.
+//! Topic policies: the settings that new topics get, by name pattern.
 
 use tokio::time::Instant;
 
@@ -35,7 +35,7 @@ impl Node {
     /// # Errors
     /// Refused if there is no such policy; see [`WriteError`] for the rest.
     pub async fn delete_policy(&self, pattern: Pattern, deadline: Instant) -> Result<(), WriteError> {
-        // The command would raise the format for nothing.
+        // The command would needlessly raise the cluster's data format version.
         if !self.has_policies(deadline).await? {
             return Err(WriteError::Refused(Refusal::PolicyNotFound));
         }

@@ -4,9 +4,9 @@
 //! batches, one entry for each interval in which there are any. After the last stream of a user ends, they stay a member
 //! for a *grace period*, since a page that is reloaded or moves to another node is back within it.
 //!
-//! The replicated state knows which node has reported each member. A node compares that with its own streams when the state
-//! says that they may differ, and every now and then. So after a restart it removes the users that have not come back
-//! within the grace period; and it reports all of its users again if the cluster took it for lost.
+//! The replicated state records which node reported each member. A node reconciles that with its own streams
+//! periodically, and when the state signals that they may differ. So after a restart it removes the users that have not
+//! reconnected within the grace period, and it reports all its users again if the cluster considered it lost.
 //!
 //! The leader removes the members of a node that has been silent for the grace period, in one entry.
 
@@ -25,10 +25,10 @@ use crate::state::{Command, Machine, PresenceEntry, Reply, Roster, UserStatus};
 /// How often changes are reported.
 const REPORT_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Members in one entry: with the largest data, a bit more than a megabyte.
+/// Maximum members per log entry: a bit more than a megabyte if all have the largest data.
 const BATCH_MAX: usize = 1_000;
 
-/// For one entry to be written.
+/// Timeout for writing one entry.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How often the leader looks for lost nodes.
@@ -98,11 +98,11 @@ pub(super) struct PresenceGuard {
     grace: Duration,
 }
 
-/// What the state should have: a member with their data, or `None` if they are gone.
+/// The desired state of a membership: the member's data, or `None` if they have left.
 type Change = (Membership, Option<Option<MemberData>>);
 
 impl LocalPresence {
-    /// Makes a user present for as long as the result is kept, and the grace period.
+    /// Marks a user as present until the guard is dropped and the grace period has passed.
     pub(super) fn join(&self, reader: Reader, topics: Vec<TopicName>, grace: Duration) -> PresenceGuard {
         let Reader { user, data } = reader;
         let mut members = self.lock();
@@ -158,8 +158,8 @@ impl LocalMembers {
         }
     }
 
-    /// Compares the members with those that the state has of this node. Their data is not compared: of a user with streams
-    /// on several nodes, the last data reported counts.
+    /// Compares the local members with those that the replicated state lists for this node. Their data is not compared:
+    /// for a user with streams on several nodes, the last report wins.
     fn compare(&mut self, known: &BTreeSet<Membership>, expires: Instant) {
         let is_missing =
             |(membership, member): &(&Membership, &LocalMember)| member.streams > 0 && !known.contains(*membership);
@@ -199,7 +199,7 @@ impl Node {
         self.inner.consensus.replica().read(|machine| machine.user_status(user))
     }
 
-    /// Since when a user is online, and the version of the state that says so.
+    /// When a user came online, and the version of the presence state that this was read from.
     pub(super) fn online_since(&self, user: &UserId) -> (Option<Timestamp>, u64) {
         let status = |machine: &Machine| (machine.online_since(user), machine.presence_version());
         self.inner.consensus.replica().read(status)
@@ -248,7 +248,7 @@ impl Node {
         }
     }
 
-    /// Writes the changes that the state doesn't have. Returns the number of users that exceed a limit.
+    /// Writes the changes missing from the replicated state. Returns the number of users skipped because of a limit.
     async fn report(&self, changes: &[Change]) -> Result<u64, WriteError> {
         let node = self.inner.consensus.node();
         let (joined, left) = self.inner.consensus.replica().read(|machine| not_in_state(machine, node, changes));
@@ -265,8 +265,8 @@ impl Node {
     /// While this node leads, removes the members of nodes that are lost.
     pub(super) async fn clear_lost_nodes(self) {
         let consensus = &self.inner.consensus;
-        let lease = self.inner.settings.presence_grace.max(DOWN_AFTER);
-        // Nodes that were removed from the cluster aren't asked for their status. Their silence counts from here.
+        let lost_after = self.inner.settings.presence_grace.max(DOWN_AFTER);
+        // Nodes removed from the cluster aren't polled, so their timeout starts when this task first notices them.
         let mut removed: BTreeMap<NodeId, Instant> = BTreeMap::new();
         let mut ticks = interval(LOST_NODES_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -283,21 +283,21 @@ impl Node {
             for node in nodes.into_iter().filter(|node| *node != consensus.node()) {
                 let silence = self.inner.peer_health.silence(node);
                 let silence = silence.unwrap_or_else(|| removed.entry(node).or_insert_with(Instant::now).elapsed());
-                if silence < lease {
+                if silence < lost_after {
                     continue;
                 }
-                // Not repeated, since the node may be back by then. If it fails, the next tick tries again.
+                // Not retried, since the node may be back by then. If it fails, the next tick checks again.
                 let cleared =
                     self.write(&Command::clear_node_presence(node), false, Instant::now() + WRITE_TIMEOUT).await;
-                if let Ok(Reply::Dismissed { members }) = cleared {
-                    info!(peer = node.get(), members, "removed the members of a lost node");
+                if let Ok(Reply::Dismissed { members: removed_count }) = cleared {
+                    info!(peer = node.get(), members = removed_count, "removed the members of a lost node");
                 }
             }
         }
     }
 }
 
-/// The changes that the state doesn't have: members that joined, and that left.
+/// The changes missing from the replicated state: members that joined, and members that left.
 fn not_in_state(machine: &Machine, node: NodeId, changes: &[Change]) -> (Vec<PresenceEntry>, Vec<Membership>) {
     let (mut joined, mut left) = (Vec::new(), Vec::new());
     for ((topic, user), data) in changes {

@@ -1,4 +1,4 @@
-//! The addresses that an operator gave for finding other nodes, before the membership has them.
+//! Seeds: the configured addresses for discovering other nodes, before the Raft membership lists them.
 
 use std::collections::BTreeSet;
 
@@ -35,8 +35,8 @@ pub(super) async fn resolve(seeds: &[Seed]) -> BTreeSet<String> {
     found
 }
 
-/// Keeps a name that has one address, since a certificate may be for the name; and one that can't be looked up, so that
-/// calling it gives the error.
+/// Resolves a name to its addresses. Returns the name itself if it has only one, since a certificate may be issued for
+/// the name, or if the lookup fails, so that connecting reports the error.
 async fn addresses(name: &str) -> Vec<String> {
     let found: Vec<_> = lookup_host(name).await.into_iter().flatten().take(ADDRESSES_MAX).collect();
     match found.as_slice() {
@@ -48,7 +48,7 @@ async fn addresses(name: &str) -> Vec<String> {
 /// All records, whatever their priority, since each node is asked anyway.
 async fn services(name: &str) -> Result<Vec<String>, NetError> {
     let mut builder = TokioResolver::builder_tokio()?;
-    // A record that is missing may be there in a moment.
+    // No caching: a missing record may appear in a moment.
     builder.options_mut().cache_size = 0;
     look_up(&builder.build()?, name).await
 }

@@ -25,9 +25,9 @@ pub struct Settings {
     pub member: ClusterNode,
     /// Where to look for a cluster to join, and later for its other nodes. If empty, a new node bootstraps a cluster.
     pub join: Vec<Seed>,
-    /// How many new nodes found a cluster together if there is none to join.
+    /// How many new nodes bootstrap a cluster together if there is none to join.
     pub expected: Option<usize>,
-    /// Known to all nodes of the cluster; they prove it to each other.
+    /// The shared secret with which nodes authenticate each other.
     pub secret: Option<Secret>,
     /// For mutual TLS between nodes.
     pub tls: Option<Mutual>,
@@ -37,16 +37,16 @@ pub struct Settings {
     pub key_window: KeyWindow,
     /// Limits to the size of the state. The leader's setting applies.
     pub quotas: Quotas,
-    /// When to write what is in memory to the store.
+    /// When to flush the in-memory state to the store.
     pub checkpoint: CheckpointOptions,
     pub new_topics: NewTopics,
     /// How long a user counts as present after their last stream has ended, or their node has been lost.
     pub presence_grace: Duration,
-    /// A stream that is silent for this long is sent a comment.
+    /// A stream that is idle for this long is sent an SSE comment.
     pub keep_alive: Duration,
     /// How long streams have to move to another node.
     pub move_window: Duration,
-    /// Counts the clients' connections, which balances load between nodes.
+    /// Counts client connections, for load balancing between nodes.
     pub connections: Connections,
     /// The runtime on which subscribers are woken, and should run.
     pub fan_out: Handle,
@@ -54,7 +54,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// The endpoint of this node while it belongs to no cluster.
+    /// The RPC endpoint of this node while it belongs to no cluster.
     #[must_use]
     pub fn unidentified_endpoint(&self, tasks: TaskTracker, stop: CancellationToken) -> Endpoint {
         Endpoint { secret: self.secret.clone(), tls: self.tls.clone(), tasks, stop, ..Endpoint::default() }
@@ -65,11 +65,11 @@ impl Settings {
 #[derive(Clone, Debug, Default)]
 pub struct NewTopics {
     pub retention: Retention,
-    /// Topics that match have presence.
+    /// Presence is enabled for topics that match.
     pub presence: Vec<Pattern>,
     /// Whether a publish to a missing topic creates it.
     pub auto_create: bool,
-    /// Whether an inbox is created by a publish to it, or when its user subscribes to it.
+    /// Whether a per-user inbox topic is created by a publish to it, or when its user subscribes to it.
     pub inboxes: bool,
 }
 

@@ -1,6 +1,6 @@
 //! The status of the cluster's nodes. Each node asks all others for their status once a second.
 //!
-//! This is for people and load balancing, and Raft's timing follows the time that the answers take. Safety never depends on it.
+//! Used by operators, for load balancing, and to adapt Raft's timing to round-trip times. Safety never depends on it.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -14,7 +14,7 @@ use uuid::Uuid;
 
 use super::Node;
 use super::cpu::{CpuMeter, cores};
-use super::monitor::Report;
+use super::monitor::HealthReport;
 use crate::consensus::wire::{self, kind};
 use crate::consensus::{ClusterNode, Role};
 use crate::domain::{ClockOffset, NodeId, Position, Timestamp};
@@ -26,17 +26,17 @@ use crate::text::with_causes;
 /// How often the other nodes are asked.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Timeout for an answer. If it were shorter, a connection to a distant node, which takes several round trips to open, would be
-/// closed before the first answer, and each one after it.
+/// Timeout of a poll. A connection to a distant node takes several round trips to open: with a shorter timeout, every
+/// attempt would be closed before its first reply.
 const POLL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How often nodes are asked that have never answered, and a leader that can't commit.
-const NEW_NODES_INTERVAL: Duration = Duration::from_millis(200);
+/// Poll interval for nodes that have never answered, and for a leader that can't commit.
+const FAST_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// After this time without an answer a node is suspect: it has missed two requests.
 const SUSPECT_AFTER: Duration = Duration::from_millis(2_200);
 
-/// A node that wasn't heard for this long counts as down.
+/// A node that has sent nothing for this long counts as down.
 pub(super) const DOWN_AFTER: Duration = Duration::from_secs(3);
 
 /// What a node reports about itself.
@@ -48,7 +48,7 @@ pub(crate) struct Status {
     connections: u64,
     version: String,
     draining: bool,
-    /// The newest [`Format`] that the node can read. Sent after the status; 0 if its version doesn't.
+    /// The newest data [`Format`] version that the node can read. Sent after the status; 0 if its release omits it.
     #[serde(skip)]
     format: u8,
 }
@@ -100,7 +100,7 @@ pub struct NodeView {
     pub connections: u64,
     /// The version of the program. Empty if it has never answered.
     pub version: String,
-    /// `None` if it doesn't answer, or is of a version that doesn't tell.
+    /// `None` if it doesn't answer, or runs a version that doesn't report its clock.
     pub clock_offset: Option<ClockOffset>,
 }
 
@@ -137,11 +137,11 @@ pub(super) struct PeerHealth {
 }
 
 /// The last reply of each node. Time in which this node was suspended doesn't count as silence of the others, or a node
-/// that got no CPU for some seconds would take all others for down.
+/// that got no CPU for some seconds would consider all others down.
 #[derive(Clone, Debug, Default)]
 struct PeerReplies {
     nodes: BTreeMap<NodeId, LastReply>,
-    /// The last tick of [`Node::poll_peers`], which comes at every [`NEW_NODES_INTERVAL`] unless this node is suspended.
+    /// The last tick of [`Node::poll_peers`], which comes at every [`FAST_POLL_INTERVAL`] unless this node is suspended.
     ticked: Option<Instant>,
 }
 
@@ -151,14 +151,14 @@ impl PeerReplies {
         self.nodes.values().filter_map(|reply| Some(reply.status.as_ref()?.position)).max().unwrap_or_default()
     }
 
-    /// The time by which silence is measured.
+    /// The current time for measuring silence. It stops advancing if ticks are overdue.
     fn now(&self) -> Instant {
         let now = Instant::now();
         self.ticked.map_or(now, |ticked| now.min(ticked + POLL_INTERVAL))
     }
 
-    /// Subtracts the time for which this node was suspended since the last tick from the silence of all others, and notes
-    /// when each was `heard`.
+    /// Subtracts the time for which this node was suspended since the last tick from the silence of all others, and
+    /// records when each was last `heard` from.
     fn tick(&mut self, heard: impl Fn(NodeId) -> Option<Instant>) {
         let now = Instant::now();
         let suspended = now - self.now();
@@ -170,30 +170,30 @@ impl PeerReplies {
     }
 }
 
-/// When a node answered last, and what. Before its first answer: when this node learned of it.
+/// A node's last reply and its time. Before the first reply, the time is when this node learned of it.
 #[derive(Clone, Debug)]
 struct LastReply {
     at: Instant,
-    /// When anything was received from it last. A busy node may fail to answer in time, and still take part.
+    /// When it last sent any traffic. A busy node may fail to answer in time, and still take part in Raft.
     heard: Instant,
     status: Option<Status>,
     /// `None` if its version sends none.
-    report: Option<Arc<Report>>,
-    /// The newest position in the cluster when it was asked. Its lag is measured by that, since its answer ages.
+    report: Option<Arc<HealthReport>>,
+    /// The newest position in the cluster at the time of the poll. Lag is measured against it, since the reply ages.
     newest: Position,
-    /// What has gone wrong since.
-    absence: Option<Absence>,
+    /// Why it has failed to answer since.
+    down_reason: Option<Absence>,
 }
 
 impl LastReply {
     fn new(at: Instant, status: Option<Status>) -> Self {
-        Self { at, heard: at, status, report: Some(Arc::default()), newest: Position::ZERO, absence: None }
+        Self { at, heard: at, status, report: Some(Arc::default()), newest: Position::ZERO, down_reason: None }
     }
 }
 
 impl PeerHealth {
     /// `None` if the node's version sends none.
-    pub(super) fn report(&self, node: NodeId) -> Option<Arc<Report>> {
+    pub(super) fn report(&self, node: NodeId) -> Option<Arc<HealthReport>> {
         self.peers
             .lock()
             .expect(LOCK)
@@ -203,26 +203,26 @@ impl PeerHealth {
     }
 
     /// Why a node doesn't answer.
-    pub(super) fn absence(&self, node: NodeId) -> Absence {
-        let known = self.peers.lock().expect(LOCK).nodes.get(&node).and_then(|reply| reply.absence.clone());
+    pub(super) fn down_reason(&self, node: NodeId) -> Absence {
+        let known = self.peers.lock().expect(LOCK).nodes.get(&node).and_then(|reply| reply.down_reason.clone());
         match known.unwrap_or(Absence::Unreachable(None)) {
             Absence::Unreachable(_) if self.silence(node).is_none_or(|silence| silence < POLL_INTERVAL) => {
                 Absence::Slow
             }
-            absence => absence,
+            reason => reason,
         }
     }
 
     /// A fatal error is kept until the node answers again.
-    pub(super) fn record_absence(&self, node: NodeId, absence: Absence) {
+    pub(super) fn record_down_reason(&self, node: NodeId, down_reason: Absence) {
         if let Some(reply) = self.peers.lock().expect(LOCK).nodes.get_mut(&node)
-            && !matches!(reply.absence, Some(Absence::Failed(_)))
+            && !matches!(reply.down_reason, Some(Absence::Failed(_)))
         {
-            reply.absence = Some(absence);
+            reply.down_reason = Some(down_reason);
         }
     }
 
-    /// The time since a node was last heard. `None` for nodes outside the cluster.
+    /// The time since a node last sent any traffic. `None` for nodes outside the cluster.
     pub(super) fn silence(&self, node: NodeId) -> Option<Duration> {
         let peers = self.peers.lock().expect(LOCK);
         peers.nodes.get(&node).map(|reply| peers.now().duration_since(reply.heard))
@@ -280,7 +280,7 @@ impl Node {
         }
     }
 
-    /// Whether so many voters are down that the rest is no majority.
+    /// Whether too many voters are down to form a quorum.
     pub(super) fn is_majority_down(&self) -> bool {
         let voters = self.inner.consensus.roles().into_iter().filter(|(.., role)| *role != Role::Learner);
         let (down, up): (Vec<_>, Vec<_>) =
@@ -301,16 +301,16 @@ impl Node {
         }
     }
 
-    /// What this node answers to others that ask for its status. The first version sent and read only the status.
-    pub(crate) fn status_answer(&self) -> Bytes {
+    /// The encoded reply to a status request. The first release sent and read only its first element.
+    pub(crate) fn status_reply(&self) -> Bytes {
         let status = self.status();
         let report = serde_json::to_string(&self.own_report()).expect("text and numbers under text keys");
         wire::encode(&(&status, Timestamp::now(), status.format, report))
     }
 
-    /// Waits until all members of the cluster have said whether they can read a format. Returns those that can't, or that
-    /// have never said anything to this node. One that is down counts with what it said before.
-    pub(super) async fn nodes_without(&self, format: Format, deadline: Instant) -> Vec<NodeId> {
+    /// Waits until all nodes have reported whether they can read a data format version. Returns those that can't, or
+    /// that have never replied to this node. For a node that is down, its last reply counts.
+    pub(super) async fn nodes_not_supporting(&self, format: Format, deadline: Instant) -> Vec<NodeId> {
         // A node that was just upgraded is asked again soon.
         let upgrade_deadline = deadline.min(Instant::now() + 2 * POLL_INTERVAL);
         loop {
@@ -323,17 +323,17 @@ impl Node {
             if older.is_empty() && silent.is_empty() {
                 return Vec::new();
             }
-            let next = Instant::now() + NEW_NODES_INTERVAL;
+            let next = Instant::now() + FAST_POLL_INTERVAL;
             if next >= deadline || !older.is_empty() && next >= upgrade_deadline {
                 return older.into_iter().chain(silent).collect();
             }
-            sleep(NEW_NODES_INTERVAL).await;
+            sleep(FAST_POLL_INTERVAL).await;
         }
     }
 
     /// Asks the other nodes for their status until this one stops.
     pub(super) async fn poll_peers(self) {
-        let mut ticks = interval(NEW_NODES_INTERVAL);
+        let mut ticks = interval(FAST_POLL_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut polled: Option<Instant> = None;
         loop {
@@ -357,7 +357,7 @@ impl Node {
             heard.retain(is_member);
             for (id, member, _) in members.into_iter().filter(|(id, ..)| *id != consensus.node()) {
                 let reply = peers.nodes.entry(id).or_insert_with(|| LastReply::new(now, None));
-                let is_stalled = reply.absence.is_none()
+                let is_stalled = reply.down_reason.is_none()
                     && reply.report.as_ref().is_some_and(|report| report.stalled_term.is_some());
                 if poll_all || reply.status.is_none() || is_stalled {
                     self.inner.tasks.spawn(self.clone().poll_peer(id, member));
@@ -368,14 +368,14 @@ impl Node {
 
     async fn poll_peer(self, id: NodeId, member: ClusterNode) {
         let consensus = &self.inner.consensus;
-        // On the connection for votes and heartbeats: it is then open when an election needs it, and measured.
+        // Uses the connection for votes and heartbeats, which keeps it open for elections and measures its latency.
         let peer = consensus.peers().connect(&member.peer, Some(id), Channel::Control);
         let (health, own) = (&self.inner.peer_health, self.cursor().position);
         let newest = health.peers.lock().expect(LOCK).newest().max(own);
         let answer = async { peer.send(kind::STATUS, Bytes::new(), POLL_TIMEOUT).await?.timed_answer().await };
         let (reply, round_trip) = match answer.await {
             Ok(answer) => answer,
-            Err(error) => return health.record_absence(id, absence(&error)),
+            Err(error) => return health.record_down_reason(id, down_reason(&error)),
         };
         let Ok(status) = consensus.clock().decode::<Status>(id, &reply) else { return };
         let (format, rest) = wire::decode_first::<(Status, Timestamp, u8)>(&reply)
@@ -403,8 +403,8 @@ fn state(reply: Option<&LastReply>, now: Instant) -> NodeState {
     }
 }
 
-/// What a failed call says about a node.
-fn absence(error: &CallError) -> Absence {
+/// Infers from a failed call why a node doesn't answer.
+fn down_reason(error: &CallError) -> Absence {
     let cause = with_causes(error);
     match error {
         CallError::Refused(_) => Absence::Rejected(cause),
@@ -466,13 +466,13 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn time_while_this_node_was_suspended_does_not_count_as_silence() {
-        let [regular, suspended] = [NEW_NODES_INTERVAL, Duration::from_secs(60)];
+        let [regular, suspended] = [FAST_POLL_INTERVAL, Duration::from_secs(60)];
         assert_eq!(silence_after(regular).await, [regular; 2]);
         assert_eq!(silence_after(suspended).await, [POLL_INTERVAL; 2]);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_node_that_answers_no_status_request_is_not_silent_while_it_is_heard() {
+    async fn a_node_that_misses_polls_is_not_silent_while_it_sends_other_traffic() {
         let (health, node) = (PeerHealth::default(), NodeId::new(2));
         let now = Instant::now();
         health.peers.lock().expect(LOCK).nodes.insert(node, LastReply::new(now, None));

@@ -13,20 +13,20 @@ use crate::domain::{NodeId, Pattern, TopicName};
 use crate::rpc::Channel;
 use crate::state::TopicInfo;
 
-/// For a node to answer.
+/// Timeout for a node to report its stream count.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A topic, as this node sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicView {
-    /// The same on every node that has applied as much.
+    /// Identical on all nodes at the same applied index.
     pub info: TopicInfo,
     /// Open streams of this topic on this node.
     pub subscribers: usize,
 }
 
-/// The number of open streams of a topic on all nodes. Each node knows only its own, and is asked on demand: to exchange
-/// the counts of all topics all the time would be much traffic for numbers that are rarely read.
+/// The number of open streams of a topic on all nodes. Each node knows only its own, and is asked on demand: exchanging
+/// all counts continuously would be a lot of traffic for numbers that are rarely read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Occupancy {
     /// Streams that select the topic by name or pattern.
@@ -91,7 +91,7 @@ impl Node {
 
     async fn count_streams(&self, (node, member, _): (NodeId, ClusterNode, Role), topic: &TopicName) -> Option<u64> {
         if node == self.inner.consensus.node() {
-            return Some(self.streams_of(topic));
+            return Some(self.local_stream_count(topic));
         }
         let peer = self.inner.consensus.peers().connect(&member.peer, Some(node), Channel::Status);
         let reply = peer.call(kind::OCCUPANCY, wire::encode(topic), COUNT_TIMEOUT).await.ok()?;
@@ -99,7 +99,7 @@ impl Node {
     }
 
     /// The number of open streams of a topic on this node.
-    pub(crate) fn streams_of(&self, topic: &TopicName) -> u64 {
+    pub(crate) fn local_stream_count(&self, topic: &TopicName) -> u64 {
         u64::try_from(self.inner.broker.subscribers(topic)).unwrap_or(u64::MAX)
     }
 }

@@ -1,13 +1,13 @@
 //! Checks that all nodes hold the same data.
 //!
-//! A [`Command::Mark`] goes through the log like a publish, so each node records its digest at the same entry,
-//! even while other writes continue. If the digests differ, those of the topics are compared, then the messages of one
-//! topic.
+//! A marker, [`Command::Mark`], goes through the log like a publish, so each node records a checksum (*digest*) of its
+//! state at the same entry, even while other writes continue. If the digests differ, the per-topic digests are
+//! compared, then the messages of one topic.
 
 use futures_util::future::join_all;
 use tokio::time::{Duration, Instant, timeout};
 
-use super::wire::{Inspect, Inspected, Part};
+use super::wire::{Inspect, InspectReply, Part};
 use super::{Node, WriteError};
 use crate::consensus::ClusterNode;
 use crate::consensus::wire::{self, kind};
@@ -15,7 +15,7 @@ use crate::domain::{LogIndex, NodeId, Position, TopicName};
 use crate::rpc::Channel;
 use crate::state::{Command, Digest, Reply, TopicDigest, TopicId};
 
-/// For a node to apply the mark and answer. A node that is further behind is reported as not compared.
+/// Timeout for a node to apply the marker and answer. A node that is further behind is reported as not compared.
 const INSPECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The digests of all nodes at one entry of the log.
@@ -31,12 +31,12 @@ pub struct Verification {
 /// The first difference between two nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference {
-    /// One of the nodes that agree with most others, and one that doesn't.
+    /// A node with the most common digest, and one with a different digest.
     pub nodes: [NodeId; 2],
     /// The oldest topic that differs. `None` if it has been deleted since, or if the difference is in something else.
     pub topic: Option<TopicName>,
     /// The first message of the topic that is missing or different on one of them. `None` if the difference is in the
-    /// topic's settings or keys, or if the message has been evicted since.
+    /// topic's settings or idempotency keys, or if the message has been evicted since.
     pub position: Option<Position>,
 }
 
@@ -44,7 +44,7 @@ impl Node {
     /// Compares the data of all nodes at one entry of the log. Writes continue.
     ///
     /// # Errors
-    /// The mark was not written; see [`WriteError`].
+    /// The marker was not written; see [`WriteError`].
     pub async fn verify(&self, deadline: Instant) -> Result<Verification, WriteError> {
         let entry = match self.write(&Command::Mark, true, deadline).await? {
             Reply::Marked { entry } => entry,
@@ -52,17 +52,17 @@ impl Node {
         };
         let members: Vec<_> =
             self.inner.consensus.roles().into_iter().map(|(node, member, _)| (node, member)).collect();
-        let digests = members.iter().map(async |member| match self.ask_for(member, entry, Part::Whole).await {
-            Some(Inspected::Whole(digest)) => Some(digest),
+        let digests = members.iter().map(async |member| match self.query(member, entry, Part::Whole).await {
+            Some(InspectReply::Whole(digest)) => Some(digest),
             _ => None,
         });
         let digests = join_all(digests).await;
         let agreeing = |digest: &Digest| digests.iter().flatten().filter(|other| *other == digest).count();
-        let usual = digests.iter().flatten().copied().max_by_key(agreeing);
-        let holds = |is: &dyn Fn(Digest) -> bool| {
-            members.iter().zip(&digests).find(|(_, digest)| digest.is_some_and(is)).map(|(member, _)| member)
+        let common = digests.iter().flatten().copied().max_by_key(agreeing);
+        let find = |matches: &dyn Fn(Digest) -> bool| {
+            members.iter().zip(&digests).find(|(_, digest)| digest.is_some_and(matches)).map(|(member, _)| member)
         };
-        let differing = usual.and_then(|usual| Some((holds(&|one| one == usual)?, holds(&|one| one != usual)?)));
+        let differing = common.and_then(|common| Some((find(&|one| one == common)?, find(&|one| one != common)?)));
         let difference = match differing {
             Some((one, other)) => Some(self.difference(one, other, entry).await),
             None => None,
@@ -78,14 +78,14 @@ impl Node {
         entry: LogIndex,
     ) -> Difference {
         let mut difference = Difference { nodes: [one.0, other.0], topic: None, position: None };
-        let topics = async |member| match self.ask_for(member, entry, Part::Topics).await {
-            Some(Inspected::Topics(topics)) => topics,
+        let topics = async |member| match self.query(member, entry, Part::Topics).await {
+            Some(InspectReply::Topics(topics)) => topics,
             _ => Vec::new(),
         };
         let Some(topic) = first_difference(&topics(one).await, &topics(other).await) else { return difference };
         difference.topic = self.inner.consensus.replica().read(|machine| machine.topic_name(topic).cloned());
-        let messages = async |member| match self.ask_for(member, entry, Part::Messages { topic }).await {
-            Some(Inspected::Messages(holding)) => Some(holding),
+        let messages = async |member| match self.query(member, entry, Part::Messages { topic }).await {
+            Some(InspectReply::Messages(digests)) => Some(digests),
             _ => None,
         };
         if let (Some(one), Some(other)) = (messages(one).await, messages(other).await) {
@@ -94,7 +94,7 @@ impl Node {
         difference
     }
 
-    async fn ask_for(&self, (node, member): &(NodeId, ClusterNode), entry: LogIndex, part: Part) -> Option<Inspected> {
+    async fn query(&self, (node, member): &(NodeId, ClusterNode), entry: LogIndex, part: Part) -> Option<InspectReply> {
         let request = Inspect { entry, part };
         if *node == self.inner.consensus.node() {
             return timeout(INSPECT_TIMEOUT, self.inspect(request)).await.ok()?;
@@ -104,15 +104,15 @@ impl Node {
         wire::decode(&reply).ok()?
     }
 
-    /// What this node holds, or held at the mark.
-    pub(crate) async fn inspect(&self, Inspect { entry, part }: Inspect) -> Option<Inspected> {
+    /// The requested digests of this node's state, as of the marker.
+    pub(crate) async fn inspect(&self, Inspect { entry, part }: Inspect) -> Option<InspectReply> {
         self.applied(Some(entry)).await;
         self.inner.consensus.replica().read(|machine| {
             let mark = machine.digest_checkpoint(entry)?;
             Some(match part {
-                Part::Whole => Inspected::Whole(mark.digest),
-                Part::Topics => Inspected::Topics(mark.topics.clone()),
-                Part::Messages { topic } => Inspected::Messages(machine.messages_up_to(topic, mark.position)),
+                Part::Whole => InspectReply::Whole(mark.digest),
+                Part::Topics => InspectReply::Topics(mark.topics.clone()),
+                Part::Messages { topic } => InspectReply::Messages(machine.messages_up_to(topic, mark.position)),
             })
         })
     }

@@ -1,4 +1,4 @@
-//! The messages between nodes that have nothing to do with consensus, encoded with postcard. Their numbers are in
+//! The messages between nodes that have nothing to do with consensus, encoded with postcard. Their type codes are in
 //! [`kind`](crate::consensus::wire::kind).
 
 use bytes::Bytes;
@@ -13,12 +13,12 @@ use crate::state::{Digest, TopicDigest, TopicId};
 #[derive(Debug)]
 pub(crate) struct Propose {
     pub(crate) commands: Vec<Bytes>,
-    /// The traces of those commands that are part of one that is recorded.
+    /// The trace contexts of the commands whose traces are sampled.
     pub(crate) traces: Vec<TraceContext>,
 }
 
 impl Propose {
-    /// The traces follow the commands, since older versions read only these. Without traces the bytes are the same as theirs.
+    /// Traces come last, since older versions read only the commands. Without traces the encoding is identical.
     pub(crate) fn encode(&self) -> Bytes {
         let Self { commands, traces } = self;
         if traces.is_empty() { encode(commands) } else { encode(&(commands, traces)) }
@@ -34,11 +34,11 @@ impl Propose {
 /// The leader's answer to [`Propose`].
 pub(crate) type ProposeReply = Result<Proposed, ProposeError>;
 
-/// Asks a node for a digest of its state at a [`Command::Mark`](crate::state::Command::Mark), once it has
-/// applied that.
+/// Asks a node for a checksum (*digest*) of its state at a marker entry, a
+/// [`Command::Mark`](crate::state::Command::Mark), once it has applied that.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Inspect {
-    /// The entry of the mark.
+    /// The log index of the marker.
     pub(crate) entry: LogIndex,
     pub(crate) part: Part,
 }
@@ -53,9 +53,9 @@ pub(crate) enum Part {
     Messages { topic: TopicId },
 }
 
-/// The answer to [`Inspect`]; there is none if the node no longer knows the mark.
+/// The answer to [`Inspect`]; there is none if the node no longer has the digests for that marker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Inspected {
+pub(crate) enum InspectReply {
     Whole(Digest),
     Topics(Vec<(TopicId, Digest)>),
     Messages(TopicDigest),
@@ -74,11 +74,11 @@ pub(crate) struct Join {
     pub(crate) member: ClusterNode,
 }
 
-/// A candidate looks for the other nodes of the cluster that they are to bootstrap.
+/// Sent by a new node to find the nodes to bootstrap a cluster with.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Discover {
     pub(crate) candidate: Candidate,
-    /// Asks the other to promise this plan.
+    /// Asks the receiver for a promise to take part in this bootstrap plan and no other.
     pub(crate) offer: Option<Plan>,
 }
 
@@ -92,7 +92,7 @@ pub(crate) enum Discovered {
     },
 }
 
-/// An empty node that is to bootstrap a cluster together with others.
+/// An empty node that waits to bootstrap a cluster with others. Not a Raft candidate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Candidate {
     pub(crate) member: ClusterNode,
@@ -104,7 +104,7 @@ pub(crate) struct Candidate {
     pub(crate) plan: Option<Plan>,
 }
 
-/// The first members of a new cluster.
+/// A bootstrap plan: the id and initial voters of a new cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Plan {

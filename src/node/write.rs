@@ -22,8 +22,8 @@ pub enum WriteError {
     /// Nothing was written: no leader was found in time.
     #[error("the cluster has no leader")]
     NoLeader,
-    /// It may have been written, or still be. Only the creation of a topic and a publish with the same idempotency key are
-    /// safe to retry.
+    /// It may have been written, or may be written later. Only the creation of a topic and a publish with the same
+    /// idempotency key are safe to retry.
     #[error("not known to be written within {} ms", waited.as_millis())]
     Unknown { waited: Duration },
     /// Nothing was written: this node is stopping.
@@ -34,7 +34,7 @@ pub enum WriteError {
     NotUpgraded { nodes: Vec<NodeId> },
 }
 
-/// How a topic came to exist.
+/// The outcome of creating a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Created {
     New(TopicInfo),
@@ -57,7 +57,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(20);
 const COMMIT: &str = "commit";
 
 impl Node {
-    /// Creates a topic with these settings. The others are as its policy says, or this node's defaults.
+    /// Creates a topic. Omitted settings come from the topic policy that matches its name, or this node's defaults.
     ///
     /// # Errors
     /// Refused if the topic exists with other settings; see [`WriteError`] for the rest.
@@ -73,7 +73,7 @@ impl Node {
     /// As [`Self::create_topic`], with an expiry.
     ///
     /// # Errors
-    /// The same.
+    /// See [`Self::create_topic`].
     pub async fn create(&self, name: TopicName, wanted: TopicChange, deadline: Instant) -> Result<Created, WriteError> {
         let default = self.inner.settings.new_topics.settings(&name);
         let TopicChange { settings, expiry } = self.without_default_expiry(wanted, deadline).await?;
@@ -104,7 +104,7 @@ impl Node {
     /// As [`Self::change_topic`], with the expiry.
     ///
     /// # Errors
-    /// The same.
+    /// See [`Self::change_topic`].
     pub async fn change(
         &self,
         name: TopicName,
@@ -122,13 +122,13 @@ impl Node {
         }
     }
 
-    /// Leaves out that a topic never expires, if none does: the command would raise the format for nothing.
+    /// Drops `Expiry::Never` if no topic can expire yet: it would needlessly raise the cluster's data format version.
     async fn without_default_expiry(&self, change: TopicChange, deadline: Instant) -> Result<TopicChange, WriteError> {
         let is_default = change.expiry == Some(Expiry::Never) && !self.has_policies(deadline).await?;
         Ok(TopicChange { expiry: change.expiry.filter(|_| !is_default), ..change })
     }
 
-    /// Whether the cluster has ever had a policy or a topic that expires.
+    /// Whether the cluster has ever had a topic policy or a topic that expires.
     pub(super) async fn has_policies(&self, deadline: Instant) -> Result<bool, WriteError> {
         let has_policies = || self.inner.consensus.replica().read(Machine::format) >= Format::POLICIES;
         if !has_policies() {
@@ -159,7 +159,7 @@ impl Node {
         messages: Vec<NewMessage>,
         deadline: Instant,
     ) -> Result<Vec<Stored>, WriteError> {
-        let create = self.created_by_publish(&topic, deadline).await?;
+        let create = self.auto_create_settings(&topic, deadline).await?;
         self.publish_creating(topic, messages, create, deadline).await
     }
 
@@ -182,8 +182,8 @@ impl Node {
         }
     }
 
-    /// The first of these messages that is larger than everything its topic keeps, and that limit in bytes. Published, the
-    /// message would evict all others and itself.
+    /// The index of the first message that exceeds its topic's retention limit, and that limit in bytes. Publishing it
+    /// would evict all other messages, and then the message itself.
     ///
     /// # Errors
     /// [`WriteError::NoLeader`]: it is not known whether this node has the latest settings of the topic.
@@ -193,7 +193,7 @@ impl Node {
         messages: &[NewMessage],
         deadline: Instant,
     ) -> Result<Option<(usize, u64)>, WriteError> {
-        let create = self.created_by_publish(topic, deadline).await?;
+        let create = self.auto_create_settings(topic, deadline).await?;
         let find = || self.inner.consensus.replica().read(|machine| machine.find_too_large(topic, messages, create));
         if find().is_none() {
             return Ok(None);
@@ -203,8 +203,8 @@ impl Node {
         Ok(find())
     }
 
-    /// How far back the idempotency keys of these messages are remembered. If they were first sent earlier, they could be stored
-    /// again.
+    /// The deduplication window: how far back the idempotency keys of these messages are remembered. Messages first
+    /// sent before that could be stored twice.
     ///
     /// # Errors
     /// [`WriteError::NoLeader`]: it is not known which keys other nodes have stored since.
@@ -234,20 +234,20 @@ impl Node {
     }
 
     /// The default settings of a topic that a publish creates. `None` if a publish doesn't create it.
-    async fn created_by_publish(
+    async fn auto_create_settings(
         &self,
         topic: &TopicName,
         deadline: Instant,
     ) -> Result<Option<TopicSettings>, WriteError> {
         let new_topics = &self.inner.settings.new_topics;
         let creates = || new_topics.inboxes && topic.is_inbox() || self.creates_topic(topic);
-        let mut is_created = creates();
-        if !is_created && self.inner.consensus.replica().read(|machine| machine.topic(topic).is_none()) {
+        let mut should_create = creates();
+        if !should_create && self.inner.consensus.replica().read(|machine| machine.topic(topic).is_none()) {
             // Another node may have created it, or set a policy, a moment ago.
             self.up_to_date(deadline).await?;
-            is_created = creates();
+            should_create = creates();
         }
-        Ok(is_created.then(|| new_topics.settings(topic)))
+        Ok(should_create.then(|| new_topics.settings(topic)))
     }
 
     /// Writes a command, and waits until it is applied here. Only an `idempotent` one is retried after an unknown outcome.
@@ -260,7 +260,7 @@ impl Node {
         let started = Instant::now();
         let unknown = || WriteError::Unknown { waited: started.elapsed() };
         if command.format() > self.inner.consensus.replica().read(Machine::format) {
-            let nodes = Box::pin(self.nodes_without(command.format(), deadline)).await;
+            let nodes = Box::pin(self.nodes_not_supporting(command.format(), deadline)).await;
             if !nodes.is_empty() {
                 return Err(WriteError::NotUpgraded { nodes });
             }
@@ -269,8 +269,8 @@ impl Node {
         let mut may_be_written = false;
         loop {
             if may_be_written && let Command::Publish { topic, messages, .. } = command {
-                let memory = self.key_memory(topic, messages, deadline).await.map_err(|_| unknown())?;
-                if memory <= started.elapsed() {
+                let dedup_window = self.key_memory(topic, messages, deadline).await.map_err(|_| unknown())?;
+                if dedup_window <= started.elapsed() {
                     return Err(unknown());
                 }
             }
@@ -313,7 +313,7 @@ impl Node {
         commands: Vec<EncodedCommand>,
         traces: Vec<TraceContext>,
     ) -> Result<Proposed, ProposeError> {
-        let span = |cause| self.inner.settings.tracer.span(cause, Kind::Server, || COMMIT.into());
+        let span = |parent| self.inner.settings.tracer.span(parent, Kind::Server, || COMMIT.into());
         let mut spans: Vec<Span> = traces.into_iter().map(span).collect();
         self.commit(commands, &mut spans).await
     }

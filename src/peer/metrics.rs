@@ -15,7 +15,7 @@ struct ReasonLabels {
     reason: &'static str,
 }
 
-/// Why a caller was not served.
+/// Why a connection was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Rejection {
     /// The handshake failed.

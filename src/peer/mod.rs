@@ -25,14 +25,14 @@ use crate::node::{Bootstrap, Node};
 use crate::rpc::{Channel, Connection, Endpoint, HandshakeError, Request};
 use crate::state::EncodedCommand;
 
-/// Connections of authenticated peers. Ten for each of a hundred nodes.
+/// Maximum connections of authenticated peers: ten for each of a hundred nodes.
 const CONNECTIONS_MAX: usize = 1_000;
 
 /// Requests of one connection that are handled concurrently. Appends on their own channel don't count: they are queued in
 /// order.
 const REQUESTS_MAX: usize = 64;
 
-/// After an error of the listener, such as no free file descriptor.
+/// Backoff after an accept error, such as running out of file descriptors.
 const ACCEPT_RETRY_AFTER: Duration = Duration::from_millis(100);
 
 /// Refused callers are logged at most this often: anyone can try a thousand times a second.
@@ -89,7 +89,7 @@ struct Service {
     consensus: Consensus,
 }
 
-/// Serves peers until the endpoint's `stop`.
+/// Serves peers until the endpoint's `stop` is cancelled.
 pub async fn serve(listener: TcpListener, node: Node, endpoint: Endpoint, metrics: Metrics) {
     let service = Service { consensus: node.consensus().clone(), node };
     let (unauthenticated, slots) =
@@ -158,7 +158,7 @@ impl Service {
                 warn!(peer = %connection.address(), "ignored a request: the caller's certificate is for another address");
                 continue;
             }
-            // Heartbeats wait for the disk. If it hangs, they must leave room for the requests that would tell why.
+            // Heartbeats wait for the disk. If it hangs, they must leave permits for the requests that diagnose it.
             if request.kind == kind::APPEND && workers.available_permits() <= REQUESTS_MAX / 2 {
                 continue;
             }
@@ -202,8 +202,8 @@ impl Service {
                 Some(wire::encode(&inspected))
             }
             (_, kind::COMMITTED) => Some(wire::encode(&self.consensus.confirmed().await)),
-            (_, kind::OCCUPANCY) => Some(wire::encode(&self.node.streams_of(&wire::decode(payload).ok()?))),
-            (_, kind::STATUS) => Some(self.node.status_answer()),
+            (_, kind::OCCUPANCY) => Some(wire::encode(&self.node.local_stream_count(&wire::decode(payload).ok()?))),
+            (_, kind::STATUS) => Some(self.node.status_reply()),
             (_, kind::FAILED) => {
                 self.node.record_fault(wire::decode(payload).ok()?);
                 Some(Bytes::new())
@@ -221,8 +221,8 @@ impl Service {
     }
 }
 
-/// Whether the caller's certificate, if nodes have them, allows a request. It must be for any address that the caller
-/// announces as its own, and for all other requests for the address that the caller's id has.
+/// Whether the caller's certificate, with mutual TLS, allows a request. It must match the address that the request
+/// announces as the caller's own or, for all other requests, the address registered for the caller's node id.
 fn is_authorized(connection: &Connection, request: &Request) -> bool {
     let announced = match request.kind {
         kind::JOIN => wire::decode(&request.payload).ok().map(|join: Join| join.member),

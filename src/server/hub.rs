@@ -1,4 +1,4 @@
-//! What the settings mean for the Mercure hub.
+//! Builds the Mercure hub from the settings.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -10,10 +10,10 @@ use crate::domain::{Retention, TopicSettings};
 use crate::http::Hub;
 use crate::mercure::HubUrl;
 
-/// What verifies tokens, and where its keys come from.
+/// A token verifier, and the sources of its keys.
 type Verifier = (Arc<Authority>, Keys);
 
-/// The hub, with the keys of publishers and subscribers to keep current.
+/// The hub, and the verifiers for publishers and subscribers, whose keys the caller keeps reloading.
 type Loaded = (Arc<Hub>, [Verifier; 2]);
 
 /// `None` if the hub is off.
@@ -23,8 +23,8 @@ pub(super) fn load(settings: &Settings) -> Result<Option<Loaded>, KeysError> {
     }
     let verifier = |paths: &[PathBuf], setting| -> Result<Verifier, KeysError> {
         let keys = Keys::for_hub(paths, setting)?;
-        let policy = Policy { life_max: settings.token_life_max, ..Policy::default() };
-        Ok((Arc::new(Authority::new(keys.all()?, policy, Rights::default())), keys))
+        let token_rules = Policy { life_max: settings.token_life_max, ..Policy::default() };
+        Ok((Arc::new(Authority::new(keys.all()?, token_rules, Rights::default())), keys))
     };
     let publishers = verifier(&settings.mercure_publisher_key_file, "mercure-publisher-key-file")?;
     let subscribers = verifier(&settings.mercure_subscriber_key_file, "mercure-subscriber-key-file")?;

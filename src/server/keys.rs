@@ -20,7 +20,7 @@ use crate::text::{self, TextError};
 /// Interval between fetches from the issuer. Most issuers publish a key long before they use it.
 const FETCH_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The same while tokens name keys that aren't known. Anyone can send such tokens.
+/// Minimum interval when tokens with unknown key ids trigger fetches. Anyone can send such tokens.
 const FETCH_INTERVAL_MIN: Duration = Duration::from_secs(3);
 
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
@@ -83,12 +83,12 @@ struct KeyFile {
     parse: fn(&[u8]) -> Result<KeySet, KeyError>,
 }
 
-/// Creates what verifies tokens. `None` if clients are not authenticated.
+/// Creates the token verifier. `None` if clients are not authenticated.
 ///
 /// # Errors
 /// A file can't be used.
 pub async fn authority(settings: &Settings) -> Result<Option<Arc<Authority>>, KeysError> {
-    Ok(load(settings).await?.map(|(authority, _)| authority))
+    Ok(load(settings).await?.map(|(verifier, _)| verifier))
 }
 
 /// Checks the key files.
@@ -99,7 +99,7 @@ pub(super) fn check(settings: &Settings) -> Result<(), KeysError> {
     Keys::from_files(key_files(settings)).map(drop)
 }
 
-/// Creates what verifies tokens, and loads its keys.
+/// Creates the token verifier, and loads its keys.
 ///
 /// # Errors
 /// A file can't be used. If the issuer doesn't respond, it is asked again later.
@@ -108,7 +108,7 @@ pub(super) async fn load(settings: &Settings) -> Result<Option<(Arc<Authority>, 
         return Ok(None);
     }
     let keys = Keys::load(settings).await?;
-    let policy = Policy {
+    let token_rules = Policy {
         audience: settings.token_audience.clone(),
         issuer: settings.token_issuer.clone(),
         life_max: settings.token_life_max,
@@ -119,7 +119,7 @@ pub(super) async fn load(settings: &Settings) -> Result<Option<(Arc<Authority>, 
         publish: settings.anonymous_publish.clone(),
         ..Rights::default()
     };
-    Ok(Some((Arc::new(Authority::new(keys.all()?, policy, anonymous)), keys)))
+    Ok(Some((Arc::new(Authority::new(keys.all()?, token_rules, anonymous)), keys)))
 }
 
 impl Keys {
@@ -175,7 +175,7 @@ impl Keys {
         Ok(true)
     }
 
-    /// Takes over the contents of the files. Returns whether they have changed.
+    /// Parses and stores the contents of the key files. Returns whether they have changed.
     fn update_files(&mut self, contents: Result<Vec<Vec<u8>>, KeysError>) -> Result<bool, KeysError> {
         let contents = contents?;
         if contents == self.file_contents {
@@ -186,53 +186,53 @@ impl Keys {
         Ok(true)
     }
 
-    /// Updates the keys of `authority` when they change. If the new ones can't be used, the old ones stay. Reads the files
-    /// every `interval`, and files and URL when `asked` is notified or a token names a key that isn't known.
+    /// Updates the keys of `verifier` when they change. If the new ones can't be used, the old ones stay. Reads the
+    /// files every `interval`, and both files and URL when `reload` is notified or a token has an unknown key id.
     pub(super) fn watch(
         self,
-        authority: Arc<Authority>,
+        verifier: Arc<Authority>,
         interval: Duration,
-        asked: Arc<Notify>,
+        reload: Arc<Notify>,
     ) -> impl Future<Output = ()> {
-        // At once, before the first request.
+        // Done outside the future, so that it happens before the first request.
         if self.url.is_some() {
-            authority.expect_new_keys();
+            verifier.expect_new_keys();
         }
-        self.keep_current(authority, interval, asked)
+        self.reload_loop(verifier, interval, reload)
     }
 
-    async fn keep_current(mut self, authority: Arc<Authority>, interval: Duration, asked: Arc<Notify>) {
+    async fn reload_loop(mut self, verifier: Arc<Authority>, interval: Duration, reload: Arc<Notify>) {
         let (mut fetched_at, mut logged) = (Instant::now(), None);
         loop {
             let unknown_key_seen = async {
                 sleep_until(fetched_at + FETCH_INTERVAL_MIN).await;
-                authority.unknown_key_seen().await;
+                verifier.unknown_key_seen().await;
             };
-            let is_asked = async {
+            let triggered = async {
                 tokio::select! {
-                    () = asked.notified() => {}
+                    () = reload.notified() => {}
                     () = unknown_key_seen => {}
                 }
             };
-            let is_asked = timeout(interval, is_asked).await.is_ok();
+            let triggered = timeout(interval, triggered).await.is_ok();
             let files = self.files.clone();
             let contents = tokio::task::spawn_blocking(move || read(&files)).await.expect("reading never panics");
             let read = self.update_files(contents);
-            // While the issuer fails, it is asked each time.
-            let is_due = is_asked || self.issuer_error.borrow().is_some() || fetched_at.elapsed() >= FETCH_INTERVAL;
-            let wanted = is_due.then(|| authority.begin_fetch());
+            // After a failed fetch, retry on every iteration.
+            let is_due = triggered || self.issuer_error.borrow().is_some() || fetched_at.elapsed() >= FETCH_INTERVAL;
+            let requested_keys = is_due.then(|| verifier.begin_fetch());
             let fetched = if is_due { self.refresh().await } else { Some(false) };
             if is_due {
                 fetched_at = Instant::now();
             }
-            // Only if necessary, since the authority then has to verify all tokens again.
+            // Only if necessary, since the verifier then has to verify all tokens again.
             let mut set = Ok(());
             if matches!(read, Ok(true)) || fetched == Some(true) {
                 info!("token keys reloaded");
-                set = self.all().map(|keys| authority.set_keys(keys));
+                set = self.all().map(|keys| verifier.set_keys(keys));
             }
-            if let Some(wanted) = wanted.filter(|_| fetched.is_some() && set.is_ok()) {
-                authority.end_fetch(wanted, Timestamp::now());
+            if let Some(requested_keys) = requested_keys.filter(|_| fetched.is_some() && set.is_ok()) {
+                verifier.end_fetch(requested_keys, Timestamp::now());
             }
             let error = read.err().or(set.err().map(KeysError::from));
             // The same error is logged only once.

@@ -110,7 +110,7 @@ impl From<NodeError> for ServerError {
     }
 }
 
-/// Kind of listener. Its text names the setting, since the port for peers is usually a default.
+/// Kind of listener. Its `Display` output names the flag, since the peer port is usually left at its default.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Port {
     Clients,
@@ -129,10 +129,10 @@ impl fmt::Display for Port {
 /// A shutdown step that takes longer is logged, since an operator may be waiting at a terminal.
 const SLOW_STOP_LOG_AFTER: Duration = Duration::from_millis(500);
 
-/// For the remaining tasks to end after consensus has stopped. Most of it is the last checkpoint.
+/// Timeout for the remaining tasks after consensus has stopped. The final checkpoint takes most of that time.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Interval of [`ServerEvent::Condition`].
+/// Interval between status lines ([`ServerEvent::Condition`]).
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Connections that wait to be accepted, limited by the kernel to `net.core.somaxconn`. When a node dies, its subscribers
@@ -205,10 +205,10 @@ pub async fn run(
             peer_tls.iter().for_each(Mutual::reload);
         }
     };
-    let keep_current = tls::keep_current(settings.reload_interval, Arc::clone(&reload), reload_files);
-    tasks.spawn(stopping.clone().run_until_cancelled_owned(keep_current));
-    for (authority, keys) in auth.clone().zip(keys).into_iter().chain(hub_keys.into_iter().flatten()) {
-        let watch = keys.watch(authority, settings.reload_interval, Arc::clone(&reload));
+    let reload_loop = tls::reload_loop(settings.reload_interval, Arc::clone(&reload), reload_files);
+    tasks.spawn(stopping.clone().run_until_cancelled_owned(reload_loop));
+    for (verifier, keys) in auth.clone().zip(keys).into_iter().chain(hub_keys.into_iter().flatten()) {
+        let watch = keys.watch(verifier, settings.reload_interval, Arc::clone(&reload));
         tasks.spawn(stopping.clone().run_until_cancelled_owned(watch));
     }
 
@@ -246,8 +246,8 @@ pub async fn run(
             let outcome = async {
                 let path = settings.admin_socket_path();
                 let listening = admin::listen(&path).map_err(|source| ServerError::Admin { path, source });
-                let (operators, _file) = listening?;
-                tasks.spawn(http::serve_admin(operators, api, stopping.clone()));
+                let (admin_listener, _file) = listening?;
+                tasks.spawn(http::serve_admin(admin_listener, api, stopping.clone()));
                 let (serves_tls, asks_for_tokens) = (settings.tls_cert.is_some(), auth.is_some());
                 let reporter = Reporter { listen, peer_listen, member, data_dir, serves_tls, asks_for_tokens };
                 reporter.run(&node, report, stop, &stopping).await?;
@@ -278,7 +278,7 @@ pub async fn run(
     outcome
 }
 
-/// Checks the certificates, keys and origins as [`run`] does, without opening a connection.
+/// Checks the certificates, token keys and CORS origins as [`run`] does, without opening a connection.
 ///
 /// # Errors
 /// The same as [`run`].
@@ -342,7 +342,7 @@ struct Reporter {
 }
 
 impl Reporter {
-    /// Reports until the node is told to stop, or fails.
+    /// Reports until a stop is requested, or the node fails.
     async fn run(
         self,
         node: &Node,
@@ -357,7 +357,7 @@ impl Reporter {
                     serves = served;
                     if served { report(ServerEvent::Serves(&self.startup_report(node))) } else { Ok(()) }
                 }
-                _ = status.tick() => report(ServerEvent::Condition(condition(node))),
+                _ = status.tick() => report(ServerEvent::Condition(status_line(node))),
                 () = &mut stop => break,
                 () = node.stop_requested() => break,
                 () = stopping.cancelled() => {
@@ -389,7 +389,7 @@ impl Reporter {
 }
 
 /// The status of a node in one line.
-fn condition(node: &Node) -> String {
+fn status_line(node: &Node) -> String {
     let ClusterView { node: id, nodes, .. } = node.cluster();
     let role = nodes.iter().find(|view| view.id == id).map_or("not yet a member", |view| match view.role {
         Role::Leader => "leader",

@@ -1,4 +1,4 @@
-//! What the settings mean for the parts of a server.
+//! Translates the settings into the options of each server component.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

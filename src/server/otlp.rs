@@ -24,13 +24,13 @@ use crate::node::ClusterView;
 use crate::proxy;
 use crate::trace::{self, Kind, Record, Tracer};
 
-/// Spans that wait for the collector. A few megabytes.
+/// Maximum spans queued for export. A few megabytes.
 const QUEUE_MAX: usize = 8 * 1024;
 
 /// Spans per request. Encoding them blocks a thread for one or two milliseconds.
 const BATCH_MAX: usize = 512;
 
-/// Pause between two requests, in which spans collect.
+/// Pause between two requests, in which spans accumulate.
 const EXPORT_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The default of OpenTelemetry's exporters.
@@ -39,7 +39,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longer responses are not from a collector.
 const RESPONSE_BYTES_MAX: usize = 64 * 1024;
 
-/// For the remaining spans when the node stops.
+/// Timeout for flushing the remaining spans when the node stops.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
@@ -50,12 +50,12 @@ pub(super) struct Exporter {
     exported: Counter,
     dropped: Counter,
     /// Whether the last request failed, at least in part. Only the first failure in a row is logged.
-    fails: bool,
+    failing: bool,
 }
 
 /// An exporter that is running.
 #[derive(Debug)]
-pub(super) struct Exporting {
+pub(super) struct ExporterHandle {
     task: JoinHandle<()>,
     finish: CancellationToken,
 }
@@ -78,15 +78,15 @@ pub(super) fn prepare(
         .build()?;
     let (sender, queue) = mpsc::channel(QUEUE_MAX);
     let tracer = Tracer::new(settings.trace_ratio, sender, dropped.clone());
-    let exporter = Exporter { client, url: collector.traces(), queue, exported, dropped, fails: false };
+    let exporter = Exporter { client, url: collector.traces(), queue, exported, dropped, failing: false };
     Ok((tracer, Some(exporter)))
 }
 
 impl Exporter {
-    pub(super) fn start(self, cluster: &ClusterView) -> Exporting {
+    pub(super) fn start(self, cluster: &ClusterView) -> ExporterHandle {
         let resource = resource(cluster);
         let finish = CancellationToken::new();
-        Exporting { task: tokio::spawn(self.run(resource, finish.clone())), finish }
+        ExporterHandle { task: tokio::spawn(self.run(resource, finish.clone())), finish }
     }
 
     async fn run(mut self, resource: Value, finish: CancellationToken) {
@@ -117,26 +117,26 @@ impl Exporter {
                 self.dropped.inc_by(refused);
                 self.exported.inc_by(count - refused);
                 // The message may also be a warning about spans that were accepted.
-                let fails = refused > 0 || !error_message.is_empty();
-                if fails && !self.fails {
+                let failing = refused > 0 || !error_message.is_empty();
+                if failing && !self.failing {
                     warn!(refused, error = error_message, "the collector refuses traces (--otlp-endpoint)");
-                } else if self.fails && !fails {
+                } else if self.failing && !failing {
                     info!("exporting traces again");
                 }
-                self.fails = fails;
+                self.failing = failing;
             }
             Err(error) => {
                 self.dropped.inc_by(count);
-                if !self.fails {
+                if !self.failing {
                     warn!(error = &error as &dyn Error, "can't export traces (--otlp-endpoint), retrying");
                 }
-                self.fails = true;
+                self.failing = true;
             }
         }
     }
 }
 
-impl Exporting {
+impl ExporterHandle {
     /// Sends the remaining spans, if the collector accepts them in time.
     pub(super) async fn finish(self) {
         self.finish.cancel();
@@ -148,7 +148,7 @@ impl Exporting {
     }
 }
 
-/// What a collector says about a request that it accepted only in part.
+/// A collector's response to a request that it accepted only in part.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct PartialSuccess {
@@ -158,7 +158,7 @@ struct PartialSuccess {
 }
 
 impl PartialSuccess {
-    /// Reads an `ExportTraceServiceResponse`. Whatever else a collector answers means that it accepted everything.
+    /// Reads an `ExportTraceServiceResponse`. Any other body counts as full success.
     async fn read(mut response: reqwest::Response) -> Self {
         #[derive(Default, Deserialize)]
         #[serde(default, rename_all = "camelCase")]
@@ -178,7 +178,7 @@ impl PartialSuccess {
     }
 }
 
-/// In JSON, numbers of 64 bits are sent as text, and accepted in either form.
+/// In JSON, 64-bit integers are sent as strings, and accepted in either form.
 fn number<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
     let value = Value::deserialize(deserializer)?;
     let number = value.as_str().map_or_else(|| value.as_u64(), |text| text.parse().ok());
@@ -203,7 +203,7 @@ fn request(resource: &Value, spans: &[Record]) -> Value {
     json!({"resourceSpans": [{"resource": resource, "scopeSpans": [{"scope": {"name": "repl"}, "spans": spans}]}]})
 }
 
-/// A `Span`. Ids are hexadecimal, numbers of 64 bits are text, and enumerations are numbers.
+/// A `Span`. Ids are hexadecimal, 64-bit integers are strings, and enums are numbers.
 fn span(record: &Record) -> Value {
     let kind = match record.kind {
         Kind::Internal => 1,

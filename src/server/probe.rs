@@ -1,4 +1,4 @@
-//! What the node can't find out itself about its health: certificates, connections, and the services that sign users in.
+//! Health checks that only the server can do: certificate expiry, the connection limit, and authentication services.
 
 use std::mem;
 use std::sync::Arc;
@@ -14,8 +14,8 @@ use crate::http::Metrics;
 use crate::node::Node;
 use crate::tls::{Acceptor, Mutual};
 
-/// How long a node counts as full after it has refused a client. Refused streams retry within seconds.
-const FULL_FOR: Duration = Duration::from_secs(30);
+/// How long the connection limit is reported after a client was refused. Refused streams retry within seconds.
+const WARNING_TTL: Duration = Duration::from_secs(30);
 
 /// The parts of a server that can be unhealthy.
 #[derive(Debug)]
@@ -28,7 +28,7 @@ pub(super) struct Probe {
 }
 
 impl Probe {
-    /// Runs the monitor of a node.
+    /// Runs the node's health monitor with these checks.
     pub(super) fn run(self, node: Node) -> impl Future<Output = ()> {
         let id = node.cluster().node;
         let (mut refused, mut refused_at) = (0, None);
@@ -45,7 +45,7 @@ impl Probe {
             let findings = [
                 certificate("--tls-cert", self.client_tls.as_ref().map(Acceptor::expires)),
                 certificate("--peer-tls-cert", self.peer_tls.as_ref().map(Mutual::expires)),
-                refused_at.filter(|at| at.elapsed() < FULL_FOR).map(|_| Finding::connection_limit(id)),
+                refused_at.filter(|at| at.elapsed() < WARNING_TTL).map(|_| Finding::connection_limit(id)),
                 issuer_error.map(|error| Finding::issuer_unreachable(id, error)),
                 auth_error.map(|error| Finding::auth_unreachable(id, error)),
             ];

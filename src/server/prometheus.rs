@@ -32,17 +32,17 @@ impl NodeCollector {
 impl Collector for NodeCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let counts = self.node.counts();
-        let mut page = Page(&mut encoder);
-        raft(&counts, &mut page)?;
-        clock(&counts, &mut page)?;
+        let mut out = Scrape(&mut encoder);
+        raft(&counts, &mut out)?;
+        clock(&counts, &mut out)?;
         let view = self.node.cluster();
-        members(&view, &mut page)?;
-        health(&self.node.health(&view), &mut page)?;
-        log(&counts, &mut page)?;
-        broker(&counts, &mut page)?;
-        streams(&counts, &mut page)?;
+        members(&view, &mut out)?;
+        health(&self.node.health(&view), &mut out)?;
+        log(&counts, &mut out)?;
+        broker(&counts, &mut out)?;
+        streams(&counts, &mut out)?;
         let given_up = self.node.endpoint().given_up.load(Ordering::Relaxed);
-        page.counter("peer_connections_given_up", "Connections of other nodes given up as broken", None, given_up)
+        out.counter("peer_connections_given_up", "Connections of other nodes given up as broken", None, given_up)
     }
 }
 
@@ -77,7 +77,7 @@ impl Collector for CertificateCollector {
     }
 }
 
-/// Tokens that may be meant for others.
+/// Counts tokens accepted without an audience check, which may be meant for another application.
 #[derive(Debug)]
 pub(super) struct TokenCollector {
     auth: Option<Arc<Authority>>,
@@ -93,52 +93,52 @@ impl Collector for TokenCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let count = self.auth.as_ref().map_or(0, |auth| auth.unchecked_audiences());
         let help = "Tokens accepted that name an audience (aud), while --token-audience is not set";
-        Page(&mut encoder).counter("http_tokens_with_unchecked_audience", help, None, count)
+        Scrape(&mut encoder).counter("http_tokens_with_unchecked_audience", help, None, count)
     }
 }
 
-fn raft(counts: &Counts, page: &mut Page<'_, '_>) -> fmt::Result {
+fn raft(counts: &Counts, out: &mut Scrape<'_, '_>) -> fmt::Result {
     let leadership = &counts.leadership;
-    page.gauge("raft_term", "Current term", leadership.term)?;
-    page.gauge("raft_is_leader", "1 if this node leads", u64::from(counts.is_leader))?;
-    page.gauge("raft_has_leader", "1 if this node has contact with a leader", u64::from(counts.hears_leader))?;
-    page.gauge("raft_last_log_index", "Index of the last log entry", leadership.last.unwrap_or(0))?;
-    page.gauge("raft_purged_index", "Index of the last entry deleted from the log", leadership.purged.unwrap_or(0))?;
-    page.gauge(
+    out.gauge("raft_term", "Current term", leadership.term)?;
+    out.gauge("raft_is_leader", "1 if this node leads", u64::from(counts.is_leader))?;
+    out.gauge("raft_has_leader", "1 if this node has contact with a leader", u64::from(counts.hears_leader))?;
+    out.gauge("raft_last_log_index", "Index of the last log entry", leadership.last.unwrap_or(0))?;
+    out.gauge("raft_purged_index", "Index of the last entry deleted from the log", leadership.purged.unwrap_or(0))?;
+    out.gauge(
         "raft_committed_index",
         "Index of the last entry known to be committed",
         leadership.committed.unwrap_or(0),
     )?;
     let help = "Time from a command's arrival at the leader until it was applied there";
-    page.durations("commit_duration", help, &counts.commits)?;
-    page.counter("messages_evicted", "Messages deleted by retention limits", None, counts.evicted)?;
-    page.gauge("position", "Position of the last message applied", counts.position.get())?;
-    page.gauge("topics", "Topics", u64::try_from(counts.topics).unwrap_or(u64::MAX))?;
-    page.gauge("presence_members", "Users present in topics", u64::try_from(counts.members).unwrap_or(u64::MAX))
+    out.durations("commit_duration", help, &counts.commits)?;
+    out.counter("messages_evicted", "Messages deleted by retention limits", None, counts.evicted)?;
+    out.gauge("position", "Position of the last message applied", counts.position.get())?;
+    out.gauge("topics", "Topics", u64::try_from(counts.topics).unwrap_or(u64::MAX))?;
+    out.gauge("presence_members", "Users present in topics", u64::try_from(counts.members).unwrap_or(u64::MAX))
 }
 
-fn clock(counts: &Counts, page: &mut Page<'_, '_>) -> fmt::Result {
+fn clock(counts: &Counts, out: &mut Scrape<'_, '_>) -> fmt::Result {
     let help = "How far this machine's clock is ahead of the time of the log; negative if it is behind";
-    let encoder = page.0.encode_descriptor("clock_offset", help, Some(&Unit::Seconds), MetricType::Gauge)?;
+    let encoder = out.0.encode_descriptor("clock_offset", help, Some(&Unit::Seconds), MetricType::Gauge)?;
     ConstGauge::new(counts.clock_offset.as_millis() / 1_000).encode(encoder)
 }
 
-fn members(view: &ClusterView, page: &mut Page<'_, '_>) -> fmt::Result {
+fn members(view: &ClusterView, out: &mut Scrape<'_, '_>) -> fmt::Result {
     let voters: Vec<bool> = view.voters().map(|node| node.state.answers()).collect();
     let up = voters.iter().filter(|answers| **answers).count();
-    page.gauge("voters", "Voters", voters.len() as u64)?;
-    page.gauge("voters_up", "Voters that respond, including this node", up as u64)?;
+    out.gauge("voters", "Voters", voters.len() as u64)?;
+    out.gauge("voters_up", "Voters that respond, including this node", up as u64)?;
     let others = view.nodes.iter().filter(|node| node.id != view.node);
     let others: Vec<_> = others.map(|node| (node.id.to_string(), u64::from(node.state.answers()))).collect();
-    page.gauges("node_up", "1 if the other node responds to this one", "node", &others)
+    out.gauges("node_up", "1 if the other node responds to this one", "node", &others)
 }
 
-fn health(health: &Health, page: &mut Page<'_, '_>) -> fmt::Result {
-    page.gauge("health_status", "Health of the cluster: 0 ok, 1 warning, 2 critical", health.status as u64)?;
-    page.gauge("writable", "1 if this node has contact with a leader that can commit", u64::from(health.writable))?;
-    page.gauge("failure_tolerance", "How many more voters may fail", health.failure_tolerance as u64)?;
+fn health(health: &Health, out: &mut Scrape<'_, '_>) -> fmt::Result {
+    out.gauge("health_status", "Health of the cluster: 0 ok, 1 warning, 2 critical", health.status as u64)?;
+    out.gauge("writable", "1 if this node has contact with a leader that can commit", u64::from(health.writable))?;
+    out.gauge("failure_tolerance", "How many more voters may fail", health.failure_tolerance as u64)?;
     let help = "1 for each thing that is wrong, by its code and the node that it is about";
-    let mut encoder = page.0.encode_descriptor("health_finding", help, None, MetricType::Gauge)?;
+    let mut encoder = out.0.encode_descriptor("health_finding", help, None, MetricType::Gauge)?;
     for finding in &health.findings {
         let node = finding.node.map(|node| node.to_string()).unwrap_or_default();
         ConstGauge::new(1_i64).encode(encoder.encode_family(&[("code", finding.code.name()), ("node", node)])?)?;
@@ -146,44 +146,39 @@ fn health(health: &Health, page: &mut Page<'_, '_>) -> fmt::Result {
     Ok(())
 }
 
-fn log(counts: &Counts, page: &mut Page<'_, '_>) -> fmt::Result {
+fn log(counts: &Counts, out: &mut Scrape<'_, '_>) -> fmt::Result {
     let log = &counts.log;
-    page.counter("log_entries", "Entries written to the log", None, log.entries)?;
-    page.counter("log_written", "Bytes written to the log", Some(&Unit::Bytes), log.bytes)?;
-    page.durations("log_fsync_duration", "Duration of an fsync of the log", &log.fsyncs)?;
-    page.gauge("log_segments", "Log segments on disk", log.segments)?;
-    page.gauge("log_disk_bytes", "Size of the log on disk", log.disk_bytes)?;
-    page.gauge("log_cached_bytes", "Size of the log entries cached in memory", log.cached_bytes)
+    out.counter("log_entries", "Entries written to the log", None, log.entries)?;
+    out.counter("log_written", "Bytes written to the log", Some(&Unit::Bytes), log.bytes)?;
+    out.durations("log_fsync_duration", "Duration of an fsync of the log", &log.fsyncs)?;
+    out.gauge("log_segments", "Log segments on disk", log.segments)?;
+    out.gauge("log_disk_bytes", "Size of the log on disk", log.disk_bytes)?;
+    out.gauge("log_cached_bytes", "Size of the log entries cached in memory", log.cached_bytes)
 }
 
-fn broker(counts: &Counts, page: &mut Page<'_, '_>) -> fmt::Result {
+fn broker(counts: &Counts, out: &mut Scrape<'_, '_>) -> fmt::Result {
     let broker = &counts.broker;
-    page.gauge("subscriptions", "Subscriptions", broker.subscriptions)?;
-    page.gauge(
+    out.gauge("subscriptions", "Subscriptions", broker.subscriptions)?;
+    out.gauge(
         "fanout_kept_bytes",
         "Size of the batches kept for subscriptions that have not read them yet",
         broker.kept_bytes,
     )?;
-    page.counter("fanout_batches", "Batches created for subscribers", None, broker.batches)?;
-    page.counter("fanout_frames", "Events in batches created for subscribers", None, broker.frames)?;
-    page.counter(
-        "fanout_rounds_cut",
-        "Flush cycles ended before all subscriptions were done",
-        None,
-        broker.rounds_cut,
-    )?;
-    page.counter("messages_delivered", "Events delivered to subscriptions", None, broker.delivered_frames)?;
-    page.counter("messages_delivered", "Bytes delivered to subscriptions", Some(&Unit::Bytes), broker.delivered_bytes)?;
-    page.counter("subscriptions_behind", "Times a slow subscription had to read from history", None, broker.behind)
+    out.counter("fanout_batches", "Batches created for subscribers", None, broker.batches)?;
+    out.counter("fanout_frames", "Events in batches created for subscribers", None, broker.frames)?;
+    out.counter("fanout_rounds_cut", "Flush cycles ended before all subscriptions were done", None, broker.rounds_cut)?;
+    out.counter("messages_delivered", "Events delivered to subscriptions", None, broker.delivered_frames)?;
+    out.counter("messages_delivered", "Bytes delivered to subscriptions", Some(&Unit::Bytes), broker.delivered_bytes)?;
+    out.counter("subscriptions_behind", "Times a slow subscription had to read from history", None, broker.behind)
 }
 
-fn streams(counts: &Counts, page: &mut Page<'_, '_>) -> fmt::Result {
+fn streams(counts: &Counts, out: &mut Scrape<'_, '_>) -> fmt::Result {
     let streams = &counts.streams;
     let results = [("gap", streams.resumed_with_gap), ("whole", streams.resumed_whole)];
-    page.counters("stream_resumes", "Streams that resumed from a cursor and have caught up", "result", &results)?;
-    page.gauge("slow_subscribers", "Streams that are catching up because they were too slow", streams.slow)?;
+    out.counters("stream_resumes", "Streams that resumed from a cursor and have caught up", "result", &results)?;
+    out.gauge("slow_subscribers", "Streams that are catching up because they were too slow", streams.slow)?;
     let help = "Time from a message's arrival at the leader until it is written to a subscriber's connection";
-    page.durations("publish_to_deliver", help, &counts.deliveries)
+    out.durations("publish_to_deliver", help, &counts.deliveries)
 }
 
 /// Upper bounds of the histogram buckets: powers of four in microseconds, from 64 µs to 67 s.
@@ -191,9 +186,9 @@ const BOUNDS_MICROS: [u64; 11] =
     [1 << 6, 1 << 8, 1 << 10, 1 << 12, 1 << 14, 1 << 16, 1 << 18, 1 << 20, 1 << 22, 1 << 24, 1 << 26];
 
 /// The output of a scrape.
-struct Page<'a, 'b>(&'a mut DescriptorEncoder<'b>);
+struct Scrape<'a, 'b>(&'a mut DescriptorEncoder<'b>);
 
-impl Page<'_, '_> {
+impl Scrape<'_, '_> {
     fn gauge(&mut self, name: &str, help: &str, value: u64) -> fmt::Result {
         let gauge = ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX));
         let encoder = self.0.encode_descriptor(name, help, None, MetricType::Gauge)?;
@@ -203,9 +198,9 @@ impl Page<'_, '_> {
     /// One gauge for each value of a label.
     fn gauges(&mut self, name: &str, help: &str, label: &str, values: &[(String, u64)]) -> fmt::Result {
         let mut encoder = self.0.encode_descriptor(name, help, None, MetricType::Gauge)?;
-        for (of, value) in values {
+        for (label_value, value) in values {
             let gauge = ConstGauge::new(i64::try_from(*value).unwrap_or(i64::MAX));
-            gauge.encode(encoder.encode_family(&[(label, of.as_str())])?)?;
+            gauge.encode(encoder.encode_family(&[(label, label_value.as_str())])?)?;
         }
         Ok(())
     }

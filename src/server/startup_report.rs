@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use crate::domain::NodeId;
 
-/// A change in the life of a server, or its regular status.
+/// A lifecycle event of a server, or its periodic status.
 #[derive(Debug)]
 pub enum ServerEvent<'a> {
     /// The node is ready. Sent once.
@@ -27,11 +27,11 @@ pub struct StartupReport {
     pub node: NodeId,
     /// The bound address for clients.
     pub listen: SocketAddr,
-    /// The URL that clients are given.
+    /// The URL advertised to clients.
     pub url: String,
     /// The bound address for other nodes.
     pub peer_listen: SocketAddr,
-    /// `host:port` that other nodes are given, and can `--join`.
+    /// The `host:port` advertised to other nodes, which they can `--join`.
     pub peer: String,
     /// An absolute path.
     pub data_dir: PathBuf,

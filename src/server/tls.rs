@@ -31,14 +31,14 @@ pub(super) fn for_peers(settings: &Settings, bound: SocketAddr) -> Result<Option
     mutual.map(Some).map_err(|source| ServerError::Tls { setting, source })
 }
 
-/// Calls `reload` every `interval`, and when `asked` is notified.
-pub(super) async fn keep_current(interval: Duration, asked: Arc<Notify>, reload: impl Fn() + Send + Sync + 'static) {
+/// Calls `reload` every `interval`, and when `trigger` is notified.
+pub(super) async fn reload_loop(interval: Duration, trigger: Arc<Notify>, reload: impl Fn() + Send + Sync + 'static) {
     let reload = Arc::new(reload);
-    let mut next = pin!(asked.notified());
+    let mut next = pin!(trigger.notified());
     loop {
         let _ = timeout(interval, next.as_mut()).await;
         // Registered before the files are read: a notification in the meantime may be about a file that was already read.
-        next.set(asked.notified());
+        next.set(trigger.notified());
         next.as_mut().enable();
         let reload = Arc::clone(&reload);
         // Awaited, so that only one runs at a time.

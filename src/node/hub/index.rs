@@ -1,4 +1,4 @@
-//! An index of the hub's history, so that a client that resumes doesn't read the updates of all others.
+//! An index of the Mercure hub's history, so that a resuming client doesn't read every other client's updates.
 //!
 //! It is not replicated, and costs a publish nothing: it catches up with the topic when a client resumes.
 
@@ -13,19 +13,19 @@ use crate::mercure::{Envelope, View};
 use crate::node::{Node, ReadError, history};
 use crate::state::{PageLimit, Slot};
 
-/// What is read at once to catch up.
+/// Page size for catching up.
 const PAGE: PageLimit = PageLimit { messages: 4096, bytes: 4 * 1024 * 1024 };
 
-/// Updates that one search returns.
-const SEARCHED_MAX: usize = 256;
+/// Maximum number of updates that one search returns.
+const RESULTS_MAX: usize = 256;
 
-/// The envelopes of the updates that are kept.
+/// The metadata ([`Envelope`]) of all retained updates.
 #[derive(Debug, Default)]
 pub(in crate::node) struct UpdateIndex {
     /// Everything up to here has been added.
     position: Position,
     envelopes: BTreeMap<Position, Arc<Envelope>>,
-    /// By the hash of a [`Key`]. Whatever is found here is compared with its envelope.
+    /// Inverted index by the hash of a [`Key`]. Hashes may collide, so each hit is checked against its envelope.
     postings: BTreeSet<(u64, Position)>,
     hasher: RandomState,
 }
@@ -68,7 +68,7 @@ impl UpdateIndex {
         candidates.find(|position| self.envelopes.get(position).is_some_and(|update| update.id.as_deref() == Some(id)))
     }
 
-    /// The next updates after `after` that a view may include, and how far the search got, which is at most `upto`.
+    /// The next updates after `after` that may pass the filter `view`, and how far the search got (at most `upto`).
     pub(in crate::node) fn candidates(
         &self,
         view: &View,
@@ -76,13 +76,12 @@ impl UpdateIndex {
         upto: Position,
     ) -> (Vec<(Position, Arc<Envelope>)>, Position) {
         let candidates: BTreeSet<Position> = match view.exact_topics() {
-            Some(topics) => topics
-                .into_iter()
-                .flat_map(|topic| self.postings(Key::Topic(topic), after).take(SEARCHED_MAX))
-                .collect(),
-            None => self.envelopes.range(after.next()..).take(SEARCHED_MAX).map(|(position, _)| *position).collect(),
+            Some(topics) => {
+                topics.into_iter().flat_map(|topic| self.postings(Key::Topic(topic), after).take(RESULTS_MAX)).collect()
+            }
+            None => self.envelopes.range(after.next()..).take(RESULTS_MAX).map(|(position, _)| *position).collect(),
         };
-        let end = candidates.iter().nth(SEARCHED_MAX - 1).map_or(upto, |last| upto.min(*last));
+        let end = candidates.iter().nth(RESULTS_MAX - 1).map_or(upto, |last| upto.min(*last));
         let with_envelope = |position: &Position| Some((*position, Arc::clone(self.envelopes.get(position)?)));
         (candidates.range(..=end).filter_map(with_envelope).collect(), end)
     }

@@ -24,14 +24,14 @@ const SETTINGS_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Where a stream resumes.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Resumption {
+pub(crate) struct ResumePoint {
     pub(crate) start: Start,
     /// Whether all updates after the client's id are still kept.
     pub(crate) is_complete: bool,
 }
 
 impl Node {
-    /// Publishes the message of an update. The first one creates the hub's topic with these settings.
+    /// Publishes a Mercure update. The first one creates the hub's topic with these settings.
     pub(crate) async fn publish_update(
         &self,
         message: NewMessage,
@@ -42,8 +42,8 @@ impl Node {
         Ok(stored.pop().expect("each message has an outcome"))
     }
 
-    /// Where a client resumes whose last event had this id. `None` if this node can't find out now.
-    pub(crate) async fn resume_hub(&self, id: &str) -> Option<Resumption> {
+    /// The resume point for a `Last-Event-ID`. `None` if this node can't determine it now.
+    pub(crate) async fn resume_hub(&self, id: &str) -> Option<ResumePoint> {
         let find = || async {
             if let Some(position) = event_id::parse(id, self.epoch()) {
                 return Some(Some(position).filter(|position| *position <= self.cursor().position));
@@ -53,23 +53,23 @@ impl Node {
         };
         let mut position = find().await?;
         if position.is_none() && id != event_id::EARLIEST {
-            // The client may have it from a node that is ahead of this one.
+            // The id may come from a node that is ahead of this one.
             self.up_to_date(Instant::now() + LEADER_TIMEOUT).await.ok()?;
             position = find().await?;
         }
-        let Some(position) = position else { return Some(Resumption { start: Start::Earliest, is_complete: false }) };
+        let Some(position) = position else { return Some(ResumePoint { start: Start::Earliest, is_complete: false }) };
         let gap = self.inner.consensus.replica().read(|machine| machine.gap(&TopicName::hub(), position));
         let start = Start::Cursor(Cursor { epoch: self.epoch(), position });
-        Some(Resumption { start, is_complete: gap.is_none() })
+        Some(ResumePoint { start, is_complete: gap.is_none() })
     }
 
-    /// Makes subscriptions members of the hub's topic. They get no grace period: a client that reconnects is a new subscriber.
+    /// Adds subscriptions to the hub topic's presence. No grace period: a client that reconnects is a new subscriber.
     pub(super) fn join_hub(&self, subscriptions: Vec<Reader>) -> Box<[PresenceGuard]> {
-        let join = |reader| self.inner.presence.join(reader, vec![TopicName::hub()], Duration::ZERO);
+        let join = |member| self.inner.presence.join(member, vec![TopicName::hub()], Duration::ZERO);
         subscriptions.into_iter().map(join).collect()
     }
 
-    /// Waits until a subscription of this node is listed, so that its subscriber finds itself; but not for an election.
+    /// Waits until a local subscription is listed, so that its subscriber sees itself. Doesn't wait out an election.
     pub(crate) async fn subscription_listed(&self, member: &UserId) {
         let consensus = &self.inner.consensus;
         let is_listed =
@@ -91,7 +91,7 @@ impl Node {
         Ok((subscriptions, Cursor { epoch: self.epoch(), position }))
     }
 
-    /// While this node leads, gives the hub's topic these settings. Never completes.
+    /// While this node leads, applies these settings to the hub's topic. Never completes.
     pub(crate) async fn configure_hub(self, settings: TopicSettings) {
         let Retention { max_messages, max_bytes, max_age_seconds } = settings.retention;
         let [max_messages, max_bytes, max_age_seconds] = [max_messages, max_bytes, max_age_seconds].map(Some);

@@ -1,4 +1,4 @@
-//! The history phase: sends stored messages page by page, and says what is missing between them.
+//! The history phase of a stream: sends stored messages page by page, and reports gaps between them.
 
 use super::{Phase, Stream};
 use crate::broker::Chunk;
@@ -7,7 +7,7 @@ use crate::domain::Position;
 use crate::node::history::{self, ReadError};
 use crate::state::{PageLimit, Slot};
 
-/// A stream whose client doesn't read holds on to one page, and to where the next messages are.
+/// Page size. A stream whose client doesn't read holds one page in memory, plus the locations of the next messages.
 const PAGE: PageLimit = PageLimit { messages: 256, bytes: 64 * 1024 };
 
 impl Stream {
@@ -44,21 +44,21 @@ impl Stream {
             frame::message(message, self.node.epoch(), self.format, &mut blocks);
             ends.push((message.position, blocks.len()));
         }
-        self.node.inner.blocks.keep(self.format, blocks.as_bytes(), &ends);
+        self.node.inner.blocks.insert(self.format, blocks.as_bytes(), &ends);
         positions = messages.iter().map(|message| message.position).collect();
         self.push_history(blocks.as_bytes().into(), &positions, last, missed);
         Ok(())
     }
 
-    /// Whether the stream ends because it has sent as much history as it may.
+    /// Whether the stream ends because it has reached its limit of history bytes.
     #[must_use]
     pub fn has_enough_history(&self) -> bool {
         self.history_bytes >= self.history_bytes_max
     }
 
-    /// Fills the backlog, and reports what is missing before it.
+    /// Fills the backlog with the locations of the next messages, and reports gaps before them.
     fn locate(&mut self, upto: Position, missed: GapReason) {
-        // Together: whatever is evicted later is missing when its turn comes.
+        // Both in one read: a message that is evicted later is detected as missing when its page is loaded.
         let (backlog, gaps) = self.node.inner.consensus.replica().read(|machine| {
             let backlog = match &self.tails {
                 None => machine.locate(&self.selection, self.position, upto),
@@ -71,7 +71,7 @@ impl Stream {
         self.announce_missed(missed, gaps, next);
     }
 
-    /// Sends the messages at these positions, after a report of those that were evicted since they were located, up to `last`.
+    /// Queues the page with the messages at `sent`. First reports those up to `last` evicted since they were located.
     fn push_history(&mut self, page: Chunk, sent: &[Position], last: Position, missed: GapReason) {
         let covered = self.backlog.partition_point(|located| located.position <= last);
         let covered: Vec<_> = self.backlog.drain(..covered).map(|located| located.topic).collect();

@@ -1,4 +1,4 @@
-//! A cache of recently encoded messages, for streams that read the same history.
+//! A cache of recently encoded messages (one SSE *block* each), for streams that read the same history.
 //!
 //! When a node fails, all its streams reconnect to other nodes at once, and each has to catch up on much the same messages.
 //! The message at a position never changes, so each is read and encoded only once. Encoding is most of the cost: for 10,000
@@ -9,7 +9,7 @@ use std::sync::{Mutex, PoisonError};
 use crate::broker::{Chunk, ChunkBuffer, Format};
 use crate::domain::Position;
 
-/// The memory for each format. Enough for 14,000 messages of 150 bytes.
+/// Cache size per payload format (full message, or value only). Enough for 14,000 messages of 150 bytes.
 const BYTES: usize = 4 * 1024 * 1024;
 
 /// Maximum number of messages kept for each format.
@@ -18,14 +18,14 @@ const BLOCKS: usize = 16 * 1024;
 /// Larger blocks aren't kept, since encoding them takes little longer than copying.
 const BLOCK_BYTES_MAX: usize = 4 * 1024;
 
-/// The messages that were encoded last, as SSE blocks.
+/// The most recently encoded messages, as SSE blocks.
 #[derive(Debug, Default)]
 pub(in crate::node) struct BlockCache {
     full: Mutex<Ring>,
     value: Mutex<Ring>,
 }
 
-/// A ring buffer of blocks, in which new ones overwrite the oldest. Takes no memory until there is one.
+/// A ring buffer of blocks, in which new ones overwrite the oldest. Allocated on the first insert.
 #[derive(Debug, Default)]
 struct Ring {
     bytes: Vec<u8>,
@@ -55,12 +55,12 @@ impl BlockCache {
         (!page.is_empty()).then(|| (page.freeze(), blocks.len()))
     }
 
-    /// Keeps blocks that lie one after the other, given the position and the end of each.
-    pub(super) fn keep(&self, format: Format, blocks: &[u8], ends: &[(Position, usize)]) {
+    /// Inserts contiguous blocks, given the message position and the end offset of each.
+    pub(super) fn insert(&self, format: Format, blocks: &[u8], ends: &[(Position, usize)]) {
         let mut ring = self.ring(format).lock().unwrap_or_else(PoisonError::into_inner);
         let mut start = 0;
         for (position, end) in ends {
-            ring.keep(*position, blocks.get(start..*end).unwrap_or_default());
+            ring.insert(*position, blocks.get(start..*end).unwrap_or_default());
             start = *end;
         }
     }
@@ -76,16 +76,16 @@ impl BlockCache {
 impl Ring {
     fn find(&self, position: Position) -> Option<&[u8]> {
         let entry = self.entries.get(index(position)).filter(|entry| entry.position == position && entry.len > 0)?;
-        let is_whole = entry.start + BYTES >= self.end;
-        self.bytes.get(entry.start % BYTES..)?.get(..entry.len).filter(|_| is_whole)
+        let is_intact = entry.start + BYTES >= self.end;
+        self.bytes.get(entry.start % BYTES..)?.get(..entry.len).filter(|_| is_intact)
     }
 
-    fn keep(&mut self, position: Position, block: &[u8]) {
+    fn insert(&mut self, position: Position, block: &[u8]) {
         if block.len() > BLOCK_BYTES_MAX {
             return;
         }
         if self.bytes.is_empty() {
-            // The system provides the memory as it is written to.
+            // The OS commits the pages only as they are written to.
             self.bytes = vec![0; BYTES];
             self.entries = vec![Entry::default(); BLOCKS];
         }
@@ -109,14 +109,14 @@ fn index(position: Position) -> usize {
 mod tests {
     use super::*;
 
-    /// Keeps a block of `len` bytes for each of these positions.
-    fn keep(cache: &BlockCache, positions: impl Iterator<Item = u64>, len: usize) {
+    /// Inserts a block of `len` bytes for each of these positions.
+    fn insert(cache: &BlockCache, positions: impl Iterator<Item = u64>, len: usize) {
         let (mut blocks, mut ends) = (Vec::new(), Vec::new());
         for position in positions {
             blocks.extend(block(position, len));
             ends.push((Position::new(position), blocks.len()));
         }
-        cache.keep(Format::Full, &blocks, &ends);
+        cache.insert(Format::Full, &blocks, &ends);
     }
 
     fn block(position: u64, len: usize) -> Vec<u8> {
@@ -136,7 +136,7 @@ mod tests {
     fn a_page_ends_at_the_first_missing_position() {
         let cache = BlockCache::default();
         assert_eq!(found(&cache, 1..9, 300), 0);
-        keep(&cache, (1..=5).chain(7..=9), 300);
+        insert(&cache, (1..=5).chain(7..=9), 300);
         assert_eq!(found(&cache, 1..=9, 300), 5);
         assert_eq!(found(&cache, [2, 4, 9].into_iter(), 300), 3);
         assert_eq!(found(&cache, 6..=9, 300), 0);
@@ -149,7 +149,7 @@ mod tests {
         // Not a divisor of the ring's size, so that blocks lie at all offsets.
         let (len, count) = (1_023, 3 * BYTES as u64 / 1_023);
         for first in (1..=count).step_by(1_500) {
-            keep(&cache, first..first + 1_500, len);
+            insert(&cache, first..first + 1_500, len);
             let newest =
                 (1..first + 1_500).rev().take_while(|position| found(&cache, [*position].into_iter(), len) == 1);
             let newest = newest.count();
@@ -158,13 +158,13 @@ mod tests {
     }
 
     #[test]
-    fn the_later_of_two_positions_with_the_same_slot_is_kept_and_no_large_block() {
+    fn a_colliding_position_replaces_the_earlier_one_and_large_blocks_are_skipped() {
         let cache = BlockCache::default();
         let other = 1 + BLOCKS as u64;
-        keep(&cache, [1, other].into_iter(), 300);
+        insert(&cache, [1, other].into_iter(), 300);
         assert_eq!(found(&cache, [1].into_iter(), 300), 0);
         assert_eq!(found(&cache, [other].into_iter(), 300), 1);
-        keep(&cache, [2].into_iter(), BLOCK_BYTES_MAX + 1);
+        insert(&cache, [2].into_iter(), BLOCK_BYTES_MAX + 1);
         assert_eq!(found(&cache, [2].into_iter(), BLOCK_BYTES_MAX + 1), 0);
     }
 }

@@ -1,4 +1,4 @@
-//! Control events of a stream: gaps, presence, keep-alive, end, and move.
+//! Control events of a stream: gaps (missed messages), presence, keep-alive, end, and move to another node.
 
 use tokio::time::Instant;
 
@@ -11,12 +11,12 @@ use crate::state::{Gap, Machine, Missed};
 const GAP_TOPICS_MAX: usize = 100;
 
 impl Stream {
-    /// Reports what is missing after [`Self::position`], unless that was done before.
-    /// The next message that there is comes at `next`, if that is known.
+    /// Reports the gaps after [`Self::position`] that were not reported yet. `next` is the position of the next
+    /// available message, if known.
     pub(super) fn announce_missed(
         &mut self,
         missed: GapReason,
-        (gaps, forgotten): (Vec<(TopicName, Gap)>, bool),
+        (gaps, unnamed_gaps): (Vec<(TopicName, Gap)>, bool),
         next: Option<Position>,
     ) {
         let (mut evicted, mut recreated, mut deleted) = (Vec::new(), Vec::new(), Vec::new());
@@ -35,8 +35,8 @@ impl Stream {
         if !evicted.is_empty() {
             self.announce_gap(requested, missed, &evicted, next);
         }
-        if !recreated.is_empty() || (forgotten && !self.forgotten_announced) {
-            self.forgotten_announced |= forgotten;
+        if !recreated.is_empty() || (unnamed_gaps && !self.unnamed_gaps_announced) {
+            self.unnamed_gaps_announced |= unnamed_gaps;
             self.announce_gap(requested, GapReason::Recreated, &recreated, next);
         }
         for topic in deleted {
@@ -44,25 +44,25 @@ impl Stream {
         }
     }
 
-    /// What is missing after [`Self::position`], and whether there may have been more topics, whose names are forgotten.
+    /// The gaps after [`Self::position`], and whether deleted topics whose names are no longer stored may add more.
     pub(super) fn gaps(&self, machine: &Machine) -> (Vec<(TopicName, Gap)>, bool) {
         match &self.tails {
             None => {
                 let gaps = machine.gaps(&self.selection, self.position);
-                let forgotten = !self.selection.patterns.is_empty() && machine.forgot_deletions_after(self.position);
-                (gaps.map(|(name, gap)| (name.clone(), gap)).collect(), forgotten)
+                let unnamed_gaps = !self.selection.patterns.is_empty() && machine.forgot_deletions_after(self.position);
+                (gaps.map(|(name, gap)| (name.clone(), gap)).collect(), unnamed_gaps)
             }
             Some(tails) => (tails.keys().filter_map(|topic| self.gap(machine, topic)).collect(), false),
         }
     }
 
-    /// What is missing of a topic after [`Self::position`].
+    /// The gap in one topic after [`Self::position`], if any.
     pub(super) fn gap(&self, machine: &Machine, topic: &TopicName) -> Option<(TopicName, Gap)> {
         let tail = self.tails.as_ref().and_then(|tails| tails.get(topic));
         Some((topic.clone(), machine.gap(topic, tail.map_or(self.position, |from| self.position.max(*from)))?))
     }
 
-    /// Reports the presence of watched topics and users. Clients skip later changes that this includes by their versions.
+    /// Sends a presence snapshot of the watched topics and users. Clients use its versions to skip changes it includes.
     pub(super) fn announce_presence(&mut self) {
         let Some(watched) = self.watched.take() else { return };
         for topic in &watched.topics {
@@ -76,7 +76,7 @@ impl Stream {
         self.watched = Some(watched);
     }
 
-    /// Looks for the next message in all topics unless its position is given.
+    /// Sends a gap event. Without `next`, searches all selected topics for the next available message.
     pub(super) fn announce_gap(
         &mut self,
         requested: Cursor,
@@ -92,7 +92,7 @@ impl Stream {
         });
         let first_available = Cursor { epoch: self.node.epoch(), position: first };
         let topics = topics.get(..GAP_TOPICS_MAX).unwrap_or(topics);
-        self.resumes = self.resumes.map(|_| true);
+        self.resumed_with_gap = self.resumed_with_gap.map(|_| true);
         self.push_control(&Control::Gap { requested, first_available, reason, topics });
     }
 
@@ -106,7 +106,7 @@ impl Stream {
         self.pending.push_back(block.as_bytes().into());
     }
 
-    /// After silence, sends a comment, or the new cursor if there were messages in other topics.
+    /// On an idle stream, sends an SSE comment, or the new cursor if there were messages in other topics.
     pub(super) fn keep_alive(&mut self) {
         let keep_alive = self.node.inner.settings.keep_alive;
         if self.last_sent.elapsed() >= keep_alive {
@@ -126,7 +126,7 @@ impl Stream {
         self.reset_timer();
     }
 
-    /// Ends the stream if its lease is over. Returns whether it is.
+    /// Ends the stream if its authorization (`lease`) has expired or was revoked. Returns whether it did.
     pub(super) fn announce_end(&mut self) -> bool {
         let reason = self.lease.as_mut().and_then(|lease| lease.end_reason(&self.node));
         let Some(reason) = reason else { return false };
@@ -136,7 +136,7 @@ impl Stream {
         true
     }
 
-    /// Tells the client to move if this node sends the stream elsewhere. Returns whether it does.
+    /// Sends a move event if this stream is being migrated to another node. Returns whether it did.
     pub(super) fn announce_move(&mut self) -> bool {
         let Some(migration) = self.migration.take(&self.node.inner.migrations) else { return false };
         let within_ms = u64::try_from(migration.window().as_millis()).unwrap_or(u64::MAX);

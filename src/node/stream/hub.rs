@@ -1,4 +1,4 @@
-//! Streams of the Mercure hub: the part of its topic that a view includes.
+//! Streams of the Mercure hub: the updates in its topic that pass a subscriber's filter ([`View`]).
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -12,20 +12,20 @@ use crate::node::presence::PresenceGuard;
 use crate::node::{Node, ReadError, Reader, Watched};
 use crate::state::Located;
 
-/// See [`StreamRequest`] for the fields that both have.
+/// See [`StreamRequest`] for the shared fields.
 #[derive(Debug)]
 pub(crate) struct HubStreamRequest {
     pub(crate) view: View,
     pub(crate) start: Start,
     pub(crate) lease: Option<Lease>,
-    /// To be listed while the stream is open.
+    /// Listed as active subscriptions while the stream is open.
     pub(crate) subscriptions: Vec<Reader>,
     /// Some Mercure clients hand events of every type to the application, so these are sent only on request.
     pub(crate) control_events: bool,
     pub(crate) address: Option<SocketAddr>,
 }
 
-/// What only streams of the hub have.
+/// The Mercure-specific state of a stream.
 #[derive(Debug)]
 pub(super) struct HubStream {
     view: Arc<View>,
@@ -48,7 +48,7 @@ impl Node {
             lease,
             reader: None,
             watched: Watched::default(),
-            // After an id that its publisher repeats, a client would resume at the same update for ever.
+            // No limit: if a publisher reuses an id, a client that is cut off would resume at the same update forever.
             history_bytes_max: u64::MAX,
             address,
         };
@@ -57,7 +57,7 @@ impl Node {
 }
 
 impl Stream {
-    /// Fills the backlog with the next updates of the view, and reports what is missing before them.
+    /// Fills the backlog with the next matching updates, and reports gaps before them.
     pub(super) async fn locate_updates(&mut self, upto: Position, missed: GapReason) -> Result<(), ReadError> {
         let mut searched = self.position;
         while let Some(hub) = &self.hub
@@ -70,7 +70,7 @@ impl Stream {
             self.backlog.extend(included.map(|(position, _)| Located { topic: TopicName::hub(), position }));
             tokio::task::yield_now().await;
         }
-        // Afterwards, to include what was evicted during the search.
+        // Read after the search, to include updates that were evicted during it.
         let gaps = self.node.inner.consensus.replica().read(|machine| self.gaps(machine));
         self.announce_missed(missed, gaps, self.backlog.front().map(|located| located.position));
         Ok(())

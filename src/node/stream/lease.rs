@@ -1,4 +1,4 @@
-//! The lease of a stream, which ends when it expires or is revoked.
+//! The authorization (*lease*) of a stream: the stream ends when its credential expires or is revoked.
 
 use std::future::pending;
 
@@ -12,7 +12,7 @@ use crate::node::Node;
 /// Owner and expiry of a stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lease {
-    /// The stream also ends when it is revoked.
+    /// Identifies the credential. The stream also ends when that is revoked.
     pub bearer: Bearer,
     pub expires_at: Timestamp,
 }
@@ -34,7 +34,7 @@ impl ActiveLease {
         Self { bearer, expires: Instant::now() + expires_at.since(Timestamp::now()), revocations }
     }
 
-    /// Why the lease is over, if it is.
+    /// Why the authorization has ended, if it has.
     pub(super) fn end_reason(&mut self, node: &Node) -> Option<AuthReason> {
         if self.expires <= Instant::now() {
             return Some(AuthReason::Expired);
@@ -47,7 +47,7 @@ impl ActiveLease {
         node.is_revoked(&self.bearer).then_some(AuthReason::Revoked)
     }
 
-    /// Whether the bearer was revoked since [`Self::end_reason`] last checked.
+    /// Whether the credential was revoked since [`Self::end_reason`] last checked.
     pub(super) fn is_revoked(&self, node: &Node) -> bool {
         self.has_revocations() && node.is_revoked(&self.bearer)
     }
@@ -58,10 +58,10 @@ impl ActiveLease {
     }
 }
 
-/// Completes at the next revocation of any lease, if there is a lease.
+/// Completes at the next revocation of any credential. Never completes if `lease` is `None`.
 pub(super) async fn revocation(lease: Option<&mut ActiveLease>) {
     match lease {
-        // Stays marked, since it is not checked here. The sender lives as long as the node.
+        // Marked as changed again, since the check happens later. The sender lives as long as the node.
         Some(lease) => match lease.revocations.changed().await {
             Ok(()) => lease.revocations.mark_changed(),
             Err(_) => pending().await,

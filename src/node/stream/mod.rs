@@ -30,8 +30,8 @@ pub(crate) use self::hub::HubStreamRequest;
 pub use self::lease::Lease;
 use self::lease::{ActiveLease, revocation};
 pub(super) use self::registry::StreamRegistry;
-pub use self::registry::{Profile, StreamPhase, StreamStats, StreamView};
 use self::registry::{Registration, SlowGuard};
+pub use self::registry::{StreamMetadata, StreamPhase, StreamStats, StreamView};
 use super::history::ReadError;
 use super::migration::MigrationListener;
 use super::presence::{PresenceGuard, Reader, Watched};
@@ -47,7 +47,7 @@ use crate::state::{Gap, Located};
 /// How long a stream waits for this node to reach its cursor before it asks the leader whether the cursor can be valid.
 const ASK_LEADER_AFTER: Duration = Duration::from_secs(2);
 
-/// For the leader's answer.
+/// Timeout for the leader's answer.
 pub(super) const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug)]
@@ -57,9 +57,9 @@ pub struct StreamRequest {
     pub start: Start,
     /// With [`Start::Now`]: the number of recent messages of each topic to send first.
     pub tail: Option<u64>,
-    /// `None` for a stream that may be read for ever.
+    /// The credential that authorizes the stream, and its expiry. `None` if it may be read forever.
     pub lease: Option<Lease>,
-    /// A user who becomes a member of the topics that the selection names.
+    /// The user to mark as present in the topics that are selected by name.
     pub reader: Option<Reader>,
     pub watched: Watched,
     /// The stream ends after this many bytes of history in a row, plus up to a page. The client then resumes.
@@ -97,17 +97,17 @@ pub struct Stream {
     phase: Phase,
     /// Where the initial backlog of each topic begins. `None` once it is sent.
     tails: Option<BTreeMap<TopicName, Position>>,
-    /// In the history phase: the next messages to send, as far as they are located.
+    /// In the history phase: the locations of the next messages to send, as far as they have been looked up.
     backlog: VecDeque<Located>,
-    /// Gaps that are not reported again: those reported since the stream was last live, and at first those before its
-    /// start.
+    /// Gaps not to report again: those reported since the stream was last live and, initially, those before its
+    /// starting point.
     announced: BTreeMap<TopicName, Gap>,
-    /// The same for deleted topics that a pattern may have matched, but whose names are forgotten.
-    forgotten_announced: bool,
+    /// The same for deleted topics that a pattern may have matched, but whose names are no longer stored.
+    unnamed_gaps_announced: bool,
     /// Whether `repl.ready` was sent, which happens once.
     is_ready: bool,
     /// For a stream that resumes from a cursor, until it is live: whether messages were missing.
-    resumes: Option<bool>,
+    resumed_with_gap: Option<bool>,
     /// `Some` while it reads history because it was too slow.
     slow: Option<SlowGuard>,
     /// Bytes of history sent since the stream was last live.
@@ -120,14 +120,14 @@ pub struct Stream {
     timer: Pin<Box<Sleep>>,
     migration: MigrationListener,
     registration: Registration,
-    /// This and the next three are in boxes, since most streams don't have them.
+    /// This field and the next three are boxed, since most streams don't have them.
     lease: Option<Box<ActiveLease>>,
     _presence: Option<Box<PresenceGuard>>,
     watched: Option<Box<Watched>>,
     hub: Option<Box<HubStream>>,
     /// See [`Self::end_with_topic`].
     ends_with_topic: bool,
-    /// When the stream ends, if its client was told to move or its lease is over.
+    /// When the stream ends, if it is moving to another node or is no longer authorized.
     end: Option<Instant>,
 }
 
@@ -138,7 +138,7 @@ enum Phase {
         seen: Position,
         since: Instant,
     },
-    /// Up to where live begins.
+    /// Replays stored messages up to where live delivery begins.
     History {
         upto: Position,
         missed: GapReason,
@@ -161,7 +161,7 @@ impl Node {
 
     fn check_serving(&self) -> Result<(), NotServing> {
         match self.readiness() {
-            // What a node has is correct even if it lags behind the leader.
+            // A node's data is correct even if it lags behind the leader.
             Ok(()) | Err(NotReady::CatchingUp { .. }) => Ok(()),
             Err(reason) => Err(reason.into()),
         }
@@ -172,13 +172,13 @@ impl Node {
             request;
         let from = subscription.from();
         let selection = Arc::new(selection);
-        let profile = Profile {
+        let metadata = StreamMetadata {
             address,
             user: reader.as_ref().map(|reader| reader.user.clone()),
             selection: Arc::clone(&selection),
             watched: watched.topics.len() + watched.users.len(),
         };
-        let registration = self.inner.streams.register(profile, from);
+        let registration = self.inner.streams.register(metadata, from);
         let presence = reader.map(|reader| Box::new(self.join_topics(reader, &selection)));
         let last_sent = Instant::now();
         let mut stream = Stream {
@@ -191,9 +191,9 @@ impl Node {
             tails: None,
             backlog: VecDeque::new(),
             announced: BTreeMap::new(),
-            forgotten_announced: false,
+            unnamed_gaps_announced: false,
             is_ready: false,
-            resumes: matches!(start, Start::Cursor(_)).then_some(false),
+            resumed_with_gap: matches!(start, Start::Cursor(_)).then_some(false),
             slow: None,
             history_bytes: 0,
             history_bytes_max,
@@ -214,7 +214,7 @@ impl Node {
         stream
     }
 
-    /// The topics selected by name that have their last message, if it isn't after this position.
+    /// The topics selected by name that were closed by a final message at or before this position.
     #[must_use]
     pub fn ended_topics(&self, selection: &Selection, position: Position) -> Vec<TopicName> {
         self.inner.consensus.replica().read(|machine| {
@@ -223,7 +223,7 @@ impl Node {
         })
     }
 
-    /// Creates the inbox of a user who subscribes to it. If that isn't possible now, the first message to it does.
+    /// Creates a user's inbox topic when they subscribe to it. If that fails now, the first publish creates it.
     pub async fn open_inbox(&self, request: &StreamRequest) {
         let inbox = request.reader.as_ref().and_then(|reader| TopicName::inbox(&reader.user));
         let Some(inbox) = inbox.filter(|inbox| request.selection.topics.contains(inbox)) else { return };
@@ -254,15 +254,15 @@ impl Node {
 }
 
 impl Stream {
-    /// Lets the stream end after the last message of its topic. It has only one.
+    /// Makes a single-topic stream end after the topic's final message.
     pub fn end_with_topic(&mut self) {
         self.ends_with_topic = true;
         if let Phase::Live = self.phase {
-            self.end_if_topic_has();
+            self.end_if_topic_ended();
         }
     }
 
-    fn end_if_topic_has(&mut self) {
+    fn end_if_topic_ended(&mut self) {
         if !self.node.ended_topics(&self.selection, self.position).is_empty() {
             self.end = Some(Instant::now());
         }
@@ -313,17 +313,17 @@ impl Stream {
             let gaps = machine.gaps(selection, position).map(|(name, gap)| (name.clone(), gap)).collect();
             (position, gaps, machine.truncated_topics(selection))
         });
-        self.forgotten_announced = true;
+        self.unnamed_gaps_announced = true;
         truncated_topics
     }
 
-    /// The next events: whole, and never empty. `None` if the stream has ended, and the client should resume. Not
-    /// cancel-safe: if the future is dropped, drop the stream too.
+    /// The next chunk of complete events, never empty. `None` if the stream has ended, and the client should resume.
+    /// Not cancel-safe: if the future is dropped, drop the stream too.
     pub async fn next(&mut self) -> Option<Chunk> {
         loop {
             if let Some(chunk) = self.take_pending() {
                 self.last_sent = Instant::now();
-                self.registration.record_given(chunk.as_ref().len(), self.position, self.last_sent);
+                self.registration.record_sent(chunk.as_ref().len(), self.position, self.last_sent);
                 return Some(chunk);
             }
             if self.has_enough_history() || self.end.is_some_and(|end| end <= Instant::now()) {
@@ -334,7 +334,7 @@ impl Stream {
             }
             self.registration.record_polled(self.stream_phase());
             let step = match &mut self.phase {
-                // In boxes, since a stream is live most of the time, and then needs no memory for the others.
+                // Boxed, since a stream is live most of the time, and then needs no memory for these futures.
                 Phase::Waiting { .. } => Box::pin(self.wait()).await,
                 Phase::History { .. } => Box::pin(self.history()).await,
                 Phase::Live => self.live().await,
@@ -346,7 +346,7 @@ impl Stream {
         }
     }
 
-    /// All that is pending, as one chunk: nothing is left that a revocation would have to stop.
+    /// Takes all pending data as one chunk, so that nothing stays queued that a revocation would have to stop.
     fn take_pending(&mut self) -> Option<Chunk> {
         if self.pending.len() < 2 {
             return self.pending.pop_front();
@@ -367,7 +367,7 @@ impl Stream {
 
     async fn live(&mut self) -> Result<(), ReadError> {
         tokio::select! {
-            // A busy stream doesn't poll the rest.
+            // A busy stream doesn't poll the other branches.
             biased;
             delivery = self.subscription.next() => match delivery {
                 // The frames may come after the revocation.
@@ -376,7 +376,7 @@ impl Stream {
                     self.position = self.position.max(position);
                     self.pending.push_back(chunk);
                     if self.ends_with_topic && self.node.inner.broker.may_end_at(position) {
-                        self.end_if_topic_has();
+                        self.end_if_topic_ended();
                     }
                 }
                 Delivery::Behind => {
@@ -424,9 +424,9 @@ impl Stream {
         Ok(())
     }
 
-    /// Call it once the client has everything up to [`Self::position`], where the subscription begins. A stream that starts
-    /// with the next message skips history: in a topic that stores nothing, messages that are applied, but not yet with the
-    /// broker, would seem to be missing.
+    /// Call it once the client has everything up to [`Self::position`], where the subscription begins. A stream that
+    /// starts with the next message skips history: in a topic that stores nothing, messages that are applied but have
+    /// not reached the broker yet would look like a gap.
     fn go_live(&mut self) {
         self.phase = Phase::Live;
         self.tails = None;
@@ -436,7 +436,7 @@ impl Stream {
         self.announce_presence();
         if !self.is_ready {
             self.is_ready = true;
-            if let Some(with_gap) = self.resumes.take() {
+            if let Some(with_gap) = self.resumed_with_gap.take() {
                 self.node.inner.streams.count_resumed(with_gap);
             }
             for topic in self.node.ended_topics(&self.selection, self.position) {
@@ -445,7 +445,7 @@ impl Stream {
             self.push_control(&Control::Ready { cursor: self.cursor() });
         }
         if self.ends_with_topic {
-            self.end_if_topic_has();
+            self.end_if_topic_ended();
         }
     }
 
@@ -466,7 +466,7 @@ impl Stream {
     }
 }
 
-/// The cursor after which the message at this position comes next.
+/// The position to resume from so that the message at `position` comes next.
 fn before(position: Position) -> Position {
     Position::new(position.get().saturating_sub(1))
 }

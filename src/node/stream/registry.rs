@@ -15,10 +15,10 @@ use tokio::time::Instant;
 use crate::domain::{Position, Selection, Timestamp, UserId};
 use crate::node::Node;
 
-/// A stream counts as slow when its client has taken nothing for this long. Without a wait, a write takes microseconds.
+/// A stream counts as slow when its client has read nothing for this long. An unblocked write takes microseconds.
 const SLOW_AFTER: Duration = Duration::from_secs(1);
 
-/// Records that are looked up under one lock, for which streams that open and close have to wait.
+/// Maximum records read per lock acquisition, since opening and closing streams wait for that lock.
 const LOOKUPS_PER_LOCK_MAX: usize = 1_000;
 
 /// All open streams, numbered as they were opened, and some counters.
@@ -38,22 +38,22 @@ struct Entries {
 
 #[derive(Debug)]
 struct Record {
-    profile: Profile,
+    profile: StreamMetadata,
     since: Timestamp,
     opened: Instant,
     phase: AtomicU8,
     position: AtomicU64,
     bytes: AtomicU64,
-    /// When the client got what it has not taken yet: 1 plus the milliseconds since `opened`. 0 if it has taken everything.
+    /// When the pending write began: 1 plus the milliseconds since `opened`. 0 if no write is pending.
     pending_since_ms: AtomicU64,
 }
 
-/// What is known of a stream when it is opened.
+/// The metadata of a stream, fixed when it is opened.
 #[derive(Clone, Debug)]
-pub struct Profile {
+pub struct StreamMetadata {
     /// The address of the client. `None` if it has no connection.
     pub address: Option<SocketAddr>,
-    /// `None` if the client has not said who it is.
+    /// `None` for an anonymous client.
     pub user: Option<UserId>,
     pub selection: Arc<Selection>,
     /// The number of topics and users whose presence it reports.
@@ -73,24 +73,24 @@ pub enum StreamPhase {
     Live,
 }
 
-/// An open stream at this moment.
+/// A snapshot of an open stream.
 #[derive(Clone, Debug)]
 pub struct StreamView {
     /// Its number on this node. Later streams have higher ones.
     pub id: u64,
-    pub profile: Profile,
+    pub profile: StreamMetadata,
     /// When it was opened.
     pub since: Timestamp,
     pub phase: StreamPhase,
-    /// Bytes of events given to the client.
+    /// Bytes of events sent to the client.
     pub bytes: u64,
-    /// How many messages of the cluster came after the last one that it was given. 0 if it has all that it selects.
+    /// Lag: the number of messages in the cluster after the last one sent. 0 if it is up to date with its topics.
     pub behind: u64,
-    /// For how long its client has not taken what it was given.
+    /// How long the pending write has been waiting for the client to read.
     pub blocked: Duration,
 }
 
-/// Counters since the start of the node, and a current value.
+/// Counters since the node started, and one gauge.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StreamStats {
     /// Streams that resumed from a cursor and missed nothing.
@@ -102,7 +102,7 @@ pub struct StreamStats {
 }
 
 impl StreamView {
-    /// Whether its client takes less than there is for it.
+    /// Whether its client fails to keep up.
     #[must_use]
     pub fn is_slow(&self) -> bool {
         self.phase == StreamPhase::CatchingUp || self.blocked >= SLOW_AFTER
@@ -128,8 +128,8 @@ impl Node {
 }
 
 impl StreamRegistry {
-    /// Registers a stream for as long as the result is kept.
-    pub(super) fn register(self: &Arc<Self>, profile: Profile, position: Position) -> Registration {
+    /// Registers a stream until the result is dropped.
+    pub(super) fn register(self: &Arc<Self>, profile: StreamMetadata, position: Position) -> Registration {
         let record = Arc::new(Record {
             profile,
             since: Timestamp::now(),
@@ -152,7 +152,7 @@ impl StreamRegistry {
         count.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Counts a stream as slow for as long as the result is kept.
+    /// Counts a stream as slow until the guard is dropped.
     pub(super) fn count_slow(self: &Arc<Self>) -> SlowGuard {
         self.slow.fetch_add(1, Ordering::Relaxed);
         SlowGuard(Arc::clone(self))
@@ -179,16 +179,16 @@ impl Record {
     fn view(&self, id: u64, newest: Position, now: Instant) -> StreamView {
         let read = |number: &AtomicU64| number.load(Ordering::Relaxed);
         let phase = StreamPhase::from_code(self.phase.load(Ordering::Relaxed));
-        let given = read(&self.pending_since_ms).checked_sub(1).map(|ms| self.opened + Duration::from_millis(ms));
-        let has_all = phase == StreamPhase::Waiting || phase == StreamPhase::Live && given.is_none();
+        let sent_at = read(&self.pending_since_ms).checked_sub(1).map(|ms| self.opened + Duration::from_millis(ms));
+        let is_up_to_date = phase == StreamPhase::Waiting || phase == StreamPhase::Live && sent_at.is_none();
         StreamView {
             id,
             profile: self.profile.clone(),
             since: self.since,
             phase,
             bytes: read(&self.bytes),
-            behind: if has_all { 0 } else { newest.get().saturating_sub(read(&self.position)) },
-            blocked: given.map(|given| now.saturating_duration_since(given)).unwrap_or_default(),
+            behind: if is_up_to_date { 0 } else { newest.get().saturating_sub(read(&self.position)) },
+            blocked: sent_at.map(|sent_at| now.saturating_duration_since(sent_at)).unwrap_or_default(),
         }
     }
 }
@@ -200,7 +200,7 @@ impl StreamPhase {
     }
 }
 
-/// A stream's access to its own record.
+/// A stream's handle to its own record.
 #[derive(Debug)]
 pub(super) struct Registration {
     registry: Arc<StreamRegistry>,
@@ -209,14 +209,14 @@ pub(super) struct Registration {
 }
 
 impl Registration {
-    /// The client has taken what it was given, and the stream looks for more.
+    /// Records that the last write has completed, and that the stream is polled for more.
     pub(super) fn record_polled(&self, phase: StreamPhase) {
         self.record.phase.store(phase as u8, Ordering::Relaxed);
         self.record.pending_since_ms.store(0, Ordering::Relaxed);
     }
 
-    /// The client is given this much, up to a position.
-    pub(super) fn record_given(&self, bytes: usize, position: Position, now: Instant) {
+    /// Records that `bytes` of events, up to `position`, were handed to the connection.
+    pub(super) fn record_sent(&self, bytes: usize, position: Position, now: Instant) {
         let Record { opened, position: reached, bytes: sum, pending_since_ms, .. } = &*self.record;
         reached.store(position.get(), Ordering::Relaxed);
         // Only this stream writes to it.
@@ -247,10 +247,10 @@ mod tests {
 
     use super::*;
 
-    const SOON: Duration = Duration::from_millis(999);
+    const ALMOST_SLOW: Duration = Duration::from_millis(999);
 
     fn register(registry: &Arc<StreamRegistry>) -> Registration {
-        let profile = Profile { address: None, user: None, selection: Arc::default(), watched: 0 };
+        let profile = StreamMetadata { address: None, user: None, selection: Arc::default(), watched: 0 };
         registry.register(profile, Position::new(3))
     }
 
@@ -262,16 +262,16 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_stream_is_slow_while_its_client_takes_nothing_or_it_catches_up() {
+    async fn a_stream_is_slow_while_its_client_reads_nothing_or_it_catches_up() {
         let registry = Arc::<StreamRegistry>::default();
         let stream = register(&registry);
-        advance(SOON * 2).await;
+        advance(ALMOST_SLOW * 2).await;
         assert_eq!(view(&registry), (false, 0), "there was nothing for it");
 
-        stream.record_given(5, Position::new(4), Instant::now());
-        advance(SOON).await;
+        stream.record_sent(5, Position::new(4), Instant::now());
+        advance(ALMOST_SLOW).await;
         assert_eq!(view(&registry), (false, 6));
-        advance(SLOW_AFTER - SOON).await;
+        advance(SLOW_AFTER - ALMOST_SLOW).await;
         assert_eq!(view(&registry), (true, 6));
         for (phase, expected) in [
             (StreamPhase::CatchingUp, (true, 6)),
