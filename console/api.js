@@ -1,26 +1,26 @@
 // Requests to a node, and streams from it.
 
-const TOKEN = 'repl.token'
+const TOKEN_KEY = 'repl.token'
 
-/** The URL of the node that served the page. It may have a path, if a proxy serves the node below one of a site. */
+/** The URL of the node that served the page. It may have a path, if a proxy serves the node under a path prefix. */
 export const HOME = new URL('..', import.meta.url).href.slice(0, -1)
 
 /**
- * Silence after which a stream counts as broken. Nodes send a keep-alive every 15 seconds, and the feed an event each
- * second.
+ * Silence after which a stream counts as broken. Nodes send a keep-alive every 15 seconds, and a status sample
+ * every second on /console/feed.
  */
 const SILENCE_MS = 40_000
 
 /** Timeout of a request. Longer than a node waits for a majority. */
-const ANSWER_MS = 10_000
+const REQUEST_TIMEOUT_MS = 10_000
 
 /** A node refused a request. */
-export class Refused extends Error {
+export class RefusedError extends Error {
   constructor(status, problem) {
     super(problem.detail || problem.title || `The node responded with status ${status}.`)
     this.status = status
     /** The application can't check the browser's session now, but a token would work. */
-    this.isAboutSession = problem.session === true
+    this.isSessionUnverified = problem.session === true
   }
 }
 
@@ -30,12 +30,12 @@ export const session = {
   url: HOME,
 
   get token() {
-    return sessionStorage.getItem(TOKEN) ?? undefined
+    return sessionStorage.getItem(TOKEN_KEY) ?? undefined
   },
 
   /** Kept until the tab is closed. */
   set token(token) {
-    sessionStorage.setItem(TOKEN, token)
+    sessionStorage.setItem(TOKEN_KEY, token)
   },
 }
 
@@ -44,17 +44,17 @@ function headers(more) {
 }
 
 /** Sends a request to the node, and returns the JSON of its response. */
-export async function ask(method, path, {body, headers: more = {}} = {}) {
+export async function request(method, path, {body, headers: more = {}} = {}) {
   const type = body === undefined ? {} : {'Content-Type': 'application/json'}
-  const signal = AbortSignal.timeout(ANSWER_MS)
-  const answer = await fetch(session.url + path, {method, body, headers: headers({...type, ...more}), signal, cache: 'no-store'})
+  const signal = AbortSignal.timeout(REQUEST_TIMEOUT_MS)
+  const response = await fetch(session.url + path, {method, body, headers: headers({...type, ...more}), signal, cache: 'no-store'})
     .catch((cause) => Promise.reject(new Error('The node did not answer. Check whether it has done this before you try again.', {cause})))
-  if (!answer.ok) throw await refusal(answer)
-  return answer.status === 204 ? undefined : answer.json()
+  if (!response.ok) throw await errorOf(response)
+  return response.status === 204 ? undefined : response.json()
 }
 
-async function refusal(answer) {
-  return new Refused(answer.status, await answer.json().catch(() => ({})))
+async function errorOf(response) {
+  return new RefusedError(response.status, await response.json().catch(() => ({})))
 }
 
 export function topicPath(name) {
@@ -75,13 +75,13 @@ export async function* events(url, {signal, silenceMs = SILENCE_MS, lastEventId}
   }
   restart()
   try {
-    const answer = await fetch(url, {
+    const response = await fetch(url, {
       headers: headers(lastEventId ? {'Last-Event-ID': lastEventId} : {}),
       signal: signal ? AbortSignal.any([signal, silence.signal]) : silence.signal,
       cache: 'no-store',
     })
-    if (!answer.ok) throw await refusal(answer)
-    const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader()
+    if (!response.ok) throw await errorOf(response)
+    const reader = response.body.pipeThrough(new TextDecoderStream()).getReader()
     let text = ''
     for (;;) {
       const {value, done} = await reader.read()

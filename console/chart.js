@@ -1,13 +1,13 @@
 // Charts of the last hour.
 
 import {h, set, svg, write} from './dom.js'
-import {age, clock} from './format.js'
+import {age, timeOfDay} from './format.js'
 import {STATUSES} from './health.js'
-import {choice, panel} from './parts.js'
+import {toggleGroup, panel} from './parts.js'
 import {HOUR_MS} from './series.js'
 
 /**
- * @typedef {{of: string, name?: string, colour: 'accent' | 'teal' | 'violet'}} Line `of` is a field of the points.
+ * @typedef {{metric: string, name?: string, colour: 'accent' | 'teal' | 'violet'}} Line `metric` is a point's field.
  * @typedef {ReturnType<typeof frameOf>} Frame
  */
 
@@ -20,8 +20,8 @@ const STEPS_MS = [0.25, 0.5, 1, 2, 5, 10, 15].map((minutes) => minutes * MINUTE_
 /** More would blur a sparkline. */
 const SPARK_POINTS = 60
 
-/** Parts of an axis. */
-const PARTS = 4
+/** Intervals between the labels of an axis. */
+const AXIS_DIVISIONS = 4
 
 /** Coordinates are per cent of a picture's width and height. */
 const CANVAS = {viewBox: '0 0 100 100', preserveAspectRatio: 'none', 'aria-hidden': 'true'}
@@ -29,7 +29,7 @@ const CANVAS = {viewBox: '0 0 100 100', preserveAspectRatio: 'none', 'aria-hidde
 /** Shared by all views. */
 let rangeMs = HOUR_MS
 
-/** The choice of a time range, which draws these charts. @param {{draw: (frame: Frame) => void}[]} charts */
+/** A time range selector, which redraws these charts. @param {{draw: (frame: Frame) => void}[]} charts */
 export function timeRange(charts) {
   let last
   function update(series, load) {
@@ -37,7 +37,7 @@ export function timeRange(charts) {
     const frame = frameOf(series, load)
     for (const {draw} of charts) draw(frame)
   }
-  const element = choice('Time range', RANGES, rangeMs, (chosen) => {
+  const element = toggleGroup('Time range', RANGES, rangeMs, (chosen) => {
     rangeMs = chosen
     if (last) update(...last)
   })
@@ -45,7 +45,7 @@ export function timeRange(charts) {
 }
 
 /**
- * A chart whose legend has the present values, or those at the pointer. The arrow keys move that, too.
+ * A chart whose legend shows the current values, or those at the pointer, which the arrow keys also move.
  *
  * @param {string} title @param {Line[]} lines @param {(value?: number) => string} format
  */
@@ -53,7 +53,7 @@ export function chart(title, lines, format) {
   /** @type {Frame} */
   let frame
   /** The time at the pointer. */
-  let pointed
+  let pointerTime
   const legend = h('p', {class: 'legend'})
   const picture = svg('svg', CANVAS)
   const [values, times, cursor] = ['values', 'times', 'cursor'].map((name) => h('div', {class: name, 'aria-hidden': 'true'}))
@@ -66,41 +66,41 @@ export function chart(title, lines, format) {
       const steps = {ArrowLeft: -1, ArrowRight: 1, PageUp: -12, PageDown: 12, Home: -Infinity, End: Infinity}[event.key]
       if (!steps || !frame) return
       event.preventDefault()
-      point(Math.max(frame.start, Math.min(frame.end, (pointed ?? frame.end) + steps * frame.intervalMs)))
+      point(Math.max(frame.start, Math.min(frame.end, (pointerTime ?? frame.end) + steps * frame.intervalMs)))
     },
   }, values, picture, times, cursor)
 
   function point(time) {
     if (!frame) return
-    pointed = time
+    pointerTime = time
     const distance = ({at}) => Math.abs(at - time)
     const nearest = time && frame.points.toSorted((one, other) => distance(one) - distance(other))[0]
-    write(legend, ...lines.map(({of, name = '', colour}) =>
-      h('span', {class: colour}, `${name} `, h('strong', {}, format((nearest ?? frame.load)[of])), ' ')))
+    write(legend, ...lines.map(({metric, name = '', colour}) =>
+      h('span', {class: colour}, `${name} `, h('strong', {}, format((nearest ?? frame.load)[metric])), ' ')))
     const x = nearest ? frame.x(nearest.at) : 100
     set(cursor, {hidden: !nearest, '--x': `${x}%`})
-    write(cursor, nearest && h('span', {}, clock(nearest.at)))
-    set(plot, {'aria-valuenow': x, 'aria-valuetext': nearest ? `${clock(nearest.at)}: ${legend.textContent}` : 'now'})
+    write(cursor, nearest && h('span', {}, timeOfDay(nearest.at)))
+    set(plot, {'aria-valuenow': x, 'aria-valuetext': nearest ? `${timeOfDay(nearest.at)}: ${legend.textContent}` : 'now'})
   }
 
   function draw(newest) {
     frame = newest
-    const step = roundUp(highest(frame, lines) / PARTS)
-    write(values, ...Array.from({length: PARTS + 1}, (_, n) => h('span', {}, n ? format(n * step) : '0')))
-    if (frame.points.some((point) => lines.some(({of}) => point[of] > PARTS * step))) values.lastChild.prepend('≥ ')
+    const step = roundUp(highest(frame, lines) / AXIS_DIVISIONS)
+    write(values, ...Array.from({length: AXIS_DIVISIONS + 1}, (_, n) => h('span', {}, n ? format(n * step) : '0')))
+    if (frame.points.some((point) => lines.some(({metric}) => point[metric] > AXIS_DIVISIONS * step))) values.lastChild.prepend('≥ ')
     write(times, ...ticks(frame))
-    write(picture, ...bands(frame), ...lines.map((line) => curve(frame, line, PARTS * step)))
-    point(pointed)
+    write(picture, ...bands(frame), ...lines.map((line) => curve(frame, line, AXIS_DIVISIONS * step)))
+    point(pointerTime)
   }
 
   return {element: panel(title, legend, plot), draw}
 }
 
 /** A sparkline, to be shown with a figure. @param {Line} line */
-export function spark(line) {
+export function sparkline(line) {
   const element = svg('svg', {class: 'spark', ...CANVAS})
-  function draw(fine) {
-    const frame = averaged(fine, line)
+  function draw(fullFrame) {
+    const frame = averaged(fullFrame, line)
     write(element, curve(frame, line, 1.1 * highest(frame, [line]) || 1))
   }
   return {element, draw}
@@ -111,15 +111,15 @@ export function timeline() {
   const [picture, legend] = [svg('svg', CANVAS), h('p', {class: 'legend'})]
   function draw(frame) {
     write(picture, ...bands(frame))
-    write(legend, ...Object.entries(STATUSES).map(([status, {word}]) => {
+    write(legend, ...Object.entries(STATUSES).map(([status, {label}]) => {
       const seconds = (frame.points.filter((point) => point.status === status).length * frame.intervalMs) / 1000
-      return seconds && h('span', {class: status}, `${word} `, h('strong', {}, age(seconds)))
+      return seconds && h('span', {class: status}, `${label} `, h('strong', {}, age(seconds)))
     }))
   }
   return {element: h('div', {class: 'timeline'}, picture, legend), draw}
 }
 
-/** The points in the chosen range. A shorter history fills the width, from a minute on. */
+/** The points in the chosen range. A shorter history is stretched to the full width, which spans at least a minute. */
 function frameOf({points: all, intervalMs}, load) {
   const end = all.at(-1)?.at ?? Date.now()
   const points = all.filter(({at}) => at >= end - rangeMs)
@@ -128,27 +128,27 @@ function frameOf({points: all, intervalMs}, load) {
   return {points, intervalMs, load, start, end, span, x: (at) => Math.max(0, (100 * (at - start)) / span).toFixed(2)}
 }
 
-/** Fewer points, each the mean of some. They are grouped by the clock, so that a line keeps its shape as it moves. */
-function averaged(frame, {of}) {
+/** Downsamples by averaging. Buckets are aligned to the clock, so that a line keeps its shape as it moves. */
+function averaged(frame, {metric}) {
   const intervalMs = frame.intervalMs * Math.ceil(frame.points.length / SPARK_POINTS)
   if (intervalMs <= frame.intervalMs) return frame
-  const groups = Map.groupBy(frame.points.filter((point) => point[of] !== undefined), ({at}) => Math.floor(at / intervalMs))
+  const groups = Map.groupBy(frame.points.filter((point) => point[metric] !== undefined), ({at}) => Math.floor(at / intervalMs))
   const points = [...groups.values()].map((group, n) =>
-    ({at: group.at(n ? -1 : 0).at, [of]: group.reduce((sum, point) => sum + point[of], 0) / group.length}))
+    ({at: group.at(n ? -1 : 0).at, [metric]: group.reduce((sum, point) => sum + point[metric], 0) / group.length}))
   return {...frame, intervalMs, points}
 }
 
 /** The highest value to make room for. Rare peaks of latency are cut off: one would flatten all the rest for an hour. */
 function highest({points}, lines) {
-  return Math.max(...lines.map(({of}) => {
-    const values = points.flatMap((point) => point[of] ?? []).sort((one, other) => other - one)
-    return Math.min(values[0], of.endsWith('Micros') ? 3 * values[Math.floor(values.length / 20)] : Infinity) || 0
+  return Math.max(...lines.map(({metric}) => {
+    const values = points.flatMap((point) => point[metric] ?? []).sort((one, other) => other - one)
+    return Math.min(values[0], metric.endsWith('Micros') ? 3 * values[Math.floor(values.length / 20)] : Infinity) || 0
   }))
 }
 
-function curve(frame, {of, colour}, top) {
-  const place = (point) => `${frame.x(point.at)} ${Math.max(0, 100 - (100 * point[of]) / top).toFixed(1)}`
-  const known = runs(frame, (point) => point[of] === undefined).filter(([first]) => first[of] !== undefined)
+function curve(frame, {metric, colour}, top) {
+  const place = (point) => `${frame.x(point.at)} ${Math.max(0, 100 - (100 * point[metric]) / top).toFixed(1)}`
+  const known = runs(frame, (point) => point[metric] === undefined).filter(([first]) => first[metric] !== undefined)
   // `h0` makes a dot of a single point.
   const line = (run) => `M${run.map(place).join('L')}h0`
   return svg('g', {class: colour},
@@ -173,15 +173,15 @@ function runs({points, intervalMs}, kindOf) {
 }
 
 function ticks({start, end, span, x}) {
-  const step = STEPS_MS.find((step) => span / step <= PARTS + (step < MINUTE_MS ? 0 : 1))
+  const step = STEPS_MS.find((step) => span / step <= AXIS_DIVISIONS + (step < MINUTE_MS ? 0 : 1))
   const labels = []
   for (let at = Math.ceil(start / step) * step; at < end - span / 25; at += step) {
-    labels.push(h('span', {'--x': `${x(at)}%`}, clock(at).slice(0, step < MINUTE_MS ? 8 : 5)))
+    labels.push(h('span', {'--x': `${x(at)}%`}, timeOfDay(at).slice(0, step < MINUTE_MS ? 8 : 5)))
   }
   return labels
 }
 
-/** Rounds up to a figure that looks round. */
+/** Rounds up to a round number for an axis label. */
 function roundUp(value) {
   const round = [1, 2, 3, 5, 10, 15, 20, 25, 30, 40, 50, 60, 80].find((bound) => bound >= value)
   return round ?? 10 * roundUp(value / 10)

@@ -1,34 +1,34 @@
-// The first view: figures of the whole cluster, its nodes, and what has happened.
+// The first view: cluster-wide metrics, the nodes, and recent events.
 
-import {chart, spark, timeRange, timeline} from './chart.js'
+import {chart, sparkline, timeRange, timeline} from './chart.js'
 import {Rows, h, write} from './dom.js'
-import {age, bytes, count, duration, inLocalTime, moment, plural, rate} from './format.js'
-import {sign} from './health.js'
-import {isUp, map, standing} from './map.js'
-import {badge, heading, panel, prose, tile} from './parts.js'
+import {age, bytes, count, duration, inLocalTime, dateTime, plural, rate} from './format.js'
+import {statusIcon} from './health.js'
+import {isUp, map, nodeLabel} from './map.js'
+import {badge, heading, panel, withInlineCode, tile} from './parts.js'
 import {table} from './table.js'
 
-/** Nodes exchange their positions once a second. What was published in this time does not count as lag. */
+/** Nodes exchange their positions once a second. Messages published within this time don't count as lag. */
 const STATUS_DELAY_SECONDS = 2
 
-const MESSAGES = {of: 'messages', name: 'Messages', colour: 'accent'}
-const DELIVERIES = {of: 'deliveries', name: 'Deliveries', colour: 'teal'}
+const MESSAGES = {metric: 'messages', name: 'Messages', colour: 'accent'}
+const DELIVERIES = {metric: 'deliveries', name: 'Deliveries', colour: 'teal'}
 
 /** Label, line, format, and the text below the figure. */
 const TILES = [
   ['Messages / s', MESSAGES, rate, ({topicCount}) => (topicCount ? `in ${plural(topicCount, 'topic')}` : h('a', {href: '#/topics'}, 'Create a topic'))],
   ['Deliveries / s', DELIVERIES, rate, ({load}) => `${bytes(load.deliveredBytes)} / s`],
-  ['Streams', {of: 'streams', colour: 'teal'}, count, ({load}) => plural(load.connections, 'connection')],
-  ['Publish latency', {of: 'medianMicros', colour: 'violet'}, duration, ({load}) => (load.p99Micros ? `p99 ${duration(load.p99Micros)}` : 'no publishes')],
+  ['Streams', {metric: 'streams', colour: 'teal'}, count, ({load}) => plural(load.connections, 'connection')],
+  ['Publish latency', {metric: 'medianMicros', colour: 'violet'}, duration, ({load}) => (load.p99Micros ? `p99 ${duration(load.p99Micros)}` : 'no publishes')],
 ]
 
 /** @type {import('./table.js').Column[]} Nodes that don't answer have no figures: they would be outdated. */
 const COLUMNS = [
   {name: 'Node', kind: 'long', cell: ({id, clientUrl}) =>
     [h('a', {href: `${clientUrl}/console`}, `Node ${id}`), h('small', {}, clientUrl.replace(/^https?:\/\//, ''))]},
-  {name: 'State', cell: (node) => [badge(...standing(node)), isUp(node) && node.finding && sign(node.finding.status)]},
+  {name: 'State', cell: (node) => [badge(...nodeLabel(node)), isUp(node) && node.finding && statusIcon(node.finding.status)]},
   {name: 'Log', cell: (node) => (isUp(node)
-    ? [node.lag > node.recent ? `${count(node.lag)} behind` : 'up to date', h('small', {}, `at ${node.applied.toLocaleString('en')}`)]
+    ? [node.lag > node.lagTolerance ? `${count(node.lag)} behind` : 'up to date', h('small', {}, `at ${node.applied.toLocaleString('en')}`)]
     : ['no answer', h('small', {}, `for ${age((node.silentMs ?? 0) / 1000)}`)])},
   {name: 'Streams', kind: 'number', cell: ({load}) => [count(load?.streams), load && h('small', {}, plural(load.connections, 'connection'))]},
   {name: 'Deliveries / s', kind: 'number', cell: ({load}) => rate(load?.deliveries)},
@@ -39,16 +39,16 @@ const COLUMNS = [
 /** @returns {import('./console.js').View} */
 export function clusterView() {
   const summary = h('p', {class: 'summary'})
-  const sparks = TILES.map(([, line]) => spark(line))
+  const sparks = TILES.map(([, line]) => sparkline(line))
   const tiles = TILES.map(([label], n) => tile(label, sparks[n].element))
   const [throughput, health] = [chart('Throughput per second', [MESSAGES, DELIVERIES], rate), timeline()]
   throughput.element.append(health.element)
   const range = timeRange([...sparks, throughput, health])
-  const picture = map()
+  const diagram = map()
   const nodes = table('Nodes', COLUMNS, ({id}) => id)
-  const story = h('ol', {class: 'events', tabindex: '0', 'aria-label': 'Events, newest first', 'data-empty': 'Nothing has happened yet.'})
-  const events = new Rows(story, () => ({element: h('li')}), ({element}, {at, status, text}) =>
-    write(element, sign(status), h('p', {}, ...prose(inLocalTime(text))), h('time', {}, moment(at))))
+  const eventList = h('ol', {class: 'events', tabindex: '0', 'aria-label': 'Events, newest first', 'data-empty': 'Nothing has happened yet.'})
+  const events = new Rows(eventList, () => ({element: h('li')}), ({element}, {at, status, text}) =>
+    write(element, statusIcon(status), h('p', {}, ...withInlineCode(inLocalTime(text))), h('time', {}, dateTime(at))))
 
   return {
     title: 'Cluster',
@@ -56,8 +56,8 @@ export function clusterView() {
       heading('Cluster', summary, range.element),
       h('dl', {class: 'tiles'}, ...tiles.map(({element}) => element)),
       h('div', {class: 'columns'},
-        throughput.element, panel('Replication', h('small', {}, 'Rings show CPU usage'), picture.element),
-        panel('Nodes', '', nodes.element), panel('Events', '', story)),
+        throughput.element, panel('Replication', h('small', {}, 'Rings show CPU usage'), diagram.element),
+        panel('Nodes', '', nodes.element), panel('Events', '', eventList)),
     ],
     update(sample, series) {
       const {cluster, load, nodeLoads} = sample
@@ -65,13 +65,13 @@ export function clusterView() {
         ...node,
         load: nodeLoads[node.id],
         finding: cluster.health.findings.find((finding) => finding.node === node.id),
-        recent: STATUS_DELAY_SECONDS * load.messages,
+        lagTolerance: STATUS_DELAY_SECONDS * load.messages,
       }))
-      const leads = members.some((node) => node.id === cluster.leader && isUp(node)) ? `node ${cluster.leader} leads` : 'no leader'
-      write(summary, `${members.filter(isUp).length} of ${plural(members.length, 'node')} up · ${leads} · term ${cluster.term}`)
-      TILES.forEach(([, {of}, format, more], n) => tiles[n].show(format(load[of]), more(sample)))
+      const leaderText = members.some((node) => node.id === cluster.leader && isUp(node)) ? `node ${cluster.leader} leads` : 'no leader'
+      write(summary, `${members.filter(isUp).length} of ${plural(members.length, 'node')} up · ${leaderText} · term ${cluster.term}`)
+      TILES.forEach(([, {metric}, format, more], n) => tiles[n].show(format(load[metric]), more(sample)))
       range.update(series, load)
-      picture.update(cluster, members, load.messages > 0)
+      diagram.update(cluster, members, load.messages > 0)
       nodes.show(members)
       events.show(series.events.toReversed(), ({at, id}) => `${at} ${id}`)
     },

@@ -1,13 +1,13 @@
-// The page: selects the view, and feeds it with samples.
+// The page: selects the view, and updates it with the node's status sample every second.
 
-import {HOME, ask, session} from './api.js'
+import {HOME, request, session} from './api.js'
 import {clusterView} from './cluster.js'
 import {h, set, write} from './dom.js'
 import {watch} from './feed.js'
 import {field, form, input} from './form.js'
 import {showHealth, unreachable} from './health.js'
 import {loadView} from './load.js'
-import {heading, prose} from './parts.js'
+import {heading, withInlineCode} from './parts.js'
 import {Series} from './series.js'
 import {streamsView} from './streams.js'
 import {topicView} from './topic.js'
@@ -24,10 +24,10 @@ const series = new Series()
 let sample
 /** @type {View} */
 let view
-/** @type {{since: number, reason?: string} | undefined} While no node can be reached. */
-let away
-/** @type {Error | undefined} While the node wants another token. */
-let refusal
+/** @type {{since: number, reason?: string} | undefined} Set while no node can be reached. */
+let outage
+/** @type {Error | undefined} Set while the node requires another token. */
+let authError
 
 function route() {
   const [, first, ...rest] = location.hash.split('/')
@@ -35,7 +35,7 @@ function route() {
   const name = page === 'topics' && decoded(rest.join('/'))
   view?.close?.()
   document.querySelector('dialog')?.close()
-  view = refusal ? signInView() : name ? topicView(name) : (VIEWS.get(page) ?? clusterView)()
+  view = authError ? signInView() : name ? topicView(name) : (VIEWS.get(page) ?? clusterView)()
   for (const link of document.querySelectorAll('.top nav a')) {
     set(link, {'aria-current': link.hash === `#/${page}` && (name ? 'true' : 'page')})
   }
@@ -54,10 +54,10 @@ function decoded(text) {
 
 function draw() {
   const cluster = sample?.cluster
-  if (away) showHealth(unreachable(cluster?.nodes ?? [], away.since, away.reason), view.title, Date.now())
+  if (outage) showHealth(unreachable(cluster?.nodes ?? [], outage.since, outage.reason), view.title, Date.now())
   else showHealth(cluster?.health, view.title, sample?.now)
-  const node = !away && cluster?.node
-  set(main, {class: away && 'stale'})
+  const node = !outage && cluster?.node
+  set(main, {class: outage && 'stale'})
   write(source, node && `Node ${node}`)
   set(notice, {hidden: !node || session.url === HOME})
   write(notice, !notice.hidden && `Lost the connection to the node that served this page. Now connected to node ${node}.`)
@@ -67,38 +67,38 @@ function draw() {
 }
 
 function run() {
-  refusal = undefined
+  authError = undefined
   write(state, 'Connecting…')
   route()
   watch({
-    async sample(newest, isFirst) {
+    async onSample(newest, isFirst) {
       sample = newest
-      away = undefined
+      outage = undefined
       series.add(sample, isFirst)
       draw()
-      if (await series.complete()) draw()
+      if (await series.backfill()) draw()
     },
-    away(reason) {
-      away = {since: away?.since ?? Date.now(), reason}
+    onUnreachable(reason) {
+      outage = {since: outage?.since ?? Date.now(), reason}
       draw()
     },
-    locked(error) {
-      refusal = error
-      sample = away = undefined
+    onUnauthorized(error) {
+      authError = error
+      sample = outage = undefined
       write(state, 'Token required')
       route()
       main.querySelector('input').focus()
-      if (error.isAboutSession) awaitSession(error)
+      if (error.isSessionUnverified) awaitSession(error)
     },
   })
 }
 
-/** Continues once the application answers again, unless a token was entered meanwhile. @param {Error} error */
+/** Continues once the application can check sessions again, unless a token was entered. @param {Error} error */
 async function awaitSession(error) {
-  while (refusal === error) {
+  while (authError === error) {
     await new Promise((resolve) => setTimeout(resolve, SESSION_RETRY_MS))
-    const isBack = await ask('GET', '/cluster').then(() => true, () => false)
-    if (isBack && refusal === error) run()
+    const isBack = await request('GET', '/cluster').then(() => true, () => false)
+    if (isBack && authError === error) run()
   }
 }
 
@@ -107,8 +107,8 @@ function signInView() {
   const token = input({type: 'password', required: true})
   const content = [
     heading('Sign in'),
-    h('p', {class: 'summary'}, ...prose('This node requires a token with the `admin` right, as `repl token create --admin --secret-file …` makes one. Other rights allow you to read, publish and manage topics.')),
-    h('p', {class: 'said critical', role: 'alert'}, ...prose(session.token || refusal.isAboutSession ? refusal.message : '')),
+    h('p', {class: 'summary'}, ...withInlineCode('This node requires a token with the `admin` right, as `repl token create --admin --secret-file …` makes one. Other rights allow you to read, publish and manage topics.')),
+    h('p', {class: 'feedback critical', role: 'alert'}, ...withInlineCode(session.token || authError.isSessionUnverified ? authError.message : '')),
     field('Token', token, 'Kept in this tab, and only sent to this node.'),
   ]
   const signIn = () => {

@@ -4,15 +4,15 @@ const SVG = 'http://www.w3.org/2000/svg'
 
 /** Creates an element: `h('button', {type: 'button', onclick: pause}, 'Pause')`. Skips falsy children. */
 export function h(name, attributes, ...children) {
-  return filled(document.createElement(name), attributes, children)
+  return populate(document.createElement(name), attributes, children)
 }
 
 /** The same for SVG. */
 export function svg(name, attributes, ...children) {
-  return filled(document.createElementNS(SVG, name), attributes, children)
+  return populate(document.createElementNS(SVG, name), attributes, children)
 }
 
-function filled(element, attributes = {}, children) {
+function populate(element, attributes = {}, children) {
   set(element, attributes)
   element.append(...children.filter(Boolean))
   return element

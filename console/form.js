@@ -1,9 +1,9 @@
 // Forms, on the page and in dialogs.
 
 import {h, set, write} from './dom.js'
-import {button, prose} from './parts.js'
+import {button, withInlineCode} from './parts.js'
 
-/** @typedef {() => Promise<string | void> | void} Action Returns what to tell the user, or throws it. */
+/** @typedef {() => Promise<string | void> | void} Action Returns a message for the user, or throws an error to show. */
 
 /** @param {object} [attributes] */
 export function input(attributes) {
@@ -17,32 +17,32 @@ export function field(label, control, hint) {
 
 /** A form that runs one action at a time. @param {Node[]} content @param {Node[]} buttons @param {Action} action */
 export function form(content, buttons, action) {
-  const said = h('p', {class: 'said', role: 'status'})
-  const element = h('form', {class: 'stack', onsubmit}, ...content, h('div', {class: 'bar'}, ...buttons), said)
+  const feedback = h('p', {class: 'feedback', role: 'status'})
+  const element = h('form', {class: 'stack', onsubmit}, ...content, h('div', {class: 'bar'}, ...buttons), feedback)
 
   async function onsubmit(event) {
     event.preventDefault()
     if (element.ariaBusy) return
     element.ariaBusy = 'true'
-    tell('ok', '')
+    showFeedback('ok', '')
     try {
-      tell('ok', (await action()) ?? '')
+      showFeedback('ok', (await action()) ?? '')
     } catch (error) {
-      tell('critical', error.message)
+      showFeedback('critical', error.message)
     }
     element.ariaBusy = null
   }
 
-  function tell(tone, text) {
-    set(said, {class: `said ${tone}`})
-    write(said, ...prose(text))
+  function showFeedback(tone, text) {
+    set(feedback, {class: `feedback ${tone}`})
+    write(feedback, ...withInlineCode(text))
   }
 
   return element
 }
 
 /**
- * Opens a form in a dialog, which closes once the action has succeeded, unless there is something to say then.
+ * Opens a form in a dialog, which closes once the action has succeeded, unless there is a `done` message to show.
  *
  * @param {{title: string, text: string, fields?: Node[], verb: string, isDanger?: boolean, action: Action, done?: string}} options
  */

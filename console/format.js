@@ -1,9 +1,9 @@
-// Numbers and times for people.
+// Human-readable numbers and times.
 
 const whole = new Intl.NumberFormat('en', {maximumFractionDigits: 0})
 const short = new Intl.NumberFormat('en', {notation: 'compact', maximumSignificantDigits: 3})
 
-/** Formats a number for people; a dash if it is unknown. */
+/** Formats a count; a dash if it is unknown. */
 export function count(value) {
   if (value === undefined) return '–'
   return value < 100_000 ? whole.format(value) : short.format(value)
@@ -37,13 +37,13 @@ export const SIZE = {GiB: 2 ** 30, GB: 1e9, MiB: 2 ** 20, MB: 1e6, KiB: 1024, kB
 export const TIME = {d: 86_400, h: 3_600, min: 60, m: 60, s: 1}
 
 /** Formats a setting in the largest unit that is exact. @param {number} value @param {Units} units */
-export function exact(value, units) {
+export function formatExact(value, units) {
   const [unit, size] = Object.entries(units).find(([, size]) => size === 1 || (value > 0 && value % size === 0))
   return `${value / size} ${unit}`
 }
 
-/** Reads a number, with a unit or without. NaN if it is none. @param {string} text @param {Units} [units] */
-export function amount(text, units = {}) {
+/** Parses a number with an optional unit. NaN if it is invalid. @param {string} text @param {Units} [units] */
+export function parseAmount(text, units = {}) {
   const [, number, unit] = /^(\d+(?:\.\d+)?) *([a-z]*)$/.exec(text.trim().toLowerCase()) ?? []
   return Math.round(number * (unit ? Object.entries(units).find(([name]) => name.toLowerCase() === unit)?.[1] : 1))
 }
@@ -62,16 +62,16 @@ const time = new Intl.DateTimeFormat('en-GB', {timeStyle: 'medium'})
 const day = new Intl.DateTimeFormat('en-GB', {day: 'numeric', month: 'short'})
 
 /** The local time of day: 14:05:09. @param {number} at */
-export function clock(at) {
+export function timeOfDay(at) {
   return time.format(at)
 }
 
 /** The same, with the day unless that is today. @param {number} at */
-export function moment(at) {
-  return new Date(at).toDateString() === new Date().toDateString() ? clock(at) : `${day.format(at)} ${clock(at)}`
+export function dateTime(at) {
+  return new Date(at).toDateString() === new Date().toDateString() ? timeOfDay(at) : `${day.format(at)} ${timeOfDay(at)}`
 }
 
-/** A sentence of a node, with its times as the rest of the page shows them. @param {string} text */
+/** A message from a node, with its times as the rest of the page shows them. @param {string} text */
 export function inLocalTime(text) {
-  return text.replace(/\d{4}-\d\d-\d\dT[\d:]{8}Z/g, (time) => moment(Date.parse(time)))
+  return text.replace(/\d{4}-\d\d-\d\dT[\d:]{8}Z/g, (time) => dateTime(Date.parse(time)))
 }

@@ -1,4 +1,4 @@
-// Throughput, latency and connections of the whole cluster over the last hour, and each node's part in them.
+// Throughput, latency and connections of the whole cluster over the last hour, and each node's share.
 
 import {chart, timeRange} from './chart.js'
 import {h} from './dom.js'
@@ -16,18 +16,18 @@ const CHARTS = [
   ['Slow streams per second', rate, ['behind', 'teal', 'Fell behind'], ['stalled', 'violet', 'Cut off']],
 ]
 
-const FIGURES = [
+const METRICS = [
   ['Publishes / s', 'publishes', rate], ['Median', 'medianMicros', duration], ['p99', 'p99Micros', duration],
   ['Fsync', 'fsyncMicros', duration], ['Deliveries / s', 'deliveries', rate], ['Sent / s', 'deliveredBytes', bytes],
 ]
 
 /** @returns {import('./console.js').View} */
 export function loadView() {
-  const charts = CHARTS.map(([title, format, ...lines]) => chart(title, lines.map(([of, colour, name]) => ({of, colour, name})), format))
+  const charts = CHARTS.map(([title, format, ...lines]) => chart(title, lines.map(([metric, colour, name]) => ({metric, colour, name})), format))
   const range = timeRange(charts)
   const nodes = table('Load by node', [
     {name: 'Node', cell: ({id}) => `Node ${id}`},
-    ...FIGURES.map(([name, of, format]) => ({name, kind: 'number', cell: (load) => format(load[of])})),
+    ...METRICS.map(([name, metric, format]) => ({name, kind: 'number', cell: (load) => format(load[metric])})),
   ], ({id}) => id)
 
   return {

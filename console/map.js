@@ -1,4 +1,4 @@
-// The cluster as a diagram: who leads, and who is reached.
+// The cluster as a diagram: the leader, and which nodes are reachable.
 
 import {Rows, set, svg, write} from './dom.js'
 
@@ -12,8 +12,8 @@ export function isUp({state}) {
   return state === 'up' || state === 'draining'
 }
 
-/** A node's role while it is up, else its state; and the tone for that. @returns {[string, string]} */
-export function standing({state, role}) {
+/** A node's role while it is up, else its state; and its colour class. @returns {[string, string]} */
+export function nodeLabel({state, role}) {
   if (state === 'up') return [role, role === 'leader' ? 'accent' : '']
   return [state === 'suspect' ? 'silent' : state, state === 'down' ? 'critical' : 'warning']
 }
@@ -24,13 +24,13 @@ export function map() {
   const element = svg('svg', {class: 'map', role: 'img'}, links, discs)
   const rows = new Rows(discs, () => ({element: svg('g')}), drawNode)
 
-  /** @param {object} cluster @param {object[]} members Its nodes, each with its worst `finding`. @param {boolean} isBusy */
+  /** @param {object} cluster @param {object[]} members Each has its worst health `finding`. @param {boolean} isBusy */
   function update(cluster, members, isBusy) {
     const nodes = members.map((node, n) => ({...node, ...place(n, members.length)}))
     const [[left, width], [top, height]] = ['x', 'y'].map((axis) => extent(nodes.map((node) => node[axis])))
     set(element, {
       viewBox: `${left} ${top} ${width} ${height}`,
-      'aria-label': nodes.map((node) => `Node ${node.id}: ${standing(node)[0]}`).join('. '),
+      'aria-label': nodes.map((node) => `Node ${node.id}: ${nodeLabel(node)[0]}`).join('. '),
     })
     const leader = nodes.find((node) => node.id === cluster.leader && isUp(node))
     write(links, ...nodes.filter((node) => leader && node !== leader).map((node) => {
@@ -57,14 +57,14 @@ function extent(places) {
 }
 
 function drawNode({element}, node) {
-  const [word, tone] = standing(node)
+  const [label, tone] = nodeLabel(node)
   const ring = {r: RADIUS, pathLength: 100}
-  set(element, {class: `node ${word} ${(isUp(node) && node.finding?.status) || tone}`, transform: `translate(${node.x} ${node.y})`})
+  set(element, {class: `node ${label} ${(isUp(node) && node.finding?.status) || tone}`, transform: `translate(${node.x} ${node.y})`})
   write(element,
-    svg('circle', {class: 'clearing', r: RADIUS + 8}),
+    svg('circle', {class: 'halo', r: RADIUS + 8}),
     svg('circle', {class: 'track', ...ring}),
     svg('circle', {class: 'disc', r: RADIUS - 6}),
     svg('text', {class: 'name', y: -1}, `Node ${node.id}`),
-    svg('text', {y: 15}, word),
+    svg('text', {y: 15}, label),
     node.cpu && svg('circle', {class: 'cpu', ...ring, 'stroke-dasharray': `${Math.round(100 * node.cpu)} 100`}))
 }

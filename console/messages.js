@@ -2,18 +2,18 @@
 
 import {h, set, write} from './dom.js'
 import {input} from './form.js'
-import {count, moment, plural} from './format.js'
+import {count, dateTime, plural} from './format.js'
 import {indented, members, tokens} from './json.js'
-import {badge, button, panel, prose} from './parts.js'
+import {badge, button, panel, withInlineCode} from './parts.js'
 import {follow} from './tail.js'
 
-/** Messages to begin with, unless something is searched for. */
+/** Messages loaded at first, unless there is a search. */
 const TAIL = 50
 
 /** Messages on the page. */
 const ROWS_MAX = 200
 
-/** More of a value than fits into a row. */
+/** Length of a value's preview: more than fits into a row. */
 const PREVIEW_CHARS = 200
 
 /** Rows are added in batches: drawing is the expensive part. */
@@ -29,23 +29,23 @@ const GAPS = {
 /** @param {string} name The topic. @param {(json: string) => void} copy Takes a message to publish again. */
 export function messagesPanel(name, copy) {
   /**
-   * What is being read. From a given start it goes forward a page at a time; otherwise new rows push out old ones.
+   * The current search. From a given start it goes forward a page at a time; otherwise new rows push out old ones.
    *
-   * @type {{stop: AbortController, wanted: string, isForward: boolean, waiting: object[], read: number, found: number, next?: string}}
+   * @type {{stop: AbortController, query: string, isForward: boolean, waiting: object[], read: number, found: number, next?: string}}
    */
   let search
   let isPaused = false
   let timer
-  const list = h('ol', {class: 'tail', tabindex: '0', 'aria-label': 'Messages. Arrow keys select one.', onkeydown: step})
-  const [state, amount, said] = [h('span', {role: 'status'}), h('small'), h('p', {class: 'said critical', role: 'status'})]
-  const pause = button('Pause', () => hold(!isPaused))
+  const list = h('ol', {class: 'tail', tabindex: '0', 'aria-label': 'Messages. Arrow keys select one.', onkeydown: moveFocus})
+  const [state, counter, feedback] = [h('span', {role: 'status'}), h('small'), h('p', {class: 'feedback critical', role: 'status'})]
+  const pause = button('Pause', () => setPaused(!isPaused))
   const later = button('Later messages', () => {
-    start(search.wanted, search.next)
+    start(search.query, search.next)
     list.focus()
   })
   const box = (label, placeholder) => input({type: 'search', 'aria-label': label, placeholder, oninput: ({target}) => target.value || find()})
   const [text, from] = [box('Containing', 'Containing text'), box('From', 'From: id, 14:30, 10m')]
-  const finder = h('form', {class: 'bar finder', role: 'search', onsubmit: find}, text, from, h('button', {}, 'Find'), said)
+  const searchForm = h('form', {class: 'bar search-form', role: 'search', onsubmit: find}, text, from, h('button', {}, 'Find'), feedback)
   find()
 
   function find(event) {
@@ -53,27 +53,27 @@ export function messagesPanel(name, copy) {
     start(text.value.trim().toLowerCase(), startOf(from.value.trim()))
   }
 
-  function start(wanted, after) {
+  function start(query, after) {
     search?.stop.abort()
-    search = {stop: new AbortController(), wanted, isForward: Boolean(after), waiting: [], read: 0, found: 0}
+    search = {stop: new AbortController(), query, isForward: Boolean(after), waiting: [], read: 0, found: 0}
     list.replaceChildren()
-    tell('reading')
-    hold(false)
-    follow(name, after || wanted ? {after: after || 'earliest'} : {tail: TAIL}, search.stop.signal, {event: take, state: tell})
+    showState('reading')
+    setPaused(false)
+    follow(name, after || query ? {after: after || 'earliest'} : {tail: TAIL}, search.stop.signal, {event: onEvent, state: showState})
   }
 
-  function tell(word, reason = '') {
-    write(state, word && badge(word, {live: 'ok', reconnecting: 'warning', refused: 'critical'}[word]))
-    write(said, ...prose(reason))
-    set(list, {'data-empty': word === 'live' ? 'No messages so far.' : word === 'reconnecting' && "Messages can't be read right now."})
+  function showState(status, reason = '') {
+    write(state, status && badge(status, {live: 'ok', reconnecting: 'warning', refused: 'critical'}[status]))
+    write(feedback, ...withInlineCode(reason))
+    set(list, {'data-empty': status === 'live' ? 'No messages so far.' : status === 'reconnecting' && "Messages can't be read right now."})
   }
 
-  function take(event) {
+  function onEvent(event) {
     timer ??= setTimeout(draw, DRAW_EVERY_MS)
     if (!noticeOf(event)) {
       if (event.event?.startsWith('repl.')) return
       search.read++
-      if (!contains(event.data, search.wanted)) return
+      if (!contains(event.data, search.query)) return
       search.found++
     }
     search.waiting.push(event)
@@ -81,27 +81,27 @@ export function messagesPanel(name, copy) {
     if (search.isForward && search.found === ROWS_MAX) {
       search.next = event.id
       search.stop.abort()
-      tell('')
+      showState('')
     }
   }
 
   function draw() {
     clearTimeout(timer)
     timer = undefined
-    const {wanted, isForward, waiting, read, found, next} = search
+    const {query, isForward, waiting, read, found, next} = search
     const rows = isPaused ? [] : waiting.splice(0).map(rowOf)
     if (isForward) list.append(...rows)
     else list.prepend(...rows.reverse())
     while (!isForward && list.childElementCount > ROWS_MAX) list.lastChild.remove()
     set(later, {hidden: !next || isPaused})
-    write(amount, [
-      wanted ? `${count(found)} of ${plural(read, 'message')}` : plural(read, 'message'),
+    write(counter, [
+      query ? `${count(found)} of ${plural(read, 'message')}` : plural(read, 'message'),
       isForward ? 'oldest first' : found > ROWS_MAX ? `the newest ${ROWS_MAX}` : 'newest first',
       waiting.length && `${waiting.length} waiting`,
     ].filter(Boolean).join(' · '))
   }
 
-  function hold(shouldPause) {
+  function setPaused(shouldPause) {
     isPaused = shouldPause
     write(pause, isPaused ? 'Resume' : 'Pause')
     set(pause, {class: isPaused && 'primary'})
@@ -113,26 +113,26 @@ export function messagesPanel(name, copy) {
     if (noticeOf(event)) return h('li', {class: 'note'}, noticeOf(event))
     const parts = members(data)
     const createdAt = JSON.parse(parts.get('createdAt'))
-    const whole = h('div')
-    const ontoggle = () => write(whole, h('pre', {}, ...coloured(indented(data))), button('Edit as new', () => copy(data)))
+    const expanded = h('div')
+    const ontoggle = () => write(expanded, h('pre', {}, ...coloured(indented(data))), button('Edit as new', () => copy(data)))
     // New rows would push the selected one out of sight.
-    const onfocus = () => search.isForward || hold(true)
+    const onfocus = () => search.isForward || setPaused(true)
     return h('li', {'data-id': id}, h('details', {ontoggle},
       h('summary', {tabindex: '-1', onfocus},
-        h('time', {datetime: createdAt}, moment(Date.parse(createdAt)) + createdAt.slice(-5, -1)),
+        h('time', {datetime: createdAt}, dateTime(Date.parse(createdAt)) + createdAt.slice(-5, -1)),
         h('small', {}, `#${parts.get('seq')}`), type && badge(type),
         h('code', {}, ...coloured(parts.get('value').slice(0, PREVIEW_CHARS)))),
-      whole))
+      expanded))
   }
 
   return {
-    element: panel('Messages', h('div', {class: 'bar'}, amount, state, later, pause), finder, list),
+    element: panel('Messages', h('div', {class: 'bar'}, counter, state, later, pause), searchForm, list),
     close: () => search.stop.abort(),
   }
 }
 
 /** Arrow keys move among the rows, so that Tab can pass them all at once. @param {KeyboardEvent} event */
-function step(event) {
+function moveFocus(event) {
   const by = {ArrowDown: 1, ArrowUp: -1}[event.key]
   if (!by) return
   event.preventDefault()
@@ -152,13 +152,13 @@ function startOf(text) {
 }
 
 /** Looks at what the publisher sent, and the id. The rest, such as the topic, would match every message. */
-function contains(json, wanted) {
-  if (!wanted) return true
+function contains(json, query) {
+  if (!query) return true
   // Some publishers escape slashes, and everything outside of ASCII.
-  const has = (text = '') => [text, text.replace(/\\(u.{4}|.)/g, (escape) => JSON.parse(`"${escape}"`))].some((each) => each.toLowerCase().includes(wanted))
+  const has = (text = '') => [text, text.replace(/\\(u.{4}|.)/g, (escape) => JSON.parse(`"${escape}"`))].some((each) => each.toLowerCase().includes(query))
   if (!has(json)) return false
   const parts = members(json)
-  return parts.get('id') === `"${wanted}"` || ['value', 'type', 'headers'].some((name) => has(parts.get(name)))
+  return parts.get('id') === `"${query}"` || ['value', 'type', 'headers'].some((name) => has(parts.get(name)))
 }
 
 function noticeOf({event, data}) {

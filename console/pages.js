@@ -1,68 +1,68 @@
 // A long list, loaded page by page.
 
-import {Refused, ask} from './api.js'
+import {RefusedError, request} from './api.js'
 import {h, set, write} from './dom.js'
 
 /**
  * @param {string} label What is listed.
  * @param {number} limit Rows per page.
- * @param {() => [string, object]} question Returns the path and query of the request.
- * @param {(answer: object, isOnly: boolean) => void} show Called with each page, and whether it is the only one.
+ * @param {() => [string, object]} getRequest Returns the path and query of the request.
+ * @param {(response: object, isOnly: boolean) => void} show Called with each page, and whether it is the only one.
  */
-export function pages(label, limit, question, show) {
+export function pages(label, limit, getRequest, show) {
   /** The cursors after which the pages up to this one start. */
   let starts = [undefined]
   let next
   /** Number of the latest request. Responses to earlier ones are ignored. */
-  let asked = 0
+  let latestRequest = 0
   let isWaiting = false
-  const said = h('p', {class: 'said critical', role: 'status'})
-  const at = h('span', {role: 'status'})
-  const [back, onward] = [['Previous', () => starts.slice(0, -1)], ['Next', () => [...starts, next]]].map(([name, there]) =>
+  const feedback = h('p', {class: 'feedback critical', role: 'status'})
+  const pageLabel = h('span', {role: 'status'})
+  const [back, forward] = [['Previous', () => starts.slice(0, -1)], ['Next', () => [...starts, next]]].map(([name, target]) =>
     h('button', {type: 'button', onclick: ({currentTarget}) => {
-      if (currentTarget.getAttribute('aria-disabled') !== 'true') turn(there())
+      if (currentTarget.getAttribute('aria-disabled') !== 'true') goTo(target())
     }}, name))
-  const element = h('div', {class: 'bar', role: 'group', 'aria-label': `Pages of ${label}`, hidden: true}, back, onward, at)
+  const element = h('div', {class: 'bar', role: 'group', 'aria-label': `Pages of ${label}`, hidden: true}, back, forward, pageLabel)
 
-  function turn(there) {
-    starts = there
+  function goTo(target) {
+    starts = target
     // Disabled until the page has arrived.
-    for (const button of [back, onward]) set(button, {'aria-disabled': 'true'})
+    for (const button of [back, forward]) set(button, {'aria-disabled': 'true'})
     load()
   }
 
   async function load() {
-    const mine = ++asked
+    const requestId = ++latestRequest
     isWaiting = true
-    const [path, query] = question()
+    const [path, query] = getRequest()
     const after = starts.at(-1)
     const all = new URLSearchParams({...query, limit, ...(after !== undefined && {after})})
-    const answer = await ask('GET', `${path}?${all}`).catch((error) => error)
-    if (mine !== asked) return
+    const response = await request('GET', `${path}?${all}`).catch((error) => error)
+    if (requestId !== latestRequest) return
     isWaiting = false
-    write(said, answer instanceof Refused && answer.message)
-    if (answer instanceof Error) return
-    next = answer.next
+    write(feedback, response instanceof RefusedError && response.message)
+    if (response instanceof Error) return
+    next = response.next
     const [isFirst, isLast] = [starts.length === 1, next === undefined]
     // Not `disabled`, so that keyboard focus stays on the button.
     set(back, {'aria-disabled': String(isFirst)})
-    set(onward, {'aria-disabled': String(isLast)})
+    set(forward, {'aria-disabled': String(isLast)})
     set(element, {hidden: isFirst && isLast})
-    write(at, `Page ${starts.length}`)
-    show(answer, isFirst && isLast)
+    write(pageLabel, `Page ${starts.length}`)
+    show(response, isFirst && isLast)
   }
 
   return {
-    element: h('div', {class: 'pages'}, element, said),
+    element: h('div', {class: 'pages'}, element, feedback),
     /** Reloads the page, unless a request is pending. */
     refresh: () => isWaiting || load(),
     /** Loads the first page. */
-    restart: () => turn([undefined]),
+    restart: () => goTo([undefined]),
     hide() {
-      asked++
+      latestRequest++
       isWaiting = false
       set(element, {hidden: true})
-      write(said)
+      write(feedback)
     },
   }
 }

@@ -1,4 +1,4 @@
-// What views are built from: headings, panels, badges, figures, and a choice among a few.
+// Shared UI components: headings, panels, badges, metric tiles and toggle groups.
 
 import {h, set, write} from './dom.js'
 
@@ -9,7 +9,7 @@ const TITLE_CHARS = 48
 
 /** The top of a view. @param {string} title @param {Child} summary @param {Child[]} actions */
 export function heading(title, summary, ...actions) {
-  return h('div', {class: 'heading'}, h('div', {}, h('h1', {tabindex: '-1', class: title.length > TITLE_CHARS && 'lengthy'}, title), summary), ...actions)
+  return h('div', {class: 'heading'}, h('div', {}, h('h1', {tabindex: '-1', class: title.length > TITLE_CHARS && 'long-title'}, title), summary), ...actions)
 }
 
 /** @param {string} title @param {Child} aside Shown beside the title. @param {Child[]} content */
@@ -27,7 +27,7 @@ export function button(label, onclick, attributes) {
   return h('button', {type: 'button', onclick, ...attributes}, label)
 }
 
-/** A bar beside a figure that says the same. @param {number} share From 0 to 1. */
+/** A bar that visualizes the number beside it. @param {number} share From 0 to 1. */
 export function meter(share) {
   return h('span', {class: 'meter', '--share': Math.min(1, share || 0).toFixed(2)})
 }
@@ -50,7 +50,7 @@ export function tile(label, picture) {
  * @template T
  * @param {string} label @param {Record<string, T>} options @param {T} first @param {(option: T) => void} choose
  */
-export function choice(label, options, first, choose) {
+export function toggleGroup(label, options, first, choose) {
   const buttons = Object.entries(options).map(([name, option]) => button(name, ({target}) => {
     for (const each of buttons) set(each, {'aria-pressed': String(each === target)})
     choose(option)
@@ -62,7 +62,7 @@ export function choice(label, options, first, choose) {
 export function tabs(sections, changed) {
   const all = Object.values(sections)
   const show = (chosen) => all.forEach((section) => set(section, {hidden: section !== chosen}))
-  const bar = choice('Sections', sections, all[0], (chosen) => {
+  const bar = toggleGroup('Sections', sections, all[0], (chosen) => {
     show(chosen)
     changed()
   })
@@ -71,8 +71,8 @@ export function tabs(sections, changed) {
   return [bar, ...all]
 }
 
-/** A sentence of a node, in which backticks mark code. @param {string} text */
-export function prose(text) {
+/** A message from a node, in which backticks mark code. @param {string} text */
+export function withInlineCode(text) {
   return text.split('`').map((part, n) => (n % 2 ? h('code', {}, part) : part))
 }
 

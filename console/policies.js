@@ -1,10 +1,10 @@
-// Policies: what new topics are set to, by pattern.
+// Topic policies: default settings for new topics, by name pattern.
 
-import {ask} from './api.js'
+import {request} from './api.js'
 import {h, write} from './dom.js'
 import {dialog, field, input} from './form.js'
 import {button, panel} from './parts.js'
-import {described, settingsFields, settingsList} from './settings.js'
+import {describeSettings, settingsFields, settingsList} from './settings.js'
 import {table} from './table.js'
 
 /** @typedef {import('./settings.js').Settings & {pattern: string}} Policy */
@@ -15,7 +15,7 @@ export function policiesPanel() {
   const list = table('Policies', [
     {name: 'Pattern', kind: 'long', cell: ({pattern}) => h('code', {}, pattern)},
     {name: 'Settings', kind: 'long', cell: (policy) =>
-      h('p', {class: 'chips'}, ...described(policy).map(([label, text]) => h('span', {}, `${label}: `, h('strong', {}, text))))},
+      h('p', {class: 'chips'}, ...describeSettings(policy).map(([label, text]) => h('span', {}, `${label}: `, h('strong', {}, text))))},
     {name: 'Actions', kind: 'actions', cell: ({pattern}) => [
       button('Edit…', () => edit(policies.find((each) => each.pattern === pattern), refresh), {'aria-label': `Edit the policy for ${pattern}`}),
       button('Delete…', () => remove(pattern, refresh), {'aria-label': `Delete the policy for ${pattern}`}),
@@ -46,7 +46,7 @@ export function policyPanel(name) {
   return {element: panel('Policy', change, content), refresh}
 }
 
-/** Of the patterns that match, the first level that differs decides: text before `*` before `**`. */
+/** The most specific matching policy. The first level that differs decides: a literal before `*` before `**`. */
 function policyOf(name, policies) {
   const levels = name.split(':')
   const matches = ({pattern}) => {
@@ -60,7 +60,7 @@ function policyOf(name, policies) {
 
 /** If a request fails, the last answer stays until the next one. @param {(policies: Policy[]) => void} show */
 function loader(show) {
-  return () => ask('GET', '/policies').then(({policies}) => show(policies), () => {})
+  return () => request('GET', '/policies').then(({policies}) => show(policies), () => {})
 }
 
 function edit(policy, done, suggested) {
@@ -72,15 +72,15 @@ function edit(policy, done, suggested) {
     fields: [field('Pattern', pattern, '* matches one level of a name, a final ** all the rest.'), settings.element],
     verb: 'Save',
     async action() {
-      const others = policy ? [] : (await ask('GET', '/policies')).policies
+      const others = policy ? [] : (await request('GET', '/policies')).policies
       if (others.some((other) => other.pattern === pattern.value)) throw new Error('This pattern has a policy. Edit that one instead.')
-      return done(await ask('PUT', pathOf(pattern.value), {body: JSON.stringify(settings.read())}))
+      return done(await request('PUT', pathOf(pattern.value), {body: JSON.stringify(settings.read())}))
     },
   })
 }
 
 function remove(pattern, done) {
-  const action = () => ask('DELETE', pathOf(pattern)).then(done)
+  const action = () => request('DELETE', pathOf(pattern)).then(done)
   dialog({title: `Delete the policy for ${pattern}?`, text: 'Existing topics stay as they are.', verb: 'Delete', isDanger: true, action})
 }
 

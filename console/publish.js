@@ -1,12 +1,12 @@
 // A form that publishes its value byte for byte.
 
-import {ask, topicPath} from './api.js'
+import {request, topicPath} from './api.js'
 import {h} from './dom.js'
 import {field, form, input} from './form.js'
 import {indented, members} from './json.js'
 import {button, panel} from './parts.js'
 
-/** @param {string} name Of the topic. */
+/** @param {string} name The topic. */
 export function publishPanel(name) {
   const value = h('textarea', {rows: 7, spellcheck: 'false', required: true, placeholder: '{"text": "hello"}'})
   const [type, key] = [input({placeholder: 'optional'}), input({placeholder: 'optional'})]
@@ -38,7 +38,7 @@ export function publishPanel(name) {
     const pairs = new Map([...headers.children].map(({children: [header, text]}) => [header.value, text.value]))
     if (pairs.size < headers.childElementCount) throw new Error('Two headers have the same name.')
     const rest = JSON.stringify({headers: Object.fromEntries(pairs), type: type.value || undefined, key: key.value || undefined})
-    const {id} = await ask('POST', topicPath(name), {body: `{"value": ${value.value}, ${rest.slice(1)}`})
+    const {id} = await request('POST', topicPath(name), {body: `{"value": ${value.value}, ${rest.slice(1)}`})
     return `Stored as ${id}.`
   }
 

@@ -1,6 +1,6 @@
-// Ends the streams of a user by revoking their tokens. Closing them would not do: clients reconnect.
+// Ends the streams of a user by revoking their tokens. Closing them is not enough: clients reconnect.
 
-import {ask, session} from './api.js'
+import {request, session} from './api.js'
 import {dialog, field, input} from './form.js'
 import {button} from './parts.js'
 
@@ -19,13 +19,13 @@ function revoke(user) {
     isDanger: true,
     done: 'Revoked.',
     async action() {
-      if (await admitsEverybody()) throw new Error('This node asks for no tokens, so there are none to revoke.')
-      await ask('POST', '/revocations', {body: JSON.stringify({subject: subject.value})})
+      if (await isAuthDisabled()) throw new Error('This node asks for no tokens, so there are none to revoke.')
+      await request('POST', '/revocations', {body: JSON.stringify({subject: subject.value})})
     },
   })
 }
 
-/** A page without a token may be signed in by a cookie, so it tries an operator's route without any. */
-async function admitsEverybody() {
+/** A page without a token may be signed in by a cookie, so it tries an admin route without credentials. */
+async function isAuthDisabled() {
   return !session.token && fetch(`${session.url}/streams?limit=1`, {credentials: 'omit', cache: 'no-store'}).then(({ok}) => ok, () => false)
 }

@@ -1,6 +1,6 @@
-// The last hour of the cluster, as the nodes keep it, and the rates of topics.
+// The cluster's load and events over the last hour, as the nodes record them, and message rates by topic.
 
-import {ask} from './api.js'
+import {request} from './api.js'
 
 export const HOUR_MS = 3_600_000
 
@@ -8,7 +8,7 @@ export const HOUR_MS = 3_600_000
 const EVENTS_MAX = 200
 
 export class Series {
-  /** @type {{at: number, status: string}[]} With the load at that time. Oldest first. */
+  /** @type {{at: number, status: string}[]} Each also has the load at that time. Oldest first. */
   points = []
   /** @type {{id: number, at: number, status: string, text: string}[]} Oldest first. */
   events = []
@@ -16,32 +16,32 @@ export class Series {
   /** @type {Map<string, number>} Messages per second, by topic. */
   topics = new Map()
   #last
-  #hasHour = false
+  #isBackfilled = false
 
-  /** @param {object} sample @param {boolean} isFirst Of its connection: perhaps from another node, or after a restart. */
+  /** @param {object} sample @param {boolean} isFirst First on its connection: the node may have changed or restarted. */
   add(sample, isFirst) {
-    if (isFirst) this.#hasHour = false
+    if (isFirst) this.#isBackfilled = false
     this.topics = isFirst ? new Map() : rates(this.#last.topics, sample.topics, (sample.timeMs - this.#last.timeMs) / 1000)
     this.#last = sample
     this.#merge(sample.history)
   }
 
   /** Loads the hour once per connection, since samples only have its last seconds. Returns whether it did. */
-  async complete() {
-    if (this.#hasHour) return false
-    this.#hasHour = true
+  async backfill() {
+    if (this.#isBackfilled) return false
+    this.#isBackfilled = true
     try {
-      this.#merge(await ask('GET', '/console/history'))
+      this.#merge(await request('GET', '/console/history'))
     } catch {
-      this.#hasHour = false
+      this.#isBackfilled = false
     }
-    return this.#hasHour
+    return this.#isBackfilled
   }
 
   #merge({intervalMs, points, events}) {
     this.intervalMs = intervalMs
-    this.points = continued(this.points, points).slice(-HOUR_MS / intervalMs)
-    this.events = continued(this.events, events).slice(-EVENTS_MAX)
+    this.points = mergeByTime(this.points, points).slice(-HOUR_MS / intervalMs)
+    this.events = mergeByTime(this.events, events).slice(-EVENTS_MAX)
   }
 }
 
@@ -49,12 +49,12 @@ export class Series {
 export function rates(then, now, seconds) {
   const before = new Map(then.map(({name, nextSeq}) => [name, nextSeq]))
   return new Map(now.flatMap(({name, nextSeq}) => {
-    const risen = nextSeq - before.get(name)
-    return risen >= 0 && seconds > 0 ? [[name, risen / seconds]] : []
+    const delta = nextSeq - before.get(name)
+    return delta >= 0 && seconds > 0 ? [[name, delta / seconds]] : []
   }))
 }
 
-/** What a node says replaces what the page knew of that time. Earlier items stay: the node may have restarted. */
-function continued(known, told) {
-  return told.length > 0 ? [...known.filter(({at}) => at < told[0].at), ...told] : known
+/** Received items replace the known ones for the same period. Earlier items stay: the node may have restarted. */
+function mergeByTime(known, received) {
+  return received.length > 0 ? [...known.filter(({at}) => at < received[0].at), ...received] : known
 }

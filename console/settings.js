@@ -1,15 +1,15 @@
-// The settings of topics and policies: as text, and as the fields of a form.
+// The settings of topics and policies (defaults for new topics): as text, and as the fields of a form.
 
 import {h} from './dom.js'
 import {field, input} from './form.js'
-import {SIZE, TIME, amount, exact, plural} from './format.js'
+import {SIZE, TIME, parseAmount, formatExact, plural} from './format.js'
 
 /**
  * @typedef {{retention?: {maxMessages?: number, maxBytes?: number, maxAgeSeconds?: number},
  *   expireAfterSeconds?: number | null, presence?: boolean, autoCreate?: boolean}} Settings
  */
 
-/** Those without an example are on or off. */
+/** Settings without an example are booleans. */
 const SETTINGS = [
   {key: 'maxMessages', label: 'Messages kept', example: '1000, or 0 for none'},
   {key: 'maxBytes', label: 'Size kept', example: '16 MiB', units: SIZE},
@@ -22,41 +22,41 @@ const SETTINGS = [
 /** @param {Settings['retention']} retention */
 export function retentionText({maxMessages, maxBytes, maxAgeSeconds}) {
   if (maxMessages === 0) return 'live only'
-  const parts = [maxMessages && plural(maxMessages, 'message'), maxBytes && exact(maxBytes, SIZE), maxAgeSeconds && exact(maxAgeSeconds, TIME)]
+  const parts = [maxMessages && plural(maxMessages, 'message'), maxBytes && formatExact(maxBytes, SIZE), maxAgeSeconds && formatExact(maxAgeSeconds, TIME)]
   return parts.filter(Boolean).join(' · ')
 }
 
 /** The label and text of everything that is set. @param {Settings} settings @returns {[string, string][]} */
-export function described(settings) {
+export function describeSettings(settings) {
   return SETTINGS.map((setting) => [setting.label, textOf(setting, settings)]).filter(([, text]) => text)
 }
 
 /** The same as a list. @param {Settings} settings */
 export function settingsList(settings) {
-  return h('dl', {class: 'facts'}, ...described(settings).map(([label, text]) => h('div', {}, h('dt', {}, label), h('dd', {}, text))))
+  return h('dl', {class: 'facts'}, ...describeSettings(settings).map(([label, text]) => h('div', {}, h('dt', {}, label), h('dd', {}, text))))
 }
 
 /**
- * Fields for settings. `read` returns them for a request: all of a policy, which is replaced, and those that were changed
- * of a topic, so that what others change meanwhile stays.
+ * Fields for settings. `read` returns them for a request: all of them for a policy, which is replaced whole, and only
+ * the changed ones for a topic, so that concurrent changes are preserved.
  *
- * @param {'topic' | 'policy'} kind @param {Settings} [present]
+ * @param {'topic' | 'policy'} kind @param {Settings} [current]
  */
-export function settingsFields(kind, present) {
-  const isChange = kind === 'topic' && present !== undefined
+export function settingsFields(kind, current) {
+  const isChange = kind === 'topic' && current !== undefined
   const fields = SETTINGS.filter(({key}) => kind === 'policy' || key !== 'autoCreate').map((setting) => {
     const control = setting.example
       ? input({required: isChange, placeholder: !isChange && 'default'})
       : h('select', {}, !isChange && h('option', {value: ''}, 'default'), h('option', {}, 'on'), h('option', {}, 'off'))
-    control.value = present ? textOf(setting, present) : ''
+    control.value = current ? textOf(setting, current) : ''
     return {...setting, control, before: isChange ? control.value : ''}
   })
   return {
     element: h('div', {class: 'pairs'}, ...fields.map(({label, control, example}) => field(label, control, example && `Such as ${example}`))),
     /** @returns {Settings} */
     read() {
-      const given = fields.filter(({control, before}) => control.value.trim() !== before)
-      const {maxMessages, maxBytes, maxAgeSeconds, ...rest} = Object.fromEntries(given.map((each) => [each.key, valueOf(each)]))
+      const changed = fields.filter(({control, before}) => control.value.trim() !== before)
+      const {maxMessages, maxBytes, maxAgeSeconds, ...rest} = Object.fromEntries(changed.map((each) => [each.key, valueOf(each)]))
       return {retention: {maxMessages, maxBytes, maxAgeSeconds}, ...rest}
     },
   }
@@ -66,13 +66,13 @@ function textOf({key, example, units}, settings) {
   const value = {...settings, ...settings.retention}[key]
   if (value === undefined) return key === 'expireAfterSeconds' ? 'never' : ''
   if (!example) return value ? 'on' : 'off'
-  return units ? exact(value, units) : String(value)
+  return units ? formatExact(value, units) : String(value)
 }
 
 function valueOf({key, label, example, units, control}) {
   if (!example) return control.value === 'on'
   if (key === 'expireAfterSeconds' && /^ *never *$/i.test(control.value)) return null
-  const value = amount(control.value, units)
+  const value = parseAmount(control.value, units)
   if (Number.isSafeInteger(value)) return value
   control.focus()
   throw new Error(`“${label}” takes a value such as ${example}.`)

@@ -1,9 +1,9 @@
-// The open streams of the node that feeds the page.
+// The open streams of the node that the page is connected to.
 
 import {Rows, h, set, write} from './dom.js'
 import {age, bytes, count, plural} from './format.js'
 import {pages} from './pages.js'
-import {badge, choice, heading, topicHref} from './parts.js'
+import {badge, toggleGroup, heading, topicHref} from './parts.js'
 import {revokeButton} from './revoke.js'
 import {table} from './table.js'
 
@@ -33,7 +33,7 @@ export function streamsView() {
   ], ({id}) => id)
   const list = pages('streams', PAGE, () => ['/streams', {slow}], (page) =>
     streams.show(page.streams, slow ? 'No stream is slow.' : 'No streams are open on this node.'))
-  const filter = choice('Filter', {All: false, 'Slow only': true}, slow, (chosen) => {
+  const filter = toggleGroup('Filter', {All: false, 'Slow only': true}, slow, (chosen) => {
     slow = chosen
     list.restart()
   })
@@ -62,10 +62,10 @@ function stateOf({phase, slow, blockedMs}) {
   return [badge('slow', 'warning'), h('small', {}, blockedMs >= 1000 ? `nothing read for ${age(blockedMs / 1000)}` : PHASES[phase])]
 }
 
-function topicsOf({topics, match, more, watched}) {
+function topicsOf({topics, match, more, watched: presenceWatches}) {
   const parts = [
     ...topics.map((name) => h('a', {href: topicHref(name)}, name)), ...match,
-    more && `${count(more)} more`, watched && `presence of ${count(watched)}`,
+    more && `${count(more)} more`, presenceWatches && `presence of ${count(presenceWatches)}`,
   ]
   return h('p', {class: 'chips'}, ...parts.map((part) => part && h('span', {}, part)))
 }

@@ -1,8 +1,8 @@
 // The live messages of a topic: a stream that resumes after every break.
 
-import {Refused, events, session} from './api.js'
+import {RefusedError, events, session} from './api.js'
 
-const PAUSE_MS = 1_000
+const RETRY_MS = 1_000
 
 /**
  * Follows a topic until the signal aborts.
@@ -12,7 +12,7 @@ const PAUSE_MS = 1_000
  * a word, and the reason of a refusal.
  */
 export async function follow(name, start, signal, handlers) {
-  // As a pattern where possible: a stream that names a topic would make the operator one of its members.
+  // As a pattern where possible: a stream that names a topic would make the operator a presence member.
   const query = new URLSearchParams({[name.includes('*') ? 'topic' : 'match']: name, ...start})
   let lastEventId
   while (!signal.aborted) {
@@ -25,10 +25,10 @@ export async function follow(name, start, signal, handlers) {
       }
     } catch (error) {
       if (signal.aborted) return
-      if (error instanceof Refused && error.status < 500) return handlers.state('refused', error.message)
+      if (error instanceof RefusedError && error.status < 500) return handlers.state('refused', error.message)
     }
     if (signal.aborted) return
     handlers.state('reconnecting')
-    await new Promise((resolve) => setTimeout(resolve, PAUSE_MS))
+    await new Promise((resolve) => setTimeout(resolve, RETRY_MS))
   }
 }

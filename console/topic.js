@@ -1,9 +1,9 @@
-// One topic: its figures, messages, settings, policy and members.
+// One topic: its metrics, messages, settings, policy (defaults by name pattern) and presence members.
 
-import {ask, topicPath} from './api.js'
+import {request, topicPath} from './api.js'
 import {h, set, write} from './dom.js'
 import {dialog} from './form.js'
-import {bytes, count, moment, plural, rate} from './format.js'
+import {bytes, count, dateTime, plural, rate} from './format.js'
 import {messagesPanel} from './messages.js'
 import {pages} from './pages.js'
 import {button, heading, panel, tabs, tile} from './parts.js'
@@ -40,7 +40,7 @@ export function topicView(name) {
     for (const element of [figures, remove, edit]) set(element, {hidden: !topic})
     set(create, {hidden: Boolean(topic)})
     write(facts, topic && settingsList(topic))
-    write(summary, topic ? `Created ${moment(Date.parse(topic.createdAt))}${topic.ended ? ' · has ended' : ''}` : 'This topic does not exist.')
+    write(summary, topic ? `Created ${dateTime(Date.parse(topic.createdAt))}${topic.ended ? ' · has ended' : ''}` : 'This topic does not exist.')
     if (!topic) return
     kept.show(count(topic.messages), `of ${plural(topic.retention.maxMessages, 'message')}`)
     size.show(bytes(topic.bytes), `of ${bytes(topic.retention.maxBytes)}`)
@@ -55,7 +55,7 @@ export function topicView(name) {
   async function countStreams() {
     if (isCounting) return
     isCounting = true
-    const all = await ask('GET', `${path}/occupancy`).catch(() => undefined)
+    const all = await request('GET', `${path}/occupancy`).catch(() => undefined)
     isCounting = false
     if (all) streams.show(count(all.streams), all.complete ? 'on all nodes' : 'on nodes that answer')
     else streams.show(count(topic?.subscribers), 'on this node')
@@ -70,8 +70,8 @@ export function topicView(name) {
     close: messages.close,
     async update({topics, topicCount, timeMs}) {
       let newest = topics.find((each) => each.name === name)
-      // Samples contain only some of the topics.
-      if (!newest && topicCount > topics.length) newest = await ask('GET', path).catch(({status}) => (status === 404 ? undefined : topic))
+      // The node's status samples contain only some of the topics.
+      if (!newest && topicCount > topics.length) newest = await request('GET', path).catch(({status}) => (status === 404 ? undefined : topic))
       if (newest) {
         speed.show(rate(rates(topic ? [topic] : [], [newest], (timeMs - readAt) / 1000).get(name)), `${count(newest.nextSeq - 1)} in all`)
         countStreams()
@@ -84,24 +84,24 @@ export function topicView(name) {
 }
 
 function membersPanel(path) {
-  const amount = h('small')
+  const counter = h('small')
   const members = table('Members', [
     {name: 'User', kind: 'long', cell: ({id}) => id},
-    {name: 'Joined', cell: ({since}) => moment(Date.parse(since))},
+    {name: 'Joined', cell: ({since}) => dateTime(Date.parse(since))},
     {name: 'Data', kind: 'long', cell: ({data}) => (data ? h('code', {}, JSON.stringify(data)) : '–')},
     {name: 'Actions', kind: 'actions', cell: ({id}) => revokeButton(id)},
   ], ({id}) => id)
   const list = pages('members', MEMBERS_PAGE, () => [`${path}/presence`, {}], (page) => {
-    write(amount, plural(page.count, 'member'))
+    write(counter, plural(page.count, 'member'))
     members.show(page.members, 'Nobody is here. Users are members while they have a stream that names this topic.')
   })
   function refresh(topic) {
     if (topic?.presence) return list.refresh()
     list.hide()
-    write(amount)
+    write(counter)
     members.show([], 'Presence is off. Turn it on in the settings to see who is subscribed.')
   }
-  return {element: panel('Members', amount, members.element, list.element), refresh}
+  return {element: panel('Members', counter, members.element, list.element), refresh}
 }
 
 function editTopic(topic, done) {
@@ -111,7 +111,7 @@ function editTopic(topic, done) {
     text: 'The topic keeps its newest messages within all of these limits. Lower limits delete messages, for good.',
     fields: [settings.element],
     verb: 'Save',
-    action: () => ask('PATCH', topicPath(topic.name), {body: JSON.stringify(settings.read())}).then(done),
+    action: () => request('PATCH', topicPath(topic.name), {body: JSON.stringify(settings.read())}).then(done),
   })
 }
 
@@ -122,7 +122,7 @@ function deleteTopic(name) {
     verb: 'Delete',
     isDanger: true,
     async action() {
-      await ask('DELETE', topicPath(name))
+      await request('DELETE', topicPath(name))
       location.hash = '#/topics'
     },
   })

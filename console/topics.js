@@ -1,6 +1,6 @@
 // The list of topics, and a form to create one.
 
-import {ask} from './api.js'
+import {request} from './api.js'
 import {h, write} from './dom.js'
 import {dialog, field, input} from './form.js'
 import {bytes, count, plural, rate} from './format.js'
@@ -11,30 +11,30 @@ import {rates} from './series.js'
 import {retentionText, settingsFields} from './settings.js'
 import {table} from './table.js'
 
-/** Topics per page, if there are more than a sample contains. */
+/** Topics per page, if there are more than the node's status sample contains. */
 const PAGE = 100
 
 /** Wait for further typing before a search. */
-const PAUSE_MS = 200
+const DEBOUNCE_MS = 200
 
-const figure = (name, of, format) =>
-  ({name, kind: 'number', cell: (topic) => format(topic[of], topic), order: (one, other) => (other[of] ?? 0) - (one[of] ?? 0)})
+const numberColumn = (name, key, format) =>
+  ({name, kind: 'number', cell: (topic) => format(topic[key], topic), order: (one, other) => (other[key] ?? 0) - (one[key] ?? 0)})
 
 /** @type {import('./table.js').Column[]} */
 const COLUMNS = [
   {name: 'Topic', kind: 'long', order: (one, other) => (one.name < other.name ? -1 : 1), cell: ({name, presence, ended}) =>
     [h('a', {href: topicHref(name)}, name), presence && badge('presence'), ended && badge('ended')]},
-  figure('Messages / s', 'rate', (value, {share}) => [rate(value), meter(share)]),
-  figure('Kept', 'messages', count),
-  figure('Size', 'bytes', bytes),
-  figure('Streams here', 'subscribers', count),
+  numberColumn('Messages / s', 'rate', (value, {share}) => [rate(value), meter(share)]),
+  numberColumn('Kept', 'messages', count),
+  numberColumn('Size', 'bytes', bytes),
+  numberColumn('Streams here', 'subscribers', count),
   {name: 'Retention', kind: 'long', cell: ({retention}) => h('small', {}, retentionText(retention))},
 ]
 
 /** @returns {import('./console.js').View} */
 export function topicsView() {
   /** The filter of the topics shown. Lags behind the input while the user types. */
-  let wanted = ''
+  let query = ''
   let sample
   let topics = []
   let perSecond = new Map()
@@ -43,7 +43,7 @@ export function topicsView() {
   const filter = input({type: 'search', 'aria-label': 'Filter by name', placeholder: 'Filter by name', oninput: search})
   const summary = h('p', {class: 'summary', role: 'status'})
   const rows = table('Topics', COLUMNS, ({name}) => name)
-  const list = pages('topics', PAGE, () => ['/topics', {prefix: wanted}], takePage)
+  const list = pages('topics', PAGE, () => ['/topics', {prefix: query}], showPage)
   const policies = policiesPanel()
   const content = [
     heading('Topics', summary, button('New topic…', () => createTopic(), {class: 'primary'})),
@@ -60,38 +60,38 @@ export function topicsView() {
 
   function search() {
     clearTimeout(timer)
-    if (sample && hasMore()) timer = setTimeout(applyFilter, PAUSE_MS)
+    if (sample && hasMore()) timer = setTimeout(applyFilter, DEBOUNCE_MS)
     else applyFilter()
   }
 
   function applyFilter() {
-    wanted = filter.value
+    query = filter.value
     if (!sample) return
     if (hasMore()) list.restart()
-    else takeSample()
+    else showSample()
   }
 
-  function takeSample() {
-    topics = sample.topics.filter(({name}) => name.includes(wanted))
-    write(summary, wanted ? `${count(topics.length)} of ${plural(sample.topicCount, 'topic')}` : plural(sample.topicCount, 'topic'))
+  function showSample() {
+    topics = sample.topics.filter(({name}) => name.includes(query))
+    write(summary, query ? `${count(topics.length)} of ${plural(sample.topicCount, 'topic')}` : plural(sample.topicCount, 'topic'))
     draw()
   }
 
   /** Pages contain no rates. They are computed from the previous load. */
-  function takePage(page, isOnly) {
+  function showPage(page, isOnly) {
     const at = performance.now()
     perSecond = rates(topics, page.topics, (at - pagedAt) / 1000)
     pagedAt = at
     topics = page.topics
     const all = plural(sample.topicCount, 'topic')
-    write(summary, !wanted ? `${all}, by name.` : isOnly ? `${count(topics.length)} of ${all} begin with ${wanted}` : `Topics that begin with ${wanted}, of ${all}`)
+    write(summary, !query ? `${all}, by name.` : isOnly ? `${count(topics.length)} of ${all} begin with ${query}` : `Topics that begin with ${query}, of ${all}`)
     draw()
   }
 
   function draw() {
     const busiest = Math.max(...perSecond.values())
     const rated = topics.map((topic) => ({...topic, rate: perSecond.get(topic.name), share: perSecond.get(topic.name) / busiest}))
-    rows.show(rated, wanted ? 'No topic has such a name.' : 'No topics yet. Create one, and publish to it from here.')
+    rows.show(rated, query ? 'No topic has such a name.' : 'No topics yet. Create one, and publish to it from here.')
   }
 
   function update(newest, series) {
@@ -100,7 +100,7 @@ export function topicsView() {
     if (hasMore()) return list.refresh()
     list.hide()
     perSecond = series.topics
-    takeSample()
+    showSample()
   }
 
   return {title: 'Topics', content, update, close: () => clearTimeout(timer)}
@@ -116,7 +116,7 @@ export function createTopic(suggested) {
     fields: [field('Name', name), settings.element],
     verb: 'Create',
     async action() {
-      const topic = await ask('POST', '/topics', {body: JSON.stringify({name: name.value, ...settings.read()})})
+      const topic = await request('POST', '/topics', {body: JSON.stringify({name: name.value, ...settings.read()})})
       location.hash = topicHref(topic.name)
     },
   })
