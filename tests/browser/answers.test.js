@@ -8,7 +8,7 @@ import {Answers} from '../../examples/answers/server/answers.js'
 import {createApp} from '../../examples/answers/server/app.js'
 import {answer} from '../../examples/answers/server/model.js'
 import {Broker, startCluster} from './support/broker.js'
-import {keep} from './support/keep.js'
+import {saveScreenshot} from './support/screenshot.js'
 import {browse, skip} from './support/page.js'
 import {until} from './support/until.js'
 
@@ -42,7 +42,7 @@ async function read(page, state) {
   return page.textContent('#text')
 }
 
-test('an answer survives a reload, a killed node and a late reader', {skip}, async (t) => {
+test('a streamed LLM answer survives a reload, a killed node and a late reader', {skip}, async (t) => {
   const nodes = await startCluster(t)
   let written = ''
   // The model waits for these, so that they happen while it writes.
@@ -77,7 +77,7 @@ test('an answer survives a reload, a killed node and a late reader', {skip}, asy
   const [seconds] = /\d+/.exec(await silence.filter({hasText: /^nothing new/}).textContent())
   assert.ok(seconds >= 4, `the silence began again with the reload: ${seconds} s`)
   await until('the text after the reload', isUpToDate)
-  await keep(page, 'answers')
+  await saveScreenshot(page, 'answers')
   happened['the death of a node'] = true
 
   assert.equal(await read(page, 'Complete'), written)

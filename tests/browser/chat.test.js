@@ -10,7 +10,7 @@ import {createApp} from '../../examples/chat/server/app.js'
 import {Broker as Writer} from '../../examples/chat/server/broker.js'
 import {Tokens} from '../../examples/chat/server/tokens.js'
 import {Broker} from './support/broker.js'
-import {keep} from './support/keep.js'
+import {saveScreenshot} from './support/screenshot.js'
 import {browse, skip} from './support/page.js'
 import {until} from './support/until.js'
 
@@ -33,7 +33,7 @@ class Chat {
     const tokens = new Tokens(SECRET)
     const headers = {Authorization: `Bearer ${tokens.sign({sub: 'test', repl: {admin: true}}, 600)}`}
     chat.cluster = async (node = first) => (await fetch(`${node.url}/cluster`, {headers})).json()
-    await chat.votes(3)
+    await chat.waitForVoters(3)
 
     const brokers = chat.nodes.map(({url}) => url)
     const broker = new Writer(brokers, tokens)
@@ -51,7 +51,7 @@ class Chat {
   }
 
   /** Waits until there are exactly this many nodes, all voters. */
-  async votes(count) {
+  async waitForVoters(count) {
     await until(`${count} voters`, async () => {
       const {nodes = []} = await this.cluster()
       return nodes.length === count && nodes.every(({role}) => role !== 'learner')
@@ -92,12 +92,12 @@ class User {
     await until(`${this.name} receives ${expected}`, async () => same(await this.lines(), expected))
   }
 
-  async sees(...members) {
+  async seesMembers(...members) {
     const list = this.page.locator('#members li')
     await until(`${this.name} sees ${members}`, async () => same(await list.allTextContents(), members))
   }
 
-  async knows(user, state) {
+  async seesStatus(user, state) {
     const dot = this.page.locator(`[data-conversation="@${user}"] .dot`)
     await until(`${this.name} knows that ${user} is ${state}`, async () => {
       return (await dot.count()) === 1 && (await dot.getAttribute('title')) === state
@@ -120,10 +120,10 @@ const same = (one, other) => JSON.stringify(one) === JSON.stringify(other)
 test('two people talk in a room and in private, and still have everything after a reload', {skip}, async (t) => {
   const chat = await Chat.start(t, '--presence-grace', '2s')
   const ada = await chat.signUp(t, 'Ada')
-  await ada.sees('Ada')
+  await ada.seesMembers('Ada')
   const bob = await chat.signUp(t, 'Bob')
-  for (const user of [ada, bob]) await user.sees('Ada', 'Bob')
-  await bob.knows('Ada', 'online')
+  for (const user of [ada, bob]) await user.seesMembers('Ada', 'Bob')
+  await bob.seesStatus('Ada', 'online')
   const sent = ['Is the cluster up?', 'Two of three nodes. I have killed one, to see what happens.']
   await ada.say(sent[0])
   await bob.receives(sent[0])
@@ -140,7 +140,7 @@ test('two people talk in a room and in private, and still have everything after 
     sent.push(line)
     await bob.receives(...sent)
   }
-  await keep(ada.page, 'chat')
+  await saveScreenshot(ada.page, 'chat')
 
   await bob.page.focus('[data-conversation="room:lobby"]')
   sent.push('The keyboard focus stays where it is.')
@@ -168,13 +168,13 @@ test('two people talk in a room and in private, and still have everything after 
   await ada.page.press('#make-room input', 'Enter')
   // Check the title first: Ada may be alone in the lobby by now, too.
   await until('Ada is in the garden', async () => (await ada.page.textContent('#title')) === 'garden')
-  await ada.sees('Ada')
+  await ada.seesMembers('Ada')
   await ada.say('Anybody here?')
   await bob.open('room:garden')
   await bob.receives('Anybody here?')
-  await ada.sees('Ada', 'Bob')
+  await ada.seesMembers('Ada', 'Bob')
   await bob.page.close()
-  await ada.knows('Bob', 'away')
+  await ada.seesStatus('Bob', 'away')
 })
 
 test('a message can be sent before the list of users has loaded', {skip}, async (t) => {
@@ -186,8 +186,8 @@ test('a message can be sent before the list of users has loaded', {skip}, async 
   await ada.receives('First')
   await chat.signUp(t, 'Bob')
   release()
-  await ada.sees('Ada', 'Bob')
-  await ada.knows('Bob', 'online')
+  await ada.seesMembers('Ada', 'Bob')
+  await ada.seesStatus('Bob', 'online')
 })
 
 test("when a user's node dies, both users stay online", {skip}, async (t) => {
@@ -196,7 +196,7 @@ test("when a user's node dies, both users stay online", {skip}, async (t) => {
   await ada.say('One')
   await bob.receives('One')
   await ada.page.reload()
-  await ada.knows('Bob', 'online')
+  await ada.seesStatus('Bob', 'online')
   // Records users that are shown as away, even for a moment.
   await ada.page.evaluate(() => {
     window.away = []
@@ -217,7 +217,7 @@ test("when a user's node dies, both users stay online", {skip}, async (t) => {
   await until('the cluster knows that the node is down', async () => {
     return (await chat.cluster(other)).nodes.some(({state}) => state === 'down')
   })
-  for (const user of [ada, bob]) await user.sees('Ada', 'Bob')
+  for (const user of [ada, bob]) await user.seesMembers('Ada', 'Bob')
   assert.deepEqual(await ada.page.evaluate(() => window.away), [])
 })
 
@@ -235,7 +235,7 @@ test('the chat continues while three nodes become five, and three again', {skip}
   await talk()
   for (const voters of [4, 5]) {
     await chat.add()
-    await chat.votes(voters)
+    await chat.waitForVoters(voters)
     await talk()
   }
   // Remove the node that Ada is connected to first, unless it is the one that runs the command.
@@ -244,22 +244,22 @@ test('the chat continues while three nodes become five, and three again', {skip}
   others.sort((one, other) => Number(other.url === from) - Number(one.url === from))
   for (const [n, node] of others.slice(0, 2).entries()) {
     const {nodes} = await chat.cluster()
-    await chat.nodes[0].order('remove', String(nodes.find(({clientUrl}) => clientUrl === node.url).id))
-    await chat.votes(4 - n)
+    await chat.nodes[0].clusterCommand('remove', String(nodes.find(({clientUrl}) => clientUrl === node.url).id))
+    await chat.waitForVoters(4 - n)
     await talk()
   }
-  for (const user of [ada, bob]) await user.sees('Ada', 'Bob')
+  for (const user of [ada, bob]) await user.seesMembers('Ada', 'Bob')
 })
 
 test("several tabs share a stream, and no user can write in another's name", {skip}, async (t) => {
   const chat = await Chat.start(t)
   const ada = await chat.signUp(t, 'Ada')
-  await ada.sees('Ada')
+  await ada.seesMembers('Ada')
   const tabs = await Promise.all([1, 2].map(() => ada.page.context().newPage()))
   for (const page of tabs) {
     await page.goto(chat.url)
     const tab = new User(page, 'Ada')
-    await tab.sees('Ada')
+    await tab.seesMembers('Ada')
   }
   await ada.say('To all tabs')
   for (const page of [ada.page, ...tabs]) await new User(page, 'Ada').receives('To all tabs')
@@ -296,7 +296,7 @@ test('the chat fits a phone, and shows the cluster', {skip}, async (t) => {
   await ada.page.emulateMedia({colorScheme: 'dark'})
   await ada.say('From a phone')
   await ada.receives('From a phone')
-  await keep(ada.page, 'chat-phone')
+  await saveScreenshot(ada.page, 'chat-phone')
   assert.equal(await ada.page.locator('#sidebar').isVisible(), false)
   await ada.page.click('#menu')
   await ada.page.click('[data-conversation="room:lobby"]')

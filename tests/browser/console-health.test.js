@@ -1,4 +1,4 @@
-// What somebody who sees only the console learns of each fault: the sentence, the advice, and the colour.
+// How the console reports each fault: the message, the advice, and the colour.
 
 import assert from 'node:assert/strict'
 import {execFileSync} from 'node:child_process'
@@ -10,9 +10,9 @@ import test from 'node:test'
 import {fileURLToPath} from 'node:url'
 
 import {Broker, leaderOf, startCluster} from './support/broker.js'
-import {checkAccess, issuer, open, scratch, signIn} from './support/console.js'
+import {checkAccessibility, issuer, open, tempDir, signIn} from './support/console.js'
 import {skip} from './support/page.js'
-import {without} from './support/proxy.js'
+import {skipWithout} from './support/proxy.js'
 import {until} from './support/until.js'
 
 const GREEN = {colour: 'rgb(228, 247, 237)', icon: 'icon.svg', title: 'Cluster'}
@@ -20,52 +20,52 @@ const AMBER = {colour: 'rgb(251, 191, 36)', icon: 'warning.svg', title: '🟠'}
 const RED = {colour: 'rgb(200, 24, 42)', icon: 'critical.svg', title: '🔴'}
 
 const HEALTHY = 'Healthy. Can lose 1 more node.'
-const FRAGILE = "Writes work. Can't lose another node."
+const NO_REDUNDANCY = "Writes work. Can't lose another node."
 
-const WITH_COMPILER = {skip: skip || without('cc')}
+const WITH_COMPILER = {skip: skip || skipWithout('cc')}
 
-test('a killed follower is amber, a killed majority is red, and both are still told afterwards', {skip}, async (t) => {
-  const [leader, first, second] = await leaderFirst(t)
+test('a killed follower is amber, a killed majority is red, and both stay in the event list', {skip}, async (t) => {
+  const [leader, first, second] = await startLeaderFirst(t)
   const page = await open(t, leader)
-  await says(page, GREEN, HEALTHY)
+  await expectBanner(page, GREEN, HEALTHY)
   await first.kill()
-  await says(page, AMBER, FRAGILE, `${first.name} is down.`, `Start it again. If it is lost for good, run repl cluster remove ${first.id}.`)
+  await expectBanner(page, AMBER, NO_REDUNDANCY, `${first.name} is down.`, `Start it again. If it is lost for good, run repl cluster remove ${first.id}.`)
   await page.locator('.map .down', {hasText: `Node ${first.id}`}).waitFor()
   await page.getByRole('row', {name: /down no answer for \d+ (s|min) – – –/}).waitFor()
-  await checkAccess(page, 'a warning')
+  await checkAccessibility(page, 'a warning')
 
   await second.kill()
-  await says(page, RED, 'Nothing can be written.', 'but writes need 2.', 'Bring back node')
+  await expectBanner(page, RED, 'Nothing can be written.', 'but writes need 2.', 'Bring back node')
   assert.equal(await page.title(), '🔴 Nothing can be written. · repl')
   const {width, height} = await page.locator('#health').boundingBox()
   assert.ok(width * height > (1280 * 800) / 4, 'a quarter of the window is red')
   await page.locator('.timeline .band.critical').first().waitFor()
-  await checkAccess(page, 'an outage')
+  await checkAccessibility(page, 'an outage')
   await page.getByRole('link', {name: 'Topics'}).click()
   await page.reload()
-  await says(page, RED, 'Nothing can be written.')
+  await expectBanner(page, RED, 'Nothing can be written.')
   await page.getByRole('link', {name: 'Read more'}).first().click()
   await page.locator(':target').waitFor()
 
   await Promise.all([first.run(), second.run()])
   await page.goto(`${leader.url}/console`)
-  await says(page, GREEN, HEALTHY)
-  for (const event of [`${first.name} is down`, 'Nothing can be written', 'Writes work again']) await tells(page, event)
+  await expectBanner(page, GREEN, HEALTHY)
+  for (const event of [`${first.name} is down`, 'Nothing can be written', 'Writes work again']) await expectEvent(page, event)
   await page.locator('.timeline .band.critical').first().waitFor()
 })
 
 test('the page of a killed leader goes on with another node, and names the successor', {skip}, async (t) => {
-  const [leader, other] = await leaderFirst(t)
+  const [leader, other] = await startLeaderFirst(t)
   await leader.create('news')
   const page = await open(t, leader, '#/topics/news')
   await page.getByText('live', {exact: true}).waitFor()
   await leader.kill()
   await page.getByText('Now connected to node').waitFor()
-  await says(page, AMBER, FRAGILE, `${leader.name} is down.`, 'Start it again.')
+  await expectBanner(page, AMBER, NO_REDUNDANCY, `${leader.name} is down.`, 'Start it again.')
   const {id} = await other.publish('news', {value: 'after'})
   await page.locator(`[data-id="${id}"]`).waitFor()
   await page.getByRole('link', {name: 'Cluster'}).click()
-  await tells(page, `Leadership moved from node ${leader.id}`)
+  await expectEvent(page, `Leadership moved from node ${leader.id}`)
   await until('the successor', async () => page.locator('.map .leader', {hasText: `Node ${(await other.get('/cluster')).leader}`}).count())
 })
 
@@ -73,53 +73,53 @@ test('a page whose only node dies is red until it has reconnected', {skip}, asyn
   const node = await Broker.start(t)
   const page = await open(t, node)
   await node.kill()
-  await says(page, RED, 'No node can be reached.', 'The figures below are out of date.')
+  await expectBanner(page, RED, 'No node can be reached.', 'The figures below are out of date.')
   await node.run()
-  await says(page, GREEN, 'Healthy.')
+  await expectBanner(page, GREEN, 'Healthy.')
 })
 
-test('a node that is cut off is told from one that is down', {skip}, async (t) => {
-  const [leader, follower] = await leaderFirst(t)
+test('a node that is cut off is distinguished from one that is down', {skip}, async (t) => {
+  const [leader, follower] = await startLeaderFirst(t)
   const page = await open(t, leader)
   // To the others, a frozen process is like a network that drops everything.
   process.kill(follower.pid, 'SIGSTOP')
-  await says(page, AMBER, FRAGILE, `${follower.name} is unreachable.`, 'Check its machine, and the network')
+  await expectBanner(page, AMBER, NO_REDUNDANCY, `${follower.name} is unreachable.`, 'Check its machine, and the network')
 })
 
 test('a full disk is amber until there is space', WITH_COMPILER, async (t) => {
   const {page, faulty, control} = await withFault(t, 'support/full_disk.c', 'DISK_FULL')
   writeFileSync(control, '')
-  await says(page, AMBER, FRAGILE, `The disk of node ${faulty.id} is full.`, 'Free some space')
+  await expectBanner(page, AMBER, NO_REDUNDANCY, `The disk of node ${faulty.id} is full.`, 'Free some space')
   rmSync(control)
-  await says(page, GREEN, HEALTHY)
+  await expectBanner(page, GREEN, HEALTHY)
 })
 
 test('a node that lags is amber', WITH_COMPILER, async (t) => {
   const {page, faulty, control} = await withFault(t, '../it/cluster/fsync.c', 'FSYNC_MODE')
   writeFileSync(control, 'hang')
-  await says(page, AMBER, `Node ${faulty.id} is`, 'messages behind.', 'check its disk, CPU and network')
+  await expectBanner(page, AMBER, `Node ${faulty.id} is`, 'messages behind.', 'check its disk, CPU and network')
 })
 
 test('a disk that fails is amber, with its error', WITH_COMPILER, async (t) => {
   const {page, faulty, control} = await withFault(t, '../it/cluster/fsync.c', 'FSYNC_MODE')
   writeFileSync(control, 'fail')
-  await says(page, AMBER, FRAGILE, `${faulty.name} has stopped after a storage error.`, 'Repair or replace its disk', 'Input/output error')
+  await expectBanner(page, AMBER, NO_REDUNDANCY, `${faulty.name} has stopped after a storage error.`, 'Repair or replace its disk', 'Input/output error')
 })
 
-test('clocks that are apart are amber', WITH_COMPILER, async (t) => {
+test('clock skew is amber', WITH_COMPILER, async (t) => {
   const {page, faulty, control} = await withFault(t, '../it/cluster/wall_clock.c', 'CLOCK_AHEAD')
   writeFileSync(control, '9000')
-  await says(page, AMBER, `The clock of node ${faulty.id} is 2h`, 'Synchronize the clocks')
+  await expectBanner(page, AMBER, `The clock of node ${faulty.id} is 2h`, 'Synchronize the clocks')
 })
 
-test('a certificate that expires is amber', {skip: skip || without('openssl')}, async (t) => {
-  const cwd = scratch(t)
+test('a certificate that expires is amber', {skip: skip || skipWithout('openssl')}, async (t) => {
+  const cwd = tempDir(t)
   const request = 'req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2 -subj /CN=node -keyout key -out cert'
   execFileSync('openssl', [...request.split(' '), '-addext', 'subjectAltName=IP:127.0.0.1'], {cwd, stdio: 'ignore'})
-  const founder = await Broker.start(t, '--bootstrap')
-  const joiner = await Broker.prepare(t, '--join', founder.peer, '--tls-cert', join(cwd, 'cert'), '--tls-key', join(cwd, 'key'))
+  const seed = await Broker.start(t, '--bootstrap')
+  const joiner = await Broker.prepare(t, '--join', seed.peer, '--tls-cert', join(cwd, 'cert'), '--tls-key', join(cwd, 'key'))
   joiner.spawn()
-  await says(await open(t, founder), AMBER, 'The certificate of node 2 (--tls-cert) expires at', 'Renew it')
+  await expectBanner(await open(t, seed), AMBER, 'The certificate of node 2 (--tls-cert) expires at', 'Renew it')
 })
 
 test('a node at its connection limit is amber, also on a page that is opened then', {skip}, async (t) => {
@@ -129,46 +129,46 @@ test('a node at its connection limit is amber, also on a page that is opened the
   const subscribe = () => fetch(`${node.url}/sse?topic=news`, stop).then((answer) => void answer.text().catch(() => {}), () => {})
   for (let n = 0; n < 200; n++) await subscribe()
   repeat(t, subscribe)
-  await says(await open(t, node), AMBER, 'Node 1 is at its connection limit', 'Raise --max-connections')
+  await expectBanner(await open(t, node), AMBER, 'Node 1 is at its connection limit', 'Raise --max-connections')
 })
 
-test('an issuer of tokens that is away is amber, with its address', {skip}, async (t) => {
-  const away = createServer((_, response) => response.writeHead(503).end()).listen(0, '127.0.0.1')
-  await once(away, 'listening')
-  t.after(() => away.close())
-  const url = `http://127.0.0.1:${away.address().port}/jwks`
+test('an unavailable token issuer is amber, with its address', {skip}, async (t) => {
+  const unavailable = createServer((_, response) => response.writeHead(503).end()).listen(0, '127.0.0.1')
+  await once(unavailable, 'listening')
+  t.after(() => unavailable.close())
+  const url = `http://127.0.0.1:${unavailable.address().port}/jwks`
   const {flags, token} = issuer(t)
   const page = await open(t, await Broker.start(t, ...flags, '--token-jwks-url', url))
   await signIn(page, token('olga', '--admin'))
-  await says(page, AMBER, "Node 1 can't fetch the keys of the token issuer", 'Check the issuer', url)
+  await expectBanner(page, AMBER, "Node 1 can't fetch the keys of the token issuer", 'Check the issuer', url)
 })
 
 test("while the application can't check the browser's session, a token opens the console", {skip}, async (t) => {
-  const away = createServer((_, response) => response.writeHead(503).end()).listen(0, '127.0.0.1')
-  await once(away, 'listening')
-  t.after(() => away.close())
+  const unavailable = createServer((_, response) => response.writeHead(503).end()).listen(0, '127.0.0.1')
+  await once(unavailable, 'listening')
+  t.after(() => unavailable.close())
   const {flags, token} = issuer(t)
-  const node = await Broker.start(t, ...flags, '--auth-url', `http://127.0.0.1:${away.address().port}`)
+  const node = await Broker.start(t, ...flags, '--auth-url', `http://127.0.0.1:${unavailable.address().port}`)
   const page = await open(t, node)
   await page.context().addCookies([{name: 'session', value: 'ada', url: node.url}])
   await page.reload()
   await signIn(page, token('olga', '--admin'))
-  await says(page, AMBER, 'Node 1 gets no valid answer from the auth URL', 'Check your application')
+  await expectBanner(page, AMBER, 'Node 1 gets no valid answer from the auth URL', 'Check your application')
 })
 
 test('a removed node that comes back is amber', {skip}, async (t) => {
-  const [leader, removed] = await leaderFirst(t)
+  const [leader, removed] = await startLeaderFirst(t)
   const page = await open(t, leader)
   await removed.kill()
-  await tells(page, `${removed.name} is down`)
-  await leader.order('remove', String(removed.id))
+  await expectEvent(page, `${removed.name} is down`)
+  await leader.clusterCommand('remove', String(removed.id))
   await page.getByText('2 of 2 nodes up').waitFor()
   removed.spawn()
-  await says(page, AMBER, `${removed.name} was removed from the cluster, and has tried to come back.`, 'start it with an empty data directory')
+  await expectBanner(page, AMBER, `${removed.name} was removed from the cluster, and has tried to come back.`, 'start it with an empty data directory')
 })
 
-/** Waits until the banner has all these sentences, while it and the browser's tab have this look. */
-async function says(page, {colour, icon, title}, ...sentences) {
+/** Waits until the banner has all these sentences, while it and the browser's tab have this colour, icon and title. */
+async function expectBanner(page, {colour, icon, title}, ...sentences) {
   let seen
   await until('the banner', async () => {
     seen = await page.locator('#health').evaluate((banner) => ({
@@ -183,12 +183,12 @@ async function says(page, {colour, icon, title}, ...sentences) {
   })
 }
 
-function tells(page, event) {
+function expectEvent(page, event) {
   return page.locator('.events').getByText(event).first().waitFor()
 }
 
-/** Three nodes, each with its `id`, and its `name` in sentences. */
-async function leaderFirst(t) {
+/** Three nodes, each with its `id`, and its `name` in health messages. */
+async function startLeaderFirst(t) {
   const nodes = await startCluster(t)
   for (const node of nodes) {
     node.id = (await node.get('/cluster')).node
@@ -200,11 +200,11 @@ async function leaderFirst(t) {
 
 /**
  * The console of a healthy cluster that is being written to. One follower has a library preloaded, which causes a fault
- * as the file `control` says.
+ * as set in the file `control`.
  */
 async function withFault(t, source, variable) {
-  const [leader, faulty] = await leaderFirst(t)
-  const dir = scratch(t)
+  const [leader, faulty] = await startLeaderFirst(t)
+  const dir = tempDir(t)
   const [library, control] = [join(dir, 'fault.so'), join(dir, 'control')]
   execFileSync('cc', ['-shared', '-fPIC', '-o', library, fileURLToPath(new URL(source, import.meta.url))])
   await leader.create('news')
@@ -215,7 +215,7 @@ async function withFault(t, source, variable) {
   process.env = env
   await until('it to be back', () => faulty.isReady())
   const page = await open(t, leader)
-  await says(page, GREEN, HEALTHY)
+  await expectBanner(page, GREEN, HEALTHY)
   repeat(t, () => leader.publish('news', {value: 1}).catch(() => {}))
   return {page, faulty, control}
 }

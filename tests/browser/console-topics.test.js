@@ -49,7 +49,7 @@ test('only the settings that were edited are changed', {skip}, async (t) => {
   assert.deepEqual([retention, presence, expireAfterSeconds], [{maxMessages: 5, maxBytes: 1_572_864, maxAgeSeconds: 5400}, true, undefined])
 })
 
-test('policies are created, changed and deleted', {skip}, async (t) => {
+test('topic policies (defaults by pattern) are created, changed and deleted', {skip}, async (t) => {
   const node = await Broker.start(t)
   const page = await open(t, node, '#/topics')
   await press(page, 'Policies')
@@ -88,37 +88,37 @@ test('thousands of topics are loaded page by page, and searched by the node', {s
   while (names.length > 0) await Promise.all(names.splice(0, 200).map((name) => node.create(name)))
   const page = await open(t, node, '#/topics')
   const rows = page.locator('tbody th')
-  const shows = (first, amount) => until(`${amount} topics from ${first} on`, async () => {
+  const expectTopics = (first, amount) => until(`${amount} topics from ${first} on`, async () => {
     const names = await rows.allTextContents()
     return names.length === amount && names.every((name, n) => name === `orders:${first + n}`)
   })
   await page.getByText('3,000 topics, by name.').waitFor()
-  await shows(1000, 100)
+  await expectTopics(1000, 100)
   const [previous, next] = ['Previous', 'Next'].map((name) => page.getByRole('button', {name}))
   await next.click()
   await page.getByText('Page 2').waitFor()
-  await shows(1100, 100)
+  await expectTopics(1100, 100)
   await node.publish('orders:1105', {value: 1})
   await page.locator('tr', {hasText: 'orders:1105'}).locator('[data-label=Kept]:text-is("1")').waitFor()
   await previous.click()
-  await shows(1000, 100)
+  await expectTopics(1000, 100)
 
   const filter = page.getByLabel('Filter by name')
   await filter.pressSequentially('orders:399')
   await page.getByText('10 of 3,000 topics begin with orders:399').waitFor()
-  await shows(3990, 10)
+  await expectTopics(3990, 10)
   await next.waitFor({state: 'hidden'})
   await filter.press('Backspace')
   await page.getByText('100 of 3,000 topics begin with orders:39').waitFor()
   await filter.press('Backspace')
   await page.getByText('Topics that begin with orders:3, of 3,000 topics').waitFor()
-  await shows(3000, 100)
+  await expectTopics(3000, 100)
   await next.focus()
   for (let number = 2; number <= 10; number++) {
     await page.keyboard.press('Enter')
     await page.getByText(`Page ${number}`, {exact: true}).waitFor()
   }
-  await shows(3900, 100)
+  await expectTopics(3900, 100)
   assert.equal(await next.getAttribute('aria-disabled'), 'true')
   await page.keyboard.press('Enter')
   await filter.fill('none')
@@ -132,8 +132,8 @@ test('while the user types, the list keeps updating', {skip}, async (t) => {
   const page = await open(t, node, '#/topics')
   await page.getByRole('button', {name: 'Next'}).click()
   await page.getByText('Page 2', {exact: true}).waitFor()
-  const asked = (prefix) => page.waitForRequest((request) => new URL(request.url()).searchParams.get('prefix') === prefix)
-  // From here on, the wait for further typing doesn't end by itself.
+  const waitForSearch = (prefix) => page.waitForRequest((request) => new URL(request.url()).searchParams.get('prefix') === prefix)
+  // From here on, the debounce timer doesn't fire by itself.
   await page.clock.install()
   await page.clock.pauseAt(new Date(Date.now() + 60_000))
   await page.getByLabel('Filter by name').fill('orders:12')
@@ -142,7 +142,7 @@ test('while the user types, the list keeps updating', {skip}, async (t) => {
   await page.getByText('300 topics, by name.').waitFor()
   await page.getByText('Page 2', {exact: true}).waitFor()
 
-  const searched = asked('orders:12')
+  const searched = waitForSearch('orders:12')
   await page.clock.runFor(1000)
   assert.equal(new URL((await searched).url()).searchParams.get('after'), null)
   await page.getByText('100 of 300 topics begin with orders:12').waitFor()
@@ -153,7 +153,7 @@ test('new messages appear as text, and wait while one is open', {skip}, async (t
   await node.create('news')
   const old = await publishMany(node, 60)
   const page = await open(t, node, '#/topics/news')
-  await lists(page, old.slice(10).reverse())
+  await expectMessages(page, old.slice(10).reverse())
   const markup = await node.publish('news', {value: '<img src=x onerror=alert(1)>', type: 'strange'})
   await row(page, markup).getByText('"<img src=x onerror=alert(1)>"').click()
   assert.match(await row(page, markup).locator('pre').textContent(), /^\{\n {2}"id": .*\n {2}"type": "strange"/s)
@@ -184,21 +184,21 @@ test('messages are found by value, header, id and time among all that are kept',
   for (const [text, message] of [['KÖLN', first], ['bonn', last], ['news', first], ['"n":77}', many[77]], [many[3].id, many[3]]]) {
     await find(text, '')
     await page.getByText('1 of 702 messages').waitFor()
-    await lists(page, [message])
+    await expectMessages(page, [message])
   }
 
   await find('', many[4].id)
-  await lists(page, many.slice(4, 204))
+  await expectMessages(page, many.slice(4, 204))
   await press(page, 'Later messages')
-  await lists(page, many.slice(204, 404))
+  await expectMessages(page, many.slice(204, 404))
   const before = new Date(Date.parse(last.createdAt) - 1)
   const local = before.toLocaleString('sv', {timeZone: TIME_ZONE}) + before.toISOString().slice(-5, -1)
   for (const time of [before.toISOString(), local, local.slice(11)]) {
     await find('', time)
-    await lists(page, [last])
+    await expectMessages(page, [last])
   }
   await find('köln', '50 min')
-  await lists(page, [first])
+  await expectMessages(page, [first])
   await find('', 'yesterday')
   await page.getByText(/Send a cursor/).waitFor()
 })
@@ -259,7 +259,7 @@ function row(page, {id}) {
 }
 
 /** Waits until the page shows exactly these messages, in this order. */
-function lists(page, messages) {
+function expectMessages(page, messages) {
   const shown = () => page.locator('[data-id]').evaluateAll((rows) => rows.map(({dataset}) => dataset.id).join())
   return until(`${messages.length} messages from ${messages[0].id}`, async () => (await shown()) === messages.map(({id}) => id).join())
 }

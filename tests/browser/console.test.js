@@ -5,7 +5,7 @@ import test from 'node:test'
 import {gzipSync} from 'node:zlib'
 
 import {Broker, leaderOf, startCluster} from './support/broker.js'
-import {checkAccess, issuer, open, press, signIn, stall, useScheme} from './support/console.js'
+import {checkAccessibility, issuer, open, press, signIn, stall, useScheme} from './support/console.js'
 import {skip} from './support/page.js'
 import {Reader} from './support/reader.js'
 import {keepBusy} from './support/traffic.js'
@@ -25,7 +25,7 @@ test('the start page has commands that work, and leads to the manual and the con
   const page = await open(t, node)
   await page.getByRole('link', {name: 'repl', exact: true}).click()
   await page.getByText(`${node.url}/sse`).waitFor()
-  await checkAccess(page, 'the start page')
+  await checkAccessibility(page, 'the start page')
   const [create, publish, subscribe] = await page.locator('pre').allTextContents()
   for (const command of [create, publish, subscribe]) assert.ok(command.includes(node.url), command)
   for (const command of [create, publish]) execFileSync('sh', ['-c', `${command} --fail --silent`])
@@ -42,7 +42,7 @@ test('the start page has commands that work, and leads to the manual and the con
 test('the figures are those of the whole cluster, also from before the page was opened', {skip}, async (t) => {
   const [idle, ...busy] = await startCluster(t)
   await keepBusy(t, busy)
-  // More than a sample of the feed has.
+  // More points than one live status sample contains.
   const [oldest] = await until('some history', async () => {
     const {points} = await idle.get('/console/history')
     return points.length > 5 && points
@@ -100,7 +100,7 @@ test('where a token is required, the page asks for one, and shows an operator ev
   const page = await open(t, await Broker.start(t, ...flags))
   await signIn(page, 'eyJhbGci…')
   await page.getByText('This is not a token.').waitFor()
-  await checkAccess(page, 'signing in')
+  await checkAccessibility(page, 'signing in')
   await signIn(page, token('ada', '--subscribe', '**'))
   await page.getByText('This is for operators').waitFor()
   await signIn(page, token('ada', '--admin', '--manage', '**', '--subscribe', '**', '--publish', 'news'))
@@ -119,7 +119,7 @@ test('where a token is required, the page asks for one, and shows an operator ev
   await page.locator('.tail li').waitFor()
 })
 
-test('members are listed without the operator, and revoking ends the streams of one user', {skip}, async (t) => {
+test('presence members are listed without the operator, and revoking ends the streams of one user', {skip}, async (t) => {
   const {flags, token} = issuer(t)
   const node = await Broker.start(t, ...flags)
   const operator = token('olga', '--admin', '--manage', '**', '--subscribe', '**')
@@ -147,25 +147,25 @@ test('the console works with the keyboard alone', {skip}, async (t) => {
   await node.create('news')
   const page = await open(t, node, '#/load')
   const focused = () => page.evaluate(() => (document.activeElement.labels?.[0] ?? document.activeElement).textContent)
-  const use = async (text, ...keys) => {
+  const tabTo = async (text, ...keys) => {
     await until(`Tab to reach ${text}`, () => page.keyboard.press('Tab').then(async () => (await focused()) === text))
     for (const key of keys) await page.keyboard.press(key)
   }
-  await use('Skip to content', 'Enter', 'Tab')
+  await tabTo('Skip to content', 'Enter', 'Tab')
   assert.deepEqual([await focused(), new URL(page.url()).hash], ['5 min', '#/load'])
-  await use('Topics', 'Enter')
-  await use('news')
+  await tabTo('Topics', 'Enter')
+  await tabTo('news')
   await node.publish('news', {value: 1})
   await page.locator('[data-label=Kept]:text-is("1")').waitFor()
   // The focus has survived the update of its row.
   await page.keyboard.press('Enter')
   await page.locator('h1:focus', {hasText: 'news'}).waitFor()
-  await use('Value, as JSON', '2')
-  await use('Publish', 'Enter')
+  await tabTo('Value, as JSON', '2')
+  await tabTo('Publish', 'Enter')
   await page.getByText('#2').waitFor()
-  await use('Find', 'Tab', 'ArrowDown', 'ArrowDown', 'Enter')
+  await tabTo('Find', 'Tab', 'ArrowDown', 'ArrowDown', 'Enter')
   await page.getByText('"value": 1').waitFor()
-  await use('Delete…', 'Enter')
+  await tabTo('Delete…', 'Enter')
   assert.equal(await focused(), 'Cancel')
   await page.keyboard.press('Escape')
   assert.equal(await focused(), 'Delete…')
@@ -194,7 +194,7 @@ test('every view is accessible and has room for long names', {skip}, async (t) =
   ]) {
     await step()
     await page.locator(ready).first().waitFor()
-    await checkAccess(page, ready)
+    await checkAccessibility(page, ready)
   }
 })
 
@@ -214,8 +214,8 @@ test('the screenshots for the docs can be taken again', {skip}, async (t) => {
   await keepBusy(t, nodes)
   const leader = await until('a leader', () => leaderOf(nodes))
   const [node, other] = nodes.filter((each) => each !== leader)
-  /** Lets the charts grow by so many points, if the pictures are kept. */
-  const record = async (points) => {
+  /** Lets the charts grow by this many points, if the pictures are kept. */
+  const waitForPoints = async (points) => {
     const newest = async () => (await node.get('/console/history')).points.at(-1)?.at
     for (let n = 0; PICTURES && n < points; n++) {
       const last = await newest()
@@ -225,30 +225,30 @@ test('the screenshots for the docs can be taken again', {skip}, async (t) => {
   await node.create('exports')
   const stalled = new Reader(t, node, '/sse?topic=exports&as=hana')
   await until('it to be ready', () => stalled.isReady)
-  await record(40)
+  await waitForPoints(40)
   const page = await open(t, node)
   const follow = (name) => page.getByRole('link', {name, exact: true}).first().click()
-  const take = async (name, scheme, ready, part) => {
-    await page.setViewportSize(part ?? {width: 1280, height: 600})
+  const screenshot = async (name, scheme, ready, viewport) => {
+    await page.setViewportSize(viewport ?? {width: 1280, height: 600})
     await useScheme(page, scheme)
     await page.mouse.move(0, 0)
     await page.locator(ready).first().waitFor()
-    const picture = await page.screenshot({path: PICTURES && join(PICTURES, `${name}.png`), fullPage: !part})
+    const picture = await page.screenshot({path: PICTURES && join(PICTURES, `${name}.png`), fullPage: !viewport})
     assert.ok(!PICTURES || picture.length < PICTURE_BYTES_MAX, `${name}: ${picture.length} bytes`)
   }
-  await record(1)
-  await take('cluster', 'light', '#health.ok')
-  await take('cluster-phone', 'dark', '#health.ok', {width: 390, height: 844})
+  await waitForPoints(1)
+  await screenshot('cluster', 'light', '#health.ok')
+  await screenshot('cluster-phone', 'dark', '#health.ok', {width: 390, height: 844})
   await leader.kill()
-  await record(5)
-  await take('cluster-node-down', 'light', '#health.warning')
+  await waitForPoints(5)
+  await screenshot('cluster-node-down', 'light', '#health.warning')
   await other.kill()
-  await record(3)
-  await take('cluster-outage', 'dark', '#health.critical', {width: 1280, height: 858})
+  await waitForPoints(3)
+  await screenshot('cluster-outage', 'dark', '#health.critical', {width: 1280, height: 858})
   await Promise.all([leader.run(), other.run()])
-  await record(6)
+  await waitForPoints(6)
   await follow('Load')
-  await take('load', 'dark', '#state.ok')
+  await screenshot('load', 'dark', '#state.ok')
   await follow('Topics')
   await follow('prices')
   await page.locator('.tail summary').nth(2).waitFor()
@@ -256,9 +256,9 @@ test('the screenshots for the docs can be taken again', {skip}, async (t) => {
   await page.locator('.tail summary').nth(2).focus()
   await page.keyboard.press('Enter')
   await press(page, 'Edit as new')
-  await record(1)
-  await take('topic', 'light', '.headers input')
+  await waitForPoints(1)
+  await screenshot('topic', 'light', '.headers input')
   await follow('Streams')
   await stall(node, stalled, 'exports')
-  await take('streams', 'light', 'tbody .warning', {width: 1280, height: 720})
+  await screenshot('streams', 'light', 'tbody .warning', {width: 1280, height: 720})
 })

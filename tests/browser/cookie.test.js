@@ -25,7 +25,7 @@ function sign(subject, rights) {
 }
 
 /** Writes a key, a certificate and a token secret for one test. */
-function write(t) {
+function writeSecrets(t) {
   const directory = mkdtempSync(join(tmpdir(), 'repl-cookie-'))
   t.after(() => rmSync(directory, {recursive: true}))
   const [key, cert, secret] = ['key.pem', 'cert.pem', 'secret'].map((name) => join(directory, name))
@@ -67,7 +67,7 @@ async function subscribeWithCookies(page, url) {
 }
 
 test('a cookie authorises streams for pages of the same site whose origin is allowed', {skip}, async (t) => {
-  const files = write(t)
+  const files = writeSecrets(t)
   const app = await startApp(t, files, sign('ada', {subscribe: ['inbox:{sub}']}))
   const other = await startApp(t, files, sign('eve', {subscribe: ['**']}))
   const args = ['--tls-cert', files.cert, '--tls-key', files.key, '--token-secret-file', files.secret]
@@ -86,10 +86,10 @@ test('a cookie authorises streams for pages of the same site whose origin is all
   // The page can't read the token, and the token's rights apply.
   assert.equal(await page.evaluate(() => document.cookie), '')
   const refused = await subscribeWithCookies(page, `${node.url}/sse?topic=inbox:eve`)
-  await until('a refusal', async () => (await refused.state()).is === 'closed')
+  await until('a refusal', async () => (await refused.state()).readyState === 'closed')
 
   // Another application of the same site, whose origin is not allowed: its cookie is ignored.
   const foreign = await browse(t, other, {ignoreHTTPSErrors: true})
   const theirs = await subscribeWithCookies(foreign, `${node.url}/sse?topic=inbox:ada`)
-  await until('a refusal', async () => (await theirs.state()).is === 'closed')
+  await until('a refusal', async () => (await theirs.state()).readyState === 'closed')
 })

@@ -8,7 +8,7 @@ import {createApp} from '../../examples/dashboard/app.js'
 import {Database} from '../../examples/dashboard/database.js'
 import {Feed} from '../../examples/dashboard/feed.js'
 import {startCluster} from './support/broker.js'
-import {keep} from './support/keep.js'
+import {saveScreenshot} from './support/screenshot.js'
 import {browse, skip} from './support/page.js'
 import {until} from './support/until.js'
 
@@ -90,9 +90,9 @@ test('the dashboard shows what the database has, whatever happens meanwhile', {s
   })
   await page.goto(shop.url)
   await shop.isShownBy(page)
-  await keep(page, 'dashboard')
+  await saveScreenshot(page, 'dashboard')
 
-  // An old version that arrives late changes nothing. The next order says that it has arrived.
+  // An old version that arrives late changes nothing. The next order proves that it has arrived.
   const [order] = shop.database.orders()
   await shop.feed.publish({...order, version: order.version - 1, customer: 'late'})
   shop.database.buy('<b>Bobby</b> & Söhne', 'Teapot', 34)

@@ -56,10 +56,10 @@ test('a node without its cluster does not close an EventSource for good', {skip}
 
   for (const other of others) await other.kill()
   await until('a node that is not ready', async () => !(await node.isReady()))
-  balancer.away()
-  balancer.back()
+  balancer.goOffline()
+  balancer.goOnline()
   await until('two refusals', async () => (await stream.state()).failed >= 3)
-  assert.notEqual((await stream.state()).is, 'closed')
+  assert.notEqual((await stream.state()).readyState, 'closed')
 
   for (const other of others) other.spawn()
   await until('the cluster to be back', () => node.isReady())
@@ -68,7 +68,7 @@ test('a node without its cluster does not close an EventSource for good', {skip}
   assert.deepEqual((await stream.messages()).map(({data}) => data), [first, second])
 })
 
-/** Publishes to random nodes until it is stopped, and retries unacknowledged messages under the same key. */
+/** Publishes to random nodes until it is stopped, and retries unacknowledged messages with the same idempotency key. */
 class Publisher {
   acknowledged = []
   #isStopped = false

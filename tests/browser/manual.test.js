@@ -19,7 +19,7 @@ async function assertAccessible(page) {
 }
 
 for (const [name, device] of Object.entries({'light on a desktop': DESKTOP, 'dark on a phone': PHONE})) {
-  test(`everybody can read the manual: ${name}`, {skip}, async (t) => {
+  test(`the manual is accessible: ${name}`, {skip}, async (t) => {
     const node = await Broker.start(t)
     const page = await browse(t, `${node.url}/docs`, device)
     const faults = []
@@ -65,13 +65,13 @@ test('the manual is searched by keyboard', {skip}, async (t) => {
   await page.keyboard.press('Enter')
   await page.waitForURL('**/faq#the-browser-reports-a-cors-error')
 
-  const place = await page.evaluate(() => scrollY)
+  const scrollTop = await page.evaluate(() => scrollY)
   await page.keyboard.press('/')
   await page.keyboard.type('proxy')
   await results.waitFor()
   await page.keyboard.press('Escape')
   await results.waitFor({state: 'hidden'})
-  assert.equal(await page.evaluate(() => scrollY), place)
+  assert.equal(await page.evaluate(() => scrollY), scrollTop)
 
   await page.keyboard.type('stream reconnect')
   await results.waitFor()
@@ -82,7 +82,7 @@ test('the manual is searched by keyboard', {skip}, async (t) => {
   assert.ok(heading.y >= bar.y + bar.height, 'the bar covers the heading')
 })
 
-test('the search says when the node is away, and works when it is back', {skip}, async (t) => {
+test('the search says when the node is down, and works when it is back', {skip}, async (t) => {
   const node = await Broker.start(t)
   const page = await browse(t, `${node.url}/docs`)
   await node.kill()
@@ -107,16 +107,16 @@ test('the menu of a phone works by keyboard, and without scripts', {skip}, async
   await page.getByRole('heading', {level: 1, name: 'Publish and subscribe'}).waitFor()
 })
 
-test('a problem leads into the manual, and the manual to the console, in the same colours', {skip}, async (t) => {
+test('an error type URL leads to the manual, and the manual to the console, in the same colours', {skip}, async (t) => {
   const node = await Broker.start(t)
   const page = await browse(t, `${node.url}/problems/no-leader`, DESKTOP)
   assert.equal(await page.locator(':target').textContent(), 'no-leader')
-  const ground = () => page.evaluate(() => getComputedStyle(document.documentElement).backgroundColor)
-  const light = await ground()
+  const background = () => page.evaluate(() => getComputedStyle(document.documentElement).backgroundColor)
+  const light = await background()
   await page.getByRole('button', {name: 'Switch to dark colours'}).click()
-  const dark = await ground()
+  const dark = await background()
   assert.notEqual(dark, light)
   await page.getByRole('banner').getByRole('link', {name: 'Console'}).click()
   await page.waitForURL(`${node.url}/console`)
-  assert.equal(await ground(), dark)
+  assert.equal(await background(), dark)
 })

@@ -10,7 +10,7 @@ test('a page of a foreign origin can neither subscribe nor publish', {skip}, asy
   await node.create('news')
   const page = await openPage(t, {host: 'other.example'})
   const stream = await subscribe(page, `${node.url}/sse?topic=news`)
-  await until('a refusal', async () => (await stream.state()).is === 'closed')
+  await until('a refusal', async () => (await stream.state()).readyState === 'closed')
   const published = page.evaluate(async (url) => {
     const headers = {'Content-Type': 'application/json'}
     return (await fetch(url, {method: 'POST', headers, body: '{"value": 1}'})).status

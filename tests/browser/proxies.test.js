@@ -6,7 +6,7 @@ import test from 'node:test'
 
 import {Broker, freePorts, startCluster} from './support/broker.js'
 import {browse, openPage, skip, subscribe} from './support/page.js'
-import {startProxy, without} from './support/proxy.js'
+import {startProxy, skipWithout} from './support/proxy.js'
 import {until} from './support/until.js'
 
 const ROOT = new URL('../../', import.meta.url)
@@ -17,20 +17,20 @@ const PROXIES = {
   nginx: {
     language: 'nginx',
     port: 8001,
-    around: (text) => `daemon off; pid pid; error_log stderr; events {} http { ${text} }`,
+    wrap: (text) => `daemon off; pid pid; error_log stderr; events {} http { ${text} }`,
   },
-  haproxy: {language: 'haproxy', port: 8002, around: (text) => text},
-  caddy: {language: 'caddyfile', port: 8003, around: (text) => `{\n  admin off\n  auto_https off\n}\n${text}`},
+  haproxy: {language: 'haproxy', port: 8002, wrap: (text) => text},
+  caddy: {language: 'caddyfile', port: 8003, wrap: (text) => `{\n  admin off\n  auto_https off\n}\n${text}`},
 }
 const NODES = [7375, 7385, 7395, 7405]
 
-for (const [name, {language, port, around}] of Object.entries(PROXIES)) {
-  test(`a page behind ${name} receives every message while nodes die`, {skip: skip || without(name)}, async (t) => {
+for (const [name, {language, port, wrap}] of Object.entries(PROXIES)) {
+  test(`a page behind ${name} receives every message while nodes die`, {skip: skip || skipWithout(name)}, async (t) => {
     const nodes = await startCluster(t)
     await nodes[0].create('chat')
     const listen = await freePorts()
     const [settings] = examples(language)
-    const url = await startProxy(t, name, around(withPorts(settings, nodes, {[port]: listen})), listen)
+    const url = await startProxy(t, name, wrap(withPorts(settings, nodes, {[port]: listen})), listen)
     const stream = await subscribe(await openPage(t), `${url}/sse?topic=chat`)
     await stream.next('repl.ready')
     const published = []
@@ -59,17 +59,17 @@ for (const [name, {language, port, around}] of Object.entries(PROXIES)) {
       (await stream.messages()).map(({data}) => data),
       published,
     )
-    assert.equal((await stream.state()).is, 'open')
+    assert.equal((await stream.state()).readyState, 'open')
   })
 }
 
-for (const [name, {language, port, around}] of Object.entries(PROXIES)) {
-  test(`${name} sends a publish without a key only once`, {skip: without(name)}, async (t) => {
+for (const [name, {language, port, wrap}] of Object.entries(PROXIES)) {
+  test(`${name} sends a publish without an idempotency key only once`, {skip: skipWithout(name)}, async (t) => {
     const published = []
-    const nodes = await Promise.all([1, 2, 3].map(() => startDying(t, published)))
+    const nodes = await Promise.all([1, 2, 3].map(() => startCrashingNode(t, published)))
     const listen = await freePorts()
     const [settings] = examples(language)
-    const url = await startProxy(t, name, around(withPorts(settings, nodes, {[port]: listen})), listen)
+    const url = await startProxy(t, name, wrap(withPorts(settings, nodes, {[port]: listen})), listen)
     const headers = {'Content-Type': 'application/json'}
     for (const value of [1, 2, 3]) {
       // The answer is 502, or none: HAProxy closes a connection that has had one before.
@@ -79,12 +79,12 @@ for (const [name, {language, port, around}] of Object.entries(PROXIES)) {
   })
 }
 
-for (const [name, {language, port, around}] of Object.entries(PROXIES)) {
-  test(`a stream behind ${name} can have 256 topics with long names`, {skip: without(name)}, async (t) => {
+for (const [name, {language, port, wrap}] of Object.entries(PROXIES)) {
+  test(`a stream behind ${name} can have 256 topics with long names`, {skip: skipWithout(name)}, async (t) => {
     const node = await Broker.start(t)
     const listen = await freePorts()
     const [settings] = examples(language)
-    const url = await startProxy(t, name, around(withPorts(settings, [node, node, node], {[port]: listen})), listen)
+    const url = await startProxy(t, name, wrap(withPorts(settings, [node, node, node], {[port]: listen})), listen)
     const topics = Array.from({length: 256}, (_, n) => `topic=${String(n).padStart(240, '-')}`)
     const {status, body} = await fetch(`${url}/sse?${topics.join('&')}`)
     await body.cancel()
@@ -92,12 +92,12 @@ for (const [name, {language, port, around}] of Object.entries(PROXIES)) {
   })
 }
 
-test('the console and the manual work below a path of a site', {skip: skip || without('nginx')}, async (t) => {
+test('the console and the manual work under a path prefix', {skip: skip || skipWithout('nginx')}, async (t) => {
   const node = await Broker.start(t, '--auto-create')
   const listen = await freePorts()
   const [server, location] = examples('nginx')
   const settings = withPorts(server.replace(/}\n$/, `${location}}\n`), [node, node, node], {8001: listen})
-  const url = await startProxy(t, 'nginx', PROXIES.nginx.around(settings), listen)
+  const url = await startProxy(t, 'nginx', PROXIES.nginx.wrap(settings), listen)
   const page = await browse(t, `${url}/hub/console#/topics`)
   await page.getByText('Node 1', {exact: true}).waitFor()
   const published = await fetch(`${url}/hub/topics/a%2Fb`, {
@@ -116,7 +116,7 @@ test('the console and the manual work below a path of a site', {skip: skip || wi
 
 test(
   'nginx distributes streams evenly among four nodes, and a path can use some of them',
-  {skip: without('nginx')},
+  {skip: skipWithout('nginx')},
   async (t) => {
     // Keep the responses: Node.js closes a stream when its response is garbage-collected.
     const streams = []
@@ -147,13 +147,13 @@ async function openStreams(node) {
   return Number(/^repl_http_streams (\d+)$/m.exec(text)[1])
 }
 
-/** The page's code in a language. */
+/** The page's code blocks in this language. */
 function examples(language) {
   return [...PAGE.matchAll(new RegExp(`^\`\`\`${language}\n(.*?)^\`\`\`$`, 'gms'))].map(([, code]) => code)
 }
 
 /** A node that takes each publish, and dies before it answers. */
-async function startDying(t, published) {
+async function startCrashingNode(t, published) {
   const server = createServer(async (request, response) => {
     if (request.method === 'GET') return response.end()
     let body = ''

@@ -6,10 +6,10 @@ import {tmpdir} from 'node:os'
 import {delimiter, dirname, join} from 'node:path'
 import test from 'node:test'
 
-import {Broker, freePorts, PATIENT, PROGRAM, startCluster} from './support/broker.js'
-import {Document, replaced} from './support/document.js'
+import {Broker, freePorts, LONG_TIMEOUT_ENV, PROGRAM, startCluster} from './support/broker.js'
+import {Document, substitute} from './support/document.js'
 import {browse, openPage, skip} from './support/page.js'
-import {without} from './support/proxy.js'
+import {skipWithout} from './support/proxy.js'
 import {Shell} from './support/shell.js'
 import {until} from './support/until.js'
 
@@ -20,7 +20,7 @@ const CLIENT = Document.of('clients/ts/README.md')
 
 const LIVE_PAGE = README.take('A live page', 'sh', 'serve', 'publish')
 const DEV = README.take('Three nodes', 'sh', 'run')
-const SIX_LINES = README.take('TypeScript client', 'js', 'program')
+const CLIENT_SNIPPET = README.take('TypeScript client', 'js', 'program')
 
 const MESSAGES = Document.of('docs/messages.md')
 const TOUR = {
@@ -35,24 +35,24 @@ const TOUR = {
 }
 const PAGE = MESSAGES.take('In a browser', 'js', 'lines')
 const CLUSTER = Document.of('docs/cluster.md')
-const THREE = {
+const THREE_NODES = {
   ...CLUSTER.take('Start three nodes', 'sh', 'start', 'look', 'subscribe', 'kill', 'again'),
   ...CLUSTER.take('On several machines', 'sh', 'secret'),
-  ...CLUSTER.take('Look at it and change it', 'sh', 'orders'),
+  ...CLUSTER.take('Look at it and change it', 'sh', 'admin'),
   ...CLUSTER.take('Back up and restore', 'sh', 'backup'),
 }
 const ACCESS = Document.of('docs/access.md')
-const GUARDED = {
+const AUTH = {
   ...ACCESS.take('Try it', 'sh', 'start', 'write'),
   ...ACCESS.take('What a token says', 'json', 'claims'),
   ...ACCESS.take('Tickets', 'sh', 'ticket'),
   ...ACCESS.take('Revocations', 'sh', 'revoke'),
 }
 const SESSION = Document.of('docs/sessions.md').take('Try it', 'sh', 'start', 'publish')
-const ENCRYPTED = Document.of('docs/security.md').take('TLS for clients', 'sh', 'serve', 'ask')
+const TLS = Document.of('docs/security.md').take('TLS for clients', 'sh', 'serve', 'ask')
 const CONFIGURED = Document.of('docs/install.md').take('Configure', 'sh', 'commands')
-const SYMPTOMS = Document.of('docs/operations.md').take('Where to look first', 'sh', 'look')
-const WHO = Document.of('docs/presence.md').take('', 'sh', 'commands')
+const TRIAGE = Document.of('docs/operations.md').take('Where to look first', 'sh', 'look')
+const PRESENCE = Document.of('docs/presence.md').take('', 'sh', 'commands')
 const MERCURE = Document.of('docs/mercure.md')
 const HUB = {
   ...MERCURE.take('Try it', 'sh', 'dev', 'subscribe', 'publish'),
@@ -69,10 +69,10 @@ const EXAMPLES = {
   balance: Document.of('examples/balance/README.md').take('', 'sh', 'run'),
   answers: Document.of('examples/answers/README.md').take('', 'sh', 'run'),
   dashboard: Document.of('examples/dashboard/README.md').take('', 'sh', 'run'),
-  spread: {...Document.of('examples/spread/README.md').take('', 'sh', 'run'), says: 'the chat is at'},
+  spread: {...Document.of('examples/spread/README.md').take('', 'sh', 'run'), readyText: 'the chat is at'},
 }
 
-/** What is tested elsewhere, or isn't run: the page, the section unless all are meant, the language, and where or why. */
+/** Code blocks tested elsewhere or not run: page, section (`undefined` for all), language, and where or why. */
 const ELSEWHERE = [
   ['README.md', '', 'sh', 'builds for minutes, and runs these tests'],
   ['docs/install.md', 'Install', 'sh', 'tests/packages'],
@@ -95,19 +95,19 @@ const ELSEWHERE = [
 
 /** A shell that finds the program, and a node at its default ports. */
 function shell(t, env = {}) {
-  return new Shell(t, {PATH: dirname(PROGRAM) + delimiter + process.env.PATH, ...PATIENT, ...env})
+  return new Shell(t, {PATH: dirname(PROGRAM) + delimiter + process.env.PATH, ...LONG_TIMEOUT_ENV, ...env})
 }
 
-test('the live page of the README shows what is published', {skip: skip || without('python3')}, async (t) => {
+test('the live page of the README shows what is published', {skip: skip || skipWithout('python3')}, async (t) => {
   const node = await Broker.start(t)
   const port = await freePorts()
-  const here = (commands) => replaced(commands, {7375: node.port, 8000: port, '/tmp/live': 'live'})
+  const adapt = (commands) => substitute(commands, {7375: node.port, 8000: port, '/tmp/live': 'live'})
   const server = shell(t)
-  server.start(here(LIVE_PAGE.serve))
+  server.start(adapt(LIVE_PAGE.serve))
   const url = `http://localhost:${port}`
   await until('a server', async () => (await fetch(url).catch(() => undefined))?.ok)
   const page = await browse(t, url)
-  await shell(t).run(here(LIVE_PAGE.publish))
+  await shell(t).run(adapt(LIVE_PAGE.publish))
   await page.getByText('Hello, world').waitFor()
   await node.kill()
   await node.run()
@@ -115,181 +115,181 @@ test('the live page of the README shows what is published', {skip: skip || witho
   await page.getByText('after the restart').waitFor()
 })
 
-test("a page is signed in by its application's session, also after that was checked again", {skip: skip || without('openssl')}, async (t) => {
+test("a page is signed in by its application's session, also after it is revalidated", {skip: skip || skipWithout('openssl')}, async (t) => {
   const [port, app] = [await freePorts(), await freePorts()]
-  const here = (commands) => replaced(commands, {7375: port, 8000: app, 300: 3})
+  const adapt = (commands) => substitute(commands, {7375: port, 8000: app, 300: 3})
   const terminal = shell(t, {REPL_LISTEN: `127.0.0.1:${port}`})
-  await terminal.run(`${here(SESSION.start).trimEnd()} >node.log 2>&1 &`)
+  await terminal.run(`${adapt(SESSION.start).trimEnd()} >node.log 2>&1 &`)
   for (const url of [`http://127.0.0.1:${port}/readyz`, `http://127.0.0.1:${app}`]) {
     await until(url, async () => (await fetch(url).catch(() => undefined))?.ok)
   }
   const page = await browse(t, `http://127.0.0.1:${app}`)
-  await terminal.run(here(SESSION.publish))
+  await terminal.run(adapt(SESSION.publish))
   await page.getByText('Only for Ada').waitFor()
   await page.evaluate(`new Promise((resolve) => stream.addEventListener('repl.auth', () => resolve()))`)
-  await terminal.run(here(SESSION.publish))
+  await terminal.run(adapt(SESSION.publish))
   await page.getByText('Only for AdaOnly for Ada', {exact: true}).waitFor()
   assert.equal((await fetch(`http://127.0.0.1:${port}/sse?topic=news:ada`)).status, 401)
 })
 
-test('the README starts three nodes in one terminal, and a key stops them', async (t) => {
+test('the README starts three nodes in one terminal, and a keypress stops them', async (t) => {
   const port = await freePorts(3)
-  const command = replaced(DEV.run, {'target/release/repl dev': `exec '${PROGRAM}' dev --port ${port}`})
+  const command = substitute(DEV.run, {'target/release/repl dev': `exec '${PROGRAM}' dev --port ${port}`})
   const cluster = spawn('bash', ['-ec', command], {stdio: ['pipe', 'pipe', 'inherit']})
   t.after(() => cluster.kill())
   const closed = once(cluster, 'close')
-  let said = ''
-  cluster.stdout.setEncoding('utf8').on('data', (text) => (said += text))
-  await until('three voters', () => said.includes('node 3 is a voter'))
-  assert.match(await shell(t).run(replaced(LIVE_PAGE.publish, {7375: port})), /"value":"Hello, world"/)
+  let output = ''
+  cluster.stdout.setEncoding('utf8').on('data', (text) => (output += text))
+  await until('three voters', () => output.includes('node 3 is a voter'))
+  assert.match(await shell(t).run(substitute(LIVE_PAGE.publish, {7375: port})), /"value":"Hello, world"/)
   cluster.stdin.write('q')
   assert.deepEqual(await closed, [0, null])
 })
 
-test('the hub for development prints an .env, and its secret also works on a node', {skip: without('openssl')}, async (t) => {
+test('the development Mercure hub prints an .env, and its secret also works on a node', {skip: skipWithout('openssl')}, async (t) => {
   const [port, other] = [await freePorts(3), await freePorts()]
-  const command = replaced(HUB.dev, {'repl dev': `exec '${PROGRAM}' dev --port ${port}`})
-  const cluster = spawn('bash', ['-ec', command], {env: {...process.env, ...PATIENT}, stdio: ['pipe', 'pipe', 'inherit']})
+  const command = substitute(HUB.dev, {'repl dev': `exec '${PROGRAM}' dev --port ${port}`})
+  const cluster = spawn('bash', ['-ec', command], {env: {...process.env, ...LONG_TIMEOUT_ENV}, stdio: ['pipe', 'pipe', 'inherit']})
   t.after(() => cluster.kill())
-  let said = ''
-  cluster.stdout.setEncoding('utf8').on('data', (text) => (said += text))
-  await until('three voters', () => said.includes('node 3 is a voter'))
+  let output = ''
+  cluster.stdout.setEncoding('utf8').on('data', (text) => (output += text))
+  await until('three voters', () => output.includes('node 3 is a voter'))
   const [subscriber, terminal] = [shell(t), shell(t)]
-  subscriber.start(replaced(HUB.subscribe, {7375: port}))
+  subscriber.start(substitute(HUB.subscribe, {7375: port}))
   await until('a stream', () => subscriber.output.startsWith(':'))
-  await terminal.run(said.match(/^MERCURE_.*$/gm).join('\n'))
+  await terminal.run(output.match(/^MERCURE_.*$/gm).join('\n'))
   const id = await terminal.run(HUB.publish)
   await until('the update', () => subscriber.output.includes(`id: ${id}\ndata: Hello\n`))
 
-  terminal.start(replaced(HUB.serve, {'0.0.0.0:7375': `127.0.0.1:${other} --mercure-legacy-tokens`}))
+  terminal.start(substitute(HUB.serve, {'0.0.0.0:7375': `127.0.0.1:${other} --mercure-legacy-tokens`}))
   await until('a node', async () => (await fetch(`http://127.0.0.1:${other}/readyz`).catch(() => undefined))?.ok)
   assert.match(await terminal.run(`MERCURE_URL=http://127.0.0.1:${other}/.well-known/mercure\n${HUB.publish}`), /urn:uuid:/)
 })
 
-test('the lines for the TypeScript client publish and receive', async (t) => {
+test('the TypeScript client snippet publishes and receives', async (t) => {
   const node = await Broker.start(t)
   await node.create('hello')
   const client = spawn('node', ['--input-type=module'], {cwd: new URL('clients/ts', ROOT), stdio: ['pipe', 'pipe', 'inherit']})
   t.after(() => client.kill('SIGKILL'))
-  let said = ''
-  client.stdout.setEncoding('utf8').on('data', (text) => (said += text))
-  client.stdin.end(replaced(SIX_LINES.program, {7375: node.port}))
-  await until('the message', () => said === 'Hello from a client\n')
+  let output = ''
+  client.stdout.setEncoding('utf8').on('data', (text) => (output += text))
+  client.stdin.end(substitute(CLIENT_SNIPPET.program, {7375: node.port}))
+  await until('the message', () => output === 'Hello from a client\n')
 })
 
 test('the commands to publish and subscribe do what their page says', async (t) => {
   const node = await Broker.start(t)
-  const here = (commands) => replaced(commands, {7375: node.port})
+  const adapt = (commands) => substitute(commands, {7375: node.port})
   const subscriber = shell(t)
-  subscriber.start(here(TOUR.subscribe))
+  subscriber.start(adapt(TOUR.subscribe))
   await until('a stream', () => subscriber.output.includes('repl.ready'))
 
   const terminal = shell(t, {REPL_SERVER: node.url, XDG_CONFIG_HOME: subscriber.dir})
-  const created = await terminal.run(here(TOUR.create))
+  const created = await terminal.run(adapt(TOUR.create))
   await until('the message', () => subscriber.output.includes('"value":"world"'))
   assert.match(created, /"value":"world"/)
   const [, received] = /^data: (.*"value".*)$/m.exec(subscriber.output)
   assert.deepEqual(Object.keys(JSON.parse(received)), Object.keys(JSON.parse(TOUR.message)))
 
-  const ids = [...(await terminal.run(here(TOUR.repeat))).matchAll(/"id":"([^"]+)"/g)].map(([, id]) => id)
+  const ids = [...(await terminal.run(adapt(TOUR.repeat))).matchAll(/"id":"([^"]+)"/g)].map(([, id]) => id)
   assert.equal(ids.length, 2)
   assert.equal(ids[0], ids[1])
 
-  assert.match(await terminal.run(here(TOUR.batch)), /"value":2,.*"value":1,/s)
+  assert.match(await terminal.run(adapt(TOUR.batch)), /"value":2,.*"value":1,/s)
   assert.equal((await node.get('/topics/hello')).messages, 4)
 
-  const told = await terminal.run(TOUR.program)
-  assert.match(told, /hello.*from the command line.*100/s)
+  const result = await terminal.run(TOUR.program)
+  assert.match(result, /hello.*from the command line.*100/s)
   assert.equal((await node.get('/topics/hello')).messages, 4 + 1 + 100)
-  assert.match(await terminal.run(here(TOUR.context)), /hello/)
+  assert.match(await terminal.run(adapt(TOUR.context)), /hello/)
 
-  assert.match(await terminal.run(here(TOUR.end)), /"end":true}\n\nevent: repl.end\nid: .*\ndata: {"topic":"answers:1"}/)
+  assert.match(await terminal.run(adapt(TOUR.end)), /"end":true}\n\nevent: repl.end\nid: .*\ndata: {"topic":"answers:1"}/)
   assert.match(await terminal.run(TOUR.policy), /orders:7\t1\t.*\t1 message, 16MiB, 365d, expires after 90d/)
 
   const other = await Broker.start(t)
   await other.create('hello')
   await terminal.run(`repl context add other --server ${other.url}`)
-  await terminal.run(replaced(TOUR.copy, {orders: 'hello'}))
+  await terminal.run(substitute(TOUR.copy, {orders: 'hello'}))
   assert.equal((await other.get('/topics/hello')).messages, 4 + 1 + 100)
-  assert.match(await terminal.run(here(TOUR.retention)), /"maxMessages":100,"maxBytes":1000000,"maxAgeSeconds":3600/)
+  assert.match(await terminal.run(adapt(TOUR.retention)), /"maxMessages":100,"maxBytes":1000000,"maxAgeSeconds":3600/)
 })
 
-test('the lines for the browser do what their page says', {skip}, async (t) => {
+test('the browser snippet does what its page says', {skip}, async (t) => {
   const node = await Broker.start(t)
   await node.create('hello')
   const page = await browse(t, `${node.url}/livez`)
-  const said = []
-  page.on('console', (message) => said.push(message.text()))
+  const output = []
+  page.on('console', (message) => output.push(message.text()))
   await page.evaluate(`(async () => {${PAGE.lines}})()`)
-  await until('the message', () => said.some((text) => text.endsWith('from a browser')))
-  await until('the end of what was kept', () => said.includes('up to date'))
+  await until('the message', () => output.some((text) => text.endsWith('from a browser')))
+  await until('the end of the history', () => output.includes('up to date'))
   await node.kill()
-  await until('a sign', () => said.includes('disconnected, retrying'))
+  await until('the disconnect message', () => output.includes('disconnected, retrying'))
   await node.run()
   await node.publish('hello', {value: 'after the restart'})
-  await until('the next message', () => said.some((text) => text.endsWith('after the restart')))
+  await until('the next message', () => output.some((text) => text.endsWith('after the restart')))
 })
 
 test('the commands for a cluster do what their page says', async (t) => {
   const ports = [await freePorts(), await freePorts(), await freePorts()]
   const numbers = {7375: ports[0], 7376: ports[0] + 1, 7385: ports[1], 7395: ports[2]}
-  const here = (commands) => replaced(commands, numbers)
+  const adapt = (commands) => substitute(commands, numbers)
   // The first node listens where it does by default.
   const terminal = shell(t, {REPL_LISTEN: `127.0.0.1:${ports[0]}`})
-  await terminal.run(here(THREE.start))
-  const members = async (port, of) => {
+  await terminal.run(adapt(THREE_NODES.start))
+  const members = async (port, select) => {
     const answer = await fetch(`http://127.0.0.1:${port}/cluster`).catch(() => undefined)
-    return answer?.ok && (await answer.json()).nodes.map(of).sort().join()
+    return answer?.ok && (await answer.json()).nodes.map(select).sort().join()
   }
   await until('three voters', async () => (await members(ports[2], ({role}) => role)) === 'follower,follower,leader')
-  await terminal.run(here(THREE.look))
+  await terminal.run(adapt(THREE_NODES.look))
   const subscriber = shell(t)
-  subscriber.start(here(THREE.subscribe))
+  subscriber.start(adapt(THREE_NODES.subscribe))
   await until('a stream', () => subscriber.output.includes('repl.ready'))
 
-  await terminal.run(here(THREE.kill))
+  await terminal.run(adapt(THREE_NODES.kill))
   await until('both messages', () => /"value":"before".*"value":"after"/s.test(subscriber.output))
-  assert.match(await terminal.run(here(THREE.again)), /"value":"before".*"value":"after"/s)
+  assert.match(await terminal.run(adapt(THREE_NODES.again)), /"value":"before".*"value":"after"/s)
 
   // What nodes know of one another is up to a second old.
   await until('the second to know that the first is back', async () => (await members(ports[1], ({state}) => state)) === 'up,up,up')
-  assert.match(await terminal.run(THREE.orders), /3 of 3 voters are up.*node \d leads/s)
-  await terminal.run(THREE.backup)
-  await terminal.run(THREE.secret)
+  assert.match(await terminal.run(THREE_NODES.admin), /3 of 3 voters are up.*node \d leads/s)
+  await terminal.run(THREE_NODES.backup)
+  await terminal.run(THREE_NODES.secret)
 })
 
 test('the commands for tokens do what their page says', async (t) => {
   const port = await freePorts()
-  const here = (commands) => replaced(commands, {7375: port})
+  const adapt = (commands) => substitute(commands, {7375: port})
   const [ada, bob] = [shell(t, {REPL_LISTEN: `127.0.0.1:${port}`}), shell(t)]
-  ada.start(here(GUARDED.start))
+  ada.start(adapt(AUTH.start))
   await until('a stream', () => ada.output.includes('repl.ready'))
-  await bob.run(`cd ${ada.dir}; ${here(GUARDED.write)}`)
+  await bob.run(`cd ${ada.dir}; ${adapt(AUTH.write)}`)
   await until('the message', () => ada.output.includes('"value":"hello, Ada"'))
 
   const [, claims] = /^ey[^.]+\.([^.]+)\./m.exec(await ada.run('echo "$ADA"'))
   const {sub, repl} = JSON.parse(Buffer.from(claims, 'base64url'))
-  const shown = JSON.parse(GUARDED.claims)
+  const shown = JSON.parse(AUTH.claims)
   assert.deepEqual({sub, repl: {manage: [], admin: false, ...repl}}, {sub: shown.sub, repl: shown.repl})
   const stream = `http://127.0.0.1:${port}/sse?topic=inbox:ada`
   assert.equal((await fetch(stream)).status, 401)
 
-  const [, ticket] = /"ticket":"([^"]+)"/.exec(await ada.run(here(GUARDED.ticket)))
+  const [, ticket] = /"ticket":"([^"]+)"/.exec(await ada.run(adapt(AUTH.ticket)))
   const opened = await fetch(`${stream}&ticket=${ticket}`)
   await opened.body.cancel()
   assert.equal(opened.status, 200)
 
-  await ada.run(here(GUARDED.revoke))
-  const [, publish] = here(GUARDED.write).trim().split('\n')
+  await ada.run(adapt(AUTH.revoke))
+  const [, publish] = adapt(AUTH.write).trim().split('\n')
   assert.match(await bob.run(`${publish} || true`), /"code":"invalid-token"/)
 })
 
 test('the commands for certificates do what the page on security says', async (t) => {
   const port = await freePorts()
   const terminal = shell(t, {REPL_LISTEN: `127.0.0.1:${port}`})
-  await terminal.run(ENCRYPTED.serve)
-  const told = await terminal.run(replaced(ENCRYPTED.ask, {7375: port}))
-  assert.match(told, /"ready".*TOPIC\tMESSAGES/s)
+  await terminal.run(TLS.serve)
+  const result = await terminal.run(substitute(TLS.ask, {7375: port}))
+  assert.match(result, /"ready".*TOPIC\tMESSAGES/s)
 })
 
 test('the commands for settings do what their page says', async (t) => {
@@ -298,32 +298,32 @@ test('the commands for settings do what their page says', async (t) => {
 
 test('the commands for presence do what its page says', async (t) => {
   const node = await Broker.start(t)
-  const [create, read, members, watch] = replaced(WHO.commands, {7375: node.port}).trim().split('\n')
+  const [create, read, members, watch] = substitute(PRESENCE.commands, {7375: node.port}).trim().split('\n')
   const terminal = shell(t)
   await terminal.run(create)
   await terminal.run(read)
   const [, shown] = members.split('# ')
-  const form = (text) => text.replace(/"since":"[^"]*"/, '"since":"…"').trim()
-  await until('a member', async () => form(await terminal.run(members)) === shown)
+  const normalize = (text) => text.replace(/"since":"[^"]*"/, '"since":"…"').trim()
+  await until('a member', async () => normalize(await terminal.run(members)) === shown)
   const watcher = shell(t)
   watcher.start(watch)
-  await until('who is there', () => /event: repl.presence\n.*\ndata: .*"members":\[\{"id":"ada"/.test(watcher.output))
+  await until('the member list', () => /event: repl.presence\n.*\ndata: .*"members":\[\{"id":"ada"/.test(watcher.output))
 })
 
-test('the client on the page of the protocol goes from node to node and misses nothing', async (t) => {
+test('the client in the protocol docs fails over between nodes and misses nothing', async (t) => {
   const nodes = await startCluster(t)
   await nodes[0].create('hello')
   const ports = Object.fromEntries([7375, 7385, 7395].map((port, n) => [port, nodes[n].port]))
   const reader = spawn('node', ['--input-type=module'], {stdio: ['pipe', 'pipe', 'inherit']})
   t.after(() => reader.kill('SIGKILL'))
-  let said = ''
-  reader.stdout.setEncoding('utf8').on('data', (text) => (said += text))
-  reader.stdin.end(replaced(READER.program, ports))
+  let output = ''
+  reader.stdout.setEncoding('utf8').on('data', (text) => (output += text))
+  reader.stdin.end(substitute(READER.program, ports))
   const expected = []
   const publish = async (node) => {
     const {id, value} = await node.publish('hello', {value: expected.length}, {'Idempotency-Key': `key-${expected.length}`})
     expected.push(`${id} ${value}`)
-    await until('the message', () => said.includes(`${id} `))
+    await until('the message', () => output.includes(`${id} `))
   }
   await publish(nodes[0])
   for (const [n, node] of nodes.entries()) {
@@ -331,10 +331,10 @@ test('the client on the page of the protocol goes from node to node and misses n
     await publish(nodes[(n + 1) % nodes.length])
     await node.run()
   }
-  assert.deepEqual(said.trim().split('\n').filter((line) => !line.startsWith('disconnected')), expected)
+  assert.deepEqual(output.trim().split('\n').filter((line) => !line.startsWith('disconnected')), expected)
 })
 
-test('the commands that operators look with do what their page says', async (t) => {
+test('the troubleshooting commands do what their page says', async (t) => {
   const port = await freePorts()
   const terminal = shell(t, {REPL_LISTEN: `127.0.0.1:${port}`})
   await terminal.run('repl >log 2>&1 &')
@@ -342,11 +342,11 @@ test('the commands that operators look with do what their page says', async (t) 
   await terminal.run('repl config defaults >repl.toml')
   // Stands in for systemd.
   await terminal.run('touch repl.toml; systemctl() { :; }; journalctl() { tail -n 50 log; }')
-  const here = {7375: port, '/var/lib/repl': 'repl-data', '/etc/repl/repl.toml': 'repl.toml'}
-  assert.match(await terminal.run(replaced(SYMPTOMS.look, here)), /1 of 1 voters.*ready.*can start with these settings/s)
+  const replacements = {7375: port, '/var/lib/repl': 'repl-data', '/etc/repl/repl.toml': 'repl.toml'}
+  assert.match(await terminal.run(substitute(TRIAGE.look, replacements)), /1 of 1 voters.*ready.*can start with these settings/s)
 })
 
-test("the five minutes of the client's page make a live page", {skip}, async (t) => {
+test("the client's five-minute tutorial makes a live page", {skip}, async (t) => {
   const port = await freePorts()
   const terminal = shell(t, {REPL_LISTEN: `127.0.0.1:${port}`})
   terminal.start(LIVE.start)
@@ -357,8 +357,8 @@ test("the five minutes of the client's page make a live page", {skip}, async (t)
   if ((await project.run('npm view --silent create-vite version || echo none')).includes('none')) {
     return t.skip('npm has no create-vite here')
   }
-  await project.run(`(${replaced(LIVE.project, {'path/to': dir})}) </dev/null >&2`)
-  writeFileSync(join(project.dir, 'live/src/main.ts'), replaced(LIVE.main, {7375: port}))
+  await project.run(`(${substitute(LIVE.project, {'path/to': dir})}) </dev/null >&2`)
+  writeFileSync(join(project.dir, 'live/src/main.ts'), substitute(LIVE.main, {7375: port}))
   const vite = await freePorts()
   // What `npm run dev` runs, as one process that ends with its shell.
   project.start(`live/node_modules/.bin/vite live --host 127.0.0.1 --port ${vite} --strictPort`)
@@ -366,15 +366,15 @@ test("the five minutes of the client's page make a live page", {skip}, async (t)
 
   const page = await browse(t, `http://127.0.0.1:${vite}`)
   await page.getByText('Hello from a page').first().waitFor()
-  assert.match(await shell(t).run(replaced(LIVE.publish, {7375: port})), /"text":"Hello from a terminal"/)
+  assert.match(await shell(t).run(substitute(LIVE.publish, {7375: port})), /"text":"Hello from a terminal"/)
   await page.getByText('Hello from a terminal').waitFor()
 })
 
-test('the example page shows what is said in every window, and comes back after a restart', {skip}, async (t) => {
+test('the example page shows messages in every window, and comes back after a restart', {skip}, async (t) => {
   const node = await Broker.start(t)
   const file = new URL('examples/eventsource/index.html', ROOT)
   const windows = await Promise.all([1, 2].map(() => openPage(t, {file, query: `?broker=${node.url}`})))
-  // While the node is away, each attempt to reach it is a line.
+  // While the node is down, each reconnection attempt adds a line.
   const shows = (page, text) => page.locator('li').getByText(text, {exact: true}).first().waitFor()
   const say = async (page, text) => {
     await page.locator('input').fill(text)
@@ -391,17 +391,17 @@ test('the example page shows what is said in every window, and comes back after 
   assert.deepEqual(lines, ['hello', '<b>hello</b> yourself', 'still there'])
 })
 
-test('its folder is served as its page says', {skip: without('python3')}, async (t) => {
+test('the EventSource example is served as its README says', {skip: skipWithout('python3')}, async (t) => {
   const port = await freePorts()
   const terminal = shell(t)
   await terminal.run(`cd '${ROOT.pathname}'`)
-  terminal.start(replaced(SERVED.serve, {8000: port}))
+  terminal.start(substitute(SERVED.serve, {8000: port}))
   const file = readFileSync(new URL('examples/eventsource/index.html', ROOT), 'utf8')
   await until('the page', async () => (await fetch(`http://localhost:${port}/`).then((answer) => answer.text(), () => '')) === file)
 })
 
-for (const [name, {run, says = 'node 3 is a voter'}] of Object.entries(EXAMPLES)) {
-  test(`examples/${name} starts, with three nodes, and stops by a key`, async (t) => {
+for (const [name, {run, readyText = 'node 3 is a voter'}] of Object.entries(EXAMPLES)) {
+  test(`examples/${name} starts, with three nodes, and stops on a keypress`, async (t) => {
     const dir = mkdtempSync(join(tmpdir(), 'repl-example-'))
     const port = await freePorts(3)
     const page = await freePorts()
@@ -418,9 +418,9 @@ for (const [name, {run, says = 'node 3 is a voter'}] of Object.entries(EXAMPLES)
       if (example.exitCode === null) process.kill(-example.pid, 'SIGKILL')
       rmSync(dir, {recursive: true})
     })
-    let said = ''
-    example.stdout.setEncoding('utf8').on('data', (text) => (said += text))
-    await until('three nodes', () => said.includes(says))
+    let output = ''
+    example.stdout.setEncoding('utf8').on('data', (text) => (output += text))
+    await until('three nodes', () => output.includes(readyText))
     await until('the page', async () => (await fetch(`http://localhost:${page}/`).catch(() => undefined))?.ok)
     example.stdin.write('q')
     assert.deepEqual(await closed, [0, null])
@@ -432,7 +432,7 @@ test('every block of every page is run here or elsewhere, or the reason why not 
   const paths = execFileSync('git', ['-c', 'safe.directory=*', 'ls-files', '*.md'], {cwd: ROOT, encoding: 'utf8'})
   const used = new Set()
   for (const page of paths.trim().split('\n').map(Document.of)) {
-    for (const {section, language, line, text} of page.left()) {
+    for (const {section, language, line, text} of page.unusedBlocks()) {
       const row = ELSEWHERE.find(
         ([path, where, kind]) => path === page.path && (where ?? section) === section && kind === language,
       )

@@ -12,14 +12,14 @@ import {Operator} from '../../examples/spread/operator.js'
 import {CHANNELS, talk} from '../../examples/spread/people.js'
 import {newId, Spread} from '../../examples/spread/spread.js'
 import {freePorts, PROGRAM} from './support/broker.js'
-import {keep} from './support/keep.js'
+import {saveScreenshot} from './support/screenshot.js'
 import {browse, skip} from './support/page.js'
 import {until} from './support/until.js'
 
 /** Nothing expires unless a test says so. */
 const RETENTION = {maxMessages: 1_000_000, maxAgeSeconds: 86_400}
 
-/** Starts the example with two clusters, and returns it with its address. */
+/** Starts the example, which shards channels over two clusters, and returns it with its address. */
 async function start(t) {
   const dir = mkdtempSync(join(tmpdir(), 'repl-spread-'))
   const demo = new Demo({program: PROGRAM, port: await freePorts(4), dir, retention: RETENTION})
@@ -37,40 +37,40 @@ async function start(t) {
   return {demo, url: `http://localhost:${server.address().port}/`}
 }
 
-/** Hears every channel, and talks all the time. */
+/** A user who subscribes to every channel, and publishes continuously. */
 class Person {
-  /** How often each message was heard, by its id. */
-  heard = new Map()
-  said = []
-  #isSilent = false
+  /** How often each message was received, by its id. */
+  received = new Map()
+  sent = []
+  #isStopped = false
 
   constructor(t, list) {
     this.spread = new Spread(list, {backoffMaxMs: 1_000})
-    this.spread.subscribe(CHANNELS, ({headers: {id}}) => this.heard.set(id, (this.heard.get(id) ?? 0) + 1))
+    this.spread.subscribe(CHANNELS, ({headers: {id}}) => this.received.set(id, (this.received.get(id) ?? 0) + 1))
     t.after(() => this.spread.close())
   }
 
   async talk(lines) {
-    while (!this.#isSilent) {
+    while (!this.#isStopped) {
       const {topic, value} = lines.next().value
       const id = newId()
       await this.spread.publish(topic, value, id)
-      this.said.push({id, topic})
+      this.sent.push({id, topic})
     }
   }
 
   stop() {
-    this.#isSilent = true
+    this.#isStopped = true
   }
 
-  /** Waits until this person has said something that they began to say after this call. */
-  async saysMore() {
-    const before = this.said.length
-    await until('more talk', () => this.said.length > before + 1)
+  /** Waits until a publish that started after this call has completed. */
+  async sendsMore() {
+    const before = this.sent.length
+    await until('more publishes', () => this.sent.length > before + 1)
   }
 
-  hasHeard(messages) {
-    return messages.every(({id}) => this.heard.has(id))
+  hasReceived(messages) {
+    return messages.every(({id}) => this.received.has(id))
   }
 
   /** Whether every cluster is up, and all that it has was read. */
@@ -85,32 +85,32 @@ test('everybody gets each message once while clusters join, leave, die and come 
   const people = [1, 2, 3].map(() => new Person(t, demo.spread.list))
   const lines = talk()
   const talks = people.map((person) => person.talk(lines))
-  const said = () => people.flatMap((person) => person.said)
+  const sent = () => people.flatMap((person) => person.sent)
   const cluster = (name, state) => page.locator(`#cluster-${name} .state`, {hasText: state}).waitFor()
   const press = (name, button) => page.locator(`#cluster-${name} button`, {hasText: button}).click()
-  const everybodySaysMore = () => Promise.all(people.map((person) => person.saysMore()))
+  const everybodySendsMore = () => Promise.all(people.map((person) => person.sendsMore()))
 
   await page.click('#add')
   await cluster(3, /: [1-9]/)
-  await everybodySaysMore()
+  await everybodySendsMore()
 
   await press(1, 'Remove')
   await cluster(1, 'read only')
   const isKnown = ({spread}) => spread.list.version === demo.spread.list.version
   await until('everybody to know that it leaves', () => people.every(isKnown))
-  await everybodySaysMore()
-  const before = said()
-  await until('everybody to have read it', () => people.every((person) => person.hasHeard(before)))
+  await everybodySendsMore()
+  const before = sent()
+  await until('everybody to have read it', () => people.every((person) => person.hasReceived(before)))
   await until('the page to have read it', () => page.evaluate(hasShown, before))
   expire(demo.spread.clients.get('1'))
   await page.locator('#cluster-1').waitFor({state: 'detached'})
 
   await press(2, 'Kill')
   await cluster(2, 'down')
-  await everybodySaysMore()
+  await everybodySendsMore()
   await press(2, 'Start')
   await cluster(2, /: [1-9]/)
-  await everybodySaysMore()
+  await everybodySendsMore()
 
   for (const person of people) person.stop()
   await Promise.all(talks)
@@ -119,13 +119,13 @@ test('everybody gets each message once while clusters join, leave, die and come 
   for (const client of demo.spread.clients.values()) {
     await client.publish(twice.topic, {name: 'Ada', text: 'Twice'}, {headers: {id: twice.id}})
   }
-  const all = [...said(), twice]
-  const hasAll = (person) => person.isUpToDate() && person.hasHeard(all)
-  await until('everybody to have heard everything', () => people.every(hasAll))
+  const all = [...sent(), twice]
+  const hasAll = (person) => person.isUpToDate() && person.hasReceived(all)
+  await until('everybody to have received everything', () => people.every(hasAll))
   t.diagnostic(`${all.length} messages`)
-  for (const {heard} of people) {
-    assert.equal(heard.size, all.length)
-    assert.deepEqual([...heard].filter(([, count]) => count !== 1), [])
+  for (const {received} of people) {
+    assert.equal(received.size, all.length)
+    assert.deepEqual([...received].filter(([, count]) => count !== 1), [])
   }
 
   // The page has the last hundred of each channel, in order.
@@ -171,7 +171,7 @@ test('the page shows where each channel is, is accessible in light and dark, and
   await page.click('#cluster-1 .power')
   await page.locator('#cluster-1 .state', {hasText: 'down'}).waitFor()
   await say(1)
-  await keep(page, 'spread')
+  await saveScreenshot(page, 'spread')
 
   const [topic] = CHANNELS
   const channel = page.locator(`[id='${topic}']`)

@@ -34,18 +34,18 @@ test('a stalled subscriber among a thousand delays no other, and costs the serve
   const node = await Broker.start(t, ...NO_CHECKPOINT)
   await node.create('news', {maxMessages: NEWS.messages})
   await node.create('bulk', {maxMessages: BULK.messages, maxBytes: 1024 ** 3})
-  const special = new Reader(t, node, BOTH)
+  const slow = new Reader(t, node, BOTH)
   const others = Array.from({length: SUBSCRIBERS - 1}, () => new Reader(t, node, '/sse?topic=news'))
-  await until('all to be ready', () => [special, ...others].every(({isReady}) => isReady))
+  await until('all to be ready', () => [slow, ...others].every(({isReady}) => isReady))
 
-  const taken = []
+  const consumed = []
   let whileReadKib
   for (let n = 0; n < READ_ROUNDS; n++) {
-    taken.push(...(await round(node, others)))
-    await until('the one to have read it', () => special.ids.length === taken.length)
+    consumed.push(...(await round(node, others)))
+    await until('the slow subscriber to have read it', () => slow.ids.length === consumed.length)
     whileReadKib = peakKib(node)
   }
-  special.socket.pause()
+  slow.socket.pause()
   const missed = []
   for (let n = 0; n < STALLED_ROUNDS; n++) missed.push(...(await round(node, others)))
   const whileStalledKib = peakKib(node)
@@ -60,14 +60,14 @@ test('a stalled subscriber among a thousand delays no other, and costs the serve
 
   // The subscriber reads again. It gets what its socket had buffered, and resumes from there with a gap and the
   // retained messages.
-  special.socket.resume()
-  await until('the end of its stream', () => special.socket.destroyed)
-  const reached = special.ids.slice(taken.length)
-  const missedKib = ((missed.length - reached.length - STALLED_ROUNDS * NEWS.messages) * BULK.valueBytes) / 1024
+  slow.socket.resume()
+  await until('the end of its stream', () => slow.socket.destroyed)
+  const buffered = slow.ids.slice(consumed.length)
+  const missedKib = ((missed.length - buffered.length - STALLED_ROUNDS * NEWS.messages) * BULK.valueBytes) / 1024
   t.diagnostic(`unread messages: ${missedKib} KiB`)
   assert.ok(missedKib > 10 * COST_MAX_KIB)
-  assert.deepEqual(special.ids, [...taken, ...missed.slice(0, reached.length)])
-  const resumed = new Reader(t, node, BOTH, special.ids.at(-1))
+  assert.deepEqual(slow.ids, [...consumed, ...missed.slice(0, buffered.length)])
+  const resumed = new Reader(t, node, BOTH, slow.ids.at(-1))
   await until('the rest', () => resumed.isReady)
   assert.deepEqual(resumed.gaps, [{reason: 'retention', topics: ['news', 'bulk']}])
   assert.deepEqual(resumed.ids, missed.slice(-BULK.messages - NEWS.messages))

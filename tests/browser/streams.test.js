@@ -27,7 +27,7 @@ test("several topics and a pattern arrive complete and in the cluster's order", 
 
   await stream.message(expected.at(-1).id)
   assert.deepEqual((await stream.messages()).map(({data}) => data), expected)
-  assert.deepEqual(await stream.state(), {opened: 1, failed: 0, is: 'open'})
+  assert.deepEqual(await stream.state(), {opened: 1, failed: 0, readyState: 'open'})
 })
 
 test('retained messages come first, then repl.ready, then new messages', {skip}, async (t) => {
@@ -59,15 +59,15 @@ test('an EventSource receives presence, also after it reconnects', {skip}, async
     }
     return [...known.ids].sort().join()
   }
-  const reads = async (user) => (await subscribe(await openPage(t), `${node.url}/sse?topic=room&as=${user}`)).next('repl.ready')
-  await reads('ada')
+  const joinAs = async (user) => (await subscribe(await openPage(t), `${node.url}/sse?topic=room&as=${user}`)).next('repl.ready')
+  await joinAs('ada')
   await until('Ada to be present', async () => (await members()) === 'ada')
   const message = await node.publish('room', {value: 1})
   await stream.message(message.id)
 
   await node.kill()
   await node.run()
-  await reads('bob')
+  await joinAs('bob')
   await until('both to be present', async () => (await members()) === 'ada,bob')
   assert.equal((await stream.messages()).length, 1, 'the last event id is that of a message')
 })
@@ -94,7 +94,7 @@ test('deleting a topic sends repl.topic, and the stream continues when it is cre
   assert.deepEqual((await stream.next('repl.topic')).data, {topic: 'news', deleted: true})
   await node.create('news')
   await stream.message((await node.publish('news', {value: 'again'})).id)
-  assert.deepEqual(await stream.state(), {opened: 1, failed: 0, is: 'open'})
+  assert.deepEqual(await stream.state(), {opened: 1, failed: 0, readyState: 'open'})
 })
 
 test('messages that expired while the page was offline are reported as repl.gap, before the next message', {skip}, async (t) => {
@@ -106,10 +106,10 @@ test('messages that expired while the page was offline are reported as repl.gap,
   const seen = await node.publish('news', {value: 'seen'})
   await stream.message(seen.id)
 
-  balancer.away()
+  balancer.goOffline()
   const missed = []
   for (let n = 0; n < 20; n++) missed.push(await node.publish('news', {value: n}))
-  balancer.back()
+  balancer.goOnline()
 
   const kept = missed.slice(-5)
   await stream.message(kept.at(-1).id)
@@ -138,10 +138,10 @@ test('a page reconnects to its only node after a crash, and misses nothing', {sk
   const stream = await subscribe(await openPage(t), `${node.url}/sse?topic=news`)
   await stream.next('repl.ready')
   const published = []
-  for (let life = 0; life < 3; life++) {
-    for (let n = 0; n < 10; n++) published.push(await node.publish('news', {value: `${life}:${n}`}))
+  for (let restarts = 0; restarts < 3; restarts++) {
+    for (let n = 0; n < 10; n++) published.push(await node.publish('news', {value: `${restarts}:${n}`}))
     await node.kill()
-    await until('the page to notice', async () => (await stream.state()).failed > life)
+    await until('the page to notice', async () => (await stream.state()).failed > restarts)
     await node.run()
   }
   published.push(await node.publish('news', {value: 'last'}))
@@ -150,22 +150,22 @@ test('a page reconnects to its only node after a crash, and misses nothing', {sk
 })
 
 test('a node that is still starting does not close an EventSource for good', {skip}, async (t) => {
-  const founder = await Broker.start(t, '--bootstrap')
-  await founder.create('news')
-  await founder.kill()
+  const seed = await Broker.start(t, '--bootstrap')
+  await seed.create('news')
+  await seed.kill()
   // It can't become ready before it joins, and there is no node to join.
-  const joining = await Broker.prepare(t, '--join', founder.peer)
+  const joining = await Broker.prepare(t, '--join', seed.peer)
   joining.spawn()
   await until('a port that answers', () => fetch(`${joining.url}/livez`).then(({ok}) => ok, () => false))
   assert.equal((await fetch(`${joining.url}/readyz`)).status, 503)
 
   const stream = await subscribe(await openPage(t), `${joining.url}/sse?topic=news`)
   await until('two refusals', async () => (await stream.state()).failed >= 2)
-  assert.notEqual((await stream.state()).is, 'closed')
+  assert.notEqual((await stream.state()).readyState, 'closed')
   assert.deepEqual(await stream.events(), [])
 
-  await founder.run()
+  await seed.run()
   await stream.next('repl.ready')
-  const published = await founder.publish('news', {value: 'here'})
+  const published = await seed.publish('news', {value: 'here'})
   await stream.message(published.id)
 })

@@ -23,7 +23,7 @@ const GENERATED = GUIDE.take('A generated client', 'sh', 'program')
 for (const [language, missing] of Object.entries(LANGUAGES)) {
   const {program} = GUIDE.take(language, 'sh', 'program')
 
-  test(`${language} signs a token, publishes once for its key, and reads live`, {skip: skip || missing, timeout}, async (t) => {
+  test(`${language} signs a token, publishes idempotently, and reads live`, {skip: skip || missing, timeout}, async (t) => {
     const {workspace, page} = await setUp(t)
     const greeting = `Hello from ${language}`
     const first = workspace.paste(program)
@@ -50,7 +50,7 @@ test('a generated client publishes and reads history', {skip, timeout}, async (t
 })
 
 test('every block of the guide for backends has a test', () => {
-  assert.deepEqual(GUIDE.left(), [])
+  assert.deepEqual(GUIDE.unusedBlocks(), [])
 })
 
 /** @param {import('node:test').TestContext} t */

@@ -39,9 +39,9 @@ for (const [name, check] of Object.entries(FRONTENDS)) {
 }
 
 for (const [name, missing] of Object.entries(BACKENDS)) {
-  const limit = name in DIRECTORIES ? ", with Debian's packages in place of Composer's" : ''
+  const caveat = name in DIRECTORIES ? ", with Debian's packages in place of Composer's" : ''
 
-  test(`the guide for ${name} makes a live page${limit}`, {skip: skip || missing, timeout}, async (t) => {
+  test(`the guide for ${name} makes a live page${caveat}`, {skip: skip || missing, timeout}, async (t) => {
     const {start, create, write, serve} = commandsOf(name, 'serve')
     const workspace = await Workspace.create(t)
     const broker = await workspace.startBroker(start)
@@ -98,7 +98,7 @@ function commandsOf(name, ...last) {
     ...guide.take('Write the page', 'sh', 'write'),
     ...guide.take('Run it', 'sh', ...last),
   }
-  assert.deepEqual(guide.left(), [])
+  assert.deepEqual(guide.unusedBlocks(), [])
   return commands
 }
 

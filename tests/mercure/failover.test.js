@@ -7,7 +7,7 @@ import {leaderOf} from '../browser/support/broker.js'
 import {browse, skip as noBrowser} from '../browser/support/page.js'
 import {until} from '../browser/support/until.js'
 import {startApplication} from './support/application.js'
-import {DIALECTS, HUB_PATH, startHub} from './support/hub.js'
+import {PROTOCOL_VERSIONS, HUB_PATH, startHub} from './support/hub.js'
 import {PUBLISHERS} from './support/publishers.js'
 import {BOOKS, SUBSCRIBERS, TURBO_BOOKS} from './support/subscribers.js'
 
@@ -15,7 +15,7 @@ import {BOOKS, SUBSCRIBERS, TURBO_BOOKS} from './support/subscribers.js'
 const ADA = 'https://example.com/users/ada'
 const BOB = 'https://example.com/users/bob'
 
-/** Titles of each publisher in each phase of a test. */
+/** Book titles that each publisher sends in each phase of a test. */
 const TITLES = 6
 
 /** Spares the tests the seconds that clients wait by default before they reconnect. */
@@ -26,26 +26,26 @@ const CONNECTIONS_MAX = 32
 
 const skip = SUBSCRIBERS.every(({skip}) => skip) && SUBSCRIBERS.at(-1).skip
 
-for (const dialect of DIALECTS) {
-  test(`${dialect.name}: no update is lost or doubled when the leader is killed`, {skip}, (t) =>
-    check(t, dialect, {killsLeader: true}))
+for (const protocol of PROTOCOL_VERSIONS) {
+  test(`${protocol.name}: no update is lost or duplicated when the leader is killed`, {skip}, (t) =>
+    check(t, protocol, {killsLeader: true}))
 
-  test(`${dialect.name}: no update is lost or doubled when the node of the streams is killed`, {skip}, (t) =>
-    check(t, dialect, {killsLeader: false}))
+  test(`${protocol.name}: no update is lost or duplicated when the node of the streams is killed`, {skip}, (t) =>
+    check(t, protocol, {killsLeader: false}))
 
-  test(`${dialect.name}: streams resume on another node after an id that the publisher chose`, {skip}, (t) =>
-    check(t, dialect, {killsLeader: false, hasOwnIds: true}))
+  test(`${protocol.name}: streams resume on another node after an id that the publisher chose`, {skip}, (t) =>
+    check(t, protocol, {killsLeader: false, hasOwnIds: true}))
 }
 
 /**
- * Runs all clients at once, and kills a node while they publish. Streams start on one follower. Publishers use the
- * other, which survives: none of them retries a request whose connection broke.
+ * Runs all Mercure clients at once, and kills a node while they publish. Streams start on one follower. Publishers use
+ * the other, which survives: none of them retries a request whose connection broke.
  *
  * @param {import('node:test').TestContext} t
- * @param {import('./support/hub.js').Dialect} dialect
+ * @param {import('./support/hub.js').ProtocolVersion} protocol
  * @param {{killsLeader: boolean, hasOwnIds?: boolean}} scenario
  */
-async function check(t, dialect, {killsLeader, hasOwnIds = false}) {
+async function check(t, protocol, {killsLeader, hasOwnIds = false}) {
   const origin = await startApplication(t)
   const browser = noBrowser ? undefined : (await browse(t, origin)).context().browser()
   const nodes = await startHub(t, origin)
@@ -55,13 +55,13 @@ async function check(t, dialect, {killsLeader, hasOwnIds = false}) {
   const balancer = await Balancer.start(t, [...Array(CONNECTIONS_MAX).fill(serving), survivor, leader])
 
   const hub = balancer.url + HUB_PATH
-  const setting = {t, dialect, hub, origin, browser, token: dialect.token(hub, 'subscribe', dialect.itemsOf(ADA))}
-  const readers = await startAll(SUBSCRIBERS, ({start}) => start(setting))
+  const context = {t, protocol, hub, origin, browser, token: protocol.token(hub, 'subscribe', protocol.itemsOf(ADA))}
+  const readers = await startAll(SUBSCRIBERS, ({start}) => start(context))
   const url = survivor.url + HUB_PATH
-  const token = dialect.token(url, 'publish', '*')
-  const authors = await startAll(PUBLISHERS, ({name, start}) => new Author(name, start(t, url, token), hasOwnIds))
-  const [first] = authors.values()
-  const write = () => Promise.all([...authors.values()].map((author) => author.write(TITLES)))
+  const token = protocol.token(url, 'publish', '*')
+  const publishers = await startAll(PUBLISHERS, ({name, start}) => new TitlePublisher(name, start(t, url, token), hasOwnIds))
+  const [first] = publishers.values()
+  const write = () => Promise.all([...publishers.values()].map((publisher) => publisher.write(TITLES)))
 
   /** Publishes a title after all others, and waits until every subscriber has it. */
   async function catchUp() {
@@ -80,12 +80,12 @@ async function check(t, dialect, {killsLeader, hasOwnIds = false}) {
     await until('publishes under way', () => first.titles.length > before)
     await (killsLeader ? leader : serving).kill()
     // Keeps subscribers out during the next phase, so that each has missed updates when it returns.
-    if (!killsLeader) balancer.away()
+    if (!killsLeader) balancer.goOffline()
   }
 
   await Promise.all([write(), kill()])
   await write()
-  balancer.back()
+  balancer.goOnline()
   await write()
   await catchUp()
   // Once more, now that every stream is live again.
@@ -93,7 +93,7 @@ async function check(t, dialect, {killsLeader, hasOwnIds = false}) {
 
   for (const {name, skip} of PUBLISHERS) {
     await t.test(`${name} got a new id for each update`, {skip}, () => {
-      const {ids} = authors.get(name)
+      const {ids} = publishers.get(name)
       assert.deepEqual([...new Set(ids.filter(Boolean))], ids)
     })
   }
@@ -101,8 +101,8 @@ async function check(t, dialect, {killsLeader, hasOwnIds = false}) {
     await t.test(`${name} got what it may read, once and in order`, {skip}, async () => {
       const titles = await readers.get(name)()
       // A stable sort by publisher keeps the order of each one's titles.
-      const rank = (title) => [...authors.keys()].indexOf(title.split(' ')[0])
-      const expected = [...authors.values()].flatMap(({titles}) => titles)
+      const rank = (title) => [...publishers.keys()].indexOf(title.split(' ')[0])
+      const expected = [...publishers.values()].flatMap(({titles}) => titles)
       assert.deepEqual(titles.toSorted((one, other) => rank(one) - rank(other)), expected)
     })
   }
@@ -116,7 +116,7 @@ async function startAll(clients, start) {
 }
 
 /** A publisher of numbered titles, with a record of what the hub acknowledged. */
-class Author {
+class TitlePublisher {
   /** @type {string[]} The titles that Ada may read. */
   titles = []
   /** @type {string[]} */

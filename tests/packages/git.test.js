@@ -4,7 +4,7 @@ import {basename, dirname, join} from 'node:path'
 import test from 'node:test'
 
 import {PROGRAM} from '../browser/support/broker.js'
-import {Document, replaced} from '../browser/support/document.js'
+import {Document, substitute} from '../browser/support/document.js'
 import {ROOT, checkClient, checkProgram, newClone, newFolder, newProject, read, serve, sh} from './support.js'
 
 const PAGE = Document.of('docs/install.md')
@@ -22,7 +22,7 @@ test("the manifest at the root agrees with the client's", () => {
 
 test('npm installs a client that receives a message', async (t) => {
   const project = newProject()
-  sh(project, replaced(npm, {'/path/to/repl': clone}))
+  sh(project, substitute(npm, {'/path/to/repl': clone}))
   checkClient(project, await serve(t, PROGRAM))
 })
 
@@ -30,7 +30,7 @@ test('cargo installs a program that serves a message', {skip: process.env.NO_CAR
   // Cargo would keep its copies of the clone.
   t.after(() => sh(clone, `rm -rf "\${CARGO_HOME:-$HOME/.cargo}"/git/{db,checkouts}/${basename(clone)}-*`))
   const root = newFolder()
-  const command = replaced(cargo, {'/path/to/repl': clone, '--locked': '--locked --debug'})
+  const command = substitute(cargo, {'/path/to/repl': clone, '--locked': '--locked --debug'})
   const log = sh(root, `(${command}) 2>&1 | tee >(cat >&2)`, {CARGO_INSTALL_ROOT: root, CARGO_TARGET_DIR: warmTarget()})
   t.diagnostic(`crates compiled: ${log.match(/Compiling/g).length}`)
   const program = join(root, 'bin/repl')

@@ -71,7 +71,7 @@ test('the service of the Debian package serves a message', {skip: NO_DPKG}, asyn
   checkProgram(`${root}/usr/bin/repl`, await serve(t, `${root}/usr/bin/${start}`))
 })
 
-test('the context of the image has everything that its Dockerfile copies', () => {
+test('the build context of the image has everything that its Dockerfile copies', () => {
   const context = unpack(IMAGE)
   const dockerfile = read(context, 'Dockerfile')
   assert.ok(dockerfile.includes(read(ROOT, 'deploy/docker/Dockerfile').split('\nFROM ').at(-1)))

@@ -5,9 +5,9 @@ import {tmpdir} from 'node:os'
 import {join} from 'node:path'
 import {fileURLToPath} from 'node:url'
 
-import {PATIENT, freePorts} from '../browser/support/broker.js'
+import {LONG_TIMEOUT_ENV, freePorts} from '../browser/support/broker.js'
 import {Shell} from '../browser/support/shell.js'
-import {PATIENCE_MS, until} from '../browser/support/until.js'
+import {WAIT_TIMEOUT_MS, until} from '../browser/support/until.js'
 
 export const ROOT = fileURLToPath(new URL('../../', import.meta.url))
 
@@ -47,14 +47,14 @@ export function newProject() {
 }
 
 /**
- * Starts a node, and returns its URL. That has a host name, which a static program must resolve too.
+ * Starts a node, and returns its URL. The URL has a host name, which a static binary must resolve too.
  *
  * @param {import('node:test').TestContext} t
  * @param {string} command
  */
 export async function serve(t, command) {
   const port = await freePorts()
-  new Shell(t, PATIENT).start(`${command} --auto-create --listen 127.0.0.1:${port}`)
+  new Shell(t, LONG_TIMEOUT_ENV).start(`${command} --auto-create --listen 127.0.0.1:${port}`)
   await until(`${command} serves`, async () => (await fetch(`http://127.0.0.1:${port}/readyz`).catch(() => {}))?.ok)
   return `http://localhost:${port}`
 }
@@ -90,5 +90,5 @@ export function checkClient(project, url) {
     console.log((await received).value)
     client.close()`
   writeFileSync(join(project, 'main.js'), program)
-  assert.equal(execFileSync('node', ['main.js'], {cwd: project, encoding: 'utf8', timeout: PATIENCE_MS}), 'hello\n')
+  assert.equal(execFileSync('node', ['main.js'], {cwd: project, encoding: 'utf8', timeout: WAIT_TIMEOUT_MS}), 'hello\n')
 }

@@ -10,41 +10,41 @@ import {chromium} from 'playwright-core'
 import {Balancer} from '../../../tests/browser/support/balancer.js'
 import {ably, centrifuge, nats, repl, socketIo} from './servers/index.js'
 
-const READ = 100_000
+const MESSAGES = 100_000
 const MISSED = 50
 const ROUNDS = Number(process.env.ROUNDS ?? 3)
 
-const ends = []
-const t = {after: (end) => ends.unshift(end)}
+const cleanups = []
+const t = {after: (cleanup) => cleanups.unshift(cleanup)}
 
 const SOCKET_IO = {
   bundle: `export {io} from 'socket.io-client'`,
   script: `const socket = client.io(url)
-    socket.on('news', take)
-    socket.on('connect', begin)`,
+    socket.on('news', onValue)
+    socket.on('connect', onReady)`,
 }
 
-/** For each client: its server, its exports for the page, and a script that calls `take` with each value. */
+/** For each client: its server, its exports for the page, and a script that calls `onValue` with each value. */
 const CLIENTS = {
   '@repl-broker/client': {
     start: repl,
-    keeps: true,
+    hasHistory: true,
     bundle: `export {createClient} from '../dist/index.js'`,
-    script: `client.createClient({url}).subscribe('news', ({value}) => take(value), {from}).ready.then(begin)`,
+    script: `client.createClient({url}).subscribe('news', ({value}) => onValue(value), {from}).ready.then(onReady)`,
   },
   'bare EventSource': {
     start: repl,
-    keeps: true,
+    hasHistory: true,
     bundle: '',
     script: `const source = new EventSource(url + '/sse?topic=news&after=' + from)
-      source.onmessage = ({data}) => take(JSON.parse(data).value)
-      source.addEventListener('repl.ready', begin)`,
+      source.onmessage = ({data}) => onValue(JSON.parse(data).value)
+      source.addEventListener('repl.ready', onReady)`,
   },
   'centrifuge (scripted server)': {
     start: centrifuge,
     bundle: `export {Centrifuge} from 'centrifuge'`,
     script: `const centrifuge = new client.Centrifuge(url.replace('http', 'ws'))
-      centrifuge.newSubscription('news').on('publication', ({data}) => take(data)).on('subscribed', begin).subscribe()
+      centrifuge.newSubscription('news').on('publication', ({data}) => onValue(data)).on('subscribed', onReady).subscribe()
       centrifuge.connect()`,
   },
   'ably (scripted server)': {
@@ -56,15 +56,15 @@ const CLIENTS = {
         transports: ['web_socket'], fallbackHosts: [],
         connectivityCheckUrl: url + '/up', wsConnectivityCheckUrl: url.replace('http', 'ws'),
       })
-      ably.channels.get('news').subscribe(({data}) => take(data)).then(begin)`,
+      ably.channels.get('news').subscribe(({data}) => onValue(data)).then(onReady)`,
   },
   '@nats-io/nats-core': {
     start: nats,
     bundle: `export {wsconnect} from '@nats-io/nats-core'`,
     script: `client.wsconnect({servers: url.replace('http', 'ws'), maxReconnectAttempts: -1}).then(async (nats) => {
-      const subscription = nats.subscribe('news', {callback: (_, message) => take(message.string())})
+      const subscription = nats.subscribe('news', {callback: (_, message) => onValue(message.string())})
       await nats.flush()
-      begin()
+      onReady()
     })`,
   },
   'socket.io-client': {start: socketIo({}), ...SOCKET_IO},
@@ -102,24 +102,24 @@ class Tab {
     await tab.#page.goto(`http://localhost:${site.address().port}/`)
     tab.#session = await tab.#page.context().newCDPSession(tab.#page)
     await tab.#session.send('Performance.enable')
-    await tab.subscribe('begin()')
-    tab.empty = await tab.heap()
+    await tab.subscribe('onReady()')
+    tab.baselineHeap = await tab.heap()
     await tab.#page.addScriptTag({content: script})
     return tab
   }
 
   subscribe(script, url, from) {
     const run = ({script, url, from}) =>
-      new Promise((begin) => {
+      new Promise((onReady) => {
         window.values = []
         const {values} = window
-        new Function('url', 'from', 'take', 'begin', script)(url, from, (value) => values.push(value), begin)
+        new Function('url', 'from', 'onValue', 'onReady', script)(url, from, (value) => values.push(value), onReady)
       })
     return this.#page.evaluate(run, {script, url, from})
   }
 
   /** Waits for this many values. */
-  has(count) {
+  waitForValues(count) {
     return this.#page.waitForFunction((count) => window.values.length >= count, count, {timeout: 120_000})
   }
 
@@ -155,31 +155,31 @@ async function seconds(what) {
 }
 
 /** Publishes until a message arrives, and so the client has reconnected. */
-async function back(server, tab, name) {
+async function waitForReconnect(server, tab, name) {
   for (let n = 0; (await tab.values(name)).length === 0; n++) {
     await server.publish([`${name} ${n}`])
     await new Promise((resolve) => setTimeout(resolve, 10))
   }
 }
 
-async function measure({start, keeps, bundle: contents, script}) {
+async function measure({start, hasHistory, bundle: contents, script}) {
   const server = await start(t)
   const balancer = await Balancer.start(t, [server])
   const tab = await Tab.open(await bundle(contents))
   await tab.subscribe(script, balancer.url, 'now')
-  const heap = (await tab.heap()) - tab.empty
+  const heap = (await tab.heap()) - tab.baselineHeap
 
   const busy = await tab.busy()
   const live = await seconds(async () => {
-    await server.publish(Array.from({length: READ}, (_, n) => `message ${n}`))
-    await tab.has(READ)
+    await server.publish(Array.from({length: MESSAGES}, (_, n) => `message ${n}`))
+    await tab.waitForValues(MESSAGES)
   })
-  const cost = ((await tab.busy()) - busy) / READ
-  const found = [`${(heap / 1024).toFixed(0)} KiB`, `${(cost * 1e6).toFixed(1)} µs a message`, `live ${rate(live)}`]
-  if (keeps) {
+  const cost = ((await tab.busy()) - busy) / MESSAGES
+  const results = [`${(heap / 1024).toFixed(0)} KiB`, `${(cost * 1e6).toFixed(1)} µs a message`, `live ${rate(live)}`]
+  if (hasHistory) {
     const other = await Tab.open(await bundle(contents))
-    found.push(
-      `kept ${rate(await seconds(() => other.subscribe(script, balancer.url, 'earliest').then(() => other.has(READ))))}`,
+    results.push(
+      `kept ${rate(await seconds(() => other.subscribe(script, balancer.url, 'earliest').then(() => other.waitForValues(MESSAGES))))}`,
     )
     await other.close()
   }
@@ -192,18 +192,18 @@ async function measure({start, keeps, bundle: contents, script}) {
     'network away': () => new Promise((resolve) => setTimeout(resolve, 1_000)),
     'server killed': () => server.kill().then(() => server.run()),
   })) {
-    balancer.away()
+    balancer.goOffline()
     await server.publish(Array.from({length: MISSED}, (_, n) => `${what} ${n}`))
     await meanwhile()
-    balancer.back()
-    const ms = 1_000 * (await seconds(() => back(server, tab, `after ${what}`)))
-    found.push(`${what}: back after ${Math.round(ms)} ms, ${await lost(what)}`)
+    balancer.goOnline()
+    const ms = 1_000 * (await seconds(() => waitForReconnect(server, tab, `after ${what}`)))
+    results.push(`${what}: back after ${Math.round(ms)} ms, ${await lost(what)}`)
   }
   await tab.close()
-  return found.join('; ')
+  return results.join('; ')
 }
 
-const rate = (seconds) => `${Math.round(READ / seconds / 1_000)} k/s`
+const rate = (seconds) => `${Math.round(MESSAGES / seconds / 1_000)} k/s`
 
 const wanted = process.argv.slice(2)
 for (const [name, client] of Object.entries(CLIENTS)) {
@@ -214,5 +214,5 @@ for (const [name, client] of Object.entries(CLIENTS)) {
   }
   for (let round = 0; round < ROUNDS; round++) console.log(`${name}: ${await measure(client)}`)
 }
-for (const end of ends) await end()
+for (const cleanup of cleanups) await cleanup()
 process.exit()

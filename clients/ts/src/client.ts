@@ -1,5 +1,5 @@
 import {createContext, type Context} from './context.js'
-import type {Feed} from './feed.js'
+import type {Transport} from './transport.js'
 import type {Answer, Request} from './http.js'
 import type {Acknowledgement, Message} from './message.js'
 import type {ClientOptions, PlainOptions} from './options.js'
@@ -29,7 +29,7 @@ import {
   type ValueOf,
 } from './topic-map.js'
 
-/** The topics that a subscription can receive messages of. */
+/** The topic names that a subscription can receive messages from. */
 export type NamedIn<W> = W extends string
   ? W
   : W extends readonly (infer Name extends string)[]
@@ -51,20 +51,20 @@ export interface Client<Map extends TopicMap = TopicMap> {
   /** Calls `listener` on every change of `state`. Returns a function that removes it. */
   onState(listener: (state: ConnectionState) => void): () => void
   /**
-   * The broker's time, in milliseconds since 1970, right to about a second: `client.now() - Date.parse(createdAt)` is the
+   * The broker's time, in milliseconds since 1970, accurate to about 1 s: `client.now() - Date.parse(createdAt)` is the
    * age of a message. It is learned from the `Date` header of the stream. Before there is a stream, it is this machine's
    * time.
    */
   now(): number
   /** Calls `handler` with each message. */
   subscribe<const W extends TopicSelection<TopicOf<Map>, PatternOf<Map>>>(
-    wanted: W,
+    selection: W,
     handler: (message: MessageOf<Map, NamedIn<W>>) => void,
     options?: SubscribeOptions,
   ): Subscription
   /** Returns messages to read with `for await`. A slow reader slows down the whole stream; no message is lost. */
   subscribe<const W extends TopicSelection<TopicOf<Map>, PatternOf<Map>>>(
-    wanted: W,
+    selection: W,
     options?: SubscribeOptions,
   ): MessageStream<MessageOf<Map, NamedIn<W>>>
   /** Watches the members of a topic that has presence. Watching doesn't make the user a member; subscribing does. */
@@ -96,38 +96,38 @@ export interface Client<Map extends TopicMap = TopicMap> {
 }
 
 /** Creates a client whose topics are typed and checked by schemas. */
-export function createClient<const Given extends Schemas>(
-  options: ClientOptions & {readonly topics: Given},
-): Client<MapOf<Given>>
+export function createClient<const SchemaMap extends Schemas>(
+  options: ClientOptions & {readonly topics: SchemaMap},
+): Client<MapOf<SchemaMap>>
 /** Creates a client. `createClient<{chat: ChatMessage}>(…)` types its topics. */
 export function createClient<Map extends TopicMap = TopicMap>(options: PlainOptions): Client<Map>
 export function createClient(options: ClientOptions): Client {
   const context = createContext(options)
-  return assemble(options, context, createStreams(context))
+  return assembleClient(options, context, createStreams(context))
 }
 
 /** Assembles a client from its parts. */
-export function assemble({topics, onGap}: ClientOptions, context: Context, feed: Feed): Client {
-  const common = {feed, schemas: topics, onGap}
+export function assembleClient({topics, onGap}: ClientOptions, context: Context, transport: Transport): Client {
+  const common = {source: transport, schemas: topics, onGap}
   const client: Client = {
     get state() {
-      return context.states.present
+      return context.states.state
     },
     onState: context.states.listen,
     now: () => context.clock.date() + context.states.aheadMs,
     subscribe: (
-      wanted: TopicSelection,
+      selection: TopicSelection,
       handler?: ((message: never) => void) | SubscribeOptions,
       options?: SubscribeOptions,
     ) => {
       const hasHandler = typeof handler === 'function'
-      const take = hasHandler ? (handler as (message: Message) => void) : undefined
-      return subscribe(common, wanted, take, (hasHandler ? options : handler) ?? {}) as never
+      const onMessage = hasHandler ? (handler as (message: Message) => void) : undefined
+      return subscribe(common, selection, onMessage, (hasHandler ? options : handler) ?? {}) as never
     },
     presence: (topic, options) => watchTopic(common, topic, options as PresenceOptions) as never,
     status: (users, handler, options) => watchUsers(common, [users].flat(), handler, options),
     publish: async (topic, value, options) => publish(client.request, topic, client.check(topic, value), options),
-    request: (wanted) => request(context, wanted),
+    request: (init) => request(context, init),
     check(topic, value) {
       // Sent unchanged: a schema that transforms values does so when they are read.
       const schema = schemaOf(topics, topic)
@@ -135,7 +135,7 @@ export function assemble({topics, onGap}: ClientOptions, context: Context, feed:
       return value
     },
     close() {
-      feed.close()
+      transport.close()
       context.tokens.close()
     },
   }

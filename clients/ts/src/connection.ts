@@ -1,12 +1,12 @@
 import type {Context} from './context.js'
 import {RefusedError, ReplError, UnavailableError} from './error.js'
-import {ask, authorization, responseError, unavailable} from './http.js'
+import {send, authorization, responseError, unavailable} from './http.js'
 import {createParser, type StreamEvent} from './parser.js'
 
-/** Keep-alives without which a stream counts as dead. One may still be in flight. */
+/** Missed keep-alives after which a stream counts as dead. One may still be in flight. */
 const KEEP_ALIVES_MISSED_MAX = 2
 
-/** By how much a `Date` header is behind on average: it leaves out the milliseconds. */
+/** Average lag of a `Date` header, which omits the milliseconds. */
 const DATE_ERROR_MS = 500
 
 /** Receives the events of a connection. */
@@ -38,22 +38,22 @@ export function connect(
   const {clock, fetch, answerMs, keepAliveMs} = context
   const abort = new AbortController()
   const close = (): void => abort.abort()
-  let [heardAt, retryMs] = [clock.now(), 0]
+  let [lastReadAt, retryMs] = [clock.now(), 0]
   let [hasReceived, isPaused, isSilent] = [false, false, false]
-  let cancelWatch: () => void
+  let cancelIdleTimer: () => void
 
-  const silenceMs = (): number => (isPaused ? 0 : clock.now() - heardAt)
+  const silenceMs = (): number => (isPaused ? 0 : clock.now() - lastReadAt)
 
   /** Closes the stream after too long a silence. */
-  const watch = (): void => {
+  const checkIdle = (): void => {
     const leftMs = (hasReceived ? KEEP_ALIVES_MISSED_MAX * keepAliveMs : answerMs) - silenceMs()
     isSilent = leftMs <= 0
     if (isSilent) close()
-    else cancelWatch = clock.after(leftMs, watch)
+    else cancelIdleTimer = clock.after(leftMs, checkIdle)
   }
 
   const run = async (): Promise<void> => {
-    watch()
+    checkIdle()
     try {
       const headers = {Accept: 'text/event-stream', ...authorization(token)}
       const response = await fetch(url + path, {headers, cache: 'no-store', signal: abort.signal})
@@ -67,47 +67,47 @@ export function connect(
     } catch (caught) {
       if (abort.signal.aborted && !isSilent) return
       const error = isSilent
-        ? await silence()
+        ? await diagnoseSilence()
         : caught instanceof ReplError
           ? caught
           : unavailable('unreachable', url, caught)
       if (error instanceof UnavailableError && !error.retryMs) Object.assign(error, {retryMs})
       throw error
     } finally {
-      cancelWatch()
+      cancelIdleTimer()
       close()
     }
   }
 
   const read = async (reader: ReadableStreamDefaultReader<Uint8Array>): Promise<void> => {
-    const feed = createParser({event: sink.event, retry: (ms) => (retryMs = ms)})
+    const parseChunk = createParser({event: sink.event, retry: (ms) => (retryMs = ms)})
     for (;;) {
       const {done, value} = await reader.read()
       // A custom `fetch` may ignore the signal.
       if (done || abort.signal.aborted) return
-      heardAt = clock.now()
+      lastReadAt = clock.now()
       if (!hasReceived) {
         hasReceived = true
-        cancelWatch()
-        watch()
+        cancelIdleTimer()
+        checkIdle()
       }
-      feed(value)
+      parseChunk(value)
       // Back-pressure: while this waits, buffers fill up and the broker stops sending.
       isPaused = true
       await sink.afterChunk()
       isPaused = false
-      heardAt = clock.now()
+      lastReadAt = clock.now()
     }
   }
 
   /** Finds out why the stream is silent. */
-  const silence = async (): Promise<UnavailableError> => {
+  const diagnoseSilence = async (): Promise<UnavailableError> => {
     if (hasReceived) return new UnavailableError('stalled', 'the stream fell silent')
-    const answers = await ask(context, url, token, {path: '/livez'}).then(
+    const isReachable = await send(context, url, token, {path: '/livez'}).then(
       () => true,
       (error) => error instanceof RefusedError,
     )
-    return answers
+    return isReachable
       ? new UnavailableError('buffered', 'a proxy buffers the stream')
       : new UnavailableError('timeout', 'the node does not respond')
   }

@@ -1,7 +1,7 @@
 import {systemClock, type Clock} from './clock.js'
 import {createNodes, type Nodes} from './nodes.js'
 import type {ClientOptions} from './options.js'
-import {createStates, type States} from './state.js'
+import {createStateStore, type StateStore} from './state.js'
 import {createTokens, type Tokens} from './token.js'
 
 /** What all parts of a client share. */
@@ -10,7 +10,7 @@ export interface Context {
   readonly fetch: typeof globalThis.fetch
   readonly nodes: Nodes
   readonly tokens: Tokens
-  readonly states: States
+  readonly states: StateStore
   /** The wait after this many failures in a row. "Full jitter": random, up to a bound that doubles. */
   readonly backoffMs: (failures: number) => number
   readonly keepAliveMs: number
@@ -32,5 +32,5 @@ export function createContext({
 }: ClientOptions): Context {
   const backoffMs = (failures: number): number => clock.random() * Math.min(backoffMaxMs, backoffMinMs * 2 ** failures)
   const [nodes, tokens] = [createNodes(url, clock, backoffMs), createTokens(token, clock)]
-  return {clock, fetch, nodes, tokens, states: createStates(clock), backoffMs, keepAliveMs, answerMs, as}
+  return {clock, fetch, nodes, tokens, states: createStateStore(clock), backoffMs, keepAliveMs, answerMs, as}
 }

@@ -4,14 +4,14 @@
  */
 export type Cursor = string
 
-/** Whether two cursors belong to the same history. Recovering a cluster by force starts a new one. */
-export function isOfSameHistory(one: Cursor, other: Cursor): boolean {
+/** Whether two cursors belong to the same epoch. Recovering a cluster by force starts a new one. */
+export function isSameEpoch(one: Cursor, other: Cursor): boolean {
   return one.slice(0, one.lastIndexOf('-')) === other.slice(0, other.lastIndexOf('-'))
 }
 
 /**
  * Whether a message at `id` comes after `cursor`. This is the only place that looks into cursors: subscriptions that
- * share a stream must know which of them has seen more. Cursors of different histories, or of an unknown form, have no
+ * share a stream must know which of them has seen more. Cursors of different epochs, or of an unknown form, have no
  * order; the message then counts as new, since a duplicate is better than a loss.
  */
 export function isAfter(id: Cursor, cursor: Cursor): boolean {
@@ -19,6 +19,6 @@ export function isAfter(id: Cursor, cursor: Cursor): boolean {
   if (id.slice(0, a) !== cursor.slice(0, b)) return true
   // Compares digits as text, since they may exceed a number's precision. There are no leading zeros, so longer is
   // larger.
-  const longer = id.length - cursor.length
-  return longer ? longer > 0 : id > cursor
+  const lengthDifference = id.length - cursor.length
+  return lengthDifference ? lengthDifference > 0 : id > cursor
 }

@@ -3,7 +3,7 @@ import {UnavailableError} from './error.js'
 import type {Gap, Message} from './message.js'
 import {createPresenceSnapshots, type PresenceEvent} from './presence-snapshot.js'
 import {covers, selects, union, watches, type Selection} from './selection.js'
-import {guard, type Subscriber} from './subscriber.js'
+import {runCallback, type Subscriber} from './subscriber.js'
 
 /** Topics whose subscribers are cached. */
 const ROUTES_MAX = 10_000
@@ -23,7 +23,7 @@ export interface Dispatcher {
   has(subscriber: Subscriber): boolean
   /** Whether the stream selects exactly what these subscribers need. */
   fits(subscribers: Iterable<Subscriber>): boolean
-  /** Dispatches an event at position `id` to the subscribers that haven't had it. */
+  /** Dispatches an event at position `id` to the subscribers that haven't received it. */
   dispatch(type: string, data: string, id: Cursor): void
   drained(): Promise<unknown> | undefined
 }
@@ -36,9 +36,9 @@ export function createDispatcher(): Dispatcher {
   /** Named topics that have ended, for subscribers that are added later. */
   const ended = new Set<string>()
   /**
-   * Deletions that are held back until the stream reaches a reader's floor. The broker reports them before the history,
-   * and doesn't say when they happened. If a message of the topic follows that the reader has had, the deletion is older
-   * than that message, and is dropped.
+   * Deletions deferred until the stream reaches a reader's `floor` (its resume cursor). The broker reports them
+   * before the history, without a position. If a message of the topic follows that the reader has already received, the
+   * deletion is older than that message, and is dropped.
    */
   const deletions = new Map<Subscriber, Set<string>>()
   let selection: Selection = union([])
@@ -53,14 +53,14 @@ export function createDispatcher(): Dispatcher {
     return found
   }
 
-  /** Moves a reader to a position, and reports the deletions that are due. Returns `false` if it has been there. */
+  /** Moves a reader to a position, and reports the deletions that are due. Returns `false` for a duplicate. */
   const advance = (reader: Subscriber, id: Cursor, topic = ''): boolean => {
     const isNew = !reader.floor || isAfter(id, reader.floor)
     const held = deletions.get(reader)
     if (!isNew) held?.delete(topic)
     if (held && (isNew || id === reader.floor)) {
       deletions.delete(reader)
-      for (const topic of held) guard(() => reader.deleted(topic))
+      for (const topic of held) runCallback(() => reader.deleted(topic))
     }
     if (!isNew) return false
     reader.floor = undefined
@@ -85,8 +85,8 @@ export function createDispatcher(): Dispatcher {
       readers.add(subscriber)
       routes.clear()
       // The other subscribers know this already.
-      for (const one of snapshots.all()) if (watches(subscriber.selection, one)) guard(() => subscriber.seen(one))
-      for (const topic of subscriber.selection.topics) if (ended.has(topic)) guard(() => subscriber.ended(topic))
+      for (const one of snapshots.all()) if (watches(subscriber.selection, one)) runCallback(() => subscriber.seen(one))
+      for (const topic of subscriber.selection.topics) if (ended.has(topic)) runCallback(() => subscriber.ended(topic))
       return true
     },
     remove(subscriber) {
@@ -104,35 +104,35 @@ export function createDispatcher(): Dispatcher {
       if (!type.startsWith('repl.')) {
         if (event.end && selection.topics.includes(event.topic)) ended.add(event.topic)
         for (const reader of route(event.topic))
-          if (advance(reader, id, event.topic)) guard(() => reader.message(event))
+          if (advance(reader, id, event.topic)) runCallback(() => reader.message(event))
       } else if (type === 'repl.topic') {
         ended.delete(event.topic)
         for (const reader of route(event.topic)) {
           if (reader.floor && isAfter(reader.floor, id))
             deletions.set(reader, (deletions.get(reader) ?? new Set<string>()).add(event.topic))
-          else guard(() => reader.deleted(event.topic))
+          else runCallback(() => reader.deleted(event.topic))
         }
       } else if (type === 'repl.end') {
         ended.add(event.topic)
         for (const reader of readers) {
           advance(reader, id)
-          if (reader.selection.topics.includes(event.topic)) guard(() => reader.ended(event.topic))
+          if (reader.selection.topics.includes(event.topic)) runCallback(() => reader.ended(event.topic))
         }
       } else if (type === 'repl.presence') {
         const snapshot = snapshots.apply(event as unknown as PresenceEvent, id)
         if (!snapshot) return
-        for (const reader of readers) if (watches(reader.selection, snapshot)) guard(() => reader.seen(snapshot))
+        for (const reader of readers) if (watches(reader.selection, snapshot)) runCallback(() => reader.seen(snapshot))
       } else if (type === 'repl.gap') {
         for (const reader of readers) {
           const topics = event.topics.filter((topic) => selects(reader.selection, topic))
-          // A reader that has seen messages after the gap has also had those in it.
+          // A reader that has seen messages after the gap has also received those in it.
           const misses = !reader.floor || isAfter(event.firstAvailable, reader.floor)
-          if (misses && (topics[0] || !event.topics[0])) guard(() => reader.gap({...event, topics}))
+          if (misses && (topics[0] || !event.topics[0])) runCallback(() => reader.gap({...event, topics}))
         }
       } else {
         for (const reader of readers) {
           advance(reader, id)
-          if (type === 'repl.ready') guard(() => reader.ready())
+          if (type === 'repl.ready') runCallback(() => reader.ready())
         }
       }
       dispatcher.cursor = id

@@ -23,7 +23,7 @@ export type Trouble = UnavailableCode
 /** The base class of this package's errors. `code` is stable. */
 export class ReplError extends Error {
   override readonly name: string = 'ReplError'
-  /** A {@link UnavailableCode}, the code of the broker's problem, or `closed`, `queue-full` or `invalid-value`. */
+  /** A {@link UnavailableCode}, the broker's error code, or `closed`, `queue-full` or `invalid-value`. */
   readonly code: string
 
   constructor(code: string, message: string, cause?: unknown) {
@@ -66,7 +66,7 @@ export class RefusedError extends ReplError {
 export class InvalidValueError extends ReplError {
   override readonly name = 'InvalidValueError'
   readonly topic: string
-  /** The schema's complaints. */
+  /** The validation errors. */
   readonly issues: readonly {readonly message: string}[]
 
   constructor(topic: string, issues: readonly {readonly message: string}[]) {

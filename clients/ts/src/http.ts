@@ -3,10 +3,10 @@ import type {Context} from './context.js'
 import {RefusedError, ReplError, UnavailableError, type UnavailableCode} from './error.js'
 
 /** Statuses worth retrying: request timeout, too early, too many requests. */
-const TRANSIENT = [408, 425, 429]
+const RETRYABLE_STATUSES = [408, 425, 429]
 
-/** Problems with one of these statuses that retrying can't solve: something has to be deleted first. */
-const LASTING = ['topics-full', 'policies-full', 'subject-tickets-full']
+/** Quota errors that have one of these statuses but aren't retryable: something has to be deleted first. */
+const PERMANENT_CODES = ['topics-full', 'policies-full', 'subject-tickets-full']
 
 /** A request to any node. It may be sent more than once, so it must be idempotent. */
 export interface Request {
@@ -29,7 +29,12 @@ export interface Answer {
 }
 
 /** Sends a request to one node, once. */
-export async function ask(context: Context, url: string, token: string | undefined, request: Request): Promise<Answer> {
+export async function send(
+  context: Context,
+  url: string,
+  token: string | undefined,
+  request: Request,
+): Promise<Answer> {
   const {fetch, clock, answerMs} = context
   const {path, headers, signal} = request
   const abort = new AbortController()
@@ -71,16 +76,16 @@ export function authorization(token: string | undefined): Record<string, string>
 export async function responseError(response: Response, clock: Clock): Promise<ReplError> {
   const {status} = response
   // Read the body even if it is not needed: only then can the connection be reused.
-  const found = problem(await response.text())
-  const isBusy = status >= 500 || (TRANSIENT.includes(status) && !LASTING.includes(`${found['code']}`))
-  if (!isBusy && (status >= 400 || status === 204)) return new RefusedError(status, found)
+  const body = parseProblem(await response.text())
+  const isBusy = status >= 500 || (RETRYABLE_STATUSES.includes(status) && !PERMANENT_CODES.includes(`${body['code']}`))
+  if (!isBusy && (status >= 400 || status === 204)) return new RefusedError(status, body)
   const code = isBusy ? 'busy' : 'not-a-broker'
-  const detail = `${found['detail'] ?? `status ${status}`}`
+  const detail = `${body['detail'] ?? `status ${status}`}`
   return new UnavailableError(code, detail, undefined, retryAfter(response, clock), status)
 }
 
 /** The body as an RFC 9457 problem, or `{}`. */
-function problem(text: string): Record<string, unknown> {
+function parseProblem(text: string): Record<string, unknown> {
   try {
     return Object(JSON.parse(text)) as Record<string, unknown>
   } catch {

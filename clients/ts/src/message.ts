@@ -22,7 +22,7 @@ export interface Message<T = unknown, Topic extends string = string> {
 export interface Acknowledgement {
   readonly id: Cursor
   readonly seq: number
-  /** Whether an earlier attempt under the same key had already stored it. */
+  /** Whether an earlier attempt with the same idempotency key had already stored it. */
   readonly repeated: boolean
 }
 
@@ -61,9 +61,9 @@ export interface Topic {
   readonly retention: Required<Retention>
   /** Whether the cluster tracks who is subscribed. */
   readonly presence: boolean
-  /** The topic is deleted when nothing was published to it for so long. Absent: never. */
+  /** The topic is deleted after this long without a publish. Absent: never. */
   readonly expireAfterSeconds?: number
-  /** Whether the topic has its last message. */
+  /** Whether the topic's final message has been published. */
   readonly ended?: true
   readonly createdAt: string
 }
@@ -87,7 +87,7 @@ export interface ClusterNode {
   readonly cores: number
   readonly connections: number
   readonly version: string
-  /** Milliseconds by which its clock is ahead of the time of the log; negative if behind, absent if unknown. */
+  /** Offset of its clock from the Raft log's timestamps, in milliseconds; negative if behind, absent if unknown. */
   readonly clockOffsetMs?: number
 }
 

@@ -25,7 +25,7 @@ export interface Node {
  * last resort: the report may be wrong, especially from a node that has just started.
  */
 export interface Nodes {
-  /** The node to try next. If all are being avoided, the one that is free first. */
+  /** The node to try next. If all are in backoff, the one whose backoff ends first. */
   choose(preferred?: readonly string[]): Promise<Node>
   /** Records a failure. The node is not tried again for at least `retryMs`. */
   failed(node: Node, retryMs: number): void
@@ -36,7 +36,7 @@ export interface Nodes {
   /** Makes every node available at once, for example after a change of network. */
   retryAll(): void
   /**
-   * Takes over a node's view of the cluster. Addresses of nodes are used only if a configured address is among them.
+   * Adopts a node's view of the cluster. Addresses of nodes are used only if a configured address is among them.
    * Otherwise the configured ones lead to a proxy, which must not be bypassed.
    */
   learn(cluster: Cluster): void
@@ -47,44 +47,44 @@ const NODE_LIST_TTL_MS = 5 * 60_000
 
 export function createNodes(source: UrlSource, clock: Clock, backoffMs: (failures: number) => number): Nodes {
   let known: Node[] = []
-  let given: string[] = []
-  let finding: Promise<void> | undefined
+  let seeds: string[] = []
+  let resolving: Promise<void> | undefined
   /** When the list of nodes becomes out of date. */
   let staleAt = 0
 
-  const remember = (urls: readonly string[]): void => {
+  const setKnown = (urls: readonly string[]): void => {
     known = [...new Set(urls)].map(
       (url) => known.find((node) => node.url === url) ?? {url, failures: 0, notBefore: 0, load: 0, isUp: true},
     )
   }
 
-  const find = async (): Promise<void> => {
+  const resolveSeeds = async (): Promise<void> => {
     try {
-      given = [typeof source === 'function' ? await source() : source].flat().map(normal)
-      if (!given[0]) throw new Error('there is none')
-      remember(given)
+      seeds = [typeof source === 'function' ? await source() : source].flat().map(normalizeUrl)
+      if (!seeds[0]) throw new Error('there is none')
+      setKnown(seeds)
     } catch (error) {
-      finding = undefined
+      resolving = undefined
       throw new UnavailableError('no-way', 'no address of a broker', error)
     }
   }
 
-  const draw = (nodes: readonly Node[]): Node | undefined => nodes[Math.floor(clock.random() * nodes.length)]
+  const pickRandom = (nodes: readonly Node[]): Node | undefined => nodes[Math.floor(clock.random() * nodes.length)]
 
   return {
     async choose(preferred = []) {
-      await (finding ??= find())
-      const free = known.filter(({notBefore}) => notBefore <= clock.now())
-      const wanted = free.filter(({url}) => preferred.includes(url))
-      const up = free.filter(({isUp}) => isUp)
-      const nodes = [wanted, up].find(([first]) => first) ?? free
-      const one = draw(nodes)
+      await (resolving ??= resolveSeeds())
+      const available = known.filter(({notBefore}) => notBefore <= clock.now())
+      const wanted = available.filter(({url}) => preferred.includes(url))
+      const up = available.filter(({isUp}) => isUp)
+      const nodes = [wanted, up].find(([first]) => first) ?? available
+      const one = pickRandom(nodes)
       if (one) {
-        const other = draw(nodes.filter((node) => node !== one)) ?? one
+        const other = pickRandom(nodes.filter((node) => node !== one)) ?? one
         return other.load < one.load ? other : one
       }
       // All nodes are failing: look up their addresses again next time.
-      if (typeof source === 'function') finding = undefined
+      if (typeof source === 'function') resolving = undefined
       return known.reduce((first, node) => (node.notBefore < first.notBefore ? node : first))
     },
     failed(node, retryMs) {
@@ -104,9 +104,9 @@ export function createNodes(source: UrlSource, clock: Clock, backoffMs: (failure
       for (const node of known) node.notBefore = 0
     },
     learn({nodes}) {
-      const members = nodes.map((node) => ({url: normal(node.clientUrl), state: node.state, load: loadOf(node)}))
-      if (!members.some(({url}) => given.includes(url))) return
-      remember([...given, ...members.map(({url}) => url)])
+      const members = nodes.map((node) => ({url: normalizeUrl(node.clientUrl), state: node.state, load: loadOf(node)}))
+      if (!members.some(({url}) => seeds.includes(url))) return
+      setKnown([...seeds, ...members.map(({url}) => url)])
       for (const node of known) {
         const member = members.find(({url}) => url === node.url)
         node.load = member?.load ?? 0
@@ -121,6 +121,6 @@ function loadOf({cpu = 0, cores, connections}: ClusterNode): number {
   return Math.round(cpu * 6) * 1e6 + connections / (cores || 1)
 }
 
-function normal(url: string): string {
+function normalizeUrl(url: string): string {
   return url.replace(/\/+$/, '')
 }

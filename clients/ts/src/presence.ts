@@ -1,6 +1,6 @@
-import {isOfSameHistory, type Cursor} from './cursor.js'
+import {isSameEpoch, type Cursor} from './cursor.js'
 import {subscribe, type SubscribeOptions, type Subscription, type SubscriptionContext} from './subscription.js'
-import {guard} from './subscriber.js'
+import {runCallback} from './subscriber.js'
 import type {Member, PresenceSnapshot, UserStatus} from './presence-snapshot.js'
 
 /** Options for watching the members of a topic. */
@@ -20,7 +20,7 @@ export interface PresenceOptions<Data = unknown> extends Pick<SubscribeOptions, 
  * the latest.
  */
 export interface Presence<Data = unknown> extends Subscription, AsyncIterable<ReadonlyMap<string, Member<Data>>> {
-  /** The present members, by id. Empty until `ready`. */
+  /** The current members, by id. Empty until `ready`. */
   readonly members: ReadonlyMap<string, Member<Data>>
   [Symbol.asyncIterator](): AsyncIterator<ReadonlyMap<string, Member<Data>>, void>
 }
@@ -99,12 +99,12 @@ export function watchUsers(
 
 /**
  * Skips outdated snapshots: the stream may have moved to a node that lags behind and will catch up. Versions start
- * again with a new history.
+ * again in a new epoch (after a forced recovery).
  */
 function newerFilter(): (snapshot: PresenceSnapshot) => boolean {
   let seen: {readonly version: number; readonly at: Cursor} | undefined
   return (snapshot) => {
-    if (seen && isOfSameHistory(seen.at, snapshot.at) && snapshot.version <= seen.version) return false
+    if (seen && isSameEpoch(seen.at, snapshot.at) && snapshot.version <= seen.version) return false
     seen = snapshot
     return true
   }
@@ -115,10 +115,10 @@ function reportChanges(
   now: ReadonlyMap<string, Member>,
   {onJoin, onLeave, onUpdate}: PresenceOptions,
 ): void {
-  for (const [id, member] of before) if (!now.has(id)) guard(() => onLeave?.(member))
+  for (const [id, member] of before) if (!now.has(id)) runCallback(() => onLeave?.(member))
   for (const [id, member] of now) {
     const was = before.get(id)
-    if (!was || was.since !== member.since) guard(() => onJoin?.(member))
-    else if (JSON.stringify(was.data) !== JSON.stringify(member.data)) guard(() => onUpdate?.(member))
+    if (!was || was.since !== member.since) runCallback(() => onJoin?.(member))
+    else if (JSON.stringify(was.data) !== JSON.stringify(member.data)) runCallback(() => onUpdate?.(member))
   }
 }

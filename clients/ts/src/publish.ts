@@ -25,7 +25,7 @@ export interface MessageOptions {
 export interface PublishOptions extends MessageOptions {
   /** Aborts the publish. The message may be stored anyway. */
   readonly signal?: AbortSignal
-  /** How long to retry, in milliseconds. Default: nine minutes, since the broker remembers keys for ten. */
+  /** How long to retry, in milliseconds. Default: nine minutes, since the broker deduplicates for ten. */
   readonly patienceMs?: number
 }
 

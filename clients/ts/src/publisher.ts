@@ -16,7 +16,7 @@ export interface PublisherOptions {
   readonly lingerMs?: number
   /** Maximum number of messages that wait; `publish` rejects more with `queue-full`. Default 100,000. */
   readonly queueMax?: number
-  /** How long to retry a batch, in milliseconds. Default: nine minutes, since the broker remembers keys for ten. */
+  /** How long to retry a batch, in milliseconds. Default: nine minutes, since the broker deduplicates for ten. */
   readonly patienceMs?: number
   /** Aborts unacknowledged publishes. The messages may be stored anyway. */
   readonly signal?: AbortSignal
@@ -59,11 +59,11 @@ export function createPublisher<Map extends TopicMap, Name extends TopicOf<Map>>
   let sending: Promise<void> | undefined
 
   /** Takes the next batch from the queue. */
-  const take = (): Line[] => {
+  const takeBatch = (): Line[] => {
     let bytes = 0
-    const isNext = (line: Line, n: number): boolean =>
+    const startsNextBatch = (line: Line, n: number): boolean =>
       n >= batchMax || ((bytes += line.bytes) > BATCH_BYTES_MAX && n > 0) || !!queue[n - 1]?.end
-    const next = queue.findIndex(isNext)
+    const next = queue.findIndex(startsNextBatch)
     return queue.splice(0, next < 0 ? queue.length : next)
   }
 
@@ -90,7 +90,7 @@ export function createPublisher<Map extends TopicMap, Name extends TopicOf<Map>>
 
   const sendAll = async (): Promise<void> => {
     await new Promise<void>((resolve) => (lingerMs > 0 ? setTimeout(resolve, lingerMs) : resolve()))
-    while (queue.length > 0) await send(take())
+    while (queue.length > 0) await send(takeBatch())
     sending = undefined
   }
 

@@ -1,6 +1,6 @@
 import {retry} from './retry.js'
 import type {Context} from './context.js'
-import {ask, type Answer, type Request} from './http.js'
+import {send, type Answer, type Request} from './http.js'
 import {abortable, sleep} from './signal.js'
 
 /**
@@ -10,22 +10,22 @@ import {abortable, sleep} from './signal.js'
  * @throws {UnavailableError} No node answered in time. The request may have taken effect anyway.
  * @throws The signal's reason.
  */
-export function request(context: Context, {patienceMs = 30_000, ...wanted}: Request): Promise<Answer> {
+export function request(context: Context, {patienceMs = 30_000, ...init}: Request): Promise<Answer> {
   const {clock, states} = context
-  const {signal, method, path} = wanted
+  const {signal, method, path} = init
   const [now, date] = [clock.now(), clock.date()]
-  /** By the clock that has gone further: one may stand still while the machine sleeps, the other may be set back. */
+  /** Uses both clocks: the monotonic one may stop while the machine sleeps, and the wall clock may be set back. */
   const ageMs = (): number => Math.max(clock.now() - now, clock.date() - date)
-  /** Path of further attempts. A node refuses a publish if it may have forgotten its idempotency key by then. */
+  /** The path for retries. A node refuses a publish if it may have forgotten its idempotency key by then. */
   const nextPath = (): string => {
     const isPublish = method === 'POST' && path.startsWith('/topics/')
     return isPublish ? `${path}${path.includes('?') ? '&' : '?'}ageMs=${Math.ceil(ageMs())}` : path
   }
   let attempts = 0
   const answer = retry(context, {
-    attempt: async (url, token, served) => {
-      const answer = await ask(context, url, token, attempts++ ? {...wanted, path: nextPath()} : wanted)
-      served()
+    attempt: async (url, token, markHealthy) => {
+      const answer = await send(context, url, token, attempts++ ? {...init, path: nextPath()} : init)
+      markHealthy()
       return answer
     },
     pause: async (ms, error) => {

@@ -1,13 +1,13 @@
 import type {Context} from './context.js'
 import {RefusedError, ReplError, UnavailableError} from './error.js'
-import {ask} from './http.js'
+import {send} from './http.js'
 import type {Cluster} from './message.js'
 import type {Node} from './nodes.js'
 
 /** An operation that is tried at one node after another. */
 export interface Operation<T> {
-  /** Makes one attempt. Call `served` once the node has proved to work, even if the attempt fails later. */
-  attempt(url: string, token: string | undefined, served: () => void): Promise<T>
+  /** Makes one attempt. Call `markHealthy` once the node has proved to work, even if the attempt fails later. */
+  attempt(url: string, token: string | undefined, markHealthy: () => void): Promise<T>
   /** Waits before the next attempt; `error` is why the last one failed. Throws to give up. */
   pause(ms: number, error: ReplError): Promise<void>
   /** Nodes to try first. */
@@ -39,7 +39,7 @@ export async function retry<T>(context: Context, {attempt, pause, preferred, sig
         return await attempt(node.url, token, () => {
           failures = 0
           isRenewed = false
-          if (nodes.served(chosen)) void learn(context, chosen.url, token)
+          if (nodes.served(chosen)) void discoverNodes(context, chosen.url, token)
         })
       }
     } catch (caught) {
@@ -55,7 +55,7 @@ export async function retry<T>(context: Context, {attempt, pause, preferred, sig
         caught instanceof UnavailableError
           ? caught
           : new UnavailableError(node ? 'unreachable' : 'no-way', `${caught}`, caught)
-      // "Too many requests" is about this request, its topic or its subject. Others may go on with the node.
+      // "Too many requests" applies to this request, its topic or its user. Other requests may still use the node.
       const isLimited = error.status === 429
       if (node && !isLimited) nodes.failed(node, error.retryMs)
       isRenewed = false
@@ -67,8 +67,8 @@ export async function retry<T>(context: Context, {attempt, pause, preferred, sig
 }
 
 /** Learns the cluster's nodes from one of them. This is optional, so errors are ignored. */
-async function learn(context: Context, url: string, token: string | undefined): Promise<void> {
+async function discoverNodes(context: Context, url: string, token: string | undefined): Promise<void> {
   try {
-    context.nodes.learn((await ask(context, url, token, {path: '/cluster'})).body as Cluster)
+    context.nodes.learn((await send(context, url, token, {path: '/cluster'})).body as Cluster)
   } catch {}
 }

@@ -16,8 +16,8 @@ export interface Selection {
  */
 export type From = 'now' | 'earliest' | {readonly after: Cursor} | {readonly last: number} | {readonly since: Date}
 
-/** Throws if options name a start as HTTP or the command line do. Without types, that would be ignored. */
-export function checkStart(options: {readonly from?: From}): void {
+/** Throws if the start position uses an HTTP or CLI option name, which plain JavaScript would silently ignore. */
+export function checkStartOptions(options: {readonly from?: From}): void {
   const names = /^(after|since|last|tail)$/
   const wrong =
     'tail' in Object(options.from) ? 'tail' : !options.from && Object.keys(options).find((name) => names.test(name))
@@ -35,8 +35,8 @@ export function watches({presence, users}: Selection, snapshot: PresenceSnapshot
 }
 
 /**
- * Whether `whole` includes everything in `part`. A pattern doesn't stand in for a name: the broker only says of named
- * topics that they have ended.
+ * Whether `whole` includes everything in `part`. A pattern doesn't stand in for a name: the broker reports the end of a
+ * topic only if it is selected by name.
  */
 export function covers(whole: Selection, part: Selection): boolean {
   return (
@@ -47,8 +47,8 @@ export function covers(whole: Selection, part: Selection): boolean {
   )
 }
 
-export function union(several: Iterable<{readonly selection: Selection}>): Selection {
-  const all = [...several].map(({selection}) => selection)
+export function union(subscribers: Iterable<{readonly selection: Selection}>): Selection {
+  const all = [...subscribers].map(({selection}) => selection)
   return {
     topics: [...new Set(all.flatMap(({topics}) => topics))],
     patterns: [...new Set(all.flatMap(({patterns}) => patterns))],
@@ -57,7 +57,7 @@ export function union(several: Iterable<{readonly selection: Selection}>): Selec
   }
 }
 
-/** Subscriptions with the same key can start on one stream. After a cursor they all can: each skips what it has had. */
+/** Subscriptions with the same key can start on one stream. After a cursor they all can: each skips duplicates. */
 export function startKey(from: From): string {
   return typeof from === 'object' && 'after' in from ? 'after' : JSON.stringify(from)
 }

@@ -1,6 +1,6 @@
 import type {Clock} from './clock.js'
 import type {ReplError} from './error.js'
-import {guard} from './subscriber.js'
+import {runCallback} from './subscriber.js'
 
 /** The state of a client's connection. */
 export type ConnectionState =
@@ -19,37 +19,37 @@ export type ConnectionState =
   /** Closed by `close()`. */
   | {readonly kind: 'closed'}
 
-/** How long something may fail before the console says so. */
-const QUIET_MS = 3_000
+/** How long something may fail before a warning is logged. */
+const WARN_AFTER_MS = 3_000
 
 /** The state of a client's connection, and its listeners. */
-export interface States {
-  readonly present: ConnectionState
-  /** By how much the broker's clock is ahead of this machine's, as far as known. */
+export interface StateStore {
+  readonly state: ConnectionState
+  /** How far the broker's clock is ahead of this machine's, as far as known. */
   aheadMs: number
   set(next: ConnectionState): void
   /** Calls `listener` on every change. Returns a function that removes it. */
   listen(listener: (state: ConnectionState) => void): () => void
-  /** A request or the stream has failed for `ms` because of `error`. If nobody listens, the console says so, once. */
+  /** A request or the stream has failed for `ms` because of `error`. If nobody listens, logs one warning. */
   failing(ms: number, error: ReplError): void
 }
 
-export function createStates(clock: Clock): States {
+export function createStateStore(clock: Clock): StateStore {
   const listeners = new Set<(state: ConnectionState) => void>()
-  let present: ConnectionState = {kind: 'idle'}
+  let current: ConnectionState = {kind: 'idle'}
   let isReported = false
-  /** Since when there is no stream; `undefined` if there is one. */
+  /** When the stream went offline; `undefined` while it is connected. */
   let offlineAt: number | undefined
 
-  const states: States = {
-    get present() {
-      return present
+  const states: StateStore = {
+    get state() {
+      return current
     },
     aheadMs: 0,
     set(next) {
-      if (next === present || present.kind === 'closed' || (next.kind === 'idle' && present.kind === 'idle')) return
-      present = next
-      for (const listener of listeners) guard(() => listener(next))
+      if (next === current || current.kind === 'closed' || (next.kind === 'idle' && current.kind === 'idle')) return
+      current = next
+      for (const listener of listeners) runCallback(() => listener(next))
       if (next.kind === 'offline') {
         offlineAt ??= clock.now()
         states.failing(clock.now() + next.retryMs - offlineAt, next.error)
@@ -60,7 +60,7 @@ export function createStates(clock: Clock): States {
       return () => listeners.delete(listener)
     },
     failing(ms, error) {
-      if (isReported || listeners.size > 0 || ms < QUIET_MS) return
+      if (isReported || listeners.size > 0 || ms < WARN_AFTER_MS) return
       isReported = true
       console.warn(`repl: still trying: ${error.message}`)
     },

@@ -24,18 +24,18 @@ export interface StreamOwner {
  */
 export interface Stream {
   readonly subscribers: Set<Subscriber>
-  /** Subscribers of the present connection. */
+  /** Subscribers of the current connection. */
   readonly dispatcher: Dispatcher
   /** Where it starts while it has no cursor. */
   readonly from: From
   /** The streams that it will take over from. */
   replaces: readonly Stream[]
   state: ConnectionState
-  /** The present or last node. */
+  /** The current or last node. */
   url: string
-  /** It works, but needs a replacement, */
+  /** Whether it still works but needs a replacement. */
   isOutdated: boolean
-  /** preferably on one of these nodes. */
+  /** Preferred nodes for the replacement. */
   preferred: readonly string[]
   /** Whether its first connection has yet to be opened. */
   isFresh(): boolean
@@ -48,8 +48,8 @@ export interface Stream {
   renew(preferred?: readonly string[]): void
   /** Takes over the subscribers of the streams that it replaces. */
   takeOver(): void
-  /** Ends a wait between attempts. After a change of network (`isNew`), also drops a connection that isn't live yet. */
-  wake(isNew: boolean): void
+  /** Ends a wait between attempts. With `networkChanged`, also drops a connection that isn't live yet. */
+  wake(networkChanged: boolean): void
   close(): void
 }
 
@@ -69,22 +69,22 @@ export function openStream(context: Context, owner: StreamOwner, from: From, rep
     if (!signal.aborted) owner.changed()
   }
 
-  /** Starts from the oldest cursor of all subscribers. The others skip what they have had. */
+  /** Starts from the oldest resume cursor (`floor`) of all subscribers. The others skip duplicates. */
   const begin = (): string => {
     for (const subscriber of subscribers) subscriber.floor ??= dispatcher.cursor
-    const served = new Set<Subscriber>()
-    let least: Cursor | undefined
+    const included = new Set<Subscriber>()
+    let oldest: Cursor | undefined
     for (const source of [stream, ...stream.replaces]) {
       for (const subscriber of source.subscribers) {
-        served.add(subscriber)
+        included.add(subscriber)
         const position = subscriber.floor ?? source.dispatcher.cursor
-        if (position && (!least || isAfter(least, position))) least = position
+        if (position && (!oldest || isAfter(oldest, position))) oldest = position
       }
     }
-    return streamPath(dispatcher.begin(served, least), least ? {after: least} : from, context.as)
+    return streamPath(dispatcher.begin(included, oldest), oldest ? {after: oldest} : from, context.as)
   }
 
-  const sink = (served: () => void): ConnectionSink => {
+  const sink = (markHealthy: () => void): ConnectionSink => {
     let hasOpened = false
     return {
       event({type, data, id}) {
@@ -105,20 +105,20 @@ export function openStream(context: Context, owner: StreamOwner, from: From, rep
         dispatcher.dispatch(type, data, id)
       },
       afterChunk() {
-        if (hasOpened) served()
+        if (hasOpened) markHealthy()
         return dispatcher.drained()
       },
     }
   }
 
-  const attempt = async (url: string, token: string | undefined, served: () => void): Promise<void> => {
+  const attempt = async (url: string, token: string | undefined, markHealthy: () => void): Promise<void> => {
     stream.url = url
     stream.preferred = []
     stream.isOutdated = false
     // The first attempt is already in this state.
     if (attempts > 0 || stream.state.kind !== 'connecting') setState({kind: 'connecting', attempt: attempts})
     attempts++
-    connection = connect(context, url, begin(), token, sink(served))
+    connection = connect(context, url, begin(), token, sink(markHealthy))
     try {
       await connection.ended
     } finally {
@@ -184,8 +184,8 @@ export function openStream(context: Context, owner: StreamOwner, from: From, rep
       }
       stream.replaces = []
     },
-    wake(isNew) {
-      if (isNew && stream.state.kind !== 'live') connection?.close()
+    wake(networkChanged) {
+      if (networkChanged && stream.state.kind !== 'live') connection?.close()
       wake()
     },
     close() {

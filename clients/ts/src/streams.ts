@@ -1,9 +1,9 @@
 import type {Context} from './context.js'
-import type {Feed} from './feed.js'
+import type {Transport} from './transport.js'
 import {startKey, type From} from './selection.js'
 import type {ConnectionState} from './state.js'
 import {openStream, type Stream, type StreamOwner} from './stream.js'
-import {guard, type Subscriber} from './subscriber.js'
+import {runCallback, type Subscriber} from './subscriber.js'
 import {onWakeup} from './wakeup.js'
 
 /**
@@ -20,10 +20,10 @@ const WORST_FIRST: readonly ConnectionState['kind'][] = ['offline', 'connecting'
 
 /**
  * The streams of a client: usually one. When the subscriptions change, a replacement is opened, and takes over with its
- * first event; until then the present stream continues. A subscription that starts in the past gets a stream of its
+ * first event; until then the current stream continues. A subscription that starts in the past gets a stream of its
  * own, so that the others don't receive the history again, and joins them once it is up to date.
  */
-export function createStreams(context: Context): Feed {
+export function createStreams(context: Context): Transport {
   const {nodes, tokens, states, keepAliveMs} = context
   const streams = new Set<Stream>()
   /** The replacement that is about to take over. */
@@ -34,7 +34,7 @@ export function createStreams(context: Context): Feed {
   let stopListening: (() => void) | undefined
 
   const all = (): Stream[] => [...streams, ...(successor ? [successor] : [])]
-  const members = (stream: Stream): Subscriber[] =>
+  const subscribersOf = (stream: Stream): Subscriber[] =>
     [stream, ...stream.replaces].flatMap(({subscribers}) => [...subscribers])
   const isLive = (stream: Stream): boolean => stream.state.kind === 'live'
 
@@ -56,7 +56,7 @@ export function createStreams(context: Context): Feed {
       stream.close()
       streams.delete(stream)
     }
-    if (successor && !members(successor)[0]) {
+    if (successor && !subscribersOf(successor)[0]) {
       successor.close()
       successor = undefined
     }
@@ -103,15 +103,15 @@ export function createStreams(context: Context): Feed {
     } else {
       stopListening?.()
       stopListening = undefined
-      if (states.present.kind !== 'denied') states.set({kind: 'idle'})
+      if (states.state.kind !== 'denied') states.set({kind: 'idle'})
     }
   }
 
-  /** The network changed (`isNew`), or the page was asleep. */
-  const wakeUp = (isNew: boolean): void => {
+  /** The network changed, or the page was asleep. */
+  const wakeUp = (networkChanged: boolean): void => {
     nodes.retryAll()
-    for (const stream of all()) stream.wake(isNew)
-    for (const stream of streams) if (isNew || stream.silenceMs() > keepAliveMs) stream.renew()
+    for (const stream of all()) stream.wake(networkChanged)
+    for (const stream of streams) if (networkChanged || stream.silenceMs() > keepAliveMs) stream.renew()
   }
 
   const owner: StreamOwner = {
@@ -124,24 +124,24 @@ export function createStreams(context: Context): Feed {
     },
     changed: reconcileSoon,
     refused(stream, error) {
-      // Subscribers that the present streams serve keep them: the refusal may be due to the new ones.
-      const lost = members(stream).filter(
+      // Subscribers that the current streams serve keep them: the refusal may be due to the new ones.
+      const lost = subscribersOf(stream).filter(
         (subscriber) => !stream.replaces.some(({dispatcher}) => dispatcher.has(subscriber)),
       )
       for (const replaced of stream.replaces) replaced.isOutdated = false
       for (const subscriber of lost) {
         subscriber.floor ??= stream.dispatcher.cursor
-        feed.remove(subscriber)
+        transport.remove(subscriber)
       }
       if (stream === successor) successor = undefined
       streams.delete(stream)
       if (lost.length > 1 && !CLIENT_WIDE.includes(error.status)) return retryHalves(stream.from, lost)
-      for (const subscriber of lost) guard(() => subscriber.end(error))
+      for (const subscriber of lost) runCallback(() => subscriber.end(error))
       if (streams.size === 0) states.set({kind: 'denied', error})
     },
   }
 
-  const feed: Feed = {
+  const transport: Transport = {
     add(subscriber) {
       if (isClosed) return subscriber.end()
       waiting.add(subscriber)
@@ -154,16 +154,16 @@ export function createStreams(context: Context): Feed {
     },
     close() {
       isClosed = true
-      const subscribers = new Set([...waiting, ...all().flatMap(members)])
+      const subscribers = new Set([...waiting, ...all().flatMap(subscribersOf)])
       for (const stream of all()) stream.close()
       streams.clear()
       stopListening?.()
       states.set({kind: 'closed'})
-      for (const subscriber of subscribers) guard(() => subscriber.end())
+      for (const subscriber of subscribers) runCallback(() => subscriber.end())
     },
   }
   tokens.onRenewed = () => {
     for (const stream of streams) stream.renew()
   }
-  return feed
+  return transport
 }

@@ -4,20 +4,20 @@ import type {Gap, Message} from './message.js'
 import type {From, Selection} from './selection.js'
 import type {PresenceSnapshot} from './presence-snapshot.js'
 
-/** A subscription, as a {@link Feed} sees it. */
+/** A subscription, as a {@link Transport} sees it. */
 export interface Subscriber {
   readonly selection: Selection
   readonly from: From
   /** The last cursor it has received. */
   cursor: Cursor | undefined
-  /** It has had everything up to here. Unset, it is where its stream is. */
+  /** Resume cursor: everything up to here has been delivered. If unset, its stream's cursor applies. */
   floor: Cursor | undefined
   message(message: Message): void
   gap(gap: Gap): void
-  /** The presence that it watches: at the start, and after every change. */
+  /** Receives the presence that it watches: at the start, and after every change. */
   seen(snapshot: PresenceSnapshot): void
   deleted(topic: string): void
-  /** A topic has its last message. Called again after each reconnection. */
+  /** A topic's final message was published. Called again after each reconnection. */
   ended(topic: string): void
   /** It is up to date. Called again after each reconnection. */
   ready(): void
@@ -28,7 +28,7 @@ export interface Subscriber {
 }
 
 /** Runs a callback of the application. An exception is reported as uncaught, and affects no other callback. */
-export function guard(callback: () => void): void {
+export function runCallback(callback: () => void): void {
   try {
     callback()
   } catch (error) {

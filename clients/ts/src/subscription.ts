@@ -1,11 +1,11 @@
 import type {Cursor} from './cursor.js'
 import {InvalidValueError, ReplError} from './error.js'
-import type {Feed} from './feed.js'
+import type {Transport} from './transport.js'
 import type {Gap, Message} from './message.js'
 import {check, type Schema} from './schema.js'
-import {checkStart, type From, type Selection} from './selection.js'
+import {checkStartOptions, type From, type Selection} from './selection.js'
 import type {PresenceSnapshot} from './presence-snapshot.js'
-import {guard, report, type Subscriber} from './subscriber.js'
+import {runCallback, report, type Subscriber} from './subscriber.js'
 import {schemaOf, type Schemas} from './topic-map.js'
 
 /**
@@ -22,7 +22,7 @@ export interface SubscribeOptions {
   readonly onGap?: (gap: Gap) => void
   /** A topic was deleted. The subscription continues if it is created again. */
   readonly onDeleted?: (topic: string) => void
-  /** A topic has its last message. A subscription to this topic alone ends after it. */
+  /** A topic's final message was published. A subscription to this topic alone ends after it. */
   readonly onEnd?: (topic: string) => void
   /**
    * A value was skipped because it doesn't match its schema, or the broker refused the subscription, which has ended.
@@ -46,11 +46,11 @@ export interface MessageStream<M extends Message = Message> extends Subscription
 }
 
 /** Unread messages at which the stream is paused. */
-const WAITING_MAX = 1_000
+const UNREAD_MAX = 1_000
 
 /** What all subscriptions of a client share. */
 export interface SubscriptionContext {
-  readonly feed: Feed
+  readonly source: Transport
   readonly schemas: Schemas | undefined
   readonly onGap: ((gap: Gap) => void) | undefined
 }
@@ -63,30 +63,30 @@ export interface PresenceWatch extends Pick<Selection, 'presence' | 'users'> {
   ended(): void
 }
 
-export interface Ended {
+export interface EndState {
   /** Why it has ended; `true` if on purpose. */
   end(): ReplError | true | undefined
 }
 
 export function subscribe(
-  {feed, schemas, onGap = warn}: SubscriptionContext,
-  wanted: TopicSelection,
+  {source: transport, schemas, onGap = warn}: SubscriptionContext,
+  target: TopicSelection,
   handler: ((message: Message) => void) | undefined,
   options: SubscribeOptions,
   watch?: PresenceWatch,
-): MessageStream & Ended {
-  checkStart(options)
+): MessageStream & EndState {
+  checkStartOptions(options)
   const {from = 'now', signal, onError = report} = options
-  const {topics = [], match = []} = typeof wanted === 'object' && 'match' in wanted ? wanted : {topics: wanted}
+  const {topics = [], match = []} = typeof target === 'object' && 'match' in target ? target : {topics: target}
   const isOneTopic = !watch && [topics].flat().length === 1 && !match.length
   /** Named topics whose end was reported. Each connection repeats it. */
   const ended = new Set<string>()
-  /** Unread messages, */
+  /** Unread messages. */
   const queue: Message[] = []
-  /** the iterator's wait for more, */
+  /** The iterator waits on this for more messages. */
   let arrival: Promise<void> | undefined
   let wake = (): void => {}
-  /** and the stream's wait for space. */
+  /** The stream waits on this for space in the queue. */
   let space: Promise<void> | undefined
   let resume = (): void => {}
   let end: ReplError | true | undefined
@@ -110,7 +110,7 @@ export function subscribe(
       if (end) return
       const schema = schemaOf(schemas, message.topic)
       const valid = schema ? validate(schema, message, onError) : message
-      if (valid && handler) guard(() => handler(valid))
+      if (valid && handler) runCallback(() => handler(valid))
       else if (valid) queue.push(valid)
       ended.delete(message.topic)
       if (message.end) subscriber.ended(message.topic)
@@ -128,7 +128,7 @@ export function subscribe(
       options.onEnd?.(topic)
       if (!isOneTopic) return
       resolve()
-      feed.remove(subscriber)
+      transport.remove(subscriber)
       close(true)
     },
     ready: () => resolve(),
@@ -140,7 +140,7 @@ export function subscribe(
       if (error && (handler || watch?.hasCallback || options.onError)) onError(error)
     },
     drained() {
-      if (queue.length < WAITING_MAX || end) return undefined
+      if (queue.length < UNREAD_MAX || end) return undefined
       // Shared by all streams that wait.
       return (space ??= new Promise((resolve) => (resume = resolve)))
     },
@@ -155,7 +155,7 @@ export function subscribe(
   }
   const unsubscribe = (): void => {
     if (end) return
-    feed.remove(subscriber)
+    transport.remove(subscriber)
     queue.length = 0
     close(true)
     reject(new ReplError('closed', 'unsubscribed'))
@@ -189,7 +189,7 @@ export function subscribe(
   }
 
   if (signal?.aborted) unsubscribe()
-  else feed.add(subscriber)
+  else transport.add(subscriber)
   signal?.addEventListener('abort', unsubscribe)
   return {
     ready,

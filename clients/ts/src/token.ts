@@ -1,6 +1,6 @@
 import type {Clock} from './clock.js'
 
-/** Why a token is requested: there is none yet, the present one is about to expire, or the broker refused it. */
+/** Why a token is requested: there is none yet, the current one is about to expire, or the broker refused it. */
 export type TokenReason = 'first' | 'expiring' | 'refused'
 
 /** A bearer token, or a function that fetches one. */
@@ -14,7 +14,7 @@ const RENEW_MS_MIN = 1_000
 
 /** The token of a client. Concurrent requests share one fetch, and it is renewed before it expires. */
 export interface Tokens {
-  /** The present token; `undefined` if the client uses none. */
+  /** The current token; `undefined` if the client uses none. */
   get(): Promise<string | undefined>
   /** Records that the broker refused a token. Returns whether another can be fetched; the next `get` does so. */
   refused(token: string | undefined): boolean
@@ -33,12 +33,12 @@ export function createTokens(source: TokenSource | undefined, clock: Clock): Tok
   let isClosed = false
 
   const renew = (): Promise<string | undefined> =>
-    (pending ??= ask().finally(() => {
+    (pending ??= fetchToken().finally(() => {
       pending = undefined
-      plan()
+      scheduleRenewal()
     }))
 
-  const ask = async (): Promise<string | undefined> => {
+  const fetchToken = async (): Promise<string | undefined> => {
     if (!isFetched) return undefined
     const before = token
     token = await source(reason)
@@ -48,7 +48,7 @@ export function createTokens(source: TokenSource | undefined, clock: Clock): Tok
   }
 
   /** Schedules the renewal. If it fails, the next attempt is scheduled within the remaining time. */
-  const plan = (): void => {
+  const scheduleRenewal = (): void => {
     cancel()
     const leftMs = expiry(token) - clock.date()
     // An expired token is left to the broker to judge: this machine's clock may be wrong.

@@ -42,7 +42,7 @@ export type InputOf<Map extends TopicMap, Name extends string> =
 export type Schemas = Readonly<Record<string, Schema>>
 
 /** The topic types that schemas define. */
-export type MapOf<Given extends Schemas> = {[Key in keyof Given]: Given[Key]}
+export type MapOf<SchemaMap extends Schemas> = {[Key in keyof SchemaMap]: SchemaMap[Key]}
 
 /** The schema of a topic: by its exact name, else the first pattern that matches. */
 export function schemaOf(schemas: Schemas | undefined, topic: string): Schema | undefined {

@@ -18,7 +18,7 @@ export type AskOptions = RequestOptions
 export interface TopicSettings {
   /** Whether the cluster tracks who is subscribed. */
   readonly presence?: boolean
-  /** The topic is deleted when nothing was published to it for so long. `null`: never. */
+  /** The topic is deleted after this long without a publish. `null`: never. */
   readonly expireAfterSeconds?: number | null
 }
 
@@ -30,7 +30,7 @@ export interface Occupancy {
   readonly complete: boolean
 }
 
-/** A client with any types of topics. */
+/** A client with any topic types. */
 export type AnyClient = Pick<Client, 'request'>
 
 /**
@@ -51,10 +51,10 @@ export async function createTopic(
 
 /** Returns a topic, or `undefined` if it doesn't exist. */
 export async function getTopic(client: AnyClient, name: string, options?: RequestOptions): Promise<Topic | undefined> {
-  return (await send(client, 'GET', topicPath(name), undefined, options).catch(ifMissing)) as Topic | undefined
+  return (await send(client, 'GET', topicPath(name), undefined, options).catch(ignoreNotFound)) as Topic | undefined
 }
 
-/** Changes a topic's settings. What is left out stays as it is. */
+/** Changes a topic's settings. Omitted ones are unchanged. */
 export async function changeTopic(
   client: AnyClient,
   name: string,
@@ -72,12 +72,12 @@ export async function getOccupancy(
   options?: RequestOptions,
 ): Promise<Occupancy | undefined> {
   const path = `${topicPath(name)}/occupancy`
-  return (await send(client, 'GET', path, undefined, options).catch(ifMissing)) as Occupancy | undefined
+  return (await send(client, 'GET', path, undefined, options).catch(ignoreNotFound)) as Occupancy | undefined
 }
 
 /** Deletes a topic and its messages, if it exists. Subscribers are notified. */
 export async function deleteTopic(client: AnyClient, name: string, options?: RequestOptions): Promise<void> {
-  await send(client, 'DELETE', topicPath(name), undefined, options).catch(ifMissing)
+  await send(client, 'DELETE', topicPath(name), undefined, options).catch(ignoreNotFound)
 }
 
 /** Lists all topics, or those with a prefix, sorted by the bytes of their names. */
@@ -107,6 +107,6 @@ async function send(
   return (await client.request({method, path, ...content, ...options})).body
 }
 
-function ifMissing(error: unknown): undefined {
+function ignoreNotFound(error: unknown): undefined {
   if (!(error instanceof RefusedError) || error.code !== 'topic-not-found') throw error
 }

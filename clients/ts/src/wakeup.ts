@@ -4,8 +4,8 @@
  */
 const CHANGES = ['online', 'pageshow', 'visibilitychange'] as const
 
-/** Listens for these events. With `isNew`, open connections can't be trusted. Returns a function that stops it. */
-export function onWakeup(onChange: (isNew: boolean) => void): () => void {
+/** Listens for these events. With `networkChanged`, open connections may be dead. Returns a function to stop. */
+export function onWakeup(onChange: (networkChanged: boolean) => void): () => void {
   // Missing on servers.
   const {addEventListener, removeEventListener} = globalThis as Partial<typeof globalThis>
   const listener = ({type, persisted}: Event & {persisted?: boolean}): void => {

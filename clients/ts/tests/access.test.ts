@@ -6,7 +6,7 @@ import {join} from 'node:path'
 import {describe, expect, onTestFinished, test} from 'vitest'
 
 import {createClient, type Client, type PlainOptions, type RefusedError, type TokenReason} from '../src/index.js'
-import {Chromium, isMissing, openScript} from './support/chromium.js'
+import {Chromium, noBrowser, openScript} from './support/chromium.js'
 import {startNode, until, type Broker} from './support/cluster.js'
 
 const SECRET = '0123456789abcdef0123456789abcdef'
@@ -27,7 +27,7 @@ function sign(repl: Rights, seconds = 600, secret = SECRET): string {
 }
 
 /** A node that requires tokens, except to subscribe to `public:**`. */
-function startGuarded(...args: string[]): Promise<Broker> {
+function startNodeWithAuth(...args: string[]): Promise<Broker> {
   const directory = mkdtempSync(join(tmpdir(), 'repl-secret-'))
   onTestFinished(() => rmSync(directory, {recursive: true}))
   writeFileSync(join(directory, 'secret'), SECRET)
@@ -50,7 +50,7 @@ function startClient(node: Broker, token: PlainOptions['token'] & {}): Client {
 const writer = (node: Broker): Client => startClient(node, () => sign({publish: ['**']}))
 
 test('a token is replaced before it expires, and the stream continues without a gap', async () => {
-  const node = await startGuarded('--max-messages', '1000000')
+  const node = await startNodeWithAuth('--max-messages', '1000000')
   const reasons: TokenReason[] = []
   const reader = startClient(node, (reason) => {
     reasons.push(reason)
@@ -71,7 +71,7 @@ test('a token is replaced before it expires, and the stream continues without a 
 })
 
 test('a refused token is replaced once, for streams and requests together', async () => {
-  const node = await startGuarded()
+  const node = await startNodeWithAuth()
   const reasons: TokenReason[] = []
   const client = startClient(node, (reason) => {
     reasons.push(reason)
@@ -86,10 +86,10 @@ test('a refused token is replaced once, for streams and requests together', asyn
 })
 
 test('a client without a valid token is denied, and stops asking', async () => {
-  const node = await startGuarded()
-  let asked = 0
+  const node = await startNodeWithAuth()
+  let calls = 0
   const client = startClient(node, () => {
-    asked++
+    calls++
     return sign({subscribe: ['news']}, 600, 'x'.repeat(32))
   })
   let error: unknown
@@ -98,11 +98,11 @@ test('a client without a valid token is denied, and stops asking', async () => {
   expect(error).toMatchObject({code: 'invalid-token', status: 401} satisfies Partial<RefusedError>)
   await expect(client.publish('news', 1)).rejects.toMatchObject({code: 'invalid-token'})
   // A token and its replacement, for the stream and for the publish.
-  expect(asked).toBeLessThanOrEqual(4)
+  expect(calls).toBeLessThanOrEqual(4)
 })
 
 test('subscriptions that the token does not allow are denied, and the others continue', async () => {
-  const node = await startGuarded()
+  const node = await startNodeWithAuth()
   const client = startClient(node, sign({subscribe: ['news:*'], publish: ['news:1']}))
   const errors: Record<string, unknown> = {}
   const seen: unknown[] = []
@@ -118,9 +118,9 @@ test('subscriptions that the token does not allow are denied, and the others con
   await expect(client.publish('inbox:7', 1)).rejects.toMatchObject({code: 'topic-not-found'})
 })
 
-describe.skipIf(isMissing)('a page in Chromium', () => {
+describe.skipIf(noBrowser)('a page in Chromium', () => {
   test('uses tokens that its application fetches', async () => {
-    const node = await startGuarded()
+    const node = await startNodeWithAuth()
     const page = await openScript('tests/portable/page.ts')
     const reasons: string[] = []
     await page.exposeFunction('fetchToken', (reason: string) => {
@@ -139,8 +139,8 @@ describe.skipIf(isMissing)('a page in Chromium', () => {
     await page.evaluate('client.close()')
   })
 
-  test('gets a ticket for an EventSource, which reconnects with it until it is revoked', async () => {
-    const node = await startGuarded()
+  test('gets a stream ticket for an EventSource, which reconnects with it until it is revoked', async () => {
+    const node = await startNodeWithAuth()
     const publisher = writer(node)
     const chromium = await Chromium.start({})
     const page = await chromium.open()

@@ -4,7 +4,7 @@ import {createClient, type Message} from '../src/index.js'
 import {collect, connect} from './support/client.js'
 import {FakeClock} from './support/clock.js'
 import {until} from './support/cluster.js'
-import {answer, frame, message, open, ready, Scripted} from './support/scripted.js'
+import {respond, frame, message, open, ready, MockServer} from './support/mock-server.js'
 
 describe('a page event', () => {
   /** Stubs the page's events. Returns a function that dispatches one. */
@@ -18,7 +18,7 @@ describe('a page event', () => {
 
   test('leaves a connecting stream alone, unless the network changed', async () => {
     const dispatch = stubPageEvents()
-    const server = await Scripted.start()
+    const server = await MockServer.start()
     server.onStream = () => {}
     // With such a long backoff, a failure would be noticed.
     const client = connect(server, {backoffMinMs: 3_600_000, backoffMaxMs: 3_600_000})
@@ -43,7 +43,7 @@ describe('a page event', () => {
 
   test('that says the network is back opens one new stream, not two', async () => {
     const dispatch = stubPageEvents()
-    const server = await Scripted.start()
+    const server = await MockServer.start()
     server.onStream = ({response}, count) => {
       if (count === 1) return void response.destroy()
       open(response)
@@ -64,29 +64,29 @@ describe('a page event', () => {
 describe('a closed client', () => {
   test('sends no requests and leaves no timers', async () => {
     const clock = new FakeClock()
-    let asked = 0
-    const lost = createClient({
+    let calls = 0
+    const unresolved = createClient({
       clock,
       url() {
-        asked++
+        calls++
         throw new Error('no directory')
       },
     })
-    lost.subscribe('news', () => {})
-    await until('the client to wait', () => lost.state.kind === 'offline')
-    lost.close()
-    clock.pass(60_000)
+    unresolved.subscribe('news', () => {})
+    await until('the client to wait', () => unresolved.state.kind === 'offline')
+    unresolved.close()
+    clock.advance(60_000)
     await new Promise((resolve) => setImmediate(resolve))
-    expect([asked, clock.timers]).toEqual([1, []])
+    expect([calls, clock.timers]).toEqual([1, []])
 
-    const server = await Scripted.start()
+    const server = await MockServer.start()
     server.onStream = ({response}) => {
       open(response)
       response.write(ready(0) + frame(0, {nodes: [], withinMs: 60_000}, 'repl.move'))
     }
     const client = connect(server, {clock})
     collect(client)
-    await until('the order to move', () => client.state.kind === 'live')
+    await until('the repl.move event', () => client.state.kind === 'live')
     client.close()
     await until('every timer to be cancelled', () => clock.timers.length === 0)
   })
@@ -111,10 +111,10 @@ describe('a closed client', () => {
 
 describe('a publish', () => {
   test('that is redirected counts as failed, and goes to another node', async () => {
-    const server = await Scripted.start()
+    const server = await MockServer.start()
     server.onRequest = ({request, response}, count) => {
-      if (count === 1) return answer(response, 301, {}, {Location: '/topics/news'})
-      answer(response, request.method === 'POST' ? 201 : 200, {id: 'aaaaaaaa-1', seq: 1})
+      if (count === 1) return respond(response, 301, {}, {Location: '/topics/news'})
+      respond(response, request.method === 'POST' ? 201 : 200, {id: 'aaaaaaaa-1', seq: 1})
     }
     const client = connect(server)
     expect(await client.publish('news', 1)).toEqual({id: 'aaaaaaaa-1', seq: 1, repeated: false})
@@ -123,10 +123,10 @@ describe('a publish', () => {
   })
 })
 
-describe('a broker that is not there', () => {
+describe('an unreachable broker', () => {
   test.each([
-    ['is named once on the console', false],
-    ['is not, if somebody listens for states', true],
+    ['is reported once on the console', false],
+    ['is not reported if there is a state listener', true],
   ])('%s', async (_, isListening) => {
     const warn = vi.spyOn(console, 'warn').mockReturnValue()
     onTestFinished(() => warn.mockRestore())
@@ -144,19 +144,19 @@ describe('a broker that is not there', () => {
     await until('the first attempts', () => attempts === 2)
     expect(warn).not.toHaveBeenCalled()
     await until('the publish to fail', () => {
-      clock.pass(1_000)
+      clock.advance(1_000)
       return clock.now() > 70_000
     })
     await failure
-    const said = 'repl: still trying: unreachable: http://127.0.0.1:9: ECONNREFUSED'
-    expect(warn.mock.calls).toEqual(isListening ? [] : [[said]])
+    const warning = 'repl: still trying: unreachable: http://127.0.0.1:9: ECONNREFUSED'
+    expect(warn.mock.calls).toEqual(isListening ? [] : [[warning]])
     client.close()
   })
 })
 
 describe('a clock', () => {
   test('that differs from the broker’s is corrected in `now`', async () => {
-    const server = await Scripted.start()
+    const server = await MockServer.start()
     server.onStream = ({response}) => {
       response.setHeader('Date', 'Thu, 01 Jan 2026 10:00:00 GMT')
       open(response)
@@ -166,14 +166,14 @@ describe('a clock', () => {
     const client = createClient({url: server.url, clock})
     expect(client.now()).toBe(Date.parse('2026-01-01T00:00:00Z'))
     await client.subscribe('news', () => {}).ready
-    clock.pass(2_000)
+    clock.advance(2_000)
     // The header leaves out the milliseconds: half a second on average.
     expect(client.now()).toBe(Date.parse('2026-01-01T10:00:02.500Z'))
     client.close()
   })
 
   test('that jumps by years changes nothing; a machine that slept reopens its stream', async () => {
-    const server = await Scripted.start()
+    const server = await MockServer.start()
     server.onStream = ({response}, count) => {
       open(response)
       response.write(count === 1 ? ready(0) : message(1) + ready(1))
@@ -184,14 +184,14 @@ describe('a clock', () => {
     await until('a live stream', () => client.state.kind === 'live')
     for (const years of [10, -20]) {
       clock.setDate(clock.date() + years * 365 * 86_400_000)
-      clock.pass(500)
+      clock.advance(500)
     }
     expect([client.state.kind, server.streams.length]).toEqual(['live', 1])
     clock.sleep(3_600_000)
     await until('the client to notice', () => client.state.kind === 'offline')
     expect(client.state).toMatchObject({error: {code: 'stalled'}})
     await until('a second stream', () => {
-      clock.pass(1_000)
+      clock.advance(1_000)
       return seen.messages.length === 1
     })
     expect(server.streams[1]?.url.searchParams.get('after')).toBe('aaaaaaaa-0')
@@ -201,58 +201,58 @@ describe('a clock', () => {
 
 describe('a token', () => {
   test('is sent, and after a refusal fetched once for all concurrent requests', async () => {
-    const server = await Scripted.start()
+    const server = await MockServer.start()
     let valid = 'second'
     server.onStream = ({request, response}) => {
-      if (request.headers.authorization !== `Bearer ${valid}`) return answer(response, 401, {code: 'unauthorized'})
+      if (request.headers.authorization !== `Bearer ${valid}`) return respond(response, 401, {code: 'unauthorized'})
       open(response)
       response.write(ready(0))
     }
     server.onRequest = ({request, response}) => {
       const isKnown = request.headers.authorization === `Bearer ${valid}`
-      answer(response, isKnown ? 201 : 401, isKnown ? {id: 'aaaaaaaa-1', seq: 1} : {code: 'unauthorized'})
+      respond(response, isKnown ? 201 : 401, isKnown ? {id: 'aaaaaaaa-1', seq: 1} : {code: 'unauthorized'})
     }
-    const asked: string[] = []
+    const reasons: string[] = []
     const tokens = ['first', 'second', 'third']
     const client = connect(server, {
       token: async (reason) => {
-        asked.push(reason)
-        return tokens[asked.length - 1] ?? 'last'
+        reasons.push(reason)
+        return tokens[reasons.length - 1] ?? 'last'
       },
     })
     collect(client)
     await Promise.all([client.publish('news', 1), client.publish('news', 2)])
     await until('a live stream', () => client.state.kind === 'live')
-    expect(asked).toEqual(['first', 'refused'])
+    expect(reasons).toEqual(['first', 'refused'])
 
     valid = 'nothing that is ever fetched'
     await expect(client.publish('news', 3)).rejects.toMatchObject({code: 'unauthorized', status: 401})
-    expect(asked).toEqual(['first', 'refused', 'refused'])
+    expect(reasons).toEqual(['first', 'refused', 'refused'])
     client.close()
   })
 
   test("that can't be fetched is requested again", async () => {
-    const server = await Scripted.start()
+    const server = await MockServer.start()
     server.onStream = ({request, response}) => {
-      if (request.headers.authorization !== 'Bearer third') return answer(response, 401, {code: 'unauthorized'})
+      if (request.headers.authorization !== 'Bearer third') return respond(response, 401, {code: 'unauthorized'})
       open(response)
       response.write(ready(0))
     }
-    let asked = 0
+    let calls = 0
     const client = connect(server, {
       token() {
-        if (++asked === 2) throw new Error('the token service is down')
-        return asked === 1 ? 'first' : 'third'
+        if (++calls === 2) throw new Error('the token service is down')
+        return calls === 1 ? 'first' : 'third'
       },
     })
     const seen = collect(client)
     await until('a live stream', () => client.state.kind === 'live' || seen.error)
-    expect([seen.error, asked]).toEqual([undefined, 3])
+    expect([seen.error, calls]).toEqual([undefined, 3])
     client.close()
   })
 
   test('that is a JWT is replaced before it expires, without a moment offline', async () => {
-    const server = await Scripted.start()
+    const server = await MockServer.start()
     const claims = (exp: number): string => `x.${Buffer.from(JSON.stringify({exp})).toString('base64url')}.x`
     let fetched = 0
     server.onStream = ({response}) => {
@@ -271,13 +271,13 @@ describe('a token', () => {
 })
 
 describe('a publish', () => {
-  test('is retried under its key until it is stored', async () => {
-    const server = await Scripted.start()
+  test('is retried with its idempotency key until it is stored', async () => {
+    const server = await MockServer.start()
     server.onRequest = ({response}, count) => {
       if (count === 1) return response.destroy()
-      if (count === 2) return answer(response, 503, {code: 'no-leader'}, {'Retry-After': '0'})
-      if (count === 3) return answer(response, 504, {code: 'outcome-unknown'})
-      answer(response, 200, {id: 'aaaaaaaa-1', seq: 1})
+      if (count === 2) return respond(response, 503, {code: 'no-leader'}, {'Retry-After': '0'})
+      if (count === 3) return respond(response, 504, {code: 'outcome-unknown'})
+      respond(response, 200, {id: 'aaaaaaaa-1', seq: 1})
     }
     const client = connect(server)
     expect(await client.publish('a/b:ü', {n: 1}, {type: 'kind', headers: {a: 'b'}})).toEqual({
@@ -300,8 +300,8 @@ describe('a publish', () => {
   })
 
   test('ends with its signal or at its deadline', async () => {
-    const server = await Scripted.start()
-    server.onRequest = ({response}) => answer(response, 503, {})
+    const server = await MockServer.start()
+    server.onRequest = ({response}) => respond(response, 503, {})
     const client = connect(server)
     const abort = new AbortController()
     const publish = client.publish('news', 1, {signal: abort.signal})
@@ -316,12 +316,12 @@ describe('a publish', () => {
   })
 
   test("ends with its signal whatever it waits for, and does not count as a node's failure", async () => {
-    const nowhere = createClient({url: () => new Promise(() => {})})
-    await expect(nowhere.publish('news', 1, {signal: AbortSignal.timeout(10)})).rejects.toMatchObject({
+    const neverResolved = createClient({url: () => new Promise(() => {})})
+    await expect(neverResolved.publish('news', 1, {signal: AbortSignal.timeout(10)})).rejects.toMatchObject({
       name: 'TimeoutError',
     })
-    const server = await Scripted.start()
-    server.onRequest = ({response}, count) => count === 1 || answer(response, 201, {id: 'aaaaaaaa-1', seq: 1})
+    const server = await MockServer.start()
+    server.onRequest = ({response}, count) => count === 1 || respond(response, 201, {id: 'aaaaaaaa-1', seq: 1})
     const client = connect(server, {backoffMinMs: 3_600_000, backoffMaxMs: 3_600_000})
     const abort = new AbortController()
     const first = client.publish('news', 1, {signal: abort.signal})
@@ -334,27 +334,27 @@ describe('a publish', () => {
   })
 
   test('learns the other nodes', async () => {
-    const [one, other] = [await Scripted.start(), await Scripted.start()]
+    const [one, other] = [await MockServer.start(), await MockServer.start()]
     one.members = other.members = [one, other].map(({url}) => ({clientUrl: url, state: 'up', connections: 1}))
-    for (const node of [one, other]) node.onRequest = ({response}) => answer(response, 201, {id: 'aaaaaaaa-1', seq: 1})
+    for (const node of [one, other]) node.onRequest = ({response}) => respond(response, 201, {id: 'aaaaaaaa-1', seq: 1})
     const client = connect(one)
     await client.publish('news', 1)
-    await until('the list of nodes to be requested', () => one.asked === 1)
+    await until('the list of nodes to be requested', () => one.clusterRequests === 1)
     one.onRequest = ({response}) => response.destroy()
     await client.publish('news', 2)
     expect(other.requests.length).toBe(1)
     client.close()
   })
 
-  test.each(['the time of day', 'the monotonic clock'])('is given up in time by %s', async (gone) => {
-    const server = await Scripted.start()
+  test.each(['the wall clock', 'the monotonic clock'])('times out by %s', async (advancedClock) => {
+    const server = await MockServer.start()
     const clock = new FakeClock()
     server.onRequest = ({response}) => {
       // One of them stands still while a machine sleeps, the other may be set back.
       const date = clock.date()
-      if (gone === 'the time of day') clock.setDate(date + 600_000)
+      if (advancedClock === 'the wall clock') clock.setDate(date + 600_000)
       else {
-        clock.pass(600_000)
+        clock.advance(600_000)
         clock.setDate(date)
       }
       response.destroy()
@@ -366,12 +366,12 @@ describe('a publish', () => {
   })
 
   test('is not sent again if the machine sleeps too long between two attempts', async () => {
-    const server = await Scripted.start()
+    const server = await MockServer.start()
     server.onRequest = ({response}) => response.destroy()
     const clock = new FakeClock()
     const client = connect(server, {clock, backoffMinMs: 20})
     const failure = expect(client.publish('news', 1)).rejects.toMatchObject({code: 'unreachable'})
-    // The timer of the request is gone, and that of the next attempt is there.
+    // The request's timeout is cancelled, and the backoff timer is set.
     await until('the wait for the next attempt', () => server.requests.length === 1 && clock.timers.join() === '10')
     clock.sleep(600_000)
     await failure
@@ -380,10 +380,10 @@ describe('a publish', () => {
   })
 
   test('that is sent again says how long ago it was first sent', async () => {
-    const server = await Scripted.start()
+    const server = await MockServer.start()
     server.onRequest = ({response}, count) => {
       if (count === 1) response.destroy()
-      else answer(response, 410, {code: 'key-forgotten', detail: 'Look at the topic.'})
+      else respond(response, 410, {code: 'key-forgotten', detail: 'Look at the topic.'})
     }
     const client = connect(server)
     await expect(client.publish('news', 1)).rejects.toMatchObject({name: 'RefusedError', code: 'key-forgotten'})
@@ -391,11 +391,11 @@ describe('a publish', () => {
     client.close()
   })
 
-  test('that is limited waits by itself, and other publishes go on', async () => {
-    const server = await Scripted.start()
+  test('that is rate-limited waits without blocking other publishes', async () => {
+    const server = await MockServer.start()
     server.onRequest = ({url, response}) => {
-      if (url.pathname !== '/topics/busy') return answer(response, 201, {id: 'aaaaaaaa-1', seq: 1})
-      answer(response, 429, {code: 'publish-rate', detail: 'Publish more slowly.'}, {'Retry-After': '60'})
+      if (url.pathname !== '/topics/busy') return respond(response, 201, {id: 'aaaaaaaa-1', seq: 1})
+      respond(response, 429, {code: 'publish-rate', detail: 'Publish more slowly.'}, {'Retry-After': '60'})
     }
     const clock = new FakeClock()
     const client = connect(server, {clock})
@@ -404,15 +404,15 @@ describe('a publish', () => {
     await until('it to wait', () => clock.timers.includes(60_000))
     // No time passes here.
     expect((await client.publish('news', 2)).seq).toBe(1)
-    clock.pass(60_000)
+    clock.advance(60_000)
     await failure
     client.close()
   })
 
-  test('that would create one topic too many is refused at once, in the words of the broker', async () => {
-    const server = await Scripted.start()
+  test('that would create one topic too many is refused at once, with the error text of the broker', async () => {
+    const server = await MockServer.start()
     const detail = 'The cluster has 2 topics, its limit.'
-    server.onRequest = ({response}) => answer(response, 429, {code: 'topics-full', detail}, {'Retry-After': '60'})
+    server.onRequest = ({response}) => respond(response, 429, {code: 'topics-full', detail}, {'Retry-After': '60'})
     const client = connect(server)
     const refusal = {name: 'RefusedError', status: 429, message: `topics-full: ${detail}`}
     await expect(client.publish('news', 1)).rejects.toMatchObject(refusal)
@@ -421,8 +421,8 @@ describe('a publish', () => {
   })
 
   test.each([400, 404, 413, 415, 422])('that is refused with %i is not retried', async (status) => {
-    const server = await Scripted.start()
-    server.onRequest = ({response}) => answer(response, status, {code: 'why', detail: 'Because.'})
+    const server = await MockServer.start()
+    server.onRequest = ({response}) => respond(response, status, {code: 'why', detail: 'Because.'})
     const client = connect(server)
     await expect(client.publish('news', 1)).rejects.toMatchObject({
       name: 'RefusedError',
@@ -436,9 +436,9 @@ describe('a publish', () => {
 
 describe('a loop', () => {
   test('that is slow pauses the stream without a timeout, and gets everything', async () => {
-    const server = await Scripted.start()
+    const server = await MockServer.start()
     const count = 20_000
-    let isHeld = true
+    let isBlocked = true
     server.onStream = ({response}) => {
       open(response)
       response.write(ready(0))
@@ -447,7 +447,7 @@ describe('a loop', () => {
       const write = (): void => {
         while (position < count) if (!response.write(message(++position, 'news', text))) break
         if (position < count) response.once('drain', write)
-        else isHeld = false
+        else isBlocked = false
       }
       write()
     }
@@ -459,8 +459,8 @@ describe('a loop', () => {
     expect(first.value).toMatchObject({seq: 1})
     // With a thousand unread messages, the client stops reading from the stream.
     await until('the client to wait for its reader', () => Number(news.cursor?.split('-')[1]) > 1_000)
-    clock.pass(3_600_000)
-    expect([isHeld, server.streams.length, client.state.kind]).toEqual([true, 1, 'live'])
+    clock.advance(3_600_000)
+    expect([isBlocked, server.streams.length, client.state.kind]).toEqual([true, 1, 'live'])
     let last = 1
     while (last < count) {
       const {value} = await loop.next()
@@ -472,7 +472,7 @@ describe('a loop', () => {
   })
 
   test('can be left while it waits, and before it starts', async () => {
-    const server = await Scripted.start()
+    const server = await MockServer.start()
     server.onStream = ({response}) => {
       open(response)
       response.write(ready(0))
@@ -491,7 +491,7 @@ describe('a loop', () => {
   })
 
   test('that requests several messages at once gets them in order', async () => {
-    const server = await Scripted.start()
+    const server = await MockServer.start()
     server.onStream = ({response}) => {
       open(response)
       response.write(ready(0))
@@ -500,13 +500,13 @@ describe('a loop', () => {
     const stream = client.subscribe('news')
     await stream.ready
     const [loop, same] = [stream[Symbol.asyncIterator](), stream[Symbol.asyncIterator]()]
-    const asked = [loop.next(), same.next(), loop.next(), loop.next()]
+    const pending = [loop.next(), same.next(), loop.next(), loop.next()]
     server.streams[0]?.response.write(message(1))
-    await asked[0]
+    await pending[0]
     server.streams[0]?.response.write(message(2) + message(3))
-    const [one, two, three] = await Promise.all(asked.slice(0, 3))
+    const [one, two, three] = await Promise.all(pending.slice(0, 3))
     expect([one, two, three].map((result) => (result?.value as Message).seq)).toEqual([1, 2, 3])
     client.close()
-    expect((await asked[3])?.done).toBe(true)
+    expect((await pending[3])?.done).toBe(true)
   })
 })

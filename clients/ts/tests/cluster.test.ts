@@ -1,7 +1,7 @@
 import {describe, expect, onTestFinished, test} from 'vitest'
 
 import {createClient, createTopic, type Client, type ConnectionState, type Message} from '../src/index.js'
-import {isMissing, openScript} from './support/chromium.js'
+import {noBrowser, openScript} from './support/chromium.js'
 import {Balancer, currentTest, startNode, startNodes, until, type Broker} from './support/cluster.js'
 
 /** Kills in the long test. `make client-chaos` sets more. */
@@ -47,10 +47,10 @@ function inOrder(publishers: readonly Publisher[]): unknown[] {
   return publishers.flatMap(({stored}) => stored).sort((one, other) => position(one) - position(other))
 }
 
-const brief = ({id, topic, value}: Message): unknown => ({id, topic, value})
+const summarize = ({id, topic, value}: Message): unknown => ({id, topic, value})
 
 describe('a cluster of three', () => {
-  test.skipIf(isMissing)(
+  test.skipIf(noBrowser)(
     `gives a page in Chromium with 20 topics the exact sequence over ${KILLS} kills`,
     async ({annotate}) => {
       const nodes = await startNodes()
@@ -78,37 +78,37 @@ describe('a cluster of three', () => {
       await page.waitForFunction("client.state.kind === 'live'")
 
       const publishers = [0, 1, 2, 3].map((name) => new Publisher(writer, TOPICS, name))
-      const has = (id: string) =>
+      const waitForMessage = (id: string) =>
         page.waitForFunction(
           (id) =>
             (globalThis as unknown as {seen: {messages: Message[]}}).seen.messages.some((message) => message.id === id),
           id,
         )
-      let served = 0
+      let servingKills = 0
       for (let kill = 0; kill < KILLS; kill++) {
         const before = publishers.map(({stored}) => stored.length)
         const at = await page.evaluate('client.state.url')
         // Every second time, the node that serves the page, so that the page has to reconnect.
         const node = kill % 2 ? pick(nodes) : (nodes.find(({url}) => url === at) ?? pick(nodes))
-        if (node.url === at) served++
+        if (node.url === at) servingKills++
         await node.kill()
         await until('every publisher to go on', () =>
           publishers.every(({stored}, n) => stored.length > (before[n] ?? 0) + 3),
         )
-        await has(publishers[0]?.stored.at(-1)?.id ?? '')
+        await waitForMessage(publishers[0]?.stored.at(-1)?.id ?? '')
         await node.run()
       }
       await Promise.all(publishers.map((publisher) => publisher.stop()))
       const published = inOrder(publishers)
-      await has((published.at(-1) as Message).id)
+      await waitForMessage((published.at(-1) as Message).id)
 
       const seen = (await page.evaluate('seen')) as {messages: Message[]; states: ConnectionState[]; gaps: unknown[]}
-      expect(seen.messages.map(brief)).toEqual(published)
+      expect(seen.messages.map(summarize)).toEqual(published)
       expect(seen.gaps).toEqual([])
       const opened = seen.states.filter(({kind}) => kind === 'live').length
-      expect(opened).toBeGreaterThan(served)
+      expect(opened).toBeGreaterThan(servingKills)
       await annotate(
-        `${published.length} messages, ${KILLS} kills, ${served} of the serving node, live ${opened} times`,
+        `${published.length} messages, ${KILLS} kills, ${servingKills} of the serving node, live ${opened} times`,
       )
     },
     60_000 + KILLS * 20_000,
@@ -142,7 +142,7 @@ describe('a cluster of three', () => {
     }
     await publisher.stop()
     await until('the last message', () => seen.at(-1)?.id === publisher.stored.at(-1)?.id)
-    expect(seen.map(brief)).toEqual(publisher.stored)
+    expect(seen.map(summarize)).toEqual(publisher.stored)
   })
 
   test('moves streams from node to node without interruption as each one drains', async () => {
@@ -162,13 +162,13 @@ describe('a cluster of three', () => {
     }
     await publisher.stop()
     await until('the last message', () => seen.at(-1)?.id === publisher.stored.at(-1)?.id)
-    expect(seen.map(brief)).toEqual(publisher.stored)
+    expect(seen.map(summarize)).toEqual(publisher.stored)
     expect(states).not.toContain('offline')
   })
 })
 
 describe('a node', () => {
-  test('behind a balancer is reached through it, not past it', async () => {
+  test('behind a balancer is reached through it, never directly', async () => {
     const node = await startNode('--auto-create')
     const balancer = await Balancer.start(currentTest(), [node])
     const client = startClient(balancer.url)
@@ -176,16 +176,16 @@ describe('a node', () => {
     await client.subscribe('news', (message) => seen.push(message)).ready
     const stored = [await client.publish('news', 1)]
     await until('the first message', () => seen.length === 1)
-    balancer.away()
+    balancer.goOffline()
     await until('the client to notice', () => client.state.kind === 'offline')
-    balancer.back()
+    balancer.goOnline()
     stored.push(await client.publish('news', 2))
     await until('the second message', () => seen.length === 2)
     expect(seen.map(({id}) => id)).toEqual(stored.map(({id}) => id))
     expect(client.state).toEqual({kind: 'live', url: balancer.url})
   })
 
-  test.skipIf(isMissing)("is contacted at once when a page's network is back", async () => {
+  test.skipIf(noBrowser)("is contacted at once when a page's network is back", async () => {
     const node = await startNode('--auto-create')
     const page = await openScript('tests/portable/page.ts')
     const [balancer, writer] = [await Balancer.start(currentTest(), [node]), startClient(node.url)]
@@ -199,16 +199,16 @@ describe('a node', () => {
     }
     await page.evaluate(start, balancer.url)
     await page.waitForFunction("client.state.kind === 'live'")
-    balancer.away()
+    balancer.goOffline()
     await page.waitForFunction("client.state.kind === 'offline'")
     await page.context().setOffline(true)
-    balancer.back()
+    balancer.goOnline()
     await writer.publish('news', 'meanwhile')
     await page.context().setOffline(false)
     await page.waitForFunction("values.includes('meanwhile')")
   })
 
-  test.skipIf(isMissing).each(["new Event('online')", "new PageTransitionEvent('pageshow', {persisted: true})"])(
+  test.skipIf(noBrowser).each(["new Event('online')", "new PageTransitionEvent('pageshow', {persisted: true})"])(
     'gets a new stream on %s, since the old one may be dead, and the page never goes offline',
     async (event) => {
       const node = await startNode('--auto-create')

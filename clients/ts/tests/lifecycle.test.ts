@@ -5,7 +5,7 @@ import {createMessageStore} from '../src/react/message-store.js'
 import {createLatest} from '../src/react/message-list.js'
 import {connect} from './support/client.js'
 import {until} from './support/cluster.js'
-import {frame, message, ready, Scripted} from './support/scripted.js'
+import {frame, message, ready, MockServer} from './support/mock-server.js'
 
 const end = (position: number): string => frame(position, {topic: 'news'}, 'repl.end')
 const deleted = (position: number): string => frame(position, {topic: 'news', deleted: true}, 'repl.topic')
@@ -13,7 +13,7 @@ const last = (position: number): string => frame(position, {topic: 'news', value
 
 /** A client, and functions that write to its stream with this number once it is open. `finish` also ends it. */
 async function start() {
-  const server = await Scripted.start()
+  const server = await MockServer.start()
   const client = connect(server)
   onTestFinished(() => client.close())
   const write = async (n: number, ...events: string[]): Promise<void> => {

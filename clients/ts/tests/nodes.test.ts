@@ -21,12 +21,12 @@ function cluster(
   return {nodes} as unknown as Cluster
 }
 
-async function draws(nodes: Nodes, clock: FakeClock, preferred?: string[]): Promise<string[]> {
+async function chosenUrls(nodes: Nodes, clock: FakeClock, preferred?: string[]): Promise<string[]> {
   const urls = new Set<string>()
   // All pairs of random choices.
   for (const one of [0, 0.4, 0.8]) {
     for (const other of [0, 0.5, 0.9]) {
-      clock.chances = [one, other]
+      clock.randomValues = [one, other]
       urls.add((await nodes.choose(preferred)).url)
     }
   }
@@ -38,9 +38,9 @@ const backoff = (failures: number): number => 100 * 2 ** failures
 test('of two random nodes the one with fewer connections is chosen, so never the busiest', async () => {
   const clock = new FakeClock()
   const nodes = createNodes(URLS, clock, backoff)
-  expect(await draws(nodes, clock)).toEqual(URLS)
+  expect(await chosenUrls(nodes, clock)).toEqual(URLS)
   nodes.learn(cluster({'http://a': 5, 'http://b': 9, 'http://c/': 7}))
-  expect(await draws(nodes, clock)).toEqual(['http://a', 'http://c'])
+  expect(await chosenUrls(nodes, clock)).toEqual(['http://a', 'http://c'])
 })
 
 test('a node with a busy CPU is not chosen, and one with more cores gets more connections', async () => {
@@ -49,7 +49,7 @@ test('a node with a busy CPU is not chosen, and one with more cores gets more co
   await nodes.choose()
   const connections = {'http://a': 1, 'http://b': 90, 'http://c': 90}
   nodes.learn(cluster(connections, {}, {'http://a': {cpu: 0.9}, 'http://b': {cpu: 0.05}, 'http://c': {cpu: 0.02}}))
-  expect(await draws(nodes, clock)).toEqual(['http://b', 'http://c'])
+  expect(await chosenUrls(nodes, clock)).toEqual(['http://b', 'http://c'])
   nodes.learn(
     cluster(
       {...connections, 'http://a': 50},
@@ -57,7 +57,7 @@ test('a node with a busy CPU is not chosen, and one with more cores gets more co
       {'http://a': {cores: 2}, 'http://b': {cores: 8}, 'http://c': {cores: 4}},
     ),
   )
-  expect(await draws(nodes, clock)).toEqual(['http://b', 'http://c'])
+  expect(await chosenUrls(nodes, clock)).toEqual(['http://b', 'http://c'])
 })
 
 test('a failing node is avoided for longer each time, and at least for its Retry-After', async () => {
@@ -81,13 +81,13 @@ test('a failing node is avoided for longer each time, and at least for its Retry
 test('nodes that are being avoided are not chosen while there are others, even if preferred', async () => {
   const clock = new FakeClock()
   const nodes = createNodes(URLS, clock, backoff)
-  clock.chances = [0]
+  clock.randomValues = [0]
   nodes.failed(await nodes.choose(), 1_000)
-  expect(await draws(nodes, clock)).toEqual(['http://b', 'http://c'])
-  expect(await draws(nodes, clock, ['http://b'])).toEqual(['http://b'])
-  expect(await draws(nodes, clock, ['http://a', 'http://unknown'])).toEqual(['http://b', 'http://c'])
-  clock.pass(1_000)
-  expect(await draws(nodes, clock)).toEqual(URLS)
+  expect(await chosenUrls(nodes, clock)).toEqual(['http://b', 'http://c'])
+  expect(await chosenUrls(nodes, clock, ['http://b'])).toEqual(['http://b'])
+  expect(await chosenUrls(nodes, clock, ['http://a', 'http://unknown'])).toEqual(['http://b', 'http://c'])
+  clock.advance(1_000)
+  expect(await chosenUrls(nodes, clock)).toEqual(URLS)
 })
 
 test('the nodes of a cluster are learned from a node, but not through a proxy', async () => {
@@ -95,11 +95,11 @@ test('the nodes of a cluster are learned from a node, but not through a proxy', 
   const direct = createNodes('http://a/', clock, backoff)
   await direct.choose()
   direct.learn(cluster({'http://a': 0, 'http://b': 0, 'http://c': 0}, {'http://c': 'draining'}))
-  expect(await draws(direct, clock)).toEqual(['http://a', 'http://b'])
-  const behind = createNodes('http://proxy', clock, backoff)
-  await behind.choose()
-  behind.learn(cluster({'http://a': 0, 'http://b': 0}))
-  expect(await draws(behind, clock)).toEqual(['http://proxy'])
+  expect(await chosenUrls(direct, clock)).toEqual(['http://a', 'http://b'])
+  const proxied = createNodes('http://proxy', clock, backoff)
+  await proxied.choose()
+  proxied.learn(cluster({'http://a': 0, 'http://b': 0}))
+  expect(await chosenUrls(proxied, clock)).toEqual(['http://proxy'])
 })
 
 test('a node that is reported as down is the last resort, and is not forgotten', async () => {
@@ -107,11 +107,11 @@ test('a node that is reported as down is the last resort, and is not forgotten',
   const nodes = createNodes('http://a', clock, backoff)
   const a = await nodes.choose()
   nodes.learn(cluster({'http://a': 9, 'http://b': 0, 'http://c': 0}, {'http://b': 'suspect', 'http://c': 'down'}))
-  expect(await draws(nodes, clock)).toEqual(['http://a'])
+  expect(await chosenUrls(nodes, clock)).toEqual(['http://a'])
   nodes.failed(a, 0)
-  expect(await draws(nodes, clock)).toEqual(['http://b', 'http://c'])
+  expect(await chosenUrls(nodes, clock)).toEqual(['http://b', 'http://c'])
   nodes.learn(cluster({'http://a': 9, 'http://b': 0, 'http://c': 0}, {'http://c': 'down'}))
-  expect(await draws(nodes, clock)).toEqual(['http://b'])
+  expect(await chosenUrls(nodes, clock)).toEqual(['http://b'])
 })
 
 test('a draining node is the last resort until it is reported as up', async () => {
@@ -119,40 +119,40 @@ test('a draining node is the last resort until it is reported as up', async () =
   const nodes = createNodes(URLS, clock, backoff)
   await nodes.choose()
   nodes.avoid('http://a')
-  expect(await draws(nodes, clock)).toEqual(['http://b', 'http://c'])
+  expect(await chosenUrls(nodes, clock)).toEqual(['http://b', 'http://c'])
   nodes.learn(cluster({'http://a': 0, 'http://b': 0, 'http://c': 0}))
-  expect(await draws(nodes, clock)).toEqual(URLS)
+  expect(await chosenUrls(nodes, clock)).toEqual(URLS)
   // If it is the only address, it is used at once: it may be a proxy, or be back soon.
-  const behind = createNodes('http://proxy', clock, backoff)
-  await behind.choose()
-  behind.avoid('http://proxy')
-  expect((await behind.choose()).notBefore).toBe(0)
+  const proxied = createNodes('http://proxy', clock, backoff)
+  await proxied.choose()
+  proxied.avoid('http://proxy')
+  expect((await proxied.choose()).notBefore).toBe(0)
 })
 
 test('the list of nodes is refreshed at the start, every five minutes, and when a node drains', async () => {
   const clock = new FakeClock()
   const nodes = createNodes('http://a', clock, backoff)
   const a = await nodes.choose()
-  const asks = (): boolean[] => [nodes.served(a), nodes.served(a)]
-  expect(asks()).toEqual([true, false])
-  clock.pass(299_999)
-  expect(asks()).toEqual([false, false])
-  clock.pass(1)
-  expect(asks()).toEqual([true, false])
+  const needsRefresh = (): boolean[] => [nodes.served(a), nodes.served(a)]
+  expect(needsRefresh()).toEqual([true, false])
+  clock.advance(299_999)
+  expect(needsRefresh()).toEqual([false, false])
+  clock.advance(1)
+  expect(needsRefresh()).toEqual([true, false])
   nodes.avoid('http://a')
-  expect(asks()).toEqual([true, false])
+  expect(needsRefresh()).toEqual([true, false])
 })
 
 test('a function for addresses is called at the start, and again when no node can be reached', async () => {
   const clock = new FakeClock()
   const answers = [['http://a'], ['http://b']]
-  let asked = 0
-  const nodes = createNodes(async () => answers[asked++] ?? [], clock, backoff)
+  let calls = 0
+  const nodes = createNodes(async () => answers[calls++] ?? [], clock, backoff)
   const [a] = await Promise.all([nodes.choose(), nodes.choose()])
-  expect([a?.url, asked]).toEqual(['http://a', 1])
+  expect([a?.url, calls]).toEqual(['http://a', 1])
   if (a) nodes.failed(a, 0)
   expect((await nodes.choose()).url).toBe('http://a')
-  expect([(await nodes.choose()).url, asked]).toEqual(['http://b', 2])
+  expect([(await nodes.choose()).url, calls]).toEqual(['http://b', 2])
 })
 
 test('a missing address is a temporary error', async () => {

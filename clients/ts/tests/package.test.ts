@@ -8,7 +8,7 @@ import {build} from 'esbuild'
 import {describe, expect, onTestFinished, test} from 'vitest'
 
 import {createClient} from '../src/index.js'
-import {Chromium, isMissing} from './support/chromium.js'
+import {Chromium, noBrowser} from './support/chromium.js'
 import {startNode} from './support/cluster.js'
 
 const root = new URL('..', import.meta.url).pathname
@@ -151,7 +151,7 @@ describe('the README', () => {
       rmSync(join(file, '..'), {recursive: true})
     }
   })
-  test.skipIf(isMissing)('has components that run', async () => {
+  test.skipIf(noBrowser)('has components that run', async () => {
     const {url} = await startNode('--auto-create')
     const files: Record<string, string> = {}
     const components = snippets.filter(({language}) => language === 'tsx')

@@ -5,21 +5,21 @@ import {createParser, EVENT_CHARS_MAX, type StreamEvent} from '../src/parser.js'
 
 const utf8 = new TextEncoder()
 
-interface Heard {
+interface Parsed {
   events: StreamEvent[]
   retries: number[]
 }
 
-function listen(...chunks: readonly (string | Uint8Array)[]): Heard {
-  const heard: Heard = {events: [], retries: []}
-  const feed = createParser({event: (event) => heard.events.push(event), retry: (ms) => heard.retries.push(ms)})
+function parse(...chunks: readonly (string | Uint8Array)[]): Parsed {
+  const parsed: Parsed = {events: [], retries: []}
+  const feed = createParser({event: (event) => parsed.events.push(event), retry: (ms) => parsed.retries.push(ms)})
   for (const chunk of chunks) feed(typeof chunk === 'string' ? utf8.encode(chunk) : chunk)
-  return heard
+  return parsed
 }
 
 /** The algorithm of the standard, line by line, as a slow reference. */
-function reference(bytes: Uint8Array): Heard {
-  const heard: Heard = {events: [], retries: []}
+function reference(bytes: Uint8Array): Parsed {
+  const parsed: Parsed = {events: [], retries: []}
   const lines = new TextDecoder()
     .decode(bytes)
     .replace(/\r\n|\r/g, '\n')
@@ -28,7 +28,7 @@ function reference(bytes: Uint8Array): Heard {
   let [data, type, id] = ['', '', '']
   for (const line of lines) {
     if (line === '') {
-      if (data !== '') heard.events.push({type: type || 'message', data: data.replace(/\n$/, ''), id})
+      if (data !== '') parsed.events.push({type: type || 'message', data: data.replace(/\n$/, ''), id})
       ;[data, type] = ['', '']
       continue
     }
@@ -37,9 +37,9 @@ function reference(bytes: Uint8Array): Heard {
     if (field === 'event') type = value
     if (field === 'data') data += `${value}\n`
     if (field === 'id' && !value.includes('\0')) id = value
-    if (field === 'retry' && /^[0-9]+$/.test(value)) heard.retries.push(Number(value))
+    if (field === 'retry' && /^[0-9]+$/.test(value)) parsed.retries.push(Number(value))
   }
-  return heard
+  return parsed
 }
 
 const FIXTURES: Record<string, string> = {
@@ -60,17 +60,17 @@ describe('the parser', () => {
   test.each(Object.entries(FIXTURES))('reads %s, wherever the chunks are split', (_, text) => {
     const bytes = utf8.encode(text)
     const expected = reference(bytes)
-    expect(listen(bytes)).toEqual(expected)
-    expect(listen(...Array.from(bytes, (byte) => Uint8Array.of(byte)))).toEqual(expected)
+    expect(parse(bytes)).toEqual(expected)
+    expect(parse(...Array.from(bytes, (byte) => Uint8Array.of(byte)))).toEqual(expected)
     for (let cut = 0; cut <= bytes.length; cut++) {
-      expect(listen(bytes.slice(0, cut), bytes.slice(cut)), `cut at ${cut}`).toEqual(expected)
+      expect(parse(bytes.slice(0, cut), bytes.slice(cut)), `cut at ${cut}`).toEqual(expected)
     }
   })
 
   test('replaces invalid UTF-8 as the standard does, and holds back incomplete characters', () => {
     const bytes = Uint8Array.of(...utf8.encode('data: a'), 0xff, 0xe2, 0x82, ...utf8.encode('b\n\ndata: '), 0xf0, 0x9f)
     for (let cut = 0; cut <= bytes.length; cut++) {
-      expect(listen(bytes.slice(0, cut), bytes.slice(cut)).events).toEqual([
+      expect(parse(bytes.slice(0, cut), bytes.slice(cut)).events).toEqual([
         {type: 'message', data: 'a\ufffd\ufffdb', id: ''},
       ])
     }
@@ -94,7 +94,7 @@ describe('the parser', () => {
       const bytes = utf8.encode(text)
       const cuts = Array.from({length: next(4)}, () => next(bytes.length + 1)).sort((a, b) => a - b)
       const chunks = [0, ...cuts].map((cut, n) => bytes.slice(cut, cuts[n] ?? bytes.length))
-      const {events, retries} = listen(...chunks)
+      const {events, retries} = parse(...chunks)
       expect({events, retries}, JSON.stringify(text)).toEqual(reference(bytes))
 
       const theirs: {type: string; data: string}[] = []
@@ -113,10 +113,10 @@ describe('the parser', () => {
   test('rejects an event that is larger than any broker sends', () => {
     const chunk = utf8.encode('x'.repeat(1024 * 1024))
     const chunks = (count: number): Uint8Array[] => Array.from({length: count}, () => chunk)
-    expect(() => listen('data: ', ...chunks(EVENT_CHARS_MAX / chunk.length))).toThrow(RangeError)
+    expect(() => parse('data: ', ...chunks(EVENT_CHARS_MAX / chunk.length))).toThrow(RangeError)
     const line = [utf8.encode('data: '), chunk, utf8.encode('\n')]
-    expect(() => listen(...Array.from({length: 17}, () => line).flat())).toThrow(RangeError)
-    expect(listen('data: ', ...chunks(15), '\n\n').events[0]?.data.length).toBe(15 * chunk.length)
+    expect(() => parse(...Array.from({length: 17}, () => line).flat())).toThrow(RangeError)
+    expect(parse('data: ', ...chunks(15), '\n\n').events[0]?.data.length).toBe(15 * chunk.length)
   })
 })
 

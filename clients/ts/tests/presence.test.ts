@@ -1,7 +1,7 @@
 import {expect, onTestFinished, test} from 'vitest'
 
 import {createClient, createTopic, getOccupancy, type Client, type Member, type PlainOptions} from '../src/index.js'
-import {isMissing, openScript, showsItems} from './support/chromium.js'
+import {noBrowser, openScript, waitForItems} from './support/chromium.js'
 import {startNode, startNodes, until} from './support/cluster.js'
 
 const GRACE = ['--presence-grace', '200ms']
@@ -105,14 +105,14 @@ test('no member appears to leave while nodes are killed', async () => {
   expect([ids(room.members), seen]).toEqual([users.join(), []])
 })
 
-test.skipIf(isMissing)('a component shows the members, over a stream shared between tabs', async () => {
+test.skipIf(noBrowser)('a component shows the members, over a stream shared between tabs', async () => {
   const url = await startRoom()
   const page = await openScript('tests/react/roster.tsx', 'start')
   await page.evaluate(`start(${JSON.stringify(url)})`)
-  await showsItems(page, 'me')
+  await waitForItems(page, 'me')
   const ada = connect(url, {as: 'ada'})
   ada.subscribe('room', () => {})
-  await showsItems(page, 'me', 'ada')
+  await waitForItems(page, 'me', 'ada')
   ada.close()
-  await showsItems(page, 'me')
+  await waitForItems(page, 'me')
 })

@@ -13,13 +13,13 @@ import {
 } from '../src/index.js'
 import {ReplProvider, useConnection, useTopic, useTopics} from '../src/react/index.js'
 import {createMessageStore} from '../src/react/message-store.js'
-import {createLast, createLatest} from '../src/react/message-list.js'
+import {createRecentList, createLatest} from '../src/react/message-list.js'
 import {bundle} from './support/bundle.js'
-import {Chromium, isMissing, openScript, showsItems} from './support/chromium.js'
+import {Chromium, noBrowser, openScript, waitForItems} from './support/chromium.js'
 import {startNode, until} from './support/cluster.js'
 import {limitSteps} from './support/steps.js'
 
-function Shown() {
+function TopicSummary() {
   const {messages, isReady} = useTopic('a')
   return <p>{`${useConnection().kind}, ${messages.length} messages, ready: ${isReady}`}</p>
 }
@@ -27,12 +27,12 @@ function Shown() {
 test('rendering on a server opens no connection, and shows an empty topic', () => {
   const fetch = () => Promise.reject(new Error('unexpected request'))
   const client = createClient({url: 'http://127.0.0.1:9', fetch})
-  const html = renderToString(<ReplProvider client={client}>{<Shown />}</ReplProvider>)
+  const html = renderToString(<ReplProvider client={client}>{<TopicSummary />}</ReplProvider>)
   expect(html).toBe('<p>idle, 0 messages, ready: false</p>')
-  expect(() => renderToString(<Shown />)).toThrow('no ReplProvider')
+  expect(() => renderToString(<TopicSummary />)).toThrow('no ReplProvider')
 })
 
-test.skipIf(isMissing)('a component in strict mode shows the last messages of its topic, once', async () => {
+test.skipIf(noBrowser)('a component in strict mode shows the last messages of its topic, once', async () => {
   const node = await startNode('--auto-create')
   const client = createClient({url: node.url})
   onTestFinished(() => client.close())
@@ -41,16 +41,16 @@ test.skipIf(isMissing)('a component in strict mode shows the last messages of it
   const page = await openScript('tests/react/page.tsx', 'start')
   await page.evaluate(`start(${JSON.stringify(node.url)})`)
 
-  await showsItems(page, '2', '3', '4')
+  await waitForItems(page, '2', '3', '4')
   await page.waitForFunction("document.querySelector('#ready').textContent === 'true'")
   await page.waitForFunction("document.querySelector('#state').textContent === 'live'")
   await client.publish('a', 5)
-  await showsItems(page, '3', '4', '5')
+  await waitForItems(page, '3', '4', '5')
 
   await page.evaluate("setTopic('b')")
-  await showsItems(page, 'first')
+  await waitForItems(page, 'first')
   await page.click('#publish', {force: true, noWaitAfter: true})
-  await showsItems(page, 'first', 'from b')
+  await waitForItems(page, 'first', 'from b')
   await until('one stream, of one topic', async () => {
     const subscribers = await Promise.all(['a', 'b'].map(async (topic) => (await getTopic(client, topic))?.subscribers))
     return subscribers.join() === '0,1'
@@ -94,37 +94,37 @@ async function openOrders(): Promise<{
   }
 }
 
-test.skipIf(isMissing)(
+test.skipIf(noBrowser)(
   'a component shows the latest message of each topic that matches, in a stable order',
   async () => {
     const {client, publish, open} = await openOrders()
     for (const id of [3, 1, 2]) await publish(id, 1, 'paid')
     await publish(3, 2, 'sent')
     const page = await open()
-    await showsItems(page, 'orders:1 paid', 'orders:2 paid', 'orders:3 sent')
+    await waitForItems(page, 'orders:1 paid', 'orders:2 paid', 'orders:3 sent')
     expect(await page.evaluate('rendered')).toEqual([0, 3])
     await page.waitForFunction("document.querySelector('#ready').textContent === 'true'")
 
     await publish(1, 3, 'sent')
     await publish(1, 2, 'packed')
     await publish(0, 1, 'paid')
-    await showsItems(page, 'orders:0 paid', 'orders:1 sent', 'orders:2 paid', 'orders:3 sent')
+    await waitForItems(page, 'orders:0 paid', 'orders:1 sent', 'orders:2 paid', 'orders:3 sent')
     expect(await page.textContent('#first')).toBe('sent')
     await deleteTopic(client, 'orders:1')
-    await showsItems(page, 'orders:0 paid', 'orders:2 paid', 'orders:3 sent')
+    await waitForItems(page, 'orders:0 paid', 'orders:2 paid', 'orders:3 sent')
     // A new topic of the same name starts again.
     await publish(1, 1, 'new')
-    await showsItems(page, 'orders:0 paid', 'orders:1 new', 'orders:2 paid', 'orders:3 sent')
+    await waitForItems(page, 'orders:0 paid', 'orders:1 new', 'orders:2 paid', 'orders:3 sent')
 
     await client.publish('users:1', {version: 1, state: 'here'})
     await page.evaluate("setMatch('users:*')")
-    await showsItems(page, 'users:1 here')
+    await waitForItems(page, 'users:1 here')
     await page.evaluate('setMatch(undefined)')
     await until('no stream', async () => (await getTopic(client, 'users:1'))?.subscribers === 0)
   },
 )
 
-test.skipIf(isMissing)('a component starts with rows of a database, and continues after a cursor', async () => {
+test.skipIf(noBrowser)('a component starts with rows of a database, and continues after a cursor', async () => {
   const {client, publish, open} = await openOrders()
   await publish(1, 1, 'paid')
   const after = await getCursor(client)
@@ -135,9 +135,9 @@ test.skipIf(isMissing)('a component starts with rows of a database, and continue
   const initial = [row(1, 5, 'old'), row(2, 3, 'sent'), row(3, 1, 'paid')]
   const page = await open({from: {after}, initial})
   await page.waitForFunction("document.querySelector('#ready').textContent === 'true'")
-  await showsItems(page, 'orders:1 old', 'orders:2 sent', 'orders:3 paid')
+  await waitForItems(page, 'orders:1 old', 'orders:2 sent', 'orders:3 paid')
   await publish(2, 3, 'sent again')
-  await showsItems(page, 'orders:1 old', 'orders:2 sent again', 'orders:3 paid')
+  await waitForItems(page, 'orders:1 old', 'orders:2 sent again', 'orders:3 paid')
   expect(await page.textContent('#gap')).toBe('')
 })
 
@@ -149,12 +149,12 @@ test('a component that is hidden several times continues after the last message'
     return {ready: Promise.resolve(), cursor: starts.length === 1 ? 'aaaaaaaa-7' : undefined, unsubscribe() {}}
   }
   const client = {subscribe} as unknown as Client
-  const store = createMessageStore(client, 'news', '{"last":100}', createLast(100), false)
+  const store = createMessageStore(client, 'news', '{"last":100}', createRecentList(100), false)
   for (let n = 0; n < 3; n++) store.subscribe(() => {})()
   expect(starts).toEqual([{last: 100}, {after: 'aaaaaaaa-7'}, {after: 'aaaaaaaa-7'}])
 })
 
-test('a changed message costs no pass over all topics, and all of a tick are one change', async () => {
+test('an update does not scan all topics, and updates within a tick render once', async () => {
   const [TOPICS, CHANGES] = [100_000, 100]
   let position = 0
   const next = (n: number): Message => ({
@@ -188,8 +188,8 @@ test('a changed message costs no pass over all topics, and all of a tick are one
   expect(store.view().messages.filter((message, n) => message !== before[n])).toHaveLength(CHANGES)
 })
 
-test.skipIf(isMissing).each([false, true])(
-  'a component shows for how long nothing has come, with a wrong clock too (shared: %s)',
+test.skipIf(noBrowser).each([false, true])(
+  'a component shows the time since the last message, with a wrong clock too (shared: %s)',
   async (isShared) => {
     const node = await startNode('--auto-create')
     const client = createClient({url: node.url})

@@ -1,15 +1,15 @@
 import {expect, test} from 'vitest'
 
-import {assemble} from '../src/client.js'
+import {assembleClient} from '../src/client.js'
 import {createContext} from '../src/context.js'
-import {createRemote} from '../src/shared/remote.js'
+import {createHubTransport} from '../src/shared/remote.js'
 import {FakeClock} from './support/clock.js'
 
-test("a tab uses its own time if an older hub doesn't send the broker's", () => {
+test("a tab uses its own time if an older hub (the shared stream's owner) doesn't send the broker's", () => {
   const options = {url: () => [], clock: new FakeClock()}
   const context = createContext(options)
-  const remote = createRemote(options, context.states, () => {})
+  const remote = createHubTransport(options, context.states, () => {})
   remote.receive({kind: 'welcome', hub: 'old'})
   remote.receive({kind: 'state', hub: 'old', state: {kind: 'idle'}})
-  expect(assemble(options, context, remote).now()).toBe(options.clock.date())
+  expect(assembleClient(options, context, remote).now()).toBe(options.clock.date())
 })

@@ -9,7 +9,7 @@ import {describe, expect, onTestFinished, test} from 'vitest'
 import {createClient} from '../src/index.js'
 import {scenarios} from './portable/scenarios.js'
 import {bundle} from './support/bundle.js'
-import {isMissing, openScript} from './support/chromium.js'
+import {noBrowser, openScript} from './support/chromium.js'
 import {startNode} from './support/cluster.js'
 
 describe('in Node.js', () => {
@@ -18,7 +18,7 @@ describe('in Node.js', () => {
   })
 })
 
-test.skipIf(isMissing)('every scenario passes in Chromium', async ({annotate}) => {
+test.skipIf(noBrowser)('every scenario passes in Chromium', async ({annotate}) => {
   const {url} = await startNode('--auto-create')
   const page = await openScript('tests/portable/page.ts')
   for (const name of Object.keys(scenarios)) {

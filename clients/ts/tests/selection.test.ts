@@ -2,7 +2,7 @@ import {expect, test} from 'vitest'
 
 import {isAfter} from '../src/cursor.js'
 import {matches} from '../src/pattern.js'
-import {covers, streamPath, checkStart} from '../src/selection.js'
+import {covers, streamPath, checkStartOptions} from '../src/selection.js'
 import {createPresenceSnapshots} from '../src/presence-snapshot.js'
 
 test.each([
@@ -24,7 +24,7 @@ test.each([
   expect(matches(pattern, topic)).toBe(expected)
 })
 
-test('cursors are ordered by position, however large, and those of another history always count as new', () => {
+test('cursors are ordered by position, however large, and those of another epoch always count as new', () => {
   const [nine, ten, huge] = ['k7qmaaaa-9', 'k7qmaaaa-10', 'k7qmaaaa-18446744073709551615']
   expect([isAfter(ten, nine), isAfter(nine, ten), isAfter(nine, nine)]).toEqual([true, false, false])
   expect([isAfter(huge, ten), isAfter(huge, huge), isAfter('k7qmaaaa-18446744073709551614', huge)]).toEqual([
@@ -84,8 +84,8 @@ test('members are known from a list and the changes after it', () => {
   expect(shown({user: 'x', version: 8, online: false})).toMatchObject({user: 'x', online: false})
 })
 
-test('a start that is named as in HTTP is answered with the name here', () => {
-  const check = (options: object) => () => checkStart(options)
+test('a start option with its HTTP name throws an error that gives the right name', () => {
+  const check = (options: object) => () => checkStartOptions(options)
   expect(check({after: 'x'})).toThrow('after: use {from: {after: …}}')
   expect(check({tail: 5})).toThrow('tail: use {from: {last: …}}')
   expect(check({from: {tail: 5}})).toThrow('tail: use {from: {last: …}}')

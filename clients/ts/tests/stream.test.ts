@@ -5,11 +5,11 @@ import {systemClock} from '../src/clock.js'
 import {collect, connect, values} from './support/client.js'
 import {FakeClock} from './support/clock.js'
 import {until} from './support/cluster.js'
-import {answer, frame, message, open, ready, Scripted, type Exchange} from './support/scripted.js'
+import {respond, frame, message, open, ready, MockServer, type Exchange} from './support/mock-server.js'
 
 describe('a stream', () => {
   test('resumes from its cursor after every kind of break, without gaps or duplicates', async () => {
-    const server = await Scripted.start()
+    const server = await MockServer.start()
     server.onStream = ({response, url}, count) => {
       const after = Number(/-(\d+)$/.exec(url.searchParams.get('after') ?? '')?.[1] ?? 0)
       open(response)
@@ -32,8 +32,8 @@ describe('a stream', () => {
   test.each([400, 401, 403, 404, 405, 410, 413, 414, 421, 422, 431, 451, 204])(
     'ends for good on %i',
     async (status) => {
-      const server = await Scripted.start()
-      server.onStream = ({response}) => answer(response, status, {code: 'why', detail: 'Because.'})
+      const server = await MockServer.start()
+      server.onStream = ({response}) => respond(response, status, {code: 'why', detail: 'Because.'})
       const client = connect(server)
       const seen = collect(client)
       await until('the end', () => seen.error)
@@ -48,9 +48,9 @@ describe('a stream', () => {
   test.each([201, 206, 304, 408, 425, 429, 500, 501, 502, 503, 504, 507, 520, 529])(
     'retries after %i',
     async (status) => {
-      const server = await Scripted.start()
+      const server = await MockServer.start()
       server.onStream = ({response}, count) => {
-        if (count < 3) return answer(response, status, {}, status === 304 ? {} : {'Retry-After': '0'})
+        if (count < 3) return respond(response, status, {}, status === 304 ? {} : {'Retry-After': '0'})
         open(response)
         response.write(ready(0) + message(1))
       }
@@ -64,7 +64,7 @@ describe('a stream', () => {
   )
 
   test('retries after a response that is not an event stream', async () => {
-    const server = await Scripted.start()
+    const server = await MockServer.start()
     server.onStream = ({response}, count) => {
       if (count === 1)
         return void response.writeHead(200, {'Content-Type': 'text/html'}).end('<h1>Pay for this network')
@@ -82,11 +82,11 @@ describe('a stream', () => {
   })
 
   test('waits as long as the server asks, by retry or by Retry-After', async () => {
-    const server = await Scripted.start()
+    const server = await MockServer.start()
     const times: number[] = []
     server.onStream = ({response}, count) => {
       times.push(performance.now())
-      if (count === 1) return answer(response, 503, {}, {'Retry-After': '1'})
+      if (count === 1) return respond(response, 503, {}, {'Retry-After': '1'})
       open(response, ':\nretry: 700\n')
       // The node is temporarily unable to serve.
       if (count === 2) return response.end()
@@ -101,17 +101,17 @@ describe('a stream', () => {
   })
 
   test('is reopened when the connection is half open, and kept open by keep-alives', async () => {
-    const server = await Scripted.start()
+    const server = await MockServer.start()
     server.onStream = ({response}, count) => {
       open(response)
       response.write(ready(count))
     }
-    let heard = 0
+    let chunks = 0
     const counting = async (...request: Parameters<typeof fetch>): Promise<Response> => {
       const response = await fetch(...request)
       if (!response.headers.get('Content-Type')?.startsWith('text/event-stream')) return response
       const transform: Transformer<Uint8Array, Uint8Array>['transform'] = (chunk, next) => {
-        heard++
+        chunks++
         next.enqueue(chunk)
       }
       return new Response(response.body?.pipeThrough(new TransformStream({transform})) ?? null, response)
@@ -120,31 +120,31 @@ describe('a stream', () => {
     const client = connect(server, {clock, fetch: counting, keepAliveMs: 1_000})
     collect(client)
     await until('a live stream', () => client.state.kind === 'live')
-    clock.pass(1_999)
+    clock.advance(1_999)
     expect(client.state.kind).toBe('live')
-    clock.pass(1)
+    clock.advance(1)
     await until('the silence to be noticed', () => client.state.kind === 'offline')
     expect(client.state).toMatchObject({error: {code: 'stalled'}})
     await until('a second stream', () => {
-      clock.pass(1)
+      clock.advance(1)
       return server.streams.length === 2 && client.state.kind === 'live'
     })
     for (let n = 0; n < 3; n++) {
-      const before = heard
+      const before = chunks
       server.streams[1]?.response.write(':\n')
-      await until('a keep-alive to be received', () => heard > before)
-      clock.pass(1_500)
+      await until('a keep-alive to be received', () => chunks > before)
+      clock.advance(1_500)
     }
     expect([server.streams.length, client.state.kind]).toEqual([2, 'live'])
     client.close()
   })
 
   test('distinguishes a proxy that buffers from a node that does not respond', async () => {
-    const server = await Scripted.start()
+    const server = await MockServer.start()
     const open: Exchange[] = []
     let isDead = false
     server.onStream = (exchange) => open.push(exchange)
-    server.onRequest = ({response}) => isDead || answer(response, 200, {status: 'alive'})
+    server.onRequest = ({response}) => isDead || respond(response, 200, {status: 'alive'})
     const client = connect(server, {answerMs: 100})
     collect(client)
     const failed = (code: string) => () =>
@@ -155,7 +155,7 @@ describe('a stream', () => {
     client.close()
 
     // A proxy that answers for a dead node.
-    server.onRequest = ({response}) => answer(response, 502, {})
+    server.onRequest = ({response}) => respond(response, 502, {})
     const other = connect(server, {answerMs: 100})
     collect(other)
     await until('an attempt to end', () => other.state.kind === 'offline')
@@ -164,11 +164,11 @@ describe('a stream', () => {
   })
 
   test('follows repl.move to one of the named nodes before the old one closes it', async () => {
-    const [one, other, third] = [await Scripted.start(), await Scripted.start(), await Scripted.start()]
-    let chance = 0
+    const [one, other, third] = [await MockServer.start(), await MockServer.start(), await MockServer.start()]
+    let randomValue = 0
     one.onStream = ({response}) => {
       // This node was chosen at random. The same random number would choose the third next.
-      chance = 0.99
+      randomValue = 0.99
       open(response)
       response.write(ready(0) + message(1))
       response.write(frame(1, {nodes: [other.url], withinMs: 100}, 'repl.move'))
@@ -182,7 +182,7 @@ describe('a stream', () => {
       response.write(ready(3))
     }
     const url = [one, other, third].map(({url}) => url)
-    const client = connect(one, {url, clock: {...systemClock, random: () => chance}})
+    const client = connect(one, {url, clock: {...systemClock, random: () => randomValue}})
     const seen = collect(client)
     await until('three messages', () => seen.messages.length === 3)
     await until('the first stream to be closed', () => one.streams[0]?.response.closed)
@@ -193,7 +193,7 @@ describe('a stream', () => {
   })
 
   test('ignores unknown fields and events', async () => {
-    const server = await Scripted.start()
+    const server = await MockServer.start()
     server.onStream = ({response}) => {
       open(response, ':\nretry: 20\nnews: field\n')
       response.write(
@@ -208,9 +208,9 @@ describe('a stream', () => {
   })
 
   test('keeps its other topics when one is refused', async () => {
-    const server = await Scripted.start()
+    const server = await MockServer.start()
     server.onStream = ({response, url}) => {
-      if (url.searchParams.getAll('topic').includes('secret')) return answer(response, 403, {code: 'forbidden'})
+      if (url.searchParams.getAll('topic').includes('secret')) return respond(response, 403, {code: 'forbidden'})
       open(response)
       response.write(ready(0))
     }
@@ -227,9 +227,9 @@ describe('a stream', () => {
   })
 
   test('that is refused because of one topic serves the others', async () => {
-    const server = await Scripted.start()
+    const server = await MockServer.start()
     server.onStream = ({response, url}) => {
-      if (url.searchParams.getAll('topic').includes('*bad')) return answer(response, 400, {code: 'invalid-topic-name'})
+      if (url.searchParams.getAll('topic').includes('*bad')) return respond(response, 400, {code: 'invalid-topic-name'})
       open(response)
       response.write(ready(0))
     }
@@ -237,11 +237,11 @@ describe('a stream', () => {
     const bad = collect(client, '*bad')
     const good = ['a', 'b', 'c', 'd'].map((topic) => collect(client, topic))
     await until('the refusal', () => bad.error)
-    const isWhole = ({url, response}: Exchange): boolean =>
+    const hasAllTopics = ({url, response}: Exchange): boolean =>
       !response.closed && url.searchParams.getAll('topic').length === 4
-    await until('one stream for the others', () => server.streams.filter(isWhole).length === 1)
-    const whole = server.streams.find(isWhole)?.response
-    whole?.write(['a', 'b', 'c', 'd'].map((topic, n) => message(n + 1, topic)).join(''))
+    await until('one stream for the others', () => server.streams.filter(hasAllTopics).length === 1)
+    const merged = server.streams.find(hasAllTopics)?.response
+    merged?.write(['a', 'b', 'c', 'd'].map((topic, n) => message(n + 1, topic)).join(''))
     await until('the messages', () => good.every(({messages}) => messages.length === 1))
     expect(good.map(({error}) => error)).toEqual([undefined, undefined, undefined, undefined])
     expect(client.states.map(({kind}) => kind)).not.toContain('denied')
@@ -249,9 +249,9 @@ describe('a stream', () => {
   })
 
   test('that is refused also closes its replacement', async () => {
-    const server = await Scripted.start()
+    const server = await MockServer.start()
     server.onStream = ({response}, count) => {
-      if (count > 2) return answer(response, 403, {code: 'forbidden'})
+      if (count > 2) return respond(response, 403, {code: 'forbidden'})
       open(response)
       if (count === 1) response.write(ready(0))
     }
@@ -268,7 +268,7 @@ describe('a stream', () => {
   })
 
   test('loses nothing for subscribers added while a replacement connects', async () => {
-    const server = await Scripted.start()
+    const server = await MockServer.start()
     server.onStream = ({response}, count) => {
       open(response)
       if (count === 1) response.write(ready(0))
@@ -302,24 +302,24 @@ describe('a stream', () => {
   })
 
   test('that has to move, but has no other node, returns to the same one', async () => {
-    const server = await Scripted.start()
+    const server = await MockServer.start()
     server.onStream = ({response}) => {
       open(response)
       response.write(ready(0))
     }
     const client = connect(server)
     collect(client)
-    await until('the list of nodes to be requested', () => server.asked === 1)
+    await until('the list of nodes to be requested', () => server.clusterRequests === 1)
     const [first] = server.streams.map(({response}) => response)
     first?.write(frame(0, {nodes: ['http://127.0.0.1:9'], withinMs: 100}, 'repl.move'))
-    await until('the list of nodes to be requested again', () => server.asked === 2)
+    await until('the list of nodes to be requested again', () => server.clusterRequests === 2)
     first?.end()
     await until('a second stream', () => server.streams.length > 1 && client.state.kind === 'live')
     client.close()
   })
 
   test('drops duplicate messages', async () => {
-    const server = await Scripted.start()
+    const server = await MockServer.start()
     server.onStream = ({response, url}, count) => {
       open(response)
       response.write(count === 1 ? ready(0) + message(1) : message(1) + message(2) + ready(2))
@@ -335,7 +335,7 @@ describe('a stream', () => {
   })
 
   test('reports a gap only to affected subscribers', async () => {
-    const server = await Scripted.start()
+    const server = await MockServer.start()
     const gap = (topics: string[]): string =>
       frame(5, {requested: 'aaaaaaaa-5', firstAvailable: 'aaaaaaaa-9', reason: 'retention', topics}, 'repl.gap')
     server.onStream = ({response}) => {

@@ -4,9 +4,9 @@ import type {Browser, Page} from 'playwright-core'
 import {describe, expect, onTestFinished, test} from 'vitest'
 
 import {createClient, getTopic, type ConnectionState, type Message} from '../src/index.js'
-import {Chromium, isMissing} from './support/chromium.js'
+import {Chromium, noBrowser} from './support/chromium.js'
 import {Balancer, currentTest, startNode, until} from './support/cluster.js'
-import {answer, message, open, ready, Scripted} from './support/scripted.js'
+import {respond, message, open, ready, MockServer} from './support/mock-server.js'
 
 const DIST = new URL('../dist/', import.meta.url).pathname
 
@@ -31,8 +31,8 @@ const PAGE = `<!doctype html><script type="module">
     globalThis.seen = {messages: [], gaps: []}
     globalThis.client = createSharedClient(options)
     client.onState((state) => (globalThis.state = state))
-    const tell = (message) => seen.messages.push(message)
-    globalThis.subscription = client.subscribe(topics, tell, {onGap: (gap) => seen.gaps.push(gap)})
+    const record = (message) => seen.messages.push(message)
+    globalThis.subscription = client.subscribe(topics, record, {onGap: (gap) => seen.gaps.push(gap)})
     return subscription.ready
   }
   globalThis.isLoaded = true
@@ -52,15 +52,15 @@ async function waitFor(pages: readonly Page[], id: string): Promise<void> {
   await Promise.all(pages.map((page) => page.waitForFunction(has, id)))
 }
 
-/** Looks into the shared worker: counts its ports to tabs, after a garbage collection. */
-async function findPorts(page: Page): Promise<() => Promise<number>> {
+/** Inspects the shared worker: counts its ports to tabs, after a garbage collection. */
+async function portCounter(page: Page): Promise<() => Promise<number>> {
   const devTools = await (page.context().browser() as Browser).newBrowserCDPSession()
   const {targetInfos} = await devTools.send('Target.getTargets', {filter: [{type: 'shared_worker'}]})
   const {sessionId} = await devTools.send('Target.attachToTarget', {targetId: targetInfos[0]?.targetId ?? ''})
-  let asked = 0
-  const ask = (method: string, params: object): Promise<Record<string, Record<string, string>>> =>
+  let lastId = 0
+  const call = (method: string, params: object): Promise<Record<string, Record<string, string>>> =>
     new Promise((resolve) => {
-      const id = ++asked
+      const id = ++lastId
       devTools.on('Target.receivedMessageFromTarget', ({message}) => {
         const answer = JSON.parse(message)
         if (answer.id === id) resolve(answer.result)
@@ -70,9 +70,9 @@ async function findPorts(page: Page): Promise<() => Promise<number>> {
   return async () => {
     // Objects that were found are kept until their group is released.
     const objectGroup = 'found'
-    const {result} = await ask('Runtime.evaluate', {expression: 'MessagePort.prototype', objectGroup})
-    const {objects} = await ask('Runtime.queryObjects', {prototypeObjectId: result?.['objectId'], objectGroup})
-    await ask('Runtime.releaseObjectGroup', {objectGroup})
+    const {result} = await call('Runtime.evaluate', {expression: 'MessagePort.prototype', objectGroup})
+    const {objects} = await call('Runtime.queryObjects', {prototypeObjectId: result?.['objectId'], objectGroup})
+    await call('Runtime.releaseObjectGroup', {objectGroup})
     return Number(/^Array\((\d+)\)$/.exec(objects?.['description'] ?? '')?.[1])
   }
 }
@@ -82,7 +82,7 @@ const MODES = {
   'one of them': {worker: false},
 }
 
-describe.skipIf(isMissing).each(Object.entries(MODES))('four tabs that share a stream through %s', (_, mode) => {
+describe.skipIf(noBrowser).each(Object.entries(MODES))('four tabs that share a stream through %s', (_, mode) => {
   test('have one stream, and survive closing any of them', async () => {
     const node = await startNode('--auto-create')
     const balancer = await Balancer.start(currentTest(), [node])
@@ -140,14 +140,14 @@ describe.skipIf(isMissing).each(Object.entries(MODES))('four tabs that share a s
   })
 
   test('share the state and a renewed token, but not errors', async () => {
-    const server = await Scripted.start()
+    const server = await MockServer.start()
     server.onStream = ({request, response, url}) => {
       if (request.method === 'OPTIONS') return void response.writeHead(204, CORS).end()
       for (const [name, value] of Object.entries(CORS)) response.setHeader(name, value)
       if (request.headers.authorization !== 'Bearer right')
-        return answer(response, 401, {code: 'unauthorized', detail: 'No.'})
+        return respond(response, 401, {code: 'unauthorized', detail: 'No.'})
       if (url.searchParams.getAll('topic').includes('secret'))
-        return answer(response, 403, {code: 'forbidden', detail: 'No.'})
+        return respond(response, 403, {code: 'forbidden', detail: 'No.'})
       open(response)
       response.write(ready(0) + message(1))
     }
@@ -168,7 +168,7 @@ describe.skipIf(isMissing).each(Object.entries(MODES))('four tabs that share a s
   })
 })
 
-describe.skipIf(isMissing)('a tab gets everything', () => {
+describe.skipIf(noBrowser)('a tab gets everything', () => {
   /** Two tabs that share a stream. The first has it, if there is no worker. `publish` resolves once a tab has the message. */
   async function openTwo(mode: object): Promise<{tabs: [Page, Page]; publish: (tab: Page) => Promise<void>}> {
     const node = await startNode('--auto-create')
@@ -190,11 +190,11 @@ describe.skipIf(isMissing)('a tab gets everything', () => {
 
   test.each([
     ['is frozen', false],
-    ['is frozen without a word', true],
-  ])('when the one that has the stream %s, and so does that one when it is back', async (_, isSilent) => {
+    ['is frozen without notice', true],
+  ])('when the tab that owns the stream %s, and so does that one when it is back', async (_, isSilent) => {
     const {tabs, publish} = await openTwo({worker: false})
     const devTools = await tabs[0].context().newCDPSession(tabs[0])
-    // Playwright has every page believe that it is in front, and such a page is never frozen.
+    // Playwright emulates focus for every page, and a focused page is never frozen.
     await devTools.send('Emulation.setFocusEmulationEnabled', {enabled: false})
     await tabs[0].evaluate((isSilent) => void (globalThis.isSilent = isSilent), isSilent)
     await devTools.send('Page.setWebLifecycleState', {state: 'frozen'})
@@ -203,7 +203,7 @@ describe.skipIf(isMissing)('a tab gets everything', () => {
     await publish(tabs[0])
   })
 
-  test('when the one that has the stream closes its client', async () => {
+  test('when the tab that owns the stream closes its client', async () => {
     const {tabs, publish} = await openTwo({worker: false})
     await tabs[0].evaluate('client.close()')
     await publish(tabs[1])
@@ -223,7 +223,7 @@ describe.skipIf(isMissing)('a tab gets everything', () => {
     ['left', (tab: Page) => tab.goto('about:blank')],
   ])('and the worker forgets one that was %s', async (_, end) => {
     const {tabs, publish} = await openTwo({})
-    const ports = await findPorts(tabs[0])
+    const ports = await portCounter(tabs[0])
     expect(await ports()).toBe(2)
     await end(tabs[0])
     await until('its port to be gone', async () => (await ports()) === 1)
@@ -246,7 +246,7 @@ const CORS = {
   'Access-Control-Allow-Methods': '*',
 }
 
-test.skipIf(isMissing).each([
+test.skipIf(noBrowser).each([
   ['is not there', undefined],
   ['does not start', 'throw new Error("no")'],
 ])('a page whose worker %s shares its stream between tabs', async (_, script) => {

@@ -10,17 +10,17 @@ const settled = (): Promise<void> => new Promise((resolve) => setImmediate(resol
 
 test('a token is replaced after 80 % of its lifetime, and at most once a second', async () => {
   const clock = new FakeClock()
-  const asked: string[] = []
+  const reasons: string[] = []
   const tokens = createTokens((reason) => {
-    asked.push(reason)
-    return jwt(clock.date() / 1000 + (asked.length < 3 ? 100 : 0.1))
+    reasons.push(reason)
+    return jwt(clock.date() / 1000 + (reasons.length < 3 ? 100 : 0.1))
   }, clock)
   await tokens.get()
   expect(clock.timers).toEqual([80_000])
-  clock.pass(80_000)
+  clock.advance(80_000)
   await settled()
-  expect(asked).toEqual(['first', 'expiring'])
-  clock.pass(80_000)
+  expect(reasons).toEqual(['first', 'expiring'])
+  clock.advance(80_000)
   await settled()
   expect(clock.timers).toEqual([1_000])
   tokens.close()
@@ -29,15 +29,15 @@ test('a token is replaced after 80 % of its lifetime, and at most once a second'
 
 test('with a wrong clock, a token that seems expired is used until it is refused', async () => {
   const clock = new FakeClock()
-  let asked = 0
-  const tokens = createTokens(() => `${jwt(clock.date() / 1000 - 3_600)}${asked++}`, clock)
+  let calls = 0
+  const tokens = createTokens(() => `${jwt(clock.date() / 1000 - 3_600)}${calls++}`, clock)
   const first = await tokens.get()
-  expect([clock.timers, asked]).toEqual([[], 1])
+  expect([clock.timers, calls]).toEqual([[], 1])
   expect([tokens.refused(first), tokens.refused(first)]).toEqual([true, true])
   const [one, other] = await Promise.all([tokens.get(), tokens.get()])
-  expect([one === other, asked]).toEqual([true, 2])
+  expect([one === other, calls]).toEqual([true, 2])
   // A client refused with an old token doesn't fetch one: there is a new one already.
-  expect([tokens.refused(first), await tokens.get(), asked]).toEqual([true, one, 2])
+  expect([tokens.refused(first), await tokens.get(), calls]).toEqual([true, one, 2])
 })
 
 test('a fixed token is not replaced, and a token that is not a JWT is kept', async () => {
@@ -51,20 +51,20 @@ test('a fixed token is not replaced, and a token that is not a JWT is kept', asy
 
 test('a failed renewal is retried while the token is valid', async () => {
   const clock = new FakeClock()
-  const asked: string[] = []
+  const reasons: string[] = []
   const renewed: number[] = []
   const tokens = createTokens((reason) => {
-    if (asked.push(reason) === 2) throw new Error('no network')
+    if (reasons.push(reason) === 2) throw new Error('no network')
     return jwt(clock.date() / 1000 + 100)
   }, clock)
   tokens.onRenewed = () => renewed.push(clock.now())
   await tokens.get()
-  clock.pass(80_000)
+  clock.advance(80_000)
   await settled()
-  expect([asked, clock.timers]).toEqual([['first', 'expiring'], [16_000]])
-  clock.pass(16_000)
+  expect([reasons, clock.timers]).toEqual([['first', 'expiring'], [16_000]])
+  clock.advance(16_000)
   await settled()
-  expect([asked.length, renewed, clock.timers]).toEqual([3, [96_000], [80_000]])
+  expect([reasons.length, renewed, clock.timers]).toEqual([3, [96_000], [80_000]])
 })
 
 test('a token that could not be fetched is requested again', async () => {

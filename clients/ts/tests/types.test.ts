@@ -4,19 +4,19 @@ import {z} from 'zod'
 import {createClient, createPublisher, history, InvalidValueError, type Message} from '../src/index.js'
 import {useTopics} from '../src/react/index.js'
 import {until} from './support/cluster.js'
-import {message, open, ready, Scripted} from './support/scripted.js'
+import {message, open, ready, MockServer} from './support/mock-server.js'
 
 const url = 'http://127.0.0.1:9'
 
 /** Type-checks code without running it. */
-const unused = (code: () => unknown): boolean => typeof code === 'function'
+const typeCheck = (code: () => unknown): boolean => typeof code === 'function'
 
 test('a map types topics, patterns and their values', () => {
   interface Chat {
     text: string
   }
   const client = createClient<{chat: Chat; 'orders:*': number; 'orders:vip': string; 'log:**': boolean}>({url})
-  unused(() => {
+  typeCheck(() => {
     client.subscribe('chat', (message) => expectTypeOf(message).toEqualTypeOf<Message<Chat, 'chat'>>())
     client.subscribe('orders:7', ({value}) => expectTypeOf(value).toEqualTypeOf<number>())
     client.subscribe('orders:vip', ({value}) => expectTypeOf(value).toEqualTypeOf<string>())
@@ -43,7 +43,7 @@ test('a map types topics, patterns and their values', () => {
 test('the hook for many topics is typed like a subscription', () => {
   type Topics = {chat: string; 'orders:*': number}
   expect(
-    unused(() => {
+    typeCheck(() => {
       const {messages, byTopic} = useTopics<Topics, 'orders:*'>({match: 'orders:*'})
       expectTypeOf(messages).toEqualTypeOf<readonly Message<number, `orders:${string}`>[]>()
       expectTypeOf(byTopic.get('orders:1')?.createdAt).toEqualTypeOf<string | undefined>()
@@ -63,7 +63,7 @@ test('the hook for many topics is typed like a subscription', () => {
 
 test('without a map, every topic is allowed and values are unknown', () => {
   const client = createClient({url})
-  unused(() => {
+  typeCheck(() => {
     client.subscribe('anything', ({value}) => expectTypeOf(value).toEqualTypeOf<unknown>())
     client.subscribe({match: ['any:*', '**']}, ({value}) => expectTypeOf(value).toEqualTypeOf<unknown>())
     void client.publish('anything', {any: 'thing'})
@@ -74,7 +74,7 @@ test('without a map, every topic is allowed and values are unknown', () => {
 test('schemas type received and published values, which may differ', () => {
   const order = z.object({at: z.string().transform((text) => new Date(text)), note: z.string().default('none')})
   const client = createClient({url, topics: {'orders:*': order, price: z.number()}})
-  unused(() => {
+  typeCheck(() => {
     client.subscribe('orders:1', ({value}) => expectTypeOf(value).toEqualTypeOf<{at: Date; note: string}>())
     client.subscribe('price', ({value}) => expectTypeOf(value).toEqualTypeOf<number>())
     void client.publish('orders:1', {at: '2026-01-01'})
@@ -87,7 +87,7 @@ test('schemas type received and published values, which may differ', () => {
 })
 
 test('schemas check received and published values', async () => {
-  const server = await Scripted.start()
+  const server = await MockServer.start()
   server.onStream = ({response}) => {
     open(response)
     response.write(

@@ -9,7 +9,7 @@ export class Balancer {
   #server = createServer((client) => this.#forward(client))
   /** The port of the node behind each connection. */
   #connections = new Map()
-  #isAway = false
+  #isOffline = false
 
   static async start(t, nodes) {
     const balancer = new Balancer()
@@ -18,20 +18,20 @@ export class Balancer {
     await once(balancer.#server, 'listening')
     balancer.url = `http://127.0.0.1:${balancer.#server.address().port}`
     t.after(() => {
-      balancer.away()
+      balancer.goOffline()
       balancer.#server.close()
     })
     return balancer
   }
 
   /** Closes all connections and refuses new ones, as if the client's network were down. */
-  away() {
-    this.#isAway = true
+  goOffline() {
+    this.#isOffline = true
     for (const client of this.#connections.keys()) client.destroy()
   }
 
-  back() {
-    this.#isAway = false
+  goOnline() {
+    this.#isOffline = false
   }
 
   /** Whether a client is connected to this node. */
@@ -41,13 +41,13 @@ export class Balancer {
 
   async #forward(client) {
     client.on('error', () => client.destroy())
-    if (this.#isAway) return client.destroy()
+    if (this.#isOffline) return client.destroy()
     for (let tries = 0; tries < this.#ports.length; tries++) {
       const port = this.#ports[this.#next++ % this.#ports.length]
       const node = await open(port)
       if (!node) continue
       // The client may have left meanwhile, before this end was set up to notice.
-      if (this.#isAway || client.destroyed) {
+      if (this.#isOffline || client.destroyed) {
         client.destroy()
         return node.destroy()
       }

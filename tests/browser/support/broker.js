@@ -11,7 +11,7 @@ import {until} from './until.js'
 export const PROGRAM = process.env.PROGRAM ?? new URL('../../../target/debug/repl', import.meta.url).pathname
 
 /** Long enough for an election on a busy machine. */
-export const PATIENT = {REPL_PUBLISH_TIMEOUT: '1m'}
+export const LONG_TIMEOUT_ENV = {REPL_PUBLISH_TIMEOUT: '1m'}
 
 /** A node: a real process, whose ports and data directory survive restarts. */
 export class Broker {
@@ -50,7 +50,7 @@ export class Broker {
   /** Starts the process without waiting. */
   spawn() {
     const log = openSync(join(this.#dir, 'log'), 'a')
-    this.#process = spawn(PROGRAM, this.#args, {env: {...process.env, ...PATIENT}, stdio: ['ignore', 'ignore', log]})
+    this.#process = spawn(PROGRAM, this.#args, {env: {...process.env, ...LONG_TIMEOUT_ENV}, stdio: ['ignore', 'ignore', log]})
   }
 
   /** Starts the process, and waits until the node is ready. */
@@ -82,13 +82,13 @@ export class Broker {
   }
 
   /** Runs a `repl cluster` command on this node. */
-  async order(...words) {
-    const args = ['cluster', ...words, '--data-dir', join(this.#dir, 'data')]
+  async clusterCommand(...command) {
+    const args = ['cluster', ...command, '--data-dir', join(this.#dir, 'data')]
     const child = spawn(PROGRAM, args, {stdio: ['ignore', 'ignore', 'pipe']})
-    let said = ''
-    child.stderr.setEncoding('utf8').on('data', (text) => (said += text))
+    let stderr = ''
+    child.stderr.setEncoding('utf8').on('data', (text) => (stderr += text))
     const [code] = await once(child, 'close')
-    if (code !== 0) throw new Error(`repl cluster ${words.join(' ')} ended with ${code}: ${said}`)
+    if (code !== 0) throw new Error(`repl cluster ${command.join(' ')} ended with ${code}: ${stderr}`)
   }
 
   #log() {
@@ -100,13 +100,13 @@ export class Broker {
   }
 
   async send(method, path, body, headers = {}) {
-    const answer = await fetch(this.url + path, {
+    const response = await fetch(this.url + path, {
       method,
       headers: {'Content-Type': 'application/json', ...headers},
       body: body && JSON.stringify(body),
     })
-    if (!answer.ok) throw new Error(`${method} ${path}: ${answer.status} ${await answer.text()}`)
-    return answer.status === 204 ? undefined : answer.json()
+    if (!response.ok) throw new Error(`${method} ${path}: ${response.status} ${await response.text()}`)
+    return response.status === 204 ? undefined : response.json()
   }
 
   create(name, retention) {
@@ -136,11 +136,11 @@ export async function leaderOf(nodes) {
 
 /** Starts a cluster of three voters. */
 export async function startCluster(t, ...args) {
-  const founder = await Broker.start(t, '--bootstrap', ...args)
-  const joiner = () => Broker.start(t, '--join', founder.peer, ...args)
-  const nodes = [founder, await joiner(), await joiner()]
+  const seed = await Broker.start(t, '--bootstrap', ...args)
+  const joiner = () => Broker.start(t, '--join', seed.peer, ...args)
+  const nodes = [seed, await joiner(), await joiner()]
   await until('three voters', async () => {
-    const {nodes} = await founder.get('/cluster')
+    const {nodes} = await seed.get('/cluster')
     return nodes.length === 3 && nodes.every(({role}) => role !== 'learner')
   })
   return nodes
@@ -156,14 +156,14 @@ export async function freePorts(nodes = 1) {
     // Above 10080, which `fetch` and browsers refuse.
     const port = 10_100 + 2 * Math.floor(Math.random() * 10_000)
     const ports = Array.from({length: nodes}, (_, n) => [port + 10 * n, port + 10 * n + 1]).flat()
-    if (ports.some((each) => given.has(each))) continue
-    for (const each of ports) given.add(each)
+    if (ports.some((each) => reserved.has(each))) continue
+    for (const each of ports) reserved.add(each)
     if ((await Promise.all(ports.map(isFree))).every(Boolean)) return port
   }
 }
 
 /** Ports that were handed out, and may not be in use yet. */
-const given = new Set()
+const reserved = new Set()
 
 async function isFree(port) {
   const server = createServer().listen(port, '127.0.0.1')

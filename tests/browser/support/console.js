@@ -1,4 +1,4 @@
-// What the tests of the console share.
+// Shared helpers of the console tests.
 
 import assert from 'node:assert/strict'
 import {execFileSync} from 'node:child_process'
@@ -12,7 +12,7 @@ import {PROGRAM} from './broker.js'
 import {browse} from './page.js'
 import {until} from './until.js'
 
-/** Not UTC, so that tests notice a local time that is taken for one in UTC. */
+/** Not UTC, so that tests notice a local time mistaken for UTC. */
 export const TIME_ZONE = 'Asia/Tokyo'
 
 /** Opens a console, and waits until it has data or asks for a token. Errors on the page fail the test. */
@@ -40,7 +40,7 @@ export async function signIn(page, token) {
 }
 
 /** A directory that is removed after the test. */
-export function scratch(t) {
+export function tempDir(t) {
   const dir = mkdtempSync(join(tmpdir(), 'repl-console-'))
   t.after(() => rmSync(dir, {recursive: true}))
   return dir
@@ -48,7 +48,7 @@ export function scratch(t) {
 
 /** The flags of a node that asks for tokens, and a function that makes them. */
 export function issuer(t) {
-  const secret = join(scratch(t), 'secret')
+  const secret = join(tempDir(t), 'secret')
   writeFileSync(secret, 'a-secret-of-more-than-32-bytes-without-spaces', {mode: 0o600})
   const token = (subject, ...rights) =>
     execFileSync(PROGRAM, ['token', 'create', '--secret-file', secret, '--subject', subject, ...rights]).toString().trim()
@@ -56,7 +56,7 @@ export function issuer(t) {
 }
 
 /** Checks a page with axe, and that nothing is too wide for it: on a phone and on a desktop, in light and dark. */
-export async function checkAccess(page, what) {
+export async function checkAccessibility(page, what) {
   if (await page.evaluate(() => !window.axe)) {
     await page.evaluate(readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8'))
   }
@@ -87,10 +87,10 @@ export async function useScheme(page, colorScheme) {
 export async function stall(node, reader, topic) {
   reader.socket.pause()
   const line = () => JSON.stringify({value: 'x'.repeat(60_000), key: randomUUID()})
-  await until('a stream that takes nothing', async () => {
+  await until('a stalled stream', async () => {
     const body = Array.from({length: 10}, line).join('\n')
-    const answer = await fetch(`${node.url}/topics/${topic}`, {method: 'POST', headers: {'Content-Type': 'application/x-ndjson'}, body})
-    assert.equal(answer.status, 201)
+    const response = await fetch(`${node.url}/topics/${topic}`, {method: 'POST', headers: {'Content-Type': 'application/x-ndjson'}, body})
+    assert.equal(response.status, 201)
     const {streams} = await node.get('/streams?slow=true')
     return streams.some(({address}) => address === `127.0.0.1:${reader.socket.localPort}`)
   })

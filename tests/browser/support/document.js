@@ -36,7 +36,7 @@ export class Document {
   }
 
   /** The blocks that no test has taken. Blocks of language `text` are for people only. */
-  left() {
+  unusedBlocks() {
     return this.#blocks.filter(({taken, language}) => !taken && language !== 'text')
   }
 }
@@ -56,7 +56,7 @@ function blocksOf(page) {
 }
 
 /** Replaces words in a text, such as ports. */
-export function replaced(text, replacements) {
+export function substitute(text, replacements) {
   const from = new RegExp(Object.keys(replacements).join('|'), 'g')
   return text.replace(from, (word) => replacements[word])
 }

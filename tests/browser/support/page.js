@@ -2,7 +2,7 @@ import {once} from 'node:events'
 import {createReadStream} from 'node:fs'
 import {createServer} from 'node:http'
 
-import {PATIENCE_MS} from './until.js'
+import {WAIT_TIMEOUT_MS} from './until.js'
 
 /** The reason to skip tests with a browser, if there is none. */
 export const skip = process.env.NO_BROWSER || false
@@ -27,9 +27,9 @@ export async function browse(t, url, context = {}) {
   const {chromium} = await import('playwright-core')
   const browser = await chromium.launch({executablePath: process.env.CHROMIUM ?? '/usr/bin/chromium', args: ARGS})
   t.after(() => browser.close())
-  const shown = await browser.newContext(context)
-  shown.setDefaultTimeout(PATIENCE_MS)
-  const page = await shown.newPage()
+  const browserContext = await browser.newContext(context)
+  browserContext.setDefaultTimeout(WAIT_TIMEOUT_MS)
+  const page = await browserContext.newPage()
   await page.goto(url)
   return page
 }
@@ -84,7 +84,7 @@ class Subscriber {
   state() {
     return this.page.evaluate(() => {
       const {log, source} = window
-      return {opened: log.opened, failed: log.failed, is: ['connecting', 'open', 'closed'][source.readyState]}
+      return {opened: log.opened, failed: log.failed, readyState: ['connecting', 'open', 'closed'][source.readyState]}
     })
   }
 

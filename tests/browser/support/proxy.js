@@ -14,7 +14,7 @@ const COMMANDS = {
 }
 
 /** The reason to skip a test of this program, if it is not installed. */
-export function without(name) {
+export function skipWithout(name) {
   return spawnSync('sh', ['-c', `command -v ${name}`]).status === 0 ? false : `${name} is not installed`
 }
 

@@ -13,28 +13,28 @@ export class Reader {
   gaps = []
   #head
   #rest = Buffer.alloc(0)
-  #isOver = false
+  #isClosed = false
 
   constructor(t, node, path, lastEventId) {
     const resume = lastEventId ? `Last-Event-ID: ${lastEventId}\r\n` : ''
     this.#head = `GET ${path} HTTP/1.1\r\nHost: localhost\r\n${resume}\r\n`
     this.#open(node)
     t.after(() => {
-      this.#isOver = true
+      this.#isClosed = true
       this.socket.destroy()
     })
   }
 
   #open(node) {
     this.socket = connect(node.port, '127.0.0.1', () => this.socket.write(this.#head))
-    this.socket.on('data', (bytes) => this.#take(bytes))
+    this.socket.on('data', (bytes) => this.#onData(bytes))
     // Tests that wait for events report what is missing.
     this.socket.on('error', () => {})
     // Reconnects if the node was not ready, as an EventSource does.
-    this.socket.on('close', () => this.isReady || this.#isOver || this.#open(node))
+    this.socket.on('close', () => this.isReady || this.#isClosed || this.#open(node))
   }
 
-  #take(bytes) {
+  #onData(bytes) {
     this.#rest = this.#rest.length > 0 ? Buffer.concat([this.#rest, bytes]) : bytes
     let start = 0
     for (let end; (end = this.#rest.indexOf('\n\n', start)) >= 0; start = end + 2) {

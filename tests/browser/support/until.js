@@ -1,10 +1,10 @@
 import {setTimeout as pause} from 'node:timers/promises'
 
 /** Polling interval. */
-const LOOK_EVERY_MS = 20
+const POLL_INTERVAL_MS = 20
 
 /** Longest wait for a condition. Generous: only a failure takes that long. */
-export const PATIENCE_MS = 120_000
+export const WAIT_TIMEOUT_MS = 120_000
 
 /**
  * Waits until a condition returns something truthy, and returns that.
@@ -14,11 +14,11 @@ export const PATIENCE_MS = 120_000
  * @param {() => T | Promise<T>} condition
  */
 export async function until(what, condition) {
-  const deadline = performance.now() + PATIENCE_MS
+  const deadline = performance.now() + WAIT_TIMEOUT_MS
   for (;;) {
-    const answer = await condition()
-    if (answer) return answer
-    if (performance.now() > deadline) throw new Error(`not within ${PATIENCE_MS} ms: ${what}`)
-    await pause(LOOK_EVERY_MS)
+    const result = await condition()
+    if (result) return result
+    if (performance.now() > deadline) throw new Error(`not within ${WAIT_TIMEOUT_MS} ms: ${what}`)
+    await pause(POLL_INTERVAL_MS)
   }
 }

@@ -3,8 +3,8 @@ import {tmpdir} from 'node:os'
 import {delimiter, join, resolve} from 'node:path'
 import {fileURLToPath} from 'node:url'
 
-import {freePorts, PATIENT, PROGRAM} from '../../browser/support/broker.js'
-import {replaced} from '../../browser/support/document.js'
+import {freePorts, LONG_TIMEOUT_ENV, PROGRAM} from '../../browser/support/broker.js'
+import {substitute} from '../../browser/support/document.js'
 import {until} from '../../browser/support/until.js'
 import {Terminal} from './terminal.js'
 
@@ -14,7 +14,7 @@ export const TIMEOUT_MS = 900_000
 const REPOSITORY = new URL('../../..', import.meta.url).href
 
 const ENV = {
-  ...PATIENT,
+  ...LONG_TIMEOUT_ENV,
   PROJECTS: fileURLToPath(new URL('../projects', import.meta.url)),
   // The guides install the latest versions. These two pin them.
   npm_config_before: '2026-12-20',
@@ -58,7 +58,7 @@ export class Workspace {
   paste(commands) {
     const PATH = join(this.#root, 'bin') + delimiter + process.env.PATH
     const env = {...process.env, ...ENV, PATH, REPL_LISTEN: `127.0.0.1:${this.#brokerPort}`}
-    const here = replaced(commands, {7375: this.#brokerPort, 8000: this.#pagePort, 'file:///path/to/repl': REPOSITORY})
+    const here = substitute(commands, {7375: this.#brokerPort, 8000: this.#pagePort, 'file:///path/to/repl': REPOSITORY})
     const terminal = new Terminal(here, {cwd: join(this.#root, 'work'), env})
     this.#terminals.push(terminal)
     return terminal

@@ -18,7 +18,7 @@ const PAGE = `<!doctype html>
 
 /**
  * Starts a web application, and returns its origin. It serves the installed packages, and at `/` a page with a list
- * that `show(title)` adds to. `/?cookie=name=value` also sets a cookie for the hub.
+ * that `show(title)` adds to. `/?cookie=name=value` also sets a cookie for the Mercure hub.
  *
  * @param {import('node:test').TestContext} t
  */

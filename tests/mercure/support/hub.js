@@ -12,7 +12,7 @@ const ISSUER = 'https://issuer.example'
 const TOKEN_LIFE_SECONDS = 3_600
 
 /**
- * @typedef {object} Dialect
+ * @typedef {object} ProtocolVersion
  * @property {string} name
  * @property {string} cookie The name of the cookie with a subscriber's token.
  * @property {string} parameter The query parameter for a pattern.
@@ -20,8 +20,8 @@ const TOKEN_LIFE_SECONDS = 3_600
  * @property {(hub: string, action: 'publish' | 'subscribe', pattern: string) => string} token
  */
 
-/** @type {Dialect[]} */
-export const DIALECTS = [
+/** @type {ProtocolVersion[]} */
+export const PROTOCOL_VERSIONS = [
   {
     name: '0.x',
     cookie: 'mercureAuthorization',
@@ -43,10 +43,10 @@ export const DIALECTS = [
 ]
 
 /**
- * Starts a hub of three nodes, which admits no anonymous subscribers.
+ * Starts a Mercure hub of three nodes, which admits no anonymous subscribers.
  *
  * @param {import('node:test').TestContext} t
- * @param {string} origin Of the pages that subscribe.
+ * @param {string} origin The origin of the pages that subscribe.
  */
 export function startHub(t, origin) {
   const dir = mkdtempSync(join(tmpdir(), 'repl-mercure-'))

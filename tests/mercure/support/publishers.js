@@ -26,7 +26,7 @@ export const PUBLISHERS = [
     start: (t, hub, token) => startScript(t, 'php', 'publish.php', {MERCURE_URL: hub, MERCURE_JWT: token}),
   },
   {
-    // Makes its own token, always of 0.x.
+    // Makes its own token, always for Mercure 0.x.
     name: 'mercure-publisher',
     skip: process.env.NO_PYTHON,
     start(t, hub) {
@@ -40,9 +40,9 @@ async function post(hub, token, {topics, private: isPrivate, ...fields}) {
   const body = new URLSearchParams(fields)
   for (const topic of topics) body.append('topic', topic)
   if (isPrivate) body.append('private', 'on')
-  const answer = await fetch(hub, {method: 'POST', headers: {Authorization: `Bearer ${token}`}, body})
-  const text = await answer.text()
-  assert.equal(answer.status, 200, text)
+  const response = await fetch(hub, {method: 'POST', headers: {Authorization: `Bearer ${token}`}, body})
+  const text = await response.text()
+  assert.equal(response.status, 200, text)
   return text
 }
 

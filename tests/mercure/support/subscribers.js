@@ -1,5 +1,5 @@
 import {skip as noBrowser} from '../../browser/support/page.js'
-import {PATIENCE_MS, until} from '../../browser/support/until.js'
+import {WAIT_TIMEOUT_MS, until} from '../../browser/support/until.js'
 
 /** Topics below this one have JSON with a `title`. */
 export const BOOKS = 'https://example.com/books'
@@ -10,18 +10,18 @@ export const TURBO_BOOKS = 'https://symfony.com/ux-turbo/App%5CEntity%5CBook'
 const noPackages = process.env.NO_PACKAGES
 
 /**
- * @typedef {object} Setting
+ * @typedef {object} Context
  * @property {import('node:test').TestContext} t
- * @property {import('./hub.js').Dialect} dialect
- * @property {string} hub The hub's URL.
+ * @property {import('./hub.js').ProtocolVersion} protocol
+ * @property {string} hub The Mercure hub's URL.
  * @property {string} token
- * @property {string} origin Of the application.
+ * @property {string} origin The origin of the application.
  * @property {object} [browser] Playwright's, if there is one.
  *
  * @typedef {object} Subscriber
  * @property {string} name
  * @property {string | false} [skip] Why it can't run.
- * @property {(setting: Setting) => Promise<() => Promise<string[]>>} start Waits until the stream is open, and returns
+ * @property {(context: Context) => Promise<() => Promise<string[]>>} start Waits until the stream is open, and returns
  *   a function that lists the titles received so far.
  */
 
@@ -79,9 +79,9 @@ export const SUBSCRIBERS = [
   {
     name: 'eventsource in Node.js',
     skip: noPackages,
-    async start({t, dialect, hub, token}) {
+    async start({t, protocol, hub, token}) {
       const {EventSource} = await import('eventsource')
-      const source = new EventSource(streamUrl(hub, dialect, BOOKS), {
+      const source = new EventSource(streamUrl(hub, protocol, BOOKS), {
         fetch: (url, init) => fetch(url, {...init, headers: {...init.headers, Authorization: `Bearer ${token}`}}),
       })
       t.after(() => source.close())
@@ -101,19 +101,19 @@ export const SUBSCRIBERS = [
  * @returns {Subscriber['start']}
  */
 function inPage({hasCookie = false, collection = BOOKS}, script) {
-  return async ({dialect, hub, token, origin, browser}) => {
+  return async ({protocol, hub, token, origin, browser}) => {
     const page = await browser.newPage()
-    page.setDefaultTimeout(PATIENCE_MS)
-    await page.goto(hasCookie ? `${origin}/?cookie=${dialect.cookie}=${token}` : origin)
-    const [answer] = await Promise.all([
-      page.waitForResponse((answer) => answer.url().startsWith(hub) && answer.request().method() === 'GET'),
-      page.evaluate(script, {url: streamUrl(hub, dialect, collection), hub, token, collection}),
+    page.setDefaultTimeout(WAIT_TIMEOUT_MS)
+    await page.goto(hasCookie ? `${origin}/?cookie=${protocol.cookie}=${token}` : origin)
+    const [response] = await Promise.all([
+      page.waitForResponse((response) => response.url().startsWith(hub) && response.request().method() === 'GET'),
+      page.evaluate(script, {url: streamUrl(hub, protocol, collection), hub, token, collection}),
     ])
-    if (!answer.ok()) throw new Error(`${answer.url()}: ${answer.status()}`)
+    if (!response.ok()) throw new Error(`${response.url()}: ${response.status()}`)
     return () => page.evaluate(() => Array.from(document.querySelectorAll('li'), (item) => item.textContent))
   }
 }
 
-function streamUrl(hub, dialect, collection) {
-  return `${hub}?${new URLSearchParams({[dialect.parameter]: dialect.itemsOf(collection)})}`
+function streamUrl(hub, protocol, collection) {
+  return `${hub}?${new URLSearchParams({[protocol.parameter]: protocol.itemsOf(collection)})}`
 }

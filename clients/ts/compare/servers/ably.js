@@ -1,14 +1,14 @@
 // A minimal stand-in for Ably, which is a service: `node ably.js PORT`. Speaks its JSON protocol for one channel:
 // connect, resume, and attach at the client's position. Only the client is measured.
-import {serveKept} from './kept.js'
+import {serveChannel} from './channel.js'
 
 const [HEARTBEAT, CONNECTED, ATTACH, ATTACHED, MESSAGE] = [0, 4, 10, 11, 15]
 const RESUMED = 1 << 2
 const [channel, epoch] = ['news', `${process.pid}-${Date.now()}`]
-const serial = (at) => `${epoch}:${at}`
+const serial = (from) => `${epoch}:${from}`
 
-serveKept(Number(process.argv[2]), {
-  greet(reader, {searchParams}) {
+serveChannel(Number(process.argv[2]), {
+  onConnect(reader, {searchParams}) {
     const connectionKey = searchParams.get('resume') ?? `${Math.random()}`
     const connectionDetails = {
       connectionKey,
@@ -17,23 +17,23 @@ serveKept(Number(process.argv[2]), {
       connectionStateTtl: 120_000,
       maxIdleInterval: 15_000,
     }
-    reader.say(JSON.stringify({action: CONNECTED, connectionId: connectionKey, connectionKey, connectionDetails}))
+    reader.send(JSON.stringify({action: CONNECTED, connectionId: connectionKey, connectionKey, connectionDetails}))
   },
-  hear(text, reader) {
+  onMessage(text, reader) {
     const {action, channelSerial = ''} = JSON.parse(text)
-    if (action === HEARTBEAT) reader.say(JSON.stringify({action}))
+    if (action === HEARTBEAT) reader.send(JSON.stringify({action}))
     if (action !== ATTACH) return
     const isKnown = channelSerial.startsWith(`${epoch}:`)
-    const at = isKnown ? Number(channelSerial.split(':')[1]) : reader.end()
-    reader.say(JSON.stringify({action: ATTACHED, channel, channelSerial: serial(at), flags: isKnown ? RESUMED : 0}))
-    reader.start(at)
+    const from = isKnown ? Number(channelSerial.split(':')[1]) : reader.end()
+    reader.send(JSON.stringify({action: ATTACHED, channel, channelSerial: serial(from), flags: isKnown ? RESUMED : 0}))
+    reader.start(from)
   },
-  encode: (values, at) =>
+  encode: (values, from) =>
     JSON.stringify({
       action: MESSAGE,
       channel,
-      channelSerial: serial(at + values.length),
-      id: `${epoch}:${at}`,
+      channelSerial: serial(from + values.length),
+      id: `${epoch}:${from}`,
       timestamp: Date.now(),
       messages: values.map((data) => ({name: channel, data})),
     }),

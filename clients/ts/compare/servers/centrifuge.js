@@ -1,17 +1,17 @@
 // A minimal stand-in for Centrifugo, which package registries don't have: `node centrifuge.js PORT`. Speaks its JSON
 // protocol for one channel with history and recovery. Only the client is measured.
-import {serveKept} from './kept.js'
+import {serveChannel} from './channel.js'
 
 const [channel, epoch] = ['news', `${process.pid}-${Date.now()}`]
-const publication = (data, at) => ({data, offset: at + 1})
+const publication = (data, offset) => ({data, offset: offset + 1})
 
 function answer(reader, {id, connect, subscribe}) {
-  if (connect) reader.say(JSON.stringify({id, connect: {client: `${id}`, version: 'scripted', ping: 25, pong: true}}))
+  if (connect) reader.send(JSON.stringify({id, connect: {client: `${id}`, version: 'scripted', ping: 25, pong: true}}))
   if (!subscribe) return
   const end = reader.end()
   const isKnown = subscribe.recover && subscribe.epoch === epoch
   const recovery = subscribe.recover ? {was_recovering: true, recovered: isKnown} : {}
-  reader.say(
+  reader.send(
     JSON.stringify({
       id,
       subscribe: {recoverable: true, positioned: true, epoch, offset: isKnown ? subscribe.offset : end, ...recovery},
@@ -20,10 +20,10 @@ function answer(reader, {id, connect, subscribe}) {
   reader.start(isKnown ? subscribe.offset : end)
 }
 
-serveKept(Number(process.argv[2]), {
-  hear(text, reader) {
+serveChannel(Number(process.argv[2]), {
+  onMessage(text, reader) {
     for (const line of text.split('\n')) answer(reader, JSON.parse(line))
   },
-  encode: (values, at) =>
-    values.map((data, n) => JSON.stringify({push: {channel, pub: publication(data, at + n)}})).join('\n'),
+  encode: (values, offset) =>
+    values.map((data, n) => JSON.stringify({push: {channel, pub: publication(data, offset + n)}})).join('\n'),
 })

@@ -28,7 +28,7 @@ import type {
 } from '../index.js'
 import {createMessageStore, type MessageStore} from './message-store.js'
 import {createPresenceStore, type PresenceStore} from './presence-store.js'
-import {createLast, createLatest} from './message-list.js'
+import {createRecentList, createLatest} from './message-list.js'
 
 /** Maximum number of past messages that the broker returns per topic. */
 const LAST_MAX = 1_000
@@ -37,7 +37,7 @@ const Context = createContext<Client | undefined>(undefined)
 
 /** Provides a client to the components inside. */
 export const ReplProvider: FunctionComponent<{
-  // A client with any types of topics; `useClient` names them.
+  // A client with any topic types; `useClient` names them.
   readonly client: Pick<Client, keyof Client>
   readonly children?: ReactNode
 }> = ({client, children}) => createElement(Context.Provider, {value: client}, children)
@@ -59,8 +59,8 @@ const IDLE: ConnectionState = {kind: 'idle'}
 const idle = (): ConnectionState => IDLE
 
 /**
- * The time of the broker ({@link Client.now}), updated every second. For how long nothing has come is
- * `now - Date.parse(createdAt)` of the last message.
+ * The time of the broker ({@link Client.now}), updated every second. The time since the last message is
+ * `now - Date.parse(createdAt)`.
  */
 export function useNow(everyMs = 1_000): number {
   const client = useClient()
@@ -102,7 +102,7 @@ export function useTopic<Map extends TopicMap = TopicMap, Name extends TopicOf<M
   const client = useClient<Map>()
   const start = JSON.stringify(options.from ?? {last: Math.min(keep, LAST_MAX)})
   const store: MessageStore = useMemo(
-    () => createMessageStore(client as Client, topic, start, createLast(keep), false),
+    () => createMessageStore(client as Client, topic, start, createRecentList(keep), false),
     [client, topic, keep, start],
   )
   // Callbacks may be new on each render; use the latest.
@@ -118,7 +118,7 @@ export interface TopicsOptions<Value = unknown> extends Pick<
   'from' | 'onGap' | 'onDeleted' | 'onEnd' | 'onError'
 > {
   /**
-   * What a value is ordered by, such as the version of a row in your database: a value never replaces one with a higher
+   * A value's ordering key, such as the version of a row in your database: a value never replaces one with a higher
    * version. Default: the order in which the broker stored the messages.
    */
   readonly version?: (value: Value) => number | string
@@ -127,7 +127,7 @@ export interface TopicsOptions<Value = unknown> extends Pick<
 /** Options of {@link useTopics} that starts with values from elsewhere. */
 export interface InitialOptions<Value = unknown> extends TopicsOptions<Value> {
   /**
-   * What to show of topics that have no message yet: rows of your database, read *after* the cursor in `from`. Only read
+   * Values for topics that have no message yet: rows of your database, read *after* the cursor in `from`. Only read
    * at the start.
    */
   readonly initial: Iterable<{readonly topic: string; readonly value: Value}>
@@ -160,22 +160,22 @@ export function useTopics<
   Map extends TopicMap = TopicMap,
   Key extends TopicOf<Map> | PatternOf<Map> = TopicOf<Map> | PatternOf<Map>,
 >(
-  wanted: TopicSelection<Key, Key>,
+  topics: TopicSelection<Key, Key>,
   options: InitialOptions<ValueOf<Map, NamesOf<Key>>>,
 ): TopicsView<TopicRow<MessageOf<Map, NamesOf<Key>>>>
 export function useTopics<
   Map extends TopicMap = TopicMap,
   Key extends TopicOf<Map> | PatternOf<Map> = TopicOf<Map> | PatternOf<Map>,
 >(
-  wanted: TopicSelection<Key, Key>,
+  topics: TopicSelection<Key, Key>,
   options?: TopicsOptions<ValueOf<Map, NamesOf<Key>>>,
 ): TopicsView<MessageOf<Map, NamesOf<Key>>>
 export function useTopics(
-  wanted: TopicSelection,
+  topics: TopicSelection,
   {initial = [], version, ...options}: TopicsOptions<never> & {readonly initial?: InitialOptions['initial']} = {},
 ): TopicsView<unknown> {
   const client = useClient()
-  const [selection, start] = [JSON.stringify(wanted), JSON.stringify(options.from ?? {last: 1})]
+  const [selection, start] = [JSON.stringify(topics), JSON.stringify(options.from ?? {last: 1})]
   const store: MessageStore = useMemo(
     () =>
       createMessageStore(client, JSON.parse(selection) as TopicSelection, start, createLatest(initial, version), true),

@@ -1,10 +1,10 @@
 import {isAfter} from '../cursor.js'
 import type {Message} from '../index.js'
 
-/** What a page has of a topic: a message, or only a value that the application has read elsewhere. */
+/** A topic's entry in a list: a message, or only a value that the application has read elsewhere. */
 export type Row = Pick<Message, 'topic' | 'value'> & Partial<Message>
 
-/** Something that the messages of a topic are ordered by, such as the version of a row in a database. */
+/** Returns the ordering key of a topic's messages, such as the version of a row in a database. */
 export type VersionOf = (value: never) => number | string
 
 /** The messages that a hook shows. */
@@ -17,7 +17,7 @@ export interface MessageList {
 }
 
 /** The last `keep` messages, oldest first. */
-export function createLast(keep: number): MessageList {
+export function createRecentList(keep: number): MessageList {
   let messages: readonly Message[] = []
   return {
     add: (message) => (messages = [...messages, message].slice(-keep)),

@@ -19,13 +19,13 @@ export interface MessageStore extends Pick<Listeners, 'subscribe'> {
   firstView(): View
 }
 
-/** `start` is a {@link From} as JSON. With `isWhole`, past messages are only shown once all have arrived. */
+/** `start` is a {@link From} as JSON. With `waitsForReady`, past messages are only shown once all have arrived. */
 export function createMessageStore(
   client: Client,
-  wanted: TopicSelection,
+  selection: TopicSelection,
   start: string,
   shown: MessageList,
-  isWhole: boolean,
+  waitsForReady: boolean,
 ): MessageStore {
   let options: SubscribeOptions = {}
   let subscription: Subscription | undefined
@@ -47,7 +47,7 @@ export function createMessageStore(
     // Resume where it was: React mounts components again in strict mode, or when they were hidden.
     cursor = subscription?.cursor ?? cursor
     subscription = client.subscribe(
-      wanted,
+      selection,
       (message) => {
         shown.add(message)
         changeMessages()
@@ -83,7 +83,7 @@ export function createMessageStore(
     },
     subscribe: listeners.subscribe,
     view() {
-      if (isStale && (view.isReady || !isWhole)) {
+      if (isStale && (view.isReady || !waitsForReady)) {
         view = {...view, messages: shown.list()}
         isStale = false
       }

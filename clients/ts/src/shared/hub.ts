@@ -1,11 +1,11 @@
 import {createContext} from '../context.js'
 import {UnavailableError} from '../error.js'
-import type {Feed} from '../feed.js'
+import type {Transport} from '../transport.js'
 import {randomKey} from '../publish.js'
 import {createStreams} from '../streams.js'
-import type {States} from '../state.js'
+import type {StateStore} from '../state.js'
 import type {Subscriber} from '../subscriber.js'
-import {createPromptClock} from './prompt-clock.js'
+import {createPollableClock} from './pollable-clock.js'
 import {packError, packState, type SubscriptionEvent, type HubOptions, type ToHub, type ToTab} from './protocol.js'
 
 /** Sends a message to a tab. */
@@ -15,12 +15,12 @@ interface Tab {
   readonly subscribers: Map<number, Subscriber>
   /** Events to send at the end of this tick. */
   events: SubscriptionEvent[]
-  /** Pending questions to the tab. */
+  /** Pending requests to the tab. */
   readonly asked: Map<number, {resolve: (value: never) => void; reject: (error: Error) => void}>
 }
 
 /** How long a tab has to answer. It may have to ask its user. */
-const ANSWER_MS = 60_000
+const REPLY_TIMEOUT_MS = 60_000
 
 /** Owns the streams of all tabs. Runs in a shared worker or in one of the tabs. */
 export interface Hub {
@@ -29,31 +29,33 @@ export interface Hub {
   close(): void
 }
 
-/** `forget` is called with each tab that has gone. */
-export function createHub(post: Post, forget?: (tab: string) => void): Hub {
+/** `onTabGone` is called with each tab that has gone. */
+export function createHub(post: Post, onTabGone?: (tab: string) => void): Hub {
   const hub = randomKey()
-  const clock = createPromptClock()
-  /** The tab that greeted last is the last one. */
+  const clock = createPollableClock()
+  /** Ordered by their latest `hello` (heartbeat), oldest first. */
   const tabs = new Map<string, Tab>()
-  let [feed, states, asked]: [Feed | undefined, States | undefined, number] = [undefined, undefined, 0]
+  let transport: Transport | undefined
+  let states: StateStore | undefined
+  let lastRequestId = 0
 
-  /** Asks the tab that greeted last, since others may be frozen. If it is closed, the caller retries with another. */
-  const ask = <T>(what: 'url' | 'token', reason?: string): Promise<T> =>
+  /** Asks the tab last heard from, since others may be frozen. If it is closed, the caller retries with another. */
+  const askTab = <T>(what: 'url' | 'token', reason?: string): Promise<T> =>
     new Promise((resolve, reject) => {
       const [name, tab] = [...tabs].at(-1) ?? []
       if (!name || !tab) throw new UnavailableError('no-way', 'there is no tab to ask')
-      tab.asked.set(++asked, {resolve, reject})
-      setTimeout(() => reject(new UnavailableError('no-way', 'the tab does not answer')), ANSWER_MS)
-      post(name, {kind: 'ask', hub, id: asked, what, ...(reason ? {reason} : {})})
+      tab.asked.set(++lastRequestId, {resolve, reject})
+      setTimeout(() => reject(new UnavailableError('no-way', 'the tab does not answer')), REPLY_TIMEOUT_MS)
+      post(name, {kind: 'ask', hub, id: lastRequestId, what, ...(reason ? {reason} : {})})
     })
 
   const sendState = (name: string): void => {
-    if (states) post(name, {kind: 'state', hub, state: packState(states.present), aheadMs: states.aheadMs})
+    if (states) post(name, {kind: 'state', hub, state: packState(states.state), aheadMs: states.aheadMs})
   }
 
-  const open = ({hasToken, as, numbers}: HubOptions): Feed => {
-    const token = hasToken ? {token: (reason: string) => ask<string>('token', reason)} : {}
-    const context = createContext({...numbers, ...token, as, clock, url: () => ask<string[]>('url')})
+  const open = ({hasToken, as, numbers}: HubOptions): Transport => {
+    const token = hasToken ? {token: (reason: string) => askTab<string>('token', reason)} : {}
+    const context = createContext({...numbers, ...token, as, clock, url: () => askTab<string[]>('url')})
     states = context.states
     states.listen(() => {
       for (const name of tabs.keys()) sendState(name)
@@ -69,8 +71,8 @@ export function createHub(post: Post, forget?: (tab: string) => void): Hub {
   }
 
   /** A tab has connected, or is still open. */
-  const greet = (name: string, options: HubOptions): void => {
-    feed ??= open(options)
+  const onHello = (name: string, options: HubOptions): void => {
+    transport ??= open(options)
     post(name, {kind: 'welcome', hub})
     const tab = tabs.get(name) ?? join(name)
     tabs.delete(name)
@@ -80,8 +82,8 @@ export function createHub(post: Post, forget?: (tab: string) => void): Hub {
   const leave = (name: string): void => {
     const tab = tabs.get(name)
     tabs.delete(name)
-    forget?.(name)
-    for (const subscriber of tab?.subscribers.values() ?? []) feed?.remove(subscriber)
+    onTabGone?.(name)
+    for (const subscriber of tab?.subscribers.values() ?? []) transport?.remove(subscriber)
     for (const {reject} of tab?.asked.values() ?? []) reject(new UnavailableError('no-way', 'the tab was closed'))
   }
 
@@ -115,17 +117,17 @@ export function createHub(post: Post, forget?: (tab: string) => void): Hub {
   return {
     receive(name, message) {
       clock.check()
-      if (message.kind === 'hello') return greet(name, message.options)
+      if (message.kind === 'hello') return onHello(name, message.options)
       const tab = tabs.get(name)
       if (!tab) return
       if (message.kind === 'add') {
         const subscriber = forward(name, tab, message)
         tab.subscribers.set(message.at, subscriber)
-        feed?.add(subscriber)
+        transport?.add(subscriber)
       } else if (message.kind === 'remove') {
         const subscriber = tab.subscribers.get(message.at)
         tab.subscribers.delete(message.at)
-        if (subscriber) feed?.remove(subscriber)
+        if (subscriber) transport?.remove(subscriber)
       } else if (message.kind === 'answer') {
         const waiting = tab.asked.get(message.to)
         tab.asked.delete(message.to)
@@ -136,7 +138,7 @@ export function createHub(post: Post, forget?: (tab: string) => void): Hub {
     close() {
       // Its tabs continue with the next hub, and don't end with this one.
       post = () => {}
-      feed?.close()
+      transport?.close()
     },
   }
 }

@@ -1,9 +1,9 @@
-import {assemble, createClient, type Client} from '../client.js'
+import {assembleClient, createClient, type Client} from '../client.js'
 import {createContext} from '../context.js'
 import type {ClientOptions, PlainOptions} from '../options.js'
 import type {MapOf, Schemas, TopicMap} from '../topic-map.js'
 import {link} from './link.js'
-import {createRemote} from './remote.js'
+import {createHubTransport} from './remote.js'
 
 /** Options for sharing between tabs. */
 export interface SharedOptions {
@@ -24,22 +24,22 @@ export interface SharedOptions {
  * through the tab that holds a lock. Without Web Locks (outside of browsers, or in pages served neither over TLS nor
  * from localhost) it has a stream of its own.
  */
-export function createSharedClient<const Given extends Schemas>(
-  options: ClientOptions & SharedOptions & {readonly topics: Given},
-): Client<MapOf<Given>>
+export function createSharedClient<const SchemaMap extends Schemas>(
+  options: ClientOptions & SharedOptions & {readonly topics: SchemaMap},
+): Client<MapOf<SchemaMap>>
 export function createSharedClient<Map extends TopicMap = TopicMap>(options: PlainOptions & SharedOptions): Client<Map>
 export function createSharedClient(options: ClientOptions & SharedOptions): Client {
   if (!globalThis.navigator?.locks) return createClient(options as PlainOptions)
-  const {url, name = `repl ${typeof url === 'function' ? '' : [url].flat().join(' ')}`, worker = findWorker} = options
+  const {url, name = `repl ${typeof url === 'function' ? '' : [url].flat().join(' ')}`, worker = newWorker} = options
   const context = createContext(options)
   const abort = new AbortController()
-  const remote = createRemote(options, context.states, () => abort.abort())
-  const hasWorker = worker && (worker !== findWorker || typeof SharedWorker === 'function')
-  const make = hasWorker ? () => worker(name) : undefined
-  link(remote, {name, worker: make, closed: abort.signal})
-  return assemble(options, context, remote)
+  const remote = createHubTransport(options, context.states, () => abort.abort())
+  const hasWorker = worker && (worker !== newWorker || typeof SharedWorker === 'function')
+  const createWorker = hasWorker ? () => worker(name) : undefined
+  link(remote, {name, worker: createWorker, closed: abort.signal})
+  return assembleClient(options, context, remote)
 }
 
-function findWorker(name: string): SharedWorker {
+function newWorker(name: string): SharedWorker {
   return new SharedWorker(new URL('./worker.js', import.meta.url), {type: 'module', name})
 }

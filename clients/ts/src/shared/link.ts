@@ -1,9 +1,9 @@
 import {randomKey} from '../publish.js'
 import {createHub, tabLock} from './hub.js'
 import type {ToHub, ToTab} from './protocol.js'
-import type {Remote} from './remote.js'
+import type {HubTransport} from './remote.js'
 
-/** How a tab finds the hub. */
+/** How a tab finds the hub: the worker or tab that owns the shared stream. */
 export interface LinkOptions {
   readonly name: string
   readonly worker: (() => SharedWorker) | undefined
@@ -11,10 +11,10 @@ export interface LinkOptions {
   readonly closed: AbortSignal
 }
 
-/** How often a tab greets its hub. */
-const GREETING_MS = 2_500
+/** How often a tab pings its hub. */
+const HEARTBEAT_MS = 2_500
 
-/** Greetings in a row without an answer after which the hub counts as gone. One may still be in flight. */
+/** Consecutive unanswered pings after which the hub counts as gone. One may still be in flight. */
 const UNANSWERED_MAX = 2
 
 /** Messages on the channel of all tabs. `anybody` is a new hub looking for tabs. */
@@ -29,7 +29,7 @@ type ChannelMessage =
  * worker, or by taking the lock away from the tab that has it. A tab that is frozen or put into the back/forward cache
  * ends its session, and starts another when it is back. In each session, subscriptions resume from their own cursors.
  */
-export function link(remote: Remote, {name, worker, closed}: LinkOptions): void {
+export function link(remote: HubTransport, {name, worker, closed}: LinkOptions): void {
   let session = new AbortController()
 
   const stop = (): void => {
@@ -51,12 +51,12 @@ export function link(remote: Remote, {name, worker, closed}: LinkOptions): void 
     })
     if (signal.aborted) return
     const timer = setInterval(() => {
-      if (remote.greet() < UNANSWERED_MAX) return
+      if (remote.ping() < UNANSWERED_MAX) return
       const steal = !worker
       // A worker that can't start reports nothing.
       if (!remote.hub) worker = undefined
       void start(steal)
-    }, GREETING_MS)
+    }, HEARTBEAT_MS)
     void aborted(signal).then(() => clearInterval(timer))
     try {
       if (worker) return linkWorker(tab, worker(), signal)

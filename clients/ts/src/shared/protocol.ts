@@ -3,7 +3,7 @@ import type {From, Selection} from '../selection.js'
 import type {ConnectionState} from '../state.js'
 import type {ClientOptions} from '../options.js'
 
-/** Messages from a tab to the hub. Tabs may run different versions of a page, so names stay. */
+/** Messages from a tab to the hub, which owns the shared stream. Names are stable: tabs may run other versions. */
 export type ToHub =
   /**
    * Opens the session. Options that can't be sent are asked for later. Repeated every few seconds, to learn whether the
@@ -27,10 +27,10 @@ export type ToTab =
   /** The answer to `hello`. A hub that is new to the tab needs its subscriptions. */
   | {readonly kind: 'welcome'; readonly hub: string}
   /** Older hubs send no `aheadMs`. */
-  | {readonly kind: 'state'; readonly hub: string; readonly state: Plain; readonly aheadMs?: number}
+  | {readonly kind: 'state'; readonly hub: string; readonly state: Cloneable; readonly aheadMs?: number}
   /** Events of subscriptions, in order. */
   | {readonly kind: 'events'; readonly hub: string; readonly events: readonly SubscriptionEvent[]}
-  /** A question that only a tab can answer. */
+  /** A request that only a tab can answer. */
   | {
       readonly kind: 'ask'
       readonly hub: string
@@ -54,18 +54,18 @@ export interface HubOptions {
 }
 
 /** A value that can be cloned. */
-type Plain = Readonly<Record<string, unknown>>
+type Cloneable = Readonly<Record<string, unknown>>
 
 /** Prepares a state for sending: errors lose their class on the way. */
-export function packState(state: ConnectionState): Plain {
+export function packState(state: ConnectionState): Cloneable {
   return 'error' in state ? {...state, error: packError(state.error)} : {...state}
 }
 
-export function unpackState(state: Plain): ConnectionState {
+export function unpackState(state: Cloneable): ConnectionState {
   return ('error' in state ? {...state, error: unpackError(state['error'])} : state) as unknown as ConnectionState
 }
 
-export function packError(error: ReplError): Plain {
+export function packError(error: ReplError): Cloneable {
   return {...error, code: error.code, message: error.message.slice(error.code.length + 2)}
 }
 

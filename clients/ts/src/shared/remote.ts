@@ -1,29 +1,29 @@
-import type {Feed} from '../feed.js'
+import type {Transport} from '../transport.js'
 import type {Gap, Message} from '../message.js'
 import type {ClientOptions} from '../options.js'
-import type {States} from '../state.js'
+import type {StateStore} from '../state.js'
 import type {PresenceSnapshot} from '../presence-snapshot.js'
-import {guard, type Subscriber} from '../subscriber.js'
+import {runCallback, type Subscriber} from '../subscriber.js'
 import {unpackError, unpackState, type SubscriptionEvent, type HubOptions, type ToHub, type ToTab} from './protocol.js'
 
-/** The feed of a tab, whose events come from a hub. */
-export interface Remote extends Feed {
-  /** The present hub; empty until it has answered. */
+/** A tab's transport. Its events come from the hub: the worker or tab that owns the shared stream. */
+export interface HubTransport extends Transport {
+  /** The current hub; empty until it has answered. */
   readonly hub: string
   /** Connects to a hub through `post`. Its replies go to `receive`. */
   attach(post: (message: ToHub) => void): void
-  /** Greets the hub again. Returns how many greetings before this one it has left unanswered. */
-  greet(): number
+  /** Sends another `hello` as a heartbeat. Returns how many earlier ones are unanswered. */
+  ping(): number
   receive(message: ToTab): void
 }
 
-export function createRemote(options: ClientOptions, states: States, onClose: () => void): Remote {
+export function createHubTransport(options: ClientOptions, states: StateStore, onClose: () => void): HubTransport {
   const subscribers = new Map<number, Subscriber>()
   let post: (message: ToHub) => void = () => {}
   let [hub, count, unanswered] = ['', 0, 0]
 
   /** Requests a subscription, from its cursor if it has one. */
-  const ask = (at: number, {selection, from, cursor}: Subscriber): void =>
+  const sendAdd = (at: number, {selection, from, cursor}: Subscriber): void =>
     post({kind: 'add', at, selection, from: cursor ? {after: cursor} : from, ends: true})
 
   const dispatch = ([at, what, value]: SubscriptionEvent): void => {
@@ -45,12 +45,12 @@ export function createRemote(options: ClientOptions, states: States, onClose: ()
     }
   }
 
-  const answer = async (what: 'url' | 'token', reason = ''): Promise<unknown> => {
+  const resolveOption = async (what: 'url' | 'token', reason = ''): Promise<unknown> => {
     const source: unknown = options[what]
     return typeof source === 'function' ? source(reason) : source
   }
 
-  const greet = (): number => {
+  const ping = (): number => {
     const {keepAliveMs, answerMs, backoffMinMs, backoffMaxMs, token, as} = options
     const numbers = Object.entries({keepAliveMs, answerMs, backoffMinMs, backoffMaxMs}).filter(
       ([, number]) => number !== undefined,
@@ -65,9 +65,9 @@ export function createRemote(options: ClientOptions, states: States, onClose: ()
       return hub
     },
     add(subscriber) {
-      if (states.present.kind === 'closed') return subscriber.end()
+      if (states.state.kind === 'closed') return subscriber.end()
       subscribers.set(++count, subscriber)
-      if (hub) ask(count, subscriber)
+      if (hub) sendAdd(count, subscriber)
     },
     remove(subscriber) {
       for (const [at, one] of subscribers) {
@@ -79,7 +79,7 @@ export function createRemote(options: ClientOptions, states: States, onClose: ()
     close() {
       post({kind: 'bye'})
       states.set({kind: 'closed'})
-      for (const subscriber of subscribers.values()) guard(() => subscriber.end())
+      for (const subscriber of subscribers.values()) runCallback(() => subscriber.end())
       subscribers.clear()
       onClose()
     },
@@ -87,24 +87,24 @@ export function createRemote(options: ClientOptions, states: States, onClose: ()
       post = next
       hub = ''
       unanswered = 0
-      greet()
+      ping()
     },
-    greet,
+    ping,
     receive(message) {
-      // A former hub may still answer greetings that it got while it was frozen.
+      // A former hub may still answer pings that it got while it was frozen.
       if (message.kind === 'welcome' && !hub) {
         hub = message.hub
-        for (const [at, subscriber] of subscribers) ask(at, subscriber)
+        for (const [at, subscriber] of subscribers) sendAdd(at, subscriber)
       }
       if (message.hub !== hub) return
       unanswered = 0
       if (message.kind === 'state') {
         states.aheadMs = message.aheadMs ?? 0
         states.set(unpackState(message.state))
-      } else if (message.kind === 'events') for (const event of message.events) guard(() => dispatch(event))
+      } else if (message.kind === 'events') for (const event of message.events) runCallback(() => dispatch(event))
       else if (message.kind === 'ask') {
         const {id, what, reason} = message
-        answer(what, reason).then(
+        resolveOption(what, reason).then(
           (value) => post({kind: 'answer', to: id, value}),
           (error) => post({kind: 'answer', to: id, error: String(error)}),
         )

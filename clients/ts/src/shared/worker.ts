@@ -1,7 +1,7 @@
 import {createHub, type Hub} from './hub.js'
 import type {ToHub} from './protocol.js'
 
-/** The global scope of a shared worker, which the DOM library doesn't declare. */
+/** The global scope of the shared worker that owns the stream of all tabs. The DOM library doesn't declare it. */
 const scope = globalThis as unknown as {onconnect: (event: MessageEvent) => void}
 
 const ports = new Map<string, MessagePort>()

@@ -23,7 +23,7 @@ export interface Environment {
 export type Scenario = (environment: Environment) => Promise<void>
 
 /** Longest wait for a condition. Generous: only a failure takes that long. */
-const PATIENCE_MS = 120_000
+const WAIT_TIMEOUT_MS = 120_000
 
 /** Tests for every runtime, against a real node. Each uses topics of its own. */
 export const scenarios: Record<string, Scenario> = {
@@ -43,12 +43,12 @@ export const scenarios: Record<string, Scenario> = {
         published.push((await client.publish(topic, {n, text: 'ü\u2028"\n'}, {type: 'kind'})).id)
     }
     await eventually('80 messages', () => seen.length === 80)
-    same(
+    assertEqual(
       seen.map(({id}) => id),
       published.slice(0, 80),
     )
-    same(seen[0], {...seen[0], topic: 'one:a', value: {n: 0, text: 'ü\u2028"\n'}, headers: {}, type: 'kind'})
-    same(subscription.cursor, published[79])
+    assertEqual(seen[0], {...seen[0], topic: 'one:a', value: {n: 0, text: 'ü\u2028"\n'}, headers: {}, type: 'kind'})
+    assertEqual(subscription.cursor, published[79])
     client.close()
   },
 
@@ -59,19 +59,19 @@ export const scenarios: Record<string, Scenario> = {
     const seen = starts.map(() => [] as unknown[])
     const subscriptions = starts.map((from, n) => client.subscribe('two', ({value}) => seen[n]?.push(value), {from}))
     await Promise.all(subscriptions.map(({ready}) => ready))
-    same(seen, [[0, 1, 2, 3, 4], [3, 4], [0, 1, 2, 3, 4], []])
+    assertEqual(seen, [[0, 1, 2, 3, 4], [3, 4], [0, 1, 2, 3, 4], []])
     await client.publish('two', 5)
     const loop: unknown[] = []
     for await (const {value} of client.subscribe('two', {from: 'earliest'})) if (loop.push(value) === 6) break
-    same(loop, [0, 1, 2, 3, 4, 5])
+    assertEqual(loop, [0, 1, 2, 3, 4, 5])
     await eventually('the message', () => seen.every((values) => values.at(-1) === 5))
-    const behind = client.subscribe('two', ({value}) => loop.push(value), {
+    const resumed = client.subscribe('two', ({value}) => loop.push(value), {
       from: {after: subscriptions[0]?.cursor ?? ''},
     })
-    await behind.ready
+    await resumed.ready
     await client.publish('two', 6)
     await eventually('the last message', () => loop.at(-1) === 6)
-    same(loop, [0, 1, 2, 3, 4, 5, 6])
+    assertEqual(loop, [0, 1, 2, 3, 4, 5, 6])
     client.close()
   },
 
@@ -87,16 +87,16 @@ export const scenarios: Record<string, Scenario> = {
     })()
     for (const topic of topics.slice(1)) {
       await listen(topic).ready
-      const passing = client.subscribe(`${topic}:passing`, () => {})
-      await passing.ready
+      const temporary = client.subscribe(`${topic}:passing`, () => {})
+      await temporary.ready
       await client.publish(topic, topic)
-      passing.unsubscribe()
+      temporary.unsubscribe()
     }
     isDone = true
     await publishing
     const last = await client.publish('three:0', 'last')
     await eventually('the last message', () => seen.get('three:0')?.at(-1) === 'last')
-    same(seen.get('three:0'), [...Array.from({length: last.seq - 1}, (_, n) => n), 'last'])
+    assertEqual(seen.get('three:0'), [...Array.from({length: last.seq - 1}, (_, n) => n), 'last'])
     await eventually('one of each', () => topics.slice(1).every((topic) => seen.get(topic)?.length === 1))
     await eventually('one stream', async () => (await getTopic(client, 'three:0'))?.subscribers === 1)
     client.close()
@@ -119,10 +119,10 @@ export const scenarios: Record<string, Scenario> = {
     })()
     const publisher = createPublisher(client, 'four')
     const acknowledged = await Promise.all(Array.from({length: 100_000}, (_, n) => publisher.publish(n)))
-    same(acknowledged.at(-1)?.seq, 100_000)
+    assertEqual(acknowledged.at(-1)?.seq, 100_000)
     await loop
     await eventually('all at the callback', () => count === 100_000)
-    same(isOrdered, true)
+    assertEqual(isOrdered, true)
     client.close()
   },
 
@@ -131,22 +131,22 @@ export const scenarios: Record<string, Scenario> = {
     url,
   }) => {
     const client = createClient({url})
-    same((await createTopic(client, 'five:a', {maxMessages: 3})).retention.maxMessages, 3)
+    assertEqual((await createTopic(client, 'five:a', {maxMessages: 3})).retention.maxMessages, 3)
     await createTopic(client, 'five:a', {maxMessages: 3})
     const refusal = await createTopic(client, 'five:a', {maxMessages: 4}).catch((error: unknown) => error)
-    same((refusal as {code?: unknown}).code, 'topic-exists')
-    same((await changeTopic(client, 'five:a', {maxMessages: 2})).retention.maxMessages, 2)
+    assertEqual((refusal as {code?: unknown}).code, 'topic-exists')
+    assertEqual((await changeTopic(client, 'five:a', {maxMessages: 2})).retention.maxMessages, 2)
     await createTopic(client, 'five:b')
     const names: string[] = []
     for await (const {name} of listTopics(client, {prefix: 'five:'})) names.push(name)
-    same(names, ['five:a', 'five:b'])
+    assertEqual(names, ['five:a', 'five:b'])
     const deleted: string[] = []
     await client.subscribe('five:a', () => {}, {onDeleted: (topic) => deleted.push(topic)}).ready
     await deleteTopic(client, 'five:a')
     await deleteTopic(client, 'five:a')
-    same(await getTopic(client, 'five:a'), undefined)
-    await eventually('the news', () => deleted.length > 0)
-    same(deleted, ['five:a'])
+    assertEqual(await getTopic(client, 'five:a'), undefined)
+    await eventually('the deletion', () => deleted.length > 0)
+    assertEqual(deleted, ['five:a'])
     client.close()
   },
 
@@ -160,11 +160,11 @@ export const scenarios: Record<string, Scenario> = {
       return values
     }
     const all = Array.from({length: 25}, (_, n) => n)
-    same(await read({pageSize: 10}), all)
-    same(await read({pageSize: 10, reverse: true}), [...all].reverse())
-    same(await read({after: second?.id ?? '', pageSize: 7}), all.slice(2))
-    same(await read({before: second?.id ?? ''}), [0])
-    same((await getCluster(client)).nodes.length, 1)
+    assertEqual(await read({pageSize: 10}), all)
+    assertEqual(await read({pageSize: 10, reverse: true}), [...all].reverse())
+    assertEqual(await read({after: second?.id ?? '', pageSize: 7}), all.slice(2))
+    assertEqual(await read({before: second?.id ?? ''}), [0])
+    assertEqual((await getCluster(client)).nodes.length, 1)
     client.close()
   },
 
@@ -172,24 +172,24 @@ export const scenarios: Record<string, Scenario> = {
     const client = createClient({url})
     const publisher = createPublisher(client, 'seven')
     const all = await Promise.allSettled([1, 'x'.repeat(100_000), 3].map((value) => publisher.publish(value)))
-    same(
+    assertEqual(
       all.map(({status}) => status),
       ['fulfilled', 'rejected', 'fulfilled'],
     )
-    same((all[1] as {reason: {code: string}}).reason.code, 'too-large')
-    same(
+    assertEqual((all[1] as {reason: {code: string}}).reason.code, 'too-large')
+    assertEqual(
       [all[0], all[2]].map((one) => (one as {value: {seq: number}}).value.seq),
       [1, 2],
     )
     client.close()
   },
 
-  'a publish repeated under the same key is stored once': async ({createClient, url}) => {
+  'a publish repeated with the same idempotency key is stored once': async ({createClient, url}) => {
     const client = createClient({url})
     const first = await client.publish('eight', 1, {key: 'eight'})
-    same(await client.publish('eight', 1, {key: 'eight'}), {...first, repeated: true})
+    assertEqual(await client.publish('eight', 1, {key: 'eight'}), {...first, repeated: true})
     const reused = await client.publish('eight', 2, {key: 'eight'}).catch((error: unknown) => error)
-    same((reused as {code?: unknown}).code, 'key-reused')
+    assertEqual((reused as {code?: unknown}).code, 'key-reused')
     client.close()
   },
 
@@ -204,7 +204,7 @@ export const scenarios: Record<string, Scenario> = {
       onGap: ({reason, topics}: {reason: string; topics: readonly string[]}) => seen.push([reason, ...topics]),
     }
     await client.subscribe('nine', ({value}) => seen.push(value), options).ready
-    same(seen, [['retention', 'nine'], 4, 5])
+    assertEqual(seen, [['retention', 'nine'], 4, 5])
     client.close()
   },
 
@@ -212,14 +212,14 @@ export const scenarios: Record<string, Scenario> = {
     const client = createClient({url})
     const states: ConnectionState['kind'][] = []
     client.onState(({kind}) => states.push(kind))
-    same(client.state, {kind: 'idle'})
+    assertEqual(client.state, {kind: 'idle'})
     const subscription = client.subscribe('ten', () => {})
     const abort = new AbortController()
     client.subscribe('ten', () => {}, {signal: abort.signal})
     await subscription.ready
     await eventually('a live stream', () => client.state.kind === 'live')
     // States that last less than a tick are not reported.
-    same(
+    assertEqual(
       states.filter((kind) => kind !== 'catching-up'),
       ['connecting', 'live'],
     )
@@ -232,23 +232,23 @@ export const scenarios: Record<string, Scenario> = {
     })()
     await eventually('a live stream', () => client.state.kind === 'live')
     client.close()
-    same(await loop, 'the end')
-    same([states[0], states.at(-1)], ['connecting', 'closed'])
+    assertEqual(await loop, 'the end')
+    assertEqual([states[0], states.at(-1)], ['connecting', 'closed'])
     const late = await client.subscribe('ten', () => {}).ready.catch((error: unknown) => error)
-    same((late as {code?: unknown}).code, 'closed')
+    assertEqual((late as {code?: unknown}).code, 'closed')
   },
 }
 
-export function same(found: unknown, expected: unknown): void {
+export function assertEqual(found: unknown, expected: unknown): void {
   const [one, other] = [JSON.stringify(found), JSON.stringify(expected)]
   if (one !== other) throw new Error(`found    ${one}\nexpected ${other}`)
 }
 
 /** Waits until a condition holds. */
 export async function eventually(what: string, condition: () => boolean | Promise<boolean>): Promise<void> {
-  const deadline = performance.now() + PATIENCE_MS
+  const deadline = performance.now() + WAIT_TIMEOUT_MS
   while (!(await condition())) {
-    if (performance.now() > deadline) throw new Error(`not within ${PATIENCE_MS} ms: ${what}`)
+    if (performance.now() > deadline) throw new Error(`not within ${WAIT_TIMEOUT_MS} ms: ${what}`)
     await new Promise((resolve) => setTimeout(resolve, 10))
   }
 }

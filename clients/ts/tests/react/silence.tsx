@@ -10,7 +10,7 @@ function Silence() {
   return <p id="seconds">{last && Math.floor((now - Date.parse(last.createdAt)) / 1_000)}</p>
 }
 
-/** Shows for how long nothing has come. */
+/** Shows the time since the last message. */
 Object.assign(globalThis, {
   start(url: string, isShared: boolean) {
     const client = isShared ? createSharedClient({url, worker: false}) : createClient({url})

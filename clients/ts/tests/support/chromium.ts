@@ -6,9 +6,9 @@ import {chromium, type BrowserContext, type Page} from 'playwright-core'
 import {onTestFinished} from 'vitest'
 
 import {bundle} from './bundle.js'
-import {PATIENCE_MS} from './cluster.js'
+import {WAIT_TIMEOUT_MS} from './cluster.js'
 
-export const isMissing = Boolean(process.env['NO_BROWSER'])
+export const noBrowser = Boolean(process.env['NO_BROWSER'])
 
 /** Files of a web server, by path. Text that doesn't start with `<` is a script. */
 export type Files = Record<string, string>
@@ -40,7 +40,7 @@ export class Chromium {
       server.close()
     })
     const context = await browser.newContext()
-    context.setDefaultTimeout(PATIENCE_MS)
+    context.setDefaultTimeout(WAIT_TIMEOUT_MS)
     return new Chromium(context, `http://localhost:${(server.address() as AddressInfo).port}`)
   }
 
@@ -64,7 +64,7 @@ export async function openScript(file: string, ready = 'run'): Promise<Page> {
 }
 
 /** Waits until the page's list items are these. */
-export async function showsItems(page: Page, ...wanted: readonly string[]): Promise<void> {
+export async function waitForItems(page: Page, ...wanted: readonly string[]): Promise<void> {
   const isShown = (wanted: string): boolean =>
     [...document.querySelectorAll('li')].map(({textContent}) => textContent).join() === wanted
   await page.waitForFunction(isShown, wanted.join())

@@ -1,8 +1,8 @@
 import {createClient, type Client, type ConnectionState, type Message, type PlainOptions} from '../../src/index.js'
-import type {Scripted} from './scripted.js'
+import type {MockServer} from './mock-server.js'
 
-/** A client of the scripted server with short backoff, and timeouts that suit a busy machine. */
-export function connect(server: Scripted, options: Partial<PlainOptions> = {}): Client & {states: ConnectionState[]} {
+/** A client of the mock server with short backoff, and timeouts that suit a busy machine. */
+export function connect(server: MockServer, options: Partial<PlainOptions> = {}): Client & {states: ConnectionState[]} {
   const client = createClient({
     url: server.url,
     backoffMinMs: 1,

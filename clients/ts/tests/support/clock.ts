@@ -6,8 +6,8 @@ export class FakeClock implements Clock {
   #date = Date.parse('2026-01-01T00:00:00Z')
   readonly #timers = new Set<{at: number; callback: () => void}>()
   /** The numbers that `random` returns in turn, repeated. */
-  chances: number[] = [0.5]
-  #drawn = 0
+  randomValues: number[] = [0.5]
+  #randomCalls = 0
 
   now(): number {
     return this.#now
@@ -28,7 +28,7 @@ export class FakeClock implements Clock {
   }
 
   random(): number {
-    return this.chances[this.#drawn++ % this.chances.length] as number
+    return this.randomValues[this.#randomCalls++ % this.randomValues.length] as number
   }
 
   /** Milliseconds until each timer fires. */
@@ -37,7 +37,7 @@ export class FakeClock implements Clock {
   }
 
   /** Advances time, and fires the timers that are due. */
-  pass(ms: number): void {
+  advance(ms: number): void {
     const end = this.#now + ms
     for (;;) {
       const due = [...this.#timers].filter(({at}) => at <= end).sort((a, b) => a.at - b.at)[0]
@@ -52,6 +52,6 @@ export class FakeClock implements Clock {
   /** The machine slept: time has passed, and every timer is late. */
   sleep(ms: number): void {
     this.#now += ms
-    this.pass(0)
+    this.advance(0)
   }
 }

@@ -3,10 +3,10 @@ import {onTestFinished} from 'vitest'
 import {Broker, startCluster} from '../../../../tests/browser/support/broker.js'
 
 export {Balancer} from '../../../../tests/browser/support/balancer.js'
-export {PATIENCE_MS, until} from '../../../../tests/browser/support/until.js'
+export {WAIT_TIMEOUT_MS, until} from '../../../../tests/browser/support/until.js'
 export type {Broker}
 
-/** The running test, in the form that the support of the browser tests expects. */
+/** The running test, in the form that the browser tests' helpers expect. */
 const test = {after: (callback: () => unknown) => onTestFinished(async () => void (await callback()))}
 
 /** Starts a node, which stops after the test. */

@@ -1,5 +1,5 @@
 /** Methods that go through a whole array. */
-const PASSES = [
+const LINEAR_METHODS = [
   'slice',
   'concat',
   'map',
@@ -17,7 +17,7 @@ const ITERATORS = [[].values(), new Map().entries(), new Set().values()].map(
   (one) => Object.getPrototypeOf(one) as object,
 )
 
-/** Runs `run`, and throws as soon as arrays, maps and sets have gone through, or got, more than `max` elements. */
+/** Runs `run`, and throws as soon as arrays, maps and sets have visited or appended more than `max` elements. */
 export function limitSteps(max: number, run: () => void): void {
   let steps = 0
   const undo: (() => void)[] = []
@@ -32,7 +32,7 @@ export function limitSteps(max: number, run: () => void): void {
     })
     undo.push(() => replace(original))
   }
-  for (const name of PASSES) count(Array.prototype, name, ({length}) => length)
+  for (const name of LINEAR_METHODS) count(Array.prototype, name, ({length}) => length)
   count(Array.prototype, 'push', () => 1)
   for (const iterator of ITERATORS) count(iterator, 'next', () => 1)
   try {

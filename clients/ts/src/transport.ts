@@ -1,7 +1,7 @@
 import type {Subscriber} from './subscriber.js'
 
 /** Source of events for a client's subscriptions: its own streams, or a stream shared between tabs. */
-export interface Feed {
+export interface Transport {
   add(subscriber: Subscriber): void
   remove(subscriber: Subscriber): void
   close(): void

@@ -1,16 +1,16 @@
 import {systemClock, type Clock} from '../clock.js'
 
-/** A clock whose timers are also checked on request. */
-export interface PromptClock extends Clock {
-  /** Calls back whatever is due. */
+/** A clock whose timers can also be polled. */
+export interface PollableClock extends Clock {
+  /** Fires the timers that are due. */
   check(): void
 }
 
 /**
- * The clock of a hub. Browsers delay the timers of a tab in the background by up to a minute, but not its messages, so
- * each message from another tab checks them.
+ * The clock of the tab or worker that owns the shared stream. Browsers delay a background tab's timers by up to a
+ * minute, but not its messages, so each message from another tab polls the timers.
  */
-export function createPromptClock(clock = systemClock): PromptClock {
+export function createPollableClock(clock = systemClock): PollableClock {
   /** When each pending callback is due. */
   const timers = new Map<() => void, number>()
   return {

@@ -13,37 +13,37 @@ export interface Exchange {
 }
 
 /** A server that a test scripts, for bytes and statuses that a broker doesn't send, or not on demand. */
-export class Scripted {
+export class MockServer {
   url = ''
   /** Requests for streams. */
   readonly streams: Exchange[] = []
   /** Number of requests for `/cluster`. */
-  asked = 0
+  clusterRequests = 0
   /** All other requests. */
   readonly requests: Exchange[] = []
   onStream: (exchange: Exchange, count: number) => void = ({response}) => open(response)
-  onRequest: (exchange: Exchange, count: number) => void = ({response}) => answer(response, 200, {})
+  onRequest: (exchange: Exchange, count: number) => void = ({response}) => respond(response, 200, {})
 
-  static async start(): Promise<Scripted> {
-    const scripted = new Scripted()
+  static async start(): Promise<MockServer> {
+    const mock = new MockServer()
     const server = createServer(async (request, response) => {
       let body = ''
       for await (const chunk of request) body += chunk
       const exchange = {request, response, body, url: new URL(request.url ?? '', 'http://scripted')}
-      if (exchange.url.pathname === '/sse') scripted.onStream(exchange, scripted.streams.push(exchange))
+      if (exchange.url.pathname === '/sse') mock.onStream(exchange, mock.streams.push(exchange))
       else if (exchange.url.pathname === '/cluster') {
-        scripted.asked++
-        answer(response, 200, {nodes: scripted.members})
-      } else scripted.onRequest(exchange, scripted.requests.push(exchange))
+        mock.clusterRequests++
+        respond(response, 200, {nodes: mock.members})
+      } else mock.onRequest(exchange, mock.requests.push(exchange))
     })
     server.listen(0, '127.0.0.1')
     await once(server, 'listening')
-    scripted.url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`
+    mock.url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`
     onTestFinished(() => {
       server.closeAllConnections()
       server.close()
     })
-    return scripted
+    return mock
   }
 
   /** The nodes that `/cluster` lists. */
@@ -56,7 +56,7 @@ export function open(response: ServerResponse, text = ':\nretry: 20\n'): void {
   response.write(text)
 }
 
-export function answer(
+export function respond(
   response: ServerResponse,
   status: number,
   body: unknown,
