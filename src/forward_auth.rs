@@ -17,7 +17,7 @@ use thiserror::Error;
 use tokio::sync::{OnceCell, Semaphore, watch};
 use tokio::time::{Instant, timeout};
 
-use crate::auth::{Authority, Cache, Fingerprint, Principal, SessionError, TOKEN_BYTES_MAX};
+use crate::auth::{Cache, Fingerprint, Principal, SessionError, TOKEN_BYTES_MAX, TokenVerifier};
 use crate::domain::Timestamp;
 use crate::proxy;
 use crate::text::{self, TextError};
@@ -73,7 +73,7 @@ pub struct ForwardAuth {
     url: String,
     /// The headers that are forwarded.
     names: Vec<HeaderName>,
-    verifier: Arc<Authority>,
+    verifier: Arc<TokenVerifier>,
     client: OnceCell<Client>,
     calls: Semaphore,
     cache: Cache<Principal>,
@@ -89,7 +89,7 @@ struct State {
 
 impl ForwardAuth {
     /// Forwards `Cookie`, `Authorization`, and the headers named in `extra`.
-    pub(crate) fn new<'a>(url: &str, extra: impl Iterator<Item = &'a str>, verifier: Arc<Authority>) -> Self {
+    pub(crate) fn new<'a>(url: &str, extra: impl Iterator<Item = &'a str>, verifier: Arc<TokenVerifier>) -> Self {
         Self {
             url: url.to_owned(),
             names: [COOKIE, AUTHORIZATION].into_iter().chain(extra.filter_map(|name| name.parse().ok())).collect(),
@@ -183,7 +183,7 @@ impl ForwardAuth {
             status => return Err(CallError::Status(status)),
         }
         let body = proxy::body(response, TOKEN_BYTES_MAX).await?.ok_or(CallError::TooLarge)?;
-        Ok(Some(Arc::new(self.verifier.accept_session(text::without_mark(&body)?, asked_at, Timestamp::now())?)))
+        Ok(Some(Arc::new(self.verifier.accept_session(text::strip_bom(&body)?, asked_at, Timestamp::now())?)))
     }
 
     /// Neither a redirect nor a proxy may get to see a session. Plain HTTP works on a machine without CA certificates.

@@ -12,7 +12,7 @@ const BUCKETS: usize = 4 * 32;
 
 /// A histogram of durations. Clones share the counters.
 #[derive(Clone, Debug, Default)]
-pub struct Durations(Arc<Counts>);
+pub struct DurationHistogram(Arc<Counts>);
 
 #[derive(Debug)]
 struct Counts {
@@ -26,7 +26,7 @@ impl Default for Counts {
     }
 }
 
-impl Durations {
+impl DurationHistogram {
     /// Counts a duration.
     pub fn record(&self, took: Duration) {
         let bucket = bucket(took).min(BUCKETS - 1);
@@ -75,20 +75,20 @@ mod tests {
     #[test]
     fn a_duration_is_in_the_bucket_just_above_it() {
         for micros in [1, 2, 3, 5, 8, 9, 1_000, 1_234, 999_999, 60_000_000] {
-            let durations = Durations::default();
-            durations.record(Duration::from_micros(micros));
-            let (upper_bound, count) = *durations.counts().first().expect("a bucket");
-            assert_eq!((count, durations.count()), (1, 1));
-            assert_eq!(durations.total(), Duration::from_micros(micros));
+            let histogram = DurationHistogram::default();
+            histogram.record(Duration::from_micros(micros));
+            let (upper_bound, count) = *histogram.counts().first().expect("a bucket");
+            assert_eq!((count, histogram.count()), (1, 1));
+            assert_eq!(histogram.total(), Duration::from_micros(micros));
             assert!(micros < upper_bound && upper_bound <= micros + micros / 4 + 1, "{micros} {upper_bound}");
         }
     }
 
     #[test]
     fn extreme_durations_are_counted() {
-        let durations = Durations::default();
-        durations.record(Duration::ZERO);
-        durations.record(Duration::MAX);
-        assert_eq!(durations.count(), 2);
+        let histogram = DurationHistogram::default();
+        histogram.record(Duration::ZERO);
+        histogram.record(Duration::MAX);
+        assert_eq!(histogram.count(), 2);
     }
 }

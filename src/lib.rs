@@ -31,7 +31,8 @@ pub mod trace;
 #[deprecated(note = "renamed to `histogram`")]
 pub mod durations {
     //! Moved to [`crate::histogram`].
-    pub use crate::histogram::Durations;
+    #[deprecated(note = "renamed to `histogram::DurationHistogram`")]
+    pub type Durations = crate::histogram::DurationHistogram;
 }
 
 #[deprecated(note = "renamed to `logging`")]

@@ -37,7 +37,7 @@ impl From<TextError> for io::Error {
 ///
 /// # Errors
 /// The text is UTF-16, with or without a BOM.
-pub(crate) fn without_mark(text: &[u8]) -> Result<&[u8], TextError> {
+pub(crate) fn strip_bom(text: &[u8]) -> Result<&[u8], TextError> {
     match text {
         // Files begin with an ASCII character. Without that condition, one of 32,768 random secrets would be refused.
         [0xff, 0xfe, _, 0, ..] | [0xfe, 0xff, 0, _, ..] => Err(TextError::Utf16),
@@ -54,14 +54,14 @@ pub(crate) fn without_mark(text: &[u8]) -> Result<&[u8], TextError> {
 pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
     let mut text = Vec::new();
     File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut text)?;
-    if text.len() as u64 > FILE_BYTES_MAX { Err(TextError::TooLong.into()) } else { Ok(without_mark(&text)?.to_vec()) }
+    if text.len() as u64 > FILE_BYTES_MAX { Err(TextError::TooLong.into()) } else { Ok(strip_bom(&text)?.to_vec()) }
 }
 
 /// As [`read`], for a file that must not be empty.
 ///
 /// # Errors
 /// The same, or there is nothing but whitespace.
-pub(crate) fn read_content(path: &Path) -> io::Result<Vec<u8>> {
+pub(crate) fn read_non_empty(path: &Path) -> io::Result<Vec<u8>> {
     let text = read(path)?;
     if text.trim_ascii().is_empty() { Err(TextError::Empty.into()) } else { Ok(text) }
 }
@@ -101,10 +101,10 @@ mod tests {
 
     #[test]
     fn a_byte_order_mark_is_not_part_of_a_text() {
-        assert_eq!(without_mark("\u{feff}Zoë\r\n".as_bytes()), Ok("Zoë\r\n".as_bytes()));
-        assert_eq!(without_mark(b""), Ok(&b""[..]));
+        assert_eq!(strip_bom("\u{feff}Zoë\r\n".as_bytes()), Ok("Zoë\r\n".as_bytes()));
+        assert_eq!(strip_bom(b""), Ok(&b""[..]));
         // Only the first one is a BOM.
-        assert_eq!(without_mark("\u{feff}\u{feff}".as_bytes()), Ok(BOM));
+        assert_eq!(strip_bom("\u{feff}\u{feff}".as_bytes()), Ok(BOM));
         let file = temp_file("\u{feff}a".as_bytes());
         assert_eq!((read(&file).expect("read"), read_to_string(&file).expect("read")), (b"a".to_vec(), "a".to_owned()));
     }
@@ -112,11 +112,11 @@ mod tests {
     #[test]
     fn utf_16_is_detected_and_random_bytes_are_not_mistaken_for_it() {
         for text in [&b"\xff\xfea\0b\0"[..], b"\xfe\xff\0a\0b", b"a\0b\0c\0", b"\0a\0b\0c\x20\xac"] {
-            assert_eq!(without_mark(text), Err(TextError::Utf16));
+            assert_eq!(strip_bom(text), Err(TextError::Utf16));
             assert!(read(&temp_file(text)).expect_err("UTF-16").to_string().contains("UTF-16"));
         }
         for secret in [&b"\xff\xfe\x01\x02"[..], b"\xff\xfe", b"\x00\x01", &[0; 32], b"a\0b\0cd"] {
-            assert_eq!(without_mark(secret), Ok(secret));
+            assert_eq!(strip_bom(secret), Ok(secret));
         }
     }
 
@@ -124,7 +124,7 @@ mod tests {
     fn an_empty_file_is_reported() {
         for text in ["", "\u{feff}", " \r\n"] {
             let file = temp_file(text.as_bytes());
-            assert_eq!(read_content(&file).expect_err("empty").to_string(), "this is empty");
+            assert_eq!(read_non_empty(&file).expect_err("empty").to_string(), "this is empty");
             read(&file).expect("it may be empty");
         }
     }

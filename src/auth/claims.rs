@@ -7,8 +7,8 @@ use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 use thiserror::Error;
 
-use super::{Policy, Principal, Rights};
-use crate::domain::{Bearer, JsonText, MemberData, Pattern, PatternError, Timestamp};
+use super::{Principal, Rights, TokenPolicy};
+use crate::domain::{JsonText, MemberData, Pattern, PatternError, Timestamp, TokenIdentity};
 
 /// The placeholder for the token's subject in patterns.
 const SUBJECT: &str = "{sub}";
@@ -24,7 +24,7 @@ pub enum ClaimError {
     NoExpiry,
     #[error("the token has expired")]
     Expired,
-    /// See [`Policy::life_max`].
+    /// See [`TokenPolicy::life_max`].
     #[error("the token's `exp` is more than {} seconds away", max.as_secs())]
     TooLong { max: Duration },
     #[error("the token is not valid yet: its `nbf` is in the future")]
@@ -34,7 +34,10 @@ pub enum ClaimError {
     #[error("the token's `iss` is not trusted")]
     Issuer,
     /// In `sub` or `jti`.
-    #[error("the token's `{claim}` is empty, longer than {} bytes, or has a control character", Bearer::NAME_BYTES_MAX)]
+    #[error(
+        "the token's `{claim}` is empty, longer than {} bytes, or has a control character",
+        TokenIdentity::NAME_BYTES_MAX
+    )]
     Name { claim: &'static str },
     /// The subject can't be inserted into a pattern.
     #[error("a pattern of the token has {SUBJECT}, but its `sub` is missing or contains `:` or `*`")]
@@ -127,7 +130,7 @@ impl Claims {
     }
 
     /// Checks the claims, and returns the token's principal.
-    pub(super) fn accept(self, policy: &Policy, now: Timestamp) -> Result<Principal, ClaimError> {
+    pub(super) fn accept(self, policy: &TokenPolicy, now: Timestamp) -> Result<Principal, ClaimError> {
         let expires_at = check_times(self.exp, self.nbf, policy.life_max, now)?;
         if let Some(required) = &policy.audience
             && !self.aud.is_some_and(|audience| audience.includes(required))
@@ -150,7 +153,7 @@ impl Claims {
         Ok(Principal {
             rights,
             data: self.repl.data()?,
-            bearer: Bearer {
+            bearer: TokenIdentity {
                 subject: self.sub,
                 token: self.jti,
                 issued_at: self.iat.map(|NumericDate(issued_at)| issued_at),
@@ -211,7 +214,7 @@ fn pattern(text: &str, subject: Option<&str>) -> Result<Pattern, ClaimError> {
 }
 
 fn is_valid_name(text: &str) -> bool {
-    !text.is_empty() && text.len() <= Bearer::NAME_BYTES_MAX && !text.chars().any(char::is_control)
+    !text.is_empty() && text.len() <= TokenIdentity::NAME_BYTES_MAX && !text.chars().any(char::is_control)
 }
 
 #[cfg(test)]

@@ -1,12 +1,12 @@
 //! Authentication and authorisation: tokens, the keys that verify them, and their rights.
 //!
-//! A token is a JWT that the application signs. Nodes only verify it, with an [`Authority`]: a verifier whose keys can
-//! be replaced. A verified token gives a [`Principal`]: its identity, its expiry, and its [`Rights`], which are
-//! patterns for topic names. Clients without a token have the anonymous rights.
+//! A token is a JWT that the application signs. Nodes only verify it, with a [`TokenVerifier`], whose keys can be
+//! replaced. A verified token gives a [`Principal`]: its identity, its expiry, and its [`Rights`], which are patterns
+//! for topic names. Clients without a token have the anonymous rights.
 //!
 //! - A key has one fixed algorithm, so that a public key can't be used as an HMAC secret. The algorithm that a token names
 //!   only selects among the keys. `none` is not supported.
-//! - Every token expires, at most [`Policy::life_max`] from now, unless the Mercure hub accepts legacy tokens.
+//! - Every token expires, at most [`TokenPolicy::life_max`] from now, unless the Mercure hub accepts legacy tokens.
 //! - A token with an invalid claim is refused as a whole.
 //! - `{sub}` in a pattern is replaced by the token's subject, which must not contain a wildcard or several levels.
 //! - Errors and `Debug` output never contain tokens or keys.
@@ -14,7 +14,6 @@
 //! This module is pure: no files, no network, no clock. It does *not* know requests (`http` extracts the token and checks the
 //! rights) or revocations (they are replicated state).
 
-mod authority;
 mod cache;
 mod claims;
 mod hub;
@@ -25,9 +24,8 @@ mod rights;
 mod signing;
 #[cfg(test)]
 mod tests;
+mod verifier;
 
-pub(crate) use self::authority::SessionError;
-pub use self::authority::{Authority, Policy, TOKEN_BYTES_MAX, TokenError};
 pub(crate) use self::cache::{Cache, Fingerprint};
 pub use self::claims::ClaimError;
 pub(crate) use self::hub::{DETAIL_TYPE, Grants, HubPolicy, HubTokenError};
@@ -35,6 +33,8 @@ pub use self::key::{KeyError, KeySet};
 pub use self::new_keys::RequestedKeys;
 pub use self::rights::{Action, Principal, Refused, Rights};
 pub use self::signing::{NewToken, SigningError, SigningKey};
+pub(crate) use self::verifier::SessionError;
+pub use self::verifier::{TOKEN_BYTES_MAX, TokenError, TokenPolicy, TokenVerifier};
 
 impl Rights {
     #[deprecated(note = "renamed to `may_see`")]
@@ -49,3 +49,9 @@ impl Rights {
         self.may_see_user(user)
     }
 }
+
+#[deprecated(note = "renamed to `TokenVerifier`")]
+pub type Authority = TokenVerifier;
+
+#[deprecated(note = "renamed to `TokenPolicy`")]
+pub type Policy = TokenPolicy;

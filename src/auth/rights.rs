@@ -1,6 +1,6 @@
 //! Rights: what a client may do, as patterns for topic names.
 
-use crate::domain::{Bearer, MemberData, Pattern, Selection, Timestamp, TopicName, UserId};
+use crate::domain::{MemberData, Pattern, Selection, Timestamp, TokenIdentity, TopicName, UserId};
 
 /// An action on a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,10 +93,10 @@ impl Rights {
     }
 }
 
-/// The sender of a request. `bearer` is its identity, from a token or a single-use stream ticket.
+/// The sender of a request. `bearer` is its identity, from a token or a short-lived stream ticket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Principal {
-    pub bearer: Bearer,
+    pub bearer: TokenIdentity,
     /// When the token or ticket expires. `None` for anonymous clients.
     pub expires_at: Option<Timestamp>,
     pub rights: Rights,
@@ -108,7 +108,7 @@ impl Principal {
     /// A client without a token.
     #[must_use]
     pub fn anonymous(rights: Rights) -> Self {
-        Self { bearer: Bearer::default(), expires_at: None, rights, data: None }
+        Self { bearer: TokenIdentity::default(), expires_at: None, rights, data: None }
     }
 }
 

@@ -69,11 +69,11 @@ impl Pair {
     }
 }
 
-fn verifier(keys: KeySet) -> Authority {
-    Authority::new(keys, Policy::default(), Rights::default())
+fn verifier(keys: KeySet) -> TokenVerifier {
+    TokenVerifier::new(keys, TokenPolicy::default(), Rights::default())
 }
 
-fn hmac_verifier() -> Authority {
+fn hmac_verifier() -> TokenVerifier {
     verifier(KeySet::secret(SECRET).expect("a secret"))
 }
 
@@ -207,8 +207,8 @@ fn tokens_must_expire_soon() {
 
 #[test]
 fn with_inboxes_users_write_to_all_and_read_their_own() {
-    let policy = Policy { inboxes: true, ..Policy::default() };
-    let verifier = Authority::new(KeySet::secret(SECRET).expect("a secret"), policy, Rights::default());
+    let policy = TokenPolicy { inboxes: true, ..TokenPolicy::default() };
+    let verifier = TokenVerifier::new(KeySet::secret(SECRET).expect("a secret"), policy, Rights::default());
     let rights = |claims: Value| {
         let principal = verifier.verify(&sign(&Header::default(), &claims), now()).expect("accepted");
         let Rights { publish, subscribe, .. } = &principal.rights;
@@ -225,12 +225,12 @@ fn with_inboxes_users_write_to_all_and_read_their_own() {
 
 #[test]
 fn a_wrong_audience_or_issuer_is_refused() {
-    let policy = Policy {
+    let policy = TokenPolicy {
         audience: Some("repl".to_owned()),
         issuer: Some("https://id.example".to_owned()),
-        ..Policy::default()
+        ..TokenPolicy::default()
     };
-    let verifier = Authority::new(KeySet::secret(SECRET).expect("a secret"), policy, Rights::default());
+    let verifier = TokenVerifier::new(KeySet::secret(SECRET).expect("a secret"), policy, Rights::default());
     let check = |aud: Value, iss: Value| {
         let claims = json!({ "exp": NOW_SECONDS + 60, "aud": aud, "iss": iss });
         verifier.verify(&sign(&Header::default(), &claims), now()).map(|_| ())

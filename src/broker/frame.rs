@@ -19,7 +19,7 @@ pub const COMMENT: &str = ":\n";
 
 /// Payload format: the content of a message's `data:` field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Format {
+pub enum PayloadFormat {
     /// The whole message, as JSON.
     Full,
     /// Only the value.
@@ -173,7 +173,7 @@ impl<'a> Control<'a> {
 }
 
 /// Encodes a message, marking the final one of a topic as such. Mercure hub updates ignore `format`.
-pub fn message(message: &Message, epoch: Epoch, format: Format, out: &mut String) {
+pub fn message(message: &Message, epoch: Epoch, format: PayloadFormat, out: &mut String) {
     let id = Cursor { epoch, position: message.position };
     if message.topic.is_hub() {
         return Update::of(message).map_or((), |update| update.encode(id, out));
@@ -183,15 +183,15 @@ pub fn message(message: &Message, epoch: Epoch, format: Format, out: &mut String
     }
     line(out, "id", format_args!("{id}"));
     match format {
-        Format::Full => {
+        PayloadFormat::Full => {
             out.push_str("data: ");
             message.write_json(epoch, out);
             out.push('\n');
         }
-        Format::Value => line(out, "data", format_args!("{}", message.value.as_str())),
+        PayloadFormat::Value => line(out, "data", format_args!("{}", message.value.as_str())),
     }
     out.push('\n');
-    if message.end && format == Format::Value {
+    if message.end && format == PayloadFormat::Value {
         control(&Control::End { topic: &message.topic }, id, out);
     }
 }
@@ -218,6 +218,9 @@ fn line(out: &mut String, field: &str, value: std::fmt::Arguments<'_>) {
 fn as_text<S: serde::Serializer>(cursor: &Cursor, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.collect_str(cursor)
 }
+
+#[deprecated(note = "renamed to `PayloadFormat`")]
+pub type Format = PayloadFormat;
 
 #[cfg(test)]
 mod tests {
@@ -325,7 +328,7 @@ mod tests {
             retry(Duration::from_millis(1_500), &mut stream);
             let mut expected = Vec::new();
             for (sent, full) in messages {
-                message(&sent, epoch(), if full { Format::Full } else { Format::Value }, &mut stream);
+                message(&sent, epoch(), if full { PayloadFormat::Full } else { PayloadFormat::Value }, &mut stream);
                 stream.push_str(COMMENT);
                 let mut json = String::new();
                 sent.write_json(epoch(), &mut json);

@@ -7,7 +7,7 @@ use std::task::Waker;
 
 use super::batch::{BatchSlice, Serial};
 use super::chunk::ChunkBuffer;
-use super::frame::Format;
+use super::frame::PayloadFormat;
 use super::ready_list::{Input, ReadyList};
 use super::registry::{Registry, Start};
 use super::subscriber_set::ReaderId;
@@ -26,7 +26,7 @@ const MERGED_BYTES_MAX: usize = 16 * 1024;
 /// pending in other logs are read too, to keep the order. Later ones wait, or a busy log would be read frame by frame.
 #[derive(Debug)]
 pub(super) struct Merge {
-    format: Format,
+    format: PayloadFormat,
     ready_list: Arc<ReadyList>,
     inputs: Vec<Input>,
     patterns: Option<PatternsId>,
@@ -38,7 +38,7 @@ impl Merge {
     /// The capacity of [`Self::ready`] that an idle merge keeps.
     const IDLE_CAPACITY: usize = 8;
 
-    pub(super) fn new(registry: &Registry, selection: Selection, format: Format) -> (Start, Self) {
+    pub(super) fn new(registry: &Registry, selection: Selection, format: PayloadFormat) -> (Start, Self) {
         let ready_list = Arc::default();
         let (start, inputs, patterns) = registry.add_merging(selection, format, &ready_list);
         let ready = inputs.iter().map(|input| (Arc::clone(&input.log), input.id)).collect();
@@ -157,7 +157,7 @@ mod tests {
         // Every publish forces a flush, so that `a` seals although no subscriber waits there.
         let mut fixture = Fixture::with(BrokerOptions { ring_bytes_max: 1, ..without_delays() });
         let (Start { serial, .. }, mut merge) =
-            Merge::new(&fixture.broker.inner.registry, select("a x:*"), Format::Full);
+            Merge::new(&fixture.broker.inner.registry, select("a x:*"), PayloadFormat::Full);
         merge.take_ready();
         fixture.publish(&["x:1", "a"]);
         let [(a, _)] = merge.ready.as_slice() else { panic!("only `a` is ready") };

@@ -2,17 +2,17 @@
 //!
 //! Writing to a socket takes about 5 µs, and one more message in the same write 60 ns. So throughput depends on the number
 //! of writes, and the broker batches. Each topic with subscribers here has one shared in-memory log per payload
-//! [`frame::Format`] in use. A message is encoded once, as an SSE *frame*, and added to the log's pending frames. A
-//! flush seals these into a batch that never changes, and every subscriber writes the same bytes. A subscription is a
-//! cursor into one or several logs. The topic of the Mercure hub has one log per *view* (topic selectors plus read
-//! permissions) instead.
+//! [`frame::PayloadFormat`] in use. A message is encoded once, as an SSE *frame*, and added to the log's pending
+//! frames. A flush seals these into a batch that never changes, and every subscriber writes the same bytes. A
+//! subscription is a cursor into one or several logs. The topic of the Mercure hub has one log per *view* (topic
+//! selectors plus read permissions) instead.
 //!
 //! Subscribers set the pace: a log flushes when all those that took the last batch are ready for more. The time from one
 //! flush to the next is a *round*.
 //!
 //! | file | content |
 //! |---|---|
-//! | `feed` | input: groups of applied events |
+//! | `producer` | input: groups of applied events |
 //! | `frame` | encodes events as Server-Sent Events |
 //! | `registry` | orders events and subscriptions by *serial numbers* |
 //! | `subscription_index` | finds a topic's log, by name or by pattern |
@@ -35,10 +35,10 @@
 
 mod batch;
 mod chunk;
-mod feed;
 mod flush_timer;
 pub mod frame;
 mod merge;
+mod producer;
 mod ready_list;
 mod registry;
 mod ring;
@@ -58,9 +58,9 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 
 pub use chunk::{Chunk, ChunkBuffer};
-pub use feed::Feed;
 pub use flush_timer::FlushTimer;
-pub use frame::Format;
+pub use frame::PayloadFormat;
+pub use producer::Producer;
 pub use stats::BrokerStats;
 pub use subscription::{Delivery, Subscription};
 
@@ -68,7 +68,7 @@ use self::flush_timer::Job;
 use self::registry::Registry;
 use self::stats::Counters;
 use crate::domain::{Epoch, Position, Selection, TopicName};
-use crate::histogram::Durations;
+use crate::histogram::DurationHistogram;
 use crate::mercure::View;
 
 /// Limits of a broker.
@@ -142,7 +142,7 @@ impl Common {
 impl Broker {
     /// A broker at position zero, with its producer handle and its background task, which the caller runs.
     #[must_use]
-    pub fn new(epoch: Epoch, options: BrokerOptions) -> (Self, Feed, FlushTimer) {
+    pub fn new(epoch: Epoch, options: BrokerOptions) -> (Self, Producer, FlushTimer) {
         let (jobs, receiver) = mpsc::unbounded_channel();
         let common = Arc::new(Common {
             epoch,
@@ -155,13 +155,13 @@ impl Broker {
         let registry = Arc::new(Registry::new(&common));
         let timer = FlushTimer::new(Arc::clone(&common), Arc::clone(&registry), receiver);
         let inner = Arc::new(Inner { common, registry, jobs });
-        (Self { inner: Arc::clone(&inner) }, Feed::new(inner), timer)
+        (Self { inner: Arc::clone(&inner) }, Producer::new(inner), timer)
     }
 
     /// Creates a subscription. It delivers what comes after [`Subscription::from`]; everything up to there is history.
     /// Topics need not exist. Those that match a pattern are added at their next event.
     #[must_use]
-    pub fn subscribe(&self, selection: Selection, format: Format) -> Subscription {
+    pub fn subscribe(&self, selection: Selection, format: PayloadFormat) -> Subscription {
         Subscription::new(Arc::clone(&self.inner), selection, format)
     }
 
@@ -192,7 +192,7 @@ impl Broker {
     /// Publish-to-delivery latency of the oldest message in each delivered batch. In milliseconds, by the
     /// clocks of this node and the leader.
     #[must_use]
-    pub fn deliveries(&self) -> Durations {
+    pub fn deliveries(&self) -> DurationHistogram {
         self.inner.common.counters.deliveries.clone()
     }
 
@@ -216,5 +216,18 @@ impl ChunkBuffer {
     #[must_use]
     pub fn with_room(len: usize) -> Self {
         Self::with_capacity(len)
+    }
+}
+
+#[deprecated(note = "renamed to `Producer`")]
+pub type Feed = Producer;
+
+#[deprecated(note = "renamed to `PayloadFormat`")]
+pub type Format = PayloadFormat;
+
+impl Subscription {
+    #[deprecated(note = "renamed to `resume_position`")]
+    pub fn quiet_position(&mut self) -> Option<Position> {
+        self.resume_position()
     }
 }

@@ -6,7 +6,7 @@ use std::task::Waker;
 
 use super::Common;
 use super::batch::Serial;
-use super::frame::Format;
+use super::frame::PayloadFormat;
 use super::ready_list::{Input, ReadyList};
 use super::subscriber_set::ReaderId;
 use super::subscription_index::{PatternsId, SubscriptionIndex};
@@ -72,8 +72,8 @@ pub(super) struct Reset {
 
 impl Registry {
     pub(super) fn new(common: &Arc<Common>) -> Self {
-        let [full, value] =
-            [Format::Full, Format::Value].map(|format| SubscriptionIndex::new(format, Arc::clone(common)));
+        let [full, value] = [PayloadFormat::Full, PayloadFormat::Value]
+            .map(|format| SubscriptionIndex::new(format, Arc::clone(common)));
         let now = Start { serial: Serial::default(), position: Position::ZERO };
         Self { state: Mutex::new(State { now, full, value, views: ViewIndex::default() }) }
     }
@@ -84,7 +84,7 @@ impl Registry {
     }
 
     /// Adds a subscription to one topic by name.
-    pub(super) fn add_single(&self, topic: &TopicName, format: Format) -> (Start, Arc<TopicLog>, ReaderId) {
+    pub(super) fn add_single(&self, topic: &TopicName, format: PayloadFormat) -> (Start, Arc<TopicLog>, ReaderId) {
         let mut state = self.lock();
         let log = state.index(format).add_name(topic);
         let id = log.add_single();
@@ -94,7 +94,7 @@ impl Registry {
     /// Adds a subscription to the Mercure hub. A view is a stream's topic selectors plus its read permissions.
     pub(super) fn add_view(&self, view: View, common: &Arc<Common>) -> (Start, Arc<View>, Arc<TopicLog>, ReaderId) {
         let State { now, views, .. } = &mut *self.lock();
-        let new_log = || Arc::new(TopicLog::new(TopicName::hub(), Format::Value, Arc::clone(common)));
+        let new_log = || Arc::new(TopicLog::new(TopicName::hub(), PayloadFormat::Value, Arc::clone(common)));
         let (view, log) = views.acquire(view, new_log);
         (*now, view, Arc::clone(log), log.add_single())
     }
@@ -103,7 +103,7 @@ impl Registry {
     pub(super) fn add_merging(
         &self,
         mut selection: Selection,
-        format: Format,
+        format: PayloadFormat,
         ready_list: &Arc<ReadyList>,
     ) -> (Start, Vec<Input>, Option<PatternsId>) {
         let mut state = self.lock();
@@ -134,7 +134,7 @@ impl Registry {
     pub(super) fn remove_merging(
         &self,
         inputs: &mut Vec<Input>,
-        format: Format,
+        format: PayloadFormat,
         patterns: Option<PatternsId>,
         ready_list: &ReadyList,
         wake: &mut Vec<Waker>,
@@ -232,10 +232,10 @@ impl Registry {
 }
 
 impl State {
-    fn index(&mut self, format: Format) -> &mut SubscriptionIndex {
+    fn index(&mut self, format: PayloadFormat) -> &mut SubscriptionIndex {
         match format {
-            Format::Full => &mut self.full,
-            Format::Value => &mut self.value,
+            PayloadFormat::Full => &mut self.full,
+            PayloadFormat::Value => &mut self.value,
         }
     }
 

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use crate::domain::Timestamp;
-use crate::histogram::Durations;
+use crate::histogram::DurationHistogram;
 
 /// Counters since the start, and some current values. They are not read at the same instant.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -37,7 +37,7 @@ pub(super) struct Counters {
     delivered_frames: AtomicU64,
     delivered_bytes: AtomicU64,
     behind: AtomicU64,
-    pub(super) deliveries: Durations,
+    pub(super) deliveries: DurationHistogram,
 }
 
 impl Counters {

@@ -9,7 +9,7 @@ use std::task::{Context, Poll, Waker};
 use super::Inner;
 use super::batch::{BatchSlice, Serial};
 use super::chunk::Chunk;
-use super::frame::Format;
+use super::frame::PayloadFormat;
 use super::merge::Merge;
 use super::registry::Start;
 use super::subscriber_set::ReaderId;
@@ -56,7 +56,7 @@ enum Source {
 }
 
 impl Subscription {
-    pub(super) fn new(inner: Arc<Inner>, mut selection: Selection, format: Format) -> Self {
+    pub(super) fn new(inner: Arc<Inner>, mut selection: Selection, format: PayloadFormat) -> Self {
         let single = if selection.topics.len() == 1 && selection.patterns.is_empty() {
             selection.topics.pop_first()
         } else {
@@ -125,7 +125,7 @@ impl Subscription {
 
     /// A position from which a client may resume without missing anything, for subscriptions that had no message for a
     /// while. `None` if there is something to deliver.
-    pub fn quiet_position(&mut self) -> Option<Position> {
+    pub fn resume_position(&mut self) -> Option<Position> {
         // Read first: a frame that arrives later only makes the result older than it could be.
         let arrived = self.inner.common.position();
         let has_more = match &mut self.source {

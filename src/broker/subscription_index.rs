@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use super::Common;
-use super::frame::Format;
+use super::frame::PayloadFormat;
 use super::ready_list::{Input, ReadyList};
 use super::topic_log::TopicLog;
 use crate::domain::{Selection, TopicName};
@@ -16,7 +16,7 @@ use crate::domain::{Selection, TopicName};
 /// many patterns there are.
 #[derive(Debug)]
 pub(super) struct SubscriptionIndex {
-    format: Format,
+    format: PayloadFormat,
     common: Arc<Common>,
     topics: HashMap<TopicName, Topic>,
     patterns: BTreeMap<PatternsId, Patterns>,
@@ -58,7 +58,7 @@ impl SubscriptionIndex {
     /// Topics remembered as matching no pattern, so that their next message isn't matched again. About 6 MiB.
     const UNMATCHED_MAX: usize = 65_536;
 
-    pub(super) fn new(format: Format, common: Arc<Common>) -> Self {
+    pub(super) fn new(format: PayloadFormat, common: Arc<Common>) -> Self {
         Self {
             format,
             common,
@@ -200,7 +200,7 @@ fn get_or_insert_topic<'a>(
     topics: &'a mut HashMap<TopicName, Topic>,
     unmatched: &mut HashMap<TopicName, PatternsId>,
     name: &TopicName,
-    format: Format,
+    format: PayloadFormat,
     common: &Arc<Common>,
 ) -> &'a mut Topic {
     topics.entry(name.clone()).or_insert_with(|| Topic {

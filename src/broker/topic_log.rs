@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use super::batch::{BatchSlice, Copied, FrameInfo, Serial};
 use super::chunk::ChunkBuffer;
 use super::flush_timer::Job;
-use super::frame::Format;
+use super::frame::PayloadFormat;
 use super::ready_list::ReadyList;
 use super::ring::Ring;
 use super::subscriber_set::{ReaderId, ReaderState, SubscriberSet};
@@ -41,7 +41,7 @@ const DELAY_FRAMES_MIN: usize = 8;
 /// The lock is taken after the registry's and before that of a ready list. Methods return wakers instead of waking.
 pub(super) struct TopicLog {
     name: TopicName,
-    format: Format,
+    format: PayloadFormat,
     common: Arc<Common>,
     state: Mutex<State>,
 }
@@ -85,7 +85,7 @@ pub(super) enum Parked {
 }
 
 impl TopicLog {
-    pub(super) fn new(name: TopicName, format: Format, common: Arc<Common>) -> Self {
+    pub(super) fn new(name: TopicName, format: PayloadFormat, common: Arc<Common>) -> Self {
         Self { name, format, common, state: Mutex::default() }
     }
 
@@ -93,7 +93,7 @@ impl TopicLog {
         &self.name
     }
 
-    pub(super) fn format(&self) -> Format {
+    pub(super) fn format(&self) -> PayloadFormat {
         self.format
     }
 

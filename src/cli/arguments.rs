@@ -25,7 +25,7 @@ pub(super) fn file(name: &'static str, help: &'static str) -> Arg {
 
 /// Reads a file that an argument names. It must not be empty.
 pub(super) fn read_file(path: &Path) -> anyhow::Result<Vec<u8>> {
-    text::read_content(path).with_context(|| format!("can't read {}", path.display()))
+    text::read_non_empty(path).with_context(|| format!("can't read {}", path.display()))
 }
 
 /// Reads a token from standard input.
@@ -33,6 +33,6 @@ pub(super) fn read_token() -> anyhow::Result<String> {
     let unreadable = "can't read the token";
     let mut text = Vec::new();
     io::stdin().read_to_end(&mut text).context(unreadable)?;
-    let token = str::from_utf8(text::without_mark(&text).context(unreadable)?).context(unreadable)?;
+    let token = str::from_utf8(text::strip_bom(&text).context(unreadable)?).context(unreadable)?;
     Ok(text::unquoted(token).to_owned())
 }

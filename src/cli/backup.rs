@@ -17,7 +17,7 @@ use super::output::{self, CommandOutput, counted};
 use super::progress::Progress;
 use super::{command, exit};
 use crate::config;
-use crate::server::{self, Contents};
+use crate::server::{self, BackupSummary};
 
 const AFTER_HELP: &str = "\
 A backup contains the topics, messages and keys that a node has at one moment. The node keeps serving meanwhile, and needs \
@@ -56,7 +56,7 @@ pub(super) fn run(
     let settings = config::load(command::flags(matches), environment)?.settings;
     let file: &PathBuf = matches.get_one("file").context("a file is required")?;
     let admin = || Admin::new(settings.admin_socket_path());
-    let done = |Contents { entry, position, time, topics, messages }: &Contents, text| {
+    let done = |BackupSummary { entry, position, time, topics, messages }: &BackupSummary, text| {
         let document = json!({
             "topics": topics, "messages": messages, "position": position.get(), "entry": entry.get(), "time": time.to_string(),
         });
@@ -84,32 +84,32 @@ pub(super) fn run(
                 .into())
         }
         "save" => {
-            let contents = save(&admin()?, file).with_context(|| format!("can't write {}", file.display()))?;
-            Ok(done(&contents, format!("saved {}\n", describe(&contents))))
+            let summary = save(&admin()?, file).with_context(|| format!("can't write {}", file.display()))?;
+            Ok(done(&summary, format!("saved {}\n", describe(&summary))))
         }
         "restore" => {
             let progress = Progress::start("restoring");
-            let contents = server::restore_backup(file, &settings.data_dir)?;
+            let summary = server::restore_backup(file, &settings.data_dir)?;
             drop(progress);
             let text = format!(
                 "restored {}\nNow start the node. It is the first one of a new cluster; others join it with empty data \
                  directories.\n\n  repl --data-dir {}\n",
-                describe(&contents),
+                describe(&summary),
                 settings.data_dir.display()
             );
-            Ok(done(&contents, text))
+            Ok(done(&summary, text))
         }
         _ => {
             let progress = Progress::start("verifying");
-            let contents = server::backup_contents(file)?;
+            let summary = server::inspect_backup(file)?;
             drop(progress);
-            Ok(done(&contents, format!("valid backup: {}\n", describe(&contents))))
+            Ok(done(&summary, format!("valid backup: {}\n", describe(&summary))))
         }
     }
 }
 
 /// Writes to a temporary name first, so that a file with the final name is always complete.
-fn save(admin: &Admin, file: &Path) -> anyhow::Result<Contents> {
+fn save(admin: &Admin, file: &Path) -> anyhow::Result<BackupSummary> {
     let mut unfinished = OsString::from(file);
     unfinished.push(".unfinished");
     let unfinished = PathBuf::from(unfinished);
@@ -121,11 +121,11 @@ fn save(admin: &Admin, file: &Path) -> anyhow::Result<Contents> {
         out.sync_all()?;
         drop(progress);
         let _progress = Progress::start("verifying");
-        let contents = server::backup_contents(&unfinished)?;
+        let summary = server::inspect_backup(&unfinished)?;
         fs::rename(&unfinished, file)?;
         let directory = file.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new("."));
         File::open(directory)?.sync_all()?;
-        Ok(contents)
+        Ok(summary)
     })();
     if written.is_err() {
         // The first error is the one to report.
@@ -134,7 +134,7 @@ fn save(admin: &Admin, file: &Path) -> anyhow::Result<Contents> {
     written
 }
 
-fn describe(Contents { entry, position, time, topics, messages }: &Contents) -> String {
+fn describe(BackupSummary { entry, position, time, topics, messages }: &BackupSummary) -> String {
     let (topics, messages) = (counted(*topics, "topic"), counted(*messages, "message"));
     format!("{topics} with {messages}, up to position {position} (entry {entry}, {time})")
 }

@@ -4,7 +4,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::domain::{ClockOffset, NodeId};
-use crate::health::{Absence, Facts, Finding, Health, NodeFacts};
+use crate::health::{DownReason, Facts, Finding, Health, NodeFacts};
 
 /// The health that the node reports. Older versions report none, so it is computed here from the node list.
 pub(super) fn of(cluster: &Value) -> Health {
@@ -41,7 +41,7 @@ fn facts(cluster: &Value) -> Facts {
     let node = |node: &Value| NodeFacts {
         is_voter: node["role"] != "learner",
         is_draining: node["state"] == "draining",
-        absence: (!responds(node)).then_some(Absence::Down),
+        down_reason: (!responds(node)).then_some(DownReason::Down),
         clock_offset: node["clockOffsetMs"].as_i64().map(ClockOffset::from_millis),
         ..NodeFacts::healthy(id(&node["id"]).unwrap_or_default(), node["clientUrl"].as_str().unwrap_or("-").to_owned())
     };

@@ -13,9 +13,9 @@ use tokio::runtime::Builder;
 use super::arguments::{file, option, read_file, read_token, switch};
 use super::output::{self, CommandOutput};
 use super::{command, exit, report};
-use crate::auth::{ClaimError, NewToken, Policy, Principal, SigningKey};
+use crate::auth::{ClaimError, NewToken, Principal, SigningKey, TokenPolicy};
 use crate::config;
-use crate::domain::{Bearer, JsonText, MemberData, Pattern, Timestamp};
+use crate::domain::{JsonText, MemberData, Pattern, Timestamp, TokenIdentity};
 use crate::server;
 
 const AFTER_HELP: &str = "\
@@ -93,7 +93,7 @@ fn create(matches: &ArgMatches) -> anyhow::Result<String> {
     let key = key.with_context(|| format!("can't use {}", path.display()))?;
     let now = Timestamp::now();
     let ttl: Duration = matches.get_one("expires-in").copied().context("there is a default")?;
-    let life_max = Policy::default().life_max;
+    let life_max = TokenPolicy::default().life_max;
     if ttl > life_max {
         let why = ClaimError::TooLong { max: life_max };
         report::notice("token", &format!("{why}: nodes refuse it, unless their --token-life-max is longer"));
@@ -126,7 +126,7 @@ fn verify(
         token = read_token()?;
     }
     let runtime = Builder::new_current_thread().enable_all().build()?;
-    let verifier = runtime.block_on(server::authority(&settings))?;
+    let verifier = runtime.block_on(server::token_verifier(&settings))?;
     let verifier = verifier
         .context("no key to verify the token: set --token-key-file, --token-secret-file or --token-jwks-url")?;
     match verifier.verify(token.trim(), Timestamp::now()).map_err(anyhow::Error::from) {
@@ -137,7 +137,8 @@ fn verify(
 }
 
 fn document(principal: &Principal) -> Value {
-    let Principal { bearer: Bearer { subject, token, issued_at, ticket: _ }, expires_at, rights, data } = principal;
+    let Principal { bearer: TokenIdentity { subject, token, issued_at, ticket: _ }, expires_at, rights, data } =
+        principal;
     let patterns = |patterns: &[Pattern]| patterns.iter().map(Pattern::as_str).collect::<Value>();
     let time = |time: &Option<Timestamp>| time.map(|time| time.to_string());
     json!({
@@ -156,7 +157,8 @@ fn document(principal: &Principal) -> Value {
 }
 
 fn describe(principal: &Principal) -> String {
-    let Principal { bearer: Bearer { subject, token, issued_at, ticket: _ }, expires_at, rights, data } = principal;
+    let Principal { bearer: TokenIdentity { subject, token, issued_at, ticket: _ }, expires_at, rights, data } =
+        principal;
     let mut text = "accepted\n".to_owned();
     let mut line = |name: &str, value: Option<String>| {
         if let Some(value) = value.filter(|value| !value.is_empty()) {

@@ -43,10 +43,10 @@ pub(super) fn check(settings: &Settings, sources: &Sources) -> Result<(), Config
 
     let has_subscriber_key = !settings.mercure_subscriber_key_file.is_empty();
     let requires = |given, missing| Err(ConfigError::Alone { name: name(given), missing: setting(missing).flag() });
-    if has_subscriber_key && !settings.is_hub() {
+    if has_subscriber_key && !settings.is_mercure_enabled() {
         return requires("mercure_subscriber_key_file", "mercure_publisher_key_file");
     }
-    if settings.is_hub() && !has_subscriber_key && !settings.mercure_anonymous {
+    if settings.is_mercure_enabled() && !has_subscriber_key && !settings.mercure_anonymous {
         return requires("mercure_publisher_key_file", "mercure_subscriber_key_file");
     }
 

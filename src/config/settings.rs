@@ -170,7 +170,7 @@ settings! {
         /// Messages allowed per second and user (the token's subject; without a token, the IP address), with bursts of up to ten
         /// seconds' worth.
         max_publish_rate: Option<u64> = Unset("no limit"), from "1", to "1000000";
-        /// New topics and single-use stream tickets allowed per minute and user (the token's subject; without a token,
+        /// New topics and short-lived stream tickets allowed per minute and user (the token's subject; without a token,
         /// the IP address), with bursts of up to one minute's worth.
         max_creation_rate: u64 = Value("1000"), from "1", to "1000000";
         /// Maximum number of topics in the cluster. The leader's setting applies.
@@ -291,7 +291,7 @@ impl Settings {
 
     /// Whether the Mercure hub is on.
     #[must_use]
-    pub fn is_hub(&self) -> bool {
+    pub fn is_mercure_enabled(&self) -> bool {
         !self.mercure_publisher_key_file.is_empty()
     }
 
@@ -305,7 +305,7 @@ impl Settings {
             || self.auth_url.is_some()
             || !self.anonymous_subscribe.is_empty()
             || !self.anonymous_publish.is_empty()
-            || self.is_hub() && !is_loopback(self.listen.ip()) && !self.insecure
+            || self.is_mercure_enabled() && !is_loopback(self.listen.ip()) && !self.insecure
     }
 
     /// Reads the cluster secret, if there is one.

@@ -71,7 +71,7 @@ pub(crate) use self::log_clock::LogClock;
 use self::log_storage::LogStorage;
 pub use self::membership::VOTERS_MAX;
 use self::network::Network;
-pub use self::new_cluster::{Contents, NewCluster, NewClusterError, contents, force_new_cluster, restore};
+pub use self::new_cluster::{BackupSummary, NewCluster, NewClusterError, force_new_cluster, inspect_backup, restore};
 pub use self::options::{Options, Timing};
 pub use self::peers::Peers;
 use self::proposer::Proposer;
@@ -86,9 +86,9 @@ pub use self::types::{ClusterNode, ProposeError, Proposed};
 use self::types::{LogId, Raft, TypeConfig};
 pub use self::wire::Expelled;
 use self::wire::SnapshotOffer;
-use crate::broker::Feed;
+use crate::broker::Producer;
 use crate::domain::{LogIndex, NodeId};
-use crate::histogram::Durations;
+use crate::histogram::DurationHistogram;
 use crate::state::EncodedCommand;
 use crate::storage::{Log, LogFailure, LogMetrics};
 
@@ -161,7 +161,7 @@ pub enum Role {
 
 impl Consensus {
     /// Starts consensus with the state that [`recover`] returned. If the log is empty, `initial_members`, if any,
-    /// become the first members. `feed` delivers applied events to the broker.
+    /// become the first members. `producer` delivers applied events to the broker.
     ///
     /// Tasks run in `tasks` until `stop`, which a storage fault cancels too.
     ///
@@ -170,13 +170,23 @@ impl Consensus {
     pub async fn start(
         options: Options,
         recovered: Recovered,
-        feed: Feed,
+        producer: Producer,
         initial_members: Option<BTreeMap<NodeId, ClusterNode>>,
         tasks: &TaskTracker,
         stop: CancellationToken,
     ) -> Result<Self, StartError> {
-        let Options { cluster, node, member, peers, timing, key_window, quotas, checkpoint, export_dir, incoming_dir } =
-            options;
+        let Options {
+            cluster,
+            node,
+            member,
+            peers,
+            timing,
+            key_window: dedup_window,
+            quotas,
+            checkpoint,
+            export_dir,
+            incoming_dir,
+        } = options;
         let config = options::config(cluster, timing).map_err(|error| StartError::Timing(error.to_string()))?;
         let Recovered { log, store, machine, stored } = recovered;
         let replica = Replica::new(machine, stored, store);
@@ -190,7 +200,7 @@ impl Consensus {
             own_address: member.peer.clone(),
         };
         let own_address = member.peer.clone();
-        let machine = StateMachine::new(replica.clone(), exports.clone(), checkpoint, feed, incoming_dir.clone());
+        let machine = StateMachine::new(replica.clone(), exports.clone(), checkpoint, producer, incoming_dir.clone());
         let raft = Raft::new(node, Arc::new(config), network, LogStorage::new(log.clone()), machine)
             .await
             .map_err(|error| StartError::Storage(error.to_string()))?;
@@ -203,7 +213,7 @@ impl Consensus {
         }
         raft.runtime_config().elect(true);
         let now = clock.clone();
-        let (proposer, proposing) = Proposer::new(raft.clone(), move || now.now(), key_window, quotas);
+        let (proposer, proposing) = Proposer::new(raft.clone(), move || now.now(), dedup_window, quotas);
         tasks.spawn(stop.clone().run_until_cancelled_owned(proposing));
 
         let inner = Inner {
@@ -269,7 +279,7 @@ impl Consensus {
 
     /// Commit latency: the time from a command's arrival at the leader until it was applied.
     #[must_use]
-    pub fn commits(&self) -> Durations {
+    pub fn commits(&self) -> DurationHistogram {
         self.inner.proposer.commits().clone()
     }
 
@@ -324,7 +334,7 @@ impl Consensus {
     }
 
     /// The applied index for a linearizable read, if a majority confirms that this node leads.
-    pub async fn confirmed(&self) -> Option<Progress> {
+    pub async fn read_index(&self) -> Option<Progress> {
         let confirmed = self.inner.raft.ensure_linearizable(openraft::ReadPolicy::ReadIndex);
         TypeConfig::timeout(MAJORITY_TIMEOUT, confirmed).await.ok()?.ok()?;
         Some(*self.progress().borrow())
@@ -403,6 +413,11 @@ impl Consensus {
         self.transfer_leadership().await;
     }
 
+    #[deprecated(note = "renamed to `read_index`")]
+    pub async fn confirmed(&self) -> Option<Progress> {
+        self.read_index().await
+    }
+
     #[deprecated(note = "renamed to `is_disk_full`")]
     #[must_use]
     pub fn lacks_room(&self) -> bool {
@@ -416,4 +431,14 @@ impl ClusterNode {
     pub fn is_where(&self, other: &Self) -> bool {
         self.has_same_addresses(other)
     }
+}
+
+#[deprecated(note = "renamed to `BackupSummary`")]
+pub type Contents = BackupSummary;
+
+/// # Errors
+/// As [`inspect_backup`].
+#[deprecated(note = "renamed to `inspect_backup`")]
+pub fn contents(backup: &std::path::Path) -> Result<BackupSummary, NewClusterError> {
+    inspect_backup(backup)
 }

@@ -50,7 +50,7 @@ impl From<StoreError> for NewClusterError {
 
 /// Summary of a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Contents {
+pub struct BackupSummary {
     /// The last applied entry.
     pub entry: LogIndex,
     /// The cluster-wide position of the newest message.
@@ -62,7 +62,7 @@ pub struct Contents {
     pub messages: u64,
 }
 
-impl Contents {
+impl BackupSummary {
     fn of(machine: &Machine) -> Self {
         let topics = machine.topics("", None, usize::MAX);
         Self {
@@ -88,8 +88,8 @@ pub struct NewCluster {
 ///
 /// # Errors
 /// The file is damaged, truncated, not a backup, or of another version.
-pub fn contents(backup: &Path) -> Result<Contents, NewClusterError> {
-    Ok(Contents::of(&read(backup)?.0))
+pub fn inspect_backup(backup: &Path) -> Result<BackupSummary, NewClusterError> {
+    Ok(BackupSummary::of(&read(backup)?.0))
 }
 
 fn read(backup: &Path) -> Result<(Machine, StoreMetadata, LogId), NewClusterError> {
@@ -98,19 +98,19 @@ fn read(backup: &Path) -> Result<(Machine, StoreMetadata, LogId), NewClusterErro
     Ok((machine, stored, applied))
 }
 
-/// Writes a backup to an empty log and an empty store. Returns its contents and the id of the only member, a former voter.
+/// Writes a backup to an empty log and an empty store. Returns its summary and the id of the only member, a former voter.
 /// Blocks.
 ///
 /// # Errors
-/// As [`contents`]: then nothing was written. Or the disk can't be written.
-pub fn restore(backup: &Path, log: &Log, state_dir: &Path) -> Result<(Contents, NodeId), NewClusterError> {
+/// As [`inspect_backup`]: then nothing was written. Or the disk can't be written.
+pub fn restore(backup: &Path, log: &Log, state_dir: &Path) -> Result<(BackupSummary, NodeId), NewClusterError> {
     let (machine, stored, applied) = read(backup)?;
     let membership = stored.membership.membership();
     let node = membership.voter_ids().min().ok_or(NewClusterError::Empty)?;
     Store::open(state_dir)?.import(backup)?;
     write_and_flush(|done| log.purge(LogIndex::new(applied.index), codec::encode(&applied), done))?;
     append_sole_member(log, applied, membership, node)?;
-    Ok((Contents::of(&machine), node))
+    Ok((BackupSummary::of(&machine), node))
 }
 
 /// Makes a node the only member of its cluster. `None` if it already is. Calls `before_write` between the checks and

@@ -10,7 +10,7 @@ use super::checkpoint::CheckpointOptions;
 use super::peers::Peers;
 use super::types::ClusterNode;
 use crate::domain::NodeId;
-use crate::state::{KeyWindow, Quotas};
+use crate::state::{DedupWindow, Quotas};
 
 /// How fast a dead leader is noticed.
 #[derive(Clone, Copy, Debug)]
@@ -46,7 +46,7 @@ pub struct Options {
     pub peers: Peers,
     pub timing: Timing,
     /// How long idempotency keys are remembered, if this node leads.
-    pub key_window: KeyWindow,
+    pub key_window: DedupWindow,
     /// Size limits of the replicated state, if this node leads.
     pub quotas: Quotas,
     pub checkpoint: CheckpointOptions,

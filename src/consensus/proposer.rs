@@ -12,8 +12,8 @@ use tokio::time::Instant;
 use super::batcher::Batcher;
 use super::types::{Proposal, ProposeError, Proposed, Raft, TypeConfig};
 use crate::domain::Timestamp;
-use crate::histogram::Durations;
-use crate::state::{EncodedCommand, Entry, KeyWindow, Quotas};
+use crate::histogram::DurationHistogram;
+use crate::state::{DedupWindow, EncodedCommand, Entry, Quotas};
 
 /// Entries proposed and not yet applied. Two keep the disk busy while the last one is applied and answered; more only
 /// split batches into smaller ones.
@@ -23,7 +23,7 @@ const ENTRIES_IN_FLIGHT: usize = 2;
 #[derive(Clone, Debug)]
 pub(super) struct Proposer {
     batcher: Batcher<()>,
-    commits: Durations,
+    commits: DurationHistogram,
     /// Each proposal holds a read lock until it is applied; [`Self::pause`] takes the write lock.
     gate: Arc<RwLock<()>>,
 }
@@ -33,13 +33,13 @@ impl Proposer {
     pub(super) fn new(
         raft: Raft,
         clock: impl Fn() -> Timestamp + Send + 'static,
-        idempotency_window: KeyWindow,
+        dedup_window: DedupWindow,
         quotas: Quotas,
     ) -> (Self, impl Future<Output = ()> + Send) {
         let gate = Arc::<RwLock<()>>::default();
         let task_gate = gate.clone();
         let propose = move |commands: Vec<EncodedCommand>, _| {
-            let proposal = Proposal(Entry::join(clock(), idempotency_window, quotas, &commands));
+            let proposal = Proposal(Entry::join(clock(), dedup_window, quotas, &commands));
             let (raft, gate) = (raft.clone(), task_gate.clone());
             async move {
                 let _guard = gate.read().await;
@@ -47,7 +47,7 @@ impl Proposer {
             }
         };
         let (batcher, batching) = Batcher::new(ENTRIES_IN_FLIGHT, propose);
-        (Self { batcher, commits: Durations::default(), gate }, batching)
+        (Self { batcher, commits: DurationHistogram::default(), gate }, batching)
     }
 
     /// Waits until all pending proposals are applied here. Further proposals wait until the guard is dropped.
@@ -66,7 +66,7 @@ impl Proposer {
     }
 
     /// Time from [`Self::propose`] until commands were applied.
-    pub(super) fn commits(&self) -> &Durations {
+    pub(super) fn commits(&self) -> &DurationHistogram {
         &self.commits
     }
 }

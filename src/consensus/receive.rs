@@ -175,7 +175,7 @@ mod tests {
     use crate::broker::{Broker, BrokerOptions};
     use crate::domain::{Epoch, NodeId};
     use crate::rpc::Endpoint;
-    use crate::state::{Command, KeyWindow, Quotas};
+    use crate::state::{Command, DedupWindow, Quotas};
     use crate::storage::{Log, LogOptions};
 
     /// Far longer than anything here takes.
@@ -187,14 +187,14 @@ mod tests {
         let incoming_dir = dir.join("incoming");
         let log = Log::open(&dir.join("log"), LogOptions::default()).expect("an empty log");
         let recovered = recover(log, &dir.join("state"), &incoming_dir, &peers, &[]).await.expect("an empty store");
-        let (_, feed, _) = Broker::new(Epoch::from_seed([7; 16]), BrokerOptions::default());
+        let (_, producer, _) = Broker::new(Epoch::from_seed([7; 16]), BrokerOptions::default());
         let options = Options {
             cluster: Uuid::from_u128(7),
             node: NodeId::new(1),
             member: ClusterNode::default(),
             peers,
             timing: Timing::default(),
-            key_window: KeyWindow::default(),
+            key_window: DedupWindow::default(),
             quotas: Quotas::default(),
             checkpoint: CheckpointOptions::default(),
             export_dir: dir.join("export"),
@@ -202,8 +202,9 @@ mod tests {
         };
         let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
         let initial_members = [(NodeId::new(1), ClusterNode::default())].into();
-        let consensus =
-            Consensus::start(options, recovered, feed, Some(initial_members), &tasks, stop).await.expect("it starts");
+        let consensus = Consensus::start(options, recovered, producer, Some(initial_members), &tasks, stop)
+            .await
+            .expect("it starts");
         let leads = consensus.wait(|now| now.leader == Some(NodeId::new(1)));
         assert!(tokio::time::timeout(TEST_TIMEOUT, leads).await.expect("within 10 s"));
         consensus

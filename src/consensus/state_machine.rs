@@ -11,7 +11,7 @@ use super::checkpoint::{self, CheckpointOptions};
 use super::replica::{Replica, StoreMetadata};
 use super::snapshot::{self, SnapshotExports};
 use super::types::{LogId, Proposed, SnapshotMeta, StoredMembership, TypeConfig};
-use crate::broker::Feed;
+use crate::broker::Producer;
 use crate::domain::LogIndex;
 use crate::state::Machine;
 use crate::storage::Store;
@@ -35,7 +35,7 @@ pub(super) struct StateMachine {
     replica: Replica,
     exports: SnapshotExports,
     checkpoints: CheckpointOptions,
-    broker_input: Feed,
+    producer: Producer,
     incoming_dir: PathBuf,
 }
 
@@ -48,11 +48,11 @@ impl StateMachine {
         replica: Replica,
         exports: SnapshotExports,
         checkpoints: CheckpointOptions,
-        mut broker_input: Feed,
+        mut producer: Producer,
         incoming_dir: PathBuf,
     ) -> Self {
-        broker_input.reset(replica.read(Machine::position));
-        Self { replica, exports, checkpoints, broker_input, incoming_dir }
+        producer.reset(replica.read(Machine::position));
+        Self { replica, exports, checkpoints, producer, incoming_dir }
     }
 
     /// Takes a checkpoint if the regular ones can't keep up, or haven't started yet: openraft replays the log before anything
@@ -86,7 +86,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 entries.push(entry);
             }
             let (outcomes, events) = self.replica.apply(entries)?;
-            let wake_on_drop = self.broker_input.stage(&events);
+            let wake_on_drop = self.producer.stage(&events);
             self.replica.publish_progress();
             for ((index, responder), outcomes) in responders.into_iter().zip(outcomes) {
                 if let Some(responder) = responder {
@@ -120,7 +120,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         snapshot::install(&self.replica, file, meta).await?;
         // There is now a gap between any older exported snapshot and the log.
         self.exports.delete_before(meta.last_log_id.map_or(0, |last| last.index));
-        self.broker_input.reset(self.replica.read(Machine::position));
+        self.producer.reset(self.replica.read(Machine::position));
         self.replica.publish_progress();
         Ok(())
     }
@@ -169,7 +169,7 @@ mod tests {
     use super::*;
     use crate::broker::{Broker, BrokerOptions};
     use crate::domain::{Epoch, Headers, JsonText, NewMessage, Timestamp, TopicName, TopicSettings};
-    use crate::state::{Command, Entry, KeyWindow, Quotas};
+    use crate::state::{Command, DedupWindow, Entry, Quotas};
     use crate::storage::{Log, LogOptions};
 
     struct Builder;
@@ -187,9 +187,9 @@ mod tests {
     fn state_machine(dir: &Path, checkpoints: CheckpointOptions) -> StateMachine {
         let store = Store::open(&dir.join("state")).expect("an empty store");
         let exports = SnapshotExports::open(dir.join("export")).expect("an empty directory");
-        let (_, broker_input, _) = Broker::new(Epoch::from_seed([7; 16]), BrokerOptions::default());
+        let (_, producer, _) = Broker::new(Epoch::from_seed([7; 16]), BrokerOptions::default());
         let replica = Replica::new(Machine::new(), StoreMetadata::default(), store);
-        StateMachine::new(replica, exports, checkpoints, broker_input, dir.to_owned())
+        StateMachine::new(replica, exports, checkpoints, producer, dir.to_owned())
     }
 
     #[tokio::test]
@@ -221,7 +221,7 @@ mod tests {
             let topic = TopicName::parse("orders").expect("a name");
             let publish = Command::Publish { topic, messages: vec![message], create: Some(TopicSettings::default()) };
             let time = Timestamp::from_millis(self.next);
-            let entry = Entry::join(time, KeyWindow::default(), Quotas::default(), &[publish.encode()]);
+            let entry = Entry::join(time, DedupWindow::default(), Quotas::default(), &[publish.encode()]);
             let entry = RaftEntry::new(log_id, EntryPayload::Normal(Proposal(entry)));
             let applied = self.machine.apply(stream::iter([Ok((entry, None))]));
             tokio::time::timeout(Duration::from_secs(10), applied).await.expect("within 10 s").expect("applied");

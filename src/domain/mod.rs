@@ -28,7 +28,6 @@ macro_rules! text_conversions {
     };
 }
 
-mod bearer;
 mod clock_offset;
 mod cursor;
 mod ids;
@@ -36,13 +35,13 @@ mod json;
 mod message;
 mod pattern;
 mod timestamp;
+mod token_identity;
 mod topic_name;
 mod topic_policy;
 mod topic_settings;
 mod trace_context;
 mod user_id;
 
-pub use bearer::{Bearer, Revoked, TicketId};
 pub use clock_offset::ClockOffset;
 pub use cursor::{Cursor, CursorError, Epoch};
 pub use ids::{LogIndex, NodeId, Position, Seq};
@@ -54,8 +53,12 @@ pub use message::{
 };
 pub use pattern::{Pattern, PatternError, Selection};
 pub use timestamp::{Timestamp, TimestampError};
+pub use token_identity::{Revoked, TicketId, TokenIdentity};
 pub use topic_name::{TopicName, TopicNameError};
 pub use topic_policy::TopicPolicy;
 pub use topic_settings::{Expiry, Retention, RetentionChange, SettingsChange, TopicChange, TopicSettings};
 pub use trace_context::{SpanId, TraceContext, TraceId};
 pub use user_id::{MemberData, MemberDataError, UserId, UserIdError};
+
+#[deprecated(note = "renamed to `TokenIdentity`")]
+pub type Bearer = TokenIdentity;

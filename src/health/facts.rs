@@ -36,7 +36,7 @@ pub(crate) struct NodeFacts {
     pub(crate) is_voter: bool,
     pub(crate) is_draining: bool,
     /// Why it doesn't respond. `None` if it does.
-    pub(crate) absence: Option<Absence>,
+    pub(crate) down_reason: Option<DownReason>,
     pub(crate) hears_leader: bool,
     /// How many messages it lags behind, if some of them are seconds old.
     pub(crate) lag: Option<u64>,
@@ -53,7 +53,7 @@ impl NodeFacts {
             url,
             is_voter: true,
             is_draining: false,
-            absence: None,
+            down_reason: None,
             hears_leader: true,
             lag: None,
             clock_offset: None,
@@ -68,7 +68,7 @@ impl NodeFacts {
 
     /// Whether it can store entries.
     pub(super) fn is_available(&self) -> bool {
-        self.absence.is_none() && !self.findings.iter().any(|finding| finding.code == FindingCode::DiskFull)
+        self.down_reason.is_none() && !self.findings.iter().any(|finding| finding.code == FindingCode::DiskFull)
     }
 }
 
@@ -81,7 +81,7 @@ impl fmt::Display for NodeFacts {
 
 /// Why a node doesn't answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Absence {
+pub(crate) enum DownReason {
     /// Connection refused: nothing listens on its port.
     Down,
     /// It has reported this fatal error, and exited.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{Absence, Facts, NodeFacts, Severity};
+use super::{DownReason, Facts, NodeFacts, Severity};
 use crate::domain::{ClockOffset, NodeId, Timestamp};
 
 /// Certificates that are renewed automatically never get this close to their expiry.
@@ -90,9 +90,9 @@ impl Finding {
         let names: Vec<String> = missing.iter().map(|node| format!("node {}", node.id)).collect();
         let (up, names) = (voters - missing.len(), names.join(" and "));
         let text = format!("{up} of {voters} voters are up, but writes need {majority}.");
-        let advice = if missing.iter().all(|node| matches!(node.absence, Some(Absence::Unreachable(_)))) {
+        let advice = if missing.iter().all(|node| matches!(node.down_reason, Some(DownReason::Unreachable(_)))) {
             format!("Check the network: node {} is cut off from {names}, unless those machines are down.", facts.node)
-        } else if missing.iter().all(|node| node.absence.is_none()) {
+        } else if missing.iter().all(|node| node.down_reason.is_none()) {
             format!("Free disk space on {names}.")
         } else {
             format!("Bring back {names}. If most voters are lost for good, see `repl recover --help`.")
@@ -110,22 +110,22 @@ impl Finding {
         Self::new(FindingCode::NoLeader, None, text, advice)
     }
 
-    pub(super) fn node_down(node: &NodeFacts, absence: &Absence, writable: bool) -> Self {
-        let (state, advice, cause) = match absence {
-            Absence::Down => ("is down", "Start it again.", None),
-            Absence::Slow => ("is slow to answer", "If this lasts, check its CPU and its network.", None),
-            Absence::Failed(cause) => {
+    pub(super) fn node_down(node: &NodeFacts, down_reason: &DownReason, writable: bool) -> Self {
+        let (state, advice, cause) = match down_reason {
+            DownReason::Down => ("is down", "Start it again.", None),
+            DownReason::Slow => ("is slow to answer", "If this lasts, check its CPU and its network.", None),
+            DownReason::Failed(cause) => {
                 ("has stopped after a storage error", "Repair or replace its disk, and start it again.", Some(cause))
             }
-            Absence::Rejected(cause) => {
+            DownReason::Rejected(cause) => {
                 ("fails the handshake", "Compare the nodes' secrets, certificates and addresses.", Some(cause))
             }
-            Absence::Unreachable(cause) => {
+            DownReason::Unreachable(cause) => {
                 ("is unreachable", "Check its machine, and the network to its peer port.", cause.as_ref())
             }
         };
         // Removing a node is a write.
-        let remove = (writable && *absence != Absence::Slow)
+        let remove = (writable && *down_reason != DownReason::Slow)
             .then(|| format!(" If it is lost for good, run `repl cluster remove {}`.", node.id));
         let (text, advice) = (format!("Node {node} {state}."), format!("{advice}{}", remove.unwrap_or_default()));
         Self { cause: cause.cloned(), ..Self::new(FindingCode::NodeDown, Some(node.id), text, &advice) }

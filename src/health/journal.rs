@@ -119,7 +119,7 @@ impl Journal {
                 FindingCode::NodeLags | FindingCode::NodeCutOff => {
                     !(health.writable && node.is_available() && node.hears_leader)
                 }
-                _ => node.absence.is_some(),
+                _ => node.down_reason.is_some(),
             });
             if has((code, id)) || is_hidden && open.is_recorded {
                 return true;

@@ -20,7 +20,7 @@ use std::cmp::Reverse;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-pub(crate) use self::facts::{Absence, Facts, NodeFacts};
+pub(crate) use self::facts::{DownReason, Facts, NodeFacts};
 pub(crate) use self::finding::{CERTIFICATE_WARNING_DAYS, Finding, FindingCode};
 pub(crate) use self::journal::{Event, Journal};
 pub(crate) use self::load::{Counters, Load, LoadHistory, POINT_INTERVAL, Point, SAMPLE_INTERVAL};
@@ -91,8 +91,8 @@ fn outage(facts: &Facts) -> Finding {
 }
 
 fn findings_of(node: &NodeFacts, writable: bool) -> Vec<Finding> {
-    if let Some(absence) = &node.absence {
-        return vec![Finding::node_down(node, absence, writable)];
+    if let Some(down_reason) = &node.down_reason {
+        return vec![Finding::node_down(node, down_reason, writable)];
     }
     // Report only the root cause: a node with a full disk also loses the leader, and lags.
     let should_keep_up = writable && node.is_available();

@@ -10,7 +10,7 @@ fn facts(nodes: &str, writable: bool) -> Facts {
     let node = |(id, state): (u64, char)| NodeFacts {
         is_voter: state != 'l',
         is_draining: state == 's',
-        absence: "dl".contains(state).then_some(Absence::Down).or((state == 'w').then_some(Absence::Slow)),
+        down_reason: "dl".contains(state).then_some(DownReason::Down).or((state == 'w').then_some(DownReason::Slow)),
         hears_leader: !"cf".contains(state),
         lag: "bcf".contains(state).then_some(7),
         findings: (state == 'f').then(|| Finding::disk_full(NodeId::new(id))).into_iter().collect(),

@@ -19,10 +19,10 @@ use axum::response::{IntoResponse, Response};
 
 use super::retry_later::retry_later;
 use super::{App, Code, Problem, credentials, origin, path, query};
-use crate::auth::{Action, Authority, Principal, Refused, Rights, TokenError};
-use crate::domain::{Bearer, MemberData, Pattern, Selection, TicketId, Timestamp, TopicName, UserId};
+use crate::auth::{Action, Principal, Refused, Rights, TokenError, TokenVerifier};
+use crate::domain::{MemberData, Pattern, Selection, TicketId, Timestamp, TokenIdentity, TopicName, UserId};
 use crate::forward_auth::Unavailable;
-use crate::node::{Lease, Reader, Watched};
+use crate::node::{PresenceTargets, PresenceUser, StreamAuth};
 use crate::state::{Refusal, Ticket};
 
 /// The identity and the rights of a request.
@@ -51,13 +51,13 @@ impl FromRequestParts<Arc<App>> for Caller {
 }
 
 impl Caller {
-    async fn identify(app: &App, verifier: &Authority, parts: &Parts) -> Result<Self, Rejection> {
+    async fn identify(app: &App, verifier: &TokenVerifier, parts: &Parts) -> Result<Self, Rejection> {
         let mut rejections = Vec::new();
         if let Some(token) = credentials::bearer(&parts.headers)? {
             match verify(app, verifier, token) {
                 Ok(principal) => return Ok(Self::Authenticated(principal)),
                 // A gateway may have added it for another application.
-                Err(error) if error.is_foreign() => rejections.push(error),
+                Err(error) if error.is_unverified() => rejections.push(error),
                 Err(error) => return Err(error.reject(app, parts)),
             }
         }
@@ -100,9 +100,9 @@ impl Caller {
             app.metrics.token_refused("ticket");
             return Err(bad_ticket().into());
         };
-        let Ticket { bearer, subscribe, presence, data } = ticket;
+        let Ticket { bearer: identity, subscribe, presence, data } = ticket;
         Ok(Self::Authenticated(Arc::new(Principal {
-            bearer: Bearer { ticket: Some(id), ..bearer },
+            bearer: TokenIdentity { ticket: Some(id), ..identity },
             expires_at: Some(expires_at),
             rights: Rights { subscribe, presence, ..Rights::default() },
             data,
@@ -151,9 +151,9 @@ impl Caller {
     }
 
     /// Whether the caller may subscribe to the presence of these topics and users.
-    pub(super) fn check_presence(&self, watched: &Watched) -> Result<(), Problem> {
-        self.readable(Selection { topics: watched.topics.clone(), ..Selection::default() })?;
-        watched.users.iter().try_for_each(|user| self.check_user(user))
+    pub(super) fn check_presence(&self, presence_targets: &PresenceTargets) -> Result<(), Problem> {
+        self.readable(Selection { topics: presence_targets.topics.clone(), ..Selection::default() })?;
+        presence_targets.users.iter().try_for_each(|user| self.check_user(user))
     }
 
     /// Whether the caller may see a user's presence. Users may always see their own.
@@ -168,16 +168,16 @@ impl Caller {
     }
 
     /// The subscriber's identity for presence. `name` is `?as=`, which is only accepted where tokens aren't required.
-    pub(super) fn reader(&self, name: Option<UserId>) -> Result<Option<Reader>, Problem> {
+    pub(super) fn presence_user(&self, name: Option<UserId>) -> Result<Option<PresenceUser>, Problem> {
         match self {
-            Self::Trusted => Ok(name.map(|user| Reader { user, data: None })),
+            Self::Trusted => Ok(name.map(|user| PresenceUser { user, data: None })),
             Self::Anonymous(_) | Self::Authenticated(_) if name.is_some() => {
                 Err(query::invalid("as", "this node identifies users by their tokens; leave it out"))
             }
             Self::Anonymous(_) => Ok(None),
             Self::Authenticated(principal) => {
                 let subject = principal.bearer.subject.as_deref().map(UserId::parse).transpose()?;
-                Ok(subject.map(|user| Reader { user, data: principal.data.clone() }))
+                Ok(subject.map(|user| PresenceUser { user, data: principal.data.clone() }))
             }
         }
     }
@@ -191,12 +191,12 @@ impl Caller {
     }
 
     /// Identity and expiry of the credential that authorizes a stream. `None`: the stream doesn't expire.
-    pub(super) fn lease(&self) -> Option<Lease> {
+    pub(super) fn stream_auth(&self) -> Option<StreamAuth> {
         match self {
             Self::Trusted | Self::Anonymous(_) => None,
             Self::Authenticated(principal) => {
-                let bearer = principal.bearer.clone();
-                principal.expires_at.map(|expires_at| Lease { bearer, expires_at })
+                let identity = principal.bearer.clone();
+                principal.expires_at.map(|expires_at| StreamAuth { bearer: identity, expires_at })
             }
         }
     }
@@ -205,9 +205,9 @@ impl Caller {
     ///
     /// # Errors
     /// No token was sent.
-    pub(super) fn identity(&self) -> Result<(Bearer, Timestamp), Problem> {
+    pub(super) fn identity(&self) -> Result<(TokenIdentity, Timestamp), Problem> {
         match self {
-            Self::Trusted => Ok((Bearer::default(), Timestamp::MAX)),
+            Self::Trusted => Ok((TokenIdentity::default(), Timestamp::MAX)),
             Self::Anonymous(_) => Err(self.refuse("This isn't allowed")),
             Self::Authenticated(principal) => {
                 Ok((principal.bearer.clone(), principal.expires_at.unwrap_or(Timestamp::MAX)))
@@ -347,7 +347,7 @@ async fn by_session(app: &App, parts: &Parts) -> Result<Option<Arc<Principal>>, 
     }
 }
 
-fn verify(app: &App, verifier: &Authority, token: &str) -> Result<Arc<Principal>, TokenRejection> {
+fn verify(app: &App, verifier: &TokenVerifier, token: &str) -> Result<Arc<Principal>, TokenRejection> {
     let principal = verifier.verify(token, Timestamp::now()).map_err(TokenRejection::Token)?;
     if app.node.is_revoked(&principal.bearer) { Err(TokenRejection::Revoked) } else { Ok(principal) }
 }
@@ -360,8 +360,8 @@ enum TokenRejection {
 }
 
 impl TokenRejection {
-    fn is_foreign(&self) -> bool {
-        matches!(self, Self::Token(error) if error.is_foreign())
+    fn is_unverified(&self) -> bool {
+        matches!(self, Self::Token(error) if error.is_unverified())
     }
 
     /// Whether the token may be accepted in a moment.

@@ -106,7 +106,7 @@ pub(super) async fn read(body: Body, bytes_max: usize) -> Result<Bytes, Problem>
     match timeout(READ_TIMEOUT, Limited::new(body, bytes_max).collect()).await {
         Ok(Ok(body)) => {
             let body = body.to_bytes();
-            let text = text::without_mark(&body);
+            let text = text::strip_bom(&body);
             let text = text.map_err(|_| Problem::new(Code::InvalidBody, "Send the body as UTF-8, not as UTF-16."))?;
             Ok(body.slice_ref(text))
         }

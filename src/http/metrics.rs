@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::Code;
 use super::server::CloseReason;
 use crate::health::Counters;
-use crate::histogram::Durations;
+use crate::histogram::DurationHistogram;
 use crate::mercure;
 use crate::node::Counts;
 
@@ -29,7 +29,7 @@ pub struct Metrics {
     requests: Family<RequestLabels, Counter>,
     durations: Family<RouteLabels, Histogram, fn() -> Histogram>,
     /// Latencies of successful publishes.
-    publishes: Durations,
+    publishes: DurationHistogram,
     in_flight: Gauge,
     streams: Gauge,
     streams_opened: Family<OutcomeLabels, Counter>,
@@ -89,7 +89,7 @@ impl Metrics {
         let metrics = Self {
             requests: Family::default(),
             durations: Family::new_with_constructor(|| Histogram::new(DURATION_BUCKETS_SECONDS)),
-            publishes: Durations::default(),
+            publishes: DurationHistogram::default(),
             in_flight: Gauge::default(),
             streams: Gauge::default(),
             streams_opened: Family::default(),

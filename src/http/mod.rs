@@ -57,7 +57,7 @@ pub use self::routes::admin::serve_admin;
 pub use self::serve::serve;
 pub use self::server::Limits;
 pub use self::startup_gate::StartupGate;
-use crate::auth::Authority;
+use crate::auth::TokenVerifier;
 pub use crate::forward_auth::ForwardAuth;
 use crate::node::Node;
 
@@ -91,7 +91,7 @@ pub struct Options {
     /// Origins whose pages may use the API, besides those of this machine.
     pub cors_origins: Vec<Origin>,
     /// Verifies tokens and determines their rights. `None`: everyone may do everything.
-    pub auth: Option<Arc<Authority>>,
+    pub auth: Option<Arc<TokenVerifier>>,
     /// Identifies requests without a token. Needs `auth`.
     pub forward_auth: Option<Arc<ForwardAuth>>,
     /// `None`: the Mercure hub is off.

@@ -38,7 +38,11 @@ impl Node {
     ///
     /// # Errors
     /// See [`AdminCommandError`].
-    pub async fn order(&self, command: AdminCommand, deadline: Instant) -> Result<(), AdminCommandError> {
+    pub async fn execute_admin_command(
+        &self,
+        command: AdminCommand,
+        deadline: Instant,
+    ) -> Result<(), AdminCommandError> {
         let leader_before = self.inner.consensus.leader().map(|(leader, _)| leader);
         loop {
             let error = match timeout_at(deadline, self.try_once(command)).await {

@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use super::Node;
 use super::lifecycle::is_empty;
-use crate::consensus::{self, Contents, NewCluster, NewClusterError, SnapshotError};
+use crate::consensus::{self, BackupSummary, NewCluster, NewClusterError, SnapshotError};
 use crate::storage::{DataDir, DataDirError, Identity, Log, LogOptions};
 
 /// Why no new cluster was created.
@@ -41,18 +41,18 @@ impl Node {
 /// # Errors
 /// See [`DisasterRecoveryError`]. Nothing was written, unless the disk failed halfway: then the node doesn't start, and the
 /// directory can be removed.
-pub fn restore_backup(backup: &Path, data_dir: &Path) -> Result<Contents, DisasterRecoveryError> {
+pub fn restore_backup(backup: &Path, data_dir: &Path) -> Result<BackupSummary, DisasterRecoveryError> {
     if !is_empty(data_dir) {
         return Err(DisasterRecoveryError::NotEmpty { path: data_dir.to_owned() });
     }
     // Checks the backup before anything is created.
-    consensus::contents(backup)?;
+    consensus::inspect_backup(backup)?;
     let dir = DataDir::open(data_dir)?;
     let log = Log::open(&dir.log_dir(), LogOptions::default()).map_err(NewClusterError::from)?;
-    let (contents, node) = consensus::restore(backup, &log, &dir.state_dir())?;
+    let (summary, node) = consensus::restore(backup, &log, &dir.state_dir())?;
     // Written last, since a node with a log and without an identity doesn't start.
     dir.write_identity(&Identity { cluster: Uuid::new_v4(), node })?;
-    Ok(contents)
+    Ok(summary)
 }
 
 /// Turns a stopped node into a new single-node cluster that keeps its data. `None` if it is already the only node of

@@ -8,7 +8,7 @@ use thiserror::Error;
 use super::Node;
 use crate::consensus::Replica;
 use crate::domain::{Message, Position, TopicName};
-use crate::state::{CodecError, HistoryRange, PageLimit, Slot, TopicId, rows};
+use crate::state::{CodecError, HistoryRange, MessageSource, PageLimit, TopicId, rows};
 use crate::storage::{Store, StoreError};
 
 /// Keeps a page of large messages from reaching 64 MiB.
@@ -65,35 +65,35 @@ impl Node {
         let range = HistoryRange { after: after.unwrap_or_default(), before, reverse };
         let limit = PageLimit { messages: limit, bytes: PAGE_BYTES_MAX };
         let page = replica.read(|machine| machine.history(topic, range, limit)).ok_or(HistoryError::TopicNotFound)?;
-        let next = page.slots.last().filter(|_| page.more).map(Slot::position);
+        let next = page.slots.last().filter(|_| page.more).map(MessageSource::position);
         Ok(HistoryPage { messages: load(replica, page.slots).await?, next })
     }
 }
 
-/// Loads messages from their locations (`slots`), in the same order. Skips those evicted in the meantime.
-pub(super) async fn load(replica: &Replica, slots: Vec<Slot>) -> Result<Vec<Arc<Message>>, ReadError> {
-    if slots.iter().all(|slot| matches!(slot, Slot::Memory(_))) {
-        return Ok(slots.into_iter().filter_map(in_memory).collect());
+/// Loads messages from their `sources`, in the same order. Skips those evicted in the meantime.
+pub(super) async fn load(replica: &Replica, sources: Vec<MessageSource>) -> Result<Vec<Arc<Message>>, ReadError> {
+    if sources.iter().all(|source| matches!(source, MessageSource::Memory(_))) {
+        return Ok(sources.into_iter().filter_map(in_memory).collect());
     }
     let store = replica.store();
-    tokio::task::spawn_blocking(move || read(&store, slots)).await.expect("reading never panics")
+    tokio::task::spawn_blocking(move || read(&store, sources)).await.expect("reading never panics")
 }
 
-fn in_memory(slot: Slot) -> Option<Arc<Message>> {
-    match slot {
-        Slot::Memory(message) => Some(message),
-        Slot::Stored { .. } => None,
+fn in_memory(source: MessageSource) -> Option<Arc<Message>> {
+    match source {
+        MessageSource::Memory(message) => Some(message),
+        MessageSource::Stored { .. } => None,
     }
 }
 
-fn read(store: &Store, slots: Vec<Slot>) -> Result<Vec<Arc<Message>>, ReadError> {
-    let mut messages = Vec::with_capacity(slots.len());
+fn read(store: &Store, sources: Vec<MessageSource>) -> Result<Vec<Arc<Message>>, ReadError> {
+    let mut messages = Vec::with_capacity(sources.len());
     // For each topic, the messages of the last row that were not returned yet.
     let mut rows: BTreeMap<TopicId, BTreeMap<Position, Message>> = BTreeMap::new();
-    for slot in slots {
-        match slot {
-            Slot::Memory(message) => messages.push(message),
-            Slot::Stored { topic, name, position } => {
+    for source in sources {
+        match source {
+            MessageSource::Memory(message) => messages.push(message),
+            MessageSource::Stored { topic, name, position } => {
                 let row = rows.entry(topic).or_default();
                 if !row.contains_key(&position)
                     && let Some((key, value)) = store.last(&rows::message_row(topic, position))?

@@ -66,7 +66,7 @@ pub use self::lifecycle::{NodeError, NotReady};
 use self::migration::StreamMigrations;
 use self::monitor::Monitor;
 use self::presence::LocalPresence;
-pub use self::presence::{Reader, Watched};
+pub use self::presence::{PresenceTargets, PresenceUser};
 pub use self::seeds::Seed;
 pub use self::settings::{Connections, NewTopics, Settings};
 use self::status::PeerHealth;
@@ -74,19 +74,19 @@ pub use self::status::{ClusterView, NodeState, NodeView};
 pub(crate) use self::stream::HubStreamRequest;
 use self::stream::{BlockCache, StreamRegistry};
 pub use self::stream::{
-    Lease, NotServing, Start, Stream, StreamMetadata, StreamPhase, StreamRequest, StreamStats, StreamView,
+    NotServing, Start, Stream, StreamAuth, StreamMetadata, StreamPhase, StreamRequest, StreamStats, StreamView,
 };
 pub use self::topics::{Occupancy, TopicView};
 pub use self::verify::{Difference, Verification};
 pub use self::write::{Created, Stored, WriteError};
 use crate::broker::{Broker, BrokerStats};
 pub use crate::consensus::{
-    AdminCommand, AdminCommandRefused, CheckpointOptions, ClusterNode, Contents, Expelled, Fault, NewCluster,
-    NewClusterError, Role, SnapshotError, StartError, Timing, VOTERS_MAX, contents as backup_contents,
+    AdminCommand, AdminCommandRefused, BackupSummary, CheckpointOptions, ClusterNode, Expelled, Fault, NewCluster,
+    NewClusterError, Role, SnapshotError, StartError, Timing, VOTERS_MAX, inspect_backup,
 };
 use crate::consensus::{Consensus, Leadership};
 use crate::domain::{ClockOffset, Cursor, Epoch, Position, Timestamp, TopicName};
-use crate::histogram::Durations;
+use crate::histogram::DurationHistogram;
 use crate::rpc::Endpoint;
 use crate::storage::{DataDir, LogMetrics};
 use crate::trace::Tracer;
@@ -130,9 +130,9 @@ pub struct Counts {
     pub broker: BrokerStats,
     pub streams: StreamStats,
     /// Latencies from a command's arrival until it was applied, while this node led.
-    pub commits: Durations,
+    pub commits: DurationHistogram,
     /// See [`Broker::deliveries`].
-    pub deliveries: Durations,
+    pub deliveries: DurationHistogram,
     /// Messages evicted by retention since the node started.
     pub evicted: u64,
     pub log: LogMetrics,
@@ -218,7 +218,9 @@ impl Node {
 #[deprecated(note = "renamed to `Bootstrap`")]
 pub type Meeting = Bootstrap;
 #[allow(deprecated, reason = "the old names keep working")]
-pub use crate::consensus::{Member, Order, OrderRefused, RefoundError, Refounded};
+pub use crate::consensus::{
+    Contents, Member, Order, OrderRefused, RefoundError, Refounded, contents as backup_contents,
+};
 #[deprecated(note = "renamed to `AdminCommandError`")]
 pub type OrderError = AdminCommandError;
 #[deprecated(note = "renamed to `DisasterRecoveryError`")]
@@ -227,6 +229,13 @@ pub type DisasterError = DisasterRecoveryError;
 pub type Profile = StreamMetadata;
 
 impl Node {
+    /// # Errors
+    /// As [`Self::execute_admin_command`].
+    #[deprecated(note = "renamed to `execute_admin_command`")]
+    pub async fn order(&self, command: AdminCommand, deadline: tokio::time::Instant) -> Result<(), AdminCommandError> {
+        self.execute_admin_command(command, deadline).await
+    }
+
     #[deprecated(note = "renamed to `stop_requested`")]
     pub async fn told_to_stop(&self) {
         self.stop_requested().await;
@@ -238,5 +247,22 @@ impl Settings {
     #[must_use]
     pub fn stranger(&self, tasks: TaskTracker, stop: CancellationToken) -> Endpoint {
         self.unidentified_endpoint(tasks, stop)
+    }
+}
+
+#[deprecated(note = "renamed to `StreamAuth`")]
+pub type Lease = StreamAuth;
+
+#[deprecated(note = "renamed to `PresenceTargets`")]
+pub type Watched = PresenceTargets;
+
+#[deprecated(note = "renamed to `PresenceUser`")]
+pub type Reader = PresenceUser;
+
+impl Stream {
+    #[deprecated(note = "renamed to `reached_replay_limit`")]
+    #[must_use]
+    pub fn has_enough_history(&self) -> bool {
+        self.reached_replay_limit()
     }
 }

@@ -16,7 +16,7 @@ use crate::consensus::Peers;
 use crate::consensus::wire::{self, kind};
 use crate::domain::{NodeId, Timestamp};
 use crate::health::{
-    Absence, Counters, Event, Facts, Finding, Health, Journal, LoadHistory, NodeFacts, SAMPLE_INTERVAL, Severity,
+    Counters, DownReason, Event, Facts, Finding, Health, Journal, LoadHistory, NodeFacts, SAMPLE_INTERVAL, Severity,
 };
 use crate::rpc::{Channel, Endpoint};
 use crate::text::with_causes;
@@ -88,7 +88,7 @@ impl Node {
     }
 
     /// Reads the load history and the event log that [`Self::monitor`] has recorded.
-    pub(crate) fn recorded<T>(&self, read: impl FnOnce(&LoadHistory, &Journal) -> T) -> T {
+    pub(crate) fn with_health_history<T>(&self, read: impl FnOnce(&LoadHistory, &Journal) -> T) -> T {
         let state = self.inner.monitor.lock();
         read(&state.history, &state.journal)
     }
@@ -164,7 +164,7 @@ impl Node {
 
     /// Records the fatal error of another node.
     pub(crate) fn record_fault(&self, Failed { node, error }: Failed) {
-        self.inner.peer_health.record_down_reason(node, Absence::Failed(error));
+        self.inner.peer_health.record_down_reason(node, DownReason::Failed(error));
     }
 
     /// See [`HealthReport::stalled_term`]. Set only after several samples, but cleared immediately.
@@ -207,12 +207,12 @@ impl Node {
             return Vec::new();
         }
         let (health, now) = (Health::of(&facts), Timestamp::now());
-        let answering = || facts.nodes.iter().filter(|node| node.absence.is_none()).map(|node| node.id);
+        let answering = || facts.nodes.iter().filter(|node| node.down_reason.is_none()).map(|node| node.id);
         let counters = answering().filter_map(|node| Some((node, self.report_of(node).counters.clone()?))).collect();
         let mut state = self.inner.monitor.lock();
         state.running.extend(answering().map(|node| (node, Instant::now())));
         state.running.retain(|node, at| {
-            let is_down = facts.nodes.iter().any(|member| member.id == *node && member.absence.is_some());
+            let is_down = facts.nodes.iter().any(|member| member.id == *node && member.down_reason.is_some());
             !is_down && at.elapsed() < REMOVAL_GRACE
         });
         let events = state.journal.update(&facts, &health, now);
@@ -230,7 +230,7 @@ impl Node {
                 url: node.client_url,
                 is_voter: node.role != Role::Learner,
                 is_draining: node.state == NodeState::Draining,
-                absence: (!node.state.answers()).then(|| self.inner.peer_health.down_reason(node.id)),
+                down_reason: (!node.state.answers()).then(|| self.inner.peer_health.down_reason(node.id)),
                 hears_leader: !report.leaderless,
                 lag: node.lag.filter(|lag| *lag > 0 && node.applied.get() < overdue),
                 clock_offset: node.clock_offset,

@@ -40,21 +40,21 @@ const COMPARE_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The user of a stream, as other members see them.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Reader {
+pub struct PresenceUser {
     pub user: UserId,
     pub data: Option<MemberData>,
 }
 
 /// The topics and users whose presence a stream reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Watched {
+pub struct PresenceTargets {
     /// Topics whose members are watched.
     pub topics: BTreeSet<TopicName>,
     /// Users whose online status is watched.
     pub users: BTreeSet<UserId>,
 }
 
-impl Watched {
+impl PresenceTargets {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.topics.is_empty() && self.users.is_empty()
@@ -103,8 +103,8 @@ type Change = (Membership, Option<Option<MemberData>>);
 
 impl LocalPresence {
     /// Marks a user as present until the guard is dropped and the grace period has passed.
-    pub(super) fn join(&self, reader: Reader, topics: Vec<TopicName>, grace: Duration) -> PresenceGuard {
-        let Reader { user, data } = reader;
+    pub(super) fn join(&self, presence_user: PresenceUser, topics: Vec<TopicName>, grace: Duration) -> PresenceGuard {
+        let PresenceUser { user, data } = presence_user;
         let mut members = self.lock();
         for topic in &topics {
             members.add_stream((topic.clone(), user.clone()), data.clone());
@@ -319,8 +319,8 @@ mod tests {
 
     const GRACE: Duration = Duration::from_secs(10);
 
-    fn reader(user: &str) -> Reader {
-        Reader { user: UserId::parse(user).expect(user), data: None }
+    fn presence_user(user: &str) -> PresenceUser {
+        PresenceUser { user: UserId::parse(user).expect(user), data: None }
     }
 
     fn topic() -> TopicName {
@@ -328,7 +328,7 @@ mod tests {
     }
 
     fn join(presence: &LocalPresence, user: &str) -> PresenceGuard {
-        presence.join(reader(user), vec![topic()], GRACE)
+        presence.join(presence_user(user), vec![topic()], GRACE)
     }
 
     /// The users to report, and whether each is present.
@@ -365,7 +365,7 @@ mod tests {
     async fn users_have_the_grace_period_to_reconnect_after_a_restart() {
         let presence = LocalPresence::default();
         let _ada = join(&presence, "ada");
-        let known = BTreeSet::from(["ada", "bob", "carl"].map(|user| (topic(), reader(user).user)));
+        let known = BTreeSet::from(["ada", "bob", "carl"].map(|user| (topic(), presence_user(user).user)));
         assert_eq!(changes(&presence), [("ada".to_owned(), true)]);
         presence.lock().compare(&known, Instant::now() + GRACE);
         assert_eq!(changes(&presence), []);

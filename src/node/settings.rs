@@ -13,8 +13,8 @@ use super::seeds::Seed;
 use crate::consensus::{CheckpointOptions, ClusterNode, Timing};
 use crate::domain::{Pattern, Retention, TopicName, TopicSettings};
 use crate::rpc::{Endpoint, Secret};
-use crate::state::{KeyWindow, Quotas};
-use crate::tls::Mutual;
+use crate::state::{DedupWindow, Quotas};
+use crate::tls::MutualTls;
 use crate::trace::Tracer;
 
 /// What [`super::Node::start`] needs.
@@ -30,11 +30,11 @@ pub struct Settings {
     /// The shared secret with which nodes authenticate each other.
     pub secret: Option<Secret>,
     /// For mutual TLS between nodes.
-    pub tls: Option<Mutual>,
+    pub tls: Option<MutualTls>,
     /// Heartbeats and election timeouts.
     pub timing: Timing,
     /// How long idempotency keys are remembered. The leader's setting applies.
-    pub key_window: KeyWindow,
+    pub key_window: DedupWindow,
     /// Limits to the size of the state. The leader's setting applies.
     pub quotas: Quotas,
     /// When to flush the in-memory state to the store.

@@ -18,9 +18,9 @@ use super::monitor::HealthReport;
 use crate::consensus::wire::{self, kind};
 use crate::consensus::{ClusterNode, Role};
 use crate::domain::{ClockOffset, NodeId, Position, Timestamp};
-use crate::health::Absence;
+use crate::health::DownReason;
 use crate::rpc::{CallError, Channel, ConnectError, NotSent};
-use crate::state::Format;
+use crate::state::FormatVersion;
 use crate::text::with_causes;
 
 /// How often the other nodes are asked.
@@ -48,7 +48,7 @@ pub(crate) struct Status {
     connections: u64,
     version: String,
     draining: bool,
-    /// The newest data [`Format`] version that the node can read. Sent after the status; 0 if its release omits it.
+    /// The newest data [`FormatVersion`] that the node can read. Sent after the status; 0 if its release omits it.
     #[serde(skip)]
     format: u8,
 }
@@ -182,7 +182,7 @@ struct LastReply {
     /// The newest position in the cluster at the time of the poll. Lag is measured against it, since the reply ages.
     newest: Position,
     /// Why it has failed to answer since.
-    down_reason: Option<Absence>,
+    down_reason: Option<DownReason>,
 }
 
 impl LastReply {
@@ -203,20 +203,20 @@ impl PeerHealth {
     }
 
     /// Why a node doesn't answer.
-    pub(super) fn down_reason(&self, node: NodeId) -> Absence {
+    pub(super) fn down_reason(&self, node: NodeId) -> DownReason {
         let known = self.peers.lock().expect(LOCK).nodes.get(&node).and_then(|reply| reply.down_reason.clone());
-        match known.unwrap_or(Absence::Unreachable(None)) {
-            Absence::Unreachable(_) if self.silence(node).is_none_or(|silence| silence < POLL_INTERVAL) => {
-                Absence::Slow
+        match known.unwrap_or(DownReason::Unreachable(None)) {
+            DownReason::Unreachable(_) if self.silence(node).is_none_or(|silence| silence < POLL_INTERVAL) => {
+                DownReason::Slow
             }
             reason => reason,
         }
     }
 
     /// A fatal error is kept until the node answers again.
-    pub(super) fn record_down_reason(&self, node: NodeId, down_reason: Absence) {
+    pub(super) fn record_down_reason(&self, node: NodeId, down_reason: DownReason) {
         if let Some(reply) = self.peers.lock().expect(LOCK).nodes.get_mut(&node)
-            && !matches!(reply.down_reason, Some(Absence::Failed(_)))
+            && !matches!(reply.down_reason, Some(DownReason::Failed(_)))
         {
             reply.down_reason = Some(down_reason);
         }
@@ -297,7 +297,7 @@ impl Node {
             connections: self.inner.settings.connections.count(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             draining: self.is_stopping(),
-            format: Format::NEWEST.get(),
+            format: FormatVersion::NEWEST.get(),
         }
     }
 
@@ -310,7 +310,7 @@ impl Node {
 
     /// Waits until all nodes have reported whether they can read a data format version. Returns those that can't, or
     /// that have never replied to this node. For a node that is down, its last reply counts.
-    pub(super) async fn nodes_not_supporting(&self, format: Format, deadline: Instant) -> Vec<NodeId> {
+    pub(super) async fn nodes_not_supporting(&self, format: FormatVersion, deadline: Instant) -> Vec<NodeId> {
         // A node that was just upgraded is asked again soon.
         let upgrade_deadline = deadline.min(Instant::now() + 2 * POLL_INTERVAL);
         loop {
@@ -404,19 +404,19 @@ fn state(reply: Option<&LastReply>, now: Instant) -> NodeState {
 }
 
 /// Infers from a failed call why a node doesn't answer.
-fn down_reason(error: &CallError) -> Absence {
+fn down_reason(error: &CallError) -> DownReason {
     let cause = with_causes(error);
     match error {
-        CallError::Refused(_) => Absence::Rejected(cause),
+        CallError::Refused(_) => DownReason::Rejected(cause),
         CallError::NotSent(NotSent::Connect(error)) => match &**error {
-            ConnectError::Socket(error) if error.kind() == ErrorKind::ConnectionRefused => Absence::Down,
-            ConnectError::Handshake(error) if error.is_mismatch() => Absence::Rejected(cause),
+            ConnectError::Socket(error) if error.kind() == ErrorKind::ConnectionRefused => DownReason::Down,
+            ConnectError::Handshake(error) if error.is_mismatch() => DownReason::Rejected(cause),
             ConnectError::Socket(_) | ConnectError::Handshake(_) | ConnectError::Timeout => {
-                Absence::Unreachable(Some(cause))
+                DownReason::Unreachable(Some(cause))
             }
         },
         CallError::NotSent(_) | CallError::Unanswered(_) | CallError::TooLarge { .. } => {
-            Absence::Unreachable(Some(cause))
+            DownReason::Unreachable(Some(cause))
         }
     }
 }

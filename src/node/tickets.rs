@@ -4,7 +4,7 @@ use tokio::time::{Instant, timeout};
 
 use super::stream::LEADER_TIMEOUT;
 use super::{Node, WriteError};
-use crate::domain::{Bearer, ClockOffset, Revoked, TicketId, Timestamp};
+use crate::domain::{ClockOffset, Revoked, TicketId, Timestamp, TokenIdentity};
 use crate::state::{Command, Ticket};
 
 impl Node {
@@ -53,28 +53,28 @@ impl Node {
         Some(look_up())
     }
 
-    /// Whether the token or ticket that `bearer` identifies has been revoked.
+    /// Whether the token or ticket with this identity has been revoked.
     #[must_use]
-    pub fn is_revoked(&self, bearer: &Bearer) -> bool {
+    pub fn is_revoked(&self, identity: &TokenIdentity) -> bool {
         let replica = self.inner.consensus.replica();
         // Fast path: usually there are no revocations, which avoids the state machine's lock.
-        if bearer.ticket.is_none() && *replica.revocations().borrow() == 0 {
+        if identity.ticket.is_none() && *replica.revocations().borrow() == 0 {
             return false;
         }
-        let bearer = self.with_log_time(bearer);
-        replica.read(|machine| machine.is_revoked(&bearer))
+        let identity = self.with_log_time(identity);
+        replica.read(|machine| machine.is_revoked(&identity))
     }
 
     /// While the log's clock is ahead, revocations are dated in the future, and would lock out users who sign in after
     /// them. So a token issued after the last revocation gets the log's current time as its issue time.
-    fn with_log_time(&self, bearer: &Bearer) -> Bearer {
+    fn with_log_time(&self, identity: &TokenIdentity) -> TokenIdentity {
         let (consensus, now) = (&self.inner.consensus, Timestamp::now());
         let last_revocation = now.minus(consensus.replica().last_revocation().elapsed());
         // A token from the future means that this machine's clock is behind, not that the log is ahead.
         let since_then = last_revocation..=now.plus(ClockOffset::TOLERANCE);
-        let is_newer = bearer.issued_at.is_some_and(|issued_at| since_then.contains(&issued_at));
+        let is_newer = identity.issued_at.is_some_and(|issued_at| since_then.contains(&issued_at));
         let issued_at =
-            if is_newer && consensus.clock().is_ahead() { Some(consensus.clock().now()) } else { bearer.issued_at };
-        Bearer { issued_at, ..bearer.clone() }
+            if is_newer && consensus.clock().is_ahead() { Some(consensus.clock().now()) } else { identity.issued_at };
+        TokenIdentity { issued_at, ..identity.clone() }
     }
 }

@@ -10,7 +10,7 @@ use crate::consensus::{ProposeError, Proposed};
 use crate::domain::{
     Expiry, LogIndex, Message, NewMessage, NodeId, SettingsChange, TopicChange, TopicName, TopicSettings, TraceContext,
 };
-use crate::state::{Command, EncodedCommand, Format, Machine, Outcome, Published, Refusal, Reply, TopicInfo};
+use crate::state::{Command, EncodedCommand, FormatVersion, Machine, Outcome, Published, Refusal, Reply, TopicInfo};
 use crate::trace::{self, Kind, Span};
 
 /// Why a write was not acknowledged.
@@ -130,7 +130,7 @@ impl Node {
 
     /// Whether the cluster has ever had a topic policy or a topic that expires.
     pub(super) async fn has_policies(&self, deadline: Instant) -> Result<bool, WriteError> {
-        let has_policies = || self.inner.consensus.replica().read(Machine::format) >= Format::POLICIES;
+        let has_policies = || self.inner.consensus.replica().read(Machine::format) >= FormatVersion::POLICIES;
         if !has_policies() {
             // Another node may have made the first one a moment ago.
             self.up_to_date(deadline).await?;
@@ -208,7 +208,7 @@ impl Node {
     ///
     /// # Errors
     /// [`WriteError::NoLeader`]: it is not known which keys other nodes have stored since.
-    pub async fn key_memory(
+    pub async fn effective_dedup_window(
         &self,
         topic: &TopicName,
         messages: &[NewMessage],
@@ -216,7 +216,7 @@ impl Node {
     ) -> Result<Duration, WriteError> {
         self.up_to_date(deadline).await?;
         let (window, now) = (self.inner.settings.key_window, self.inner.consensus.clock().now());
-        Ok(self.inner.consensus.replica().read(|machine| machine.key_memory(topic, messages, window, now)))
+        Ok(self.inner.consensus.replica().read(|machine| machine.effective_dedup_window(topic, messages, window, now)))
     }
 
     /// Waits until this node has applied everything that is committed now.
@@ -269,7 +269,8 @@ impl Node {
         let mut may_be_written = false;
         loop {
             if may_be_written && let Command::Publish { topic, messages, .. } = command {
-                let dedup_window = self.key_memory(topic, messages, deadline).await.map_err(|_| unknown())?;
+                let dedup_window =
+                    self.effective_dedup_window(topic, messages, deadline).await.map_err(|_| unknown())?;
                 if dedup_window <= started.elapsed() {
                     return Err(unknown());
                 }

@@ -201,7 +201,7 @@ impl Service {
                 let inspected = timeout_at(deadline, self.node.inspect(wire::decode(payload).ok()?)).await.ok()?;
                 Some(wire::encode(&inspected))
             }
-            (_, kind::COMMITTED) => Some(wire::encode(&self.consensus.confirmed().await)),
+            (_, kind::COMMITTED) => Some(wire::encode(&self.consensus.read_index().await)),
             (_, kind::OCCUPANCY) => Some(wire::encode(&self.node.local_stream_count(&wire::decode(payload).ok()?))),
             (_, kind::STATUS) => Some(self.node.status_reply()),
             (_, kind::FAILED) => {

@@ -10,7 +10,7 @@ use uuid::Uuid;
 use super::last_contact::LastContact;
 use super::secret::Secret;
 use crate::domain::NodeId;
-use crate::tls::Mutual;
+use crate::tls::MutualTls;
 
 /// This node's identity and credentials, and the state that its connections share. Cheap to clone.
 #[derive(Clone, Debug, Default)]
@@ -23,7 +23,7 @@ pub struct Endpoint {
     /// it and without TLS, anyone who reaches the peer port is a peer.
     pub secret: Option<Secret>,
     /// With certificates, connections are encrypted, and both sides prove who they are. Can be combined with a secret.
-    pub tls: Option<Mutual>,
+    pub tls: Option<MutualTls>,
     /// Number of connections that this side closed because the other was silent, stalled or sent invalid frames.
     pub given_up: Arc<AtomicU64>,
     pub heard: LastContact,

@@ -19,7 +19,7 @@ use super::handshake::{self, FrameMacs, HANDSHAKE_MAX, HandshakeError, PeerHello
 use super::last_contact::ContactRecorder;
 use super::link::{FrameReader, FrameWriter, InFlightBytes, LinkError, Outbox, Permit};
 use crate::domain::NodeId;
-use crate::tls::{Mutual, PeerCertificate};
+use crate::tls::{MutualTls, PeerCertificate};
 
 /// An accepted connection: the caller and its requests, in order.
 ///
@@ -63,7 +63,7 @@ impl Connection {
 
     async fn accept_tls(
         local: &Endpoint,
-        tls: &Mutual,
+        tls: &MutualTls,
         stream: TcpStream,
         address: SocketAddr,
         member_address: impl Fn(NodeId) -> Option<String>,

@@ -4,27 +4,27 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::keys::{Keys, KeysError};
-use crate::auth::{Authority, HubPolicy, Policy, Rights};
+use crate::auth::{HubPolicy, Rights, TokenPolicy, TokenVerifier};
 use crate::config::Settings;
 use crate::domain::{Retention, TopicSettings};
 use crate::http::Hub;
 use crate::mercure::HubUrl;
 
 /// A token verifier, and the sources of its keys.
-type Verifier = (Arc<Authority>, Keys);
+type Verifier = (Arc<TokenVerifier>, Keys);
 
 /// The hub, and the verifiers for publishers and subscribers, whose keys the caller keeps reloading.
 type Loaded = (Arc<Hub>, [Verifier; 2]);
 
 /// `None` if the hub is off.
 pub(super) fn load(settings: &Settings) -> Result<Option<Loaded>, KeysError> {
-    if !settings.is_hub() {
+    if !settings.is_mercure_enabled() {
         return Ok(None);
     }
     let verifier = |paths: &[PathBuf], setting| -> Result<Verifier, KeysError> {
         let keys = Keys::for_hub(paths, setting)?;
-        let token_rules = Policy { life_max: settings.token_life_max, ..Policy::default() };
-        Ok((Arc::new(Authority::new(keys.all()?, token_rules, Rights::default())), keys))
+        let token_rules = TokenPolicy { life_max: settings.token_life_max, ..TokenPolicy::default() };
+        Ok((Arc::new(TokenVerifier::new(keys.all()?, token_rules, Rights::default())), keys))
     };
     let publishers = verifier(&settings.mercure_publisher_key_file, "mercure-publisher-key-file")?;
     let subscribers = verifier(&settings.mercure_subscriber_key_file, "mercure-subscriber-key-file")?;

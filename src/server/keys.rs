@@ -11,7 +11,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 use tracing::{info, warn};
 
-use crate::auth::{Authority, KeyError, KeySet, Policy, Rights};
+use crate::auth::{KeyError, KeySet, Rights, TokenPolicy, TokenVerifier};
 use crate::config::{JwksUrl, Settings};
 use crate::domain::Timestamp;
 use crate::proxy;
@@ -87,7 +87,7 @@ struct KeyFile {
 ///
 /// # Errors
 /// A file can't be used.
-pub async fn authority(settings: &Settings) -> Result<Option<Arc<Authority>>, KeysError> {
+pub async fn token_verifier(settings: &Settings) -> Result<Option<Arc<TokenVerifier>>, KeysError> {
     Ok(load(settings).await?.map(|(verifier, _)| verifier))
 }
 
@@ -103,12 +103,12 @@ pub(super) fn check(settings: &Settings) -> Result<(), KeysError> {
 ///
 /// # Errors
 /// A file can't be used. If the issuer doesn't respond, it is asked again later.
-pub(super) async fn load(settings: &Settings) -> Result<Option<(Arc<Authority>, Keys)>, KeysError> {
+pub(super) async fn load(settings: &Settings) -> Result<Option<(Arc<TokenVerifier>, Keys)>, KeysError> {
     if !settings.asks_for_tokens() {
         return Ok(None);
     }
     let keys = Keys::load(settings).await?;
-    let token_rules = Policy {
+    let token_rules = TokenPolicy {
         audience: settings.token_audience.clone(),
         issuer: settings.token_issuer.clone(),
         life_max: settings.token_life_max,
@@ -119,7 +119,7 @@ pub(super) async fn load(settings: &Settings) -> Result<Option<(Arc<Authority>, 
         publish: settings.anonymous_publish.clone(),
         ..Rights::default()
     };
-    Ok(Some((Arc::new(Authority::new(keys.all()?, token_rules, anonymous)), keys)))
+    Ok(Some((Arc::new(TokenVerifier::new(keys.all()?, token_rules, anonymous)), keys)))
 }
 
 impl Keys {
@@ -190,7 +190,7 @@ impl Keys {
     /// files every `interval`, and both files and URL when `reload` is notified or a token has an unknown key id.
     pub(super) fn watch(
         self,
-        verifier: Arc<Authority>,
+        verifier: Arc<TokenVerifier>,
         interval: Duration,
         reload: Arc<Notify>,
     ) -> impl Future<Output = ()> {
@@ -201,7 +201,7 @@ impl Keys {
         self.reload_loop(verifier, interval, reload)
     }
 
-    async fn reload_loop(mut self, verifier: Arc<Authority>, interval: Duration, reload: Arc<Notify>) {
+    async fn reload_loop(mut self, verifier: Arc<TokenVerifier>, interval: Duration, reload: Arc<Notify>) {
         let (mut fetched_at, mut logged) = (Instant::now(), None);
         loop {
             let unknown_key_seen = async {
@@ -255,7 +255,7 @@ fn key_files(settings: &Settings) -> Vec<KeyFile> {
 fn read(files: &[KeyFile]) -> Result<Vec<Vec<u8>>, KeysError> {
     let read = |KeyFile { path, setting, .. }: &KeyFile| {
         let unreadable = |source| KeysError::Unreadable { path: path.clone(), setting, source };
-        text::read_content(path).map_err(unreadable)
+        text::read_non_empty(path).map_err(unreadable)
     };
     files.iter().map(read).collect()
 }
@@ -272,5 +272,5 @@ async fn fetch(url: &JwksUrl) -> Result<Vec<u8>, FetchError> {
     let client = proxy::client().redirect(reqwest::redirect::Policy::none()).timeout(FETCH_TIMEOUT).build()?;
     let response = client.get(url.as_str()).send().await?.error_for_status()?;
     let content = proxy::body(response, DOCUMENT_BYTES_MAX).await?.ok_or(FetchError::TooLarge)?;
-    Ok(text::without_mark(&content)?.to_vec())
+    Ok(text::strip_bom(&content)?.to_vec())
 }

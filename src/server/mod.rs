@@ -33,7 +33,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{info, warn};
 
-pub use self::keys::{KeysError, authority};
+pub use self::keys::{KeysError, token_verifier};
 use self::options::{connection_limits, http_options, node_settings};
 use self::probe::Probe;
 use self::prometheus::{CertificateCollector, NodeCollector, TokenCollector};
@@ -44,13 +44,13 @@ use crate::logging;
 use crate::mercure;
 use crate::node::{self, Bootstrap, ClusterNode, ClusterView, Fault, Node, NodeError, Role, StartError};
 pub use crate::node::{
-    Contents, DisasterRecoveryError, Expelled, NewCluster, NewClusterError, backup_contents, force_new_cluster,
+    BackupSummary, DisasterRecoveryError, Expelled, NewCluster, NewClusterError, force_new_cluster, inspect_backup,
     restore_backup,
 };
 use crate::peer;
 use crate::rpc::{Secret, SecretError};
 use crate::storage::DataDirError;
-use crate::tls::{Acceptor, Mutual, TlsError};
+use crate::tls::{Acceptor, MutualTls, TlsError};
 
 /// Why a server could not start, or had to stop.
 #[derive(Debug, Error)]
@@ -202,7 +202,7 @@ pub async fn run(
         let peer_tls = peer_tls.clone();
         move || {
             tls.iter().for_each(Acceptor::reload);
-            peer_tls.iter().for_each(Mutual::reload);
+            peer_tls.iter().for_each(MutualTls::reload);
         }
     };
     let reload_loop = tls::reload_loop(settings.reload_interval, Arc::clone(&reload), reload_files);
@@ -406,10 +406,17 @@ fn failure(node: &Node) -> ServerError {
 }
 
 #[allow(deprecated, reason = "the old names keep working")]
-pub use crate::node::{DisasterError, RefoundError, Refounded};
+pub use crate::node::{Contents, DisasterError, RefoundError, Refounded, backup_contents};
 
 #[deprecated(note = "renamed to `StartupReport`")]
 pub type Started = StartupReport;
 
 #[deprecated(note = "renamed to `ServerEvent`")]
 pub type News<'a> = ServerEvent<'a>;
+
+/// # Errors
+/// As [`token_verifier`].
+#[deprecated(note = "renamed to `token_verifier`")]
+pub async fn authority(settings: &Settings) -> Result<Option<Arc<crate::auth::TokenVerifier>>, KeysError> {
+    token_verifier(settings).await
+}

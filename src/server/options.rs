@@ -7,13 +7,13 @@ use std::sync::Arc;
 use tokio::runtime::Handle;
 
 use super::{ServerError, descriptors};
-use crate::auth::Authority;
+use crate::auth::TokenVerifier;
 use crate::config::{HeaderName, JoinTarget, Settings};
 use crate::http::{self, ForwardAuth, Limits, Metrics, Origin, Rates, StreamLimit};
 use crate::node::{self, CheckpointOptions, ClusterNode, Connections, NewTopics, Seed, Timing};
 use crate::rpc::Secret;
-use crate::state::{KeyWindow, Quotas};
-use crate::tls::Mutual;
+use crate::state::{DedupWindow, Quotas};
+use crate::tls::MutualTls;
 use crate::trace::Tracer;
 
 pub(super) fn connection_limits(settings: &Settings) -> Limits {
@@ -28,7 +28,7 @@ pub(super) fn connection_limits(settings: &Settings) -> Limits {
 
 pub(super) fn http_options(
     settings: &Settings,
-    auth: Option<Arc<Authority>>,
+    auth: Option<Arc<TokenVerifier>>,
     listen: SocketAddr,
 ) -> Result<http::Options, ServerError> {
     let origins = settings.cors_origin.iter().map(|origin| Origin::parse(origin.as_str()));
@@ -56,7 +56,7 @@ pub(super) fn node_settings(
     data_dir: PathBuf,
     member: ClusterNode,
     secret: Option<Secret>,
-    tls: Option<Mutual>,
+    tls: Option<MutualTls>,
     metrics: &Metrics,
     fan_out: Handle,
 ) -> node::Settings {
@@ -75,7 +75,7 @@ pub(super) fn node_settings(
             election_min: settings.election_timeout * 3 / 5,
             election_max: settings.election_timeout * 8 / 5,
         },
-        key_window: KeyWindow {
+        key_window: DedupWindow {
             max_age_ms: u64::try_from(settings.key_max_age.as_millis()).unwrap_or(u64::MAX),
             max_keys: settings.key_max_count,
         },

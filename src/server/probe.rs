@@ -12,7 +12,7 @@ use crate::forward_auth::ForwardAuth;
 use crate::health::{Counters, Finding};
 use crate::http::Metrics;
 use crate::node::Node;
-use crate::tls::{Acceptor, Mutual};
+use crate::tls::{Acceptor, MutualTls};
 
 /// How long the connection limit is reported after a client was refused. Refused streams retry within seconds.
 const WARNING_TTL: Duration = Duration::from_secs(30);
@@ -22,7 +22,7 @@ const WARNING_TTL: Duration = Duration::from_secs(30);
 pub(super) struct Probe {
     pub(super) metrics: Metrics,
     pub(super) client_tls: Option<Acceptor>,
-    pub(super) peer_tls: Option<Mutual>,
+    pub(super) peer_tls: Option<MutualTls>,
     pub(super) issuer_error: Option<watch::Receiver<Option<String>>>,
     pub(super) forward_auth: Option<Arc<ForwardAuth>>,
 }
@@ -44,7 +44,7 @@ impl Probe {
             let auth_error = self.forward_auth.as_ref().and_then(|auth| auth.last_error());
             let findings = [
                 certificate("--tls-cert", self.client_tls.as_ref().map(Acceptor::expires)),
-                certificate("--peer-tls-cert", self.peer_tls.as_ref().map(Mutual::expires)),
+                certificate("--peer-tls-cert", self.peer_tls.as_ref().map(MutualTls::expires)),
                 refused_at.filter(|at| at.elapsed() < WARNING_TTL).map(|_| Finding::connection_limit(id)),
                 issuer_error.map(|error| Finding::issuer_unreachable(id, error)),
                 auth_error.map(|error| Finding::auth_unreachable(id, error)),

@@ -12,11 +12,11 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Unit;
 
-use crate::auth::Authority;
+use crate::auth::TokenVerifier;
 use crate::health::Health;
-use crate::histogram::Durations;
+use crate::histogram::DurationHistogram;
 use crate::node::{ClusterView, Counts, Node};
-use crate::tls::{Acceptor, Mutual};
+use crate::tls::{Acceptor, MutualTls};
 
 #[derive(Debug)]
 pub(super) struct NodeCollector {
@@ -50,11 +50,11 @@ impl Collector for NodeCollector {
 #[derive(Debug)]
 pub(super) struct CertificateCollector {
     clients: Option<Acceptor>,
-    peers: Option<Mutual>,
+    peers: Option<MutualTls>,
 }
 
 impl CertificateCollector {
-    pub(super) fn new(clients: Option<Acceptor>, peers: Option<Mutual>) -> Self {
+    pub(super) fn new(clients: Option<Acceptor>, peers: Option<MutualTls>) -> Self {
         Self { clients, peers }
     }
 }
@@ -63,7 +63,7 @@ impl Collector for CertificateCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let certificates = [
             ("http_certificate_expiry_timestamp_seconds", self.clients.as_ref().map(Acceptor::expires)),
-            ("peer_certificate_expiry_timestamp_seconds", self.peers.as_ref().map(Mutual::expires)),
+            ("peer_certificate_expiry_timestamp_seconds", self.peers.as_ref().map(MutualTls::expires)),
         ];
         for (name, expires) in certificates {
             // Without a certificate, the metric is described but has no value.
@@ -80,11 +80,11 @@ impl Collector for CertificateCollector {
 /// Counts tokens accepted without an audience check, which may be meant for another application.
 #[derive(Debug)]
 pub(super) struct TokenCollector {
-    auth: Option<Arc<Authority>>,
+    auth: Option<Arc<TokenVerifier>>,
 }
 
 impl TokenCollector {
-    pub(super) fn new(auth: Option<Arc<Authority>>) -> Self {
+    pub(super) fn new(auth: Option<Arc<TokenVerifier>>) -> Self {
         Self { auth }
     }
 }
@@ -214,7 +214,7 @@ impl Scrape<'_, '_> {
         Ok(())
     }
 
-    fn durations(&mut self, name: &str, help: &str, durations: &Durations) -> fmt::Result {
+    fn durations(&mut self, name: &str, help: &str, durations: &DurationHistogram) -> fmt::Result {
         let counts = durations.counts();
         let mut lower = 0;
         let mut buckets: Vec<(f64, u64)> = Vec::with_capacity(BOUNDS_MICROS.len() + 1);

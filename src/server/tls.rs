@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 use super::ServerError;
 use crate::config::Settings;
-use crate::tls::{Acceptor, Mutual, MutualFiles};
+use crate::tls::{Acceptor, MutualTls, MutualTlsFiles};
 
 pub(super) fn for_clients(settings: &Settings) -> Result<Option<Acceptor>, ServerError> {
     let (Some(certificate), Some(key)) = (&settings.tls_cert, &settings.tls_key) else { return Ok(None) };
@@ -20,15 +20,15 @@ pub(super) fn for_clients(settings: &Settings) -> Result<Option<Acceptor>, Serve
     acceptor.map(Some).map_err(error)
 }
 
-pub(super) fn for_peers(settings: &Settings, bound: SocketAddr) -> Result<Option<Mutual>, ServerError> {
+pub(super) fn for_peers(settings: &Settings, bound: SocketAddr) -> Result<Option<MutualTls>, ServerError> {
     let Settings { peer_tls_cert, peer_tls_key, peer_tls_ca, .. } = settings;
     let (Some(certificate), Some(key), Some(authority)) = (peer_tls_cert, peer_tls_key, peer_tls_ca) else {
         return Ok(None);
     };
-    let files = MutualFiles { certificate: certificate.clone(), key: key.clone(), authority: authority.clone() };
-    let mutual = Mutual::new(files, settings.peer_host(bound));
+    let files = MutualTlsFiles { certificate: certificate.clone(), key: key.clone(), authority: authority.clone() };
+    let mutual_tls = MutualTls::new(files, settings.peer_host(bound));
     let setting = "--peer-tls-cert, --peer-tls-key, --peer-tls-ca";
-    mutual.map(Some).map_err(|source| ServerError::Tls { setting, source })
+    mutual_tls.map(Some).map_err(|source| ServerError::Tls { setting, source })
 }
 
 /// Calls `reload` every `interval`, and when `trigger` is notified.

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::expiring_map::{ExpiringMap, Item};
 use super::outcome::{Outcome, Refusal, Reply};
 use super::{Machine, Quotas};
-use crate::domain::{Bearer, MemberData, Pattern, Revoked, TicketId, Timestamp};
+use crate::domain::{MemberData, Pattern, Revoked, TicketId, Timestamp, TokenIdentity};
 
 /// Tickets that exist at the same time in the cluster. Each takes a few kilobytes at most.
 pub const TICKETS_MAX: u64 = 50_000;
@@ -17,7 +17,7 @@ pub const REVOCATIONS_MAX: u64 = 10_000;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ticket {
     /// The identity of the token that created it.
-    pub bearer: Bearer,
+    pub bearer: TokenIdentity,
     pub subscribe: Vec<Pattern>,
     pub presence: Vec<Pattern>,
     /// Presence data, shown to other users in the member lists of topics.
@@ -71,8 +71,8 @@ impl Access {
         self.tickets.rows.changed_rows() + self.revocations.rows.changed_rows()
     }
 
-    fn is_revoked(&self, bearer: &Bearer) -> bool {
-        let Bearer { subject, token, issued_at, ticket } = bearer;
+    fn is_revoked(&self, identity: &TokenIdentity) -> bool {
+        let TokenIdentity { subject, token, issued_at, ticket } = identity;
         if let Some(ticket) = ticket {
             // Revoking a token or subject deletes its tickets.
             return self.tickets.get(ticket).is_none();
@@ -138,8 +138,8 @@ impl Machine {
 
     /// Whether access that was granted before has been revoked.
     #[must_use]
-    pub fn is_revoked(&self, bearer: &Bearer) -> bool {
-        self.access.is_revoked(bearer)
+    pub fn is_revoked(&self, identity: &TokenIdentity) -> bool {
+        self.access.is_revoked(identity)
     }
 
     /// Increases with each revocation that is applied. Zero means that nothing is revoked.

@@ -5,7 +5,7 @@ use super::outcome::{Event, Outcome, Published, Refusal, Reply};
 use super::policies::NewTopic;
 use super::tombstones::{Deleted, Tombstone};
 use super::topic::Topic;
-use super::{Command, Entry, Format, KeyWindow, Machine, Quotas};
+use super::{Command, DedupWindow, Entry, FormatVersion, Machine, Quotas};
 use crate::domain::{
     Expiry, Fingerprint, IdempotencyKey, LogIndex, NewMessage, SettingsChange, TopicName, TopicSettings,
 };
@@ -35,14 +35,14 @@ impl Machine {
     pub fn apply(&mut self, index: LogIndex, entry: Entry, events: &mut Vec<Event>) -> Vec<Outcome> {
         self.skip(index);
         self.time = self.time.max(entry.time);
-        let Entry { time: _, key_window, quotas, commands } = entry;
-        self.format = commands.iter().map(Command::format).fold(self.format, Format::max);
-        for expired in self.topics.expire(self.time, key_window, &mut self.payloads) {
+        let Entry { time: _, key_window: dedup_window, quotas, commands } = entry;
+        self.format = commands.iter().map(Command::format).fold(self.format, FormatVersion::max);
+        for expired in self.topics.expire(self.time, dedup_window, &mut self.payloads) {
             let deleted = self.delete_topic(expired, events);
             debug_assert_eq!(deleted, Ok(Reply::TopicDeleted));
         }
         self.access.expire(self.time);
-        commands.into_iter().map(|command| self.execute(command, key_window, quotas, events)).collect()
+        commands.into_iter().map(|command| self.execute(command, dedup_window, quotas, events)).collect()
     }
 
     /// Marks a Raft-internal entry as applied. It doesn't change the state.
@@ -50,7 +50,7 @@ impl Machine {
         self.applied = index;
     }
 
-    fn execute(&mut self, command: Command, window: KeyWindow, quotas: Quotas, events: &mut Vec<Event>) -> Outcome {
+    fn execute(&mut self, command: Command, window: DedupWindow, quotas: Quotas, events: &mut Vec<Event>) -> Outcome {
         match command {
             Command::CreateTopic { name, settings, default } => {
                 self.create_topic(&name, settings, None, default, quotas, events)
@@ -127,7 +127,7 @@ impl Machine {
         name: &TopicName,
         change: SettingsChange,
         expiry: Option<Expiry>,
-        window: KeyWindow,
+        window: DedupWindow,
         events: &mut Vec<Event>,
     ) -> Outcome {
         let topic = self.topics.get(name).ok_or(Refusal::TopicNotFound)?;
@@ -172,7 +172,7 @@ impl Machine {
         name: &TopicName,
         messages: Vec<NewMessage>,
         create: Option<TopicSettings>,
-        window: KeyWindow,
+        window: DedupWindow,
         quotas: Quotas,
         events: &mut Vec<Event>,
     ) -> Outcome {

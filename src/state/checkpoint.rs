@@ -13,14 +13,14 @@ use super::row_set::Changes;
 use super::rows::{self, Deletion, MetaRow, PolicyCounters, RowChange, RowKey, TopicLifetime, TopicRow};
 use super::tombstones::Tombstone;
 use super::topic::{Topic, TopicId};
-use super::{Format, Machine, codec};
+use super::{FormatVersion, Machine, codec};
 use crate::domain::{LogIndex, Position, Seq};
 
 /// The difference between the store and the machine at one moment. Taking it only lists the changed rows;
 /// [`Self::changes`] encodes them while the machine keeps applying entries.
 #[derive(Debug)]
 pub struct Checkpoint {
-    format: Format,
+    format: FormatVersion,
     meta: MetaRow,
     policy_counters: PolicyCounters,
     topics: Vec<ChangedTopic>,

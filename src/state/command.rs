@@ -4,13 +4,13 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::codec::{self, CodecError};
-use super::{Format, PresenceEntry, Ticket};
+use super::{FormatVersion, PresenceEntry, Ticket};
 use crate::domain::{
     Expiry, NewMessage, NodeId, Pattern, Revoked, SettingsChange, TicketId, Timestamp, TopicName, TopicPolicy,
     TopicSettings, UserId,
 };
 
-/// A change of the state. New variants go to the end, and need a new format version ([`Format`]).
+/// A change of the state. New variants go to the end, and need a new [`FormatVersion`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     /// Creates a topic. An existing one stays as it is.
@@ -110,14 +110,14 @@ impl Command {
 
     /// The lowest format version that supports this command.
     #[must_use]
-    pub fn format(&self) -> Format {
+    pub fn format(&self) -> FormatVersion {
         match self {
             Self::Publish { topic: name, .. } | Self::CreateTopic { name, .. } | Self::ChangeTopic { name, .. }
                 if name.is_hub() =>
             {
-                Format::HUB
+                FormatVersion::HUB
             }
-            Self::Publish { messages, .. } if messages.iter().any(|message| message.end) => Format::POLICIES,
+            Self::Publish { messages, .. } if messages.iter().any(|message| message.end) => FormatVersion::POLICIES,
             Self::CreateTopic { .. }
             | Self::ChangeTopic { .. }
             | Self::DeleteTopic { .. }
@@ -128,11 +128,11 @@ impl Command {
             | Self::CreateTicket { .. }
             | Self::Revoke { .. }
             | Self::Attend { .. }
-            | Self::Dismiss { .. } => Format::FIRST,
+            | Self::Dismiss { .. } => FormatVersion::FIRST,
             Self::SetPolicy { .. }
             | Self::DeletePolicy { .. }
             | Self::CreateTopicWithExpiry { .. }
-            | Self::ChangeTopicWithExpiry { .. } => Format::POLICIES,
+            | Self::ChangeTopicWithExpiry { .. } => FormatVersion::POLICIES,
         }
     }
 }
@@ -148,7 +148,7 @@ impl EncodedCommand {
     /// # Errors
     /// They are not a command, or one that this program doesn't know.
     pub fn parse(bytes: Bytes) -> Result<Self, CodecError> {
-        let (found, body) = Format::take(&bytes)?;
+        let (found, body) = FormatVersion::take(&bytes)?;
         let expected = codec::decode_bare::<Command>(body)?.format();
         if found == expected {
             Ok(Self(bytes))
@@ -164,7 +164,7 @@ impl EncodedCommand {
     }
 
     /// The format version, and the bytes after it: an entry has one version for all of its commands.
-    pub(super) fn parts(&self) -> (Format, &[u8]) {
-        Format::take(&self.0).expect("it was encoded or checked")
+    pub(super) fn parts(&self) -> (FormatVersion, &[u8]) {
+        FormatVersion::take(&self.0).expect("it was encoded or checked")
     }
 }

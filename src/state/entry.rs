@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::codec::{self, CodecError};
-use super::{Command, EncodedCommand, Format};
+use super::{Command, EncodedCommand, FormatVersion};
 use crate::domain::Timestamp;
 
 /// A log entry: commands that are applied together, plus all non-deterministic inputs, set by the leader.
@@ -14,7 +14,7 @@ use crate::domain::Timestamp;
 pub struct Entry {
     /// The leader's clock. The log's time advances to it, or stays if a former leader's clock was ahead.
     pub time: Timestamp,
-    pub key_window: KeyWindow,
+    pub key_window: DedupWindow,
     pub quotas: Quotas,
     pub commands: Vec<Command>,
 }
@@ -22,7 +22,7 @@ pub struct Entry {
 #[derive(Serialize, Deserialize)]
 struct Header {
     time: Timestamp,
-    key_window: KeyWindow,
+    dedup_window: DedupWindow,
     quotas: Quotas,
     commands: u64,
 }
@@ -31,10 +31,10 @@ impl Entry {
     /// Encodes an entry: format version, time, deduplication window, quotas and number of commands, then the commands
     /// as their nodes encoded them.
     #[must_use]
-    pub fn join(time: Timestamp, key_window: KeyWindow, quotas: Quotas, commands: &[EncodedCommand]) -> Bytes {
-        let header = Header { time, key_window, quotas, commands: commands.len() as u64 };
+    pub fn join(time: Timestamp, dedup_window: DedupWindow, quotas: Quotas, commands: &[EncodedCommand]) -> Bytes {
+        let header = Header { time, dedup_window, quotas, commands: commands.len() as u64 };
         let commands = || commands.iter().map(EncodedCommand::parts);
-        let format = commands().map(|(format, _)| format).fold(Format::FIRST, Format::max);
+        let format = commands().map(|(format, _)| format).fold(FormatVersion::FIRST, FormatVersion::max);
         let mut bytes = codec::encode(format.get(), &header);
         bytes.reserve_exact(commands().map(|(_, body)| body.len()).sum());
         for (_, body) in commands() {
@@ -53,7 +53,7 @@ impl Entry {
     /// # Errors
     /// The bytes are damaged or have an unknown version. The node must stop: others may be able to apply the entry.
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
-        let (_, body) = Format::take(bytes)?;
+        let (_, body) = FormatVersion::take(bytes)?;
         let (header, mut rest) = codec::take::<Header>(body)?;
         let mut commands = Vec::new();
         for _ in 0..header.commands {
@@ -62,29 +62,29 @@ impl Entry {
             rest = remaining;
         }
         codec::end(rest)?;
-        let Header { time, key_window, quotas, .. } = header;
-        Ok(Self { time, key_window, quotas, commands })
+        let Header { time, dedup_window, quotas, .. } = header;
+        Ok(Self { time, key_window: dedup_window, quotas, commands })
     }
 }
 
 /// The deduplication window: how long idempotency keys are remembered. The leader puts its own settings into each
 /// entry, so that all nodes use the same values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KeyWindow {
+pub struct DedupWindow {
     /// By the leader's clock, since the message was published.
     pub max_age_ms: u64,
     /// For each topic.
     pub max_keys: u64,
 }
 
-impl Default for KeyWindow {
+impl Default for DedupWindow {
     /// Ten minutes, 100,000 keys per topic.
     fn default() -> Self {
         Self { max_age_ms: 600_000, max_keys: 100_000 }
     }
 }
 
-impl KeyWindow {
+impl DedupWindow {
     pub(super) fn max_age(self) -> Duration {
         Duration::from_millis(self.max_age_ms)
     }
@@ -109,8 +109,8 @@ impl Default for Quotas {
 mod tests {
     use super::*;
     use crate::domain::{
-        Bearer, Expiry, Headers, IdempotencyKey, JsonText, MemberData, NewMessage, NodeId, Pattern, Revoked,
-        SettingsChange, TicketId, TopicName, TopicPolicy, TopicSettings, UserId,
+        Expiry, Headers, IdempotencyKey, JsonText, MemberData, NewMessage, NodeId, Pattern, Revoked, SettingsChange,
+        TicketId, TokenIdentity, TopicName, TopicPolicy, TopicSettings, UserId,
     };
     use crate::state::{PresenceEntry, Ticket};
 
@@ -123,7 +123,7 @@ mod tests {
         let message = NewMessage::new(value, Headers::default(), None, Some(key));
         Entry {
             time: Timestamp::from_millis(1_000),
-            key_window: KeyWindow { max_age_ms: 600_000, max_keys: 7 },
+            key_window: DedupWindow { max_age_ms: 600_000, max_keys: 7 },
             quotas: Quotas { topics: 5, subject_tickets: 3 },
             commands: vec![
                 Command::CreateTopic {
@@ -138,7 +138,7 @@ mod tests {
                 Command::CreateTicket {
                     id: TicketId::of("t"),
                     ticket: Ticket {
-                        bearer: Bearer::default(),
+                        bearer: TokenIdentity::default(),
                         subscribe: vec![Pattern::parse("news:*").expect("a pattern")],
                         presence: Vec::new(),
                         data: None,
@@ -167,12 +167,12 @@ mod tests {
 
     #[test]
     fn joining_encoded_commands_gives_the_same_bytes() {
-        let Entry { time, key_window, quotas, commands } = entry();
+        let Entry { time, key_window: dedup_window, quotas, commands } = entry();
         let forwarded: Vec<EncodedCommand> = commands
             .iter()
             .map(|command| EncodedCommand::parse(command.encode().as_bytes().clone()).expect("a command"))
             .collect();
-        assert_eq!(Entry::join(time, key_window, quotas, &forwarded), entry().encode());
+        assert_eq!(Entry::join(time, dedup_window, quotas, &forwarded), entry().encode());
     }
 
     /// If this fails, existing logs can no longer be read.
@@ -202,7 +202,7 @@ mod tests {
 
     #[test]
     fn an_entry_has_the_lowest_format_version_that_its_commands_need() {
-        let Entry { time, key_window, quotas, mut commands } = entry();
+        let Entry { time, key_window: dedup_window, quotas, mut commands } = entry();
         let policy =
             TopicPolicy { expiry: Expiry::AfterSeconds(60), auto_create: Some(true), ..TopicPolicy::default() };
         let (name, change, expiry) = (TopicName::parse("a").expect("a name"), SettingsChange::default(), Expiry::Never);
@@ -228,7 +228,7 @@ mod tests {
             ]
         );
         commands.extend(added);
-        let entry = Entry { time, key_window, quotas, commands };
+        let entry = Entry { time, key_window: dedup_window, quotas, commands };
         assert_eq!(entry.encode().first(), Some(&7));
         assert_eq!(Entry::decode(&entry.encode()), Ok(entry));
     }
@@ -247,7 +247,7 @@ mod tests {
             assert!(Entry::decode(&good[..length]).is_err(), "cut to {length} bytes");
         }
         assert_eq!(Entry::decode(&[good.as_ref(), &[0]].concat()), Err(CodecError::Trailing { bytes: 1 }));
-        let newest = Format::NEWEST.get();
+        let newest = FormatVersion::NEWEST.get();
         assert_eq!(Entry::decode(&[newest + 1, 0]), Err(CodecError::Version { found: newest + 1, expected: newest }));
         assert!(EncodedCommand::parse(vec![newest, 99].into()).is_err());
         let tick = EncodedCommand::parse([&[newest], &Command::Tick.encode().as_bytes()[1..]].concat().into());

@@ -8,9 +8,9 @@
 use super::codec::CodecError;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Format(u8);
+pub struct FormatVersion(u8);
 
-impl Format {
+impl FormatVersion {
     /// The version of a new cluster.
     pub const FIRST: Self = Self(6);
 

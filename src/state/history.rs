@@ -15,7 +15,7 @@ use crate::domain::{Message, Position, Selection, Timestamp, TopicName};
 /// The machine plans a read; its caller fetches the messages later. A stored message may have been evicted by then, and its
 /// row deleted: plan again, and check for a [`super::Gap`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Slot {
+pub enum MessageSource {
     Memory(Arc<Message>),
     /// In the store, in the last row of [`super::rows::message_row`].
     Stored {
@@ -25,7 +25,7 @@ pub enum Slot {
     },
 }
 
-impl Slot {
+impl MessageSource {
     #[must_use]
     pub fn position(&self) -> Position {
         match self {
@@ -37,7 +37,7 @@ impl Slot {
 
 /// The topic and position (cluster-wide offset) of a message that a reader will need.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Located {
+pub struct MessageRef {
     pub topic: TopicName,
     pub position: Position,
 }
@@ -55,7 +55,7 @@ pub struct PageLimit {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Page {
-    pub slots: Vec<Slot>,
+    pub slots: Vec<MessageSource>,
     /// Whether the page ends because of its limit, and there is more to read.
     pub more: bool,
 }
@@ -92,8 +92,8 @@ impl Machine {
     /// visits every topic, so it locates as many messages as there are topics with unread ones (clamped to
     /// 256..=65,536), for an amortised O(log topics) per message.
     #[must_use]
-    pub fn locate(&self, selection: &Selection, after: Position, up_to: Position) -> VecDeque<Located> {
-        located(self.unread(selection, after), up_to)
+    pub fn locate(&self, selection: &Selection, after: Position, up_to: Position) -> VecDeque<MessageRef> {
+        message_refs(self.unread(selection, after), up_to)
     }
 
     /// As [`Self::locate`], with a start position for each topic.
@@ -103,19 +103,19 @@ impl Machine {
         tails: &BTreeMap<TopicName, Position>,
         after: Position,
         up_to: Position,
-    ) -> VecDeque<Located> {
-        located(self.unread_tails(tails, after), up_to)
+    ) -> VecDeque<MessageRef> {
+        message_refs(self.unread_tails(tails, after), up_to)
     }
 
     /// A page of located messages. Leaves out those that have been evicted since.
     #[must_use]
-    pub fn read_located(&self, located: &VecDeque<Located>, limit: PageLimit) -> Page {
-        let find = |Located { topic, position }: &Located| {
+    pub fn read_refs(&self, refs: &VecDeque<MessageRef>, limit: PageLimit) -> Page {
+        let find = |MessageRef { topic, position }: &MessageRef| {
             let topic = self.topics.get(topic)?;
             let meta = topic.retained.get(topic.seq_after(before(*position)))?;
             (meta.position == *position).then_some((topic, meta))
         };
-        self.page(located.iter().filter_map(find), limit)
+        self.page(refs.iter().filter_map(find), limit)
     }
 
     /// The position of the first message that [`Self::read`] would return.
@@ -181,24 +181,24 @@ impl Machine {
                 page.more = true;
                 break;
             }
-            page.slots.push(self.slot(topic, meta));
+            page.slots.push(self.source(topic, meta));
         }
         page
     }
 
-    fn slot(&self, topic: &Topic, meta: &MessageMeta) -> Slot {
+    fn source(&self, topic: &Topic, meta: &MessageMeta) -> MessageSource {
         match self.payloads.get(meta.position) {
-            Some(message) => Slot::Memory(Arc::clone(message)),
-            None => Slot::Stored { topic: topic.id, name: topic.name.clone(), position: meta.position },
+            Some(message) => MessageSource::Memory(Arc::clone(message)),
+            None => MessageSource::Stored { topic: topic.id, name: topic.name.clone(), position: meta.position },
         }
     }
 }
 
-fn located(unread: Vec<(&Topic, Position)>, up_to: Position) -> VecDeque<Located> {
+fn message_refs(unread: Vec<(&Topic, Position)>, up_to: Position) -> VecDeque<MessageRef> {
     let count = unread.len().clamp(*LOCATE_AHEAD.start(), *LOCATE_AHEAD.end());
-    let located =
-        |(topic, meta): (&Topic, &MessageMeta)| Located { topic: topic.name.clone(), position: meta.position };
-    merge(unread, up_to).take(count).map(located).collect()
+    let to_ref =
+        |(topic, meta): (&Topic, &MessageMeta)| MessageRef { topic: topic.name.clone(), position: meta.position };
+    merge(unread, up_to).take(count).map(to_ref).collect()
 }
 
 /// Merges the messages of topics by position, each topic from its own start position, up to `up_to`.

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::KeyWindow;
+use super::DedupWindow;
 use super::digest::Digest;
 use super::expiry::{expires_at, is_expired};
 use super::outcome::Published;
@@ -79,7 +79,7 @@ impl Keys {
     }
 
     /// The effective deduplication window: shorter than the maximum age while the count limit evicts keys early.
-    pub(super) fn effective_window(&self, window: KeyWindow, now: Timestamp) -> Duration {
+    pub(super) fn effective_window(&self, window: DedupWindow, now: Timestamp) -> Duration {
         if self.records.len() < window.max_keys {
             return window.max_age();
         }
@@ -89,7 +89,7 @@ impl Keys {
 
     /// The record of a key, unless it has expired. Expired records may still exist, since the work per log entry is bounded;
     /// whether a publish counts as repeated must not depend on that.
-    pub(super) fn get(&self, key: &IdempotencyKey, window: KeyWindow, now: Timestamp) -> Option<&KeyRecord> {
+    pub(super) fn get(&self, key: &IdempotencyKey, window: DedupWindow, now: Timestamp) -> Option<&KeyRecord> {
         let record = self.records.get(*self.numbers.get(key)?)?;
         (!is_expired(record.created_at, window.max_age(), now)).then_some(record)
     }
@@ -106,15 +106,15 @@ impl Keys {
         self.numbers.insert(key, number);
     }
 
-    /// Forgets the oldest keys beyond [`KeyWindow::max_keys`].
-    pub(super) fn forget_excess(&mut self, window: KeyWindow) {
+    /// Forgets the oldest keys beyond [`DedupWindow::max_keys`].
+    pub(super) fn forget_excess(&mut self, window: DedupWindow) {
         while self.records.len() > window.max_keys {
             self.forget_oldest();
         }
     }
 
     /// Forgets expired keys, at most `steps_max`. Returns how many.
-    pub(super) fn forget_expired(&mut self, window: KeyWindow, now: Timestamp, steps_max: usize) -> usize {
+    pub(super) fn forget_expired(&mut self, window: DedupWindow, now: Timestamp, steps_max: usize) -> usize {
         let is_expired = |record: &KeyRecord| is_expired(record.created_at, window.max_age(), now);
         let mut steps = 0;
         while steps < steps_max && self.records.oldest().is_some_and(is_expired) {
@@ -135,7 +135,7 @@ impl Keys {
     }
 
     /// When the oldest key expires.
-    pub(super) fn next_expiry(&self, window: KeyWindow) -> Option<Timestamp> {
+    pub(super) fn next_expiry(&self, window: DedupWindow) -> Option<Timestamp> {
         expires_at(self.records.oldest()?.created_at, window.max_age())
     }
 

@@ -11,13 +11,13 @@ use super::presence::Presence;
 use super::tombstones::Tombstones;
 use super::topic::{TopicId, TopicInfo};
 use super::topic_map::TopicMap;
-use super::{Format, KeyWindow};
+use super::{DedupWindow, FormatVersion};
 use crate::domain::{LogIndex, NewMessage, NodeId, Pattern, Position, Timestamp, TopicName, TopicSettings};
 
 /// The replicated state. See the [module](super) for its guarantees.
 #[derive(Debug)]
 pub struct Machine {
-    pub(super) format: Format,
+    pub(super) format: FormatVersion,
     pub(super) applied: LogIndex,
     pub(super) time: Timestamp,
     pub(super) position: Position,
@@ -39,7 +39,7 @@ impl Machine {
     #[must_use]
     pub fn new() -> Self {
         Self {
-            format: Format::FIRST,
+            format: FormatVersion::FIRST,
             applied: LogIndex::default(),
             time: Timestamp::default(),
             position: Position::ZERO,
@@ -62,7 +62,7 @@ impl Machine {
 
     /// The highest format version of all commands so far. Each node of the cluster can read it.
     #[must_use]
-    pub fn format(&self) -> Format {
+    pub fn format(&self) -> FormatVersion {
         self.format
     }
 
@@ -130,11 +130,11 @@ impl Machine {
 
     /// A topic's effective deduplication window, or the full one if it has the idempotency keys of all these messages.
     #[must_use]
-    pub fn key_memory(
+    pub fn effective_dedup_window(
         &self,
         topic: &TopicName,
         messages: &[NewMessage],
-        window: KeyWindow,
+        window: DedupWindow,
         now: Timestamp,
     ) -> Duration {
         let Some(topic) = self.topics.get(topic) else { return window.max_age() };

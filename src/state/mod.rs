@@ -11,7 +11,8 @@
 //! (position, time, size, checksum: 24 bytes each), so that evicting is exact and needs no I/O. Payloads are in
 //! *memtables*. New messages go to the current one. [`Machine::begin_checkpoint`] freezes it, its caller writes the rows of
 //! the [`Checkpoint`] to the store without blocking `apply`, and [`Machine::end_checkpoint`] drops the frozen payloads. From
-//! then on a [`Slot`] names the row in the store. Messages that were evicted before the freeze are never written.
+//! then on a [`MessageSource`] names the row in the store. Messages that were evicted before the freeze are never
+//! written.
 //!
 //! After a restart, [`Machine::restore`] builds the machine from these rows, and later log entries are applied again. The
 //! rows hold everything that affects the future, even the order in which topics are checked for expiry: a restored machine
@@ -62,11 +63,11 @@ pub use checkpoint::Checkpoint;
 pub use codec::CodecError;
 pub use command::{Command, EncodedCommand};
 pub use digest::{Digest, DigestCheckpoint, TopicDigest};
-pub use entry::{Entry, KeyWindow, Quotas};
+pub use entry::{DedupWindow, Entry, Quotas};
 pub use expiry::EXPIRY_STEPS_PER_ENTRY_MAX;
-pub use format::Format;
+pub use format::FormatVersion;
 pub use gap::{Gap, Missed};
-pub use history::{HistoryRange, Located, Page, PageLimit, Slot};
+pub use history::{HistoryRange, MessageRef, MessageSource, Page, PageLimit};
 pub use machine::Machine;
 pub use outcome::{Event, Outcome, Published, Refusal, Reply, decode_outcome, encode_outcome};
 pub use policies::POLICIES_MAX;
@@ -142,3 +143,9 @@ impl Machine {
         self.gaps(selection, cursor)
     }
 }
+
+#[deprecated(note = "renamed to `DedupWindow`")]
+pub type KeyWindow = DedupWindow;
+
+#[deprecated(note = "renamed to `MessageSource`")]
+pub type Slot = MessageSource;

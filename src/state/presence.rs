@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::outcome::{Event, Outcome, Reply};
 use super::row_set::RowSet;
 use super::topic::TopicId;
-use super::{KeyWindow, Machine};
+use super::{DedupWindow, Machine};
 use crate::domain::{Headers, MemberData, NewMessage, NodeId, Position, Timestamp, TopicName, UserId};
 
 /// Every new presence subscriber receives the whole member list.
@@ -247,7 +247,7 @@ impl Machine {
         node: NodeId,
         joined: Vec<PresenceEntry>,
         left: Vec<(TopicName, UserId)>,
-        window: KeyWindow,
+        window: DedupWindow,
         events: &mut Vec<Event>,
     ) -> Outcome {
         let mut changes = Changes::default();
@@ -270,7 +270,12 @@ impl Machine {
     }
 
     /// Removes a node's readers.
-    pub(super) fn clear_node_presence(&mut self, node: NodeId, window: KeyWindow, events: &mut Vec<Event>) -> Outcome {
+    pub(super) fn clear_node_presence(
+        &mut self,
+        node: NodeId,
+        window: DedupWindow,
+        events: &mut Vec<Event>,
+    ) -> Outcome {
         let mut changes = Changes::default();
         for number in self.presence.nodes.get(&node).cloned().unwrap_or_default() {
             self.presence.leave(number, node, &mut changes);
@@ -299,7 +304,7 @@ impl Machine {
 
     /// Publishes joins and leaves in the Mercure hub's topic as messages. In Mercure they are updates like any other,
     /// which a client that resumes must not miss.
-    fn record_hub_members(&mut self, changes: &mut Changes, window: KeyWindow, events: &mut Vec<Event>) {
+    fn record_hub_members(&mut self, changes: &mut Changes, window: DedupWindow, events: &mut Vec<Event>) {
         let Some(id) = self.topics.get(&TopicName::hub()).map(|topic| topic.id) else { return };
         let Some(change) = changes.topics.remove(&id) else { return };
         let joined = change.joined.into_iter().filter_map(|member| Some((member.data?, true)));

@@ -16,7 +16,7 @@ use super::rows::{self, MetaRow, PolicyCounters, RowKey, TopicLifetime, TopicRow
 use super::tombstones::Tombstones;
 use super::topic::{MessageMeta, Topic, TopicId};
 use super::topic_map::TopicMap;
-use super::{Format, Machine};
+use super::{FormatVersion, Machine};
 use crate::domain::Message;
 
 /// Why the machine can't be restored. The store is damaged, or was written by another version.
@@ -135,7 +135,7 @@ impl Machine {
 
 /// A machine while its rows are being read.
 struct MachineBuilder {
-    format: Format,
+    format: FormatVersion,
     meta: MetaRow,
     policy_count: u64,
     topics: BTreeMap<TopicId, TopicBuilder>,
@@ -152,7 +152,7 @@ struct TopicBuilder {
 }
 
 impl MachineBuilder {
-    fn new(format: Format, meta: MetaRow, policies: PolicyCounters) -> Self {
+    fn new(format: FormatVersion, meta: MetaRow, policies: PolicyCounters) -> Self {
         let tombstones = Tombstones::new(meta.next_tombstone, meta.tombstones_forgotten_up_to);
         let access = Access::starting_at(meta.next_ticket, meta.next_revocation);
         let presence = Presence::starting_at(meta.next_member, meta.presence_version);

@@ -29,12 +29,12 @@ use super::digest::Digest;
 use super::keys::KeyRecord;
 use super::tombstones::Deleted;
 use super::topic::{Evicted, TopicId};
-use super::{Format, packing};
+use super::{FormatVersion, packing};
 use crate::domain::{
     Expiry, KindAndEnd, LogIndex, Message, NodeId, Position, Seq, Timestamp, TopicName, TopicSettings,
 };
 
-/// The format version before [`Format::FIRST`]. It decodes the same way, with one record per row.
+/// The format version before [`FormatVersion::FIRST`]. It decodes the same way, with one record per row.
 const SINGLE_RECORDS: u8 = 5;
 
 /// The key prefix for Raft's rows: its last applied id and membership, which must change atomically with the
@@ -227,14 +227,14 @@ pub(super) struct PolicyCounters {
     pub(super) next: u64,
 }
 
-pub(super) fn encode_meta(format: Format, row: &MetaRow, policies: &PolicyCounters) -> Vec<u8> {
+pub(super) fn encode_meta(format: FormatVersion, row: &MetaRow, policies: &PolicyCounters) -> Vec<u8> {
     codec::extend(codec::encode(format.get(), row), policies)
 }
 
-pub(super) fn decode_meta(bytes: &[u8]) -> Result<(Format, MetaRow, PolicyCounters), CodecError> {
+pub(super) fn decode_meta(bytes: &[u8]) -> Result<(FormatVersion, MetaRow, PolicyCounters), CodecError> {
     let (format, rest) = match bytes.split_first() {
-        Some((&SINGLE_RECORDS, rest)) => (Format::FIRST, rest),
-        _ => Format::take(bytes)?,
+        Some((&SINGLE_RECORDS, rest)) => (FormatVersion::FIRST, rest),
+        _ => FormatVersion::take(bytes)?,
     };
     let (row, policies) = codec::decode_extended(rest)?;
     Ok((format, row, policies))

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::KeyWindow;
+use super::DedupWindow;
 use super::digest::{self, Digest};
 use super::expiry::{expires_at, is_expired};
 use super::keys::{KeyRecord, Keys};
@@ -231,7 +231,7 @@ impl Topic {
     pub(super) fn expire(
         &mut self,
         now: Timestamp,
-        window: KeyWindow,
+        window: DedupWindow,
         steps_max: usize,
         payloads: &mut Payloads,
     ) -> usize {
@@ -260,7 +260,7 @@ impl Topic {
     }
 
     /// The next expiry of a message, an idempotency key, or the topic itself.
-    pub(super) fn next_expiry(&self, window: KeyWindow) -> Option<Timestamp> {
+    pub(super) fn next_expiry(&self, window: DedupWindow) -> Option<Timestamp> {
         let message = self.retained.oldest().and_then(|meta| expires_at(meta.created_at, self.max_age()));
         let key = self.keys.next_expiry(window);
         message.into_iter().chain(key).chain(self.expires_at()).min()

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use super::KeyWindow;
+use super::DedupWindow;
 use super::expiry::{EXPIRY_STEPS_PER_ENTRY_MAX, ExpiryQueue};
 use super::keys::KeyChanges;
 use super::payloads::Payloads;
@@ -129,7 +129,7 @@ impl TopicMap {
     pub(super) fn update<R>(
         &mut self,
         id: TopicId,
-        window: KeyWindow,
+        window: DedupWindow,
         change: impl FnOnce(&mut Topic) -> R,
     ) -> Option<R> {
         let topic = self.by_id.get_mut(&id)?;
@@ -145,7 +145,7 @@ impl TopicMap {
 
     /// Removes expired messages and keys, within the limit for one entry. Returns the topics that have expired themselves, for
     /// the caller to delete.
-    pub(super) fn expire(&mut self, now: Timestamp, window: KeyWindow, payloads: &mut Payloads) -> Vec<TopicName> {
+    pub(super) fn expire(&mut self, now: Timestamp, window: DedupWindow, payloads: &mut Payloads) -> Vec<TopicName> {
         let mut expired = Vec::new();
         let mut steps_left = EXPIRY_STEPS_PER_ENTRY_MAX;
         while steps_left > 0

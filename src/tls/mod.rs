@@ -1,7 +1,7 @@
 //! TLS for both ports of a node.
 //!
-//! [`Acceptor`] is for clients: only the server has a certificate. [`Mutual`] is for nodes: both sides have one, signed by
-//! the cluster's own CA, so that every certificate of that CA belongs to a node.
+//! [`Acceptor`] is for clients: only the server has a certificate. [`MutualTls`] is for nodes: both sides have one,
+//! signed by the cluster's own CA, so that every certificate of that CA belongs to a node.
 //!
 //! Files are checked when they are read, so that a certificate that can't work is refused at startup. They are reloaded
 //! when they change: new connections use the new certificate, open ones are not affected. If the new files are invalid, the
@@ -23,7 +23,7 @@ use rustls::crypto::{CryptoProvider, aws_lc_rs};
 
 pub use self::acceptor::{AcceptError, Acceptor};
 pub use self::error::{TlsError, TlsFault};
-pub use self::mutual::{Mutual, MutualFiles, PeerCertificate, Stream, is_tls_error};
+pub use self::mutual::{MutualTls, MutualTlsFiles, PeerCertificate, Stream, is_tls_error};
 pub use self::pem::expires;
 
 /// The crypto provider for all connections, independent of the default of the process.
@@ -36,3 +36,9 @@ fn provider() -> Arc<CryptoProvider> {
 pub fn is_of_tls(error: &std::io::Error) -> bool {
     is_tls_error(error)
 }
+
+#[deprecated(note = "renamed to `MutualTls`")]
+pub type Mutual = MutualTls;
+
+#[deprecated(note = "renamed to `MutualTlsFiles`")]
+pub type MutualFiles = MutualTlsFiles;

@@ -21,7 +21,7 @@ use super::{TlsError, provider};
 
 /// The files for mutual TLS.
 #[derive(Clone, Debug)]
-pub struct MutualFiles {
+pub struct MutualTlsFiles {
     /// The node's certificate chain.
     pub certificate: PathBuf,
     pub key: PathBuf,
@@ -31,7 +31,7 @@ pub struct MutualFiles {
 
 /// Makes mutual TLS connections between nodes. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Mutual(Arc<Reloadable<Configs, 3>>);
+pub struct MutualTls(Arc<Reloadable<Configs, 3>>);
 
 /// A TLS connection, as client or server.
 pub type Stream = TlsStream<TcpStream>;
@@ -46,13 +46,13 @@ struct Configs {
 #[derive(Clone)]
 pub struct PeerCertificate(CertificateDer<'static>);
 
-impl Mutual {
+impl MutualTls {
     /// `host` is the address that other nodes connect to. Blocks.
     ///
     /// # Errors
     /// The files can't be used, or other nodes would not accept the certificate.
-    pub fn new(files: MutualFiles, host: String) -> Result<Self, TlsError> {
-        let MutualFiles { certificate, key, authority } = files;
+    pub fn new(files: MutualTlsFiles, host: String) -> Result<Self, TlsError> {
+        let MutualTlsFiles { certificate, key, authority } = files;
         let make = move |files: &[Pem; 3]| configs(files, &host);
         Ok(Self(Arc::new(Reloadable::new([certificate, key, authority], Box::new(make))?)))
     }

@@ -22,7 +22,7 @@ impl Pem {
     /// Does blocking file I/O.
     pub(super) fn read(path: &Path) -> Result<Self, TlsError> {
         let path = path.to_owned();
-        match text::read_content(&path) {
+        match text::read_non_empty(&path) {
             Ok(text) => Ok(Self { path, text }),
             Err(error) if error.kind() == ErrorKind::FileTooLarge => Err(TlsError::TooLarge { path }),
             Err(source) => Err(TlsError::Unreadable { path, source }),

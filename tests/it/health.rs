@@ -6,7 +6,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio::task::spawn_blocking;
 
-use crate::authority::Authority;
+use crate::ca::TestCa;
 use crate::cli::repl;
 use crate::cluster::{Cluster, Fsync, ReservedAddress, STABLE_LEADER, WallClock, until};
 use crate::ext4::Ext4;
@@ -225,7 +225,7 @@ async fn other_nodes_report_a_wrong_clock() {
 async fn a_certificate_is_a_warning_before_it_expires_and_critical_afterwards() {
     let mut cluster = Cluster::with(1, &STABLE_LEADER).await;
     let Some(clock) = WallClock::new(&cluster.path("")) else { return };
-    let files = Authority::new().issue_until(&cluster.path(""), "node", &["127.0.0.1"], 2100);
+    let files = TestCa::new().issue_until(&cluster.path(""), "node", &["127.0.0.1"], 2100);
     let [certificate, key] = [&files.certificate, &files.key].map(|path| path.to_str().expect("UTF-8"));
     let first = cluster.nodes[0].started().peer.clone();
     cluster.prepare(&["--join", &first, "--learner", "--tls-cert", certificate, "--tls-key", key]);

@@ -10,10 +10,10 @@
 
 mod access;
 mod administration;
-#[path = "../../src/tls/tests/authority.rs"]
-mod authority;
 mod balance;
 mod bootstrap;
+#[path = "../../src/tls/tests/ca.rs"]
+mod ca;
 mod chaos;
 mod cli;
 mod clocks;

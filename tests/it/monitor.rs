@@ -13,7 +13,7 @@ use tokio::net::TcpListener;
 use tokio::task::spawn_blocking;
 use tokio_rustls::TlsAcceptor;
 
-use crate::authority::Authority;
+use crate::ca::TestCa;
 use crate::cli::repl;
 use crate::cluster::{Cluster, ReservedAddress, until};
 
@@ -129,8 +129,8 @@ async fn check_without_admin_rights_sends_no_request_that_would_be_forbidden() {
 }
 
 /// Starts a server with an expired certificate, which a node would refuse to load. Returns its URL.
-async fn serve_expired(authority: &Authority, directory: &Path) -> String {
-    let files = authority.issue_until(directory, "expired", &["127.0.0.1"], 2001);
+async fn serve_expired(ca: &TestCa, directory: &Path) -> String {
+    let files = ca.issue_until(directory, "expired", &["127.0.0.1"], 2001);
     let chain = CertificateDer::pem_file_iter(&files.certificate).expect("a file").collect::<Result<_, _>>();
     let key = PrivateKeyDer::from_pem_file(&files.key).expect("a key");
     let config = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()));
@@ -149,10 +149,10 @@ async fn serve_expired(authority: &Authority, directory: &Path) -> String {
 #[tokio::test]
 async fn check_warns_of_certificates_that_expire() {
     let mut cluster = Cluster::without_nodes(&[]);
-    let (authority, directory) = (Authority::new(), cluster.path(""));
+    let (ca, directory) = (TestCa::new(), cluster.path(""));
     let path = |path: &Path| path.to_str().expect("UTF-8").to_owned();
-    let trusted = path(&authority.publish(&directory, "authority"));
-    let files = authority.issue(&directory, "node", &["127.0.0.1"]);
+    let trusted = path(&ca.write_certificate(&directory, "authority"));
+    let files = ca.issue(&directory, "node", &["127.0.0.1"]);
     let (certificate, key) = (path(&files.certificate), path(&files.key));
     let client_tls = ["--tls-cert", &certificate, "--tls-key", &key];
     let peer_tls = ["--peer-tls-cert", &certificate, "--peer-tls-key", &key, "--peer-tls-ca", &trusted];
@@ -173,7 +173,7 @@ async fn check_warns_of_certificates_that_expire() {
     let expected = format!("WARNING: the certificate of {plain}'s port for other nodes expires");
     check_until(&plain, &["--certificate-warning", "100000"], 1, &expected).await;
 
-    let expired = serve_expired(&authority, &directory).await;
+    let expired = serve_expired(&ca, &directory).await;
     let expected = format!("CRITICAL: the certificate of {expired} has expired");
     check_until(&format!("{expired},{secure}"), &["--ca-file", &trusted], 2, &expected).await;
 }

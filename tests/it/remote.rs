@@ -11,7 +11,7 @@ use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::spawn_blocking;
 
-use crate::authority::Authority;
+use crate::ca::TestCa;
 use crate::cli::Running;
 use crate::cluster::{Cluster, ReservedAddress, Subscriber, until, within};
 use crate::terminal::Terminal;
@@ -264,10 +264,10 @@ async fn a_closed_pipe_is_a_success_for_sub_and_an_error_for_pub() {
 #[tokio::test]
 async fn commands_send_their_token_only_to_trusted_tls_servers() {
     let mut cluster = Cluster::without_nodes(&[]);
-    let authority = Authority::new();
+    let ca = TestCa::new();
     let directory = cluster.path("");
     let path = |path: &Path| path.to_str().expect("UTF-8").to_owned();
-    let files = authority.issue(&directory, "node", &["127.0.0.1"]);
+    let files = ca.issue(&directory, "node", &["127.0.0.1"]);
     let secret = directory.join("secret");
     fs::write(&secret, "0123456789abcdef0123456789abcdef").expect("written");
     let (certificate, key, secret) = (path(&files.certificate), path(&files.key), path(&secret));
@@ -276,7 +276,7 @@ async fn commands_send_their_token_only_to_trusted_tls_servers() {
         .await;
     let args = ["token", "create", "--secret-file", &secret, "--publish", "a", "--subscribe", "a"];
     let (_, token) = run(repl("", &args)).await;
-    let trusted = path(&authority.publish(&directory, "trusted"));
+    let trusted = path(&ca.write_certificate(&directory, "trusted"));
     let execute = async |args: &[&str], token: &str| {
         let mut command = repl(cluster.nodes[node].url(), args);
         command.env("REPL_TOKEN", token.trim());

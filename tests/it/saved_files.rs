@@ -7,7 +7,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use tokio::task::spawn_blocking;
 
-use crate::authority::{Authority, Files};
+use crate::ca::{Files, TestCa};
 use crate::cli::repl;
 use crate::cluster::Cluster;
 
@@ -154,7 +154,7 @@ async fn settings_and_keys_may_have_a_byte_order_mark() {
         let (code, _, error) = checks(&[setting, &folder.write("wide", utf_16(&text))]).await;
         assert!(code == Some(2) && error.contains("this is UTF-16: save it as UTF-8"), "{setting}: {error}");
     }
-    let Files { certificate, key } = Authority::new().issue(folder.0.path(), "node", &["localhost"]);
+    let Files { certificate, key } = TestCa::new().issue(folder.0.path(), "node", &["localhost"]);
     let [certificate, key] = [("certificate", certificate), ("key", key)]
         .map(|(name, path)| folder.write(name, with_bom(&fs::read_to_string(path).expect("issued"))));
     assert_eq!(checks(&["--tls-cert", &certificate, "--tls-key", &key]).await.0, Some(0));

@@ -7,10 +7,10 @@ use std::process::{Child, Command, Stdio};
 use bytes::Bytes;
 use repl::domain::NodeId;
 use repl::rpc::{CallError, Channel, Endpoint, Peer, Refusal, Target};
-use repl::tls::{Mutual, MutualFiles};
+use repl::tls::{MutualTls, MutualTlsFiles};
 use rustix::process::Signal;
 
-use crate::authority::{Authority, Files};
+use crate::ca::{Files, TestCa};
 use crate::cluster::{Cluster, DEADLINE, Node, until};
 
 /// A curl process that writes a stream to a file. Dropping it kills the process.
@@ -23,15 +23,15 @@ impl Drop for Reader {
     }
 }
 
-fn curl(authority: &Path, args: &[&str]) -> Command {
+fn curl(ca: &Path, args: &[&str]) -> Command {
     let mut command = Command::new("curl");
-    command.args(["--silent", "--show-error", "--no-buffer", "--noproxy", "*", "--cacert"]).arg(authority).args(args);
+    command.args(["--silent", "--show-error", "--no-buffer", "--noproxy", "*", "--cacert"]).arg(ca).args(args);
     command
 }
 
 /// Sends a request with curl. Returns the output, or `None` if the connection failed.
-async fn call(authority: &Path, args: &[&str]) -> Option<String> {
-    let mut command = curl(authority, args);
+async fn call(ca: &Path, args: &[&str]) -> Option<String> {
+    let mut command = curl(ca, args);
     let output = tokio::task::spawn_blocking(move || command.output()).await.expect("no panic").expect("curl runs");
     output.status.success().then(|| String::from_utf8(output.stdout).expect("UTF-8"))
 }
@@ -41,11 +41,10 @@ fn tls_args(files: &Files) -> [String; 4] {
     ["--tls-cert".to_owned(), path(&files.certificate), "--tls-key".to_owned(), path(&files.key)]
 }
 
-async fn read_topic(node: &Node, authority: &Path, path: &Path) -> Reader {
+async fn read_topic(node: &Node, ca: &Path, path: &Path) -> Reader {
     let url = format!("{}/topics/news/sse", node.url());
     let output = File::create(path).expect("a file");
-    let reader =
-        Reader(curl(authority, &["--http1.1", &url]).stdout(output).stderr(Stdio::null()).spawn().expect("curl"));
+    let reader = Reader(curl(ca, &["--http1.1", &url]).stdout(output).stderr(Stdio::null()).spawn().expect("curl"));
     wait_for_text(path, "event: repl.ready").await;
     reader
 }
@@ -57,9 +56,10 @@ async fn wait_for_text(path: &Path, text: &str) {
 #[tokio::test]
 async fn a_node_reloads_its_certificate_without_closing_streams() {
     let mut cluster = Cluster::without_nodes(&[]);
-    let (first, second) = (Authority::new(), Authority::new());
+    let (first, second) = (TestCa::new(), TestCa::new());
     let directory = cluster.path("");
-    let (trusts_first, trusts_second) = (first.publish(&directory, "first"), second.publish(&directory, "second"));
+    let (trusts_first, trusts_second) =
+        (first.write_certificate(&directory, "first"), second.write_certificate(&directory, "second"));
     let files = first.issue(&directory, "node", &["127.0.0.1"]);
     let args = tls_args(&files);
     // So that certificates are reloaded only on SIGHUP.
@@ -72,9 +72,9 @@ async fn a_node_reloads_its_certificate_without_closing_streams() {
     assert!(response.ends_with("}\n2"), "{response}");
     assert_eq!(call(&trusts_second, &[&livez]).await, None);
 
-    let publish = async |authority: &Path, value: &str| {
+    let publish = async |ca: &Path, value: &str| {
         let (url, body) = (format!("{}/topics/news", node.url()), format!("{{\"value\":\"{value}\"}}"));
-        call(authority, &["--json", &body, &url]).await.expect("published");
+        call(ca, &["--json", &body, &url]).await.expect("published");
     };
     publish(&trusts_first, "before").await;
     let output = cluster.path("stream");
@@ -96,12 +96,12 @@ async fn a_node_reloads_its_certificate_without_closing_streams() {
 #[tokio::test]
 async fn changed_certificates_are_reloaded_automatically() {
     let mut cluster = Cluster::without_nodes(&[]);
-    let (first, second) = (Authority::new(), Authority::new());
+    let (first, second) = (TestCa::new(), TestCa::new());
     let directory = cluster.path("");
     let args = tls_args(&first.issue(&directory, "node", &["127.0.0.1"]));
     let args: Vec<&str> = args.iter().map(String::as_str).chain(["--reload-interval", "50ms"]).collect();
     let node = cluster.add(&args).await;
-    let trusts_second = second.publish(&directory, "second");
+    let trusts_second = second.write_certificate(&directory, "second");
     second.issue(&directory, "node", &["127.0.0.1"]);
     let livez = format!("{}/livez", cluster.nodes[node].url());
     until("the new certificate is shown", async || call(&trusts_second, &[&livez]).await).await;
@@ -109,15 +109,18 @@ async fn changed_certificates_are_reloaded_automatically() {
 
 /// The TLS files of a node, and the arguments that name them.
 struct PeerFiles {
-    files: MutualFiles,
+    files: MutualTlsFiles,
     args: [String; 6],
 }
 
 /// Issues a certificate for a node at `host`.
-fn peer_files(authority: &Authority, directory: &Path, name: &str, host: &str) -> PeerFiles {
-    let Files { certificate, key } = authority.issue(directory, name, &[host]);
-    let files =
-        MutualFiles { certificate, key, authority: authority.publish(directory, &format!("authority-of-{name}")) };
+fn peer_files(ca: &TestCa, directory: &Path, name: &str, host: &str) -> PeerFiles {
+    let Files { certificate, key } = ca.issue(directory, name, &[host]);
+    let files = MutualTlsFiles {
+        certificate,
+        key,
+        authority: ca.write_certificate(directory, &format!("authority-of-{name}")),
+    };
     let path = |path: &Path| path.to_str().expect("UTF-8").to_owned();
     let args =
         [("--peer-tls-cert", &files.certificate), ("--peer-tls-key", &files.key), ("--peer-tls-ca", &files.authority)];
@@ -132,12 +135,12 @@ fn with_tls<'a>(args: &[&'a str], files: &'a PeerFiles) -> Vec<&'a str> {
 #[tokio::test]
 async fn nodes_with_certificates_form_a_cluster_and_others_are_refused() {
     let mut cluster = Cluster::without_nodes(&[]);
-    let (authority, directory) = (Authority::new(), cluster.path(""));
-    let first_node = peer_files(&authority, &directory, "founder", "127.0.0.1");
+    let (ca, directory) = (TestCa::new(), cluster.path(""));
+    let first_node = peer_files(&ca, &directory, "founder", "127.0.0.1");
     cluster.add(&with_tls(&["--bootstrap"], &first_node)).await;
     let peer = cluster.nodes[0].started().peer.clone();
 
-    let untrusted = peer_files(&Authority::new(), &directory, "untrusted", "127.0.0.1");
+    let untrusted = peer_files(&TestCa::new(), &directory, "untrusted", "127.0.0.1");
     let cases = [
         (vec!["--join", &peer], "the other side speaks TLS, and this node does not", "received corrupt message"),
         (with_tls(&["--join", &peer], &untrusted), "invalid peer certificate", "received fatal alert"),
@@ -148,7 +151,7 @@ async fn nodes_with_certificates_form_a_cluster_and_others_are_refused() {
         cluster.nodes[node].logs(caller_error).await;
         cluster.nodes[0].logs(callee_error).await;
         assert_eq!(cluster.nodes[node].stop().await, Some(1));
-        let right = peer_files(&authority, &directory, &format!("node-{node}"), "127.0.0.1");
+        let right = peer_files(&ca, &directory, &format!("node-{node}"), "127.0.0.1");
         cluster.nodes[node].set_arguments(&with_tls(&["--join", &peer], &right));
         cluster.nodes[node].start().await;
     }
@@ -168,8 +171,8 @@ async fn nodes_with_certificates_form_a_cluster_and_others_are_refused() {
 #[tokio::test]
 async fn a_node_of_another_cluster_of_the_same_authority_is_refused() {
     let mut cluster = Cluster::without_nodes(&[]);
-    let (authority, directory) = (Authority::new(), cluster.path(""));
-    let [ours, theirs] = ["ours", "theirs"].map(|name| peer_files(&authority, &directory, name, "127.0.0.1"));
+    let (ca, directory) = (TestCa::new(), cluster.path(""));
+    let [ours, theirs] = ["ours", "theirs"].map(|name| peer_files(&ca, &directory, name, "127.0.0.1"));
     cluster.add(&with_tls(&["--bootstrap"], &ours)).await;
     let other = cluster.add(&with_tls(&["--bootstrap"], &theirs)).await;
     cluster.nodes[other].stop().await;
@@ -183,7 +186,7 @@ async fn a_node_of_another_cluster_of_the_same_authority_is_refused() {
     let endpoint = Endpoint {
         cluster: Some(foreign.parse().expect("a UUID")),
         node: Some(NodeId::new(1)),
-        tls: Some(Mutual::new(theirs.files, "127.0.0.1".to_owned()).expect("files of use")),
+        tls: Some(MutualTls::new(theirs.files, "127.0.0.1".to_owned()).expect("files of use")),
         ..Endpoint::default()
     };
     let actual = Some(ours.parse().expect("a UUID"));
@@ -201,13 +204,13 @@ async fn a_node_of_another_cluster_of_the_same_authority_is_refused() {
 #[tokio::test]
 async fn a_certificate_for_another_address_does_not_authenticate_a_node() {
     let mut cluster = Cluster::without_nodes(&[]);
-    let (authority, directory) = (Authority::new(), cluster.path(""));
-    let first_node = peer_files(&authority, &directory, "founder", "127.0.0.1");
+    let (ca, directory) = (TestCa::new(), cluster.path(""));
+    let first_node = peer_files(&ca, &directory, "founder", "127.0.0.1");
     cluster.add(&with_tls(&["--bootstrap"], &first_node)).await;
     let node = cluster.nodes[0].started().clone();
 
     // The program refuses to start with such a certificate.
-    let elsewhere = peer_files(&authority, &directory, "elsewhere", "127.0.0.2");
+    let elsewhere = peer_files(&ca, &directory, "elsewhere", "127.0.0.2");
     let refused_by_itself = cluster.prepare(&with_tls(&["--join", &node.peer], &elsewhere));
     let (code, text) = cluster.nodes[refused_by_itself].fails_to_start().await;
     assert!(code == Some(2) && text.contains("for 127.0.0.1, the address that this node advertises"), "{text}");
@@ -216,7 +219,7 @@ async fn a_certificate_for_another_address_does_not_authenticate_a_node() {
     let endpoint = Endpoint {
         cluster: Some(node.cluster.parse().expect("a UUID")),
         node: Some(NodeId::new(1)),
-        tls: Some(Mutual::new(elsewhere.files, "127.0.0.2".to_owned()).expect("files of use")),
+        tls: Some(MutualTls::new(elsewhere.files, "127.0.0.2".to_owned()).expect("files of use")),
         ..Endpoint::default()
     };
     let call = async |endpoint: Endpoint, channel: Channel, kind: u8, request: &[u8]| {

@@ -18,7 +18,7 @@ async fn read(broker: Broker, selection: Selection, reads_max: usize) -> usize {
     let last = (1..=MESSAGES).rev().find(|position| is_selected(&selection, *position)).expect("some message");
     let mut count = 0;
     loop {
-        let mut subscription = broker.subscribe(selection.clone(), Format::Full);
+        let mut subscription = broker.subscribe(selection.clone(), PayloadFormat::Full);
         let mut at = subscription.from().get();
         for _ in 0..reads_max {
             if at >= last {
@@ -59,7 +59,7 @@ async fn no_subscription_misses_or_repeats_a_message_however_it_races_with_deliv
                     fixture.message(topic, 20)
                 })
                 .collect();
-            fixture.feed.deliver(&events);
+            fixture.producer.deliver(&events);
             std::thread::yield_now();
         }
         fixture

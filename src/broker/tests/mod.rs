@@ -10,14 +10,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
-use super::{Broker, BrokerOptions, Delivery, Feed, FlushTimer, Format, Subscription};
+use super::{Broker, BrokerOptions, Delivery, FlushTimer, PayloadFormat, Producer, Subscription};
 use crate::domain::{Epoch, Headers, JsonText, Message, Pattern, Position, Selection, Seq, Timestamp, TopicName};
 use crate::state::Event;
 
 /// A broker that is fed by hand. Nothing runs in the background unless a test calls [`Self::run_timer`].
 pub(super) struct Fixture {
     pub(super) broker: Broker,
-    feed: Feed,
+    producer: Producer,
     timer: Option<FlushTimer>,
     last: u64,
 }
@@ -33,8 +33,8 @@ impl Fixture {
     }
 
     pub(super) fn with(options: BrokerOptions) -> Self {
-        let (broker, feed, timer) = Broker::new(Epoch::from_seed([1; 16]), options);
-        Self { broker, feed, timer: Some(timer), last: 0 }
+        let (broker, producer, timer) = Broker::new(Epoch::from_seed([1; 16]), options);
+        Self { broker, producer, timer: Some(timer), last: 0 }
     }
 
     /// For tests of time, on a paused clock.
@@ -43,7 +43,7 @@ impl Fixture {
     }
 
     fn subscribe(&self, selection: &str) -> Subscription {
-        self.broker.subscribe(select(selection), Format::Full)
+        self.broker.subscribe(select(selection), PayloadFormat::Full)
     }
 
     /// Delivers one message for each topic, as one group.
@@ -53,7 +53,7 @@ impl Fixture {
 
     fn publish_bytes(&mut self, topics: &[&str], bytes: usize) {
         let events: Vec<_> = topics.iter().map(|topic| self.message(topic, bytes)).collect();
-        self.feed.deliver(&events);
+        self.producer.deliver(&events);
     }
 
     fn message(&mut self, topic: &str, bytes: usize) -> Event {

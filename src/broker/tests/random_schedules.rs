@@ -15,7 +15,7 @@ enum EventKind {
 
 #[derive(Clone, Debug)]
 enum Step {
-    Subscribe(&'static str, Format),
+    Subscribe(&'static str, PayloadFormat),
     /// Events that were applied together.
     Deliver(Vec<(usize, EventKind)>),
     /// One call of `next` by one of the subscriptions.
@@ -33,7 +33,7 @@ const TOPICS: [&str; 5] = ["a", "b", "c:1", "c:2", "d"];
 
 fn step() -> impl Strategy<Value = Step> {
     let selection = prop::sample::select(vec!["a", "b", "a b", "a c:1 d", "c:*", "*", "**", "a c:*", "c:1"]);
-    let format = prop_oneof![3 => Just(Format::Full), 1 => Just(Format::Value)];
+    let format = prop_oneof![3 => Just(PayloadFormat::Full), 1 => Just(PayloadFormat::Value)];
     let kind =
         prop_oneof![8 => Just(EventKind::Message), 1 => Just(EventKind::Creation), 1 => Just(EventKind::Deletion)];
     let event = (0..TOPICS.len(), kind);
@@ -106,7 +106,7 @@ async fn run(steps: Vec<Step>) {
                         }
                     }
                 }
-                fixture.feed.deliver(&events);
+                fixture.producer.deliver(&events);
             }
             Step::Poll(index) if !readers.is_empty() => {
                 let at = index.index(readers.len());
@@ -121,7 +121,7 @@ async fn run(steps: Vec<Step>) {
             Step::Tick => tokio::time::sleep(Duration::from_millis(1)).await,
             Step::Reset => {
                 fixture.last += 10;
-                fixture.feed.reset(Position::new(fixture.last));
+                fixture.producer.reset(Position::new(fixture.last));
                 for reader in &mut readers {
                     reader.expected.clone_from(&reader.got);
                     reader.lost = true;
@@ -137,12 +137,12 @@ async fn run(steps: Vec<Step>) {
     }
     for reader in &mut readers {
         assert_eq!(reader.got, reader.expected, "{:?}", reader.selection);
-        assert_eq!(reader.subscription.quiet_position(), Some(Position::new(fixture.last)));
+        assert_eq!(reader.subscription.resume_position(), Some(Position::new(fixture.last)));
     }
     assert_eq!(fixture.broker.stats().kept_bytes, 0);
     drop(readers);
     // Logs that were removed are dropped at the next event.
-    fixture.feed.deliver(&[fixture.created("a")]);
+    fixture.producer.deliver(&[fixture.created("a")]);
     assert_eq!(fixture.broker.stats().logs, 0);
 }
 

@@ -10,7 +10,7 @@ fn a_topic_created_later_is_found_by_name_and_by_pattern() {
     let mut by_pattern = fixture.subscribe("orders:*");
     let mut other = fixture.subscribe("invoices:*");
     let created = fixture.created("orders:1");
-    fixture.feed.deliver(&[created]);
+    fixture.producer.deliver(&[created]);
     assert_eq!(fixture.broker.subscribers(&name("orders:1")), 3);
     for subscription in [&mut by_name, &mut by_names, &mut by_pattern, &mut other] {
         assert_eq!(drain(subscription), Vec::<String>::new());
@@ -49,7 +49,7 @@ fn name_and_pattern_for_one_topic_deliver_it_once() {
 fn each_payload_format_has_its_own_frames() {
     let mut fixture = Fixture::new();
     let mut full = fixture.subscribe("a");
-    let mut value = fixture.broker.subscribe(select("a"), Format::Value);
+    let mut value = fixture.broker.subscribe(select("a"), PayloadFormat::Value);
     drain(&mut full);
     drain(&mut value);
     fixture.publish(&["a"]);
@@ -71,9 +71,9 @@ fn subscribers_see_the_deletion_of_a_topic_and_its_messages_once_it_is_recreated
     });
     fixture.publish(&["a"]);
     let deleted = fixture.deleted("a");
-    fixture.feed.deliver(&[deleted]);
+    fixture.producer.deliver(&[deleted]);
     let created = fixture.created("a");
-    fixture.feed.deliver(&[created]);
+    fixture.producer.deliver(&[created]);
     fixture.publish(&["a"]);
     for _ in 0..2 {
         for subscription in &mut subscriptions {
@@ -93,7 +93,7 @@ fn a_pattern_sees_the_deletion_of_a_topic_without_messages() {
     let mut subscription = fixture.subscribe("*");
     drain(&mut subscription);
     let deleted = fixture.deleted("old");
-    fixture.feed.deliver(&[deleted]);
+    fixture.producer.deliver(&[deleted]);
     assert_eq!(drain(&mut subscription), ["0!"]);
 }
 
@@ -108,7 +108,7 @@ fn a_pattern_does_not_collect_short_lived_topics() {
         drain(&mut subscription);
         fixture.publish(&[&topic]);
         let deleted = fixture.deleted(&topic);
-        fixture.feed.deliver(&[deleted]);
+        fixture.producer.deliver(&[deleted]);
         drop(named);
         assert_eq!(drain(&mut subscription).len(), 2);
     }
@@ -150,7 +150,7 @@ fn an_empty_selection_gets_nothing() {
     assert!(poll(&mut subscription).is_pending());
     fixture.publish(&["a"]);
     assert!(poll(&mut subscription).is_pending());
-    assert_eq!(subscription.quiet_position(), Some(Position::new(1)));
+    assert_eq!(subscription.resume_position(), Some(Position::new(1)));
 }
 
 #[test]

@@ -29,7 +29,7 @@ async fn a_stalled_subscriber_falls_behind_and_the_others_get_everything() {
         assert_eq!(drain(&mut stalled), ["behind"], "{selection}");
         assert_eq!(drain(&mut stalled), ["behind"], "until it subscribes again");
         assert_eq!(fixture.broker.stats().behind, 1);
-        assert_eq!(stalled.quiet_position(), None);
+        assert_eq!(stalled.resume_position(), None);
 
         assert_eq!(stalled.resubscribe(), Position::new(100));
         assert_eq!(stalled.from(), Position::new(100));
@@ -135,7 +135,7 @@ fn a_reset_makes_every_subscription_fall_behind() {
         wakes.wait(subscription);
     }
     wakes.wait(&mut subscriptions[3]);
-    fixture.feed.reset(Position::new(50));
+    fixture.producer.reset(Position::new(50));
     fixture.last = 50;
     assert_eq!(wakes.count(), 4);
     assert_eq!(fixture.broker.position(), Position::new(50));
@@ -152,7 +152,7 @@ fn a_reset_makes_every_subscription_fall_behind() {
 #[test]
 fn a_subscription_made_after_a_reset_begins_there() {
     let mut fixture = Fixture::new();
-    fixture.feed.reset(Position::new(7));
+    fixture.producer.reset(Position::new(7));
     fixture.last = 7;
     let mut subscription = fixture.subscribe("a");
     assert_eq!(subscription.from(), Position::new(7));
@@ -170,19 +170,19 @@ fn an_idle_subscription_has_a_resume_position_only_when_it_is_caught_up() {
         drain(&mut subscription);
         drain(&mut busy);
         fixture.publish(&["other:1"]);
-        assert_eq!(subscription.quiet_position(), Some(Position::new(fixture.last)), "{selection}");
+        assert_eq!(subscription.resume_position(), Some(Position::new(fixture.last)), "{selection}");
         let topic = if selection == "a:*" { "a:1" } else { "a" };
         fixture.publish(&[topic]);
-        assert_eq!(subscription.quiet_position(), None, "{selection}: sealed");
+        assert_eq!(subscription.resume_position(), None, "{selection}: sealed");
         drain(&mut subscription);
         fixture.publish(&[topic]);
         if topic == "a" {
             assert!(poll(&mut subscription).is_pending(), "the other one is writing");
-            assert_eq!(subscription.quiet_position(), None, "{selection}: pending");
+            assert_eq!(subscription.resume_position(), None, "{selection}: pending");
         }
         drain(&mut busy);
         drain(&mut subscription);
-        assert_eq!(subscription.quiet_position(), Some(Position::new(fixture.last)), "{selection}");
+        assert_eq!(subscription.resume_position(), Some(Position::new(fixture.last)), "{selection}");
     }
 }
 

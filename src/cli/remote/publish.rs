@@ -300,7 +300,7 @@ fn read_lines(input: Box<dyn Read + Send>) -> Receiver<Line> {
 }
 
 fn decode_line(line: &[u8], is_first: bool) -> anyhow::Result<String> {
-    let line = if is_first { text::without_mark(line)? } else { line };
+    let line = if is_first { text::strip_bom(line)? } else { line };
     let line = str::from_utf8(line).map_err(|_| TextError::Encoding)?;
     Ok(line.trim_end_matches(['\r', '\n']).to_owned())
 }
@@ -309,7 +309,7 @@ fn decode_line(line: &[u8], is_first: bool) -> anyhow::Result<String> {
 fn read_whole(mut input: impl Read) -> anyhow::Result<String> {
     let mut text = Vec::new();
     input.read_to_end(&mut text)?;
-    let text = str::from_utf8(text::without_mark(&text)?).map_err(|_| TextError::Encoding)?;
+    let text = str::from_utf8(text::strip_bom(&text)?).map_err(|_| TextError::Encoding)?;
     // The line break of an editor, of `echo` or of the Enter key is not part of the message.
     let line = text.strip_suffix('\n').map(|line| line.strip_suffix('\r').unwrap_or(line));
     Ok(line.unwrap_or(text).to_owned())

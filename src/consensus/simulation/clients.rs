@@ -10,12 +10,12 @@ use tokio_util::sync::CancellationToken;
 use super::history::{Attempt, Clock, Message, Outcome, Seen, Subscriber};
 use super::net::SimNetwork;
 use super::world::{Answer, Process};
-use crate::broker::{Delivery, Format};
+use crate::broker::{Delivery, PayloadFormat};
 use crate::domain::{
     Expiry, Headers, IdempotencyKey, JsonText, NewMessage, NodeId, Pattern, Position, Retention, Selection, TopicName,
     TopicPolicy, TopicSettings,
 };
-use crate::state::{Command, PageLimit, Published, Reply, Slot};
+use crate::state::{Command, MessageSource, PageLimit, Published, Reply};
 
 /// Messages that a subscriber reads before it switches to another node.
 const MESSAGES_PER_STREAM: usize = 50;
@@ -130,9 +130,9 @@ pub(super) fn message_of(topic: &str, position: Position, seq: u64, key: &str) -
 pub(super) fn retained(process: &Process, selection: &Selection, after: Position, up_to: Position) -> Vec<Message> {
     let limit = PageLimit { messages: usize::MAX, bytes: u64::MAX };
     let page = process.replica.read(|machine| machine.read(selection, after, up_to, limit));
-    let in_memory = |slot| match slot {
-        Slot::Memory(message) => message,
-        Slot::Stored { .. } => unreachable!("there are no checkpoints"),
+    let in_memory = |source| match source {
+        MessageSource::Memory(message) => message,
+        MessageSource::Stored { .. } => unreachable!("there are no checkpoints"),
     };
     let messages = page.slots.into_iter().map(in_memory);
     messages
@@ -177,7 +177,7 @@ impl Reader {
         cursor: &mut Position,
         seen: &mut Vec<Message>,
     ) {
-        let mut subscription = process.broker.subscribe(selection.clone(), Format::Full);
+        let mut subscription = process.broker.subscribe(selection.clone(), PayloadFormat::Full);
         let from = subscription.from();
         if *cursor > from {
             // If it has seen more at another node, it waits until this one has caught up.

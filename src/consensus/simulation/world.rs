@@ -22,7 +22,7 @@ use super::members::{manage_membership, member};
 use super::net::{Network, SimNetwork};
 use crate::broker::{Broker, BrokerOptions};
 use crate::domain::{Epoch, NodeId, Timestamp};
-use crate::state::{Command, EncodedCommand, KeyWindow, Machine, Outcome, Quotas, Refusal, Reply};
+use crate::state::{Command, DedupWindow, EncodedCommand, Machine, Outcome, Quotas, Refusal, Reply};
 use crate::storage::Store;
 
 /// The first members. Others join later.
@@ -95,9 +95,9 @@ impl World {
         let dir = self.dir.join(boot.to_string());
         let store = Store::open(&dir.join("state")).expect("an empty store");
         let exports = SnapshotExports::open(dir.join("export")).expect("an empty directory");
-        let (broker, feed, timer) = Broker::new(Epoch::from_seed([7; 16]), BrokerOptions::default());
+        let (broker, producer, timer) = Broker::new(Epoch::from_seed([7; 16]), BrokerOptions::default());
         let replica = Replica::new(Machine::new(), StoreMetadata::default(), store);
-        let machine = StateMachine::new(replica.clone(), exports, NO_CHECKPOINTS, feed, dir);
+        let machine = StateMachine::new(replica.clone(), exports, NO_CHECKPOINTS, producer, dir);
         let config = options::config(Uuid::from_u128(7), Timing::default()).expect("a valid config");
         let network = Network { net: self.net.clone(), own: node };
         let disk = self.disks.entry(node).or_insert_with(|| Disk::new(self.seed ^ node.get(), self.disks_lie));
@@ -105,7 +105,7 @@ impl World {
         let raft = Raft::new(node, Arc::new(config), network, log, machine).await.expect("the log is whole");
         raft.runtime_config().elect(true);
         let (proposer, proposing) =
-            Proposer::new(raft.clone(), Timestamp::now, KeyWindow::default(), Quotas::default());
+            Proposer::new(raft.clone(), Timestamp::now, DedupWindow::default(), Quotas::default());
         let stop = CancellationToken::new();
         tokio::spawn(stop.clone().run_until_cancelled_owned(proposing));
         tokio::spawn(stop.clone().run_until_cancelled_owned(timer.run()));

@@ -21,7 +21,7 @@ use crate::http::access::Caller;
 use crate::http::retry_later::STREAM_HEADERS;
 use crate::http::routes::cluster::ClusterBody;
 use crate::http::routes::topics::TopicBody;
-use crate::node::{Lease, Node};
+use crate::node::{Node, StreamAuth};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
@@ -69,7 +69,7 @@ pub(super) struct History {
 
 impl History {
     pub(super) fn since(node: &Node, since: Timestamp) -> Self {
-        node.recorded(|history, journal| Self {
+        node.with_health_history(|history, journal| Self {
             interval_ms: POINT_INTERVAL.as_millis(),
             points: history.points(since),
             events: journal.events(since),
@@ -86,18 +86,19 @@ impl Sampler {
     pub(super) fn open(self, app: Arc<App>, caller: &Caller) -> Response {
         let mut ticks = interval(INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let events = stream::unfold((self, app, caller.lease(), ticks), async |(sampler, app, lease, mut ticks)| {
-            tokio::select! {
-                biased;
-                () = app.stop.cancelled() => return None,
-                _ = ticks.tick() => {}
-            }
-            if lease.as_ref().is_some_and(|lease| is_expired_or_revoked(lease, &app.node)) {
-                return None;
-            }
-            let event = sampler.newest(&app);
-            Some((Ok::<_, Infallible>(event), (sampler, app, lease, ticks)))
-        });
+        let events =
+            stream::unfold((self, app, caller.stream_auth(), ticks), async |(sampler, app, auth, mut ticks)| {
+                tokio::select! {
+                    biased;
+                    () = app.stop.cancelled() => return None,
+                    _ = ticks.tick() => {}
+                }
+                if auth.as_ref().is_some_and(|auth| is_expired_or_revoked(auth, &app.node)) {
+                    return None;
+                }
+                let event = sampler.newest(&app);
+                Some((Ok::<_, Infallible>(event), (sampler, app, auth, ticks)))
+            });
         (STREAM_HEADERS, Body::from_stream(events)).into_response()
     }
 
@@ -118,7 +119,8 @@ impl Sample {
     fn take(app: &App, time_ms: u64) -> Self {
         let counts = app.node.counts();
         let now = Timestamp::now();
-        let (load, node_loads) = app.node.recorded(|history, _| (history.current(), history.current_by_node()));
+        let (load, node_loads) =
+            app.node.with_health_history(|history, _| (history.current(), history.current_by_node()));
         Self {
             time_ms,
             cluster: ClusterBody::new(&app.node, true),
@@ -138,6 +140,6 @@ fn event(sample: &Sample) -> Bytes {
     format!("data: {data}\n\n").into()
 }
 
-fn is_expired_or_revoked(lease: &Lease, node: &Node) -> bool {
-    lease.expires_at <= Timestamp::now() || node.is_revoked(&lease.bearer)
+fn is_expired_or_revoked(auth: &StreamAuth, node: &Node) -> bool {
+    auth.expires_at <= Timestamp::now() || node.is_revoked(&auth.bearer)
 }

@@ -9,7 +9,7 @@ use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 
 use super::{Hub, METADATA_PATH};
-use crate::auth::{Authority, ClaimError, Grants, HubTokenError, TokenError};
+use crate::auth::{ClaimError, Grants, HubTokenError, TokenError, TokenVerifier};
 use crate::domain::Timestamp;
 use crate::http::access::Rejection;
 use crate::http::{App, Code, Problem, credentials, origin};
@@ -40,8 +40,13 @@ impl FromRequestParts<Arc<App>> for HubContext {
 
 impl HubContext {
     /// The rights in a request's token, if it has one: in the header, else in the URL, else in a cookie.
-    pub(super) fn grants(&self, app: &App, keys: &Authority, parts: &Parts) -> Result<Option<Arc<Grants>>, Rejection> {
-        let verify = |token: &str| keys.verify_for_hub(token, &self.hub.policy, &self.url, Timestamp::now());
+    pub(super) fn grants(
+        &self,
+        app: &App,
+        verifier: &TokenVerifier,
+        parts: &Parts,
+    ) -> Result<Option<Arc<Grants>>, Rejection> {
+        let verify = |token: &str| verifier.verify_for_hub(token, &self.hub.policy, &self.url, Timestamp::now());
         let refuse = |error: HubTokenError| {
             app.metrics.token_refused(error.reason());
             Rejection::from(error)
@@ -75,8 +80,13 @@ impl HubContext {
     }
 
     /// As [`Self::grants`], for requests that need a token.
-    pub(super) fn required_grants(&self, app: &App, keys: &Authority, parts: &Parts) -> Result<Arc<Grants>, Rejection> {
-        self.grants(app, keys, parts)?.ok_or_else(|| {
+    pub(super) fn required_grants(
+        &self,
+        app: &App,
+        verifier: &TokenVerifier,
+        parts: &Parts,
+    ) -> Result<Arc<Grants>, Rejection> {
+        self.grants(app, verifier, parts)?.ok_or_else(|| {
             let code =
                 if parts.headers.contains_key(AUTHORIZATION) { Code::InvalidRequest } else { Code::Unauthenticated };
             Problem::new(code, "Send a token of the hub, as `Authorization: Bearer …` or in its cookie.").into()

@@ -22,7 +22,7 @@ use serde::Serialize;
 use self::access::HubContext;
 use super::body::Json;
 use super::{App, Code, Problem};
-use crate::auth::{Authority, DETAIL_TYPE, HubPolicy};
+use crate::auth::{DETAIL_TYPE, HubPolicy, TokenVerifier};
 use crate::domain::TopicSettings;
 use crate::mercure::{HubUrl, PATH};
 
@@ -35,8 +35,8 @@ const COOKIES: [&str; 2] = ["__Secure-mercure_access_token", "mercureAuthorizati
 /// Keys and settings of the Mercure hub.
 #[derive(Debug)]
 pub struct Hub {
-    pub(crate) publishers: Arc<Authority>,
-    pub(crate) subscribers: Arc<Authority>,
+    pub(crate) publishers: Arc<TokenVerifier>,
+    pub(crate) subscribers: Arc<TokenVerifier>,
     pub(crate) policy: HubPolicy,
     /// `None`: derived from each request.
     pub(crate) url: Option<HubUrl>,

@@ -12,13 +12,13 @@ use uuid::Uuid;
 use super::access::HubContext;
 use crate::auth::Grants;
 use crate::broker::frame;
-use crate::domain::{Bearer, MemberData, UserId};
+use crate::domain::{MemberData, TokenIdentity, UserId};
 use crate::http::access::Rejection;
 use crate::http::requester::Requester;
 use crate::http::routes::subscribe::answer_with;
 use crate::http::{App, Code, LAST_EVENT_ID, MERCURE_LAST_EVENT_ID, Problem};
 use crate::mercure::{ActiveSubscription, HubUrl, Selector, Syntax, View, event_id};
-use crate::node::{HubStreamRequest, Lease, Reader, Start};
+use crate::node::{HubStreamRequest, PresenceUser, Start, StreamAuth};
 
 /// Limit on `topic` parameters (Mercure 0.x).
 const TOPICS_MAX: usize = 1_000;
@@ -54,7 +54,8 @@ async fn open(app: &Arc<App>, context: &HubContext, parts: &Parts) -> Result<Res
     let request = HubStreamRequest {
         view: View::new(selectors, grants.iter().flat_map(|grants| grants.readable()).cloned().collect()),
         start,
-        lease: grants.and_then(|grants| Some(Lease { bearer: Bearer::default(), expires_at: grants.expires_at? })),
+        auth: grants
+            .and_then(|grants| Some(StreamAuth { bearer: TokenIdentity::default(), expires_at: grants.expires_at? })),
         subscriptions,
         control_events: query.iter().any(|(name, value)| name == "repl" && value == "events"),
         address: requester.address(),
@@ -103,7 +104,7 @@ fn selectors(query: &[Parameter<'_>], hub: &HubUrl) -> Result<Vec<Selector>, Pro
 }
 
 /// A new stream's subscriptions, one per selector, as presence members of the hub's internal topic.
-fn subscriptions(selectors: &[Selector], grants: Option<&Grants>) -> Result<Vec<Reader>, Problem> {
+fn subscriptions(selectors: &[Selector], grants: Option<&Grants>) -> Result<Vec<PresenceUser>, Problem> {
     let subscriber = Uuid::new_v4().urn().to_string();
     let member = |(number, selector): (usize, &Selector)| {
         let payload = grants.and_then(|grants| grants.payload(selector)).cloned();
@@ -113,7 +114,7 @@ fn subscriptions(selectors: &[Selector], grants: Option<&Grants>) -> Result<Vec<
                 "A listed subscription has at most {max} bytes. Shorten the selector or the token's payload."
             ))
         })?;
-        Ok(Reader { user: UserId::parse(&format!("{subscriber}/{number:04}"))?, data: Some(data) })
+        Ok(PresenceUser { user: UserId::parse(&format!("{subscriber}/{number:04}"))?, data: Some(data) })
     };
     selectors.iter().enumerate().map(member).collect()
 }

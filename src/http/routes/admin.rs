@@ -186,6 +186,6 @@ fn id(node: Result<Path<u64>, PathRejection>) -> Result<NodeId, Problem> {
 }
 
 async fn command(app: &App, command: AdminCommand) -> Result<StatusCode, Problem> {
-    app.node.order(command, Instant::now() + COMMAND_TIMEOUT).await?;
+    app.node.execute_admin_command(command, Instant::now() + COMMAND_TIMEOUT).await?;
     Ok(StatusCode::NO_CONTENT)
 }

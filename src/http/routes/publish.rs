@@ -294,7 +294,7 @@ impl App {
     ) -> Result<Instant, Problem> {
         let deadline = self.write_deadline();
         let Some(age) = age else { return Ok(deadline) };
-        let dedup_window = self.node.key_memory(topic, messages, deadline).await?;
+        let dedup_window = self.node.effective_dedup_window(topic, messages, deadline).await?;
         let left = dedup_window.checked_sub(age).ok_or_else(|| {
             Problem::new(
                 Code::KeyForgotten,

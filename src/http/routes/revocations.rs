@@ -8,8 +8,8 @@ use axum::http::StatusCode;
 use serde::Deserialize;
 use utoipa::ToSchema;
 
-use crate::auth::Policy;
-use crate::domain::{Bearer, Revoked, TicketId, Timestamp};
+use crate::auth::TokenPolicy;
+use crate::domain::{Revoked, TicketId, Timestamp, TokenIdentity};
 use crate::http::access::Operator;
 use crate::http::body::Json;
 use crate::http::{App, Code, Problem};
@@ -49,14 +49,14 @@ pub(crate) async fn create(
         NewRevocation { token: None, subject: None, ticket: Some(ticket) } => Revoked::Ticket(TicketId::of(&ticket)),
         _ => return Err(Problem::new(Code::InvalidBody, "Send exactly one of `token`, `subject` and `ticket`.")),
     };
-    let life_max = app.options.auth.as_ref().map_or(Policy::default().life_max, |authority| authority.life_max());
+    let life_max = app.options.auth.as_ref().map_or(TokenPolicy::default().life_max, |verifier| verifier.life_max());
     app.node.revoke(revoked, Timestamp::now().plus(life_max).plus(CLOCK_SKEW_MAX), app.write_deadline()).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
 fn name(text: String) -> Result<String, Problem> {
-    if text.is_empty() || text.len() > Bearer::NAME_BYTES_MAX {
-        let detail = format!("`token` and `subject` have 1 to {} bytes.", Bearer::NAME_BYTES_MAX);
+    if text.is_empty() || text.len() > TokenIdentity::NAME_BYTES_MAX {
+        let detail = format!("`token` and `subject` have 1 to {} bytes.", TokenIdentity::NAME_BYTES_MAX);
         return Err(Problem::new(Code::InvalidBody, detail));
     }
     Ok(text)

@@ -17,7 +17,7 @@ use utoipa::IntoParams;
 
 use super::other_parameters;
 use super::start_position::{self, LastEventId};
-use crate::broker::{Chunk, Format};
+use crate::broker::{Chunk, PayloadFormat};
 use crate::domain::{Cursor, Pattern, Selection, TopicName, UserId};
 use crate::http::access::{self, Caller, Topic};
 use crate::http::credentials;
@@ -29,7 +29,7 @@ use crate::http::requester::Requester;
 use crate::http::retry_later::{STREAM_HEADERS, preamble, retry_later};
 use crate::http::server::{Chunks, StreamAdmission};
 use crate::http::{App, Code, Options, Problem};
-use crate::node::{NotServing, Start, Stream, StreamRequest, Watched};
+use crate::node::{NotServing, PresenceTargets, Start, Stream, StreamRequest};
 
 /// Limit on topics and patterns per stream. Each published message is matched against them.
 const SELECTED_MAX: usize = 256;
@@ -51,7 +51,7 @@ pub(crate) struct StreamQuery {
     tail: Option<u64>,
     /// `message`: whole messages; `value`: only their values.
     #[param(value_type = String, required = false, default = "message", pattern = "^(message|value)$")]
-    format: Format,
+    format: PayloadFormat,
     /// The user who reads the stream, if the node doesn't require tokens. Shown in the presence of the stream's topics.
     #[param(value_type = Option<String>, rename = "as", min_length = 1, max_length = 255)]
     reader: Option<UserId>,
@@ -86,8 +86,8 @@ impl FromParameters for StreamQuery {
             return Err(query::invalid("tail", "can't be combined with this `after`; leave one of them out"));
         }
         let format = match parameters.one("format")?.as_deref() {
-            None | Some("message") => Format::Full,
-            Some("value") => Format::Value,
+            None | Some("message") => PayloadFormat::Full,
+            Some("value") => PayloadFormat::Value,
             Some(_) => return Err(query::invalid("format", "`message` or `value`")),
         };
         let tail = tail.and_then(|tail| u64::try_from(tail).ok());
@@ -143,7 +143,7 @@ pub(crate) async fn one(
     resume: LastEventId,
 ) -> Result<Response, Problem> {
     let selection = Selection::topic(topic.clone());
-    let request = query.request(selection, Watched::default(), &resume, &requester.caller, &app.options)?;
+    let request = query.request(selection, PresenceTargets::default(), &resume, &requester.caller, &app.options)?;
     if let Start::Cursor(cursor) = request.start
         && cursor.epoch == app.node.epoch()
         && !app.node.ended_topics(&request.selection, cursor.position).is_empty()
@@ -181,8 +181,9 @@ pub(crate) async fn many(
 ) -> Result<Response, Problem> {
     let caller = &requester.caller;
     let SelectionQuery { topics, patterns, presence, users } = selection;
-    let watched = Watched { topics: presence.into_iter().collect(), users: users.into_iter().collect() };
-    caller.check_presence(&watched)?;
+    let presence_targets =
+        PresenceTargets { topics: presence.into_iter().collect(), users: users.into_iter().collect() };
+    caller.check_presence(&presence_targets)?;
     let selection = Selection { topics: topics.into_iter().collect(), patterns: patterns.into_iter().collect() };
     let selection = caller.readable(selection)?;
     let is_wildcard = |topic: &&TopicName| topic.as_str().split(':').any(|level| matches!(level, "*" | "**"));
@@ -195,7 +196,7 @@ pub(crate) async fn many(
     if selection.topics.len() + selection.patterns.len() > SELECTED_MAX {
         return Err(query::invalid("match", "too many patterns when combined with the token's; make it more specific"));
     }
-    let request = query.request(selection, watched, &resume, caller, &app.options)?;
+    let request = query.request(selection, presence_targets, &resume, caller, &app.options)?;
     Ok(answer(&app, app.open(request, &requester).await))
 }
 
@@ -204,16 +205,26 @@ impl StreamQuery {
     fn request(
         self,
         selection: Selection,
-        watched: Watched,
+        presence_targets: PresenceTargets,
         resume: &LastEventId,
         caller: &Caller,
         options: &Options,
     ) -> Result<StreamRequest, Problem> {
         let start = resume.0.or(self.last_event_id).map_or(self.after, Start::Cursor);
         let tail = self.tail.filter(|_| !matches!(start, Start::Cursor(_)));
-        let (lease, reader) = (caller.lease(), caller.reader(self.reader)?);
+        let (auth, presence_user) = (caller.stream_auth(), caller.presence_user(self.reader)?);
         let (format, history_bytes_max) = (self.format, options.replay_bytes_max);
-        Ok(StreamRequest { selection, format, start, tail, lease, reader, watched, history_bytes_max, address: None })
+        Ok(StreamRequest {
+            selection,
+            format,
+            start,
+            tail,
+            lease: auth,
+            reader: presence_user,
+            watched: presence_targets,
+            history_bytes_max,
+            address: None,
+        })
     }
 }
 
@@ -311,7 +322,7 @@ impl Chunks for Events {
             () = self.stop.as_mut() => return None,
             chunk = self.stream.next() => chunk,
         };
-        if chunk.is_none() && self.stream.has_enough_history() {
+        if chunk.is_none() && self.stream.reached_replay_limit() {
             self.app.metrics.replay_truncated();
         }
         chunk
@@ -325,12 +336,14 @@ mod tests {
 
     #[test]
     fn a_cursor_takes_precedence_over_after_and_tail() {
-        let (tail, format) = (Some(5), Format::Full);
+        let (tail, format) = (Some(5), PayloadFormat::Full);
         let query = |after| StreamQuery { after, last_event_id: None, tail, format, reader: None, ticket: None };
         let cursor = Cursor::parse("00000000-7").expect("a cursor");
         let request = |after, resume| {
-            let (selection, watched, resume) = (Selection::default(), Watched::default(), LastEventId(resume));
-            let request = query(after).request(selection, watched, &resume, &Caller::Trusted, &Options::default());
+            let (selection, presence_targets, resume) =
+                (Selection::default(), PresenceTargets::default(), LastEventId(resume));
+            let request =
+                query(after).request(selection, presence_targets, &resume, &Caller::Trusted, &Options::default());
             request.expect("a request")
         };
 

@@ -59,7 +59,7 @@ pub(crate) async fn create(
     Json(new): Json<NewTicket>,
 ) -> Result<(StatusCode, Json<TicketBody>), Problem> {
     let selection = requester.caller.readable(selection(&new)?)?;
-    let (bearer, token_expires_at) = requester.caller.identity()?;
+    let (identity, token_expires_at) = requester.caller.identity()?;
     let subscribe = patterns(selection)?;
     let life_seconds = new.life_seconds.unwrap_or(TTL_SECONDS_DEFAULT);
     if !(1..=TTL_SECONDS_MAX).contains(&life_seconds) {
@@ -71,7 +71,7 @@ pub(crate) async fn create(
     app.check_creation_rate(&requester)?;
     let text = random_text()?;
     let (data, presence) = requester.caller.presence_rights();
-    let ticket = Ticket { bearer, subscribe, presence, data };
+    let ticket = Ticket { bearer: identity, subscribe, presence, data };
     app.node.create_ticket(TicketId::of(&text), ticket, expires_at, app.write_deadline()).await?;
     Ok((StatusCode::CREATED, Json(TicketBody { ticket: text, expires_at: expires_at.to_string() })))
 }

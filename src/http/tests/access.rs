@@ -3,7 +3,7 @@
 use axum::http::HeaderValue;
 
 use super::*;
-use crate::auth::{Authority, KeySet, NewToken, Policy, Rights, SigningKey};
+use crate::auth::{KeySet, NewToken, Rights, SigningKey, TokenPolicy, TokenVerifier};
 use crate::domain::{Pattern, Timestamp};
 use crate::http::Origin;
 
@@ -40,15 +40,15 @@ pub(super) fn sign(token: &NewToken) -> String {
 }
 
 fn options() -> Options {
-    with_policy(Policy::default())
+    with_policy(TokenPolicy::default())
 }
 
 /// Requires tokens; everyone may read `public:**`.
-pub(super) fn with_policy(policy: Policy) -> Options {
+pub(super) fn with_policy(policy: TokenPolicy) -> Options {
     let anonymous = Rights { subscribe: patterns(&["public:**"]), ..Rights::default() };
     let keys = KeySet::secret(SECRET).expect("a secret");
-    let authority = Authority::new(keys, policy, anonymous);
-    Options { auth: Some(Arc::new(authority)), ..Options::default() }
+    let verifier = TokenVerifier::new(keys, policy, anonymous);
+    Options { auth: Some(Arc::new(verifier)), ..Options::default() }
 }
 
 impl Api {
@@ -386,7 +386,7 @@ async fn the_valid_one_of_several_token_cookies_counts_unless_there_are_two_user
 #[tokio::test]
 async fn a_token_with_an_unknown_key_gets_a_retry_response_until_the_keys_are_fetched() {
     let options = options();
-    let authority = Arc::clone(options.auth.as_ref().expect("it requires tokens"));
+    let verifier = Arc::clone(options.auth.as_ref().expect("it requires tokens"));
     let api = Api::with(options).await;
     // Signed with Ed25519 by a key that the node doesn't have.
     let unknown = "eyJhbGciOiJFZERTQSIsImtpZCI6Im5ldyJ9.eyJleHAiOjQxMDI0NDQ4MDB9.AAAA";
@@ -398,10 +398,10 @@ async fn a_token_with_an_unknown_key_gets_a_retry_response_until_the_keys_are_fe
         [list.code(), stream.code(), publish.code()]
     };
     assert_eq!(answers().await, ["invalid-token"; 3], "no keys will come");
-    authority.expect_new_keys();
+    verifier.expect_new_keys();
     assert_eq!(answers().await, ["not-ready", "", "not-ready"]);
-    let wanted = authority.begin_fetch();
+    let wanted = verifier.begin_fetch();
     // As if the fetch had ended a moment ago.
-    authority.end_fetch(wanted, Timestamp::now().minus(Duration::from_millis(1)));
+    verifier.end_fetch(wanted, Timestamp::now().minus(Duration::from_millis(1)));
     assert_eq!(answers().await, ["invalid-token"; 3]);
 }

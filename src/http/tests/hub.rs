@@ -6,7 +6,7 @@ use jsonwebtoken::{EncodingKey, Header};
 use serde_json::json;
 
 use super::*;
-use crate::auth::{Authority, DETAIL_TYPE, HubPolicy, KeySet, Policy, Rights};
+use crate::auth::{DETAIL_TYPE, HubPolicy, KeySet, Rights, TokenPolicy, TokenVerifier};
 use crate::domain::{Retention, Timestamp};
 use crate::http::Hub;
 use crate::mercure::PATH;
@@ -17,10 +17,10 @@ const SUBSCRIBERS: &[u8] = b"a-secret-of-32-bytes-for-subscribers";
 /// Keeps 1,000 updates.
 pub(super) fn hub() -> Hub {
     let keys = |secret| KeySet::secret(secret).expect("a secret");
-    let authority = |secret| Arc::new(Authority::new(keys(secret), Policy::default(), Rights::default()));
+    let verifier = |secret| Arc::new(TokenVerifier::new(keys(secret), TokenPolicy::default(), Rights::default()));
     Hub {
-        publishers: authority(PUBLISHERS),
-        subscribers: authority(SUBSCRIBERS),
+        publishers: verifier(PUBLISHERS),
+        subscribers: verifier(SUBSCRIBERS),
         policy: HubPolicy { issuers: vec!["app".to_owned()], legacy_tokens: false },
         url: None,
         serves_tls: false,

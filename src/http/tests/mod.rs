@@ -38,7 +38,7 @@ use tokio_util::task::TaskTracker;
 use super::limits::{ClientIp, Remote};
 use super::{Api, App, Metrics, Options};
 use crate::node::{Bootstrap, CheckpointOptions, ClusterNode, Connections, NewTopics, Node, Settings, Timing};
-use crate::state::{KeyWindow, Quotas};
+use crate::state::{DedupWindow, Quotas};
 use crate::trace::Tracer;
 
 /// How long a test waits for something that must happen.
@@ -58,7 +58,7 @@ async fn node() -> Node {
         secret: None,
         tls: None,
         timing: Timing::default(),
-        key_window: KeyWindow::default(),
+        key_window: DedupWindow::default(),
         quotas: Quotas::default(),
         checkpoint: CheckpointOptions::default(),
         new_topics: NewTopics { inboxes: true, ..NewTopics::default() },

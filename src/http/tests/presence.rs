@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::access::{new_token, patterns, sign, with_policy};
 use super::*;
-use crate::auth::{NewToken, Policy};
+use crate::auth::{NewToken, TokenPolicy};
 use crate::domain::{JsonText, MemberData};
 
 /// Opens a stream, and reads it until it is live.
@@ -174,7 +174,7 @@ async fn tokens_identify_members_and_decide_who_sees_them() {
 
 #[tokio::test]
 async fn an_inbox_is_created_when_its_owner_reads_it_or_anyone_writes_to_it() {
-    let api = Api::with(with_policy(Policy { inboxes: true, ..Policy::default() })).await;
+    let api = Api::with(with_policy(TokenPolicy { inboxes: true, ..TokenPolicy::default() })).await;
     let [ada, bob] = ["ada", "bob"].map(|user| sign(&NewToken { subject: Some(user.to_owned()), ..new_token() }));
     let publish = |topic: &str| json(Method::POST, &format!("/topics/{topic}"), r#"{"value":"psst"}"#);
     let read = |topic: &str| request(Method::GET, &format!("/topics/{topic}/sse"), "");

@@ -19,29 +19,29 @@ use super::sockets::{Client, SHORT, Server};
 use super::*;
 use crate::http::Limits;
 use crate::tls::Acceptor;
-use crate::tls::tests::authority::{Authority, Files};
+use crate::tls::tests::ca::{Files, TestCa};
 
 /// A server with a certificate, and the CA that signed it.
 struct TlsServer {
     server: Server,
-    authority: Authority,
+    ca: TestCa,
     acceptor: Acceptor,
     dir: TempDir,
 }
 
 impl TlsServer {
     async fn start(limits: Limits) -> Self {
-        let (dir, authority) = (tempfile::tempdir().expect("a directory"), Authority::new());
-        let Files { certificate, key } = authority.issue(dir.path(), "node", &["localhost"]);
+        let (dir, ca) = (tempfile::tempdir().expect("a directory"), TestCa::new());
+        let Files { certificate, key } = ca.issue(dir.path(), "node", &["localhost"]);
         let acceptor = Acceptor::new(certificate, key).expect("a valid certificate");
         let server = Server::secured(limits, Some(acceptor.clone())).await;
-        Self { server, authority, acceptor, dir }
+        Self { server, ca, acceptor, dir }
     }
 
     /// Connects with this CA as the only root.
-    async fn connect(&self, authority: &Authority, protocol: &str) -> io::Result<TlsStream<TcpStream>> {
+    async fn connect(&self, ca: &TestCa, protocol: &str) -> io::Result<TlsStream<TcpStream>> {
         let mut roots = RootCertStore::empty();
-        roots.add(CertificateDer::from_pem_slice(authority.pem.as_bytes()).expect("PEM")).expect("an authority");
+        roots.add(CertificateDer::from_pem_slice(ca.pem.as_bytes()).expect("PEM")).expect("an authority");
         let config = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
             .with_safe_default_protocol_versions()
             .expect("versions");
@@ -53,7 +53,7 @@ impl TlsServer {
     }
 
     async fn http_1(&self) -> Client<TlsStream<TcpStream>> {
-        Client(self.connect(&self.authority, "http/1.1").await.expect("a connection"))
+        Client(self.connect(&self.ca, "http/1.1").await.expect("a connection"))
     }
 
     async fn stream(&self) -> Client<TlsStream<TcpStream>> {
@@ -86,7 +86,7 @@ async fn a_stream_over_http_1_can_use_tls() {
 async fn clients_that_offer_http_2_get_it() {
     let secured = TlsServer::start(Limits::default()).await;
     secured.server.api.post("/topics", r#"{"name":"t"}"#).await;
-    let socket = secured.connect(&secured.authority, "h2").await.expect("a connection");
+    let socket = secured.connect(&secured.ca, "h2").await.expect("a connection");
     assert_eq!(socket.get_ref().1.alpn_protocol(), Some(b"h2".as_slice()));
     let (mut client, connection) =
         http2::handshake::<_, _, Body>(TokioExecutor::new(), TokioIo::new(socket)).await.expect("HTTP/2");
@@ -109,12 +109,12 @@ async fn a_new_certificate_is_used_for_new_connections_and_open_streams_continue
     let secured = TlsServer::start(Limits::default()).await;
     secured.server.api.post("/topics", r#"{"name":"t"}"#).await;
     let mut stream = secured.stream().await;
-    let other = Authority::new();
+    let other = TestCa::new();
     assert!(secured.connect(&other, "http/1.1").await.is_err(), "not yet");
     other.issue(secured.dir.path(), "node", &["localhost"]);
     secured.acceptor.reload();
     secured.connect(&other, "http/1.1").await.expect("the new certificate");
-    assert!(secured.connect(&secured.authority, "http/1.1").await.is_err(), "the old certificate");
+    assert!(secured.connect(&secured.ca, "http/1.1").await.is_err(), "the old certificate");
     secured.server.api.post("/topics/t", r#"{"value":"still here"}"#).await;
     stream.until("still here").await;
     secured.server.stop().await;

@@ -11,7 +11,7 @@ use tokio::sync::MutexGuard;
 use crate::domain::{Position, Selection, TopicName};
 use crate::mercure::{Envelope, View};
 use crate::node::{Node, ReadError, history};
-use crate::state::{PageLimit, Slot};
+use crate::state::{MessageSource, PageLimit};
 
 /// Page size for catching up.
 const PAGE: PageLimit = PageLimit { messages: 4096, bytes: 4 * 1024 * 1024 };
@@ -46,7 +46,7 @@ impl Node {
         index.remove_before(oldest.unwrap_or(newest.next()));
         while index.position < newest {
             let page = replica.read(|machine| machine.read(&hub, index.position, newest, PAGE));
-            let end = page.slots.last().filter(|_| page.more).map_or(newest, Slot::position);
+            let end = page.slots.last().filter(|_| page.more).map_or(newest, MessageSource::position);
             for message in history::load(replica, page.slots).await? {
                 if let Some(envelope) = Envelope::of(&message) {
                     index.insert(message.position, envelope);

@@ -11,7 +11,7 @@ use tracing::error;
 pub(super) use self::index::UpdateIndex;
 use super::presence::PresenceGuard;
 use super::stream::LEADER_TIMEOUT;
-use super::{Node, ReadError, Reader, Start, Stored, WriteError};
+use super::{Node, PresenceUser, ReadError, Start, Stored, WriteError};
 use crate::domain::{
     Cursor, MemberData, NewMessage, Position, Retention, RetentionChange, SettingsChange, TopicName, TopicSettings,
     UserId,
@@ -64,7 +64,7 @@ impl Node {
     }
 
     /// Adds subscriptions to the hub topic's presence. No grace period: a client that reconnects is a new subscriber.
-    pub(super) fn join_hub(&self, subscriptions: Vec<Reader>) -> Box<[PresenceGuard]> {
+    pub(super) fn join_hub(&self, subscriptions: Vec<PresenceUser>) -> Box<[PresenceGuard]> {
         let join = |member| self.inner.presence.join(member, vec![TopicName::hub()], Duration::ZERO);
         subscriptions.into_iter().map(join).collect()
     }

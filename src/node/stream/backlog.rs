@@ -5,7 +5,7 @@ use crate::broker::Chunk;
 use crate::broker::frame::{self, GapReason};
 use crate::domain::Position;
 use crate::node::history::{self, ReadError};
-use crate::state::{PageLimit, Slot};
+use crate::state::{MessageSource, PageLimit};
 
 /// Page size. A stream whose client doesn't read holds one page in memory, plus the locations of the next messages.
 const PAGE: PageLimit = PageLimit { messages: 256, bytes: 64 * 1024 };
@@ -20,22 +20,22 @@ impl Stream {
                 None => self.locate(upto, missed),
             }
         }
-        let Some(end) = self.backlog.back().map(|located| located.position) else {
+        let Some(end) = self.backlog.back().map(|message| message.position) else {
             self.position = self.position.max(upto);
             self.go_live();
             return Ok(());
         };
         let replica = self.node.inner.consensus.replica();
-        let slots = replica.read(|machine| machine.read_located(&self.backlog, PAGE)).slots;
-        let last = slots.last().map_or(end, Slot::position);
-        let mut positions: Vec<Position> = slots.iter().map(Slot::position).collect();
+        let sources = replica.read(|machine| machine.read_refs(&self.backlog, PAGE)).slots;
+        let last = sources.last().map_or(end, MessageSource::position);
+        let mut positions: Vec<Position> = sources.iter().map(MessageSource::position).collect();
         let cache = &self.node.inner.blocks;
         if let Some((page, count)) = cache.page(self.format, positions.iter().copied()) {
             positions.truncate(count);
             self.push_history(page, &positions, positions.last().copied().unwrap_or(last), missed);
             return Ok(());
         }
-        let messages = history::load(replica, slots).await?;
+        let messages = history::load(replica, sources).await?;
         if self.is_revoked() {
             return Ok(());
         }
@@ -52,7 +52,7 @@ impl Stream {
 
     /// Whether the stream ends because it has reached its limit of history bytes.
     #[must_use]
-    pub fn has_enough_history(&self) -> bool {
+    pub fn reached_replay_limit(&self) -> bool {
         self.history_bytes >= self.history_bytes_max
     }
 
@@ -67,14 +67,14 @@ impl Stream {
             (backlog, self.gaps(machine))
         });
         self.backlog = backlog;
-        let next = self.backlog.front().map(|located| located.position);
+        let next = self.backlog.front().map(|message| message.position);
         self.announce_missed(missed, gaps, next);
     }
 
     /// Queues the page with the messages at `sent`. First reports those up to `last` evicted since they were located.
     fn push_history(&mut self, page: Chunk, sent: &[Position], last: Position, missed: GapReason) {
-        let covered = self.backlog.partition_point(|located| located.position <= last);
-        let covered: Vec<_> = self.backlog.drain(..covered).map(|located| located.topic).collect();
+        let covered = self.backlog.partition_point(|message| message.position <= last);
+        let covered: Vec<_> = self.backlog.drain(..covered).map(|message| message.topic).collect();
         if sent.len() < covered.len() {
             let replica = self.node.inner.consensus.replica();
             let gaps = replica.read(|machine| covered.iter().filter_map(|topic| self.gap(machine, topic)).collect());

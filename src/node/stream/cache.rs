@@ -6,7 +6,7 @@
 
 use std::sync::{Mutex, PoisonError};
 
-use crate::broker::{Chunk, ChunkBuffer, Format};
+use crate::broker::{Chunk, ChunkBuffer, PayloadFormat};
 use crate::domain::Position;
 
 /// Cache size per payload format (full message, or value only). Enough for 14,000 messages of 150 bytes.
@@ -45,7 +45,11 @@ struct Entry {
 
 impl BlockCache {
     /// The blocks of these positions up to the first that is missing, and their number. `None` if the first one is missing.
-    pub(super) fn page(&self, format: Format, positions: impl Iterator<Item = Position>) -> Option<(Chunk, usize)> {
+    pub(super) fn page(
+        &self,
+        format: PayloadFormat,
+        positions: impl Iterator<Item = Position>,
+    ) -> Option<(Chunk, usize)> {
         let ring = self.ring(format).lock().unwrap_or_else(PoisonError::into_inner);
         let blocks: Vec<&[u8]> = positions.map_while(|position| ring.find(position)).collect();
         let mut page = ChunkBuffer::with_capacity(blocks.iter().map(|block| block.len()).sum());
@@ -56,7 +60,7 @@ impl BlockCache {
     }
 
     /// Inserts contiguous blocks, given the message position and the end offset of each.
-    pub(super) fn insert(&self, format: Format, blocks: &[u8], ends: &[(Position, usize)]) {
+    pub(super) fn insert(&self, format: PayloadFormat, blocks: &[u8], ends: &[(Position, usize)]) {
         let mut ring = self.ring(format).lock().unwrap_or_else(PoisonError::into_inner);
         let mut start = 0;
         for (position, end) in ends {
@@ -65,10 +69,10 @@ impl BlockCache {
         }
     }
 
-    fn ring(&self, format: Format) -> &Mutex<Ring> {
+    fn ring(&self, format: PayloadFormat) -> &Mutex<Ring> {
         match format {
-            Format::Full => &self.full,
-            Format::Value => &self.value,
+            PayloadFormat::Full => &self.full,
+            PayloadFormat::Value => &self.value,
         }
     }
 }
@@ -116,7 +120,7 @@ mod tests {
             blocks.extend(block(position, len));
             ends.push((Position::new(position), blocks.len()));
         }
-        cache.insert(Format::Full, &blocks, &ends);
+        cache.insert(PayloadFormat::Full, &blocks, &ends);
     }
 
     fn block(position: u64, len: usize) -> Vec<u8> {
@@ -125,7 +129,7 @@ mod tests {
 
     /// The number of blocks on the page of these positions. Checks their content.
     fn found(cache: &BlockCache, positions: impl Iterator<Item = u64> + Clone, len: usize) -> usize {
-        let page = cache.page(Format::Full, positions.clone().map(Position::new));
+        let page = cache.page(PayloadFormat::Full, positions.clone().map(Position::new));
         let Some((chunk, count)) = page else { return 0 };
         let expected: Vec<u8> = positions.take(count).flat_map(|position| block(position, len)).collect();
         assert!(chunk.as_ref() == expected);
@@ -140,7 +144,7 @@ mod tests {
         assert_eq!(found(&cache, 1..=9, 300), 5);
         assert_eq!(found(&cache, [2, 4, 9].into_iter(), 300), 3);
         assert_eq!(found(&cache, 6..=9, 300), 0);
-        assert!(cache.page(Format::Value, [Position::new(1)].into_iter()).is_none(), "formats are separate");
+        assert!(cache.page(PayloadFormat::Value, [Position::new(1)].into_iter()).is_none(), "formats are separate");
     }
 
     #[test]

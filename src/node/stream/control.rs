@@ -64,16 +64,16 @@ impl Stream {
 
     /// Sends a presence snapshot of the watched topics and users. Clients use its versions to skip changes it includes.
     pub(super) fn announce_presence(&mut self) {
-        let Some(watched) = self.watched.take() else { return };
-        for topic in &watched.topics {
+        let Some(presence_targets) = self.presence_targets.take() else { return };
+        for topic in &presence_targets.topics {
             let roster = self.node.roster(topic, None, usize::MAX).unwrap_or_default();
             self.push_control(&Control::roster(topic, &roster));
         }
-        for user in &watched.users {
+        for user in &presence_targets.users {
             let (since, version) = self.node.online_since(user);
             self.push_control(&Control::status(user, version, since));
         }
-        self.watched = Some(watched);
+        self.presence_targets = Some(presence_targets);
     }
 
     /// Sends a gap event. Without `next`, searches all selected topics for the next available message.
@@ -110,13 +110,13 @@ impl Stream {
     pub(super) fn keep_alive(&mut self) {
         let keep_alive = self.node.inner.settings.keep_alive;
         if self.last_sent.elapsed() >= keep_alive {
-            let quiet = match self.phase {
-                Phase::Live => self.subscription.quiet_position().filter(|quiet| *quiet > self.position),
+            let resume_at = match self.phase {
+                Phase::Live => self.subscription.resume_position().filter(|resume_at| *resume_at > self.position),
                 Phase::Waiting { .. } | Phase::History { .. } => None,
             };
-            match quiet {
-                Some(quiet) => {
-                    self.position = quiet;
+            match resume_at {
+                Some(resume_at) => {
+                    self.position = resume_at;
                     self.push_control(&Control::Cursor { cursor: self.cursor() });
                 }
                 None => self.pending.push_back(frame::COMMENT.as_bytes().into()),
@@ -126,13 +126,13 @@ impl Stream {
         self.reset_timer();
     }
 
-    /// Ends the stream if its authorization (`lease`) has expired or was revoked. Returns whether it did.
+    /// Ends the stream if its authorization has expired or was revoked. Returns whether it did.
     pub(super) fn announce_end(&mut self) -> bool {
-        let reason = self.lease.as_mut().and_then(|lease| lease.end_reason(&self.node));
+        let reason = self.auth.as_mut().and_then(|auth| auth.end_reason(&self.node));
         let Some(reason) = reason else { return false };
         self.push_control(&Control::Auth { reason });
         self.end = Some(Instant::now());
-        self.lease = None;
+        self.auth = None;
         true
     }
 

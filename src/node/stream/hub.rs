@@ -3,23 +3,23 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use super::{Lease, NotServing, Start, Stream, StreamRequest};
-use crate::broker::Format;
+use super::{NotServing, Start, Stream, StreamAuth, StreamRequest};
+use crate::broker::PayloadFormat;
 use crate::broker::frame::GapReason;
 use crate::domain::{Position, Selection, TopicName};
 use crate::mercure::View;
 use crate::node::presence::PresenceGuard;
-use crate::node::{Node, ReadError, Reader, Watched};
-use crate::state::Located;
+use crate::node::{Node, PresenceTargets, PresenceUser, ReadError};
+use crate::state::MessageRef;
 
 /// See [`StreamRequest`] for the shared fields.
 #[derive(Debug)]
 pub(crate) struct HubStreamRequest {
     pub(crate) view: View,
     pub(crate) start: Start,
-    pub(crate) lease: Option<Lease>,
+    pub(crate) auth: Option<StreamAuth>,
     /// Listed as active subscriptions while the stream is open.
-    pub(crate) subscriptions: Vec<Reader>,
+    pub(crate) subscriptions: Vec<PresenceUser>,
     /// Some Mercure clients hand events of every type to the application, so these are sent only on request.
     pub(crate) control_events: bool,
     pub(crate) address: Option<SocketAddr>,
@@ -37,17 +37,17 @@ impl Node {
     /// Opens a stream of the hub.
     pub(crate) fn hub_stream(&self, request: HubStreamRequest) -> Result<Stream, NotServing> {
         self.check_serving()?;
-        let HubStreamRequest { view, start, lease, subscriptions, control_events, address } = request;
+        let HubStreamRequest { view, start, auth, subscriptions, control_events, address } = request;
         let (subscription, view) = self.inner.broker.subscribe_view(view);
         let hub = HubStream { view, control_events, _subscriptions: self.join_hub(subscriptions) };
         let request = StreamRequest {
             selection: Selection::topic(TopicName::hub()),
-            format: Format::Value,
+            format: PayloadFormat::Value,
             start,
             tail: None,
-            lease,
+            lease: auth,
             reader: None,
-            watched: Watched::default(),
+            watched: PresenceTargets::default(),
             // No limit: if a publisher reuses an id, a client that is cut off would resume at the same update forever.
             history_bytes_max: u64::MAX,
             address,
@@ -67,12 +67,12 @@ impl Stream {
             let candidates;
             (candidates, searched) = self.node.update_index().await?.candidates(&hub.view, searched, upto);
             let included = candidates.into_iter().filter(|(_, update)| hub.view.includes(update));
-            self.backlog.extend(included.map(|(position, _)| Located { topic: TopicName::hub(), position }));
+            self.backlog.extend(included.map(|(position, _)| MessageRef { topic: TopicName::hub(), position }));
             tokio::task::yield_now().await;
         }
         // Read after the search, to include updates that were evicted during it.
         let gaps = self.node.inner.consensus.replica().read(|machine| self.gaps(machine));
-        self.announce_missed(missed, gaps, self.backlog.front().map(|located| located.position));
+        self.announce_missed(missed, gaps, self.backlog.front().map(|message| message.position));
         Ok(())
     }
 }

@@ -6,11 +6,11 @@
 //! duplicate. A client that is too slow for the broker goes back to history, where it holds one page, and the positions of
 //! its next messages.
 
+mod auth;
 mod backlog;
 mod cache;
 mod control;
 mod hub;
-mod lease;
 mod registry;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -24,25 +24,25 @@ use thiserror::Error;
 use tokio::time::{Instant, Sleep, sleep_until};
 use tracing::{error, warn};
 
+pub use self::auth::StreamAuth;
+use self::auth::{ActiveAuth, revocation};
 pub(super) use self::cache::BlockCache;
 use self::hub::HubStream;
 pub(crate) use self::hub::HubStreamRequest;
-pub use self::lease::Lease;
-use self::lease::{ActiveLease, revocation};
 pub(super) use self::registry::StreamRegistry;
 use self::registry::{Registration, SlowGuard};
 pub use self::registry::{StreamMetadata, StreamPhase, StreamStats, StreamView};
 use super::history::ReadError;
 use super::migration::MigrationListener;
-use super::presence::{PresenceGuard, Reader, Watched};
+use super::presence::{PresenceGuard, PresenceTargets, PresenceUser};
 use super::{Node, NotReady};
 use crate::broker::frame::{Control, GapReason};
-use crate::broker::{Chunk, ChunkBuffer, Delivery, Format, Subscription};
+use crate::broker::{Chunk, ChunkBuffer, Delivery, PayloadFormat, Subscription};
 use crate::consensus::Progress;
 use crate::consensus::wire::{self, kind};
 use crate::domain::{Cursor, Position, Selection, SettingsChange, Timestamp, TopicName};
 use crate::rpc::Channel;
-use crate::state::{Gap, Located};
+use crate::state::{Gap, MessageRef};
 
 /// How long a stream waits for this node to reach its cursor before it asks the leader whether the cursor can be valid.
 const ASK_LEADER_AFTER: Duration = Duration::from_secs(2);
@@ -53,15 +53,15 @@ pub(super) const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug)]
 pub struct StreamRequest {
     pub selection: Selection,
-    pub format: Format,
+    pub format: PayloadFormat,
     pub start: Start,
     /// With [`Start::Now`]: the number of recent messages of each topic to send first.
     pub tail: Option<u64>,
     /// The credential that authorizes the stream, and its expiry. `None` if it may be read forever.
-    pub lease: Option<Lease>,
+    pub lease: Option<StreamAuth>,
     /// The user to mark as present in the topics that are selected by name.
-    pub reader: Option<Reader>,
-    pub watched: Watched,
+    pub reader: Option<PresenceUser>,
+    pub watched: PresenceTargets,
     /// The stream ends after this many bytes of history in a row, plus up to a page. The client then resumes.
     pub history_bytes_max: u64,
     pub address: Option<SocketAddr>,
@@ -90,7 +90,7 @@ pub struct NotServing(#[from] pub NotReady);
 pub struct Stream {
     node: Node,
     selection: Arc<Selection>,
-    format: Format,
+    format: PayloadFormat,
     subscription: Subscription,
     /// Every message of the selection up to here was sent, or reported as missing.
     position: Position,
@@ -98,7 +98,7 @@ pub struct Stream {
     /// Where the initial backlog of each topic begins. `None` once it is sent.
     tails: Option<BTreeMap<TopicName, Position>>,
     /// In the history phase: the locations of the next messages to send, as far as they have been looked up.
-    backlog: VecDeque<Located>,
+    backlog: VecDeque<MessageRef>,
     /// Gaps not to report again: those reported since the stream was last live and, initially, those before its
     /// starting point.
     announced: BTreeMap<TopicName, Gap>,
@@ -121,9 +121,9 @@ pub struct Stream {
     migration: MigrationListener,
     registration: Registration,
     /// This field and the next three are boxed, since most streams don't have them.
-    lease: Option<Box<ActiveLease>>,
+    auth: Option<Box<ActiveAuth>>,
     _presence: Option<Box<PresenceGuard>>,
-    watched: Option<Box<Watched>>,
+    presence_targets: Option<Box<PresenceTargets>>,
     hub: Option<Box<HubStream>>,
     /// See [`Self::end_with_topic`].
     ends_with_topic: bool,
@@ -168,18 +168,27 @@ impl Node {
     }
 
     fn open_stream(&self, request: StreamRequest, subscription: Subscription, hub: Option<Box<HubStream>>) -> Stream {
-        let StreamRequest { selection, format, start, tail, lease, reader, watched, history_bytes_max, address } =
-            request;
+        let StreamRequest {
+            selection,
+            format,
+            start,
+            tail,
+            lease: auth,
+            reader: presence_user,
+            watched: presence_targets,
+            history_bytes_max,
+            address,
+        } = request;
         let from = subscription.from();
         let selection = Arc::new(selection);
         let metadata = StreamMetadata {
             address,
-            user: reader.as_ref().map(|reader| reader.user.clone()),
+            user: presence_user.as_ref().map(|presence_user| presence_user.user.clone()),
             selection: Arc::clone(&selection),
-            watched: watched.topics.len() + watched.users.len(),
+            watched: presence_targets.topics.len() + presence_targets.users.len(),
         };
         let registration = self.inner.streams.register(metadata, from);
-        let presence = reader.map(|reader| Box::new(self.join_topics(reader, &selection)));
+        let presence = presence_user.map(|presence_user| Box::new(self.join_topics(presence_user, &selection)));
         let last_sent = Instant::now();
         let mut stream = Stream {
             node: self.clone(),
@@ -202,9 +211,11 @@ impl Node {
             timer: Box::pin(sleep_until(last_sent + self.inner.settings.keep_alive)),
             migration: self.inner.migrations.listen(),
             registration,
-            lease: lease.map(|lease| Box::new(ActiveLease::new(self, lease))),
+            auth: auth.map(|auth| Box::new(ActiveAuth::new(self, auth))),
             _presence: presence,
-            watched: Some(watched).filter(|watched| !watched.is_empty()).map(Box::new),
+            presence_targets: Some(presence_targets)
+                .filter(|presence_targets| !presence_targets.is_empty())
+                .map(Box::new),
             hub,
             ends_with_topic: false,
             end: None,
@@ -225,7 +236,7 @@ impl Node {
 
     /// Creates a user's inbox topic when they subscribe to it. If that fails now, the first publish creates it.
     pub async fn open_inbox(&self, request: &StreamRequest) {
-        let inbox = request.reader.as_ref().and_then(|reader| TopicName::inbox(&reader.user));
+        let inbox = request.reader.as_ref().and_then(|presence_user| TopicName::inbox(&presence_user.user));
         let Some(inbox) = inbox.filter(|inbox| request.selection.topics.contains(inbox)) else { return };
         if self.inner.settings.new_topics.inboxes && self.topic(&inbox).is_none() && self.readiness().is_ok() {
             let _ = self.create_topic(inbox, SettingsChange::default(), Instant::now() + LEADER_TIMEOUT).await;
@@ -233,16 +244,16 @@ impl Node {
     }
 
     /// Subscribing by name makes a user present; subscribing by pattern doesn't.
-    fn join_topics(&self, reader: Reader, selection: &Selection) -> PresenceGuard {
+    fn join_topics(&self, presence_user: PresenceUser, selection: &Selection) -> PresenceGuard {
         let topics = selection.topics.iter().cloned().collect();
-        self.inner.presence.join(reader, topics, self.inner.settings.presence_grace)
+        self.inner.presence.join(presence_user, topics, self.inner.settings.presence_grace)
     }
 
     /// Asks the leader how far the log is committed.
     pub(super) async fn committed(&self) -> Option<Progress> {
         let consensus = &self.inner.consensus;
         match consensus.leader() {
-            Some((leader, _)) if leader == consensus.node() => consensus.confirmed().await,
+            Some((leader, _)) if leader == consensus.node() => consensus.read_index().await,
             Some((leader, member)) => {
                 let peer = consensus.peers().connect(&member.peer, Some(leader), Channel::Status);
                 let reply = peer.call(kind::COMMITTED, Bytes::new(), LEADER_TIMEOUT).await.ok()?;
@@ -326,7 +337,7 @@ impl Stream {
                 self.registration.record_sent(chunk.as_ref().len(), self.position, self.last_sent);
                 return Some(chunk);
             }
-            if self.has_enough_history() || self.end.is_some_and(|end| end <= Instant::now()) {
+            if self.reached_replay_limit() || self.end.is_some_and(|end| end <= Instant::now()) {
                 return None;
             }
             if self.announce_end() || self.end.is_none() && self.announce_move() {
@@ -387,7 +398,7 @@ impl Stream {
             },
             () = self.timer.as_mut() => self.keep_alive(),
             () = self.migration.begun(&self.node.inner.migrations), if self.end.is_none() => {}
-            () = revocation(self.lease.as_deref_mut()) => {}
+            () = revocation(self.auth.as_deref_mut()) => {}
         }
         Ok(())
     }
@@ -419,7 +430,7 @@ impl Stream {
             }
             () = self.timer.as_mut() => self.keep_alive(),
             () = self.migration.begun(&self.node.inner.migrations), if self.end.is_none() => {}
-            () = revocation(self.lease.as_deref_mut()) => {}
+            () = revocation(self.auth.as_deref_mut()) => {}
         }
         Ok(())
     }
@@ -450,13 +461,13 @@ impl Stream {
     }
 
     fn is_revoked(&self) -> bool {
-        self.lease.as_ref().is_some_and(|lease| lease.is_revoked(&self.node))
+        self.auth.as_ref().is_some_and(|auth| auth.is_revoked(&self.node))
     }
 
     /// Sets the timer for the next keep-alive or the end of the stream, whichever comes first.
     fn reset_timer(&mut self) {
         let keep_alive = self.last_sent + self.node.inner.settings.keep_alive;
-        let expires = self.lease.as_ref().map(|lease| lease.expires);
+        let expires = self.auth.as_ref().map(|auth| auth.expires);
         let others = [self.end, expires].into_iter().flatten();
         self.timer.as_mut().reset(others.fold(keep_alive, Instant::min));
     }

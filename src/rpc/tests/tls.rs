@@ -3,26 +3,26 @@
 use tempfile::TempDir;
 
 use super::*;
-use crate::tls::tests::authority::{Authority, Files};
-use crate::tls::{Mutual, MutualFiles};
+use crate::tls::tests::ca::{Files, TestCa};
+use crate::tls::{MutualTls, MutualTlsFiles};
 
 /// A certificate authority and the directory of its files.
 struct Cluster {
     dir: TempDir,
-    authority: Authority,
+    ca: TestCa,
 }
 
 impl Cluster {
     fn new() -> Self {
-        Self { dir: tempfile::tempdir().expect("a directory"), authority: Authority::new() }
+        Self { dir: tempfile::tempdir().expect("a directory"), ca: TestCa::new() }
     }
 
     /// A node with a certificate for a host.
     fn node(&self, number: u64, host: &str) -> Endpoint {
-        let authority = self.authority.publish(self.dir.path(), "authority");
-        let Files { certificate, key } = self.authority.issue(self.dir.path(), &number.to_string(), &[host]);
-        let mutual = Mutual::new(MutualFiles { certificate, key, authority }, host.to_owned());
-        Endpoint { tls: Some(mutual.expect("valid files")), ..node(number, None) }
+        let ca = self.ca.write_certificate(self.dir.path(), "authority");
+        let Files { certificate, key } = self.ca.issue(self.dir.path(), &number.to_string(), &[host]);
+        let mutual_tls = MutualTls::new(MutualTlsFiles { certificate, key, authority: ca }, host.to_owned());
+        Endpoint { tls: Some(mutual_tls.expect("valid files")), ..node(number, None) }
     }
 }
 
@@ -72,13 +72,13 @@ async fn a_certificate_of_another_authority_is_refused_by_either_side() {
     assert!(callee.contains("of the same authority"), "{callee}");
 
     // A caller that trusts our authority, with a certificate of another.
-    let [authority, foreign] = [ours.dir.path(), theirs.dir.path()];
-    let Files { certificate, key } = theirs.authority.issue(foreign, "foreign", &["127.0.0.1"]);
-    let pem = [std::fs::read(foreign.join("authority.pem")), std::fs::read(authority.join("authority.pem"))];
+    let [ca, foreign] = [ours.dir.path(), theirs.dir.path()];
+    let Files { certificate, key } = theirs.ca.issue(foreign, "foreign", &["127.0.0.1"]);
+    let pem = [std::fs::read(foreign.join("authority.pem")), std::fs::read(ca.join("authority.pem"))];
     let both = foreign.join("both.pem");
     std::fs::write(&both, pem.map(|pem| pem.expect("read")).concat()).expect("written");
-    let mutual = Mutual::new(MutualFiles { certificate, key, authority: both }, "127.0.0.1".to_owned());
-    let caller = Endpoint { tls: Some(mutual.expect("valid files")), ..node(1, None) };
+    let mutual_tls = MutualTls::new(MutualTlsFiles { certificate, key, authority: both }, "127.0.0.1".to_owned());
+    let caller = Endpoint { tls: Some(mutual_tls.expect("valid files")), ..node(1, None) };
     let [caller, callee] = call(caller, ours.node(2, "127.0.0.1"), Channel::Join).await.expect_err("another authority");
     assert!(caller.contains("of the same authority") && caller.contains("fatal alert"), "{caller}");
     assert!(callee.contains("of the same authority") && callee.contains("invalid peer certificate"), "{callee}");

@@ -4,7 +4,7 @@ use super::replica::Replica;
 use crate::domain::{
     Headers, IdempotencyKey, JsonText, LogIndex, NewMessage, Position, Retention, Timestamp, TopicName, TopicSettings,
 };
-use crate::state::{Command, DigestCheckpoint, Entry, KeyWindow, Quotas};
+use crate::state::{Command, DedupWindow, DigestCheckpoint, Entry, Quotas};
 
 fn name(name: &str) -> TopicName {
     TopicName::parse(name).expect("a name")
@@ -22,7 +22,7 @@ fn replica(commands: &[Command]) -> Replica {
         let commands = vec![command.clone()];
         replica.apply(&Entry {
             time: Timestamp::from_millis(7),
-            key_window: KeyWindow::default(),
+            key_window: DedupWindow::default(),
             quotas: Quotas::default(),
             commands,
         });

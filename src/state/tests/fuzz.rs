@@ -7,14 +7,14 @@ use crate::domain::{NodeId, Timestamp};
 use crate::fuzz::Target;
 use crate::state::codec::encode_bare;
 use crate::state::{
-    Command, EncodedCommand, Entry, KeyWindow, Machine, Quotas, Refusal, Reply, decode_outcome, encode_outcome,
+    Command, DedupWindow, EncodedCommand, Entry, Machine, Quotas, Refusal, Reply, decode_outcome, encode_outcome,
 };
 
 #[test]
 fn fuzz_entries() {
     let entry = |commands: Vec<Command>| {
-        let (key_window, quotas) = (KeyWindow::default(), Quotas::default());
-        Entry { time: Timestamp::from_millis(7), key_window, quotas, commands }
+        let (dedup_window, quotas) = (DedupWindow::default(), Quotas::default());
+        Entry { time: Timestamp::from_millis(7), key_window: dedup_window, quotas, commands }
     };
     let commands = super::restore::commands();
     let mut corpus: Vec<_> = commands.iter().map(|command| entry(vec![command.clone()]).encode().to_vec()).collect();

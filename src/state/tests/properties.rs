@@ -7,12 +7,12 @@ use proptest::prelude::*;
 
 use super::replica::{Replica, Rows};
 use crate::domain::{
-    Bearer, Expiry, Headers, IdempotencyKey, JsonText, MemberData, Message, NewMessage, NodeId, Pattern, Position,
-    Retention, RetentionChange, Revoked, Selection, SettingsChange, TicketId, Timestamp, TopicName, TopicPolicy,
+    Expiry, Headers, IdempotencyKey, JsonText, MemberData, Message, NewMessage, NodeId, Pattern, Position, Retention,
+    RetentionChange, Revoked, Selection, SettingsChange, TicketId, Timestamp, TokenIdentity, TopicName, TopicPolicy,
     TopicSettings, UserId,
 };
 use crate::state::{
-    Command, EXPIRY_STEPS_PER_ENTRY_MAX, Entry, Event, HistoryRange, KeyWindow, MEMBERS_PER_TOPIC_MAX,
+    Command, DedupWindow, EXPIRY_STEPS_PER_ENTRY_MAX, Entry, Event, HistoryRange, MEMBERS_PER_TOPIC_MAX,
     MEMBERSHIPS_PER_USER_MAX, Machine, Missed, PageLimit, PresenceEntry, PresentUser, Quotas, Reply, Ticket,
 };
 
@@ -36,11 +36,11 @@ fn step() -> impl Strategy<Value = Step> {
 
 /// Entries with clocks that jump back and forth, by up to the lifetime of messages and idempotency keys.
 fn entry() -> impl Strategy<Value = Entry> {
-    let window = (0..3_000_u64, 0..5_u64).prop_map(|(max_age_ms, max_keys)| KeyWindow { max_age_ms, max_keys });
+    let window = (0..3_000_u64, 0..5_u64).prop_map(|(max_age_ms, max_keys)| DedupWindow { max_age_ms, max_keys });
     let time = (0..20_000_u64).prop_map(Timestamp::from_millis);
     let quotas = (0..4_u64, 0..3_u64).prop_map(|(topics, subject_tickets)| Quotas { topics, subject_tickets });
     (time, window, quotas, prop::collection::vec(command(), 0..4))
-        .prop_map(|(time, key_window, quotas, commands)| Entry { time, key_window, quotas, commands })
+        .prop_map(|(time, dedup_window, quotas, commands)| Entry { time, key_window: dedup_window, quotas, commands })
 }
 
 fn command() -> impl Strategy<Value = Command> {
@@ -59,9 +59,14 @@ fn command() -> impl Strategy<Value = Command> {
             .prop_map(|(topic, messages, create)| Command::Publish { topic, messages, create }),
         1 => Just(Command::AllotNode),
         1 => Just(Command::Tick),
-        1 => (bearer(), 0..20_000_u64).prop_map(|(bearer, until)| Command::CreateTicket {
-            id: TicketId::of(bearer.subject.as_deref().unwrap_or_default()),
-            ticket: Ticket { bearer, subscribe: vec![Pattern::parse("a:*").expect("a pattern")], presence: Vec::new(), data: None },
+        1 => (identity(), 0..20_000_u64).prop_map(|(identity, until)| Command::CreateTicket {
+            id: TicketId::of(identity.subject.as_deref().unwrap_or_default()),
+            ticket: Ticket {
+                bearer: identity,
+                subscribe: vec![Pattern::parse("a:*").expect("a pattern")],
+                presence: Vec::new(),
+                data: None,
+            },
             expires_at: Timestamp::from_millis(until),
         }),
         1 => (revoked(), 0..20_000_u64).prop_map(|(target, until)| {
@@ -73,10 +78,10 @@ fn command() -> impl Strategy<Value = Command> {
     ]
 }
 
-fn bearer() -> impl Strategy<Value = Bearer> {
+fn identity() -> impl Strategy<Value = TokenIdentity> {
     let issued_at = prop::option::of((0..20_000_u64).prop_map(Timestamp::from_millis));
     let name = || prop::option::of("[ab]");
-    (name(), name(), issued_at).prop_map(|(subject, token, issued_at)| Bearer {
+    (name(), name(), issued_at).prop_map(|(subject, token, issued_at)| TokenIdentity {
         subject,
         token,
         issued_at,
@@ -233,11 +238,11 @@ fn check(replica: &Replica, model: &Model, published_before_this_entry: usize) {
     for name in NAMES {
         let name = TopicName::parse(name).expect("a name");
         let range = HistoryRange { after: Position::ZERO, before: None, reverse: false };
-        let slots = machine.history(&name, range, NO_LIMIT).map(|page| page.slots);
+        let sources = machine.history(&name, range, NO_LIMIT).map(|page| page.slots);
         let info = machine.topic(&name);
-        assert_eq!(slots.is_some(), model.topics.contains_key(&name));
+        assert_eq!(sources.is_some(), model.topics.contains_key(&name));
         assert_eq!(info.is_some(), model.topics.contains_key(&name));
-        let kept: Vec<Arc<Message>> = slots.iter().flatten().map(|slot| replica.fetch(slot)).collect();
+        let kept: Vec<Arc<Message>> = sources.iter().flatten().map(|source| replica.fetch(source)).collect();
 
         if let Some(info) = info {
             let newest: Vec<_> = model.messages_of(&name).into_iter().rev().take(kept.len()).rev().cloned().collect();
@@ -283,9 +288,9 @@ fn check(replica: &Replica, model: &Model, published_before_this_entry: usize) {
     retained.sort_by_key(|message| message.position);
     let everything = Selection { patterns: [Pattern::parse("**").expect("a pattern")].into(), ..Selection::default() };
     let read = machine.read(&everything, Position::ZERO, machine.position(), NO_LIMIT);
-    assert_eq!(read.slots.iter().map(|slot| replica.fetch(slot)).collect::<Vec<_>>(), retained);
-    let located = machine.locate(&everything, Position::ZERO, machine.position());
-    assert_eq!(machine.read_located(&located, NO_LIMIT), read);
+    assert_eq!(read.slots.iter().map(|source| replica.fetch(source)).collect::<Vec<_>>(), retained);
+    let refs = machine.locate(&everything, Position::ZERO, machine.position());
+    assert_eq!(machine.read_refs(&refs, NO_LIMIT), read);
     for time in retained.iter().map(|message| message.created_at) {
         let since = machine.since(&everything, time);
         assert!(retained.iter().all(|message| message.created_at < time || message.position > since));
@@ -349,8 +354,9 @@ proptest! {
             }
             prop_assert_eq!(restarted.machine.next_expiry(), uninterrupted.machine.next_expiry());
         }
-        let (key_window, quotas) = (KeyWindow::default(), Quotas::default());
-        let take_digest = Entry { time: Timestamp::default(), key_window, quotas, commands: vec![Command::Mark] };
+        let (dedup_window, quotas) = (DedupWindow::default(), Quotas::default());
+        let take_digest =
+            Entry { time: Timestamp::default(), key_window: dedup_window, quotas, commands: vec![Command::Mark] };
         uninterrupted.apply(&take_digest);
         restarted.apply(&take_digest);
         let entry = uninterrupted.machine.applied();
@@ -369,8 +375,8 @@ proptest! {
         for (messages, restart) in batches {
             let publish =
                 Command::Publish { topic: topic.clone(), messages: messages.clone(), create: Some(TopicSettings::default()) };
-            let (key_window, quotas) = (KeyWindow::default(), Quotas::default());
-            let entry = Entry { time: Timestamp::default(), key_window, quotas, commands: vec![publish] };
+            let (dedup_window, quotas) = (DedupWindow::default(), Quotas::default());
+            let entry = Entry { time: Timestamp::default(), key_window: dedup_window, quotas, commands: vec![publish] };
             let (outcomes, events) = replica.apply(&entry);
             let mut stored = events.into_iter().filter_map(|event| match event {
                 Event::Published(message) => Some(message),
@@ -409,7 +415,7 @@ fn expiry_work_is_bounded_and_continues_with_the_next_entry() {
     let retention = Retention { max_age_seconds: 1, max_messages: u64::MAX, ..Retention::default() };
     let entry = |millis: u64, commands: Vec<Command>| Entry {
         time: Timestamp::from_millis(millis),
-        key_window: KeyWindow::default(),
+        key_window: DedupWindow::default(),
         quotas: Quotas::default(),
         commands,
     };
@@ -442,7 +448,7 @@ fn expiry_work_is_bounded_and_continues_with_the_next_entry() {
 fn the_number_of_members_is_limited_by_topic_and_by_user() {
     let entry = |commands| Entry {
         time: Timestamp::default(),
-        key_window: KeyWindow::default(),
+        key_window: DedupWindow::default(),
         quotas: Quotas::default(),
         commands,
     };

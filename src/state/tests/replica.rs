@@ -7,7 +7,7 @@ use std::sync::Arc;
 use crate::domain::{LogIndex, Message};
 use crate::state::keys::KeyRecord;
 use crate::state::rows::{self, RowChange, RowKey, TopicRow};
-use crate::state::{Checkpoint, Entry, Event, Machine, Outcome, Slot};
+use crate::state::{Checkpoint, Entry, Event, Machine, MessageSource, Outcome};
 
 pub(super) type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
 
@@ -101,10 +101,10 @@ impl Replica {
     }
 
     /// Fetches a message from memory or from the store.
-    pub(super) fn fetch(&self, slot: &Slot) -> Arc<Message> {
-        match slot {
-            Slot::Memory(message) => Arc::clone(message),
-            Slot::Stored { topic, name, position } => {
+    pub(super) fn fetch(&self, source: &MessageSource) -> Arc<Message> {
+        match source {
+            MessageSource::Memory(message) => Arc::clone(message),
+            MessageSource::Stored { topic, name, position } => {
                 let row = self.rows.range(rows::message_row(*topic, *position)).next_back();
                 let (key, value) = row.expect("retained, so stored");
                 let messages = rows::decode_messages(name, key, value).expect("a row of messages");

@@ -6,12 +6,12 @@ use proptest::prelude::*;
 
 use super::replica::{Replica, Rows};
 use crate::domain::{
-    Bearer, Headers, IdempotencyKey, JsonText, LogIndex, NewMessage, NodeId, Pattern, Revoked, TicketId, Timestamp,
-    TopicName, TopicPolicy, TopicSettings, UserId,
+    Headers, IdempotencyKey, JsonText, LogIndex, NewMessage, NodeId, Pattern, Revoked, TicketId, Timestamp,
+    TokenIdentity, TopicName, TopicPolicy, TopicSettings, UserId,
 };
 use crate::state::rows::{self, RESERVED_CONSENSUS, RowKey};
 use crate::state::{
-    CodecError, Command, Contradiction, Entry, KeyWindow, Machine, PresenceEntry, Quotas, RestoreError, Ticket,
+    CodecError, Command, Contradiction, DedupWindow, Entry, Machine, PresenceEntry, Quotas, RestoreError, Ticket,
 };
 
 fn name(name: &str) -> TopicName {
@@ -30,7 +30,7 @@ pub(super) fn commands() -> Vec<Command> {
         create: Some(TopicSettings { presence: true, ..TopicSettings::default() }),
     };
     let ticket = Ticket {
-        bearer: Bearer::default(),
+        bearer: TokenIdentity::default(),
         subscribe: vec![Pattern::parse("orders").expect("a pattern")],
         presence: Vec::new(),
         data: None,
@@ -54,7 +54,7 @@ pub(super) fn rows() -> Rows {
     let mut replica = Replica::default();
     replica.apply(&Entry {
         time: Timestamp::from_millis(7),
-        key_window: KeyWindow::default(),
+        key_window: DedupWindow::default(),
         quotas: Quotas::default(),
         commands: commands(),
     });
@@ -117,7 +117,7 @@ fn an_unknown_version_is_reported() {
     rows.get_mut([1].as_slice()).expect("the meta row")[0] = 99;
     let error = restore(rows).expect_err("version 99");
     let RestoreError::Row { source, .. } = error else { panic!("{error}") };
-    assert_eq!(source, CodecError::Version { found: 99, expected: crate::state::Format::NEWEST.get() });
+    assert_eq!(source, CodecError::Version { found: 99, expected: crate::state::FormatVersion::NEWEST.get() });
 }
 
 #[test]

@@ -8,13 +8,13 @@ use goldenscript::{Argument, Context};
 
 use super::replica::Replica;
 use crate::domain::{
-    Bearer, Expiry, Headers, IdempotencyKey, JsonText, MemberData, NewMessage, NodeId, Pattern, Position, Retention,
-    RetentionChange, Revoked, Selection, SettingsChange, TicketId, Timestamp, TopicName, TopicPolicy, TopicSettings,
-    UserId,
+    Expiry, Headers, IdempotencyKey, JsonText, MemberData, NewMessage, NodeId, Pattern, Position, Retention,
+    RetentionChange, Revoked, Selection, SettingsChange, TicketId, Timestamp, TokenIdentity, TopicName, TopicPolicy,
+    TopicSettings, UserId,
 };
 use crate::state::{
-    Command, Entry, Event, Gap, HistoryRange, KeyWindow, Missed, Outcome, Page, PageLimit, PresenceEntry, PresentUser,
-    Published, Quotas, Refusal, Reply, Roster, RosterChange, Slot, Ticket, TopicInfo, UserStatus,
+    Command, DedupWindow, Entry, Event, Gap, HistoryRange, MessageSource, Missed, Outcome, Page, PageLimit,
+    PresenceEntry, PresentUser, Published, Quotas, Refusal, Reply, Roster, RosterChange, Ticket, TopicInfo, UserStatus,
 };
 
 macro_rules! scripts {
@@ -59,7 +59,7 @@ scripts! {
 struct Runner {
     replica: Replica,
     clock_ms: u64,
-    window: KeyWindow,
+    window: DedupWindow,
     quotas: Quotas,
 }
 
@@ -72,7 +72,9 @@ impl goldenscript::Runner for Runner {
         let mut args = Args(&command.args);
         match command.name.as_str() {
             "at" => self.clock_ms = args.text()?.parse()?,
-            "window" => self.window = KeyWindow { max_age_ms: args.number("age_ms")?, max_keys: args.number("keys")? },
+            "window" => {
+                self.window = DedupWindow { max_age_ms: args.number("age_ms")?, max_keys: args.number("keys")? };
+            }
             "quotas" => {
                 self.quotas = Quotas { topics: args.number("topics")?, subject_tickets: args.number("tickets")? };
             }
@@ -139,14 +141,14 @@ fn parse_command(name: &str, args: &mut Args<'_>) -> Fallible<Option<Command>> {
         "ticket" => {
             let id = TicketId::of(&args.text()?);
             let subscribe = vec![Pattern::parse(&args.text()?)?];
-            let ticket = Ticket { bearer: args.bearer()?, subscribe, presence: Vec::new(), data: None };
+            let ticket = Ticket { bearer: args.identity()?, subscribe, presence: Vec::new(), data: None };
             Command::CreateTicket { id, ticket, expires_at: args.time("until")? }
         }
         "revoke" => {
-            let target = match args.bearer()? {
-                Bearer { token: Some(token), .. } => Revoked::Token(token),
-                Bearer { subject: Some(subject), .. } => Revoked::Subject(subject),
-                Bearer { ticket, .. } => Revoked::Ticket(ticket.ok_or("nothing to revoke")?),
+            let target = match args.identity()? {
+                TokenIdentity { token: Some(token), .. } => Revoked::Token(token),
+                TokenIdentity { subject: Some(subject), .. } => Revoked::Subject(subject),
+                TokenIdentity { ticket, .. } => Revoked::Ticket(ticket.ok_or("nothing to revoke")?),
             };
             Command::Revoke { whom: target, until: args.time("until")? }
         }
@@ -191,9 +193,9 @@ impl Runner {
             "dedup-window" => {
                 let (topic, now) = (args.topic()?, Timestamp::from_millis(self.clock_ms));
                 let messages = args.0.iter().map(message).collect::<Fallible<Vec<_>>>()?;
-                format!("{} ms", machine.key_memory(&topic, &messages, self.window, now).as_millis())
+                format!("{} ms", machine.effective_dedup_window(&topic, &messages, self.window, now).as_millis())
             }
-            "is-valid" => if machine.is_revoked(&args.bearer()?) { "no" } else { "yes" }.into(),
+            "is-valid" => if machine.is_revoked(&args.identity()?) { "no" } else { "yes" }.into(),
             "roster" => {
                 let after = args.option::<String>("after")?.map(|after| UserId::parse(&after)).transpose()?;
                 let roster = machine.roster(&args.topic()?, after.as_ref(), args.limit()?);
@@ -247,7 +249,7 @@ impl Runner {
                 let tails = machine.tails(&args.selection()?, args.number("count")?);
                 let (limit, up_to) = (args.page_limit()?, machine.position());
                 let page = machine.read_tails(&tails, Position::ZERO, up_to, limit);
-                assert_eq!(machine.read_located(&machine.locate_tails(&tails, Position::ZERO, up_to), limit), page);
+                assert_eq!(machine.read_refs(&machine.locate_tails(&tails, Position::ZERO, up_to), limit), page);
                 lines(tails.iter().map(|(name, cursor)| format!("{name} after {cursor}"))) + &self.describe_page(&page)
             }
             "since" => machine.since(&args.selection()?, args.time("ms")?).to_string(),
@@ -257,8 +259,9 @@ impl Runner {
 
     fn apply(&mut self, command: Command) -> Fallible {
         let time = Timestamp::from_millis(self.clock_ms);
-        let Self { window: key_window, quotas, .. } = *self;
-        let (outcomes, events) = self.replica.apply(&Entry { time, key_window, quotas, commands: vec![command] });
+        let Self { window: dedup_window, quotas, .. } = *self;
+        let (outcomes, events) =
+            self.replica.apply(&Entry { time, key_window: dedup_window, quotas, commands: vec![command] });
         let applied = self.replica.machine.applied();
         let outcomes = outcomes.iter().map(|outcome| format!("{applied} {}", describe_outcome(outcome)));
         let events = events.iter().map(|event| format!("  → {}", describe_event(event)));
@@ -266,16 +269,16 @@ impl Runner {
     }
 
     fn describe_page(&self, page: &Page) -> String {
-        let slots = page.slots.iter().map(|slot| {
-            let place = match slot {
-                Slot::Memory(_) => "memory",
-                Slot::Stored { .. } => "store",
+        let sources = page.slots.iter().map(|source| {
+            let place = match source {
+                MessageSource::Memory(_) => "memory",
+                MessageSource::Stored { .. } => "store",
             };
-            let message = self.replica.fetch(slot);
+            let message = self.replica.fetch(source);
             let (position, topic, seq, value) = (message.position, &message.topic, message.seq, message.value.as_str());
             format!("{position} {topic}#{seq} {value} ({place})")
         });
-        lines(slots.chain(page.more.then(|| "and more".into())))
+        lines(sources.chain(page.more.then(|| "and more".into())))
     }
 }
 
@@ -325,8 +328,8 @@ impl Args<'_> {
         Ok(Timestamp::from_millis(self.number(wanted)?))
     }
 
-    fn bearer(&self) -> Fallible<Bearer> {
-        Ok(Bearer {
+    fn identity(&self) -> Fallible<TokenIdentity> {
+        Ok(TokenIdentity {
             subject: self.option("subject")?,
             token: self.option("token")?,
             issued_at: self.option("issued")?.map(Timestamp::from_millis),

@@ -62,7 +62,7 @@ pub use error::{LogError, LogFailure};
 pub use view::LogState;
 
 use crate::domain::LogIndex;
-use crate::histogram::Durations;
+use crate::histogram::DurationHistogram;
 use record::Record;
 use shared::Shared;
 use writer::Writer;
@@ -94,7 +94,7 @@ pub struct LogMetrics {
     pub entries: u64,
     /// Written bytes, including overhead and other records.
     pub bytes: u64,
-    pub fsyncs: Durations,
+    pub fsyncs: DurationHistogram,
     /// Current number of segments.
     pub segments: u64,
     /// Current total length of the segments.

@@ -1,12 +1,12 @@
 //! Reading and reloading certificates.
 
-pub(crate) mod authority;
+pub(crate) mod ca;
 
 use std::fs;
 use std::path::Path;
 
-use self::authority::{Authority, Files};
-use super::{Acceptor, Mutual, MutualFiles, TlsError};
+use self::ca::{Files, TestCa};
+use super::{Acceptor, MutualTls, MutualTlsFiles, TlsError};
 
 fn acceptor(files: &Files) -> Result<Acceptor, TlsError> {
     Acceptor::new(files.certificate.clone(), files.key.clone())
@@ -15,11 +15,11 @@ fn acceptor(files: &Files) -> Result<Acceptor, TlsError> {
 #[test]
 fn errors_name_the_invalid_file() {
     let dir = tempfile::tempdir().expect("a directory");
-    let authority = Authority::new();
-    let files = authority.issue(dir.path(), "good", &["localhost"]);
+    let ca = TestCa::new();
+    let files = ca.issue(dir.path(), "good", &["localhost"]);
     assert!(acceptor(&files).is_ok());
-    let other = authority.issue(dir.path(), "other", &["localhost"]);
-    let expired = authority.issue_until(dir.path(), "expired", &["localhost"], 2001);
+    let other = ca.issue(dir.path(), "other", &["localhost"]);
+    let expired = ca.issue_until(dir.path(), "expired", &["localhost"], 2001);
     let large = dir.path().join("large.pem");
     fs::write(&large, vec![b'x'; 2 * 1024 * 1024]).expect("written");
 
@@ -51,36 +51,36 @@ fn errors_name_the_invalid_file() {
 #[test]
 fn a_certificate_that_other_nodes_would_refuse_is_an_error() {
     let dir = tempfile::tempdir().expect("a directory");
-    let (ours, theirs) = (Authority::new(), Authority::new());
-    let (authority, other) = (ours.publish(dir.path(), "ours"), theirs.publish(dir.path(), "theirs"));
+    let (ours, theirs) = (TestCa::new(), TestCa::new());
+    let (ca, other) = (ours.write_certificate(dir.path(), "ours"), theirs.write_certificate(dir.path(), "theirs"));
     let files = ours.issue(dir.path(), "node", &["node1.example", "10.0.0.1"]);
-    let mutual = |authority: &Path, host: &str| {
+    let mutual_tls = |ca: &Path, host: &str| {
         let Files { certificate, key } = files.clone();
-        Mutual::new(MutualFiles { certificate, key, authority: authority.to_owned() }, host.to_owned())
+        MutualTls::new(MutualTlsFiles { certificate, key, authority: ca.to_owned() }, host.to_owned())
     };
     for host in ["node1.example", "10.0.0.1"] {
-        mutual(&authority, host).expect("accepted");
+        mutual_tls(&ca, host).expect("accepted");
     }
-    for (authority, host) in [(&authority, "node2.example"), (&authority, "10.0.0.2"), (&other, "node1.example")] {
-        let untrusted = mutual(authority, host);
+    for (ca, host) in [(&ca, "node2.example"), (&ca, "10.0.0.2"), (&other, "node1.example")] {
+        let untrusted = mutual_tls(ca, host);
         assert!(matches!(untrusted, Err(TlsError::NotBelieved { .. })), "{host}: {untrusted:?}");
     }
-    assert!(matches!(mutual(&authority, "node_1!"), Err(TlsError::Host { .. })));
-    let error = mutual(&files.key, "10.0.0.1").expect_err("a key is not an authority");
+    assert!(matches!(mutual_tls(&ca, "node_1!"), Err(TlsError::Host { .. })));
+    let error = mutual_tls(&files.key, "10.0.0.1").expect_err("a key is not an authority");
     assert!(matches!(error, TlsError::NoCertificate { path } if path == files.key));
 }
 
 #[test]
 fn a_new_certificate_is_used_if_it_is_valid() {
     let dir = tempfile::tempdir().expect("a directory");
-    let authority = Authority::new();
-    let files = authority.issue_until(dir.path(), "node", &["localhost"], 2100);
+    let ca = TestCa::new();
+    let files = ca.issue_until(dir.path(), "node", &["localhost"], 2100);
     let acceptor = acceptor(&files).expect("valid files");
     let expires = || acceptor.expires().to_string();
     assert_eq!(expires(), "2100-01-01T00:00:00Z");
 
     let key = fs::read(&files.key).expect("read");
-    authority.issue_until(dir.path(), "node", &["localhost"], 2050);
+    ca.issue_until(dir.path(), "node", &["localhost"], 2050);
     let new_key = fs::read(&files.key).expect("read");
     fs::write(&files.key, key).expect("written");
     acceptor.reload();

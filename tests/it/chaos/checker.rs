@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::history::{History, HubHistory, Message, Moment, Outcome, Seen, StoredState, Subscriber};
+use super::history::{History, HubHistory, LogicalTime, Message, Outcome, Seen, StoredState, Subscriber};
 
 /// A broken guarantee.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,7 +46,7 @@ pub(crate) enum Violation {
         key: String,
     },
     /// Two publishes with the same idempotency key were answered with different messages.
-    KeyMoved {
+    ConflictingAcks {
         key: String,
         ids: [String; 2],
     },
@@ -172,7 +172,7 @@ fn check_answers(history: &History) -> Vec<Violation> {
     for (_, acknowledged) in history.acknowledged() {
         let before = *first.entry(&acknowledged.key).or_insert(acknowledged);
         if before != acknowledged {
-            violations.push(Violation::KeyMoved {
+            violations.push(Violation::ConflictingAcks {
                 key: acknowledged.key.clone(),
                 ids: [before.id.clone(), acknowledged.id.clone()],
             });
@@ -183,19 +183,19 @@ fn check_answers(history: &History) -> Vec<Violation> {
 
 /// A message that was acknowledged before the publish of another began is ordered before it (linearizability).
 fn check_real_time(history: &History) -> Vec<Violation> {
-    let mut begun: BTreeMap<&String, Moment> = BTreeMap::new();
+    let mut begun: BTreeMap<&String, LogicalTime> = BTreeMap::new();
     for attempt in &history.attempts {
         let first = begun.entry(&attempt.key).or_insert(attempt.begun);
         *first = attempt.begun.min(*first);
     }
-    let mut acknowledged: BTreeMap<&String, (Moment, &Message)> = BTreeMap::new();
+    let mut acknowledged: BTreeMap<&String, (LogicalTime, &Message)> = BTreeMap::new();
     for (attempt, message) in history.acknowledged() {
         let first = acknowledged.entry(&attempt.key).or_insert((attempt.ended, message));
         first.0 = attempt.ended.min(first.0);
     }
-    let mut by_end: Vec<(Moment, &Message)> = acknowledged.values().copied().collect();
+    let mut by_end: Vec<(LogicalTime, &Message)> = acknowledged.values().copied().collect();
     by_end.sort_unstable_by_key(|(ended, _)| *ended);
-    let mut by_begin: Vec<(Moment, &Message)> =
+    let mut by_begin: Vec<(LogicalTime, &Message)> =
         acknowledged.iter().map(|(key, (_, message))| (begun[key], *message)).collect();
     by_begin.sort_unstable_by_key(|(begun, _)| *begun);
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::checker::{Violation, check};
 use super::history::{
-    Attempt, History, HubHistory, Isolation, Message, Moment, Outcome, Seen, StoredState, Subscriber, Update,
+    Attempt, History, HubHistory, Isolation, LogicalTime, Message, Outcome, Seen, StoredState, Subscriber, Update,
 };
 
 fn message(topic: &str, position: u64, seq: u64) -> Message {
@@ -24,7 +24,7 @@ fn reader() -> String {
 }
 
 /// Published through the first node.
-fn attempt(message: &Message, begun: Moment, outcome: Outcome) -> Attempt {
+fn attempt(message: &Message, begun: LogicalTime, outcome: Outcome) -> Attempt {
     Attempt { key: message.key.clone(), node: "one".to_owned(), begun, ended: begun + 1, outcome }
 }
 
@@ -175,7 +175,7 @@ fn an_idempotency_key_acknowledged_with_different_messages_is_found() {
     };
     check_tampered(again(4), &[]);
     let [one, two] = both(|node| Violation::Lost { node, key: key(4) });
-    check_tampered(again(6), &[one, two, Violation::KeyMoved { key: key(4), ids: [id(4), id(6)] }]);
+    check_tampered(again(6), &[one, two, Violation::ConflictingAcks { key: key(4), ids: [id(4), id(6)] }]);
 }
 
 #[test]

@@ -32,9 +32,9 @@ pub(super) enum Fault {
     IsolateLeader,
     IsolateFollower,
     /// The leader can send, but receives nothing.
-    DeafenLeader,
+    DropLeaderInbound,
     /// The leader and one follower can't reach each other. The other follower reaches both.
-    Bridge,
+    PartialPartition,
     /// On all nodes at once: only what was fsynced is left.
     PowerCut,
     FullDisk,
@@ -66,8 +66,8 @@ impl Fault {
         Self::StopFollower,
         Self::IsolateLeader,
         Self::IsolateFollower,
-        Self::DeafenLeader,
-        Self::Bridge,
+        Self::DropLeaderInbound,
+        Self::PartialPartition,
         Self::PowerCut,
         Self::FullDisk,
         Self::DamageLog,
@@ -83,7 +83,9 @@ impl Fault {
     /// The faults that can be injected on this machine.
     pub(super) fn possible(testbed: &Testbed) -> Vec<Self> {
         let is_possible = |fault: &Self| match fault {
-            Self::IsolateLeader | Self::IsolateFollower | Self::DeafenLeader | Self::Bridge => testbed.has_network,
+            Self::IsolateLeader | Self::IsolateFollower | Self::DropLeaderInbound | Self::PartialPartition => {
+                testbed.has_network
+            }
             Self::PowerCut | Self::FullDisk => !testbed.disks.is_empty(),
             _ => true,
         };
@@ -119,11 +121,11 @@ impl Injector<'_> {
             Fault::Restart(node) => self.stop(node).await,
             Fault::IsolateLeader => self.isolate(leader).await,
             Fault::IsolateFollower => self.isolate(follower).await,
-            Fault::DeafenLeader => {
+            Fault::DropLeaderInbound => {
                 [one, other].iter().for_each(|node| self.cluster().network().cut_one_way(*node, leader));
                 self.heal_after_acks().await;
             }
-            Fault::Bridge => {
+            Fault::PartialPartition => {
                 self.cluster().network().cut(leader, follower);
                 self.heal_after_acks().await;
             }

@@ -40,8 +40,8 @@ pub(crate) struct Update {
 pub(crate) struct Attempt {
     pub(crate) key: String,
     pub(crate) node: String,
-    pub(crate) begun: Moment,
-    pub(crate) ended: Moment,
+    pub(crate) begun: LogicalTime,
+    pub(crate) ended: LogicalTime,
     pub(crate) outcome: Outcome,
 }
 
@@ -97,19 +97,19 @@ pub(crate) enum Seen {
 #[derive(Clone, Debug)]
 pub(crate) struct Isolation {
     pub(crate) node: String,
-    pub(crate) begun: Moment,
-    pub(crate) ended: Moment,
+    pub(crate) begun: LogicalTime,
+    pub(crate) ended: LogicalTime,
 }
 
 /// A logical timestamp.
-pub(crate) type Moment = u64;
+pub(crate) type LogicalTime = u64;
 
 /// A logical clock that all recorders share. Each reading is greater than all earlier ones.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Clock(Arc<AtomicU64>);
 
 impl Clock {
-    pub(crate) fn now(&self) -> Moment {
+    pub(crate) fn now(&self) -> LogicalTime {
         self.0.fetch_add(1, Ordering::SeqCst)
     }
 }

@@ -54,7 +54,10 @@ async fn a_stream_that_resumes_too_early_is_noticed() {
 #[tokio::test]
 async fn a_key_that_is_ignored_is_noticed() {
     let violations = violations_of(Bug::IgnoresIdempotencyKeys).await;
-    assert!(violations.iter().any(|violation| matches!(violation, Violation::KeyMoved { .. })), "{violations:#?}");
+    assert!(
+        violations.iter().any(|violation| matches!(violation, Violation::ConflictingAcks { .. })),
+        "{violations:#?}"
+    );
     assert!(violations.iter().any(|violation| matches!(violation, Violation::Duplicated { .. })), "{violations:#?}");
 }
 

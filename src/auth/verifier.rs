@@ -1,4 +1,4 @@
-//! Token verification: [`Authority`] is the JWT verifier.
+//! JWT verification.
 
 use std::future::pending;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -24,7 +24,7 @@ pub const TOKEN_BYTES_MAX: usize = 8 * 1024;
 
 /// Token validation rules, checked in addition to the signature.
 #[derive(Clone, Debug)]
-pub struct Policy {
+pub struct TokenPolicy {
     /// Required in `aud`.
     pub audience: Option<String>,
     /// The required `iss`.
@@ -35,7 +35,7 @@ pub struct Policy {
     pub inboxes: bool,
 }
 
-impl Default for Policy {
+impl Default for TokenPolicy {
     fn default() -> Self {
         Self { audience: None, issuer: None, life_max: Duration::from_secs(86_400), inboxes: false }
     }
@@ -73,7 +73,7 @@ pub enum TokenError {
 impl TokenError {
     /// Whether none of the keys verified the token, so it may be meant for another service.
     #[must_use]
-    pub fn is_foreign(&self) -> bool {
+    pub fn is_unverified(&self) -> bool {
         !matches!(self, Self::Claim(_))
     }
 
@@ -104,10 +104,10 @@ pub(crate) enum SessionError {
 
 /// The JWT verifier: keys, validation rules, and a cache of verified tokens.
 #[derive(Debug)]
-pub struct Authority {
-    policy: Policy,
+pub struct TokenVerifier {
+    policy: TokenPolicy,
     anonymous: Arc<Principal>,
-    verifier: RwLock<Arc<Verifier>>,
+    cached_keys: RwLock<Arc<CachedKeys>>,
     /// Set if keys are fetched from a JWKS URL at run time.
     new_keys: OnceLock<NewKeys>,
     unchecked_audiences: AtomicU64,
@@ -115,19 +115,19 @@ pub struct Authority {
 
 /// Keys, and a cache of the tokens that they have verified.
 #[derive(Debug, Default)]
-struct Verifier {
+struct CachedKeys {
     keys: KeySet,
     verified: Cache<Principal>,
     verified_for_hub: Cache<Grants>,
 }
 
-impl Authority {
+impl TokenVerifier {
     /// Accepts tokens that are signed with these keys. Clients without a token have the rights `anonymous`.
     #[must_use]
-    pub fn new(keys: KeySet, policy: Policy, anonymous: Rights) -> Self {
-        let verifier = RwLock::new(Arc::new(Verifier { keys, ..Verifier::default() }));
+    pub fn new(keys: KeySet, policy: TokenPolicy, anonymous: Rights) -> Self {
+        let cached_keys = RwLock::new(Arc::new(CachedKeys { keys, ..CachedKeys::default() }));
         let anonymous = Arc::new(Principal::anonymous(anonymous));
-        Self { policy, anonymous, verifier, new_keys: OnceLock::new(), unchecked_audiences: AtomicU64::new(0) }
+        Self { policy, anonymous, cached_keys, new_keys: OnceLock::new(), unchecked_audiences: AtomicU64::new(0) }
     }
 
     /// Enables on-demand key fetching: a token whose key may still be fetched gets the retryable
@@ -160,8 +160,8 @@ impl Authority {
     /// Replaces all keys.
     pub fn set_keys(&self, keys: KeySet) {
         // With an empty cache, since its tokens may have been verified with keys that are gone.
-        *self.verifier.write().unwrap_or_else(PoisonError::into_inner) =
-            Arc::new(Verifier { keys, ..Verifier::default() });
+        *self.cached_keys.write().unwrap_or_else(PoisonError::into_inner) =
+            Arc::new(CachedKeys { keys, ..CachedKeys::default() });
     }
 
     /// The principal of clients without a token.
@@ -188,15 +188,17 @@ impl Authority {
     /// # Errors
     /// See [`TokenError`].
     pub fn verify(&self, token: &str, now: Timestamp) -> Result<Arc<Principal>, TokenError> {
-        let verifier = self.verifier_for(token)?;
+        let cached_keys = self.keys_for(token)?;
         let fingerprint = Fingerprint::of(token);
-        if let Some(cached) = verifier.verified.get(fingerprint) {
+        if let Some(cached) = cached_keys.verified.get(fingerprint) {
             let expired = cached.expires_at.is_some_and(|expires_at| expires_at <= now);
             return if expired { Err(ClaimError::Expired.into()) } else { Ok(cached) };
         }
         let header = header(token)?;
-        let claims = claims::<Claims>(&verifier.keys, &header, token).map_err(|error| match error {
-            TokenError::UnknownKey | TokenError::Signature if self.may_get_key(&verifier.keys, &header, token, now) => {
+        let claims = claims::<Claims>(&cached_keys.keys, &header, token).map_err(|error| match error {
+            TokenError::UnknownKey | TokenError::Signature
+                if self.may_get_key(&cached_keys.keys, &header, token, now) =>
+            {
                 TokenError::NewKey
             }
             error => error,
@@ -206,7 +208,7 @@ impl Authority {
         if has_unchecked_audience {
             self.unchecked_audiences.fetch_add(1, Ordering::Relaxed);
         }
-        verifier.verified.insert(fingerprint, &principal);
+        cached_keys.verified.insert(fingerprint, &principal);
         Ok(principal)
     }
 
@@ -218,7 +220,7 @@ impl Authority {
         requested_at: Timestamp,
         now: Timestamp,
     ) -> Result<Principal, SessionError> {
-        let policy = Policy { audience: None, issuer: None, ..self.policy };
+        let policy = TokenPolicy { audience: None, issuer: None, ..self.policy };
         let mut principal = serde_json::from_slice::<Claims>(json)?.accept(&policy, now)?;
         principal.bearer.issued_at.get_or_insert(requested_at);
         // A page can leave out a token, but not its cookie: signing in must not take public topics away.
@@ -235,25 +237,25 @@ impl Authority {
         hub: &HubUrl,
         now: Timestamp,
     ) -> Result<Arc<Grants>, HubTokenError> {
-        let verifier = self.verifier_for(token)?;
+        let cached_keys = self.keys_for(token)?;
         let fingerprint = Fingerprint::of(&format!("{}\n{token}", hub.as_str()));
-        let cached = verifier.verified_for_hub.get(fingerprint);
+        let cached = cached_keys.verified_for_hub.get(fingerprint);
         if let Some(cached) = cached.filter(|cached| cached.expires_at.is_none_or(|expires_at| now < expires_at)) {
             return Ok(cached);
         }
         let header = header(token)?;
-        let claims: HubClaims = claims(&verifier.keys, &header, token)?;
+        let claims: HubClaims = claims(&cached_keys.keys, &header, token)?;
         let grants = Arc::new(claims.accept(&header, policy, self.policy.life_max, hub, now)?);
-        verifier.verified_for_hub.insert(fingerprint, &grants);
+        cached_keys.verified_for_hub.insert(fingerprint, &grants);
         Ok(grants)
     }
 
     /// The current keys, unless the token is too large to look at.
-    fn verifier_for(&self, token: &str) -> Result<Arc<Verifier>, TokenError> {
+    fn keys_for(&self, token: &str) -> Result<Arc<CachedKeys>, TokenError> {
         if token.len() > TOKEN_BYTES_MAX {
             return Err(TokenError::TooLarge);
         }
-        Ok(Arc::clone(&self.verifier.read().unwrap_or_else(PoisonError::into_inner)))
+        Ok(Arc::clone(&self.cached_keys.read().unwrap_or_else(PoisonError::into_inner)))
     }
 
     /// Whether the key of a token that none of `keys` verifies may still be fetched.

@@ -6,7 +6,7 @@ use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, 
 
 /// A new certificate authority.
 #[derive(Debug)]
-pub(crate) struct Authority {
+pub(crate) struct TestCa {
     issuer: Issuer<'static, KeyPair>,
     pub(crate) pem: String,
 }
@@ -18,7 +18,7 @@ pub(crate) struct Files {
     pub(crate) key: PathBuf,
 }
 
-impl Authority {
+impl TestCa {
     pub(crate) fn new() -> Self {
         let key = KeyPair::generate().expect("a key");
         let mut params = CertificateParams::default();
@@ -29,7 +29,7 @@ impl Authority {
     }
 
     /// Writes the authority's own certificate.
-    pub(crate) fn publish(&self, dir: &Path, name: &str) -> PathBuf {
+    pub(crate) fn write_certificate(&self, dir: &Path, name: &str) -> PathBuf {
         let path = dir.join(format!("{name}.pem"));
         std::fs::write(&path, &self.pem).expect("written");
         path

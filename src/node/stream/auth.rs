@@ -1,4 +1,4 @@
-//! The authorization (*lease*) of a stream: the stream ends when its credential expires or is revoked.
+//! The authorization of a stream: the stream ends when its credential expires or is revoked.
 
 use std::future::pending;
 
@@ -6,32 +6,32 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::broker::frame::AuthReason;
-use crate::domain::{Bearer, Timestamp};
+use crate::domain::{Timestamp, TokenIdentity};
 use crate::node::Node;
 
 /// Owner and expiry of a stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Lease {
+pub struct StreamAuth {
     /// Identifies the credential. The stream also ends when that is revoked.
-    pub bearer: Bearer,
+    pub bearer: TokenIdentity,
     pub expires_at: Timestamp,
 }
 
-/// The lease of an open stream.
+/// The authorization of an open stream.
 #[derive(Debug)]
-pub(super) struct ActiveLease {
-    bearer: Bearer,
+pub(super) struct ActiveAuth {
+    identity: TokenIdentity,
     pub(super) expires: Instant,
     /// Changes with every revocation.
     revocations: watch::Receiver<u64>,
 }
 
-impl ActiveLease {
-    pub(super) fn new(node: &Node, Lease { bearer, expires_at }: Lease) -> Self {
+impl ActiveAuth {
+    pub(super) fn new(node: &Node, StreamAuth { bearer: identity, expires_at }: StreamAuth) -> Self {
         let mut revocations = node.inner.consensus.replica().revocations();
         // The token may have been revoked since it was checked.
         revocations.mark_changed();
-        Self { bearer, expires: Instant::now() + expires_at.since(Timestamp::now()), revocations }
+        Self { identity, expires: Instant::now() + expires_at.since(Timestamp::now()), revocations }
     }
 
     /// Why the authorization has ended, if it has.
@@ -44,12 +44,12 @@ impl ActiveLease {
         }
         // Before the check, so that a revocation during the check isn't missed.
         self.revocations.mark_unchanged();
-        node.is_revoked(&self.bearer).then_some(AuthReason::Revoked)
+        node.is_revoked(&self.identity).then_some(AuthReason::Revoked)
     }
 
     /// Whether the credential was revoked since [`Self::end_reason`] last checked.
     pub(super) fn is_revoked(&self, node: &Node) -> bool {
-        self.has_revocations() && node.is_revoked(&self.bearer)
+        self.has_revocations() && node.is_revoked(&self.identity)
     }
 
     /// Whether anything was revoked since [`Self::end_reason`] last checked.
@@ -58,12 +58,12 @@ impl ActiveLease {
     }
 }
 
-/// Completes at the next revocation of any credential. Never completes if `lease` is `None`.
-pub(super) async fn revocation(lease: Option<&mut ActiveLease>) {
-    match lease {
+/// Completes at the next revocation of any credential. Never completes if `auth` is `None`.
+pub(super) async fn revocation(auth: Option<&mut ActiveAuth>) {
+    match auth {
         // Marked as changed again, since the check happens later. The sender lives as long as the node.
-        Some(lease) => match lease.revocations.changed().await {
-            Ok(()) => lease.revocations.mark_changed(),
+        Some(auth) => match auth.revocations.changed().await {
+            Ok(()) => auth.revocations.mark_changed(),
             Err(_) => pending().await,
         },
         None => pending().await,

@@ -27,7 +27,7 @@ impl fmt::Debug for TicketId {
 
 /// The identity of a request's token or ticket, which is checked against revocations.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Bearer {
+pub struct TokenIdentity {
     /// The token's `sub`.
     pub subject: Option<String>,
     /// The token's `jti`.
@@ -38,7 +38,7 @@ pub struct Bearer {
     pub ticket: Option<TicketId>,
 }
 
-impl Bearer {
+impl TokenIdentity {
     /// The limit for `sub` and `jti`: they are stored with revocations, and a subject may be a level of a topic name.
     pub const NAME_BYTES_MAX: usize = 255;
 }

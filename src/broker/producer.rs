@@ -10,33 +10,33 @@ use tokio::sync::mpsc::error::SendError;
 use super::Inner;
 use super::batch::{FrameInfo, Serial};
 use super::flush_timer::Job;
-use super::frame::{self, Control, Format};
+use super::frame::{self, Control, PayloadFormat};
 use super::registry::{Append, Reset, Routed};
 use crate::domain::{Cursor, Epoch, Position};
 use crate::state::Event;
 
 /// The producer handle of a broker. There is only one, since calls must come in Raft log order.
-pub struct Feed {
+pub struct Producer {
     inner: Arc<Inner>,
     /// The last encoded SSE event and its cache key: one Mercure update may go to many logs.
     frame: String,
-    encoded: Option<(Serial, Format)>,
+    encoded: Option<(Serial, PayloadFormat)>,
 }
 
 /// Subscribers that have something new. Dropping it wakes them.
 #[derive(Debug)]
 pub(crate) struct DeferredWakeups<'a> {
-    feed: &'a Feed,
+    producer: &'a Producer,
     wake: Vec<Waker>,
 }
 
 impl Drop for DeferredWakeups<'_> {
     fn drop(&mut self) {
-        self.feed.wake(std::mem::take(&mut self.wake));
+        self.producer.wake(std::mem::take(&mut self.wake));
     }
 }
 
-impl Feed {
+impl Producer {
     /// Waking this many tasks takes a few µs. More are left to [`super::FlushTimer`], off the publish path.
     const WAKE_INLINE_MAX: usize = 32;
 
@@ -75,7 +75,7 @@ impl Feed {
         if self.inner.common.is_over_budget() {
             self.send(Job::Trim);
         }
-        (!wake.is_empty()).then(|| DeferredWakeups { feed: self, wake })
+        (!wake.is_empty()).then(|| DeferredWakeups { producer: self, wake })
     }
 
     /// Jumps to a position, after recovery or when a snapshot has replaced the state. Every subscription becomes
@@ -131,7 +131,7 @@ impl Feed {
     }
 }
 
-fn encode(event: &Event, epoch: Epoch, format: Format, out: &mut String) {
+fn encode(event: &Event, epoch: Epoch, format: PayloadFormat, out: &mut String) {
     match event {
         // Has no frame: it only lets patterns find the topic.
         Event::TopicCreated { .. } => {}
@@ -148,8 +148,8 @@ fn encode(event: &Event, epoch: Epoch, format: Format, out: &mut String) {
     }
 }
 
-impl fmt::Debug for Feed {
+impl fmt::Debug for Producer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Feed").field("position", &self.inner.common.position()).finish_non_exhaustive()
+        f.debug_struct("Producer").field("position", &self.inner.common.position()).finish_non_exhaustive()
     }
 }
