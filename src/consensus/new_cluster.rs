@@ -31,7 +31,7 @@ pub enum NewClusterError {
     #[error("nothing was ever applied to it")]
     Empty,
     #[error("the checkpoint is lost or older than the log, which reaches back only to entry {first}")]
-    Gap { first: LogIndex },
+    Hole { first: LogIndex },
     /// The node was removed from the cluster, or never joined it.
     #[error("node {node} is not a member of its cluster")]
     NotMember { node: NodeId },
@@ -128,7 +128,7 @@ pub fn force_new_cluster(
     let purged: Option<LogId> =
         log.state().purged.map(|(_, bytes)| codec::decode(&bytes)).transpose().map_err(io_error)?;
     if stored.applied < purged {
-        return Err(NewClusterError::Gap { first: log.state().first });
+        return Err(NewClusterError::Hole { first: log.state().first });
     }
     let mut last = stored.applied.max(purged);
     let mut membership = stored.membership.membership().clone();
