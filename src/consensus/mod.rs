@@ -31,6 +31,7 @@ mod network;
 mod new_cluster;
 mod options;
 mod peers;
+mod piggyback;
 mod proposer;
 mod receive;
 mod recovery;
@@ -74,6 +75,7 @@ use self::network::Network;
 pub use self::new_cluster::{BackupSummary, NewCluster, NewClusterError, force_new_cluster, inspect_backup, restore};
 pub use self::options::{Options, Timing};
 pub use self::peers::Peers;
+use self::piggyback::Piggyback;
 use self::proposer::Proposer;
 pub use self::recovery::{Recovered, RecoveryError, recover};
 pub use self::replica::{CheckpointError, Progress, Replica};
@@ -133,6 +135,7 @@ struct Inner {
     replica: Replica,
     clock: LogClock,
     proposer: Proposer,
+    piggyback: Piggyback,
     exports: SnapshotExports,
     peers: Peers,
     log: Log,
@@ -192,10 +195,12 @@ impl Consensus {
         let replica = Replica::new(machine, stored, store);
         let exports = SnapshotExports::open(export_dir).map_err(StartError::Exports)?;
         let clock = LogClock::new(replica.clone());
+        let piggyback = Piggyback::default();
         let network = Network {
             peers: peers.clone(),
             replica: replica.clone(),
             clock: clock.clone(),
+            piggyback: piggyback.clone(),
             exports: exports.clone(),
             own_address: member.peer.clone(),
         };
@@ -224,6 +229,7 @@ impl Consensus {
             replica: replica.clone(),
             clock,
             proposer,
+            piggyback,
             exports: exports.clone(),
             peers,
             log: log.clone(),
@@ -263,6 +269,11 @@ impl Consensus {
             return Err(ProposeError::NotLeader);
         }
         self.inner.proposer.propose(commands).await
+    }
+
+    /// Notes that a follower has forwarded a write, and needs to learn of its commit without delay.
+    pub(crate) fn record_forwarded(&self) {
+        self.inner.piggyback.pause();
     }
 
     /// The state that this node has applied.

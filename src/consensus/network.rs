@@ -22,6 +22,7 @@ use serde::de::DeserializeOwned;
 
 use super::log_clock::LogClock;
 use super::peers::Peers;
+use super::piggyback::Piggyback;
 use super::replica::Replica;
 use super::runtime::real_time;
 use super::snapshot::{SnapshotError, SnapshotExports};
@@ -54,6 +55,7 @@ pub(super) struct Network {
     pub(super) peers: Peers,
     pub(super) replica: Replica,
     pub(super) clock: LogClock,
+    pub(super) piggyback: Piggyback,
     pub(super) exports: SnapshotExports,
     /// The address at which others read this node's snapshots.
     pub(super) own_address: String,
@@ -214,7 +216,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
     {
         let session = self.network.peers.next_session();
         let (this, peer) = (&*self, self.peer());
-        let replies = input
+        let replies = this.network.piggyback.filter(input, |request| request.entries.is_empty())
             // Queued one after another, so that they arrive in order; the answers are awaited concurrently.
             .then(move |request| {
                 let peer = peer.clone();
@@ -297,6 +299,7 @@ mod tests {
             clock: LogClock::new(replica.clone()),
             replica,
             exports: SnapshotExports::open(dir.path().join("export")).expect("an empty directory"),
+            piggyback: Piggyback::default(),
             own_address: String::new(),
         };
         // openraft sends votes through the client that it uses for entries.

@@ -316,6 +316,7 @@ impl Node {
     ) -> Result<Proposed, ProposeError> {
         let span = |parent| self.inner.settings.tracer.span(parent, Kind::Server, || COMMIT.into());
         let mut spans: Vec<Span> = traces.into_iter().map(span).collect();
+        self.inner.consensus.record_forwarded();
         self.commit(commands, &mut spans).await
     }
 
