@@ -1,10 +1,22 @@
 //! The limit of open file descriptors, and the share of it for clients.
 
+use std::os::fd::{AsFd, RawFd};
+
+use rustix::io::fcntl_dupfd_cloexec;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tracing::warn;
 
 /// Kept free for the log, the store, and connections from other nodes.
 const RESERVED: u64 = 512;
+
+/// The kernel needs 8 bytes for each.
+const PREALLOCATED_MAX: usize = 1_000_000;
+
+/// Grows the kernel's table of descriptors to fit this many connections, by duplicating `any` to a high number. Otherwise
+/// `accept` blocks for 10 ms or more (an RCU grace period) each time the table doubles, just when many clients reconnect.
+pub(super) fn preallocate(any: impl AsFd, connections: usize) {
+    let _ = fcntl_dupfd_cloexec(any, RawFd::try_from(connections.min(PREALLOCATED_MAX)).expect("a million fit"));
+}
 
 /// Number of client connections that the process has descriptors for, at most `wanted`. Raises the limit if necessary. If
 /// the limit stays very low, clients get half of it.

@@ -178,6 +178,7 @@ pub async fn run(
     let (hub, hub_keys) = hub::load(&settings)?.unzip();
     let options = http::Options { hub: hub.clone(), ..http_options(&settings, auth.clone(), listen)? };
     let limits = connection_limits(&settings);
+    descriptors::preallocate(&clients, limits.connections_max);
     let gate = StartupGate::new(&options);
     let serving = tokio::spawn(http::serve(
         clients,
