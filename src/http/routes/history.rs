@@ -136,7 +136,8 @@ impl App {
 
     /// A message as a line of JSON.
     pub(crate) fn message_json(&self, message: &crate::domain::Message) -> String {
-        let mut json = String::new();
+        // The other fields usually fit into the rest.
+        let mut json = String::with_capacity(message.value.as_str().len() + 192);
         message.write_json(self.node.epoch(), &mut json);
         json.push('\n');
         json
