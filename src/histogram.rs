@@ -29,9 +29,16 @@ impl Default for Counts {
 impl DurationHistogram {
     /// Counts a duration.
     pub fn record(&self, took: Duration) {
+        self.record_many(took, 1);
+    }
+
+    /// Counts a duration `count` times.
+    pub(crate) fn record_many(&self, took: Duration, count: u64) {
         let bucket = bucket(took).min(BUCKETS - 1);
-        self.0.buckets.get(bucket).expect("a bucket, by the line above").fetch_add(1, Ordering::Relaxed);
-        self.0.total_micros.fetch_add(u64::try_from(took.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
+        self.0.buckets.get(bucket).expect("a bucket, by the line above").fetch_add(count, Ordering::Relaxed);
+        self.0
+            .total_micros
+            .fetch_add(u64::try_from(took.as_micros() * u128::from(count)).unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
     /// The exclusive upper bound in microseconds, and the count, of each bucket that isn't empty.

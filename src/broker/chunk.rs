@@ -25,6 +25,11 @@ impl Chunk {
     pub fn framed(&self) -> &[u8] {
         &self.framed
     }
+
+    /// As [`Self::framed`], for a writer that may have to keep them.
+    pub(crate) fn framed_bytes(&self) -> &Bytes {
+        &self.framed
+    }
 }
 
 impl From<&[u8]> for Chunk {

@@ -18,6 +18,7 @@
 //! | `subscription_index` | finds a topic's log, by name or by pattern |
 //! | `topic_log` | one log: a `ring` of `batch`es, its `subscriber_set`, and when to flush |
 //! | `subscription` | output: a cursor into one log, or a `merge` of several, which a `ready_list` notifies |
+//! | `write_group` | writes for the subscribers of a popular topic that have caught up, without waking their tasks |
 //! | `chunk` | frames in the form in which connections write them |
 //! | `flush_timer` | a background task: ends rounds that time out, keeps memory within its budget |
 //!
@@ -32,6 +33,7 @@
 //! - Frames are appended in one order over all logs: if one is visible, so are all before it.
 //! - Locks are taken in the order registry, log, ready list. Each is private to its file and held for a few lines. Nothing
 //!   is woken, encoded or awaited under one.
+//! - A write group's lock comes before a log's, and is held while the group writes. The producer never takes it.
 
 mod batch;
 mod chunk;
@@ -49,6 +51,7 @@ mod subscription_index;
 #[cfg(test)]
 mod tests;
 mod topic_log;
+mod write_group;
 
 use std::fmt;
 use std::sync::Arc;
@@ -63,6 +66,9 @@ pub use frame::PayloadFormat;
 pub use producer::Producer;
 pub use stats::BrokerStats;
 pub use subscription::{Delivery, Subscription};
+#[cfg(test)]
+pub(crate) use write_group::SUBSCRIBERS_MIN;
+pub(crate) use write_group::Sink;
 
 use self::flush_timer::Job;
 use self::registry::Registry;

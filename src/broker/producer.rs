@@ -102,6 +102,7 @@ impl Producer {
         let published = match event {
             Event::Published(message) => {
                 if message.end {
+                    log.set_end(*position);
                     self.inner.common.last_end.fetch_max(position.get(), Ordering::Release);
                 }
                 Some(message.created_at)

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
+use super::batch::BatchSlice;
 use crate::domain::Timestamp;
 use crate::histogram::DurationHistogram;
 
@@ -62,12 +63,12 @@ impl Counters {
         self.rounds_cut.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(super) fn delivered(&self, frames: usize, bytes: usize, oldest: Option<Timestamp>) {
-        if let Some(oldest) = oldest {
-            self.deliveries.record(Timestamp::now().since(oldest));
+    pub(super) fn delivered(&self, batch: &BatchSlice, subscribers: u64) {
+        if let Some(oldest) = batch.oldest {
+            self.deliveries.record_many(Timestamp::now().since(oldest), subscribers);
         }
-        self.delivered_frames.fetch_add(frames as u64, Ordering::Relaxed);
-        self.delivered_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+        self.delivered_frames.fetch_add(batch.frames as u64 * subscribers, Ordering::Relaxed);
+        self.delivered_bytes.fetch_add(batch.chunk.as_ref().len() as u64 * subscribers, Ordering::Relaxed);
     }
 
     pub(super) fn fell_behind(&self) {

@@ -18,6 +18,8 @@ pub(super) enum ReaderState {
     Writing,
     /// It reads at its own pace; no flush waits for it.
     CatchingUp,
+    /// A [write group](super::write_group) reads for it.
+    Suspended,
 }
 
 /// A subscription's key in the set of one log.
@@ -50,6 +52,7 @@ struct StateCounts {
     waiting: usize,
     writing: usize,
     catching_up: usize,
+    suspended: usize,
 }
 
 impl StateCounts {
@@ -59,6 +62,7 @@ impl StateCounts {
             ReaderState::Waiting => &mut self.waiting,
             ReaderState::Writing => &mut self.writing,
             ReaderState::CatchingUp => &mut self.catching_up,
+            ReaderState::Suspended => &mut self.suspended,
         }
     }
 
@@ -162,6 +166,11 @@ impl SubscriberSet {
                 self.counts.change(state, ReaderState::CatchingUp);
             }
         }
+    }
+
+    /// The number of readers of this log only.
+    pub(super) fn single_count(&self) -> usize {
+        self.single.len()
     }
 
     pub(super) fn is_empty(&self) -> bool {

@@ -4,16 +4,19 @@ use std::fmt;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll, Waker, ready};
+
+use tokio::time::Instant;
 
 use super::Inner;
-use super::batch::{BatchSlice, Serial};
+use super::batch::Serial;
 use super::chunk::Chunk;
 use super::frame::PayloadFormat;
 use super::merge::Merge;
 use super::registry::Start;
 use super::subscriber_set::ReaderId;
 use super::topic_log::{Polled, TopicLog};
+use super::write_group::{Member, Membership, SUBSCRIBERS_MIN, Sent, Sink};
 use crate::domain::{Position, Selection};
 use crate::mercure::View;
 
@@ -42,6 +45,8 @@ pub struct Subscription {
     position: Position,
     from: Position,
     behind: bool,
+    /// Whether `serial` is the end of a batch. A subscription may start in the middle of one.
+    is_at_batch_end: bool,
 }
 
 enum Source {
@@ -82,7 +87,7 @@ impl Subscription {
 
     fn starting(inner: Arc<Inner>, Start { serial, position }: Start, source: Source) -> Self {
         inner.common.counters.subscriptions.fetch_add(1, Ordering::Relaxed);
-        Self { inner, source, serial, position, from: position, behind: false }
+        Self { inner, source, serial, position, from: position, behind: false, is_at_batch_end: false }
     }
 
     /// What comes after this position is delivered; everything up to it is history.
@@ -94,6 +99,18 @@ impl Subscription {
     /// The next frames. Cancel-safe: what a dropped call would have returned, the next one returns.
     pub async fn next(&mut self) -> Delivery {
         poll_fn(|context| self.poll_next(context)).await
+    }
+
+    /// As [`Self::next`], but in the meantime a [write group](super::write_group) may send batches to the sink. That stops
+    /// when the future is dropped; `position` and `sent_at` are then those of the last batch sent, if there was one.
+    pub(crate) fn next_or_send<'a>(
+        &'a mut self,
+        sink: impl Fn() -> Option<Box<dyn Sink>>,
+        position: &'a mut Position,
+        sent_at: &'a mut Instant,
+    ) -> impl Future<Output = Delivery> {
+        let mut waiting = Waiting { subscription: self, membership: None, position, sent_at };
+        poll_fn(move |context| waiting.poll(context, &sink))
     }
 
     /// As [`Self::next`], for callers that poll.
@@ -114,11 +131,10 @@ impl Subscription {
                 self.inner.common.counters.fell_behind();
                 Poll::Ready(Delivery::Behind)
             }
-            Polled::Ready(BatchSlice { chunk, frames, oldest, serial, position }) => {
-                self.serial = serial;
-                self.position = position;
-                self.inner.common.counters.delivered(frames, chunk.as_ref().len(), oldest);
-                Poll::Ready(Delivery::Frames { chunk, position })
+            Polled::Ready(batch) => {
+                (self.serial, self.position, self.is_at_batch_end) = (batch.serial, batch.position, true);
+                self.inner.common.counters.delivered(&batch, 1);
+                Poll::Ready(Delivery::Frames { chunk: batch.chunk, position: batch.position })
             }
         }
     }
@@ -139,7 +155,50 @@ impl Subscription {
     pub fn resubscribe(&mut self) -> Position {
         let Start { serial, position } = self.inner.registry.now();
         (self.serial, self.position, self.from, self.behind) = (serial, position, position, false);
+        self.is_at_batch_end = false;
         position
+    }
+}
+
+/// A call of [`Subscription::next_or_send`].
+struct Waiting<'a> {
+    subscription: &'a mut Subscription,
+    membership: Option<Membership>,
+    position: &'a mut Position,
+    sent_at: &'a mut Instant,
+}
+
+impl Waiting<'_> {
+    fn poll(&mut self, context: &mut Context<'_>, sink: impl Fn() -> Option<Box<dyn Sink>>) -> Poll<Delivery> {
+        if let Some(membership) = &self.membership {
+            ready!(membership.poll_resumed(context));
+            self.leave();
+        }
+        let polled = self.subscription.poll_next(context);
+        let Subscription { inner, source, serial, is_at_batch_end, .. } = &*self.subscription;
+        if polled.is_pending()
+            && *is_at_batch_end
+            && let Source::Topic { log, id, .. } = source
+            && log.single_count() >= SUBSCRIBERS_MIN
+            && let sink @ Some(_) = sink()
+        {
+            let member = Member { reader: *id, joined_after: *serial, sent: None, sink, task: context.waker().clone() };
+            self.membership = Membership::join(log, &inner.common, member);
+        }
+        polled
+    }
+
+    fn leave(&mut self) {
+        if let Some(Sent { serial, position, at }) = self.membership.take().and_then(Membership::leave) {
+            (self.subscription.serial, self.subscription.position) = (serial, position);
+            (*self.position, *self.sent_at) = (position.max(*self.position), at);
+        }
+    }
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.leave();
     }
 }
 

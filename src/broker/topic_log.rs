@@ -14,8 +14,9 @@ use super::frame::PayloadFormat;
 use super::ready_list::ReadyList;
 use super::ring::Ring;
 use super::subscriber_set::{ReaderId, ReaderState, SubscriberSet};
+use super::write_group::OpenGroup;
 use super::{BrokerOptions, Common};
-use crate::domain::TopicName;
+use crate::domain::{Position, TopicName};
 
 /// Timers count whole milliseconds, so there is no shorter delay.
 const DELAY_MIN: Duration = Duration::from_millis(1);
@@ -44,6 +45,7 @@ pub(super) struct TopicLog {
     format: PayloadFormat,
     common: Arc<Common>,
     state: Mutex<State>,
+    open_group: OpenGroup,
 }
 
 #[derive(Debug, Default)]
@@ -59,6 +61,8 @@ struct State {
     delay: Option<Duration>,
     /// The topic is deleted, and nothing more will be appended.
     retired: bool,
+    /// The position of the final message, if the topic has had one.
+    end: Option<Position>,
 }
 
 /// The result of polling a log.
@@ -86,7 +90,7 @@ pub(super) enum Parked {
 
 impl TopicLog {
     pub(super) fn new(name: TopicName, format: PayloadFormat, common: Arc<Common>) -> Self {
-        Self { name, format, common, state: Mutex::default() }
+        Self { name, format, common, state: Mutex::default(), open_group: OpenGroup::default() }
     }
 
     pub(super) fn name(&self) -> &TopicName {
@@ -150,6 +154,39 @@ impl TopicLog {
     /// Adds a subscription that learns of this log from its ready list.
     pub(super) fn add_merging_idle(&self, ready_list: Arc<ReadyList>) -> ReaderId {
         self.lock().readers.add_merging(ready_list, ReaderState::Idle)
+    }
+
+    /// Call it before the topic's final message is appended.
+    pub(super) fn set_end(&self, position: Position) {
+        self.lock().end = Some(position);
+    }
+
+    /// Whether a batch up to here may include the topic's final message.
+    pub(super) fn may_end_at(&self, position: Position) -> bool {
+        self.lock().end >= Some(position)
+    }
+
+    /// The number of readers of this log only.
+    pub(super) fn single_count(&self) -> usize {
+        self.lock().readers.single_count()
+    }
+
+    pub(super) fn open_group(&self) -> &OpenGroup {
+        &self.open_group
+    }
+
+    /// Neither wakes a reader nor keeps batches for it until [`Self::resume`]. `false` if it has a batch to take.
+    pub(super) fn suspend(&self, id: ReaderId) -> bool {
+        let readers = &mut self.lock().readers;
+        let is_waiting = readers.is_waiting(id);
+        if is_waiting {
+            readers.set_state(id, ReaderState::Suspended);
+        }
+        is_waiting
+    }
+
+    pub(super) fn resume(&self, id: ReaderId) {
+        self.lock().readers.set_state(id, ReaderState::CatchingUp);
     }
 
     pub(super) fn remove(self: &Arc<Self>, id: ReaderId, wake: &mut Vec<Waker>) {

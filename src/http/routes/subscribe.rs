@@ -17,7 +17,7 @@ use utoipa::IntoParams;
 
 use super::other_parameters;
 use super::start_position::{self, LastEventId};
-use crate::broker::{Chunk, PayloadFormat};
+use crate::broker::{Chunk, PayloadFormat, Sink};
 use crate::domain::{Cursor, Pattern, Selection, TopicName, UserId};
 use crate::http::access::{self, Caller, Topic};
 use crate::http::credentials;
@@ -219,6 +219,7 @@ impl StreamQuery {
             format,
             start,
             tail,
+            // The credential, with whose expiry the stream ends.
             lease: auth,
             reader: presence_user,
             watched: presence_targets,
@@ -313,14 +314,14 @@ pub(crate) struct Events {
 impl Chunks for Events {
     /// `None`: the stream has ended, the server stops, or the replay limit was reached. It always ends
     /// between two events, since chunks hold whole events. If the future is dropped, its events are lost.
-    async fn next(&mut self) -> Option<Chunk> {
+    async fn next(&mut self, connection: Option<&Arc<dyn Sink>>) -> Option<Chunk> {
         if let Some(preamble) = self.preamble.take() {
             return Some(preamble);
         }
         let chunk = tokio::select! {
             biased;
             () = self.stop.as_mut() => return None,
-            chunk = self.stream.next() => chunk,
+            chunk = self.stream.next_or_send(connection) => chunk,
         };
         if chunk.is_none() && self.stream.reached_replay_limit() {
             self.app.metrics.replay_truncated();

@@ -27,6 +27,7 @@ use super::idle::Idle;
 use super::linger::linger;
 use super::socket::Socket;
 use super::sse_writer::SseWriter;
+use super::stream_socket::StreamSocket;
 use super::{CloseReason, Server, Service, ServiceResponse};
 use crate::http::limits::Remote;
 
@@ -92,7 +93,7 @@ where
     }
     driven?;
     let stream = next.lock().unwrap_or_else(PoisonError::into_inner).take().ok_or(CloseReason::Client)?;
-    Ok(SseWriter { socket, stream, stall_timeout, abort: server.abort.clone() })
+    Ok(SseWriter { socket: Arc::new(StreamSocket::new(socket, stall_timeout)), stream, abort: server.abort.clone() })
 }
 
 /// Rejects an oversized request head. `beginning` is the part that was read.

@@ -18,6 +18,7 @@ mod idle;
 mod linger;
 mod socket;
 mod sse_writer;
+mod stream_socket;
 
 use std::convert::Infallible;
 use std::error::Error;
@@ -44,7 +45,7 @@ pub(super) use self::admission::StreamAdmission;
 use self::admission::{Admission, Admitted};
 use self::linger::linger;
 use super::limits::Remote;
-use crate::broker::Chunk;
+use crate::broker::{Chunk, Sink};
 use crate::tls::{AcceptError, Acceptor};
 
 /// How long to wait after running out of file descriptors. New connections wait in the backlog.
@@ -129,8 +130,8 @@ pub(super) enum ServiceResponse<S> {
 
 /// The body of a [`ServiceResponse::Stream`].
 pub(super) trait Chunks: Send + 'static {
-    /// `None` at the end.
-    fn next(&mut self) -> impl Future<Output = Option<Chunk>> + Send;
+    /// `None` at the end. Until it returns, chunks may also be sent straight to `connection`.
+    fn next(&mut self, connection: Option<&Arc<dyn Sink>>) -> impl Future<Output = Option<Chunk>> + Send;
 }
 
 impl<S: Chunks> ServiceResponse<S> {
@@ -140,7 +141,7 @@ impl<S: Chunks> ServiceResponse<S> {
             Self::Complete(response) => response,
             Self::Stream(response) => response.map(|chunks| {
                 Body::from_stream(stream::unfold(chunks, async |mut chunks| {
-                    let chunk = chunks.next().await?;
+                    let chunk = chunks.next(None).await?;
                     Some((Ok::<_, Infallible>(chunk.blocks()), chunks))
                 }))
             }),
@@ -169,6 +170,13 @@ pub(super) enum CloseReason {
     Stalled,
     /// The server stopped.
     Stopped,
+}
+
+impl From<&io::Error> for CloseReason {
+    /// A socket times out when the client has acknowledged nothing for too long: it doesn't read, or its network is gone.
+    fn from(error: &io::Error) -> Self {
+        if error.kind() == io::ErrorKind::TimedOut { Self::Stalled } else { Self::Client }
+    }
 }
 
 /// Serves until `stop`. Then requests in flight get up to [`Limits::drain_timeout`] to finish, and it returns once

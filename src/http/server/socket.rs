@@ -10,6 +10,7 @@ use axum::body::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
+use super::CloseReason;
 use super::connection_state::ConnectionState;
 
 /// Reports reads and flushes to the [`ConnectionState`]. A write fails if it makes no progress for too long, because
@@ -42,10 +43,18 @@ impl<S: Unpin> Socket<S> {
         self.inner
     }
 
+    /// The kernel has the same timeout, and may be the first to notice.
+    fn report_timeout<T>(&self, result: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+        if matches!(&result, Poll::Ready(Err(error)) if CloseReason::from(error) == CloseReason::Stalled) {
+            self.state.write_stalled();
+        }
+        result
+    }
+
     fn check_stall<T>(&mut self, cx: &mut Context<'_>, write: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         if write.is_ready() {
             self.stall = None;
-            return write;
+            return self.report_timeout(write);
         }
         let stall = self.stall.get_or_insert_with(|| Box::pin(sleep(self.stall_timeout)));
         std::task::ready!(stall.as_mut().poll(cx));
@@ -86,7 +95,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Socket<S> {
         if count > 0 {
             self.state.bytes_read(count);
         }
-        read
+        self.report_timeout(read)
     }
 }
 
@@ -124,13 +133,30 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Socket<S> {
 
 #[cfg(test)]
 mod tests {
-    use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
+    use socket2::SockRef;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, copy, duplex, repeat};
+    use tokio::net::{TcpListener, TcpStream};
     use tokio::time::{Instant, advance, timeout};
 
     use super::*;
     use crate::http::Limits;
 
     const STALL: Duration = Duration::from_secs(30);
+
+    #[tokio::test]
+    async fn a_timeout_of_the_kernel_counts_as_a_stall() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let _client = TcpStream::connect(listener.local_addr().expect("bound")).await.expect("a connection");
+        let (server, _) = listener.accept().await.expect("the client");
+        SockRef::from(&server).set_tcp_user_timeout(Some(Duration::from_millis(100))).expect("a socket option");
+        let state = Arc::new(ConnectionState::new(&Limits::default()));
+        let mut socket = Socket::new(server, Vec::new(), Arc::clone(&state), usize::MAX, 2 * STALL);
+        timeout(STALL, copy(&mut repeat(0), &mut socket))
+            .await
+            .expect("the kernel is first")
+            .expect_err("nobody reads");
+        assert!(state.is_stalled());
+    }
 
     #[tokio::test(start_paused = true)]
     async fn only_a_write_without_progress_times_out() {

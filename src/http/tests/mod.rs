@@ -11,6 +11,7 @@ mod history;
 mod hub;
 mod manual;
 mod policies;
+mod popular_topics;
 mod presence;
 mod problems;
 mod publish;

@@ -21,6 +21,14 @@ pub struct StreamAuth {
 #[derive(Debug)]
 pub(super) struct ActiveAuth {
     identity: TokenIdentity,
+    pub(super) check: AuthCheck,
+    /// Wakes the stream at each revocation.
+    pub(super) revocations: watch::Receiver<u64>,
+}
+
+/// How long the last check of a credential holds.
+#[derive(Clone, Debug)]
+pub(super) struct AuthCheck {
     pub(super) expires: Instant,
     /// Changes with every revocation.
     revocations: watch::Receiver<u64>,
@@ -28,44 +36,50 @@ pub(super) struct ActiveAuth {
 
 impl ActiveAuth {
     pub(super) fn new(node: &Node, StreamAuth { bearer: identity, expires_at }: StreamAuth) -> Self {
-        let mut revocations = node.inner.consensus.replica().revocations();
+        let revocations = node.inner.consensus.replica().revocations();
+        let expires = Instant::now() + expires_at.since(Timestamp::now());
+        let mut check = AuthCheck { expires, revocations: revocations.clone() };
         // The token may have been revoked since it was checked.
-        revocations.mark_changed();
-        Self { identity, expires: Instant::now() + expires_at.since(Timestamp::now()), revocations }
+        check.revocations.mark_changed();
+        Self { identity, check, revocations }
     }
 
     /// Why the authorization has ended, if it has.
     pub(super) fn end_reason(&mut self, node: &Node) -> Option<AuthReason> {
-        if self.expires <= Instant::now() {
+        if self.check.expires <= Instant::now() {
             return Some(AuthReason::Expired);
         }
-        if !self.has_revocations() {
+        if !self.check.has_revocations() {
             return None;
         }
         // Before the check, so that a revocation during the check isn't missed.
-        self.revocations.mark_unchanged();
+        self.check.revocations.mark_unchanged();
         node.is_revoked(&self.identity).then_some(AuthReason::Revoked)
     }
 
     /// Whether the credential was revoked since [`Self::end_reason`] last checked.
     pub(super) fn is_revoked(&self, node: &Node) -> bool {
-        self.has_revocations() && node.is_revoked(&self.identity)
+        self.check.has_revocations() && node.is_revoked(&self.identity)
+    }
+}
+
+impl AuthCheck {
+    pub(super) fn is_current(&self, now: Instant) -> bool {
+        now < self.expires && !self.has_revocations()
     }
 
-    /// Whether anything was revoked since [`Self::end_reason`] last checked.
+    /// Whether anything was revoked since [`ActiveAuth::end_reason`] last checked.
     fn has_revocations(&self) -> bool {
         self.revocations.has_changed().unwrap_or(false)
     }
 }
 
-/// Completes at the next revocation of any credential. Never completes if `auth` is `None`.
-pub(super) async fn revocation(auth: Option<&mut ActiveAuth>) {
-    match auth {
-        // Marked as changed again, since the check happens later. The sender lives as long as the node.
-        Some(auth) => match auth.revocations.changed().await {
-            Ok(()) => auth.revocations.mark_changed(),
-            Err(_) => pending().await,
-        },
-        None => pending().await,
+/// Completes at the next revocation of any credential. Never completes for a stream without a credential.
+pub(super) async fn revocation(revocations: Option<&mut watch::Receiver<u64>>) {
+    if let Some(revocations) = revocations
+        && revocations.changed().await.is_ok()
+    {
+        return;
     }
+    pending::<()>().await;
 }

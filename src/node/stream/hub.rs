@@ -45,7 +45,9 @@ impl Node {
             format: PayloadFormat::Value,
             start,
             tail: None,
+            // The credential, with whose expiry the stream ends.
             lease: auth,
+            // No user is marked as present, and no presence is watched.
             reader: None,
             watched: PresenceTargets::default(),
             // No limit: if a publisher reuses an id, a client that is cut off would resume at the same update forever.

@@ -12,6 +12,7 @@ mod cache;
 mod control;
 mod hub;
 mod registry;
+mod sink;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -32,12 +33,13 @@ pub(crate) use self::hub::HubStreamRequest;
 pub(super) use self::registry::StreamRegistry;
 use self::registry::{Registration, SlowGuard};
 pub use self::registry::{StreamMetadata, StreamPhase, StreamStats, StreamView};
+use self::sink::StreamSink;
 use super::history::ReadError;
 use super::migration::MigrationListener;
 use super::presence::{PresenceGuard, PresenceTargets, PresenceUser};
 use super::{Node, NotReady};
 use crate::broker::frame::{Control, GapReason};
-use crate::broker::{Chunk, ChunkBuffer, Delivery, PayloadFormat, Subscription};
+use crate::broker::{Chunk, ChunkBuffer, Delivery, PayloadFormat, Sink, Subscription};
 use crate::consensus::Progress;
 use crate::consensus::wire::{self, kind};
 use crate::domain::{Cursor, Position, Selection, SettingsChange, Timestamp, TopicName};
@@ -206,7 +208,8 @@ impl Node {
             slow: None,
             history_bytes: 0,
             history_bytes_max,
-            pending: VecDeque::new(),
+            // Rarely holds more, and would otherwise allocate room for four.
+            pending: VecDeque::with_capacity(1),
             last_sent,
             timer: Box::pin(sleep_until(last_sent + self.inner.settings.keep_alive)),
             migration: self.inner.migrations.listen(),
@@ -331,6 +334,11 @@ impl Stream {
     /// The next chunk of complete events, never empty. `None` if the stream has ended, and the client should resume.
     /// Not cancel-safe: if the future is dropped, drop the stream too.
     pub async fn next(&mut self) -> Option<Chunk> {
+        self.next_or_send(None).await
+    }
+
+    /// As [`Self::next`], but until it returns, live messages may be sent straight to `connection`.
+    pub(crate) async fn next_or_send(&mut self, connection: Option<&Arc<dyn Sink>>) -> Option<Chunk> {
         loop {
             if let Some(chunk) = self.take_pending() {
                 self.last_sent = Instant::now();
@@ -348,7 +356,7 @@ impl Stream {
                 // Boxed, since a stream is live most of the time, and then needs no memory for these futures.
                 Phase::Waiting { .. } => Box::pin(self.wait()).await,
                 Phase::History { .. } => Box::pin(self.history()).await,
-                Phase::Live => self.live().await,
+                Phase::Live => self.live(connection).await,
             };
             if let Err(error) = step {
                 error!(error = &error as &dyn std::error::Error, "can't read history, ending a stream");
@@ -376,11 +384,20 @@ impl Stream {
         }
     }
 
-    async fn live(&mut self) -> Result<(), ReadError> {
+    async fn live(&mut self, connection: Option<&Arc<dyn Sink>>) -> Result<(), ReadError> {
+        let (auth, revocations) = self.auth.as_deref_mut().map(|auth| (&auth.check, &mut auth.revocations)).unzip();
+        let record = &self.registration.record;
+        let sink = move || -> Option<Box<dyn Sink>> {
+            Some(Box::new(StreamSink {
+                connection: Arc::clone(connection?),
+                auth: auth.cloned(),
+                record: Arc::clone(record),
+            }))
+        };
         tokio::select! {
             // A busy stream doesn't poll the other branches.
             biased;
-            delivery = self.subscription.next() => match delivery {
+            delivery = self.subscription.next_or_send(sink, &mut self.position, &mut self.last_sent) => match delivery {
                 // The frames may come after the revocation.
                 Delivery::Frames { .. } if self.is_revoked() => {}
                 Delivery::Frames { chunk, position } => {
@@ -398,7 +415,7 @@ impl Stream {
             },
             () = self.timer.as_mut() => self.keep_alive(),
             () = self.migration.begun(&self.node.inner.migrations), if self.end.is_none() => {}
-            () = revocation(self.auth.as_deref_mut()) => {}
+            () = revocation(revocations) => {}
         }
         Ok(())
     }
@@ -430,7 +447,7 @@ impl Stream {
             }
             () = self.timer.as_mut() => self.keep_alive(),
             () = self.migration.begun(&self.node.inner.migrations), if self.end.is_none() => {}
-            () = revocation(self.auth.as_deref_mut()) => {}
+            () = revocation(self.auth.as_mut().map(|auth| &mut auth.revocations)) => {}
         }
         Ok(())
     }
@@ -467,7 +484,7 @@ impl Stream {
     /// Sets the timer for the next keep-alive or the end of the stream, whichever comes first.
     fn reset_timer(&mut self) {
         let keep_alive = self.last_sent + self.node.inner.settings.keep_alive;
-        let expires = self.auth.as_ref().map(|auth| auth.expires);
+        let expires = self.auth.as_ref().map(|auth| auth.check.expires);
         let others = [self.end, expires].into_iter().flatten();
         self.timer.as_mut().reset(others.fold(keep_alive, Instant::min));
     }

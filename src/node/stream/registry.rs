@@ -1,7 +1,7 @@
 //! The open streams of a node, for operators who want to know why a client gets nothing.
 //!
-//! Each stream has a record of its own, to which only the stream writes: plain atomic stores. Operators read the records
-//! without asking the streams, which may be stuck.
+//! Each stream has a record of its own, which is updated with plain atomic stores as events are sent. Operators read the
+//! records without asking the streams, which may be stuck.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -37,7 +37,7 @@ struct Entries {
 }
 
 #[derive(Debug)]
-struct Record {
+pub(super) struct Record {
     profile: StreamMetadata,
     since: Timestamp,
     opened: Instant,
@@ -176,6 +176,13 @@ impl StreamRegistry {
 }
 
 impl Record {
+    /// Counts `bytes` of events, up to `position`.
+    pub(super) fn count_sent(&self, bytes: usize, position: Position) {
+        self.position.store(position.get(), Ordering::Relaxed);
+        // A stream has one writer at a time.
+        self.bytes.store(self.bytes.load(Ordering::Relaxed) + bytes as u64, Ordering::Relaxed);
+    }
+
     fn view(&self, id: u64, newest: Position, now: Instant) -> StreamView {
         let read = |number: &AtomicU64| number.load(Ordering::Relaxed);
         let phase = StreamPhase::from_code(self.phase.load(Ordering::Relaxed));
@@ -205,7 +212,7 @@ impl StreamPhase {
 pub(super) struct Registration {
     registry: Arc<StreamRegistry>,
     id: u64,
-    record: Arc<Record>,
+    pub(super) record: Arc<Record>,
 }
 
 impl Registration {
@@ -217,10 +224,8 @@ impl Registration {
 
     /// Records that `bytes` of events, up to `position`, were handed to the connection.
     pub(super) fn record_sent(&self, bytes: usize, position: Position, now: Instant) {
-        let Record { opened, position: reached, bytes: sum, pending_since_ms, .. } = &*self.record;
-        reached.store(position.get(), Ordering::Relaxed);
-        // Only this stream writes to it.
-        sum.store(sum.load(Ordering::Relaxed) + bytes as u64, Ordering::Relaxed);
+        self.record.count_sent(bytes, position);
+        let Record { opened, pending_since_ms, .. } = &*self.record;
         let ms = u64::try_from(now.duration_since(*opened).as_millis()).unwrap_or(u64::MAX);
         pending_since_ms.store(ms.saturating_add(1), Ordering::Relaxed);
     }

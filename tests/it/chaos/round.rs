@@ -20,6 +20,9 @@ const PREFIX: &str = "chaos";
 /// Retention that is large enough to evict nothing.
 const UNBOUNDED_MESSAGES: u64 = 1_000_000;
 
+/// Enough for the broker to form a write group on at least one node.
+const POPULAR_SUBSCRIBERS: usize = 24;
+
 /// State shared by all rounds.
 pub(super) struct Run {
     pub(super) testbed: Testbed,
@@ -154,9 +157,10 @@ impl Run {
         client.ensure_topic_keeping(url, &topics.bounded, Topics::BOUNDED_MESSAGES).await;
     }
 
-    /// One for each topic, and two that read several.
+    /// One for each topic, two that read several, and more for the first topic.
     fn subscribers(&mut self, prefix: &str, topics: &Topics) -> Vec<(RoamingSubscriber, BTreeSet<String>)> {
-        let each = topics.all().map(|topic| (stream_of(topic), BTreeSet::from([topic.clone()])));
+        let popular = std::iter::repeat_n(&topics.unbounded[0], POPULAR_SUBSCRIBERS);
+        let each = topics.all().chain(popular).map(|topic| (stream_of(topic), BTreeSet::from([topic.clone()])));
         let unbounded: Vec<String> = topics.unbounded.iter().map(|topic| format!("topic={topic}")).collect();
         let unbounded = (format!("/sse?{}", unbounded.join("&")), topics.unbounded.iter().cloned().collect());
         let all = (format!("/sse?match={prefix}:*"), topics.all().cloned().collect());

@@ -1,0 +1,208 @@
+//! Writes a topic's batches to many subscribers from one task.
+//!
+//! Waking and polling a subscriber's own task costs a third as much as the write itself, mostly in cache misses. So a
+//! subscription that has caught up with a popular topic joins a *write group*: it suspends its reader of the topic's log, and
+//! the group reads for all its members and writes to their [`Sink`]s. A member reads for itself again as soon as its sink
+//! refuses a batch, or its task has something else to do.
+//!
+//! The log keeps a batch until all active readers have taken it. A member's reader is suspended and resumed under the group's
+//! lock, while the group's reader is not ahead of it. So no batch is dropped in between.
+
+use std::future::poll_fn;
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::task::{Context, Poll, Waker};
+
+use slab::Slab;
+use tokio::task::AbortHandle;
+use tokio::task::coop::consume_budget;
+use tokio::time::Instant;
+
+use super::Common;
+use super::batch::{BatchSlice, Serial};
+use super::chunk::Chunk;
+use super::subscriber_set::ReaderId;
+use super::topic_log::{Polled, TopicLog};
+use crate::domain::Position;
+
+/// With fewer subscribers to a topic, a group's task and memory don't pay off.
+pub(crate) const SUBSCRIBERS_MIN: usize = 8;
+
+/// A group writes under its lock, and on one core. This many small writes take less than a millisecond.
+pub(super) const MEMBERS_MAX: usize = 64;
+
+const LOCK: &str = "nothing panics under these locks";
+
+/// A subscriber's connection.
+pub(crate) trait Sink: Send + Sync {
+    /// Accepts a whole chunk, whose last event is at `position`, or nothing of it (`false`). Never waits.
+    fn try_send(&self, chunk: &Chunk, position: Position, now: Instant) -> bool;
+}
+
+/// The last batch that a sink has accepted.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Sent {
+    pub(super) serial: Serial,
+    pub(super) position: Position,
+    pub(super) at: Instant,
+}
+
+/// A subscription in a group.
+pub(super) struct Member {
+    pub(super) reader: ReaderId,
+    /// The end of the last batch that it took before it joined. The group may not be there yet.
+    pub(super) joined_after: Serial,
+    pub(super) sent: Option<Sent>,
+    /// `None` once its reader is resumed.
+    pub(super) sink: Option<Box<dyn Sink>>,
+    pub(super) task: Waker,
+}
+
+/// The newest group of a log, which takes new members until it is full.
+#[derive(Default)]
+pub(super) struct OpenGroup(Mutex<Weak<WriteGroup>>);
+
+struct WriteGroup {
+    log: Arc<TopicLog>,
+    common: Arc<Common>,
+    reader: ReaderId,
+    state: Mutex<State>,
+}
+
+struct State {
+    /// Everything up to here was offered to the members.
+    serial: Serial,
+    members: Slab<Member>,
+    /// `None` once the group is closed.
+    task: Option<AbortHandle>,
+}
+
+/// A member's handle, with which it must [leave](Self::leave).
+pub(super) struct Membership {
+    group: Arc<WriteGroup>,
+    key: usize,
+}
+
+impl Membership {
+    /// Joins the open group of a log, or starts one. `None` if a flush has woken the member in the meantime.
+    pub(super) fn join(log: &Arc<TopicLog>, common: &Arc<Common>, member: Member) -> Option<Self> {
+        let mut open = log.open_group().0.lock().expect(LOCK);
+        if let Some(group) = open.upgrade() {
+            let mut state = group.lock();
+            if state.task.is_some() && state.members.len() < MEMBERS_MAX {
+                return group.admit(&mut state, member);
+            }
+        }
+        let state = Mutex::new(State { serial: member.joined_after, members: Slab::new(), task: None });
+        let group =
+            Arc::new(WriteGroup { log: Arc::clone(log), common: Arc::clone(common), reader: log.add_single(), state });
+        *open = Arc::downgrade(&group);
+        let mut state = group.lock();
+        state.task = Some(tokio::spawn(Arc::clone(&group).run()).abort_handle());
+        group.admit(&mut state, member)
+    }
+
+    /// Ready once the group no longer writes for this member.
+    pub(super) fn poll_resumed(&self, cx: &Context<'_>) -> Poll<()> {
+        let mut state = self.group.lock();
+        match state.members.get_mut(self.key).filter(|member| member.sink.is_some()) {
+            Some(member) => {
+                member.task.clone_from(cx.waker());
+                Poll::Pending
+            }
+            None => Poll::Ready(()),
+        }
+    }
+
+    /// Nothing is sent to the sink afterwards, and the member's reader continues after the result.
+    pub(super) fn leave(self) -> Option<Sent> {
+        let mut state = self.group.lock();
+        let mut member = state.members.remove(self.key);
+        member.resume(&self.group.log);
+        if state.members.is_empty() {
+            self.group.close(&mut state);
+        }
+        member.sent
+    }
+}
+
+impl WriteGroup {
+    fn admit(self: &Arc<Self>, state: &mut State, member: Member) -> Option<Membership> {
+        if self.log.suspend(member.reader) {
+            return Some(Membership { group: Arc::clone(self), key: state.members.insert(member) });
+        }
+        if state.members.is_empty() {
+            self.close(state);
+        }
+        None
+    }
+
+    /// Runs until the group is closed.
+    async fn run(self: Arc<Self>) {
+        loop {
+            poll_fn(|cx| self.poll_batch(cx)).await;
+            consume_budget().await;
+        }
+    }
+
+    fn poll_batch(&self, cx: &Context<'_>) -> Poll<()> {
+        let mut state = self.lock();
+        if state.task.is_none() {
+            return Poll::Pending;
+        }
+        let mut wake = Vec::new();
+        let polled = self.log.take(self.reader, state.serial, cx.waker(), &mut wake);
+        // The other readers of a new round write at the same time.
+        wake.drain(..).for_each(Waker::wake);
+        match polled {
+            Polled::Pending => return Poll::Pending,
+            Polled::Ready(batch) if !self.log.may_end_at(batch.position) => self.write(&mut state, &batch, &mut wake),
+            // Each subscriber handles the end of its topic, or reads history, by itself.
+            Polled::Ready(_) | Polled::Behind => self.close(&mut state),
+        }
+        drop(state);
+        wake.into_iter().for_each(Waker::wake);
+        Poll::Ready(())
+    }
+
+    fn write(&self, state: &mut State, batch: &BatchSlice, wake: &mut Vec<Waker>) {
+        let sent = Sent { serial: batch.serial, position: batch.position, at: Instant::now() };
+        let mut accepted = 0;
+        for (_, member) in &mut state.members {
+            let Some(sink) = member.sink.as_ref().filter(|_| member.joined_after < sent.serial) else { continue };
+            if sink.try_send(&batch.chunk, sent.position, sent.at) {
+                member.sent = Some(sent);
+                accepted += 1;
+            } else {
+                member.resume(&self.log);
+                wake.push(member.task.clone());
+            }
+        }
+        state.serial = sent.serial;
+        self.common.counters.delivered(batch, accepted);
+    }
+
+    /// Resumes all members, and then removes the group's reader.
+    fn close(&self, state: &mut State) {
+        let Some(task) = state.task.take() else { return };
+        task.abort();
+        let mut wake = Vec::new();
+        for (_, member) in &mut state.members {
+            member.resume(&self.log);
+            wake.push(member.task.clone());
+        }
+        self.log.remove(self.reader, &mut wake);
+        wake.into_iter().for_each(Waker::wake);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().expect(LOCK)
+    }
+}
+
+impl Member {
+    fn resume(&mut self, log: &TopicLog) {
+        if self.sink.take().is_some() {
+            log.resume(self.reader);
+        }
+    }
+}

@@ -1,0 +1,207 @@
+//! The socket of an HTTP/1.1 stream, shared by the stream's task and the broker.
+//!
+//! Either may begin a write. If the kernel doesn't take all of it at once, the stream's task finishes it, and the socket
+//! refuses further chunks until then.
+
+use std::future::poll_fn;
+use std::io;
+use std::pin::Pin;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Waker, ready};
+use std::time::Duration;
+
+use bytes::{Buf, Bytes};
+use futures_util::FutureExt;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::task::coop::unconstrained;
+use tokio::time::{Instant, Sleep, sleep};
+
+use super::CloseReason;
+use crate::broker::{Chunk, Sink};
+use crate::domain::Position;
+
+/// How much a client may send after its request. It is ignored: some clients pipeline a request or two.
+const IGNORED_BYTES_MAX: usize = 16 * 1024;
+
+#[derive(Debug)]
+pub(super) struct StreamSocket<I>(Mutex<State<I>>);
+
+#[derive(Debug)]
+struct State<I> {
+    io: I,
+    /// The outcome of the last write. Boxed, since most streams never have anything unsent.
+    unsent: Result<Option<Box<Unsent>>, CloseReason>,
+    ignored_bytes: usize,
+    stall_timeout: Duration,
+    /// The stream's task.
+    task: Waker,
+}
+
+/// The rest of a write, and the deadline for its next progress.
+#[derive(Debug)]
+struct Unsent {
+    bytes: Bytes,
+    stall: Pin<Box<Sleep>>,
+}
+
+impl<I: AsyncRead + AsyncWrite + Unpin> StreamSocket<I> {
+    pub(super) fn new(io: I, stall_timeout: Duration) -> Self {
+        Self(Mutex::new(State { io, unsent: Ok(None), ignored_bytes: 0, stall_timeout, task: Waker::noop().clone() }))
+    }
+
+    /// Finishes the last write, and then writes `bytes`.
+    pub(super) async fn write(&self, bytes: &Bytes) -> Result<(), CloseReason> {
+        let mut has_begun = false;
+        poll_fn(|cx| {
+            let mut state = self.lock();
+            if !has_begun {
+                ready!(state.poll_flush(cx))?;
+                state.begin_write(bytes);
+                has_begun = true;
+            }
+            state.poll_flush(cx)
+        })
+        .await
+    }
+
+    /// Finishes the broker's writes, until the client closes the connection, stops reading, or sends too much.
+    pub(super) fn poll_closed(&self, cx: &mut Context<'_>) -> Poll<CloseReason> {
+        let mut state = self.lock();
+        state.task.clone_from(cx.waker());
+        if let Poll::Ready(Err(reason)) = state.poll_flush(cx) {
+            return Poll::Ready(reason);
+        }
+        let mut buffer = [0; 1024];
+        while state.ignored_bytes <= IGNORED_BYTES_MAX {
+            let mut buf = ReadBuf::new(&mut buffer);
+            match ready!(Pin::new(&mut state.io).poll_read(cx, &mut buf)) {
+                Ok(()) if !buf.filled().is_empty() => state.ignored_bytes += buf.filled().len(),
+                Ok(()) => break,
+                Err(error) => return Poll::Ready(CloseReason::from(&error)),
+            }
+        }
+        Poll::Ready(CloseReason::Client)
+    }
+
+    pub(super) async fn shut_down(&self) -> io::Result<()> {
+        poll_fn(|cx| Pin::new(&mut self.lock().io).poll_shutdown(cx)).await
+    }
+
+    pub(super) fn stall_timeout(&self) -> Duration {
+        self.lock().stall_timeout
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State<I>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl<I: AsyncRead + AsyncWrite + Send + Unpin> Sink for StreamSocket<I> {
+    fn try_send(&self, chunk: &Chunk, _: Position, _: Instant) -> bool {
+        let mut state = self.lock();
+        if !state.is_flushed() {
+            return false;
+        }
+        state.begin_write(chunk.framed_bytes());
+        if !state.is_flushed() {
+            state.task.wake_by_ref();
+        }
+        true
+    }
+}
+
+impl<I: AsyncWrite + Unpin> State<I> {
+    fn is_flushed(&self) -> bool {
+        matches!(self.unsent, Ok(None))
+    }
+
+    /// Writes as much as is possible without waiting, and keeps the rest.
+    fn begin_write(&mut self, bytes: &Bytes) {
+        let mut rest = bytes.as_ref();
+        // An exhausted tokio coop budget would look like a full socket buffer.
+        self.unsent = match unconstrained(poll_fn(|cx| poll_write_all(&mut self.io, cx, &mut rest))).now_or_never() {
+            Some(written) => written.map(|()| None),
+            None => {
+                let stall = Box::pin(sleep(self.stall_timeout));
+                Ok(Some(Box::new(Unsent { bytes: bytes.slice_ref(rest), stall })))
+            }
+        };
+    }
+
+    fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), CloseReason>> {
+        let Some(unsent) = self.unsent.as_mut().map_err(|reason| *reason)? else { return Poll::Ready(Ok(())) };
+        let before = unsent.bytes.len();
+        if let Poll::Ready(written) = poll_write_all(&mut self.io, cx, &mut unsent.bytes) {
+            self.unsent = written.map(|()| None);
+            return Poll::Ready(written);
+        }
+        if unsent.bytes.len() < before {
+            unsent.stall.as_mut().reset(Instant::now() + self.stall_timeout);
+        }
+        unsent.stall.as_mut().poll(cx).map(|()| Err(CloseReason::Stalled))
+    }
+}
+
+/// Writes and flushes `bytes`, advancing them past the written part.
+fn poll_write_all(
+    io: &mut (impl AsyncWrite + Unpin),
+    cx: &mut Context<'_>,
+    bytes: &mut impl Buf,
+) -> Poll<Result<(), CloseReason>> {
+    while bytes.has_remaining() {
+        match ready!(Pin::new(&mut *io).poll_write(cx, bytes.chunk())) {
+            Ok(0) => return Poll::Ready(Err(CloseReason::Client)),
+            Ok(written) => bytes.advance(written),
+            Err(error) => return Poll::Ready(Err(CloseReason::from(&error))),
+        }
+    }
+    Pin::new(io).poll_flush(cx).map_err(|error| CloseReason::from(&error))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use tokio::io::{AsyncReadExt, BufWriter, duplex};
+    use tokio::task::yield_now;
+    use tokio::time::advance;
+
+    use super::*;
+
+    const STALL: Duration = Duration::from_secs(30);
+
+    fn send(socket: &impl Sink, text: &str) -> bool {
+        socket.try_send(&text.as_bytes().into(), Position::ZERO, Instant::now())
+    }
+
+    #[tokio::test]
+    async fn a_partial_write_is_finished_before_anything_else_is_written() {
+        let (mut client, server) = duplex(4);
+        // Like TLS, it accepts all bytes, and then can't flush them.
+        let socket = StreamSocket::new(BufWriter::new(server), STALL);
+        assert!(send(&socket, "first"));
+        assert!(!send(&socket, "refused"));
+        let (last, mut received) = (Bytes::from("last"), String::new());
+        let write = async move { socket.write(&last).await };
+        let (written, _) = tokio::join!(write, client.read_to_string(&mut received));
+        assert_eq!((written, received.as_str()), (Ok(()), "5\r\nfirst\r\nlast"));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_waiting_task_continues_a_partial_write_until_it_stalls() {
+        let (mut client, server) = duplex(1);
+        let socket = Arc::new(StreamSocket::new(server, STALL));
+        let shared = Arc::clone(&socket);
+        let closed = tokio::spawn(poll_fn(move |cx| shared.poll_closed(cx)));
+        yield_now().await;
+        assert!(send(&*socket, "first"));
+        for byte in *b"5\r\n" {
+            advance(STALL - Duration::from_secs(1)).await;
+            assert_eq!(client.read_u8().await.expect("a byte"), byte);
+            yield_now().await;
+        }
+        let last_progress = Instant::now();
+        assert_eq!(closed.await.expect("no panic"), CloseReason::Stalled);
+        assert_eq!(last_progress.elapsed().as_secs(), STALL.as_secs());
+    }
+}

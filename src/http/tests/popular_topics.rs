@@ -1,0 +1,116 @@
+//! Streams of a topic with many subscribers, to whose sockets the broker writes directly.
+
+use futures_util::poll;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::sockets::{Client, Server};
+use super::*;
+use crate::broker::{Chunk, PayloadFormat, SUBSCRIBERS_MIN, Sink};
+use crate::domain::{Position, Revoked, Selection, Timestamp, TokenIdentity, TopicName};
+use crate::http::Limits;
+use crate::node::{PresenceTargets, Start, StreamAuth, StreamRequest};
+
+/// Subscribers that have caught up with the topic `t`.
+async fn subscribed() -> (Server, Vec<Client>) {
+    let server = Server::with(Limits::default()).await;
+    server.api.post("/topics", r#"{"name":"t"}"#).await;
+    let mut clients = Vec::new();
+    for _ in 0..SUBSCRIBERS_MIN {
+        let mut client = server.connect().await;
+        client.write("GET /topics/t/sse?format=value HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
+        client.until("event: repl.ready").await;
+        clients.push(client);
+    }
+    server.api.post("/topics/t", r#"{"value":"first"}"#).await;
+    for client in &mut clients {
+        client.until("first\"\n\n\r\n").await;
+    }
+    (server, clients)
+}
+
+/// The content of a chunked body, which must be complete.
+fn unchunked(mut body: &str) -> String {
+    let mut content = String::new();
+    while body != "0\r\n\r\n" {
+        let (size, rest) = body.split_once("\r\n").expect("a chunk size");
+        let (chunk, rest) = rest.split_at(usize::from_str_radix(size, 16).expect("hexadecimal"));
+        content.push_str(chunk);
+        body = rest.strip_prefix("\r\n").expect("the end of a chunk");
+    }
+    content
+}
+
+fn values(body: &str) -> Vec<String> {
+    let value = |line: &str| Some(line.strip_prefix("data: \"")?.strip_suffix('"')?.to_owned());
+    unchunked(body).lines().filter_map(value).collect()
+}
+
+#[tokio::test]
+async fn all_streams_end_with_their_topic() {
+    let (server, clients) = subscribed().await;
+    server.api.post("/topics/t", r#"{"value":"second"}"#).await;
+    server.api.post("/topics/t", r#"{"value":"last","end":true}"#).await;
+    for mut client in clients {
+        assert_eq!(values(&client.rest().await), ["second", "last"]);
+    }
+}
+
+#[tokio::test]
+async fn clients_that_pause_get_every_byte_once() {
+    let (server, clients) = subscribed().await;
+    // More than the sockets and the broker buffer.
+    let published: Vec<_> = (0..30).map(|number| format!("{number:x>40000}")).collect();
+    for (number, value) in published.iter().enumerate() {
+        server.api.post("/topics/t", format!(r#"{{"value":"{value}","end":{}}}"#, number == 29)).await;
+    }
+    for mut client in clients {
+        assert!(values(&client.rest().await) == published);
+    }
+}
+
+/// Counts the chunks that it accepts.
+impl Sink for watch::Sender<usize> {
+    fn try_send(&self, _: &Chunk, _: Position, _: Instant) -> bool {
+        self.send_modify(|count| *count += 1);
+        true
+    }
+}
+
+#[tokio::test]
+async fn nothing_is_sent_after_a_revocation_even_before_the_stream_notices_it() {
+    let (server, mut clients) = subscribed().await;
+    let (node, expires_at) = (&server.api.app().node, Timestamp::from_millis(4_000_000_000_000));
+    let bearer = TokenIdentity { token: Some("stolen".to_owned()), ..TokenIdentity::default() };
+    let request = StreamRequest {
+        selection: Selection { topics: [TopicName::parse("t").expect("a name")].into(), ..Selection::default() },
+        format: PayloadFormat::Value,
+        start: Start::Now,
+        tail: None,
+        lease: Some(StreamAuth { bearer, expires_at }),
+        reader: None,
+        watched: PresenceTargets::default(),
+        history_bytes_max: u64::MAX,
+        address: None,
+    };
+    let mut stream = node.stream(request).expect("a stream");
+    let mut publish = async |value: &str| {
+        server.api.post("/topics/t", format!(r#"{{"value":"{value}"}}"#)).await;
+        clients[0].until(value).await;
+    };
+    stream.next().await.expect("repl.ready");
+    publish("second").await;
+    stream.next().await.expect("a message");
+
+    let (sink, sent) = watch::channel(0);
+    let sink: Arc<dyn Sink> = Arc::new(sink);
+    let mut next = Box::pin(stream.next_or_send(Some(&sink)));
+    assert!(poll!(&mut next).is_pending());
+    publish("third").await;
+    assert_eq!(*sent.borrow(), 1);
+    node.revoke(Revoked::Token("stolen".to_owned()), expires_at, Instant::now() + SOON).await.expect("revoked");
+    publish("secret").await;
+    assert_eq!(*sent.borrow(), 1);
+    let last = String::from_utf8(next.await.expect("a last event").as_ref().to_vec()).expect("UTF-8");
+    assert!(last.starts_with("event: repl.auth\n") && !last.contains("secret"), "{last}");
+}
