@@ -139,8 +139,8 @@ impl Injector<'_> {
                 self.load.wait_for_acks(5 * ACKS_DURING_FAULT).await;
                 self.testbed.disks[node].free();
             }
-            Fault::DamageLog => self.damage(follower, "log/.seg, the newest").await,
-            Fault::DamageCheckpoint => self.damage(follower, "state/db").await,
+            Fault::DamageLog => self.damage(follower, "log/.seg").await,
+            Fault::DamageCheckpoint => self.damage(follower, "state/state-/db").await,
             Fault::LoseDisk => {
                 self.cluster().nodes[follower].kill();
                 self.load.wait_for_acks(ACKS_DURING_FAULT).await;
@@ -225,9 +225,8 @@ impl Injector<'_> {
     async fn damage(&mut self, node: usize, kind: &str) {
         self.cluster().nodes[node].kill();
         let mut files = files_by_kind(&self.cluster().nodes[node].data_dir());
-        if let Some(file) = files.remove(kind) {
-            Damage::BitInMiddle.apply(&file);
-        }
+        let newest = files.remove(&format!("{kind}, the newest")).or_else(|| files.remove(kind));
+        Damage::BitInMiddle.apply(&newest.expect("a file of this kind"));
         self.load.wait_for_acks(ACKS_DURING_FAULT).await;
         if !self.cluster().nodes[node].tries_to_start().await {
             self.rejoin(node).await;
