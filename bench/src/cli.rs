@@ -60,7 +60,8 @@ pub(crate) fn parse() -> Invocation {
     let mode = match name {
         "publish" => Mode::Publish(publish::Options {
             under_test: under_test(matches, |system| {
-                system.is_durable() && system.takes_batches_of(one(matches, "batch"))
+                // axum stores nothing: it shows what the HTTP request alone costs.
+                (system.is_durable() || system == System::Axum) && system.takes_batches_of(one(matches, "batch"))
             }),
             publishers: many(matches, "publishers"),
             batch: one(matches, "batch"),

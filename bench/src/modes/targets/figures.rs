@@ -71,7 +71,9 @@ pub(super) fn plots(results: &Measurements, options: &Options) -> Vec<Plot> {
     let cpu = bars(|system| paced.median(|row| row.0.system == system, |row| row.0.server_us_per_delivery));
     let deliveries = bars(|system| saturated.per_cpu_second(system));
     let memory = bars(|system| idle.median(|row| row.system == system, |row| row.pss_kib_per_subscriber));
-    let acks = bars(|system| publish.at(system, options.scaled(64), |row| row.acks_per_server_cpu_second));
+    let acks = bars(|system| {
+        publish.at(system, options.scaled(64), |row| row.acks_per_server_cpu_second).filter(|_| system.is_durable())
+    });
     vec![
         Plot::bars("paced-cpu", "Server CPU of one delivery (less is better)", "µs", cpu),
         Plot::bars(
@@ -110,6 +112,7 @@ fn publishes(runs: &PublishRuns) -> Table {
         |row| vec![name(row.system), count(row.publishers)],
         &[
             ("Messages/s", |row| Some(row.acks_per_second)),
+            ("CPU µs/message", |row| Some(1e6 / row.acks_per_server_cpu_second)),
             ("p50 ms", |row| Some(ms(row.ack.p50_us))),
             ("p99 ms", |row| Some(ms(row.ack.p99_us))),
         ],

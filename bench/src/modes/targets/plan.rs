@@ -11,8 +11,8 @@ use crate::meter::affinity;
 use crate::modes::delivery::{self, LoadLimit};
 use crate::modes::{failover, fanout, idle, latency, publish, replay, resume, scale, topics};
 use crate::systems::System::{
-    self, Centrifugo, Etcd, Floor, Jetstream, JetstreamSync, Mercure, Nats, Nchan, Node, NodeRedis, RedisStreams, Repl,
-    Repl3, ReplHub, ReplHub3,
+    self, Axum, Centrifugo, Etcd, Floor, Jetstream, JetstreamSync, Mercure, Nats, Nchan, Node, NodeRedis, RedisStreams,
+    Repl, Repl3, ReplHub, ReplHub3,
 };
 use crate::systems::{Setup, SystemsUnderTest};
 
@@ -80,7 +80,7 @@ impl Measurements {
                 plan.idle(unpinned(&[Mercure, Centrifugo, Nchan, Node]), 1).await,
             ),
             publish: Runs::merge(
-                plan.publish(unpinned(&[Repl, Repl3, JetstreamSync, RedisStreams]), &[1, 64, 256], 1).await,
+                plan.publish(unpinned(&[Repl, Repl3, JetstreamSync, RedisStreams, Axum]), &[1, 64, 256], 1).await,
                 plan.publish(unpinned(&[Jetstream, Etcd]), &[64], 1).await,
             ),
             batches: plan.publish(unpinned(&[Repl3]), &[64], 64).await,
