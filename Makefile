@@ -20,9 +20,11 @@ help: ## List the targets
 run: ## Start a broker on this machine (ARGS="…" are its arguments)
 	$(CARGO) run --release --locked -- $(ARGS)
 
-# Modules of tests/it about faults, disks and load, which take most of the time. `make test` leaves them out, `make verify` doesn't.
-SLOW := bootstrap:: chaos:: damage:: disaster:: failing_disk:: failover:: full_disk:: health:: soak::
+# Tests in tests/it about faults, disks and load, which take most of the time. `make test` leaves them out, `make verify` doesn't.
+SLOW := bootstrap:: chaos:: damage:: disaster:: failing_disk:: failover:: full_disk:: health:: limits:: soak:: under_load
 
+# These tests wait for timers and other processes about half of the time.
+test: export RUST_TEST_THREADS ?= $(shell echo $$((2 * $$(nproc))))
 test: ## Run the unit tests and most integration tests: for use while you work
 	UPDATE_GOLDENFILES= $(CARGO) test --locked --lib
 	UPDATE_GOLDENFILES= $(CARGO) test --locked --test it -- $(addprefix --skip ,$(SLOW))
