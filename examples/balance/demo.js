@@ -6,8 +6,8 @@ import {createClient, getCluster} from '../../clients/ts/dist/index.js'
 const TOPIC = 'balance'
 
 /** Messages per page of history, and concurrent requests for it: enough to use up a core. */
-const PAGE = 1_000
-const AT_ONCE = 4
+const PAGE_SIZE = 1_000
+const CONCURRENCY = 4
 
 /** Puts nodes under load, and connects clients that choose a node. */
 export class Demo {
@@ -24,7 +24,7 @@ export class Demo {
   /** Creates the topic, with a page of history. */
   async prepare(options) {
     const path = `/topics/${TOPIC}`
-    const lines = Array.from({length: PAGE}, (_, n) => JSON.stringify({value: n, key: `${n}`}))
+    const lines = Array.from({length: PAGE_SIZE}, (_, n) => JSON.stringify({value: n, key: `${n}`}))
     const headers = {'Content-Type': 'application/json'}
     const topic = {method: 'POST', path: '/topics', headers, body: JSON.stringify({name: TOPIC})}
     await this.#client.request({...topic, ...options})
@@ -35,10 +35,10 @@ export class Demo {
   /** The cluster, with the load and clients of this demo on each node. */
   async state(options) {
     const {nodes, leader} = await getCluster(this.#client, options)
-    return {leader, nodes: nodes.map((node) => ({...node, ...this.#of(node)}))}
+    return {leader, nodes: nodes.map((node) => ({...node, ...this.#usageOf(node)}))}
   }
 
-  #of({clientUrl}) {
+  #usageOf({clientUrl}) {
     const here = this.#clients.filter(({state}) => state.url === clientUrl)
     return {isLoaded: this.#loads.has(clientUrl), clients: here.length}
   }
@@ -50,22 +50,22 @@ export class Demo {
     if (!isLoaded) return
     const stop = new AbortController()
     this.#loads.set(url, stop)
-    for (let n = 0; n < AT_ONCE; n++) this.#read(url, stop.signal)
+    for (let n = 0; n < CONCURRENCY; n++) this.#read(url, stop.signal)
   }
 
-  /** Not with `fetch`, which would use more CPU than the node. */
+  /** Avoids `fetch`, which would use more CPU than the node. */
   #read(url, signal) {
     const agent = new Agent({keepAlive: true, maxSockets: 1})
     signal.addEventListener('abort', () => agent.destroy())
-    const again = () => {
+    const readPage = () => {
       if (signal.aborted) return
-      const request = get(`${url}/topics/${TOPIC}/messages?limit=${PAGE}`, {agent}, (response) => {
-        response.resume().on('end', again)
+      const request = get(`${url}/topics/${TOPIC}/messages?limit=${PAGE_SIZE}`, {agent}, (response) => {
+        response.resume().on('end', readPage)
       })
       // A dead node has no load.
       request.on('error', () => this.load(url, false))
     }
-    again()
+    readPage()
   }
 
   /** Connects clients, one after another. Each asks any node where to connect. */

@@ -18,7 +18,7 @@ const actions = {
   '/disconnect': () => demo.disconnect(),
 }
 
-async function answer(request, response) {
+async function respond(request, response) {
   const [file, type] = FILES[request.url] ?? []
   if (file) {
     response.writeHead(200, {'Content-Type': type})
@@ -26,20 +26,20 @@ async function answer(request, response) {
   }
   let body = {}
   if (request.method === 'GET' && request.url === '/state') body = await demo.state({patienceMs: 1_000})
-  else if (request.method === 'POST' && actions[request.url]) await actions[request.url](await read(request))
+  else if (request.method === 'POST' && actions[request.url]) await actions[request.url](await readJson(request))
   else response.statusCode = 404
   response.setHeader('Content-Type', 'application/json')
   response.end(JSON.stringify(body))
 }
 
-async function read(request) {
+async function readJson(request) {
   let text = ''
-  for await (const piece of request) text += piece
+  for await (const chunk of request) text += chunk
   return JSON.parse(text)
 }
 
 const server = createServer((request, response) => {
-  answer(request, response).catch(({message}) => response.writeHead(502).end(message))
+  respond(request, response).catch(({message}) => response.writeHead(502).end(message))
 })
 await demo.prepare({patienceMs: 60_000})
 server.listen(Number(PORT), '127.0.0.1', () => console.log(`the demo is at http://localhost:${server.address().port}/`))

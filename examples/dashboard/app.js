@@ -11,15 +11,15 @@ const TYPES = {
 /** The page, and the client that it imports: files by path. */
 const FILES = new Map([...filesOf('/', 'page/'), ...filesOf('/client/', '../../clients/ts/dist/')])
 
-/** The shop's server: the page, where its brokers are, and what is in the database. */
+/** The shop's server: serves the page, the brokers' URLs, and the orders in the database. */
 export function createApp({database, brokers}) {
-  const answers = {'/brokers': () => brokers, '/orders': () => database.orders()}
+  const routes = {'/brokers': () => brokers, '/orders': () => database.orders()}
   return createServer(({url}, response) => {
     const file = FILES.get(url === '/' ? '/index.html' : url)
     response.setHeader('Cache-Control', 'no-store')
     response.setHeader('Content-Type', file ? TYPES[extname(file.pathname)] : 'application/json')
     if (file) createReadStream(file).pipe(response)
-    else if (answers[url]) response.end(JSON.stringify(answers[url]()))
+    else if (routes[url]) response.end(JSON.stringify(routes[url]()))
     else response.writeHead(404).end('{}')
   })
 }

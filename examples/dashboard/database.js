@@ -26,10 +26,10 @@ export class Database {
     this.#commit({id: ++this.#lastId, version: 1, state: STATES[0], customer, item, price})
   }
 
-  /** Does what customers and staff would do next: the fewer orders are open, the likelier is a new one. */
-  work() {
+  /** Places or advances a random order. The fewer orders are open, the likelier a new one is. */
+  simulateChange() {
     const order = this.orders()[Math.floor(Math.random() * OPEN_MAX)]
-    if (!order) return this.buy(any(CUSTOMERS), ...any(Object.entries(GOODS)))
+    if (!order) return this.buy(pick(CUSTOMERS), ...pick(Object.entries(GOODS)))
     this.#commit({...order, version: order.version + 1, state: STATES[STATES.indexOf(order.state) + 1]})
   }
 
@@ -40,6 +40,6 @@ export class Database {
   }
 }
 
-function any(list) {
+function pick(list) {
   return list[Math.floor(Math.random() * list.length)]
 }

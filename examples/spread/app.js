@@ -17,41 +17,41 @@ const FILES = new Map([
   ['/spread.js', new URL('spread.js', import.meta.url)],
 ])
 
-/** The server: the page, where its clusters are, and what its buttons do. */
+/** Serves the page, the list of clusters, and the actions of the page's buttons. */
 export function createApp(demo) {
   const actions = {
     '/add': () => demo.add(),
-    '/leave': ({name}) => demo.leave(known(name)),
-    '/kill': ({name}) => demo.kill(known(name)),
-    '/start': ({name}) => demo.start(known(name)),
+    '/leave': ({name}) => demo.leave(requireCluster(name)),
+    '/kill': ({name}) => demo.kill(requireCluster(name)),
+    '/start': ({name}) => demo.start(requireCluster(name)),
   }
 
-  function known(name) {
-    if (!demo.spread.clients.has(name)) throw new Error('There is no such cluster.')
+  function requireCluster(name) {
+    if (!demo.client.clients.has(name)) throw new Error('There is no such cluster.')
     return name
   }
 
-  async function answer(request, response) {
+  async function respond(request, response) {
     const {method, url} = request
     const file = FILES.get(url === '/' ? '/index.html' : url)
     response.setHeader('Cache-Control', 'no-store')
     response.setHeader('Content-Type', file ? TYPES[extname(file.pathname)] : 'application/json')
     if (file) return createReadStream(file).pipe(response)
-    if (method === 'POST' && actions[url]) await actions[url](await read(request))
+    if (method === 'POST' && actions[url]) await actions[url](await readJson(request))
     else if (url !== '/chat') response.statusCode = 404
-    response.end(JSON.stringify({list: demo.spread.list, channels: CHANNELS}))
+    response.end(JSON.stringify({list: demo.client.list, channels: CHANNELS}))
   }
 
   return createServer((request, response) => {
-    answer(request, response).catch(({message}) => response.writeHead(502).end(message))
+    respond(request, response).catch(({message}) => response.writeHead(502).end(message))
   })
 }
 
 /** Pages of other origins can't send this content type (CORS). */
-async function read(request) {
+async function readJson(request) {
   if (request.headers['content-type'] !== 'application/json') throw new Error('This takes JSON only.')
   let text = ''
-  for await (const piece of request) text += piece
+  for await (const chunk of request) text += chunk
   return JSON.parse(text)
 }
 

@@ -3,11 +3,11 @@ import {once} from 'node:events'
 import {join} from 'node:path'
 
 import {Operator} from './operator.js'
-import {Spread} from './spread.js'
+import {MultiClusterClient} from './spread.js'
 
 /** Clusters on this machine, which join, leave, die and come back. Each is one node; real ones have three. */
 export class Demo {
-  spread = new Spread({version: 0, clusters: []})
+  client = new MultiClusterClient({version: 0, clusters: []})
   #program
   #port
   #dir
@@ -16,15 +16,15 @@ export class Demo {
   #count = 0
 
   /**
-   * @param port Of the first cluster. The ports of each further one are ten higher.
+   * @param port The first cluster's port. Each further cluster's ports are ten higher.
    * @param dir Where the clusters have their data.
-   * @param retention What each channel keeps.
+   * @param retention Retention limits of each channel.
    */
   constructor({program, port, dir, retention}) {
     this.#program = program
     this.#port = port
     this.#dir = dir
-    this.#operator = new Operator(this.spread, 'room:*', retention)
+    this.#operator = new Operator(this.client, 'room:*', retention)
   }
 
   /** Starts a new cluster, and adds it. */
@@ -57,7 +57,7 @@ export class Demo {
 
   async close() {
     await Promise.all([...this.#processes.keys()].map((name) => this.kill(name)))
-    this.spread.close()
+    this.client.close()
   }
 
   #address(name) {

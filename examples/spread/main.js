@@ -10,7 +10,7 @@ const {PORT = '8084', BROKER_PORT = '7375', PROGRAM} = process.env
 
 const TALK_EVERY_MS = 400
 
-/** What channels keep. A cluster that leaves is read for so long. */
+/** Retention of each channel. Subscribers keep reading a leaving cluster for this long. */
 const RETENTION = {maxAgeSeconds: 120}
 
 const dir = mkdtempSync(join(tmpdir(), 'repl-spread-'))
@@ -34,5 +34,5 @@ app.listen(Number(PORT), '127.0.0.1', () => {
 const lines = talk()
 setInterval(() => {
   const {topic, value} = lines.next().value
-  demo.spread.publish(topic, value).catch(({message}) => console.error(`can't publish: ${message}`))
+  demo.client.publish(topic, value).catch(({message}) => console.error(`can't publish: ${message}`))
 }, TALK_EVERY_MS)

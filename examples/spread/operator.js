@@ -1,36 +1,36 @@
 import {setTimeout as pause} from 'node:timers/promises'
 
 import {createPublisher, createTopic, getOccupancy, history, listTopics} from '../../clients/ts/dist/index.js'
-import {DIRECTORY} from './spread.js'
+import {LIST_TOPIC} from './spread.js'
 
-/** How often to look whether a cluster may go on to its next step. */
-const LOOK_EVERY_MS = 200
+/** How often to check whether a cluster may go on to its next step. */
+const POLL_INTERVAL_MS = 200
 
 /** How long a cluster may take to store the list. It is sent again when the cluster is back. */
-const PATIENCE_MS = 10_000
+const TIMEOUT_MS = 10_000
 
-/** For requests that a cluster which is down needn't answer. */
-const ONCE = {patienceMs: 0}
+/** For requests that may skip a cluster that is down. */
+const NO_RETRY = {patienceMs: 0}
 
-/** Keeps the list for ten years, in case that nothing changes. */
-const DIRECTORY_RETENTION = {maxMessages: 1, maxAgeSeconds: 10 * 365 * 86_400}
+/** Keeps the list for ten years, in case nothing changes. */
+const LIST_RETENTION = {maxMessages: 1, maxAgeSeconds: 10 * 365 * 86_400}
 
-/** Changes the list of clusters while people talk. Only one program may do so at a time. */
+/** Changes the list of clusters while they are in use. Only one program may do so at a time. */
 export class Operator {
-  #spread
+  #multiClient
   #channels
-  #policy
+  #topicPolicy
   /** One for each client: it sends the versions of the list one after another. */
   #publishers = new WeakMap()
 
   /**
    * @param channels The pattern of the channels' names.
-   * @param retention What each channel keeps.
+   * @param retention Retention limits of each channel.
    */
-  constructor(spread, channels, retention) {
-    this.#spread = spread
+  constructor(multiClient, channels, retention) {
+    this.#multiClient = multiClient
     this.#channels = channels
-    this.#policy = {autoCreate: true, retention}
+    this.#topicPolicy = {autoCreate: true, retention}
   }
 
   /** Adds a cluster. Nobody writes to it until everybody reads it. */
@@ -41,7 +41,7 @@ export class Operator {
     await this.#change((clusters) => replaced(clusters, name, {writable: true}))
   }
 
-  /** Lets nobody write to a cluster any more. Resolves when its messages have expired; until then, it is read. */
+  /** Makes a cluster read-only. Resolves when its messages have expired; until then, it is read. */
   async drain(name) {
     await this.#change((clusters) => {
       const isNeeded = !without(clusters, name).some(({writable}) => writable)
@@ -57,44 +57,46 @@ export class Operator {
   }
 
   async #prepare(url) {
-    const client = this.#spread.connect(url)
-    await createTopic(client, DIRECTORY, DIRECTORY_RETENTION)
+    const client = this.#multiClient.connect(url)
+    await createTopic(client, LIST_TOPIC, LIST_RETENTION)
     const path = `/policies/${encodeURIComponent(this.#channels)}`
     const headers = {'Content-Type': 'application/json'}
-    await client.request({method: 'PUT', path, headers, body: JSON.stringify(this.#policy)})
+    await client.request({method: 'PUT', path, headers, body: JSON.stringify(this.#topicPolicy)})
   }
 
   /** Resolves when one cluster has the new list. The others get it too, at the latest when they are back. */
   async #change(edit) {
     // This program may have just started, and know an old list.
-    await this.#askAll(async (client) => {
-      for await (const {value} of history(client, DIRECTORY, ONCE)) this.#spread.learn(value)
+    await this.#queryAll(async (client) => {
+      for await (const {value} of history(client, LIST_TOPIC, NO_RETRY)) this.#multiClient.updateList(value)
     })
-    const {version, clusters} = this.#spread.list
-    this.#spread.learn({version: version + 1, clusters: edit(clusters)})
-    await Promise.any([...this.#spread.clients.values()].map((client) => this.#tell(client)))
+    const {version, clusters} = this.#multiClient.list
+    this.#multiClient.updateList({version: version + 1, clusters: edit(clusters)})
+    await Promise.any([...this.#multiClient.clients.values()].map((client) => this.#publishList(client)))
   }
 
-  #tell(client) {
+  #publishList(client) {
     if (!this.#publishers.has(client)) {
-      this.#publishers.set(client, createPublisher(client, DIRECTORY, {patienceMs: PATIENCE_MS}))
+      this.#publishers.set(client, createPublisher(client, LIST_TOPIC, {patienceMs: TIMEOUT_MS}))
       // A cluster that was down gets the list when it is back.
-      client.onState(({kind}) => kind === 'live' && this.#tell(client).catch(() => {}))
+      client.onState(({kind}) => kind === 'live' && this.#publishList(client).catch(() => {}))
     }
-    return this.#publishers.get(client).publish(this.#spread.list)
+    return this.#publishers.get(client).publish(this.#multiClient.list)
   }
 
   /** Whether a cluster has as many readers as any other. */
   async #isReadByAll(name) {
     const counts = new Map()
-    await this.#askAll(async (client, each) => counts.set(each, (await getOccupancy(client, DIRECTORY, ONCE)).streams))
+    await this.#queryAll(async (client, each) => {
+      counts.set(each, (await getOccupancy(client, LIST_TOPIC, NO_RETRY)).streams)
+    })
     return counts.get(name) >= Math.max(...counts.values())
   }
 
   async #isEmpty(name) {
     try {
-      for await (const topic of listTopics(this.#spread.clients.get(name), ONCE)) {
-        if (topic.name !== DIRECTORY && topic.messages > 0) return false
+      for await (const topic of listTopics(this.#multiClient.clients.get(name), NO_RETRY)) {
+        if (topic.name !== LIST_TOPIC && topic.messages > 0) return false
       }
       return true
     } catch {
@@ -102,15 +104,15 @@ export class Operator {
     }
   }
 
-  /** Asks every cluster, and ignores those that are down. */
-  #askAll(ask) {
-    return Promise.allSettled([...this.#spread.clients].map(([name, client]) => ask(client, name)))
+  /** Queries every cluster, and ignores those that are down. */
+  #queryAll(query) {
+    return Promise.allSettled([...this.#multiClient.clients].map(([name, client]) => query(client, name)))
   }
 }
 
-/** Doesn't keep the process alive. */
+/** Polls until the condition holds, without keeping the process alive. */
 async function until(condition) {
-  while (!(await condition())) await pause(LOOK_EVERY_MS, undefined, {ref: false})
+  while (!(await condition())) await pause(POLL_INTERVAL_MS, undefined, {ref: false})
 }
 
 function without(clusters, name) {

@@ -1,4 +1,4 @@
-/** What people say, by channel. They start again at the end. */
+/** Scripted conversations, by channel. They loop. */
 const TALK = {
   tea: [
     ['Grace', 'Is the green one finished?'],
@@ -41,7 +41,7 @@ const TALK = {
 /** The topics of the channels. */
 export const CHANNELS = Object.keys(TALK).map((name) => `room:${name}`)
 
-/** Returns what is said next, and where, again and again. */
+/** Yields the scripted messages with their topics, endlessly. */
 export function* talk() {
   for (let n = 0; ; n++) {
     for (const [channel, lines] of Object.entries(TALK)) {

@@ -1,17 +1,17 @@
 import {createClient} from '../../clients/ts/dist/index.js'
 
 /** The topic whose last message is the list of clusters. Each cluster has it, so the list survives the loss of any. */
-export const DIRECTORY = 'clusters'
+export const LIST_TOPIC = 'clusters'
 
 /** How long a cluster may take to store a message. Then another one gets it. */
-const PATIENCE_MS = 3_000
+const TIMEOUT_MS = 3_000
 
-/** How many ids a subscription remembers, to recognise repetitions. */
+/** How many ids a subscription remembers, to detect duplicates. */
 const SEEN_MAX = 100_000
 
-/** Topics over several clusters. Publishers choose one by a hash of the topic; subscribers read them all. */
-export class Spread {
-  /** The newest list that is known. Publishers use only the clusters that are `writable`. */
+/** Shards topics over several clusters. Publishers choose one by hashing the topic; subscribers read them all. */
+export class MultiClusterClient {
+  /** The newest known list of clusters. Publishers use only the clusters that are `writable`. */
   list = {version: -1, clusters: []}
   /** A client for each cluster, by the cluster's name. */
   clients = new Map()
@@ -19,12 +19,12 @@ export class Spread {
   #subscriptions = new Set()
 
   /**
-   * @param list `{version, clusters: [{name, url, writable}]}`. It may be old, if one of its clusters is up.
+   * @param list `{version, clusters: [{name, url, writable}]}`. It may be stale, as long as one of its clusters is up.
    * @param options Options for the client of each cluster, such as `token`.
    */
   constructor(list, options) {
     this.#options = options
-    this.learn(list)
+    this.updateList(list)
   }
 
   /** Creates a client for a cluster, whether it is in the list or not. */
@@ -32,8 +32,8 @@ export class Spread {
     return createClient({...this.#options, url})
   }
 
-  /** Takes over a list, unless it is older than the present one. */
-  learn(list) {
+  /** Adopts a list of clusters if it is newer than the current one. */
+  updateList(list) {
     if (list.version <= this.list.version) return
     this.list = list
     for (const [name, client] of this.clients) {
@@ -45,20 +45,20 @@ export class Spread {
       if (this.clients.has(name)) continue
       const client = this.connect(url)
       this.clients.set(name, client)
-      client.subscribe(DIRECTORY, ({value}) => this.learn(value), {from: {last: 1}})
+      client.subscribe(LIST_TOPIC, ({value}) => this.updateList(value), {from: {last: 1}})
       for (const read of this.#subscriptions) read(client, name)
     }
   }
 
   /**
-   * Calls `handler` with each message, and the name of its cluster. Returns a function that unsubscribes. By default, all
-   * that a cluster has is read, so nothing is missing of one that joined while this program was offline.
+   * Calls `handler` with each message, and the name of its cluster. Returns a function that unsubscribes. By default,
+   * all history is read, so nothing is missed from a cluster that joined while this program was offline.
    */
   subscribe(topics, handler, options) {
     const seen = new Set()
     const stop = new AbortController()
     const read = (client, name) => {
-      const take = (message) => {
+      const deliver = (message) => {
         // Programs that don't use this class set no id.
         const {id = message.id} = message.headers
         if (seen.has(id)) return
@@ -66,7 +66,7 @@ export class Spread {
         if (seen.size > SEEN_MAX) seen.delete(seen.values().next().value)
         handler(message, name)
       }
-      client.subscribe(topics, take, {from: 'earliest', ...options, signal: stop.signal})
+      client.subscribe(topics, deliver, {from: 'earliest', ...options, signal: stop.signal})
     }
     this.#subscriptions.add(read)
     for (const [name, client] of this.clients) read(client, name)
@@ -78,7 +78,7 @@ export class Spread {
 
   /**
    * Resolves when a cluster has stored the message. If one dies before it answers, another one gets the message too.
-   * Subscribers recognise the repetition by the id.
+   * Subscribers recognise the duplicate by its id.
    */
   async publish(topic, value, id = newId()) {
     const failed = new Set()
@@ -87,7 +87,7 @@ export class Spread {
       if (names.every((name) => failed.has(name))) failed.clear()
       const name = names.find((name) => !failed.has(name))
       if (!name) throw new Error('there is no cluster to publish to')
-      const signal = AbortSignal.timeout(PATIENCE_MS)
+      const signal = AbortSignal.timeout(TIMEOUT_MS)
       try {
         return await this.clients.get(name).publish(topic, value, {key: id, headers: {id}, signal})
       } catch (error) {
@@ -109,7 +109,7 @@ export class Spread {
   }
 
   close() {
-    this.learn({version: Infinity, clusters: []})
+    this.updateList({version: Infinity, clusters: []})
   }
 }
 
@@ -118,7 +118,7 @@ export function newId() {
   return `${new Date().toISOString()} ${crypto.getRandomValues(new Uint32Array(3)).join('-')}`
 }
 
-/** 32 bits, the same in every program: FNV-1a, and the end of MurmurHash3, without which similar names are close. */
+/** A stable 32-bit hash: FNV-1a, then MurmurHash3's finalizer, without which similar names get similar hashes. */
 function hash(text) {
   let bits = 0x811c9dc5
   for (const byte of new TextEncoder().encode(text)) bits = Math.imul(bits ^ byte, 0x01000193)

@@ -6,7 +6,7 @@ import test from 'node:test'
 
 import {createApp} from '../../examples/dashboard/app.js'
 import {Database} from '../../examples/dashboard/database.js'
-import {Feed} from '../../examples/dashboard/feed.js'
+import {OrderPublisher} from '../../examples/dashboard/publisher.js'
 import {startCluster} from './support/broker.js'
 import {saveScreenshot} from './support/screenshot.js'
 import {browse, skip} from './support/page.js'
@@ -20,14 +20,14 @@ class Shop {
     const shop = new Shop()
     shop.nodes = await startCluster(t)
     const brokers = shop.nodes.map(({url}) => url)
-    shop.feed = new Feed(brokers)
-    await shop.feed.prepare()
-    shop.database = new Database((order) => shop.#publishes.push(shop.feed.publish(order)))
+    shop.publisher = new OrderPublisher(brokers)
+    await shop.publisher.prepare()
+    shop.database = new Database((order) => shop.#publishes.push(shop.publisher.publish(order)))
     const server = createApp({database: shop.database, brokers})
     server.listen(0, '127.0.0.1')
     await once(server, 'listening')
     t.after(() => {
-      shop.feed.close()
+      shop.publisher.close()
       server.closeAllConnections()
       server.close()
     })
@@ -37,7 +37,7 @@ class Shop {
 
   /** Makes this many changes, and waits until they are published. */
   async work(changes) {
-    for (let n = 0; n < changes; n++) this.database.work()
+    for (let n = 0; n < changes; n++) this.database.simulateChange()
     await Promise.all(this.#publishes.splice(0))
   }
 
@@ -94,7 +94,7 @@ test('the dashboard shows what the database has, whatever happens meanwhile', {s
 
   // An old version that arrives late changes nothing. The next order proves that it has arrived.
   const [order] = shop.database.orders()
-  await shop.feed.publish({...order, version: order.version - 1, customer: 'late'})
+  await shop.publisher.publish({...order, version: order.version - 1, customer: 'late'})
   shop.database.buy('<b>Bobby</b> & Söhne', 'Teapot', 34)
   await shop.isShownBy(page)
 

@@ -10,7 +10,7 @@ import {createApp} from '../../examples/spread/app.js'
 import {Demo} from '../../examples/spread/demo.js'
 import {Operator} from '../../examples/spread/operator.js'
 import {CHANNELS, talk} from '../../examples/spread/people.js'
-import {newId, Spread} from '../../examples/spread/spread.js'
+import {MultiClusterClient, newId} from '../../examples/spread/spread.js'
 import {freePorts, PROGRAM} from './support/broker.js'
 import {saveScreenshot} from './support/screenshot.js'
 import {browse, skip} from './support/page.js'
@@ -45,16 +45,16 @@ class Person {
   #isStopped = false
 
   constructor(t, list) {
-    this.spread = new Spread(list, {backoffMaxMs: 1_000})
-    this.spread.subscribe(CHANNELS, ({headers: {id}}) => this.received.set(id, (this.received.get(id) ?? 0) + 1))
-    t.after(() => this.spread.close())
+    this.client = new MultiClusterClient(list, {backoffMaxMs: 1_000})
+    this.client.subscribe(CHANNELS, ({headers: {id}}) => this.received.set(id, (this.received.get(id) ?? 0) + 1))
+    t.after(() => this.client.close())
   }
 
   async talk(lines) {
     while (!this.#isStopped) {
       const {topic, value} = lines.next().value
       const id = newId()
-      await this.spread.publish(topic, value, id)
+      await this.client.publish(topic, value, id)
       this.sent.push({id, topic})
     }
   }
@@ -75,14 +75,14 @@ class Person {
 
   /** Whether every cluster is up, and all that it has was read. */
   isUpToDate() {
-    return [...this.spread.clients.values()].every(({state}) => state.kind === 'live')
+    return [...this.client.clients.values()].every(({state}) => state.kind === 'live')
   }
 }
 
 test('everybody gets each message once while clusters join, leave, die and come back', {skip}, async (t) => {
   const {demo, url} = await start(t)
   const page = await browse(t, url, {viewport: {width: 1000, height: 720}})
-  const people = [1, 2, 3].map(() => new Person(t, demo.spread.list))
+  const people = [1, 2, 3].map(() => new Person(t, demo.client.list))
   const lines = talk()
   const talks = people.map((person) => person.talk(lines))
   const sent = () => people.flatMap((person) => person.sent)
@@ -96,13 +96,13 @@ test('everybody gets each message once while clusters join, leave, die and come 
 
   await press(1, 'Remove')
   await cluster(1, 'read only')
-  const isKnown = ({spread}) => spread.list.version === demo.spread.list.version
+  const isKnown = ({client}) => client.list.version === demo.client.list.version
   await until('everybody to know that it leaves', () => people.every(isKnown))
   await everybodySendsMore()
   const before = sent()
   await until('everybody to have read it', () => people.every((person) => person.hasReceived(before)))
   await until('the page to have read it', () => page.evaluate(hasShown, before))
-  expire(demo.spread.clients.get('1'))
+  expire(demo.client.clients.get('1'))
   await page.locator('#cluster-1').waitFor({state: 'detached'})
 
   await press(2, 'Kill')
@@ -116,7 +116,7 @@ test('everybody gets each message once while clusters join, leave, die and come 
   await Promise.all(talks)
   // As if the first cluster had died before it answered.
   const twice = {id: newId(), topic: CHANNELS[0]}
-  for (const client of demo.spread.clients.values()) {
+  for (const client of demo.client.clients.values()) {
     await client.publish(twice.topic, {name: 'Ada', text: 'Twice'}, {headers: {id: twice.id}})
   }
   const all = [...sent(), twice]
@@ -143,11 +143,11 @@ test('everybody gets each message once while clusters join, leave, die and come 
 
 test('an operator that has just started continues with the newest list', async (t) => {
   const {demo} = await start(t)
-  const [first] = demo.spread.list.clusters
-  const spread = new Spread({version: 0, clusters: [first]})
-  t.after(() => spread.close())
-  await new Operator(spread, 'room:*', RETENTION).remove('2')
-  const names = () => demo.spread.list.clusters.map(({name}) => name)
+  const [first] = demo.client.list.clusters
+  const client = new MultiClusterClient({version: 0, clusters: [first]})
+  t.after(() => client.close())
+  await new Operator(client, 'room:*', RETENTION).remove('2')
+  const names = () => demo.client.list.clusters.map(({name}) => name)
   await until('the others to learn it', () => names().length === 1)
   assert.deepEqual(names(), ['1'])
 })
@@ -160,7 +160,7 @@ test('the page shows where each channel is, is accessible in light and dark, and
   const say = async (rounds) => {
     for (let n = 0; n < rounds * CHANNELS.length; n++, count++) {
       const {topic, value} = lines.next().value
-      await demo.spread.publish(topic, value)
+      await demo.client.publish(topic, value)
     }
     await until('the page to show it', async () => (await page.locator('section li').count()) === count)
   }
@@ -178,7 +178,7 @@ test('the page shows where each channel is, is accessible in light and dark, and
   await channel.locator('input').fill('<b>Is</b> there any left?')
   await channel.locator('input').press('Enter')
   await channel.locator('li', {hasText: 'You<b>Is</b> there any left?'}).waitFor()
-  assert.equal(await channel.locator('h2 .badge').textContent(), demo.spread.clustersFor(topic)[0])
+  assert.equal(await channel.locator('h2 .badge').textContent(), demo.client.clustersFor(topic)[0])
 
   await page.evaluate(readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8'))
   for (const [width, height] of [[1280, 800], [360, 740]]) {

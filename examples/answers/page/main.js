@@ -1,6 +1,6 @@
 import {createClient} from '/client/index.js'
 
-/** Silence that is worth mentioning, in seconds. */
+/** Seconds without a message before the page reports the delay. */
 const SILENCE_MIN = 2
 
 const STATES = {
@@ -17,7 +17,7 @@ let subscription
 /** When the last message was published. */
 let publishedAt
 
-/** Shows the answer whose id is in the address: what there is of it, and then each piece as it comes. */
+/** Shows the answer whose id is in the URL: the text so far, and then each piece as it comes. */
 function open() {
   subscription?.unsubscribe()
   const id = location.hash.slice(1)
@@ -38,7 +38,7 @@ function open() {
   )
 }
 
-/** Takes a message: the question, a piece of the answer, or its end. */
+/** Handles a message: the question, a piece of the answer, or its end. */
 function receive({value: {question, text = '', failed}, end, createdAt}) {
   if (question) byId('question').textContent = question
   byId('text').append(text)

@@ -5,16 +5,16 @@ import {createClient} from '../../../clients/ts/dist/index.js'
 
 const DAY_SECONDS = 24 * 3600
 
-/** For the topics of all answers. Each is created by its first message, and deleted a day after its last. */
-const POLICY = {
+/** Default settings of the answers' topics. Each is created by its first message, and deleted a day after its last. */
+const TOPIC_POLICY = {
   autoCreate: true,
   expireAfterSeconds: DAY_SECONDS,
-  // Enough that no part of an answer goes before the rest.
+  // Enough that no part of an answer expires before the rest.
   retention: {maxMessages: 100_000, maxAgeSeconds: 2 * DAY_SECONDS},
 }
 
-/** Characters that may wait to be published before the model has to. They fit into one message. */
-const WAITING_MAX = 8_000
+/** Characters to buffer before applying backpressure to the model. They fit into one message. */
+const BUFFER_MAX = 8_000
 
 /** Publishes the answers of a model, each to a topic of its own. */
 export class Answers {
@@ -27,11 +27,11 @@ export class Answers {
     this.#model = model
   }
 
-  /** Sets the policy. */
+  /** Sets the topic policy. */
   async prepare(options) {
     const path = `/policies/${encodeURIComponent('answers:*')}`
     const headers = {'Content-Type': 'application/json'}
-    await this.#client.request({method: 'PUT', path, headers, body: JSON.stringify(POLICY), ...options})
+    await this.#client.request({method: 'PUT', path, headers, body: JSON.stringify(TOPIC_POLICY), ...options})
   }
 
   /** Starts an answer, and returns its id as soon as the question is stored. */
@@ -54,8 +54,8 @@ export class Answers {
         failed = true
       }
     }
-    // A stream of text joins what arrives while a publish is under way.
-    const pieces = Readable.from(tokens(), {objectMode: false, encoding: 'utf8', highWaterMark: WAITING_MAX})
+    // The stream concatenates the tokens that arrive while a publish is in flight.
+    const pieces = Readable.from(tokens(), {objectMode: false, encoding: 'utf8', highWaterMark: BUFFER_MAX})
     for await (const text of pieces) await this.#client.publish(topic, {text})
     await this.#client.publish(topic, {failed}, {end: true})
   }

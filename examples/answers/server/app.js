@@ -15,7 +15,7 @@ const FILES = {
 /** Modules of the broker's client. */
 const CLIENT = /^\/client\/([\w/-]+\.js)$/
 
-const SECURITY = `default-src 'self'; connect-src 'self' http: https:; frame-ancestors 'none'; base-uri 'none'`
+const CSP = `default-src 'self'; connect-src 'self' http: https:; frame-ancestors 'none'; base-uri 'none'`
 
 /** The server of the example: serves the page, and takes questions. Pages read the answers from the brokers. */
 export function createApp(answers, brokers) {
@@ -32,7 +32,7 @@ export function createApp(answers, brokers) {
     const [file, type] = module ? [`../../../clients/ts/dist/${module}`, JAVASCRIPT] : (FILES[path] ?? [])
     const content = file && (await readFile(new URL(file, import.meta.url)).catch(() => undefined))
     if (!content || request.method !== 'GET') return sendJson(response, 404, {error: 'Page not found.'})
-    response.writeHead(200, {'Content-Type': type, 'Cache-Control': 'no-cache', 'Content-Security-Policy': SECURITY})
+    response.writeHead(200, {'Content-Type': type, 'Cache-Control': 'no-cache', 'Content-Security-Policy': CSP})
     response.end(content)
   }
 

@@ -6,7 +6,7 @@ const {PORT = '8082', HOST = '127.0.0.1', BROKERS = 'http://127.0.0.1:7375'} = p
 
 const brokers = BROKERS.split(',')
 const answers = new Answers(brokers, answer)
-// The brokers may still be starting.
+// The brokers may still be starting, so retry for a minute.
 await answers.prepare({patienceMs: 60_000})
 const app = createApp(answers, brokers)
 app.listen(Number(PORT), HOST, () => console.log(`the page is at http://localhost:${app.address().port}/`))

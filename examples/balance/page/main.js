@@ -1,10 +1,10 @@
 /** How often nodes exchange their load. */
-const EVERY_MS = 1_000
+const REFRESH_MS = 1_000
 
 const list = document.getElementById('nodes')
 const error = document.getElementById('error')
 
-async function act(path, body = {}) {
+async function post(path, body = {}) {
   error.textContent = ''
   const response = await fetch(path, {method: 'POST', body: JSON.stringify(body)})
   if (!response.ok) error.textContent = await response.text()
@@ -26,7 +26,7 @@ function render({id, clientUrl, role, state, cpu, cores, connections, isLoaded, 
     item.innerHTML = `<h2></h2><p class="faint"></p><meter min="0" max="1" aria-label="Load"></meter>
       <p><span class="clients"></span> clients of this demo</p><button></button>`
     item.querySelector('button').addEventListener('click', ({target}) => {
-      act('/load', {url: clientUrl, isLoaded: target.getAttribute('aria-pressed') !== 'true'})
+      post('/load', {url: clientUrl, isLoaded: target.getAttribute('aria-pressed') !== 'true'})
     })
     list.append(item)
   }
@@ -40,7 +40,7 @@ function render({id, clientUrl, role, state, cpu, cores, connections, isLoaded, 
   button.setAttribute('aria-pressed', String(isLoaded))
 }
 
-document.getElementById('connect').addEventListener('click', () => act('/connect', {count: 30}))
-document.getElementById('disconnect').addEventListener('click', () => act('/disconnect'))
+document.getElementById('connect').addEventListener('click', () => post('/connect', {count: 30}))
+document.getElementById('disconnect').addEventListener('click', () => post('/disconnect'))
 refresh()
-setInterval(() => refresh().catch(() => {}), EVERY_MS)
+setInterval(() => refresh().catch(() => {}), REFRESH_MS)

@@ -1,7 +1,7 @@
 import {listTopics} from '/client/index.js'
 import {createSharedClient} from '/client/shared/index.js'
 import {Conversations} from './conversations.js'
-import {ask, byId, element, show} from './dom.js'
+import {byId, callApi, element, updateList} from './dom.js'
 import {showInfo} from './info.js'
 
 /** Messages of each room to load. */
@@ -14,7 +14,7 @@ const ROOM = 'room:'
 
 /** Runs the chat, over one stream that all tabs of this user share. */
 export async function startChat(me, brokers) {
-  const token = async () => (await ask('GET', '/token')).token
+  const token = async () => (await callApi('GET', '/token')).token
   const client = createSharedClient({url: brokers, name: `chat of ${me}`, token})
   const conversations = new Conversations((changed) => render(changed))
   const rooms = new Set()
@@ -23,7 +23,7 @@ export async function startChat(me, brokers) {
   let current
   /** Membership of the current room, and its members. */
   let presence
-  let typingToldAt = 0
+  let typingSentAt = 0
 
   client.onState(renderConnection)
   client.subscribe({match: `${ROOM}*`}, ({id, topic, value, createdAt}) => receive(topic, id, value, createdAt), {
@@ -36,15 +36,15 @@ export async function startChat(me, brokers) {
     {from: 'earliest'},
   )
   client.subscribe({match: 'typing:*'}, ({topic, value}) => {
-    if (value.from !== me) conversations.isTyping(ROOM + topic.slice('typing:'.length), value.from)
+    if (value.from !== me) conversations.markTyping(ROOM + topic.slice('typing:'.length), value.from)
   })
 
   function receive(conversation, id, {from, text}, at) {
     // The user or room may be newer than this page.
     if (conversation.startsWith('@')) addPeople([conversation.slice(1)])
     else rooms.add(conversation)
-    const isNews = from !== me && (conversation !== current || document.hidden) && Date.now() - Date.parse(at) < 10_000
-    conversations.add(conversation, {id, from, text, at}, isNews)
+    const isNew = from !== me && (conversation !== current || document.hidden) && Date.now() - Date.parse(at) < 10_000
+    conversations.add(conversation, {id, from, text, at}, isNew)
   }
 
   function addGap(conversation, {reason, requested}) {
@@ -92,7 +92,7 @@ export async function startChat(me, brokers) {
   function render(changed) {
     renderSidebar()
     if (changed !== current) return
-    conversations.read(current)
+    conversations.markRead(current)
     renderLines()
     const typing = conversations.typing(current)
     byId('typing').textContent = typing.length ? `${typing.join(', ')} ${typing.length > 1 ? 'are' : 'is'} typing…` : ''
@@ -121,7 +121,7 @@ export async function startChat(me, brokers) {
 
   function renderSidebar() {
     const shown = [...rooms].sort().map((room) => entry(room, titleOf(room)))
-    show(byId('rooms'), shown)
+    updateList(byId('rooms'), shown)
     renderPeople()
   }
 
@@ -136,7 +136,7 @@ export async function startChat(me, brokers) {
       })
       return entry(`@${user}`, user, dot)
     })
-    show(byId('people'), shown)
+    updateList(byId('people'), shown)
   }
 
   function entry(conversation, title, ...marks) {
@@ -152,7 +152,7 @@ export async function startChat(me, brokers) {
     const ids = [...members.keys()].sort()
     addPeople(ids)
     const shown = ids.map((id) => element('li', {textContent: id}))
-    show(byId('members'), shown)
+    updateList(byId('members'), shown)
   }
 
   function renderConnection(state) {
@@ -172,7 +172,7 @@ export async function startChat(me, brokers) {
     const text = input.value.trim()
     if (!text) return
     input.value = ''
-    typingToldAt = 0
+    typingSentAt = 0
     const to = current.startsWith('@') ? {to: current.slice(1)} : {room: current.slice(ROOM.length)}
     try {
       await send({...to, text, key: crypto.getRandomValues(new Uint32Array(4)).join('-')})
@@ -185,9 +185,9 @@ export async function startChat(me, brokers) {
   })
 
   byId('say').addEventListener('input', () => {
-    if (!current.startsWith(ROOM) || Date.now() - typingToldAt < TYPING_EVERY_MS) return
-    typingToldAt = Date.now()
-    ask('POST', '/typing', {room: current.slice(ROOM.length)}).catch(() => {})
+    if (!current.startsWith(ROOM) || Date.now() - typingSentAt < TYPING_EVERY_MS) return
+    typingSentAt = Date.now()
+    callApi('POST', '/typing', {room: current.slice(ROOM.length)}).catch(() => {})
   })
 
   byId('make-room').addEventListener('submit', async (event) => {
@@ -195,7 +195,7 @@ export async function startChat(me, brokers) {
     const input = event.target.elements.room
     const room = input.value.trim()
     try {
-      await ask('POST', '/rooms', {room})
+      await callApi('POST', '/rooms', {room})
       input.value = ''
       open(ROOM + room)
     } catch (error) {
@@ -212,17 +212,17 @@ export async function startChat(me, brokers) {
 
   byId('show-info').addEventListener('click', () => showInfo(client))
 
-  // Set up completely before the first wait, so that everything visible already works.
+  // Set up completely before the first `await`, so that everything visible already works.
   open(location.hash ? decodeURIComponent(location.hash.slice(1)) : `${ROOM}lobby`)
   for await (const {name} of listTopics(client, {prefix: ROOM})) rooms.add(name)
   renderSidebar()
-  addPeople((await ask('GET', '/people')).people)
+  addPeople((await callApi('GET', '/people')).people)
 }
 
-/** Sends a message, and retries if the response gets lost: under its key it is stored once. */
+/** Sends a message, and retries if the response gets lost: the idempotency key prevents duplicates. */
 async function send(line, tries = 3) {
   try {
-    await ask('POST', '/say', line)
+    await callApi('POST', '/say', line)
   } catch (error) {
     if (tries === 0 || (error.status && error.status < 500)) throw error
     await send(line, tries - 1)

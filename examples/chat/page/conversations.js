@@ -1,7 +1,7 @@
 /** Maximum number of messages in a conversation. */
 const LINES_MAX = 500
 
-/** How long a user is shown as typing after the last sign of it. */
+/** How long a user is shown as typing after their last typing notice. */
 const TYPING_MS = 5_000
 
 /**
@@ -27,7 +27,7 @@ export class Conversations {
     return this.#unread.get(conversation) ?? 0
   }
 
-  read(conversation) {
+  markRead(conversation) {
     this.#unread.delete(conversation)
   }
 
@@ -36,13 +36,13 @@ export class Conversations {
   }
 
   /** @param {{id: string, from?: string, text?: string, at?: string, gap?: string}} line */
-  add(conversation, line, isNews) {
+  add(conversation, line, isUnread) {
     const lines = this.#lines.get(conversation) ?? new Map()
     this.#lines.set(conversation, lines)
     if (lines.has(line.id)) return
     lines.set(line.id, line)
     if (lines.size > LINES_MAX) lines.delete(lines.keys().next().value)
-    if (isNews) this.#unread.set(conversation, this.unread(conversation) + 1)
+    if (isUnread) this.#unread.set(conversation, this.unread(conversation) + 1)
     this.#typing.get(conversation)?.delete(line.from)
     this.#changed(conversation)
   }
@@ -51,7 +51,7 @@ export class Conversations {
     return [...(this.#typing.get(conversation)?.keys() ?? [])]
   }
 
-  isTyping(conversation, user) {
+  markTyping(conversation, user) {
     const users = this.#typing.get(conversation) ?? new Map()
     this.#typing.set(conversation, users)
     clearTimeout(users.get(user))

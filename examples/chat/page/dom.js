@@ -3,14 +3,14 @@ export const byId = (id) => document.getElementById(id)
 /** Creates an element. */
 export function element(name, properties = {}, ...children) {
   const {attributes = {}, ...rest} = properties
-  const made = Object.assign(document.createElement(name), rest)
-  for (const [key, value] of Object.entries(attributes)) made.setAttribute(key, value)
-  made.append(...children)
-  return made
+  const created = Object.assign(document.createElement(name), rest)
+  for (const [key, value] of Object.entries(attributes)) created.setAttribute(key, value)
+  created.append(...children)
+  return created
 }
 
 /** Updates a list. Elements that haven't changed stay, and with them focus and button presses. */
-export function show(list, elements) {
+export function updateList(list, elements) {
   for (const [n, element] of elements.entries()) {
     const shown = list.children[n]
     if (!shown) list.append(element)
@@ -20,10 +20,10 @@ export function show(list, elements) {
 }
 
 /** Sends a request to the chat's own server. */
-export async function ask(method, path, body) {
+export async function callApi(method, path, body) {
   const content = body && {headers: {'Content-Type': 'application/json'}, body: JSON.stringify(body)}
   const response = await fetch(path, {method, ...content})
-  const answer = await response.json()
-  if (!response.ok) throw Object.assign(new Error(answer.error), {status: response.status})
-  return answer
+  const result = await response.json()
+  if (!response.ok) throw Object.assign(new Error(result.error), {status: response.status})
+  return result
 }

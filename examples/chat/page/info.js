@@ -2,14 +2,14 @@ import {getCluster} from '/client/index.js'
 import {byId, element} from './dom.js'
 
 /** How often nodes exchange their load. */
-const EVERY_MS = 1_000
+const REFRESH_MS = 1_000
 
 /** Shows the nodes and their load until the dialog is closed. */
 export function showInfo(client) {
   const dialog = byId('info')
   dialog.showModal()
-  const look = async () => {
-    const {leader, nodes} = await getCluster(client, {patienceMs: EVERY_MS})
+  const refresh = async () => {
+    const {leader, nodes} = await getCluster(client, {patienceMs: REFRESH_MS})
     const {url} = client.state
     byId('info-self').textContent = url ? `This page is connected to ${url}.` : 'This page is not connected.'
     byId('nodes').replaceChildren(
@@ -28,8 +28,8 @@ export function showInfo(client) {
       }),
     )
   }
-  const again = () => look().catch(() => {})
-  again()
-  const timer = setInterval(again, EVERY_MS)
+  const tryRefresh = () => refresh().catch(() => {})
+  tryRefresh()
+  const timer = setInterval(tryRefresh, REFRESH_MS)
   dialog.addEventListener('close', () => clearInterval(timer), {once: true})
 }

@@ -1,5 +1,5 @@
 import {startChat} from './chat.js'
-import {ask, byId} from './dom.js'
+import {byId, callApi} from './dom.js'
 
 const form = byId('sign-in')
 
@@ -15,15 +15,15 @@ form.addEventListener('submit', async (event) => {
   const {name, password} = Object.fromEntries(new FormData(form))
   try {
     refusal.textContent = ''
-    await enter(await ask('POST', `/${event.submitter?.value ?? 'sign-in'}`, {name, password}))
+    await enter(await callApi('POST', `/${event.submitter?.value ?? 'sign-in'}`, {name, password}))
   } catch (error) {
     refusal.textContent = error.message
   }
 })
 
 byId('sign-out').addEventListener('click', async () => {
-  await ask('POST', '/sign-out', {})
+  await callApi('POST', '/sign-out', {})
   location.reload()
 })
 
-ask('GET', '/session').then(enter, () => (byId('login').hidden = false))
+callApi('GET', '/session').then(enter, () => (byId('login').hidden = false))

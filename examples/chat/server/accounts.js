@@ -30,9 +30,9 @@ export class Accounts {
     const key = await derive(password, salt, KEY_BYTES)
     if (this.has(name)) return false
     this.#accounts.set(name, {salt: salt.toString('base64'), key: key.toString('base64')})
-    const written = `${this.#file}.new`
-    writeFileSync(written, JSON.stringify(Object.fromEntries(this.#accounts)), {mode: 0o600})
-    renameSync(written, this.#file)
+    const tempFile = `${this.#file}.new`
+    writeFileSync(tempFile, JSON.stringify(Object.fromEntries(this.#accounts)), {mode: 0o600})
+    renameSync(tempFile, this.#file)
     return true
   }
 

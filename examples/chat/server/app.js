@@ -56,14 +56,14 @@ export function createApp({accounts, tokens, broker, brokers, isSecure = false})
     },
     'POST /sign-out': async () => ({cookie: cookie('', 0)}),
     'GET /session': async ({user}) => ({body: {user, brokers}}),
-    'GET /token': async ({user}) => ({body: {token: tokens.sign(reader(user), TOKEN_SECONDS)}}),
+    'GET /token': async ({user}) => ({body: {token: tokens.sign(pageClaims(user), TOKEN_SECONDS)}}),
     'GET /people': async () => ({body: {people: accounts.names()}}),
     'POST /rooms': async ({body}) => {
       await broker.makeRoom(validName(body.room))
       return {status: 201}
     },
     'POST /say': async ({user, body}) => {
-      const {text, key} = body
+      const {text, key} = body // `key` is the idempotency key.
       if (typeof text !== 'string' || !text.trim() || text.length > TEXT_MAX) {
         throw new HttpError(400, `A message has 1 to ${TEXT_MAX} characters.`)
       }
@@ -74,11 +74,11 @@ export function createApp({accounts, tokens, broker, brokers, isSecure = false})
       return {status: 201}
     },
     'POST /typing': async ({user, body}) => {
-      await broker.isTyping(validName(body.room), user)
+      await broker.sendTyping(validName(body.room), user)
       return {status: 201}
     },
   }
-  const open = new Set(['POST /sign-up', 'POST /sign-in', 'POST /sign-out'])
+  const publicRoutes = new Set(['POST /sign-up', 'POST /sign-in', 'POST /sign-out'])
 
   function signedIn(name) {
     return {
@@ -99,21 +99,21 @@ export function createApp({accounts, tokens, broker, brokers, isSecure = false})
     return claims?.use === 'session' && accounts.has(claims.sub) ? claims.sub : undefined
   }
 
-  async function answer(request, response) {
+  async function respond(request, response) {
     const {pathname} = new URL(request.url, 'http://localhost')
     const route = `${request.method} ${pathname}`
     const handler = routes[route]
     if (!handler) return sendFile(request, response, pathname)
     const user = userOf(request)
-    if (!user && !open.has(route)) throw new HttpError(401, 'Sign in first.')
-    const {status = 200, body = {}, cookie} = await handler({user, body: await read(request)})
+    if (!user && !publicRoutes.has(route)) throw new HttpError(401, 'Sign in first.')
+    const {status = 200, body = {}, cookie} = await handler({user, body: await readJson(request)})
     if (cookie) response.setHeader('Set-Cookie', cookie)
     sendJson(response, status, body)
   }
 
   return createServer((request, response) => {
     response.setHeader('X-Content-Type-Options', 'nosniff')
-    answer(request, response).catch((error) => {
+    respond(request, response).catch((error) => {
       // The client is gone.
       if (response.destroyed) return
       const status = error.status ?? 502
@@ -123,7 +123,7 @@ export function createApp({accounts, tokens, broker, brokers, isSecure = false})
   })
 
   /** The rights of a page: to read rooms, typing notices and the user's own inbox, and to watch presence. */
-  function reader(user) {
+  function pageClaims(user) {
     return {sub: user, repl: {subscribe: ['room:*', 'typing:*', `inbox:${user}`], presence: ['*']}}
   }
 
@@ -132,8 +132,8 @@ export function createApp({accounts, tokens, broker, brokers, isSecure = false})
     const rest = normalize(`/${decodeURIComponent(path.slice(base.length))}`)
     const file = FOLDERS[base] + (rest === '/' ? 'index.html' : rest.slice(1))
     const type = TYPES[extname(file)]
-    const isThere = type && statSync(file, {throwIfNoEntry: false})?.isFile()
-    if (!isThere || request.method !== 'GET') throw new HttpError(404, 'Page not found.')
+    const exists = type && statSync(file, {throwIfNoEntry: false})?.isFile()
+    if (!exists || request.method !== 'GET') throw new HttpError(404, 'Page not found.')
     const policy = `default-src 'self'; connect-src 'self' http: https:; frame-ancestors 'none'; base-uri 'none'`
     response.writeHead(200, {'Content-Type': type, 'Cache-Control': 'no-cache', 'Content-Security-Policy': policy})
     createReadStream(file).pipe(response)
@@ -153,12 +153,12 @@ function validName(name) {
 }
 
 /** Parses the JSON body. Requiring this content type also keeps pages of other origins out (CORS). */
-async function read(request) {
+async function readJson(request) {
   if (request.method === 'GET') return {}
   if (request.headers['content-type'] !== 'application/json') throw new HttpError(415, 'Send JSON.')
   let text = ''
-  for await (const piece of request.setEncoding('utf8')) {
-    text += piece
+  for await (const chunk of request.setEncoding('utf8')) {
+    text += chunk
     if (text.length > BODY_BYTES_MAX) throw new HttpError(413, 'The request is too large.')
   }
   try {

@@ -1,7 +1,7 @@
 import {createClient, createTopic} from '../../../clients/ts/dist/index.js'
 
-/** How long a page waits for a response. */
-const WITHIN = {patienceMs: 10_000}
+/** How long to retry while a page waits for the response. */
+const RETRY = {patienceMs: 10_000}
 
 /**
  * Publishes on behalf of signed-in users. So pages need only the right to read, and no user can write in another's
@@ -15,26 +15,26 @@ export class Broker {
     this.#client = createClient({url: urls, token: () => tokens.sign(claims, 3600)})
   }
 
-  /** Creates a room, and its topic for typing notices, which keeps nothing. */
-  async makeRoom(room, within = WITHIN) {
-    await createTopic(this.#client, `room:${room}`, {maxMessages: 10_000}, {...within, presence: true})
-    await createTopic(this.#client, `typing:${room}`, {maxMessages: 0}, within)
+  /** Creates a room, and its topic for typing notices, which retains no messages. */
+  async makeRoom(room, retry = RETRY) {
+    await createTopic(this.#client, `room:${room}`, {maxMessages: 10_000}, {...retry, presence: true})
+    await createTopic(this.#client, `typing:${room}`, {maxMessages: 0}, retry)
   }
 
-  /** @param {string} key Chosen by the page: a message sent twice is stored once. */
+  /** @param {string} key Idempotency key, chosen by the page: a message sent twice is stored once. */
   sendToRoom(room, from, text, key) {
-    return this.#client.publish(`room:${room}`, {from, text}, {key: `${from} ${key}`, ...WITHIN})
+    return this.#client.publish(`room:${room}`, {from, text}, {key: `${from} ${key}`, ...RETRY})
   }
 
   /** Publishes to both inboxes, so that both users have the message after a reload. */
   async sendToUser(to, from, text, key) {
     for (const user of new Set([to, from])) {
-      await this.#client.publish(`inbox:${user}`, {from, to, text}, {key: `${from} ${key}`, ...WITHIN})
+      await this.#client.publish(`inbox:${user}`, {from, to, text}, {key: `${from} ${key}`, ...RETRY})
     }
   }
 
-  isTyping(room, from) {
-    return this.#client.publish(`typing:${room}`, {from}, WITHIN)
+  sendTyping(room, from) {
+    return this.#client.publish(`typing:${room}`, {from}, RETRY)
   }
 
   close() {

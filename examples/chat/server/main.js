@@ -17,13 +17,13 @@ if (!SECRET_FILE) {
   process.exit(2)
 }
 
-/** The brokers may still be starting. */
-const STARTING = {patienceMs: 60_000}
+/** The brokers may still be starting, so retry for a minute. */
+const RETRY = {patienceMs: 60_000}
 
-// The broker ignores the line end as well.
+// The broker ignores the trailing newline as well.
 const tokens = new Tokens(readFileSync(SECRET_FILE, 'utf8').trim())
 const brokers = BROKERS.split(',')
 const broker = new Broker(brokers, tokens)
 const app = createApp({accounts: new Accounts(ACCOUNTS_FILE), tokens, broker, brokers})
 app.listen(Number(PORT), HOST, () => console.log(`the chat is at http://localhost:${app.address().port}/`))
-await broker.makeRoom('lobby', STARTING).catch((error) => console.error(`can't create the lobby: ${error.message}`))
+await broker.makeRoom('lobby', RETRY).catch((error) => console.error(`can't create the lobby: ${error.message}`))

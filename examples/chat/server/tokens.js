@@ -20,8 +20,8 @@ export class Tokens {
   verify(token) {
     const at = token.lastIndexOf('.')
     const body = token.slice(0, at)
-    const [given, made] = [token.slice(at + 1), this.#signature(body)].map((text) => Buffer.from(text))
-    if (given.length !== made.length || !timingSafeEqual(given, made)) return undefined
+    const [actual, expected] = [token.slice(at + 1), this.#signature(body)].map((text) => Buffer.from(text))
+    if (actual.length !== expected.length || !timingSafeEqual(actual, expected)) return undefined
     const claims = JSON.parse(Buffer.from(body.split('.')[1], 'base64url').toString())
     return claims.exp * 1000 > Date.now() ? claims : undefined
   }

@@ -16,12 +16,12 @@ function show(order) {
 }
 
 function card({id, version, customer, item, price}) {
-  const made = template.cloneNode(true)
-  made.id = `order-${id}`
-  made.dataset.version = version
+  const element = template.cloneNode(true)
+  element.id = `order-${id}`
+  element.dataset.version = version
   const texts = {item, price: euros.format(price), customer, number: `#${id}`}
-  for (const [name, text] of Object.entries(texts)) made.querySelector(`.${name}`).textContent = text
-  return made
+  for (const [name, text] of Object.entries(texts)) element.querySelector(`.${name}`).textContent = text
+  return element
 }
 
 function showConnection({kind, url}) {
@@ -30,21 +30,21 @@ function showConnection({kind, url}) {
   connection.dataset.state = kind
 }
 
-/** Asks the shop's own server. */
-async function ask(path) {
+/** Fetches from the shop's own server. */
+async function getJson(path) {
   return (await fetch(path)).json()
 }
 
-const client = createClient({url: await ask('/brokers')})
+const client = createClient({url: await getJson('/brokers')})
 client.onState(showConnection)
 
 // First the cursor, then the database: what changes in between arrives with the stream.
 const after = await getCursor(client, {patienceMs: Infinity})
-for (const order of await ask('/orders')) show(order)
+for (const order of await getJson('/orders')) show(order)
 client.subscribe({match: 'orders:*'}, ({value}) => show(value), {
   from: {after},
   onGap({reason}) {
-    // Of skipped versions the newest follows, unless its topic has expired or the cluster is another one.
+    // The newest version follows a gap, unless the topic has expired (`recreated`) or the cluster is new (`epoch`).
     if (reason === 'recreated' || reason === 'epoch') location.reload()
   },
 })

@@ -1,4 +1,4 @@
-import {Spread} from '/spread.js'
+import {MultiClusterClient} from '/spread.js'
 
 const RENDER_EVERY_MS = 250
 
@@ -7,8 +7,8 @@ const LINES_MAX = 100
 
 const error = document.getElementById('error')
 
-/** Asks the server of the page. */
-async function ask(path, body) {
+/** Sends a request to the page's own server. */
+async function callApi(path, body) {
   const headers = {'Content-Type': 'application/json'}
   const response = await fetch(path, body && {method: 'POST', headers, body: JSON.stringify(body)})
   if (!response.ok) throw new Error(await response.text())
@@ -24,12 +24,12 @@ function copyOf(template) {
   return document.getElementById(template).content.firstElementChild.cloneNode(true)
 }
 
-function mark(badge, cluster = '') {
+function setBadge(badge, cluster = '') {
   badge.textContent = cluster
   badge.dataset.colour = cluster % 5
 }
 
-/** Shows a message at its place: what comes from several clusters is not in order. */
+/** Inserts a message sorted by id, since messages from several clusters arrive out of order. */
 function show({topic, value, headers, createdAt}, cluster) {
   // The message may come from a program that knows nothing of this page.
   const {name = '', text = JSON.stringify(value)} = Object(value)
@@ -38,7 +38,7 @@ function show({topic, value, headers, createdAt}, cluster) {
   const badge = document.createElement('b')
   const author = document.createElement('i')
   badge.className = 'badge'
-  mark(badge, cluster)
+  setBadge(badge, cluster)
   author.textContent = name
   line.dataset.id = id
   line.append(badge, author, text)
@@ -60,7 +60,7 @@ function addChannel(topic) {
     event.preventDefault()
     const value = {name: 'You', text: text.value}
     text.value = ''
-    attempt(() => spread.publish(topic, value))
+    attempt(() => client.publish(topic, value))
   })
   document.getElementById('channels').append(section)
 }
@@ -69,24 +69,24 @@ function addCluster(name) {
   const item = copyOf('cluster')
   const power = item.querySelector('.power')
   item.id = `cluster-${name}`
-  mark(item.querySelector('.badge'), name)
-  power.addEventListener('click', () => attempt(() => ask(power.dataset.action, {name})))
-  item.querySelector('.leave').addEventListener('click', () => attempt(() => ask('/leave', {name})))
+  setBadge(item.querySelector('.badge'), name)
+  power.addEventListener('click', () => attempt(() => callApi(power.dataset.action, {name})))
+  item.querySelector('.leave').addEventListener('click', () => attempt(() => callApi('/leave', {name})))
   document.getElementById('clusters').append(item)
   return item
 }
 
 /** Shows the clusters, and which of them each channel is on. */
 function render() {
-  const placed = channels.map((topic) => [topic, spread.clustersFor(topic)[0]])
-  for (const [topic, cluster] of placed) mark(document.getElementById(topic).querySelector('.badge'), cluster)
-  const {clusters} = spread.list
+  const placed = channels.map((topic) => [topic, client.clustersFor(topic)[0]])
+  for (const [topic, cluster] of placed) setBadge(document.getElementById(topic).querySelector('.badge'), cluster)
+  const {clusters} = client.list
   for (const item of document.querySelectorAll('#clusters li')) {
     if (!clusters.some(({name}) => item.id === `cluster-${name}`)) item.remove()
   }
   for (const {name, writable} of clusters) {
     const item = document.getElementById(`cluster-${name}`) ?? addCluster(name)
-    const isUp = spread.isUp(name)
+    const isUp = client.isUp(name)
     const count = placed.filter(([, cluster]) => cluster === name).length
     const power = item.querySelector('.power')
     item.querySelector('.state').textContent = !isUp ? 'down' : writable ? `channels: ${count}` : 'read only'
@@ -96,11 +96,11 @@ function render() {
   }
 }
 
-const {list, channels} = await ask('/chat')
-// Looks once a second whether a cluster is back.
-const spread = new Spread(list, {backoffMaxMs: 1_000})
+const {list, channels} = await callApi('/chat')
+// Checks once a second whether a cluster is back.
+const client = new MultiClusterClient(list, {backoffMaxMs: 1_000})
 channels.forEach(addChannel)
-spread.subscribe(channels, show)
-document.getElementById('add').addEventListener('click', () => attempt(() => ask('/add', {})))
+client.subscribe(channels, show)
+document.getElementById('add').addEventListener('click', () => attempt(() => callApi('/add', {})))
 render()
 setInterval(render, RENDER_EVERY_MS)

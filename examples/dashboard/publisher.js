@@ -1,13 +1,13 @@
 import {createClient, createPublisher} from '../../clients/ts/dist/index.js'
 
 /**
- * Topics of orders start with the first publish, and keep the newest version. They are deleted an hour after it, when the
- * order is long delivered.
+ * An order's topic is created by the first publish, and keeps the newest version. It is deleted an hour after the last
+ * publish, when the order is long delivered.
  */
-const POLICY = {autoCreate: true, retention: {maxMessages: 1}, expireAfterSeconds: 3600}
+const TOPIC_POLICY = {autoCreate: true, retention: {maxMessages: 1}, expireAfterSeconds: 3600}
 
 /** Publishes every version of an order to the order's own topic. */
-export class Feed {
+export class OrderPublisher {
   #client
   /** One for each open order: it sends the versions one after another. */
   #publishers = new Map()
@@ -19,10 +19,10 @@ export class Feed {
   async prepare(options) {
     const path = `/policies/${encodeURIComponent('orders:*')}`
     const headers = {'Content-Type': 'application/json'}
-    await this.#client.request({method: 'PUT', path, headers, body: JSON.stringify(POLICY), ...options})
+    await this.#client.request({method: 'PUT', path, headers, body: JSON.stringify(TOPIC_POLICY), ...options})
   }
 
-  /** Resolves when this version is stored, or given up. */
+  /** Resolves when this version is stored, or the publish has failed. */
   publish(order) {
     const {id, state} = order
     const publisher = this.#publishers.get(id) ?? createPublisher(this.#client, `orders:${id}`)
