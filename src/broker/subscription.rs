@@ -16,7 +16,7 @@ use super::merge::Merge;
 use super::registry::Start;
 use super::subscriber_set::ReaderId;
 use super::topic_log::{Polled, TopicLog};
-use super::write_group::{Member, Membership, SUBSCRIBERS_MIN, Sent, Sink};
+use super::write_group::{Member, Membership, SUBSCRIBERS_MIN, Sent, Sink, is_small};
 use crate::domain::{Position, Selection};
 use crate::mercure::View;
 
@@ -45,8 +45,8 @@ pub struct Subscription {
     position: Position,
     from: Position,
     behind: bool,
-    /// Whether `serial` is the end of a batch. A subscription may start in the middle of one.
-    is_at_batch_end: bool,
+    /// Whether `serial` is the end of a batch (a subscription may start in the middle of one), and that batch was small.
+    may_join_group: bool,
 }
 
 enum Source {
@@ -87,7 +87,7 @@ impl Subscription {
 
     fn starting(inner: Arc<Inner>, Start { serial, position }: Start, source: Source) -> Self {
         inner.common.counters.subscriptions.fetch_add(1, Ordering::Relaxed);
-        Self { inner, source, serial, position, from: position, behind: false, is_at_batch_end: false }
+        Self { inner, source, serial, position, from: position, behind: false, may_join_group: false }
     }
 
     /// What comes after this position is delivered; everything up to it is history.
@@ -132,7 +132,8 @@ impl Subscription {
                 Poll::Ready(Delivery::Behind)
             }
             Polled::Ready(batch) => {
-                (self.serial, self.position, self.is_at_batch_end) = (batch.serial, batch.position, true);
+                (self.serial, self.position) = (batch.serial, batch.position);
+                self.may_join_group = is_small(&batch);
                 self.inner.common.counters.delivered(&batch, 1);
                 Poll::Ready(Delivery::Frames { chunk: batch.chunk, position: batch.position })
             }
@@ -155,7 +156,7 @@ impl Subscription {
     pub fn resubscribe(&mut self) -> Position {
         let Start { serial, position } = self.inner.registry.now();
         (self.serial, self.position, self.from, self.behind) = (serial, position, position, false);
-        self.is_at_batch_end = false;
+        self.may_join_group = false;
         position
     }
 }
@@ -175,9 +176,9 @@ impl Waiting<'_> {
             self.leave();
         }
         let polled = self.subscription.poll_next(context);
-        let Subscription { inner, source, serial, is_at_batch_end, .. } = &*self.subscription;
+        let Subscription { inner, source, serial, may_join_group, .. } = &*self.subscription;
         if polled.is_pending()
-            && *is_at_batch_end
+            && *may_join_group
             && let Source::Topic { log, id, .. } = source
             && log.single_count() >= SUBSCRIBERS_MIN
             && let sink @ Some(_) = sink()

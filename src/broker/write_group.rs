@@ -5,6 +5,9 @@
 //! the group reads for all its members and writes to their [`Sink`]s. A member reads for itself again as soon as its sink
 //! refuses a batch, or its task has something else to do.
 //!
+//! Groups are for topics whose subscribers keep up. The scheduler gives a group as many turns as a single subscriber, so on a
+//! saturated node groups would starve the others. A group therefore dissolves when batches grow, or pile up.
+//!
 //! The log keeps a batch until all active readers have taken it. A member's reader is suspended and resumed under the group's
 //! lock, while the group's reader is not ahead of it. So no batch is dropped in between.
 
@@ -27,10 +30,18 @@ use crate::domain::Position;
 /// With fewer subscribers to a topic, a group's task and memory don't pay off.
 pub(crate) const SUBSCRIBERS_MIN: usize = 8;
 
-/// A group writes under its lock, and on one core. This many small writes take less than a millisecond.
-pub(super) const MEMBERS_MAX: usize = 64;
+/// Keeps a group's turn on its thread short. Larger groups would save little more.
+pub(super) const MEMBERS_MAX: usize = 16;
+
+/// Groups don't write larger batches. Beside such a write, waking a task costs little.
+const BATCH_BYTES_MAX: usize = 4 * 1024;
 
 const LOCK: &str = "nothing panics under these locks";
+
+/// Whether groups write such a batch. Several messages in one are a sign of load.
+pub(super) fn is_small(batch: &BatchSlice) -> bool {
+    batch.frames == 1 && batch.chunk.as_ref().len() <= BATCH_BYTES_MAX
+}
 
 /// A subscriber's connection.
 pub(crate) trait Sink: Send + Sync {
@@ -155,13 +166,19 @@ impl WriteGroup {
         wake.drain(..).for_each(Waker::wake);
         match polled {
             Polled::Pending => return Poll::Pending,
-            Polled::Ready(batch) if !self.log.may_end_at(batch.position) => self.write(&mut state, &batch, &mut wake),
-            // Each subscriber handles the end of its topic, or reads history, by itself.
+            Polled::Ready(batch) if self.may_write(&batch) => self.write(&mut state, &batch, &mut wake),
             Polled::Ready(_) | Polled::Behind => self.close(&mut state),
         }
         drop(state);
         wake.into_iter().for_each(Waker::wake);
         Poll::Ready(())
+    }
+
+    /// Not under overload, nor the final message of the topic, at which each subscriber has to end its stream.
+    fn may_write(&self, batch: &BatchSlice) -> bool {
+        is_small(batch)
+            && matches!(self.log.peek(batch.serial), Polled::Pending)
+            && !self.log.may_end_at(batch.position)
     }
 
     fn write(&self, state: &mut State, batch: &BatchSlice, wake: &mut Vec<Waker>) {

@@ -108,6 +108,19 @@ async fn groups_send_from_the_second_message_on_if_a_topic_has_enough_subscriber
 }
 
 #[tokio::test]
+async fn groups_dissolve_under_load() {
+    for (topics, bytes) in [(["a", "a"].as_slice(), 0), (&["a"], 5_000)] {
+        let mut fixture = Fixture::new();
+        let subscribers = after_three_messages(&mut fixture, SUBSCRIBERS_MIN).await;
+        fixture.publish_bytes(topics, bytes);
+        for subscriber in subscribers {
+            subscriber.receives_up_to(fixture.last).await;
+            assert_eq!(subscriber.sent_by_group(), 2);
+        }
+    }
+}
+
+#[tokio::test]
 async fn members_of_a_group_that_falls_behind_know_where_to_resume() {
     let mut fixture = Fixture::new();
     let subscribers = after_three_messages(&mut fixture, SUBSCRIBERS_MIN).await;
@@ -127,6 +140,10 @@ async fn no_message_is_missed_or_repeated_while_members_join_leave_and_refuse() 
         for _ in 0..2_000 {
             fixture.publish(&["a"]);
             let subscriber = &mut subscribers[rng.usize(..count)];
+            // Mostly one message at a time, or there would be no groups. The others are still being served.
+            if rng.u8(..8) > 0 {
+                subscriber.receives_up_to(fixture.last).await;
+            }
             match rng.u8(..4) {
                 0 => subscriber.connection.is_full.store(true, Ordering::SeqCst),
                 1 => subscriber.connection.interrupt.notify_one(),
@@ -146,7 +163,7 @@ async fn no_message_is_missed_or_repeated_while_members_join_leave_and_refuse() 
             subscriber.task.abort();
             let _ = subscriber.task.await;
         }
-        assert!(sent_by_groups > 0);
+        assert!(sent_by_groups > 2 * count, "groups have also sent after the first three messages");
         let stats = fixture.broker.stats();
         assert_eq!((stats.subscriptions, stats.logs, stats.kept_bytes), (0, 0, 0));
     }

@@ -59,10 +59,10 @@ async fn all_streams_end_with_their_topic() {
 #[tokio::test]
 async fn clients_that_pause_get_every_byte_once() {
     let (server, clients) = subscribed().await;
-    // More than the sockets and the broker buffer.
-    let published: Vec<_> = (0..30).map(|number| format!("{number:x>40000}")).collect();
+    // Each small enough for a write group, together more than the sockets and the broker buffer.
+    let published: Vec<_> = (0..300).map(|number| format!("{number:x>3500}")).collect();
     for (number, value) in published.iter().enumerate() {
-        server.api.post("/topics/t", format!(r#"{{"value":"{value}","end":{}}}"#, number == 29)).await;
+        server.api.post("/topics/t", format!(r#"{{"value":"{value}","end":{}}}"#, number == 299)).await;
     }
     for mut client in clients {
         assert!(values(&client.rest().await) == published);
