@@ -4,6 +4,7 @@ use fastrand::Rng;
 use tempfile::TempDir;
 
 use super::log::LogWorkload;
+// Store workloads: `Imported` imports snapshots, `Mixed` commits rows of all sizes.
 use super::store::{Imported, Mixed, StoreWorkload};
 use super::workload::{Fsync, Worker, Workload};
 

@@ -16,6 +16,7 @@ mod workload;
 use std::path::Path;
 
 use log::LogWorkload;
+// Store workloads: `Bulky` commits megabytes, `Imported` imports snapshots, `Mixed` commits rows of all sizes.
 use store::{Bulky, Imported, Mixed, StoreWorkload};
 use tempfile::TempDir;
 use workload::{Task, Workload};

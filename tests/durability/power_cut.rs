@@ -6,6 +6,7 @@ use fastrand::Rng;
 
 use super::ext4::Ext4;
 use super::log::LogWorkload;
+// Store workloads: `Bulky` commits megabytes, `Imported` imports snapshots, `Mixed` commits rows of all sizes.
 use super::store::{Bulky, Imported, Mixed, StoreWorkload};
 use super::workload::{Fsync, Worker, Workload};
 

@@ -13,7 +13,7 @@ pub(crate) trait Workload: Default {
     /// Identifies the workload to the child process.
     const NAME: &'static str;
 
-    /// The approximate number of steps in one round of a test.
+    /// The approximate number of steps before a test kills the process or cuts the power.
     const STEPS: u64;
 
     /// Longer than any step, so that a random fraction of it can end anywhere within a step.

@@ -218,6 +218,7 @@ fn a_node_prints_its_address_and_shuts_down_cleanly_on_a_signal() {
     for signal in ["INT", "TERM"] {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let path = |name: &str| directory.path().join(name).to_str().expect("a path of ASCII").to_owned();
+        // Once it serves, a node writes its addresses and ids to the `--ready-file`.
         let (ready, data) = (path("ready.json"), path("data"));
         fs::write(&ready, "of an earlier start").expect("written");
         let running =

@@ -114,6 +114,7 @@ async fn while_the_log_is_ahead_messages_expire_tickets_work_and_revoked_users_c
         (get(&token).await.status == 200).then_some(token)
     })
     .await;
+    // A ticket is a short-lived credential for an SSE URL.
     let ticket = post("/tickets", &after, json!({ "topics": ["short"] })).await.expect(201).json();
     let ticket = ticket["ticket"].as_str().expect("a ticket");
     // Applying an entry purges everything that has expired by the time of the log, which must spare the stream ticket.

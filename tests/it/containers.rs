@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use crate::cluster::Cluster;
 
-/// The time that a shutdown may take beyond the drain window.
+/// The time that a shutdown may take beyond the drain window, in which streams move to other nodes.
 const SHUTDOWN_MARGIN: Duration = Duration::from_secs(30);
 
 fn read(path: &str) -> String {

@@ -116,6 +116,7 @@ async fn the_token_of_a_context_is_private_and_sent_only_to_its_servers() {
     assert!(home.run(&["context", "list"]).1.contains("other users can read the tokens in "));
     fs::set_permissions(home.file(), fs::Permissions::from_mode(0o600)).expect("changed");
 
+    // `--patience` limits how long a command retries.
     let publish = |args: &[&str], variables: &[(&str, &str)]| {
         home.run_with(&[&["pub", "a", "1", "--patience", "5s"], args].concat(), variables, "").0
     };

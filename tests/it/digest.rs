@@ -75,6 +75,7 @@ async fn a_message_that_differs_on_one_node_is_found() {
     for node in &cluster.nodes {
         let id = cluster.nodes[tampered].started().node;
         let found = format!("and {id} have different data");
+        // Positions count the messages of all topics.
         let place = "first in topic \"billing\", at position 3";
         until("the difference is found", async || {
             let (code, text) = node.try_admin(&["verify"]).await;

@@ -49,7 +49,7 @@ fn message() -> impl Strategy<Value = (String, Value)> {
     })
 }
 
-/// The events of a stream of all topics after a cursor, up to `repl.ready`.
+/// The events of a stream of all topics after an event id, up to `repl.ready`, which ends the replay.
 async fn events(client: &Client, node: &str, format: &str, after: &str) -> Vec<Event> {
     let url = format!("{node}/sse?match=**&format={format}&after={after}");
     let mut answer = client.request(Method::GET, &url).send().await.expect("a stream");

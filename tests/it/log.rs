@@ -15,6 +15,7 @@ use crate::cluster::{Client, until};
 async fn loses_lines_and_keeps_serving(log: impl Into<Stdio>, output: impl Into<Stdio>) {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = |name: &str| directory.path().join(name).to_str().expect("a path of ASCII").to_owned();
+    // Once it serves, a node writes its addresses and ids to the `--ready-file`.
     let (data, ready) = (path("data"), path("ready.json"));
     let mut command = repl(&["--listen", "127.0.0.1:0", "--peer-listen", "127.0.0.1:0", "--auto-create"]);
     command.args(["--data-dir", &data, "--ready-file", &ready, "--log-level", "trace,repl=trace"]);

@@ -54,7 +54,7 @@ fn names(names: &[&str]) -> BTreeSet<String> {
     names.iter().map(|&name| name.to_owned()).collect()
 }
 
-/// Waits until a watcher sees exactly these members.
+/// Waits until a watcher (a subscriber of presence events) sees exactly these members.
 async fn sees(watcher: &Subscriber, members: &BTreeSet<String>) {
     let what = format!("a watcher sees {} members", members.len());
     watcher.until(&what, |seen| (MemberList::of(seen).members == *members).then_some(())).await;

@@ -110,6 +110,7 @@ async fn lines_are_sent_in_batches_that_servers_accept_however_long_their_encodi
 
 #[tokio::test]
 async fn streaming_commands_retry_until_the_timeout_of_the_patience_flag() {
+    // `--patience` limits how long a command retries.
     let follow = ["sub", "a", "--from", "earliest", "--format", "{value}", "--patience"];
     for args in [&[&follow[..], &["1h", "-n", "1"]].concat(), &vec!["top", "--once", "--patience", "1h"]] {
         let reserved = ReservedAddress::new();

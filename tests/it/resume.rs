@@ -192,6 +192,7 @@ async fn a_stream_from_the_earliest_message_reports_what_has_expired_before_it()
     kept.extend(client.messages(node, "short").await.expect("a page"));
     assert_eq!(kept.len(), 2);
 
+    // A cursor of another cluster, for which the reason of the gap is `epoch`.
     let foreign = "00000000-1";
     for topics in ["topic=whole&topic=short&topic=gone", "match=*"] {
         for (after, reason, truncated_topics) in

@@ -59,6 +59,7 @@ async fn a_service_manager_is_told_when_the_node_serves_and_when_it_stops() {
         node.spawn();
         assert_eq!(manager.receives("STATUS=starting").await, ["WATCHDOG=1", "STATUS=starting"]);
         manager.receives("READY=1").await;
+        // The ready file (`--ready-file`) has the addresses and ids of a node that serves.
         assert!(node.is_ready(), "the ready file is written before");
         node.serves().await;
         manager.receives("STATUS=node 1, leader, ready").await;

@@ -80,6 +80,7 @@ async fn every_event_of_the_broker_has_data_and_an_id() {
     subscriber.event("repl.gap").await;
     let ready = subscriber.event("repl.ready").await;
     let elsewhere = client.publish(node, "other", json!(1)).await;
+    // `repl.cursor` gives a later id to resume from when only other topics had messages.
     let moved = subscriber.event("repl.cursor").await;
     client.send(client.request(Method::DELETE, &format!("{node}/topics/orders"))).await.expect(204);
     let deleted = subscriber.event("repl.topic").await;
@@ -129,6 +130,7 @@ async fn a_node_without_subscribers_of_a_topic_does_no_fan_out_for_it() {
     }
     cluster.all_store("busy", &messages).await;
     let metric = async |node: usize, name: &str| client.metric(&urls[node], name).await.expect("a number");
+    // A frame is an encoded SSE event.
     assert_eq!(metric(0, "repl_fanout_frames_total").await, MESSAGES, "encoded once for all subscribers");
     for node in [1, 2] {
         for name in ["repl_fanout_frames_total", "repl_fanout_batches_total", "repl_fanout_kept_bytes"] {

@@ -12,6 +12,7 @@ use crate::directory_in_memory;
 pub(crate) enum Step {
     Append(Vec<(LogIndex, Bytes)>),
     Truncate(LogIndex),
+    /// The last index to remove, and the Raft log id of that entry (`mark`).
     Purge(LogIndex, Bytes),
     Vote(Bytes),
     Committed(Bytes),

@@ -152,6 +152,7 @@ fn check_keys(history: &History, node: &str, state: &StoredState) -> Vec<Violati
             violations.push(Violation::Duplicated { node: node(), key: message.key.clone() });
         }
     }
+    // `bounded` has the topics whose oldest messages retention may evict.
     let is_evicted = |message: &Message| {
         let oldest = state.topics.get(&message.topic).and_then(|messages| messages.first());
         history.bounded.contains(&message.topic) && oldest.is_some_and(|oldest| message.seq < oldest.seq)

@@ -7,6 +7,7 @@ use super::history::{
     Attempt, History, HubHistory, Isolation, LogicalTime, Message, Outcome, Seen, StoredState, Subscriber, Update,
 };
 
+/// `position` is the message's place in the cluster-wide order, `seq` that in its topic.
 fn message(topic: &str, position: u64, seq: u64) -> Message {
     Message { topic: topic.to_owned(), id: id(position), position, seq, key: key(position) }
 }
@@ -133,6 +134,7 @@ fn an_acknowledged_message_that_is_missing_or_misplaced_is_lost() {
 #[test]
 fn messages_evicted_by_retention_are_not_lost_but_a_hole_among_the_others_is() {
     let evict = |history: &mut History| {
+        // `bounded` has the topics whose oldest messages retention may evict.
         history.bounded.insert("a".to_owned());
         on_both(history, "a", |messages| drop(messages.drain(..2)));
     };

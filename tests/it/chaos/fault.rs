@@ -93,7 +93,7 @@ impl Fault {
     }
 }
 
-/// Injects faults into a round, and records isolations for the checker.
+/// Injects faults into a cluster under load, and records isolations for the checker.
 pub(super) struct Injector<'a> {
     pub(super) testbed: &'a mut Testbed,
     pub(super) load: &'a mut Load,
@@ -164,6 +164,7 @@ impl Injector<'_> {
             Fault::Backup => self.back_up(follower).await,
             Fault::Stall => {
                 for number in 0..Self::BURST {
+                    // The `bounded` topic retains only its newest messages.
                     let (topic, key) = (self.topics.bounded.clone(), format!("burst-{number}"));
                     let request = PublishRequest { topic, key, bytes: Self::BURST_BYTES, gives_up: false };
                     self.publisher.publish(&request).await;

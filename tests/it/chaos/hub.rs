@@ -12,7 +12,7 @@ use crate::cluster::{Client, POLL_INTERVAL, Subscriber, Subscription, within};
 
 const PUBLISHERS: usize = 2;
 
-/// Updates per publisher and round.
+/// Updates per publisher and round (one injected fault).
 const UPDATES_MAX: usize = 1_000;
 
 /// Holds all updates of a round, and keeps a long run from filling the disks.

@@ -309,7 +309,7 @@ pub(super) fn stored(message: &cluster::Message) -> Message {
     }
 }
 
-/// Ids are opaque to clients, but the checker needs the position in them.
+/// Ids are opaque to clients, but the checker needs the position in them: the place in the cluster-wide order.
 fn position(id: &str) -> u64 {
     id.rsplit_once('-').and_then(|(_, number)| number.parse().ok()).expect("an id")
 }

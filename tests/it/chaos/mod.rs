@@ -9,8 +9,10 @@ mod checker;
 mod checker_tests;
 mod fault;
 pub(crate) mod history;
+// Load on the Mercure hub.
 mod hub;
 mod load;
+// Deliberate bugs that the checker has to notice.
 mod planted;
 mod round;
 mod testbed;

@@ -16,7 +16,7 @@ use crate::cluster::{Bug, BuggyProxy, Cluster, Fsync, Node, until};
 /// Few, so that one bug causes few violations.
 const MESSAGES: usize = 100;
 
-/// Runs one round through buggy proxies.
+/// Runs one round (a fault under load) through buggy proxies.
 async fn violations_of(bug: Bug) -> Vec<Violation> {
     let mut testbed = Testbed::of(Cluster::of(VOTERS).await);
     let mut proxies = Vec::new();

@@ -20,7 +20,7 @@ const PREFIX: &str = "chaos";
 /// Retention that is large enough to evict nothing.
 const UNBOUNDED_MESSAGES: u64 = 1_000_000;
 
-/// Enough for the broker to form a write group on at least one node.
+/// Enough for the broker to form a write group (streams that one task writes to) on at least one node.
 const POPULAR_SUBSCRIBERS: usize = 24;
 
 /// State shared by all rounds.
@@ -43,6 +43,7 @@ pub(super) struct Stats {
     pub(super) refused: usize,
     /// How often subscribers continued on a new stream.
     pub(super) reconnects: usize,
+    /// Updates published to the Mercure hub.
     pub(super) hub_updates: usize,
 }
 

@@ -16,7 +16,7 @@ pub(super) const VOTERS: usize = 3;
 /// Nodes of the cluster during a fault.
 pub(super) const NODES_MAX: usize = 5;
 
-/// Small enough for checkpoints and purged log segments in every round.
+/// Small enough for checkpoints and purged log segments around every fault.
 pub(super) const ARGUMENTS: [&str; 4] = ["--checkpoint-bytes", "64KiB", "--checkpoint-interval", "500ms"];
 
 pub(super) struct Testbed {

@@ -37,6 +37,7 @@ async fn a_rolling_upgrade_keeps_the_guarantees() {
         run.testbed.cluster.nodes[node].set_program(&next);
         // Every node leads once, and one receives a snapshot, with each mix of builds.
         for fault in [Fault::Restart(node), Fault::TransferLeader, Fault::LoseDisk] {
+            // A round injects the fault under load, and checks the guarantees.
             let (_, violations) = run.round(fault).await;
             assert!(violations.is_empty(), "seed {seed}, {fault:?} with {} nodes upgraded: {violations:#?}", node + 1);
         }

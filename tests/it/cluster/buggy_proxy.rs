@@ -111,6 +111,7 @@ impl Upstream {
     }
 }
 
+/// Rewinds a cursor, `<epoch>-<position>`: the cluster it is from, and a place in that cluster's order of messages.
 fn earlier(cursor: &HeaderValue) -> HeaderValue {
     let (epoch, position) = cursor.to_str().expect("ASCII").rsplit_once('-').expect("a cursor");
     let position: u64 = position.parse().expect("a position");

@@ -7,6 +7,7 @@
 mod buggy_proxy;
 mod client;
 mod fsync;
+// Clients of the Mercure hub.
 pub(crate) mod hub;
 mod idle_connections;
 mod network;
