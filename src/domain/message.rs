@@ -283,6 +283,7 @@ fn size_bytes(value: &JsonText, headers: &Headers, kind: Option<&EventType>) -> 
 /// A stored message, the same on every node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Message {
+    /// The cluster-wide offset; `seq` is the one within the topic.
     pub position: Position,
     pub topic: TopicName,
     pub seq: Seq,
@@ -303,7 +304,7 @@ impl Message {
         size_bytes(&self.value, &self.headers, self.kind.as_ref())
     }
 
-    /// Writes the message as one line of JSON, as in the API and in streams.
+    /// Writes the message as one line of JSON, as in the API and in streams. `epoch` names the cluster's history.
     pub fn write_json(&self, epoch: Epoch, out: &mut String) {
         let id = Cursor { epoch, position: self.position };
         let Self { topic, seq, created_at, value, headers, .. } = self;

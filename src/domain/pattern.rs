@@ -8,8 +8,8 @@ use thiserror::Error;
 
 use super::{TopicName, TopicNameError, UserId};
 
-/// A pattern for topic names. `*` matches exactly one level, a final `**` one or more. Other levels match literally.
-/// Matching takes linear time.
+/// A pattern for topic names. `*` matches exactly one `:`-separated level, a final `**` one or more. Other levels match
+/// literally. Matching takes linear time.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Pattern(Arc<str>);

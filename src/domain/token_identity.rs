@@ -39,7 +39,7 @@ pub struct TokenIdentity {
 }
 
 impl TokenIdentity {
-    /// The limit for `sub` and `jti`: they are stored with revocations, and a subject may be a level of a topic name.
+    /// The limit for `sub` and `jti`: they are stored with revocations, and a subject may be part of a topic name.
     pub const NAME_BYTES_MAX: usize = 255;
 }
 

@@ -11,5 +11,6 @@ pub struct TopicPolicy {
     pub settings: SettingsChange,
     /// Whether a publish creates the topic.
     pub auto_create: Option<bool>,
+    /// When an idle topic is deleted.
     pub expiry: Expiry,
 }

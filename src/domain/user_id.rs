@@ -18,7 +18,7 @@ pub struct UserId(Arc<str>);
 pub struct UserIdError;
 
 impl UserId {
-    /// In bytes. A user id may be a level of a topic name.
+    /// In bytes. A user id may be a `:`-separated level of a topic name.
     pub const LEN_BYTES_MAX: usize = 255;
 
     /// # Errors

@@ -71,10 +71,12 @@ impl Machine {
                 Ok(Reply::NodeAllotted(self.last_node))
             }
             Command::Tick => Ok(Reply::Ticked),
+            // Records a hash of the state, to compare the nodes at this entry.
             Command::Mark => {
                 self.checkpoint_digest();
                 Ok(Reply::Marked { entry: self.applied })
             }
+            // A ticket is a short-lived credential for streams.
             Command::CreateTicket { id, ticket, expires_at } => self.create_ticket(id, ticket, expires_at, quotas),
             Command::Revoke { whom, until } => self.revoke(whom, until),
             Command::Attend { node, joined, left } => self.update_presence(node, joined, left, window, events),
@@ -109,6 +111,7 @@ impl Machine {
     }
 
     fn check_topic_quota(&self, name: &TopicName, quotas: Quotas) -> Result<(), Refusal> {
+        // The Mercure hub's internal topic is exempt.
         if name.is_hub() || (self.topic_count() as u64) < quotas.topics { Ok(()) } else { Err(Refusal::TopicsFull) }
     }
 
@@ -189,6 +192,7 @@ impl Machine {
             Target::New(_) => None,
         })?;
         let id = match target {
+            // A final message has closed the topic; only duplicates still succeed.
             Target::Existing(topic) if topic.ended && decisions.iter().any(|one| matches!(one, Decision::Store)) => {
                 return Err(Refusal::TopicEnded);
             }

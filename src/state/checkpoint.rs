@@ -28,9 +28,12 @@ pub struct Checkpoint {
     /// All of them were retained when the checkpoint began.
     messages: Arc<Memtable>,
     tombstones: Changes<Tombstone>,
+    /// Short-lived credentials for streams.
     tickets: Changes<TicketItem>,
     revocations: Changes<RevocationItem>,
+    /// Presence: the users who read each topic.
     members: Changes<MemberRow>,
+    /// Defaults for new topics.
     policies: Changes<PolicyRow>,
 }
 
@@ -40,6 +43,7 @@ struct ChangedTopic {
     row: TopicRow,
     lifetime: TopicLifetime,
     evicted: Option<Deletion>,
+    /// Idempotency keys.
     keys: KeyChanges,
 }
 

@@ -112,11 +112,13 @@ impl Command {
     #[must_use]
     pub fn format(&self) -> FormatVersion {
         match self {
+            // The Mercure hub's internal topic.
             Self::Publish { topic: name, .. } | Self::CreateTopic { name, .. } | Self::ChangeTopic { name, .. }
                 if name.is_hub() =>
             {
                 FormatVersion::HUB
             }
+            // Final messages, which close a topic, came in the same version as policies.
             Self::Publish { messages, .. } if messages.iter().any(|message| message.end) => FormatVersion::POLICIES,
             Self::CreateTopic { .. }
             | Self::ChangeTopic { .. }

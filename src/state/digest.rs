@@ -74,7 +74,7 @@ const VERSION: u8 = 5;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DigestCheckpoint {
     pub entry: LogIndex,
-    /// The newest message at this entry.
+    /// The cluster-wide offset of the newest message at this entry.
     pub position: Position,
     pub digest: Digest,
     /// The digest of each topic with its messages and idempotency keys, by id.

@@ -134,7 +134,7 @@ mod tests {
                 Command::Publish { topic: topic.clone(), messages: vec![message], create: None },
                 Command::AllotNode,
                 Command::Tick,
-                Command::Mark,
+                Command::Mark, // Records a hash of the state.
                 Command::CreateTicket {
                     id: TicketId::of("t"),
                     ticket: Ticket {

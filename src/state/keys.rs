@@ -17,7 +17,9 @@ use crate::domain::{Fingerprint, IdempotencyKey, Message, Position, Seq, Timesta
 #[derive(Clone, Debug)]
 pub(super) struct KeyRecord {
     pub(super) key: Arc<IdempotencyKey>,
+    /// A hash of the message's content.
     pub(super) fingerprint: Fingerprint,
+    /// The cluster-wide offset; `seq` is the one within the topic.
     pub(super) position: Position,
     pub(super) seq: Seq,
     pub(super) created_at: Timestamp,

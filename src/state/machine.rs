@@ -25,9 +25,12 @@ pub struct Machine {
     pub(super) topics: TopicMap,
     pub(super) payloads: Payloads,
     pub(super) tombstones: Tombstones,
+    /// Stream tickets and revocations.
     pub(super) access: Access,
     pub(super) presence: Presence,
+    /// Defaults for new topics.
     pub(super) policies: Policies,
+    /// Recent hashes of the state, to compare nodes.
     pub(super) digest_checkpoints: RecentDigests,
 }
 
@@ -72,7 +75,7 @@ impl Machine {
         self.applied
     }
 
-    /// The position of the newest message.
+    /// The position (cluster-wide offset) of the newest message.
     #[must_use]
     pub fn position(&self) -> Position {
         self.position

@@ -28,6 +28,7 @@ pub enum Reply {
     Published(Vec<Published>),
     /// The id that was allocated for a new node.
     NodeAllotted(NodeId),
+    /// A no-op that only advances the log's time was applied.
     Ticked,
     /// The state was hashed. See [`Machine::digest_checkpoint`](super::Machine::digest_checkpoint).
     Marked {
@@ -47,6 +48,7 @@ pub enum Reply {
         /// Members who left topics because of it.
         members: u64,
     },
+    /// A policy (defaults for new topics) was created or replaced.
     PolicySet {
         is_new: bool,
     },
@@ -115,7 +117,7 @@ pub enum Event {
         position: Position,
     },
     Published(Arc<Message>),
-    /// The members of a topic have changed.
+    /// The roster of a topic (its members: the users who read it) has changed.
     Presence {
         topic: TopicName,
         position: Position,

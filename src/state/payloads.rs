@@ -10,7 +10,7 @@ use crate::domain::{Message, Position};
 /// The retained messages that were published between two checkpoints. Positions are dense, so they serve as indexes.
 #[derive(Debug, Default)]
 pub(super) struct Memtable {
-    /// The last position before this memtable.
+    /// The last position (cluster-wide offset) before this memtable.
     after: Position,
     slots: Vec<Option<(TopicId, Arc<Message>)>>,
     messages: usize,

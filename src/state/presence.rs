@@ -432,7 +432,7 @@ impl RosterChange {
 }
 
 impl Event {
-    /// The position of the message, or the last one assigned before the event.
+    /// The position (cluster-wide offset) of the message, or the last one assigned before the event.
     #[must_use]
     pub fn position(&self) -> Position {
         match self {

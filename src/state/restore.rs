@@ -56,13 +56,13 @@ pub enum Contradiction {
     /// The count is wrong, or two conflict.
     #[error("the tombstones don't match the meta row")]
     Tombstones,
-    /// The count is wrong, or two conflict.
+    /// Stream tickets and revocations: the count is wrong, or two conflict.
     #[error("the tickets and revocations don't match the meta row")]
     Access,
-    /// The count is wrong, two conflict, or one has no topic.
+    /// Users present in topics: the count is wrong, two conflict, or one has no topic.
     #[error("the members of topics don't match the meta row")]
     Presence,
-    /// The count is wrong, or two conflict.
+    /// Defaults for new topics: the count is wrong, or two conflict.
     #[error("the policies don't match the meta row")]
     Policies,
 }

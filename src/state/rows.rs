@@ -11,7 +11,7 @@
 //! | tombstone | `05` number                   | name, last message, last position at its deletion              |
 //! | ticket    | `06` number                   | stream ticket id, token identity, patterns, expiry             |
 //! | revocation | `07` number                  | revoked token or subject, time, expiry                         |
-//! | member    | `08` number                   | topic id, user, times, data, nodes                             |
+//! | member    | `08` number                   | presence: topic id, user, times, data, nodes                   |
 //! | policy    | `09` number                   | pattern, defaults for new topics                               |
 //! | –         | [`RESERVED_CONSENSUS`] …      | reserved for consensus; opaque here                            |
 //!
@@ -204,6 +204,7 @@ impl RowKey {
 pub(super) struct MetaRow {
     pub(super) applied: LogIndex,
     pub(super) time: Timestamp,
+    /// The cluster-wide offset of the newest message.
     pub(super) position: Position,
     pub(super) last_node: NodeId,
     pub(super) next_topic: TopicId,
@@ -245,6 +246,7 @@ pub(super) struct TopicRow {
     pub(super) name: TopicName,
     pub(super) settings: TopicSettings,
     pub(super) created_at: Timestamp,
+    /// Where deleted topics of the same name ended.
     pub(super) inherited_tombstone: Deleted,
     pub(super) evicted: Evicted,
     pub(super) last_message: Position,

@@ -114,6 +114,7 @@ pub(super) struct Topic {
     /// Whether a final message has closed the topic.
     pub(super) ended: bool,
     pub(super) created_at: Timestamp,
+    /// Where deleted topics of the same name ended.
     pub(super) inherited_tombstone: Deleted,
     pub(super) evicted: Evicted,
     pub(super) last_message: Position,

@@ -90,7 +90,7 @@ impl TopicMap {
         topics
     }
 
-    /// Creates a topic. Its name must be free.
+    /// Creates a topic. Its name must be free. `inherited_tombstone` is where deleted topics of that name ended.
     pub(super) fn create(
         &mut self,
         name: TopicName,

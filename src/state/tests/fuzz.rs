@@ -20,6 +20,7 @@ fn fuzz_entries() {
     let mut corpus: Vec<_> = commands.iter().map(|command| entry(vec![command.clone()]).encode().to_vec()).collect();
     corpus.push(entry(commands).encode().to_vec());
     // Entries that can be decoded are applied too, which keeps messages in memory.
+    // `cost` is the time per input, relative to a cheap fuzz target.
     Target { allocated_max: (1 << 20, 256), cost: 2, ..Target::new("entries of the log", corpus) }.run(|input| {
         if let Ok(entry) = Entry::decode(input) {
             let mut machine = Machine::new();

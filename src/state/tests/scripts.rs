@@ -398,6 +398,7 @@ fn describe_outcome(outcome: &Outcome) -> String {
             format!("published: {}", published.iter().map(describe_published).collect::<Vec<_>>().join(", "))
         }
         Ok(Reply::NodeAllotted(node)) => format!("allocated node {node}"),
+        // A hash of the state was recorded at this entry.
         Ok(Reply::Marked { entry }) => format!("marked {entry}"),
         Ok(Reply::Ticked) => "ticked".into(),
         Ok(Reply::TicketCreated) => "ticket created".into(),

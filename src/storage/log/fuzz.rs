@@ -31,9 +31,11 @@ fn log() -> (tempfile::TempDir, std::path::PathBuf) {
 #[test]
 fn fuzz_segments() {
     let (dir, segment) = log();
+    // The file with the last fsynced offset, which recovery overwrites.
     let end_mark = fs::read(end_mark::EndMark::path(dir.path())).expect("an end mark");
     let corpus = vec![fs::read(&segment).expect("a segment")];
     let options = LogOptions { cache_bytes: 4_096, ..LogOptions::default() };
+    // `cost` is the time per input, relative to a cheap fuzz target.
     Target { cost: 20, allocated_max: (1 << 20, 64), ..Target::new("segments of the log", corpus) }.run(|input| {
         fs::write(&segment, input).expect("written");
         fs::write(end_mark::EndMark::path(dir.path()), &end_mark).expect("written");

@@ -112,7 +112,7 @@ fn take<const N: usize>(bytes: &mut &[u8]) -> Result<[u8; N], BadHeader> {
 
 impl Segment {
     /// Creates a segment that begins in `state`, durably. Returns the offset of its body. Update the
-    /// [`EndMark`](super::end_mark::EndMark) before anything in it is acknowledged.
+    /// [`EndMark`](super::end_mark::EndMark) (the last fsynced offset) before anything in it is acknowledged.
     pub(super) fn create(
         dir: &Path,
         number: u64,

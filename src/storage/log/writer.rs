@@ -27,7 +27,7 @@ pub(super) struct Writer {
     pub(super) confirmed: u64,
     /// The length of the file. After `end` it consists of preallocated zeros.
     pub(super) allocated: u64,
-    /// Stores `confirmed` for the next start.
+    /// The end mark: a file that stores `confirmed` for the next start.
     pub(super) mark: EndMark,
     /// Reused for each write.
     pub(super) buffer: Vec<u8>,

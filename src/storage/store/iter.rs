@@ -25,6 +25,7 @@ impl Rows {
         let Some(mut rest) = self.rest.take() else { return Ok(()) };
         let rows = self.store.database().chunk(&rest, self.reverse)?;
         if let Some((key, _)) = rows.last() {
+            // `rest` holds the database's keys: a row is stored under that of its head (its first part).
             let last = layout::head_key(key);
             if self.reverse {
                 rest.end = last;

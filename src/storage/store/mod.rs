@@ -84,6 +84,7 @@ struct Inner {
     database: RwLock<Database>,
     /// Locked during commits, exports and imports.
     writer: Mutex<WriteState>,
+    /// The generation of the database. Each import increments it.
     number: u64,
     /// The last field, so that the directory is unlocked after the database is closed.
     directory: Arc<Directory>,
@@ -180,6 +181,7 @@ impl Store {
         }
         let mut batch = Batch::default();
         for (key, value) in rows {
+            // A row's head has its checksum and length.
             let old = self.database().head(&key)?;
             if let Some(old) = old {
                 checksum.remove(&key, old);
