@@ -366,6 +366,7 @@ impl TokenRejection {
 
     /// Whether the token may be accepted in a moment.
     fn is_temporary(&self) -> bool {
+        // Its verification key is still being fetched from the issuer.
         matches!(self, Self::Token(TokenError::NewKey))
     }
 

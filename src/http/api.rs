@@ -72,7 +72,7 @@ impl Api {
         self.reply(request).await.into_response()
     }
 
-    /// Like [`Self::answer`], but a stream is not turned into a body.
+    /// Like [`Self::answer`], but an SSE stream is not turned into a body.
     pub(super) async fn reply(&self, mut request: Request) -> ServiceResponse<Events> {
         if let Some(uri) = self.reencoded_uri(request.uri()) {
             *request.uri_mut() = uri;

@@ -170,12 +170,14 @@ impl Metrics {
     pub(crate) fn counters(&self, counts: &Counts) -> Counters {
         Counters {
             uptime_ms: 0,
+            // The cluster-wide number of the newest message.
             position: counts.position.get(),
             publishes: self.publishes.counts(),
             deliveries: counts.broker.delivered_frames,
             delivered_bytes: counts.broker.delivered_bytes,
             streams: self.streams(),
             connections: self.connections(),
+            // How often a subscription fell behind and had to read from history.
             behind: counts.broker.behind,
             stalled: self.closed(CloseReason::Stalled),
             fsyncs: counts.log.fsyncs.count(),

@@ -97,6 +97,7 @@ pub(super) fn cors(options: &Options) -> CorsLayer {
         (AllowOrigin::predicate(move |origin, _| is_local(origin) || contains(&configured, origin)), vec![ORIGIN])
     };
     let mut exposed = vec![DATE, LOCATION, RETRY_AFTER, WWW_AUTHENTICATE];
+    // The response headers of the Mercure hub.
     if options.hub.is_some() {
         exposed.extend([LINK, LAST_EVENT_ID, MERCURE_LAST_EVENT_ID]);
     }

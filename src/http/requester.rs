@@ -18,7 +18,7 @@ use crate::domain::TopicName;
 pub(super) struct Requester {
     pub(super) caller: Caller,
     remote: Option<Remote>,
-    /// `None`: the request didn't come from the listener.
+    /// Decides whether its connection may carry SSE streams. `None`: the request didn't come from the listener.
     pub(super) streams: Option<StreamAdmission>,
 }
 
@@ -72,6 +72,7 @@ impl App {
         if self.node.topic(topic).is_some() { Ok(()) } else { self.check_creation_rate(requester) }
     }
 
+    /// The limit on creating topics and stream tickets (short-lived URL credentials).
     pub(super) fn check_creation_rate(&self, requester: &Requester) -> Result<(), Problem> {
         if self.options.creation_rates.take(|| requester.limit_key(), 1) {
             return Ok(());

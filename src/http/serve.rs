@@ -16,6 +16,7 @@ use crate::tls::Acceptor;
 pub async fn serve(
     listener: TcpListener,
     tls: Option<Acceptor>,
+    // Hands requests to the API once the node has started.
     gate: StartupGate,
     metrics: Metrics,
     limits: Limits,

@@ -37,6 +37,7 @@ const COOKIES: [&str; 2] = ["__Secure-mercure_access_token", "mercureAuthorizati
 pub struct Hub {
     pub(crate) publishers: Arc<TokenVerifier>,
     pub(crate) subscribers: Arc<TokenVerifier>,
+    /// Which tokens are accepted.
     pub(crate) policy: HubPolicy,
     /// `None`: derived from each request.
     pub(crate) url: Option<HubUrl>,

@@ -47,6 +47,7 @@ async fn store(app: &App, context: &HubContext, request: Request) -> Result<Resp
     }
     let stored = app.node.publish_update(message, context.hub.topic, app.write_deadline()).await?;
     app.metrics.messages_published(usize::from(!stored.repeated), usize::from(stored.repeated));
+    // A cursor: the id of the cluster's history (epoch), and the cluster-wide message number (position).
     let cursor = Cursor { epoch: app.node.epoch(), position: stored.message.position };
     Ok(update.id(cursor).into_owned().into_response())
 }

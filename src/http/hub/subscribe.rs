@@ -52,6 +52,7 @@ async fn open(app: &Arc<App>, context: &HubContext, parts: &Parts) -> Result<Res
     let (start, resumed_after) = start(app, last_event_id(parts, &query)).await?;
     let requester = Requester::by_address(parts);
     let request = HubStreamRequest {
+        // What the stream subscribes to, and what its token may read.
         view: View::new(selectors, grants.iter().flat_map(|grants| grants.readable()).cloned().collect()),
         start,
         auth: grants

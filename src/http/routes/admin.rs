@@ -108,7 +108,7 @@ struct DifferenceBody {
     nodes: [NodeId; 2],
     /// Null if the difference isn't in a topic, or the topic was deleted.
     topic: Option<String>,
-    /// The position of a message. Null if the difference isn't in a message.
+    /// The cluster-wide number of a message. Null if the difference isn't in a message.
     position: Option<u64>,
 }
 
@@ -172,6 +172,7 @@ async fn drain(State(app): State<Arc<App>>, node: Result<Path<u64>, PathRejectio
     Ok(StatusCode::ACCEPTED)
 }
 
+/// Moves SSE streams away from nodes that have more than their share.
 async fn rebalance(State(app): State<Arc<App>>) -> Result<StatusCode, Problem> {
     let up = app.node.cluster().nodes.into_iter().filter(|node| node.state == NodeState::Up);
     for node in up {

@@ -115,6 +115,7 @@ fn problems(operation: &str) -> Option<Vec<Code>> {
             let names = [Code::InvalidTopicName, Code::InvalidPattern, Code::InvalidUser];
             [&names[..], &[Code::InvalidQuery, Code::InvalidCursor]].concat()
         }
+        // A ticket is a short-lived URL credential for SSE streams.
         "createTicket" => {
             let full = [Code::TicketsFull, Code::SubjectTicketsFull, Code::CreationRate];
             let own = [Code::InvalidTopicName, Code::InvalidPattern];

@@ -144,6 +144,7 @@ pub(crate) async fn one(
 ) -> Result<Response, Problem> {
     let selection = Selection::topic(topic.clone());
     let request = query.request(selection, PresenceTargets::default(), &resume, &requester.caller, &app.options)?;
+    // A cursor's position only counts in its epoch, which changes when the cluster is restored or recovered.
     if let Start::Cursor(cursor) = request.start
         && cursor.epoch == app.node.epoch()
         && !app.node.ended_topics(&request.selection, cursor.position).is_empty()
@@ -249,6 +250,7 @@ impl App {
     async fn open(&self, mut request: StreamRequest, requester: &Requester) -> Result<Opened, OpenError> {
         let permits = self.admit(requester)?;
         request.address = requester.address();
+        // Creates the user's own topic `inbox:USER`, if they subscribe to it.
         self.node.open_inbox(&request).await;
         Ok((self.node.stream(request)?, permits))
     }

@@ -47,7 +47,7 @@ const HTTP2_SEND_BYTES_MAX: usize = 64 * 1024;
 /// The interval of HTTP/2 pings, and the timeout for their answers.
 const HTTP2_PING: Duration = Duration::from_secs(20);
 
-/// The stream that takes over a connection.
+/// The SSE stream that takes over a connection.
 type NextStream<S> = Arc<Mutex<Option<S>>>;
 
 /// Serves requests until the answer to one is a stream, which takes over the connection.

@@ -20,7 +20,7 @@ pub(super) struct ConnectionState {
     head_timeout: Duration,
     idle_timeout: Duration,
     activity: Mutex<Activity>,
-    /// The answer is a stream, and hyper has its head.
+    /// The answer is an SSE stream, and hyper has its head.
     is_stream: AtomicBool,
     /// hyper has flushed all responses so far to the kernel.
     is_flushed: AtomicBool,

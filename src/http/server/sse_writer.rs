@@ -1,4 +1,4 @@
-//! Writes a stream over HTTP/1.1 without hyper.
+//! Writes an SSE stream over HTTP/1.1 without hyper.
 //!
 //! The head has been written, and no request can follow. All that is left of the protocol is to write chunks, which the
 //! broker has encoded. So an idle stream needs none of hyper's buffers, and takes a tenth of the memory.
@@ -41,6 +41,7 @@ impl<I: AsyncRead + AsyncWrite + Send + Unpin + 'static, S: Chunks> SseWriter<I,
     }
 
     async fn write_all(&mut self) -> Result<(), CloseReason> {
+        // Lets the broker write to the socket directly while this task waits.
         let sink: Arc<dyn Sink> = self.socket.clone();
         loop {
             let chunk = tokio::select! {

@@ -1,4 +1,4 @@
-//! The socket of an HTTP/1.1 stream, shared by the stream's task and the broker.
+//! The socket of an SSE stream over HTTP/1.1, shared by the stream's task and the broker.
 //!
 //! Either may begin a write. If the kernel doesn't take all of it at once, the stream's task finishes it, and the socket
 //! refuses further chunks until then.
@@ -96,6 +96,7 @@ impl<I: AsyncRead + AsyncWrite + Unpin> StreamSocket<I> {
     }
 }
 
+/// The broker's writes. `Position` is the cluster-wide message number of the chunk's last event.
 impl<I: AsyncRead + AsyncWrite + Send + Unpin> Sink for StreamSocket<I> {
     fn try_send(&self, chunk: &Chunk, _: Position, _: Instant) -> bool {
         let mut state = self.lock();

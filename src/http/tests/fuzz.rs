@@ -92,6 +92,7 @@ fn fuzz_heads() {
     ];
     let runtime = Builder::new_multi_thread().worker_threads(2).enable_all().build().expect("a runtime");
     let server = runtime.block_on(Server::with(crate::http::Limits::default()));
+    // `cost`: one input takes as long as 100 of a cheap fuzz target.
     Target { cost: 100, ..Target::new("requests over a socket", corpus(&texts)) }.run(|input| {
         let answer = runtime.block_on(async {
             let socket = TcpSocket::new_v4().expect("a socket");

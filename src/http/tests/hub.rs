@@ -89,6 +89,7 @@ async fn private_updates_reach_only_those_who_may_read_them_live_and_from_histor
     let open =
         |query| join_all([Some(&*ada), Some(&*ada), Some(&*bob), None].map(|token| api.hub_stream(query, token)));
     let live = open("match_urlpattern=/books/:id").await;
+    // A view is a stream's selectors and read rights; a log is an in-memory buffer of events.
     assert_eq!(api.app().node.counts().broker.logs, 3, "equal views share a log");
     api.update("topic=/books/1&topic=/books/2&data=all").await;
     api.update("topic=/books/1&topic=/ada/1&private=on&data=ada").await;

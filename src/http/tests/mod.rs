@@ -55,6 +55,7 @@ async fn node() -> Node {
         data_dir: dir.path().to_owned(),
         member: ClusterNode::new("127.0.0.1:7376".to_owned(), "http://127.0.0.1:7375".to_owned(), false),
         join: Vec::new(),
+        // The number of nodes that bootstrap a cluster together.
         expected: None,
         secret: None,
         tls: None,
@@ -62,9 +63,11 @@ async fn node() -> Node {
         key_window: DedupWindow::default(),
         quotas: Quotas::default(),
         checkpoint: CheckpointOptions::default(),
+        // Inboxes are the per-user topics `inbox:USER`.
         new_topics: NewTopics { inboxes: true, ..NewTopics::default() },
         presence_grace: Duration::from_millis(100),
         keep_alive: Duration::from_secs(15),
+        // How long SSE streams have to move to another node.
         move_window: Duration::from_secs(1),
         connections: Connections::new(|| 0),
         fan_out: Handle::current(),

@@ -59,7 +59,7 @@ async fn all_streams_end_with_their_topic() {
 #[tokio::test]
 async fn clients_that_pause_get_every_byte_once() {
     let (server, clients) = subscribed().await;
-    // Each small enough for a write group, together more than the sockets and the broker buffer.
+    // Each small enough to be written directly, together more than the sockets and the broker buffer.
     let published: Vec<_> = (0..300).map(|number| format!("{number:x>3500}")).collect();
     for (number, value) in published.iter().enumerate() {
         server.api.post("/topics/t", format!(r#"{{"value":"{value}","end":{}}}"#, number == 299)).await;
@@ -87,7 +87,9 @@ async fn nothing_is_sent_after_a_revocation_even_before_the_stream_notices_it() 
         format: PayloadFormat::Value,
         start: Start::Now,
         tail: None,
+        // The credential, with whose expiry or revocation the stream ends.
         lease: Some(StreamAuth { bearer, expires_at }),
+        // No user to mark as present.
         reader: None,
         watched: PresenceTargets::default(),
         history_bytes_max: u64::MAX,

@@ -174,6 +174,7 @@ async fn tokens_identify_members_and_decide_who_sees_them() {
 
 #[tokio::test]
 async fn an_inbox_is_created_when_its_owner_reads_it_or_anyone_writes_to_it() {
+    // Inboxes are the per-user topics `inbox:USER`.
     let api = Api::with(with_policy(TokenPolicy { inboxes: true, ..TokenPolicy::default() })).await;
     let [ada, bob] = ["ada", "bob"].map(|user| sign(&NewToken { subject: Some(user.to_owned()), ..new_token() }));
     let publish = |topic: &str| json(Method::POST, &format!("/topics/{topic}"), r#"{"value":"psst"}"#);

@@ -1,4 +1,4 @@
-//! Streams.
+//! SSE streams. The event `repl.ready` says that a stream is live, `repl.gap` that messages are missing.
 
 use axum::http::HeaderValue;
 
@@ -150,6 +150,7 @@ async fn an_id_of_another_server_is_answered_with_a_gap_and_all_that_is_kept() {
         request.headers_mut().insert("last-event-id", HeaderValue::from_bytes(id).expect("a value"));
         let mut body = api.answer(request).await.into_body();
         let text = until(&mut body, "event: repl.ready\n").await;
+        // `epoch`: the id is not from this cluster's history.
         let gap = format!(r#"{{"requested":"00000000-0","firstAvailable":{first},"reason":"epoch","topics":[]}}"#);
         assert!(text.contains(&gap) && text.contains("\"value\":1"), "{text}");
     }
@@ -302,6 +303,7 @@ async fn operators_can_list_streams_in_pages() {
     assert_eq!((&one["phase"], &one["behind"]), (&"live".into(), &0.into()));
     assert!(one["bytes"].as_u64() > Some(0) && one.get("address").is_none(), "{one}");
     let named: Vec<_> = (10..20).map(|n| format!("t{n}")).collect();
+    // `more`: topics and patterns that aren't listed. `watched`: topics and users whose presence it reports.
     assert_eq!((&other["topics"], &other["more"], &other["watched"]), (&named.into(), &3.into(), &1.into()));
 
     let next = page.at("/next");
