@@ -187,6 +187,7 @@ mod tests {
         let (batcher, batching) = Batcher::new(1, send);
         tokio::spawn(batching);
         let propose = |context| {
+            // Any command will do: a tick only advances the log's time.
             let (batcher, command) = (batcher.clone(), Command::Tick.encode());
             async move { batcher.propose(vec![command], context).await }
         };

@@ -267,6 +267,7 @@ mod tests {
         voters: [BTreeSet<NodeId>; C],
         nodes: [(u64, &str, u64); N],
     ) -> Option<ChangeMembers<NodeId, ClusterNode>> {
+        // The address "reader" stands for a permanent learner, which only an operator promotes.
         let member = |peer: &str| ClusterNode::new(peer.to_owned(), String::new(), peer == "reader");
         let members = nodes.map(|(node, peer, _)| (NodeId::new(node), member(peer)));
         let membership = Membership::new(voters.into(), BTreeMap::from(members)).expect("valid");

@@ -135,6 +135,7 @@ struct Inner {
     replica: Replica,
     clock: LogClock,
     proposer: Proposer,
+    /// Lets the commit index travel with the next entry.
     piggyback: Piggyback,
     exports: SnapshotExports,
     peers: Peers,
@@ -351,7 +352,7 @@ impl Consensus {
         Some(*self.progress().borrow())
     }
 
-    /// Watches this node's applied index and message position.
+    /// Watches this node's applied index and message position (cluster-wide sequence number).
     #[must_use]
     pub fn progress(&self) -> watch::Receiver<Progress> {
         self.inner.replica.progress()

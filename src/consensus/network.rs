@@ -54,7 +54,9 @@ type RpcError = RPCError<TypeConfig>;
 pub(super) struct Network {
     pub(super) peers: Peers,
     pub(super) replica: Replica,
+    /// Timestamps log entries. It learns the other nodes' time from their answers.
     pub(super) clock: LogClock,
+    /// Lets the commit index travel with the next entry.
     pub(super) piggyback: Piggyback,
     pub(super) exports: SnapshotExports,
     /// The address at which others read this node's snapshots.

@@ -187,6 +187,7 @@ mod tests {
         let incoming_dir = dir.join("incoming");
         let log = Log::open(&dir.join("log"), LogOptions::default()).expect("an empty log");
         let recovered = recover(log, &dir.join("state"), &incoming_dir, &peers, &[]).await.expect("an empty store");
+        // The epoch identifies the cluster's history in SSE event ids.
         let (_, producer, _) = Broker::new(Epoch::from_seed([7; 16]), BrokerOptions::default());
         let options = Options {
             cluster: Uuid::from_u128(7),
@@ -250,6 +251,7 @@ mod tests {
     async fn proposals_wait_while_a_successor_catches_up() {
         let dir = tempfile::tempdir().expect("a directory");
         let consensus = single_node(dir.path()).await;
+        // A tick only advances the log's time.
         let mut propose = Box::pin(consensus.propose(vec![Command::Tick.encode()]));
         let paused = consensus.inner.proposer.pause().await;
         let applied = consensus.leadership().last;

@@ -50,7 +50,7 @@ struct Inner {
     /// Held during a checkpoint, the export of a snapshot and its installation: one at a time.
     store_lock: Mutex<()>,
     progress: watch::Sender<Progress>,
-    /// [`Machine::revocations`].
+    /// Changes when tokens are revoked: [`Machine::revocations`].
     revocations: watch::Sender<u64>,
     last_revocation: RwLock<Instant>,
 }

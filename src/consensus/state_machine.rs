@@ -35,6 +35,7 @@ pub(super) struct StateMachine {
     replica: Replica,
     exports: SnapshotExports,
     checkpoints: CheckpointOptions,
+    /// Passes applied messages to subscribers, in order of position (cluster-wide sequence number).
     producer: Producer,
     incoming_dir: PathBuf,
 }
@@ -94,7 +95,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 }
             }
             if let Some(wake_on_drop) = wake_on_drop {
-                // Lets this thread answer the publishers first. Once the streams run, it may wait milliseconds for a core.
+                // Lets this thread answer publishers first. Once SSE streams run, it may wait milliseconds for a core.
                 tokio::task::yield_now().await;
                 drop(wake_on_drop);
             }
@@ -187,6 +188,7 @@ mod tests {
     fn state_machine(dir: &Path, checkpoints: CheckpointOptions) -> StateMachine {
         let store = Store::open(&dir.join("state")).expect("an empty store");
         let exports = SnapshotExports::open(dir.join("export")).expect("an empty directory");
+        // The epoch identifies the cluster's history in SSE event ids.
         let (_, producer, _) = Broker::new(Epoch::from_seed([7; 16]), BrokerOptions::default());
         let replica = Replica::new(Machine::new(), StoreMetadata::default(), store);
         StateMachine::new(replica, exports, checkpoints, producer, dir.to_owned())

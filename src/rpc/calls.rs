@@ -22,6 +22,7 @@ pub(super) struct Call {
     pub(super) payload: Bytes,
     pub(super) deadline: Instant,
     pub(super) answer: oneshot::Sender<Answer>,
+    /// Its share of the connection's limit on bytes in flight.
     pub(super) permit: Permit,
 }
 

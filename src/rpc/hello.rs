@@ -25,7 +25,7 @@ pub(super) type Nonce = [u8; 32];
 pub(super) struct Hello {
     /// Whether the caller has a cluster secret.
     pub(super) secret: bool,
-    /// The raw code of the [`Channel`], since the called node may know fewer channels.
+    /// The raw code of the [`Channel`] (traffic class), since the called node may know fewer channels.
     pub(super) channel: u8,
     pub(super) cluster: Option<Uuid>,
     pub(super) from: Option<NodeId>,

@@ -11,7 +11,7 @@ use crate::domain::NodeId;
 pub enum Refusal {
     #[error("the called node speaks version {called} of the peer protocol, the caller another: upgrade the older one")]
     Version { called: u8 },
-    /// The called node doesn't know the channel.
+    /// The called node doesn't know the channel (traffic class).
     #[error("the called node does not know what the connection is for: upgrade it")]
     Lane,
     #[error("the called node has a cluster secret, the caller has none: give every node the same secret file")]

@@ -121,6 +121,7 @@ pub(super) async fn churn_topics(net: SimNetwork, mut rng: fastrand::Rng, stop: 
     }
 }
 
+/// `position` is the message's sequence number in the cluster, `seq` that in its topic.
 pub(super) fn message_of(topic: &str, position: Position, seq: u64, key: &str) -> Message {
     let position = position.get();
     Message { topic: topic.to_owned(), id: position.to_string(), position, seq, key: key.to_owned() }
@@ -203,6 +204,7 @@ impl Reader {
                     seen.extend(data.map(read).filter(|message| message.position > cursor.get()));
                     *cursor = position.max(*cursor);
                 }
+                // The broker has dropped unread messages: the next stream reads them from history.
                 Ok(Delivery::Behind) => return,
                 Err(_) if seen.last().is_some_and(|message| message.key.starts_with("last-")) => return,
                 Err(_) => {}

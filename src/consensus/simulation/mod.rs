@@ -167,6 +167,7 @@ async fn simulate(seed: u64, seconds: u64, dir: PathBuf) -> (History, usize) {
     for reader in readers {
         history.subscribers.push(reader.await.expect("no panic"));
     }
+    // `Mark` makes each node record a checksum of its state at that log entry.
     let mark = loop {
         let any = *nodes.first().expect("there are three at least");
         if let Answer::Done(Reply::Marked { entry }) = world.net.write(any, &state::Command::Mark).await {

@@ -122,6 +122,7 @@ impl SimNetwork {
             return pending().await;
         }
         let callee = self.process(to)?;
+        // `boot` identifies one run of a node.
         let boot = callee.boot;
         let answer = handler(callee).await;
         // If it has crashed in the meantime, there is no answer.

@@ -95,6 +95,7 @@ impl World {
         let dir = self.dir.join(boot.to_string());
         let store = Store::open(&dir.join("state")).expect("an empty store");
         let exports = SnapshotExports::open(dir.join("export")).expect("an empty directory");
+        // The epoch identifies the cluster's history in SSE event ids.
         let (broker, producer, timer) = Broker::new(Epoch::from_seed([7; 16]), BrokerOptions::default());
         let replica = Replica::new(Machine::new(), StoreMetadata::default(), store);
         let machine = StateMachine::new(replica.clone(), exports, NO_CHECKPOINTS, producer, dir);
@@ -181,6 +182,7 @@ impl SimNetwork {
                 let outcome: Option<Outcome> = outcomes.into_iter().next();
                 match outcome {
                     Some(Ok(reply)) if applied => Answer::Done(reply),
+                    // No such topic policy to delete, or a final message has closed the topic.
                     Some(Err(Refusal::PolicyNotFound | Refusal::TopicEnded)) => Answer::Refused,
                     outcome => panic!("{outcome:?}"),
                 }

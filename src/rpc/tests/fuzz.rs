@@ -57,6 +57,7 @@ fn fuzz_handshakes() {
     let corpus = from_caller.into_iter().chain(from_callee).collect();
     let runtime = Builder::new_current_thread().enable_time().build().expect("a runtime");
     let (with_secret, without_secret) = (node(2, Some(SECRET)), node(2, None));
+    // Handshakes are slow: `cost` divides the number of inputs.
     Target { cost: 4, ..Target::new("handshakes of nodes", corpus) }.run(|input| {
         runtime.block_on(async {
             for local in [&with_secret, &without_secret] {

@@ -102,6 +102,7 @@ async fn a_call_to_another_node_than_expected_is_refused_with_its_id() {
 
 #[tokio::test]
 async fn an_unknown_channel_and_another_version_are_refused_with_the_reason() {
+    // `Lane` refuses an unknown channel (traffic class).
     for (at, value, expected) in
         [(PREFIX_BYTES + 1, 99, Refusal::Lane), (PREFIX_BYTES - 1, VERSION + 1, Refusal::Version { called: VERSION })]
     {
