@@ -25,6 +25,7 @@ async function respond(request, response) {
     return createReadStream(new URL(`page/${file}`, import.meta.url)).pipe(response)
   }
   let body = {}
+  // `patienceMs` is how long to retry.
   if (request.method === 'GET' && request.url === '/state') body = await demo.state({patienceMs: 1_000})
   else if (request.method === 'POST' && actions[request.url]) await actions[request.url](await readJson(request))
   else response.statusCode = 404

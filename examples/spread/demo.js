@@ -11,6 +11,7 @@ export class Demo {
   #program
   #port
   #dir
+  /** Changes the list of clusters. */
   #operator
   #processes = new Map()
   #count = 0
@@ -18,7 +19,7 @@ export class Demo {
   /**
    * @param port The first cluster's port. Each further cluster's ports are ten higher.
    * @param dir Where the clusters have their data.
-   * @param retention Retention limits of each channel.
+   * @param retention Retention limits of each chat channel (a topic).
    */
   constructor({program, port, dir, retention}) {
     this.#program = program

@@ -24,7 +24,7 @@ export class Operator {
   #publishers = new WeakMap()
 
   /**
-   * @param channels The pattern of the channels' names.
+   * @param channels The pattern of the chat channels' topics.
    * @param retention Retention limits of each channel.
    */
   constructor(multiClient, channels, retention) {

@@ -94,6 +94,7 @@ struct RightsClaim {
     admin: bool,
     #[serde(default)]
     presence: Vec<String>,
+    /// User data that others see in presence lists.
     data: Option<Box<RawValue>>,
 }
 
@@ -146,6 +147,7 @@ impl Claims {
             }
         }
         let mut rights = self.repl.rights(self.sub.as_deref())?;
+        // An inbox is a user's topic for direct messages.
         if policy.inboxes && self.sub.is_some() {
             rights.publish.extend(pattern("inbox:*", None));
             rights.subscribe.extend(pattern("inbox:{sub}", self.sub.as_deref()));
@@ -157,6 +159,7 @@ impl Claims {
                 subject: self.sub,
                 token: self.jti,
                 issued_at: self.iat.map(|NumericDate(issued_at)| issued_at),
+                // Only set for a stream ticket, a short-lived stand-in for a token.
                 ticket: None,
             },
             expires_at: Some(expires_at),

@@ -21,7 +21,7 @@ const NEGATIVE_CACHE_TTL: Duration = Duration::from_secs(10);
 /// Anybody can invent key ids.
 const REQUESTED_MAX: usize = 1_000;
 
-/// Key ids to fetch, and those that the last fetch didn't return.
+/// Hashes (fingerprints) of the key ids to fetch, and of those that the last fetch didn't return.
 #[derive(Debug, Default)]
 pub(super) struct NewKeys {
     state: Mutex<FetchState>,

@@ -60,7 +60,7 @@ impl Rights {
         publish.is_empty() && subscribe.is_empty() && manage.is_empty() && presence.is_empty() && !admin
     }
 
-    /// Restricts the patterns of a selection to what may be read.
+    /// Restricts the patterns of a selection (a stream's topics and patterns) to what may be read.
     ///
     /// # Errors
     /// A topic may not be read, or nothing that a pattern matches.

@@ -36,6 +36,7 @@ pub(super) fn responds(node: &Value) -> bool {
     matches!(node["state"].as_str(), Some("up" | "draining"))
 }
 
+/// The input of the health checks.
 fn facts(cluster: &Value) -> Facts {
     let id = |id: &Value| id.as_u64().map(NodeId::new);
     let node = |node: &Value| NodeFacts {

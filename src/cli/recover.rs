@@ -44,6 +44,7 @@ pub(super) fn run(
                 "there is nothing to recover: the node is the only one of its cluster. Start it:\n\n  repl --data-dir {data_dir}\n"
             ),
         ),
+        // `entry` is the index of the last Raft entry that is kept.
         Some(NewCluster { entry, time }) => (
             json!({ "founded": true, "entry": entry.get(), "time": time.to_string() }),
             format!(

@@ -23,6 +23,7 @@ pub(super) fn serve(
     let config::Loaded { settings, given: sources } = config::load(command::flags(matches), environment)?;
     start_log(&settings, &sources)?;
     let secret = settings.cluster_secret()?;
+    // Tells other programs that the node is ready, and at which addresses.
     let ready_file = settings.ready_file.clone();
     if let Some(path) = &ready_file {
         ready_file::remove(path).with_context(|| format!("can't replace the ready file {}", path.display()))?;
@@ -45,6 +46,7 @@ pub(super) fn serve(
     };
 
     let new_runtime = || Runtime::new().context("can't start the threads of the server");
+    // `fan_out` delivers messages to subscribers, on threads of its own.
     let (runtime, fan_out) = (new_runtime()?, new_runtime()?);
     let Signals { stop, reload } = signal::listen().context("can't listen for signals")?;
     let served = runtime.block_on(server::run(settings, secret, fan_out.handle().clone(), report, stop, reload));

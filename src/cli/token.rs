@@ -137,6 +137,7 @@ fn verify(
 }
 
 fn document(principal: &Principal) -> Value {
+    // `ticket` is only set for a stream ticket, a short-lived stand-in for a token.
     let Principal { bearer: TokenIdentity { subject, token, issued_at, ticket: _ }, expires_at, rights, data } =
         principal;
     let patterns = |patterns: &[Pattern]| patterns.iter().map(Pattern::as_str).collect::<Value>();

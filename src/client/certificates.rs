@@ -15,7 +15,7 @@ const PEER_METRIC: &str = "repl_peer_certificate_expiry_timestamp_seconds ";
 pub struct Certificates {
     /// The certificate of the client port, which may be a proxy's.
     pub of_clients: Option<Timestamp>,
-    /// The certificate of the peer port, which only operators can see.
+    /// The certificate of the peer port, which only operators (`admin` tokens) can see.
     pub of_peers: Option<Timestamp>,
 }
 

@@ -37,6 +37,7 @@ impl PeerAddress {
     }
 }
 
+// `Text`: a value that is parsed from the text of a setting.
 impl Text for PeerAddress {
     const NAME: &str = "HOST[:PORT]";
     const EXPECTED: &str = "a host and a port, such as 10.0.0.5:7376, node2.example or [::1]:7376";

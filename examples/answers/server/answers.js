@@ -38,6 +38,7 @@ export class Answers {
   async ask(question) {
     const id = randomUUID()
     const topic = `answers:${id}`
+    // `patienceMs` is how long to retry.
     await this.#client.publish(topic, {question}, {patienceMs: 10_000})
     this.#write(topic, question).catch((error) => console.error(`${topic} remains without an end:`, error))
     return id

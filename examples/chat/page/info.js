@@ -9,6 +9,7 @@ export function showInfo(client) {
   const dialog = byId('info')
   dialog.showModal()
   const refresh = async () => {
+    // `patienceMs` is how long to retry.
     const {leader, nodes} = await getCluster(client, {patienceMs: REFRESH_MS})
     const {url} = client.state
     byId('info-self').textContent = url ? `This page is connected to ${url}.` : 'This page is not connected.'

@@ -39,6 +39,7 @@ const client = createClient({url: await getJson('/brokers')})
 client.onState(showConnection)
 
 // First the cursor, then the database: what changes in between arrives with the stream.
+// `patienceMs` is how long to retry.
 const after = await getCursor(client, {patienceMs: Infinity})
 for (const order of await getJson('/orders')) show(order)
 client.subscribe({match: 'orders:*'}, ({value}) => show(value), {

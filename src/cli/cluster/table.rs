@@ -63,6 +63,7 @@ fn age(seconds: u64) -> String {
 /// The nodes have different data, or not all could be compared.
 pub(super) fn verdict(verification: &Value) -> anyhow::Result<String> {
     let nodes = nodes(verification);
+    // A Raft index. `position` below is a message's cluster-wide number.
     let entry = &verification["entry"];
     let mut text = String::new();
     for node in nodes {

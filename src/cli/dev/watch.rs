@@ -89,6 +89,7 @@ impl View {
             if *is_voter && !was_voter {
                 changes.push(format!("node {id} is a voter"));
             }
+            // A `suspect` node has missed requests, but does not count as down yet.
             if state != was && state != "suspect" {
                 changes.push(format!("node {id} is {state}"));
             }

@@ -131,6 +131,7 @@ pub(super) fn exit_code(error: &anyhow::Error) -> Option<u8> {
         ClientError::Setup(_) => exit::USAGE_ERROR,
         ClientError::Unanswered { .. } => exit::UNREACHABLE,
         ClientError::Timeout(_) => exit::TIMED_OUT,
+        // The token of a stream has expired or was revoked.
         ClientError::Ended(_) => exit::NOT_ALLOWED,
         ClientError::Problem { status, .. } => match status.as_u16() {
             401 | 403 => exit::NOT_ALLOWED,

@@ -95,6 +95,7 @@ async fn follow(matches: &ArgMatches, client: &Client, parameter: (&'static str,
                 let lines = if is_json(matches) { vec![change.to_string()] } else { known.update(&change) };
                 lines.iter().try_for_each(|line| print(line))?;
             }
+            // This command's connection is lost; not a user who is away.
             Event::Away(error) => connection.lost(error),
             Event::Message(_) | Event::Ready | Event::Gap(..) | Event::Deleted(_) | Event::Ended(_) => {
                 connection.connected();

@@ -117,6 +117,7 @@ async fn follow(matches: &ArgMatches, client: &Client) -> anyhow::Result<()> {
     let mut connection = ConnectionNotice::new("sub");
     loop {
         let event = subscription.next().await?;
+        // `Away`: the connection is lost.
         if !matches!(event, Event::Away(_)) {
             connection.connected();
         }

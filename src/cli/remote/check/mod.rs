@@ -122,6 +122,7 @@ async fn inspect(matches: &ArgMatches, options: Options) -> anyhow::Result<Repor
         }
     }
 
+    // Whether the caller has `admin` rights.
     let is_operator = verdict::is_for_operator(&cluster);
     let certificates_of = async |(client, ready): (&Client, &Result<Value, ClientError>)| {
         if responds(ready) {

@@ -76,6 +76,7 @@ fn summary(load: &Load) -> [String; 2] {
         Some(streams) => ("all nodes".to_owned(), total["deliveries"].as_f64(), streams),
         None => (format!("node {}", load.source()), load.rate("deliveries"), load.count("streams")),
     };
+    // `position` counts the messages of the whole cluster.
     let (messages, deliveries) = (rate(load.rate("position")), rate(deliveries));
     [
         health::headline(load.cluster()),
