@@ -25,6 +25,7 @@ class Chat {
     t.after(() => rmSync(directory, {recursive: true}))
     const secret = join(directory, 'secret')
     writeFileSync(secret, SECRET)
+    // An inbox is a per-user topic, `inbox:USER`, that only its user can read.
     const args = ['--token-secret-file', secret, '--inboxes', '--presence', 'inbox:*', ...more]
     const first = await Broker.start(t, '--bootstrap', ...args)
     chat.nodes = [first]

@@ -174,6 +174,7 @@ test('the console works with the keyboard alone', {skip}, async (t) => {
 test('every view is accessible and has room for long names', {skip}, async (t) => {
   const [node] = await startCluster(t)
   const [name, word] = ['w'.repeat(255), 'm'.repeat(60)]
+  // A policy holds the defaults for topics that match a pattern.
   await node.send('PUT', `/policies/${name}`, {presence: true})
   await node.create(name)
   await node.publish(name, {value: {[name]: name, n: 1}, type: word, headers: {[word]: name}})
@@ -204,6 +205,7 @@ test('the console loads only its own files, and they are small', {skip}, async (
   const page = await open(t, node, '', (page) => page.on('request', (request) => urls.push(request.url())))
   await page.locator('.map .leader').waitFor()
   assert.deepEqual(urls.filter((url) => !url.startsWith(`${node.url}/console`)), [])
+  // `feed` (live status) and `history` are data, not files.
   const files = await Promise.all(urls.filter((url) => !/\/(feed|history)$/.test(url)).map(async (url) => (await fetch(url)).text()))
   const size = files.reduce((sum, text) => sum + gzipSync(text).length, 0)
   assert.ok(files.length > 10 && size <= GZIPPED_BYTES_MAX, `${files.length} files, ${size} bytes`)

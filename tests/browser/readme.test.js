@@ -31,6 +31,7 @@ const TOUR = {
   ...MESSAGES.take('Messages', 'json', 'message'),
   ...MESSAGES.take('End a topic', 'sh', 'end'),
   ...MESSAGES.take('Topics and patterns', 'sh', 'retention'),
+  // A policy holds the defaults for topics that match a pattern.
   ...MESSAGES.take('Policies and expiry', 'sh', 'policy'),
 }
 const PAGE = MESSAGES.take('In a browser', 'js', 'lines')
@@ -45,6 +46,7 @@ const ACCESS = Document.of('docs/access.md')
 const AUTH = {
   ...ACCESS.take('Try it', 'sh', 'start', 'write'),
   ...ACCESS.take('What a token says', 'json', 'claims'),
+  // A ticket is a short-lived read credential that may be put in a URL.
   ...ACCESS.take('Tickets', 'sh', 'ticket'),
   ...ACCESS.take('Revocations', 'sh', 'revoke'),
 }

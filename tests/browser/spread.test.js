@@ -37,7 +37,7 @@ async function start(t) {
   return {demo, url: `http://localhost:${server.address().port}/`}
 }
 
-/** A user who subscribes to every channel, and publishes continuously. */
+/** A user who subscribes to every channel, and publishes continuously. `list` is the versioned list of clusters. */
 class Person {
   /** How often each message was received, by its id. */
   received = new Map()
@@ -141,6 +141,7 @@ test('everybody gets each message once while clusters join, leave, die and come 
   await until('the page to show it', isShown).catch(async () => assert.deepEqual(await page.evaluate(shown), expected))
 })
 
+// The operator is the program that changes the list of clusters.
 test('an operator that has just started continues with the newest list', async (t) => {
   const {demo} = await start(t)
   const [first] = demo.client.list.clusters

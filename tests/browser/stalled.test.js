@@ -18,7 +18,7 @@ const NO_CHECKPOINT = ['--checkpoint-bytes', '1GiB', '--checkpoint-interval', '1
 /** How far the publisher may be ahead of the slowest reader, so that no other subscriber falls behind. */
 const AHEAD = 4
 
-/** The first round fills the topics, and later ones replace their messages. The last one is compared. */
+/** The first round of publishes fills the topics, and later ones replace their messages. The last one is compared. */
 const READ_ROUNDS = 4
 
 /** Only the last round is retained, so messages held for the stalled subscriber would show up as extra memory. */

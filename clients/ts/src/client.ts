@@ -114,6 +114,7 @@ export function assembleClient({topics, onGap}: ClientOptions, context: Context,
       return context.states.state
     },
     onState: context.states.listen,
+    // `aheadMs` is how far the broker's clock is ahead of this machine's.
     now: () => context.clock.date() + context.states.aheadMs,
     subscribe: (
       selection: TopicSelection,

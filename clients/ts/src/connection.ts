@@ -35,6 +35,7 @@ export function connect(
   token: string | undefined,
   sink: ConnectionSink,
 ): Connection {
+  // `answerMs` is the timeout for the first byte.
   const {clock, fetch, answerMs, keepAliveMs} = context
   const abort = new AbortController()
   const close = (): void => abort.abort()
@@ -61,6 +62,7 @@ export function connect(
       if (!response.headers.get('Content-Type')?.startsWith('text/event-stream') || !response.body) {
         throw new UnavailableError('not-a-broker', 'no event stream')
       }
+      // How far the broker's clock is ahead of this machine's.
       context.states.aheadMs = Date.parse(`${response.headers.get('Date')}`) + DATE_ERROR_MS - clock.date() || 0
       await read(response.body.getReader())
       throw new UnavailableError('ended', 'the node ended the stream')

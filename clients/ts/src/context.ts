@@ -10,11 +10,14 @@ export interface Context {
   readonly fetch: typeof globalThis.fetch
   readonly nodes: Nodes
   readonly tokens: Tokens
+  /** The state of the connection, and its listeners. */
   readonly states: StateStore
   /** The wait after this many failures in a row. "Full jitter": random, up to a bound that doubles. */
   readonly backoffMs: (failures: number) => number
   readonly keepAliveMs: number
+  /** How long to wait for a node's response. */
   readonly answerMs: number
+  /** The user's id, for brokers that require no token. */
   readonly as: string | undefined
 }
 

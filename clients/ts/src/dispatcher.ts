@@ -12,7 +12,7 @@ const ROUTES_MAX = 10_000
 export interface Dispatcher {
   /** Everything up to here has been dispatched. */
   cursor: Cursor | undefined
-  /** Starts again after a cursor, for these subscribers. Returns what the stream has to select for them. */
+  /** Starts again after a cursor, for these subscribers. Returns the topics and presence the stream must select. */
   begin(subscribers: Iterable<Subscriber>, cursor: Cursor | undefined): Selection
   /**
    * Adds a subscriber that continues from the current cursor. Returns `false` if the stream doesn't select all that it
@@ -25,6 +25,7 @@ export interface Dispatcher {
   fits(subscribers: Iterable<Subscriber>): boolean
   /** Dispatches an event at position `id` to the subscribers that haven't received it. */
   dispatch(type: string, data: string, id: Cursor): void
+  /** If a subscriber's queue is full, a promise that settles when all have space again. */
   drained(): Promise<unknown> | undefined
 }
 
@@ -33,7 +34,7 @@ export function createDispatcher(): Dispatcher {
   /** Subscribers by topic, filled on a topic's first message. */
   const routes = new Map<string, readonly Subscriber[]>()
   const snapshots = createPresenceSnapshots()
-  /** Named topics that have ended, for subscribers that are added later. */
+  /** Named topics that have ended (had their final message), for subscribers that are added later. */
   const ended = new Set<string>()
   /**
    * Deletions deferred until the stream reaches a reader's `floor` (its resume cursor). The broker reports them
@@ -84,7 +85,7 @@ export function createDispatcher(): Dispatcher {
       if (!covers(selection, subscriber.selection)) return false
       readers.add(subscriber)
       routes.clear()
-      // The other subscribers know this already.
+      // Replays what the other subscribers know already: presence (`seen`), and topics that have ended.
       for (const one of snapshots.all()) if (watches(subscriber.selection, one)) runCallback(() => subscriber.seen(one))
       for (const topic of subscriber.selection.topics) if (ended.has(topic)) runCallback(() => subscriber.ended(topic))
       return true

@@ -5,7 +5,10 @@ import {RefusedError, ReplError, UnavailableError, type UnavailableCode} from '.
 /** Statuses worth retrying: request timeout, too early, too many requests. */
 const RETRYABLE_STATUSES = [408, 425, 429]
 
-/** Quota errors that have one of these statuses but aren't retryable: something has to be deleted first. */
+/**
+ * Quota errors that have one of these statuses but aren't retryable: a topic, a policy (topic defaults) or a ticket
+ * (a short-lived read credential) has to be deleted first.
+ */
 const PERMANENT_CODES = ['topics-full', 'policies-full', 'subject-tickets-full']
 
 /** A request to any node. It may be sent more than once, so it must be idempotent. */

@@ -4,7 +4,7 @@ import {send, type Answer, type Request} from './http.js'
 import {abortable, sleep} from './signal.js'
 
 /**
- * Sends a request until a node answers, to another one each time.
+ * Sends a request until a node answers, to another one each time, for up to `patienceMs`.
  *
  * @throws {RefusedError} Retrying can't help.
  * @throws {UnavailableError} No node answered in time. The request may have taken effect anyway.

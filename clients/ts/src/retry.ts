@@ -51,6 +51,7 @@ export async function retry<T>(context: Context, {attempt, pause, preferred, sig
         isRenewed = true
         continue
       }
+      // `no-way`: getting an address or a token failed.
       error =
         caught instanceof UnavailableError
           ? caught

@@ -20,7 +20,7 @@ export interface StreamOwner {
 
 /**
  * One logical stream for several subscribers, resumed from its cursor over any number of connections and nodes. A
- * connection's selection is fixed: to change it without a gap, a second stream is opened and takes over.
+ * connection's topic selection is fixed: to change it without a gap, a second stream is opened and takes over.
  */
 export interface Stream {
   readonly subscribers: Set<Subscriber>
@@ -81,6 +81,7 @@ export function openStream(context: Context, owner: StreamOwner, from: From, rep
         if (position && (!oldest || isAfter(oldest, position))) oldest = position
       }
     }
+    // `as` is the user's id, for brokers that require no token.
     return streamPath(dispatcher.begin(included, oldest), oldest ? {after: oldest} : from, context.as)
   }
 
@@ -95,6 +96,7 @@ export function openStream(context: Context, owner: StreamOwner, from: From, rep
           owner.opened(stream)
           setState({kind: 'catching-up', url: stream.url})
         }
+        // The node asks its clients to move to other nodes.
         if (type === 'repl.move') {
           const {nodes, withinMs} = parse(data) as {nodes: string[]; withinMs: number}
           context.nodes.avoid(stream.url)

@@ -74,6 +74,7 @@ export function createStreams(context: Context): Transport {
     const {from} = subscriber
     const [key, isNow] = [startKey(from), from === 'now']
     const same = [...streams].filter((stream) => startKey(stream.from) === key)
+    // A fresh stream has yet to open its first connection.
     const stream = (isNow && [...streams].find(isLive)) || same.find((stream) => stream.isFresh())
     // A connecting stream will be live soon. And not every new subscriber can have a stream of its own.
     const mustWait = streams.size >= STREAMS_MAX || (isNow && same.some(({dispatcher}) => !dispatcher.cursor))
@@ -130,6 +131,7 @@ export function createStreams(context: Context): Transport {
       )
       for (const replaced of stream.replaces) replaced.isOutdated = false
       for (const subscriber of lost) {
+        // Keeps its resume cursor.
         subscriber.floor ??= stream.dispatcher.cursor
         transport.remove(subscriber)
       }

@@ -6,7 +6,9 @@ import type {PresenceSnapshot} from './presence-snapshot.js'
 
 /** A subscription, as a {@link Transport} sees it. */
 export interface Subscriber {
+  /** The topics and presence to receive. */
   readonly selection: Selection
+  /** Where it starts. */
   readonly from: From
   /** The last cursor it has received. */
   cursor: Cursor | undefined

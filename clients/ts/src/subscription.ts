@@ -105,6 +105,7 @@ export function subscribe(
     },
     from,
     cursor: undefined,
+    // The resume cursor.
     floor: typeof from === 'object' && 'after' in from ? from.after : undefined,
     message(message) {
       if (end) return

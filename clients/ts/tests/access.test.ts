@@ -139,6 +139,7 @@ describe.skipIf(noBrowser)('a page in Chromium', () => {
     await page.evaluate('client.close()')
   })
 
+  // A ticket is a short-lived read credential that may be put in a URL.
   test('gets a stream ticket for an EventSource, which reconnects with it until it is revoked', async () => {
     const node = await startNodeWithAuth()
     const publisher = writer(node)

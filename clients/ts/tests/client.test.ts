@@ -31,6 +31,7 @@ describe('a page event', () => {
     dispatch('visibilitychange')
     server.onStream = ({response}) => {
       open(response)
+      // `ready(n)` is the event that says the stream is up to date, at offset n.
       response.write(ready(0))
     }
     dispatch('online')
@@ -82,6 +83,7 @@ describe('a closed client', () => {
     const server = await MockServer.start()
     server.onStream = ({response}) => {
       open(response)
+      // An SSE event that asks the client to move to another node.
       response.write(ready(0) + frame(0, {nodes: [], withinMs: 60_000}, 'repl.move'))
     }
     const client = connect(server, {clock})
@@ -139,6 +141,7 @@ describe('an unreachable broker', () => {
     const client = createClient({url: 'http://127.0.0.1:9', fetch, clock})
     if (isListening) client.onState(() => {})
     client.subscribe('news', () => {})
+    // `patienceMs` is how long to retry.
     const publish = client.publish('news', 1, {patienceMs: 60_000})
     const failure = expect(publish).rejects.toMatchObject({code: 'unreachable'})
     await until('the first attempts', () => attempts === 2)

@@ -7,6 +7,7 @@ import {connect} from './support/client.js'
 import {until} from './support/cluster.js'
 import {frame, message, ready, MockServer} from './support/mock-server.js'
 
+// SSE events at a position in the message order. A topic ends with its final message; `ready` ends the replay.
 const end = (position: number): string => frame(position, {topic: 'news'}, 'repl.end')
 const deleted = (position: number): string => frame(position, {topic: 'news', deleted: true}, 'repl.topic')
 const last = (position: number): string => frame(position, {topic: 'news', value: position, end: true})

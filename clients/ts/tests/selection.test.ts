@@ -24,6 +24,7 @@ test.each([
   expect(matches(pattern, topic)).toBe(expected)
 })
 
+// A cursor is `EPOCH-POSITION`. Recovering a cluster by force starts a new epoch.
 test('cursors are ordered by position, however large, and those of another epoch always count as new', () => {
   const [nine, ten, huge] = ['k7qmaaaa-9', 'k7qmaaaa-10', 'k7qmaaaa-18446744073709551615']
   expect([isAfter(ten, nine), isAfter(nine, ten), isAfter(nine, nine)]).toEqual([true, false, false])

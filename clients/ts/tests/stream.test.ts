@@ -13,6 +13,7 @@ describe('a stream', () => {
     server.onStream = ({response, url}, count) => {
       const after = Number(/-(\d+)$/.exec(url.searchParams.get('after') ?? '')?.[1] ?? 0)
       open(response)
+      // `ready(n)` is the event that says the stream is up to date, at offset n.
       if (count === 1) response.write(ready(0))
       // It breaks after an event, within one, and within a character.
       const next = Buffer.from(message(after + 2, 'news', 'ü'))

@@ -149,6 +149,7 @@ describe.skipIf(noBrowser).each(Object.entries(MODES))('four tabs that share a s
       if (url.searchParams.getAll('topic').includes('secret'))
         return respond(response, 403, {code: 'forbidden', detail: 'No.'})
       open(response)
+      // `ready` is the event that says the stream is up to date.
       response.write(ready(0) + message(1))
     }
     const chromium = await Chromium.start({'/page': PAGE, ...distFiles()})

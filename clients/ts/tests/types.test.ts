@@ -90,6 +90,7 @@ test('schemas check received and published values', async () => {
   const server = await MockServer.start()
   server.onStream = ({response}) => {
     open(response)
+    // `ready` is the event that says the stream is up to date.
     response.write(
       ready(0) + message(1, 'even', 2) + message(2, 'even', 3) + message(3, 'other', 3) + message(4, 'even', 4),
     )

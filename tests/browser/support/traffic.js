@@ -9,6 +9,7 @@ const SELECTIONS = ['topic=prices&topic=chat:lobby', 'match=orders:*', 'topic=pr
 
 /** Creates topics, and publishes and subscribes on all nodes until the test ends. */
 export async function keepBusy(t, nodes) {
+  // A policy holds the defaults for topics that match a pattern.
   await nodes[0].send('PUT', '/policies/chat:*', {presence: true, autoCreate: true, retention: {maxAgeSeconds: 604_800}})
   for (const name of ['chat:lobby', 'orders:1042', 'orders:1043', 'prices', 'sensors:hall']) await nodes[0].create(name)
   let ticks = 0

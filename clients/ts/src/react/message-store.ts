@@ -2,11 +2,12 @@ import type {Client, Cursor, From, Gap, ReplError, SubscribeOptions, Subscriptio
 import {createListeners, type Listeners} from './listeners.js'
 import type {Row, MessageList} from './message-list.js'
 
-/** Immutable: React compares it by identity. */
+/** What a component renders. Immutable: React compares it by identity. */
 export interface View {
   readonly messages: readonly Row[]
   readonly isReady: boolean
   readonly gap: Gap | undefined
+  /** Whether a topic's final message was published. */
   readonly hasEnded: boolean
 }
 
@@ -19,7 +20,7 @@ export interface MessageStore extends Pick<Listeners, 'subscribe'> {
   firstView(): View
 }
 
-/** `start` is a {@link From} as JSON. With `waitsForReady`, past messages are only shown once all have arrived. */
+/** `start` is the start position as JSON. With `waitsForReady`, past messages are only shown once all have arrived. */
 export function createMessageStore(
   client: Client,
   selection: TopicSelection,

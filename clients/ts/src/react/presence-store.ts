@@ -11,6 +11,7 @@ export interface PresenceState {
 /** The members of one topic, as a store for `useSyncExternalStore`. */
 export interface PresenceStore extends Pick<Listeners, 'subscribe'> {
   view(): PresenceState
+  /** The state before the members are known, for rendering on a server. */
   firstView(): PresenceState
 }
 

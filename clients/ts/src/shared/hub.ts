@@ -49,10 +49,12 @@ export function createHub(post: Post, onTabGone?: (tab: string) => void): Hub {
       post(name, {kind: 'ask', hub, id: lastRequestId, what, ...(reason ? {reason} : {})})
     })
 
+  /** Sends the connection state, and how far the broker's clock is ahead. */
   const sendState = (name: string): void => {
     if (states) post(name, {kind: 'state', hub, state: packState(states.state), aheadMs: states.aheadMs})
   }
 
+  /** `as` is the user's id where no token is required; `numbers` are timeouts and backoff bounds. */
   const open = ({hasToken, as, numbers}: HubOptions): Transport => {
     const token = hasToken ? {token: (reason: string) => askTab<string>('token', reason)} : {}
     const context = createContext({...numbers, ...token, as, clock, url: () => askTab<string[]>('url')})
@@ -87,7 +89,7 @@ export function createHub(post: Post, onTabGone?: (tab: string) => void): Hub {
     for (const {reject} of tab?.asked.values() ?? []) reject(new UnavailableError('no-way', 'the tab was closed'))
   }
 
-  /** Forwards a subscription's events to its tab, batched per tick. */
+  /** Forwards the events of subscription number `at` to its tab, batched per tick. `ends`: the tab knows `ended`. */
   const forward = (name: string, tab: Tab, {at, selection, from, ends}: ToHub & {kind: 'add'}): Subscriber => {
     const send = (what: SubscriptionEvent[1], value?: unknown): void => {
       if (tab.events.push([at, what, value]) > 1) return
@@ -101,8 +103,10 @@ export function createHub(post: Post, onTabGone?: (tab: string) => void): Hub {
       selection,
       from,
       cursor: undefined,
+      // The resume cursor.
       floor: typeof from === 'object' && 'after' in from ? from.after : undefined,
       message: (message) => send('message', message),
+      // Presence updates.
       seen: (snapshot) => send('seen', snapshot),
       gap: (gap) => send('gap', gap),
       deleted: (topic) => send('deleted', topic),

@@ -33,6 +33,7 @@ export function createSharedClient(options: ClientOptions & SharedOptions): Clie
   const {url, name = `repl ${typeof url === 'function' ? '' : [url].flat().join(' ')}`, worker = newWorker} = options
   const context = createContext(options)
   const abort = new AbortController()
+  // The hub is the worker or tab that owns the shared stream.
   const remote = createHubTransport(options, context.states, () => abort.abort())
   const hasWorker = worker && (worker !== newWorker || typeof SharedWorker === 'function')
   const createWorker = hasWorker ? () => worker(name) : undefined

@@ -12,10 +12,12 @@ export type ToHub =
   | {readonly kind: 'hello'; readonly options: HubOptions}
   | {
       readonly kind: 'add'
+      /** The subscription's number within its tab. */
       readonly at: number
+      /** The topics and presence to receive. */
       readonly selection: Selection
       readonly from: From
-      /** Whether the tab knows the event `ended`. */
+      /** Whether the tab knows the event `ended`: a topic's final message was published. */
       readonly ends?: boolean
     }
   | {readonly kind: 'remove'; readonly at: number}
@@ -26,7 +28,7 @@ export type ToHub =
 export type ToTab =
   /** The answer to `hello`. A hub that is new to the tab needs its subscriptions. */
   | {readonly kind: 'welcome'; readonly hub: string}
-  /** Older hubs send no `aheadMs`. */
+  /** Older hubs send no `aheadMs` (how far the broker's clock is ahead). */
   | {readonly kind: 'state'; readonly hub: string; readonly state: Cloneable; readonly aheadMs?: number}
   /** Events of subscriptions, in order. */
   | {readonly kind: 'events'; readonly hub: string; readonly events: readonly SubscriptionEvent[]}
@@ -39,7 +41,7 @@ export type ToTab =
       readonly reason?: string
     }
 
-/** A subscription's number, the method of its `Subscriber` to call, and the argument. */
+/** A subscription's number, the method of its `Subscriber` to call (`seen` is for presence), and the argument. */
 export type SubscriptionEvent = readonly [
   at: number,
   what: 'message' | 'seen' | 'gap' | 'deleted' | 'ended' | 'ready' | 'end',
@@ -49,6 +51,7 @@ export type SubscriptionEvent = readonly [
 /** Options that can be cloned. */
 export interface HubOptions {
   readonly hasToken: boolean
+  /** The user's id, for brokers that require no token. */
   readonly as?: string | undefined
   readonly numbers: Pick<ClientOptions, 'keepAliveMs' | 'answerMs' | 'backoffMinMs' | 'backoffMaxMs'>
 }

@@ -22,7 +22,7 @@ export function createHubTransport(options: ClientOptions, states: StateStore, o
   let post: (message: ToHub) => void = () => {}
   let [hub, count, unanswered] = ['', 0, 0]
 
-  /** Requests a subscription, from its cursor if it has one. */
+  /** Requests the topics of subscription number `at`, from its cursor if it has one. `ends` asks for `ended` events. */
   const sendAdd = (at: number, {selection, from, cursor}: Subscriber): void =>
     post({kind: 'add', at, selection, from: cursor ? {after: cursor} : from, ends: true})
 
@@ -55,6 +55,7 @@ export function createHubTransport(options: ClientOptions, states: StateStore, o
     const numbers = Object.entries({keepAliveMs, answerMs, backoffMinMs, backoffMaxMs}).filter(
       ([, number]) => number !== undefined,
     )
+    // `as` is the user's id, for brokers that require no token.
     const sent: HubOptions = {hasToken: token !== undefined, as, numbers: Object.fromEntries(numbers)}
     post({kind: 'hello', options: sent})
     return unanswered++
@@ -99,6 +100,7 @@ export function createHubTransport(options: ClientOptions, states: StateStore, o
       if (message.hub !== hub) return
       unanswered = 0
       if (message.kind === 'state') {
+        // How far the broker's clock is ahead of this machine's.
         states.aheadMs = message.aheadMs ?? 0
         states.set(unpackState(message.state))
       } else if (message.kind === 'events') for (const event of message.events) runCallback(() => dispatch(event))

@@ -66,7 +66,7 @@ export function respond(
   response.end(status === 204 ? undefined : JSON.stringify(body))
 }
 
-/** Formats an event as the broker does. */
+/** Formats an SSE event as the broker does. `position` is its global offset; `epoch` changes on a forced recovery. */
 export function frame(position: number, data: object, type?: string, epoch = 'aaaaaaaa'): string {
   return `${type ? `event: ${type}\n` : ''}id: ${epoch}-${position}\ndata: ${JSON.stringify(data)}\n\n`
 }
@@ -76,6 +76,7 @@ export function message(position: number, topic = 'news', value: unknown = posit
   return frame(position, {id, topic, seq: position, value, headers: {}, createdAt: '2026-01-01T00:00:00.000Z'})
 }
 
+/** The event that says a stream is up to date. */
 export function ready(position: number): string {
   return frame(position, {cursor: `aaaaaaaa-${position}`}, 'repl.ready')
 }
