@@ -8,7 +8,7 @@ import {HOUR_MS} from './series.js'
 
 /**
  * @typedef {{metric: string, name?: string, colour: 'accent' | 'teal' | 'violet'}} Line `metric` is a point's field.
- * @typedef {ReturnType<typeof frameOf>} Frame
+ * @typedef {ReturnType<typeof frameOf>} Frame The points in the chosen time range, and the current `load` metrics.
  */
 
 const MINUTE_MS = 60_000

@@ -8,7 +8,7 @@ import {isUp, map, nodeLabel} from './map.js'
 import {badge, heading, panel, withInlineCode, tile} from './parts.js'
 import {table} from './table.js'
 
-/** Nodes exchange their positions once a second. Messages published within this time don't count as lag. */
+/** Nodes exchange their applied offsets once a second. Messages published within this time don't count as lag. */
 const STATUS_DELAY_SECONDS = 2
 
 const MESSAGES = {metric: 'messages', name: 'Messages', colour: 'accent'}

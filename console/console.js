@@ -17,6 +17,7 @@ const SESSION_RETRY_MS = 2_000
 
 /** @typedef {{title: string, content: Node[], update?: (sample: object, series: Series) => void, close?: () => void}} View */
 
+/** `state` is the health badge; `source` names the node that the page reads from. */
 const [main, state, source, notice] = ['main', 'state', 'source', 'notice'].map((id) => document.getElementById(id))
 /** Views by the first part of the address's hash. */
 const VIEWS = new Map([['topics', topicsView], ['streams', streamsView], ['load', loadView]])
@@ -59,6 +60,7 @@ function draw() {
   const node = !outage && cluster?.node
   set(main, {class: outage && 'stale'})
   write(source, node && `Node ${node}`)
+  // `session.url` is the node in use, `HOME` the one that served the page.
   set(notice, {hidden: !node || session.url === HOME})
   write(notice, !notice.hidden && `Lost the connection to the node that served this page. Now connected to node ${node}.`)
   // The manual of a node that answers.

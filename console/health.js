@@ -12,7 +12,7 @@ import {withInlineCode} from './parts.js'
  * @typedef {{status: Status, writable?: boolean, summary: string, findings: Finding[]}} Health
  */
 
-/** The title has a mark of its own, since no icon can be loaded while the page's node is down. */
+/** The title has a mark of its own, since no icon can be loaded while the page's node (`HOME`) is down. */
 export const STATUSES = {
   ok: {label: 'Healthy', icon: 'icon', path: 'm7 12.5 3.5 3.5L17 9'},
   warning: {label: 'Warning', icon: 'warning', mark: '🟠', path: 'M12 7v6m0 4v.01'},

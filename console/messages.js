@@ -142,6 +142,7 @@ function moveFocus(event) {
 
 /** Where a stream starts for what the user typed: just before an id, at a local time, or as the node understands it. */
 function startOf(text) {
+  // An id is `<epoch>-<position>`: which cluster history, and the message's offset in it.
   const [, epoch, position] = /^([0-9a-z]{8})-([1-9]\d*)$/.exec(text) ?? []
   if (epoch) return `${epoch}-${BigInt(position) - 1n}`
   const isTime = /^\d\d?:[\d:.]+$/.test(text)

@@ -13,6 +13,7 @@ function revoke(user) {
   const subject = input({required: true, value: user})
   dialog({
     title: "Revoke a user's tokens",
+    // Tickets are short-lived read credentials, for clients that can't send a token.
     text: 'Their streams end on all nodes, and the tokens and tickets that they have are refused. Tokens issued later are valid, so stop issuing them first.',
     fields: [field('User', subject, 'The subject of their tokens.')],
     verb: 'Revoke',

@@ -26,7 +26,7 @@ export class Series {
     this.#merge(sample.history)
   }
 
-  /** Loads the hour once per connection, since samples only have its last seconds. Returns whether it did. */
+  /** Loads the hour once per connection, since status samples only have its last seconds. Returns whether it did. */
   async backfill() {
     if (this.#isBackfilled) return false
     this.#isBackfilled = true

@@ -62,6 +62,7 @@ function stateOf({phase, slow, blockedMs}) {
   return [badge('slow', 'warning'), h('small', {}, blockedMs >= 1000 ? `nothing read for ${age(blockedMs / 1000)}` : PHASES[phase])]
 }
 
+/** `match` has the topic patterns of a stream. */
 function topicsOf({topics, match, more, watched: presenceWatches}) {
   const parts = [
     ...topics.map((name) => h('a', {href: topicHref(name)}, name)), ...match,

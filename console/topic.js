@@ -40,6 +40,7 @@ export function topicView(name) {
     for (const element of [figures, remove, edit]) set(element, {hidden: !topic})
     set(create, {hidden: Boolean(topic)})
     write(facts, topic && settingsList(topic))
+    // A topic has `ended` once a final message has closed it.
     write(summary, topic ? `Created ${dateTime(Date.parse(topic.createdAt))}${topic.ended ? ' · has ended' : ''}` : 'This topic does not exist.')
     if (!topic) return
     kept.show(count(topic.messages), `of ${plural(topic.retention.maxMessages, 'message')}`)

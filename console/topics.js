@@ -22,6 +22,7 @@ const numberColumn = (name, key, format) =>
 
 /** @type {import('./table.js').Column[]} */
 const COLUMNS = [
+  // A topic has `ended` once a final message has closed it.
   {name: 'Topic', kind: 'long', order: (one, other) => (one.name < other.name ? -1 : 1), cell: ({name, presence, ended}) =>
     [h('a', {href: topicHref(name)}, name), presence && badge('presence'), ended && badge('ended')]},
   numberColumn('Messages / s', 'rate', (value, {share}) => [rate(value), meter(share)]),

@@ -64,7 +64,9 @@ async fn run(Invocation { mode, output }: &Invocation) -> Result<()> {
         Mode::Scale(options) => scale::run(options).await?.finish(output),
         Mode::Replay(options) => replay::run(options).await?.finish(output),
         Mode::Failover(options) => failover::run(options).await?.finish(output),
+        // Runs the other modes, and compares the results with the performance targets.
         Mode::Targets(options) => targets::run(options, output).await,
+        // Servers to compare with. The floor is a minimal one: a lower bound for the cost of a delivery.
         Mode::ServeFloor(address) => systems::serve_floor(*address).await,
         Mode::ServeAxum(address) => systems::serve_axum(*address).await,
     }

@@ -53,6 +53,7 @@ fn assert_complete(row: &Value) {
     for fault in ["missing", "repeated", "out_of_order", "damaged"] {
         assert_eq!(count(&row["faults"], fault), 0, "{row}");
     }
+    // All streams saw the same order, and none ended with an error.
     assert_eq!((count(row, "orders"), count(row, "broken")), (1, 0), "{row}");
 }
 
@@ -144,12 +145,14 @@ fn a_filled_node_is_measured_and_restarted() {
 
 #[test]
 fn a_mercure_subscriber_gets_only_the_updates_it_missed() {
+    // 7 missed updates, among 500 to other topics.
     let rows = rows("replay --others 500 --behind 7");
     assert_eq!(count(&rows[0], "replayed"), 7);
 }
 
 #[test]
 fn a_failure_does_not_lose_the_results_of_other_systems() {
+    // `targets` checks all performance targets. `floor` is a minimal baseline server, run at a fixed rate (`paced`).
     let Output { status, stdout, .. } =
         bench("targets --systems repl,floor --repl /bin/false --divide 100 --seconds 0.1 --repeat 1 --json");
     assert_eq!(status.code(), Some(1));

@@ -88,6 +88,7 @@ impl FlushTimer {
             return;
         }
         let goal = self.common.options.budget_bytes_max / 4 * 3;
+        // `sealed` is the node-wide number of a log's last flushed event.
         let mut logs: Vec<_> = self.registry.logs().into_iter().filter_map(|log| Some((log.sealed()?, log))).collect();
         logs.sort_unstable_by_key(|(sealed, _)| *sealed);
         for (_, log) in logs {

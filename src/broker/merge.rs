@@ -119,7 +119,7 @@ impl Merge {
         }
     }
 
-    /// Parks all logs. `false` if there is something new in one of them.
+    /// Parks at all logs: tells each that this reader waits for more. `false` if there is something new in one of them.
     fn park(&mut self, after: Serial, wake: &mut Vec<Waker>) -> bool {
         let mut is_parked = true;
         let Self { ready, inputs, .. } = self;
@@ -130,6 +130,7 @@ impl Merge {
                 is_parked = false;
                 true
             }
+            // The topic is deleted, and its log has been read to the end.
             Parked::Retired => {
                 inputs.retain(|input| !Arc::ptr_eq(&input.log, log));
                 false

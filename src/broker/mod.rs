@@ -125,11 +125,12 @@ struct Inner {
 /// State shared with the topic logs.
 #[derive(Debug)]
 struct Common {
+    /// Identifies the cluster's history; the first part of a cursor (SSE id).
     epoch: Epoch,
     options: BrokerOptions,
     counters: Counters,
     jobs: mpsc::WeakUnboundedSender<Job>,
-    /// Everything up to here has been appended to the logs.
+    /// Everything up to this cluster-wide message offset has been appended to the logs.
     position: AtomicU64,
     /// The position of the newest message that ended its topic.
     last_end: AtomicU64,

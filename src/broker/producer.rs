@@ -18,7 +18,7 @@ use crate::state::Event;
 /// The producer handle of a broker. There is only one, since calls must come in Raft log order.
 pub struct Producer {
     inner: Arc<Inner>,
-    /// The last encoded SSE event and its cache key: one Mercure update may go to many logs.
+    /// The last encoded SSE event and its cache key (event number, format): one Mercure update may go to many logs.
     frame: String,
     encoded: Option<(Serial, PayloadFormat)>,
 }
@@ -66,9 +66,11 @@ impl Producer {
         for Append { log, .. } in appends {
             // If a log has several of the events, the first flush covers them all.
             if let Some(round) = log.flush(&mut wake) {
+                // The flush has to wait for the current round (flush cycle), so give that a timeout.
                 self.send(Job::FlushAfter { log, round, within: self.inner.common.options.round_max });
             }
         }
+        // Logs of deleted topics, which get no more events.
         for log in retired {
             log.retire(&mut wake);
         }
@@ -78,8 +80,8 @@ impl Producer {
         (!wake.is_empty()).then(|| DeferredWakeups { producer: self, wake })
     }
 
-    /// Jumps to a position, after recovery or when a snapshot has replaced the state. Every subscription becomes
-    /// [`super::Delivery::Behind`], and reads from the new state.
+    /// Jumps to a position (cluster-wide message offset), after recovery or when a snapshot has replaced the state.
+    /// Every subscription becomes [`super::Delivery::Behind`], and reads from the new state.
     pub fn reset(&mut self, position: Position) {
         let mut wake = Vec::new();
         let Reset { evicted, logs, retired } = self.inner.registry.reset(position, &mut wake);
@@ -132,6 +134,7 @@ impl Producer {
     }
 }
 
+/// `epoch` identifies the cluster's history in the SSE id.
 fn encode(event: &Event, epoch: Epoch, format: PayloadFormat, out: &mut String) {
     match event {
         // Has no frame: it only lets patterns find the topic.

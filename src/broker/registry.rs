@@ -37,6 +37,7 @@ struct State {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Start {
     pub(super) serial: Serial,
+    /// Cluster-wide message offset.
     pub(super) position: Position,
 }
 

@@ -40,7 +40,7 @@ pub enum Delivery {
 pub struct Subscription {
     inner: Arc<Inner>,
     source: Source,
-    /// Everything up to here has been delivered, or was history.
+    /// Everything up to this node-local event number has been delivered, or was history.
     serial: Serial,
     position: Position,
     from: Position,

@@ -51,6 +51,7 @@ impl PatternsId {
 #[derive(Debug)]
 struct Patterns {
     selection: Selection,
+    /// Tells the subscription which logs have events, as in epoll.
     ready_list: Arc<ReadyList>,
 }
 

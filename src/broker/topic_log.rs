@@ -45,6 +45,7 @@ pub(super) struct TopicLog {
     format: PayloadFormat,
     common: Arc<Common>,
     state: Mutex<State>,
+    /// The write group (one task that writes for several subscribers) that takes new members.
     open_group: OpenGroup,
 }
 
@@ -61,7 +62,7 @@ struct State {
     delay: Option<Duration>,
     /// The topic is deleted, and nothing more will be appended.
     retired: bool,
-    /// The position of the final message, if the topic has had one.
+    /// The cluster-wide offset of the final message, if the topic has had one.
     end: Option<Position>,
 }
 

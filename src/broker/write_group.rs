@@ -52,6 +52,7 @@ pub(crate) trait Sink: Send + Sync {
 /// The last batch that a sink has accepted.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sent {
+    /// The node-local number and the cluster-wide offset of its last event.
     pub(super) serial: Serial,
     pub(super) position: Position,
     pub(super) at: Instant,
@@ -162,7 +163,7 @@ impl WriteGroup {
         }
         let mut wake = Vec::new();
         let polled = self.log.take(self.reader, state.serial, cx.waker(), &mut wake);
-        // The other readers of a new round write at the same time.
+        // The other readers that this flush woke write at the same time.
         wake.drain(..).for_each(Waker::wake);
         match polled {
             Polled::Pending => return Poll::Pending,

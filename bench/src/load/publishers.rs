@@ -118,6 +118,7 @@ impl Publishers {
     /// A publisher has given up.
     pub(crate) async fn stop(self) -> Result<Totals> {
         self.stopping.store(true, Ordering::Relaxed);
+        // Releases publishers that wait at the limit of undelivered messages.
         if let Pace::Window(window) = &self.shared.load.pace {
             window.close();
         }

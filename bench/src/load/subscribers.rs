@@ -48,6 +48,7 @@ pub(crate) struct Subscribers {
 struct Shared {
     values: Values,
     clock: Clock,
+    /// Limits the messages that are sent but not yet delivered.
     window: Arc<Window>,
     /// Sampling interval. Each message is sampled on some stream.
     sample: u64,
@@ -184,6 +185,7 @@ async fn consume(number: u64, mut stream: Stream, sequences: Arc<Mutex<Sequences
             .read(|event| {
                 let Event::Message(lines) = event else { return };
                 let mut sequences = lock(&sequences);
+                // The message's publisher, and its number among that publisher's.
                 let Some(tag) = values.tag(lines) else { return sequences.damaged() };
                 count += 1;
                 sequences.record(tag);

@@ -69,12 +69,14 @@ pub(crate) struct Measurement {
     /// Counts for the whole run, not only while measuring.
     pub(crate) acknowledged: u64,
     pub(crate) refused: u64,
+    /// Messages whose publish has an unknown outcome.
     pub(crate) unknown: u64,
     /// Number of messages stored, if the system reports it.
     pub(crate) stored: Option<u64>,
     pub(crate) faults: Faults,
     /// Number of different message orders among subscribers.
     pub(crate) orders: usize,
+    /// Streams that ended with an error.
     pub(crate) broken: usize,
 }
 

@@ -25,6 +25,7 @@ impl Row for Measurement {
         "server cores",
         "publishes/CPU-s",
         "deliveries/CPU-s",
+        // Messages per socket read of a subscriber, and per batch that `repl` writes.
         "frames/read",
         "frames/batch",
         "B/delivery",
@@ -32,8 +33,10 @@ impl Row for Measurement {
         "p99 ms",
         "max ms",
         "ack p50 ms",
+        // Different message orders among subscribers.
         "orders",
         "elections",
+        // Used by the load generator.
         "load cores",
         "errors",
     ];

@@ -30,6 +30,7 @@ impl Row for Measurement {
         "ack p50 ms",
         "ack p99 ms",
         "server cores",
+        // Used by the load generator.
         "load cores",
         "errors",
     ];

@@ -56,6 +56,7 @@ pub(crate) struct Measurement {
     load_cores: f64,
     /// Counts for the whole run, not only while measuring.
     acknowledged: u64,
+    /// Messages whose publish has an unknown outcome.
     unknown: u64,
     refused: u64,
     /// Number of messages stored, if the system reports it.

@@ -57,6 +57,7 @@ pub(crate) struct Measurement {
     messages_per_second: f64,
     server_us_per_message: f64,
     server_cores: f64,
+    /// Cores used by the load generator.
     load_cores: f64,
     /// Publish latency before the storm, from when a message should have been sent.
     pub(crate) calm_ack: Summary,
@@ -66,6 +67,7 @@ pub(crate) struct Measurement {
     /// Streams that were closed before they were live, and reopened.
     reconnects: u64,
     refused: u64,
+    /// Messages whose publish has an unknown outcome.
     unknown: u64,
 }
 

@@ -50,6 +50,7 @@ pub(crate) struct Measurement {
     heads_gone_seconds: f64,
     all_gone_seconds: f64,
     server_cores: f64,
+    /// Cores used by the load generator.
     load_cores: f64,
     failed: u64,
 }

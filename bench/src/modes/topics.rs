@@ -56,6 +56,7 @@ pub(crate) struct Measurement {
     pub(crate) server_us_per_delivery: Option<f64>,
     pub(crate) pss_mib: f64,
     refused: u64,
+    /// Messages whose publish has an unknown outcome.
     unknown: u64,
     /// A violated delivery guarantee, if any.
     wrong: Option<String>,

@@ -35,6 +35,7 @@ pub(super) async fn start_with_repl(setup: &Setup, dir: &Path, cluster: Cluster)
 async fn run(setup: &Setup, dir: &Path, application: &str, broker_url: &str) -> Result<(Server, SocketAddr)> {
     let address = free_address()?;
     let mut command = setup.program("node")?;
+    // `bench/peers` has the files of the systems that `repl` is compared with.
     command.arg(peers_path("node").join(application)).arg(address.port().to_string()).arg(broker_url);
     let mut server = Server::start(command, &dir.join("node.log"))?;
     server.wait_for_port(address).await?;

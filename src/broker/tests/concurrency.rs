@@ -8,7 +8,7 @@ use super::*;
 const TOPICS: [&str; 4] = ["t:0", "t:1", "t:2", "t:3"];
 const MESSAGES: u64 = 20_000;
 
-/// Message `n` goes to topic `n % 4`, so the positions that a selection must see are known.
+/// Message `n` goes to topic `n % 4` and has position `n`, so what a selection of topics must see is known.
 fn is_selected(selection: &Selection, position: u64) -> bool {
     selection.contains(&name(TOPICS[usize::try_from(position % 4).expect("small")]))
 }

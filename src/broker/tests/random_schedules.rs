@@ -93,6 +93,7 @@ async fn run(steps: Vec<Step>) {
                 let mut events = Vec::new();
                 for (topic, kind) in group {
                     let topic = TOPICS[topic];
+                    // `mark` is the suffix that `event_ids` gives the event; `None` if it is not delivered.
                     let (event, mark) = match kind {
                         EventKind::Message => (fixture.message(topic, 10), Some("")),
                         EventKind::Creation => (fixture.created(topic), None),

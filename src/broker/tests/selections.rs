@@ -1,4 +1,5 @@
-//! Names, patterns, and topics that are created and deleted.
+//! Selections (a subscription's topic names and patterns), and topics that are created and deleted.
+//! In results, `1` is the first message, and `1!` a topic deletion after it.
 
 use super::*;
 

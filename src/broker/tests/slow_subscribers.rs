@@ -1,4 +1,5 @@
-//! Subscribers that don't keep up, and the batches buffered for them.
+//! Subscribers that don't keep up, and the batches buffered for them. A frame (encoded SSE event) is *pending*
+//! until a flush *seals* it into a batch.
 
 use super::*;
 
@@ -135,6 +136,7 @@ fn a_reset_makes_every_subscription_fall_behind() {
         wakes.wait(subscription);
     }
     wakes.wait(&mut subscriptions[3]);
+    // As when a snapshot replaces the state: the broker jumps to message 50.
     fixture.producer.reset(Position::new(50));
     fixture.last = 50;
     assert_eq!(wakes.count(), 4);

@@ -1,4 +1,5 @@
 //! Subscribers get each message once and in order, whether their own task or a write group sends it.
+//! A *write group* is one task that writes for several subscribers that have caught up.
 
 use std::sync::Mutex;
 use std::sync::atomic::AtomicBool;

@@ -41,6 +41,7 @@ pub(super) fn targets(results: &Measurements, options: &Options) -> Vec<Target> 
     .concat()
 }
 
+/// Fan-out at a low, fixed publish rate.
 fn paced(Measurements { paced, .. }: &Measurements) -> Vec<Target> {
     let ack = paced.median(|row| row.0.system == Repl, |row| ms(row.0.ack.p50_us));
     let cpu = |system| paced.median(|row| row.0.system == system, |row| row.0.server_us_per_delivery);

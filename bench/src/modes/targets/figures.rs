@@ -15,6 +15,7 @@ type Column<R> = (&'static str, fn(&R) -> Option<f64>);
 
 /// Tables by the name of their `<!-- marker -->` in the page.
 pub(super) fn tables(results: &Measurements) -> Vec<(&'static str, Table)> {
+    // Fan-out at a low, fixed publish rate.
     let paced = table(
         &results.paced,
         &["System"],
@@ -55,9 +56,11 @@ pub(super) fn tables(results: &Measurements) -> Vec<(&'static str, Table)> {
     );
     vec![
         ("latency", paced),
+        // Fan-out by number of subscribers.
         ("wide", fanouts(&results.wide)),
         ("publish", publishes(&results.publish)),
         ("batches", publishes(&results.batches)),
+        // These two use the Mercure protocol.
         ("hub-fanout", fanouts(&results.hub_saturated)),
         ("hub-publish", publishes(&results.hub_publish)),
         ("resume", resume),

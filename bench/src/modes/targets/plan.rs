@@ -1,4 +1,4 @@
-//! The loads of `targets`, and the systems that each runs against.
+//! The loads that check the performance targets, and the systems that each runs against.
 
 use std::time::Duration;
 
@@ -34,6 +34,7 @@ pub(super) type PublishRuns = Runs<publish::Options, publish::Measurement>;
 
 #[derive(Debug, Serialize)]
 pub(super) struct Measurements {
+    /// At a low, fixed publish rate.
     pub(super) paced: Runs<delivery::Options, latency::Measurement>,
     pub(super) saturated: FanoutRuns,
     /// With few messages in flight.
@@ -69,6 +70,7 @@ impl Measurements {
         };
         let mut plan = Plan { options, overview };
         Ok(Self {
+            // `Floor` is a minimal baseline server; `ReplHub` is `repl` as a Mercure hub; a `3` means three nodes.
             paced: plan.paced(pinned(&[Repl, ReplHub, Mercure, Centrifugo, Nchan, Floor])).await,
             saturated: plan
                 .fanout(unpinned(&[Repl, Centrifugo, Nchan, Node, NodeRedis, Nats]), &[1_000], IN_FLIGHT)
@@ -151,6 +153,7 @@ impl Plan<'_> {
     }
 
     async fn replay(&mut self, under_test: SystemsUnderTest) -> Runs<replay::Options, replay::Measurement> {
+        // Updates to other topics, and updates that the subscriber has missed.
         let [others, behind] = [100_000, 100].map(|count| self.options.scaled(count));
         let load = replay::Options { under_test, others, behind, value_bytes: DURABLE_VALUE_BYTES };
         self.overview.measure(self.options.repeat, async || replay::run(&load).await).await
