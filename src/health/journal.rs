@@ -58,7 +58,7 @@ struct Outage {
 }
 
 impl Journal {
-    /// Returns the new events.
+    /// Takes this node's observations (`facts`) and their evaluation. Returns the new events.
     pub(crate) fn update(&mut self, facts: &Facts, health: &Health, now: Timestamp) -> Vec<Event> {
         let notices = [self.update_members(facts), self.close(facts, health, now)].concat();
         let mut events: Vec<Event> = notices.into_iter().map(|text| self.record(text, None, now)).collect();

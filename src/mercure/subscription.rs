@@ -1,6 +1,6 @@
 //! Mercure's active subscriptions: who subscribes to what, as exposed by the hub's API and events.
 //!
-//! Each is stored as a presence member of the hub's topic, which replicates the list across the cluster.
+//! Each is stored as a presence member (an online user) of the hub's broker topic, which replicates the list.
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 use serde::{Deserialize, Serialize};

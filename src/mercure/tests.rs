@@ -20,6 +20,7 @@ fn private(topics: &[&str]) -> Envelope {
     update(&fields).expect("an update").envelope
 }
 
+/// An offset (`position`) in the cluster history that `epoch` identifies.
 fn cursor(position: u64) -> Cursor {
     Cursor { epoch: Epoch::from_seed([0xab; 16]), position: Position::new(position) }
 }
@@ -83,6 +84,7 @@ fn patterns_that_backtrack_or_are_too_large_are_refused() {
 #[test]
 fn a_private_update_needs_one_topic_that_is_subscribed_and_one_that_is_readable() {
     let exact = |texts: &[&str]| texts.iter().map(|text| parse(Syntax::Exact, text).expect("a selector")).collect();
+    // A view is a stream's filter: what it subscribes to, and what its token may read.
     let views = [("a", &["a"][..]), ("a", &["b"]), ("b", &["a"]), ("a", &[]), ("c", &["*"])];
     let views = views.map(|(subscribed, readable)| View::new(exact(&[subscribed]), exact(readable)));
     assert_eq!(views.each_ref().map(|view| view.includes(&private(&["a"]))), [true, false, false, false, false]);

@@ -77,6 +77,7 @@ impl Node {
                 self.inner.drain.request_stop();
                 Ok(())
             }
+            // Moves SSE streams to less loaded nodes.
             AdminCommand::Rebalance { node } if node == self.inner.consensus.node() => {
                 self.rebalance_streams();
                 Ok(())

@@ -53,6 +53,7 @@ pub struct Bootstrap {
 #[derive(Debug)]
 struct Inner {
     member: ClusterNode,
+    /// Random for each process, so that this node recognizes its own answers.
     instance: [u8; 16],
     /// The number of nodes that bootstrap a cluster; `None` if this node only joins one.
     expected: Option<usize>,
@@ -66,7 +67,7 @@ struct Inner {
 struct State {
     /// Where promises are kept. `None` while this node gives none.
     file: Option<PlanFile>,
-    /// The other new nodes that answered in the last round.
+    /// The other new nodes that answered when all were last asked.
     seen: BTreeSet<String>,
     /// The plan that this node has promised to take part in, and when. `None` if that was before a restart.
     promise: Option<(Plan, Option<Instant>)>,

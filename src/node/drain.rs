@@ -47,8 +47,8 @@ impl Node {
     }
 }
 
-/// The URLs of the other nodes that are up. If there are none, those of suspect nodes: a node that has just started has not
-/// heard from the others yet.
+/// The URLs of the other nodes that are up. If there are none, those of suspect nodes (silent, but not known to be
+/// down): a node that has just started has not heard from the others yet.
 fn other_nodes(view: ClusterView) -> Vec<String> {
     let mut others = view.nodes;
     others.retain(|node| node.id != view.node);

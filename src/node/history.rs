@@ -17,7 +17,7 @@ const PAGE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// Which messages of a topic to read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HistoryQuery {
-    /// Only those after this position.
+    /// Only those after this position (cluster-wide message offset).
     pub after: Option<Position>,
     /// Only those before this position.
     pub before: Option<Position>,
@@ -65,6 +65,7 @@ impl Node {
         let range = HistoryRange { after: after.unwrap_or_default(), before, reverse };
         let limit = PageLimit { messages: limit, bytes: PAGE_BYTES_MAX };
         let page = replica.read(|machine| machine.history(topic, range, limit)).ok_or(HistoryError::TopicNotFound)?;
+        // Each slot is a message in memory, or its location in the store.
         let next = page.slots.last().filter(|_| page.more).map(MessageSource::position);
         Ok(HistoryPage { messages: load(replica, page.slots).await?, next })
     }

@@ -170,7 +170,9 @@ impl Node {
         let repair_peers: Vec<String> = dir.peers().into_iter().chain(resolve(&settings.join).await).collect();
         let recovered = recover(log, &dir.state_dir(), &dir.incoming_dir(), &peers, &repair_peers).await?;
 
+        // Identifies this cluster's history in the cursors of clients.
         let epoch = Epoch::from_seed(*cluster.as_bytes());
+        // The local fan-out to subscribers. Consensus hands it applied messages through `sink`.
         let (broker, sink, timer) = Broker::new(epoch, BrokerOptions::default());
         tasks.spawn_on(stop.clone().run_until_cancelled_owned(timer.run()), &settings.fan_out);
         let options = Options {

@@ -103,14 +103,17 @@ struct Inner {
     epoch: Epoch,
     consensus: Consensus,
     forwarder: Forwarder,
+    /// The fan-out to this node's subscribers.
     broker: Broker,
     streams: Arc<StreamRegistry>,
+    /// Messages that were recently encoded as SSE events.
     blocks: BlockCache,
     peer_health: PeerHealth,
     monitor: Monitor,
     presence: LocalPresence,
     /// Notified whenever this node has replicated presence changes.
     presence_reports: watch::Sender<()>,
+    /// Indexes the history of the Mercure hub.
     updates: Mutex<UpdateIndex>,
     /// Holds the lock of the data directory.
     dir: DataDir,
@@ -131,7 +134,7 @@ pub struct Counts {
     pub streams: StreamStats,
     /// Latencies from a command's arrival until it was applied, while this node led.
     pub commits: DurationHistogram,
-    /// See [`Broker::deliveries`].
+    /// Publish-to-delivery latencies. See [`Broker::deliveries`].
     pub deliveries: DurationHistogram,
     /// Messages evicted by retention since the node started.
     pub evicted: u64,
@@ -139,7 +142,7 @@ pub struct Counts {
     pub leadership: Leadership,
     pub is_leader: bool,
     pub hears_leader: bool,
-    /// The position of the last message applied.
+    /// The cluster-wide offset of the last message applied.
     pub position: Position,
     pub topics: usize,
     /// Members of all topics with presence.

@@ -222,6 +222,7 @@ impl Node {
     }
 
     fn facts(&self, view: ClusterView) -> Facts {
+        // The offset of the newest message a few seconds ago.
         let overdue = self.inner.monitor.lock().history.overdue_position();
         let facts = |node: NodeView| {
             let report = self.report_of(node.id);

@@ -220,6 +220,7 @@ impl Node {
                 () = self.inner.stop.cancelled() => return,
             }
             let now = Instant::now();
+            // Increases when presence is enabled on a topic, or cleared for a node.
             let resets = replica.read(Machine::presence_resets);
             if compared.is_none_or(|(seen, at)| seen != resets || now.duration_since(at) >= COMPARE_INTERVAL) {
                 compared = Some((resets, now));
@@ -257,6 +258,7 @@ impl Node {
         }
         let command = Command::update_presence(node, joined, left);
         match self.write(&command, true, Instant::now() + WRITE_TIMEOUT).await? {
+            // The node's presence was updated.
             Reply::Attended { passed_over: skipped } => Ok(skipped),
             reply => unreachable!("a presence report is not answered {reply:?}"),
         }

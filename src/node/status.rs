@@ -42,6 +42,7 @@ pub(super) const DOWN_AFTER: Duration = Duration::from_secs(3);
 /// What a node reports about itself.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Status {
+    /// The cluster-wide offset of the last message applied.
     position: Position,
     cpu: Option<f64>,
     cores: u32,

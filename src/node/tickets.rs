@@ -19,6 +19,7 @@ impl Node {
         expires_at: Timestamp,
         deadline: Instant,
     ) -> Result<(), WriteError> {
+        // Log time is the clock of the replicated log, which may differ from this machine's.
         let ticket = Ticket { bearer: self.with_log_time(&ticket.bearer), ..ticket };
         let expires_at = self.inner.consensus.clock().to_log_time(expires_at);
         // Idempotent, so it may be retried.

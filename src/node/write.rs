@@ -240,6 +240,7 @@ impl Node {
         deadline: Instant,
     ) -> Result<Option<TopicSettings>, WriteError> {
         let new_topics = &self.inner.settings.new_topics;
+        // An inbox is a per-user topic, `inbox:USER`.
         let creates = || new_topics.inboxes && topic.is_inbox() || self.creates_topic(topic);
         let mut should_create = creates();
         if !should_create && self.inner.consensus.replica().read(|machine| machine.topic(topic).is_none()) {
@@ -347,6 +348,7 @@ impl Node {
 }
 
 fn stored_message(topic: &TopicName, message: NewMessage, published: Published) -> Stored {
+    // `position` is the message's offset in the cluster, `seq` in its topic. `end` closes the topic.
     let Published { position, seq, created_at, repeated } = published;
     let NewMessage { value, headers, kind, end, key: _ } = message;
     let topic = topic.clone();

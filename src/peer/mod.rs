@@ -185,6 +185,7 @@ impl Service {
             }
             (Channel::Join, _) => None,
             (_, kind::PROPOSE) => Some(wire::encode(&self.propose(Propose::decode(payload).ok()?, deadline).await)),
+            // A node reports its addresses.
             (_, kind::ANNOUNCE) => {
                 let announce: Announce = wire::decode(payload).ok()?;
                 let (node, url) = (announce.node, announce.member.client.clone());
@@ -197,6 +198,7 @@ impl Service {
             (_, kind::ADMIN_COMMAND) => {
                 Some(wire::encode(&self.node.execute_locally(wire::decode(payload).ok()?).await))
             }
+            // Checksums of the state, for comparing replicas.
             (_, kind::INSPECT) => {
                 let inspected = timeout_at(deadline, self.node.inspect(wire::decode(payload).ok()?)).await.ok()?;
                 Some(wire::encode(&inspected))

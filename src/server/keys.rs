@@ -112,6 +112,7 @@ pub(super) async fn load(settings: &Settings) -> Result<Option<(Arc<TokenVerifie
         audience: settings.token_audience.clone(),
         issuer: settings.token_issuer.clone(),
         life_max: settings.token_life_max,
+        // Whether users get rights to the per-user topics `inbox:USER`.
         inboxes: settings.inboxes,
     };
     let anonymous = Rights {
@@ -157,7 +158,7 @@ impl Keys {
         self.issuer_error.subscribe()
     }
 
-    /// Fetches the issuer's keys. Returns whether they have changed; `None` after an error, which the monitor reports.
+    /// Fetches the issuer's keys. Returns whether they have changed; `None` after an error, which health checks report.
     async fn refresh(&mut self) -> Option<bool> {
         let fetched = self.fetch().await;
         self.issuer_error.send_replace(fetched.as_ref().err().map(|error| text::with_causes(error)));

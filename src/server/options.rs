@@ -41,10 +41,13 @@ pub(super) fn http_options(
         cors_origins: origins.chain(own.map(Ok)).collect::<Result<_, _>>()?,
         auth,
         forward_auth,
+        // The caller adds the Mercure hub.
         hub: None,
         message_bytes_max: usize::try_from(settings.message_bytes_max.bytes()).unwrap_or(usize::MAX),
         publish_rates: settings.max_publish_rate.map(|max| Rates::for_publishes(rate(max))).unwrap_or_default(),
+        // For creating topics and tickets (short-lived stream credentials).
         creation_rates: Rates::for_creations(rate(settings.max_creation_rate)),
+        // The limit on open streams per client.
         stream_places: StreamLimit::new(count(settings.max_streams_per_subject)),
         replay_bytes_max: settings.replay_bytes_max.bytes(),
         write_timeout: settings.publish_timeout,
@@ -75,6 +78,7 @@ pub(super) fn node_settings(
             election_min: settings.election_timeout * 3 / 5,
             election_max: settings.election_timeout * 8 / 5,
         },
+        // For idempotency keys.
         key_window: DedupWindow {
             max_age_ms: u64::try_from(settings.key_max_age.as_millis()).unwrap_or(u64::MAX),
             max_keys: settings.key_max_count,
@@ -89,6 +93,7 @@ pub(super) fn node_settings(
             retention: settings.retention(),
             presence: settings.presence.clone(),
             auto_create: settings.auto_create,
+            // Per-user topics, `inbox:USER`.
             inboxes: settings.inboxes,
         },
         presence_grace: settings.presence_grace,

@@ -17,7 +17,7 @@ pub enum ServerEvent<'a> {
     Stops,
 }
 
-/// Addresses and ids of a node that is ready: printed for people, and written to the ready file for programs.
+/// Addresses and ids of a node that is ready: printed for people, and written to `--ready-file` for programs.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct StartupReport {

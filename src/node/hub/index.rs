@@ -22,7 +22,7 @@ const RESULTS_MAX: usize = 256;
 /// The metadata ([`Envelope`]) of all retained updates.
 #[derive(Debug, Default)]
 pub(in crate::node) struct UpdateIndex {
-    /// Everything up to here has been added.
+    /// Everything up to this message offset has been added.
     position: Position,
     envelopes: BTreeMap<Position, Arc<Envelope>>,
     /// Inverted index by the hash of a [`Key`]. Hashes may collide, so each hit is checked against its envelope.
@@ -46,6 +46,7 @@ impl Node {
         index.remove_before(oldest.unwrap_or(newest.next()));
         while index.position < newest {
             let page = replica.read(|machine| machine.read(&hub, index.position, newest, PAGE));
+            // Each slot is a message in memory, or its location in the store.
             let end = page.slots.last().filter(|_| page.more).map_or(newest, MessageSource::position);
             for message in history::load(replica, page.slots).await? {
                 if let Some(envelope) = Envelope::of(&message) {

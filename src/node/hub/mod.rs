@@ -45,6 +45,7 @@ impl Node {
     /// The resume point for a `Last-Event-ID`. `None` if this node can't determine it now.
     pub(crate) async fn resume_hub(&self, id: &str) -> Option<ResumePoint> {
         let find = || async {
+            // An id that the hub assigned holds the id of the cluster's history (epoch) and an offset in it (position).
             if let Some(position) = event_id::parse(id, self.epoch()) {
                 return Some(Some(position).filter(|position| *position <= self.cursor().position));
             }
@@ -83,6 +84,7 @@ impl Node {
     pub(crate) async fn hub_subscriptions(&self, deadline: Instant) -> Result<(Vec<MemberData>, Cursor), WriteError> {
         self.up_to_date(deadline).await?;
         let hub = TopicName::hub();
+        // The roster lists the topic's presence members: here, one for each subscription.
         let (roster, position) = self.inner.consensus.replica().read(|machine| {
             let position = machine.topic(&hub).map_or(Position::ZERO, |info| info.last_position);
             (machine.roster(&hub, None, usize::MAX).unwrap_or_default(), position)

@@ -15,6 +15,7 @@ impl Stream {
     pub(super) async fn history(&mut self) -> Result<(), ReadError> {
         let Phase::History { upto, missed } = self.phase else { return Ok(()) };
         if self.backlog.is_empty() {
+            // A stream of the Mercure hub gets only the updates that pass its filter.
             match self.hub {
                 Some(_) => self.locate_updates(upto, missed).await?,
                 None => self.locate(upto, missed),
@@ -26,9 +27,11 @@ impl Stream {
             return Ok(());
         };
         let replica = self.node.inner.consensus.replica();
+        // Each slot is a message in memory, or its location in the store.
         let sources = replica.read(|machine| machine.read_refs(&self.backlog, PAGE)).slots;
         let last = sources.last().map_or(end, MessageSource::position);
         let mut positions: Vec<Position> = sources.iter().map(MessageSource::position).collect();
+        // A block is a message encoded as an SSE event.
         let cache = &self.node.inner.blocks;
         if let Some((page, count)) = cache.page(self.format, positions.iter().copied()) {
             positions.truncate(count);
@@ -60,6 +63,7 @@ impl Stream {
     fn locate(&mut self, upto: Position, missed: GapReason) {
         // Both in one read: a message that is evicted later is detected as missing when its page is loaded.
         let (backlog, gaps) = self.node.inner.consensus.replica().read(|machine| {
+            // `selection` is the stream's topics; `tails`, where each starts if only its last messages were requested.
             let backlog = match &self.tails {
                 None => machine.locate(&self.selection, self.position, upto),
                 Some(tails) => machine.locate_tails(tails, self.position, upto),

@@ -31,7 +31,7 @@ struct Ring {
     bytes: Vec<u8>,
     /// Where the next block goes, as an offset that never wraps.
     end: usize,
-    /// The blocks, each at an index given by the lowest bits of its position.
+    /// The blocks, each at an index given by the lowest bits of its position (cluster-wide message offset).
     entries: Vec<Entry>,
 }
 

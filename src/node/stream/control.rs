@@ -1,4 +1,6 @@
 //! Control events of a stream: gaps (missed messages), presence, keep-alive, end, and move to another node.
+//!
+//! A cursor is a position (message offset) in the cluster history that its epoch identifies.
 
 use tokio::time::Instant;
 
@@ -46,6 +48,7 @@ impl Stream {
 
     /// The gaps after [`Self::position`], and whether deleted topics whose names are no longer stored may add more.
     pub(super) fn gaps(&self, machine: &Machine) -> (Vec<(TopicName, Gap)>, bool) {
+        // `selection` is the stream's topics; `tails`, where each starts if only its last messages were requested.
         match &self.tails {
             None => {
                 let gaps = machine.gaps(&self.selection, self.position);
@@ -98,6 +101,7 @@ impl Stream {
 
     pub(super) fn push_control(&mut self, control: &Control<'_>) {
         let mut block = String::new();
+        // Streams of the Mercure hub get control events only on request.
         if self.hub.as_ref().is_none_or(|hub| hub.control_events) {
             frame::control(control, self.cursor(), &mut block);
         } else {

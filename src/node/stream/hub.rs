@@ -44,6 +44,7 @@ impl Node {
             selection: Selection::topic(TopicName::hub()),
             format: PayloadFormat::Value,
             start,
+            // No replay of the last few messages.
             tail: None,
             // The credential, with whose expiry the stream ends.
             lease: auth,

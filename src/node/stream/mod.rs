@@ -5,6 +5,8 @@
 //! what the broker delivers. Since the subscription begins before history is read, there is no gap between the two, and no
 //! duplicate. A client that is too slow for the broker goes back to history, where it holds one page, and the positions of
 //! its next messages.
+//!
+//! A cursor is a position (message offset) in the cluster history that its epoch identifies.
 
 mod auth;
 mod backlog;
@@ -54,6 +56,7 @@ pub(super) const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug)]
 pub struct StreamRequest {
+    /// Topic names and patterns.
     pub selection: Selection,
     pub format: PayloadFormat,
     pub start: Start,
@@ -63,6 +66,7 @@ pub struct StreamRequest {
     pub lease: Option<StreamAuth>,
     /// The user to mark as present in the topics that are selected by name.
     pub reader: Option<PresenceUser>,
+    /// The topics and users whose presence the stream reports.
     pub watched: PresenceTargets,
     /// The stream ends after this many bytes of history in a row, plus up to a page. The client then resumes.
     pub history_bytes_max: u64,
@@ -126,6 +130,7 @@ pub struct Stream {
     auth: Option<Box<ActiveAuth>>,
     _presence: Option<Box<PresenceGuard>>,
     presence_targets: Option<Box<PresenceTargets>>,
+    /// `Some` for a stream of the Mercure hub.
     hub: Option<Box<HubStream>>,
     /// See [`Self::end_with_topic`].
     ends_with_topic: bool,
@@ -237,7 +242,7 @@ impl Node {
         })
     }
 
-    /// Creates a user's inbox topic when they subscribe to it. If that fails now, the first publish creates it.
+    /// Creates a user's own topic, `inbox:USER`, when they subscribe. If that fails now, the first publish creates it.
     pub async fn open_inbox(&self, request: &StreamRequest) {
         let inbox = request.reader.as_ref().and_then(|presence_user| TopicName::inbox(&presence_user.user));
         let Some(inbox) = inbox.filter(|inbox| request.selection.topics.contains(inbox)) else { return };
@@ -398,7 +403,7 @@ impl Stream {
             // A busy stream doesn't poll the other branches.
             biased;
             delivery = self.subscription.next_or_send(sink, &mut self.position, &mut self.last_sent) => match delivery {
-                // The frames may come after the revocation.
+                // The frames (encoded events) may come after the revocation.
                 Delivery::Frames { .. } if self.is_revoked() => {}
                 Delivery::Frames { chunk, position } => {
                     self.position = self.position.max(position);

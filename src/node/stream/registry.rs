@@ -42,6 +42,7 @@ pub(super) struct Record {
     since: Timestamp,
     opened: Instant,
     phase: AtomicU8,
+    /// The cluster-wide offset up to which messages were sent.
     position: AtomicU64,
     bytes: AtomicU64,
     /// When the pending write began: 1 plus the milliseconds since `opened`. 0 if no write is pending.
@@ -55,6 +56,7 @@ pub struct StreamMetadata {
     pub address: Option<SocketAddr>,
     /// `None` for an anonymous client.
     pub user: Option<UserId>,
+    /// Its topic names and patterns.
     pub selection: Arc<Selection>,
     /// The number of topics and users whose presence it reports.
     pub watched: usize,
