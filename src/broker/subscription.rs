@@ -1,4 +1,5 @@
 //! The broker's output: a subscriber's read handle. A *position* is a message's offset in the cluster-wide order.
+//! A *log* is the in-memory buffer of a topic's latest events, kept while the topic has subscribers.
 
 use std::fmt;
 use std::future::poll_fn;

@@ -8,7 +8,7 @@
 //! Groups are for topics whose subscribers keep up. The scheduler gives a group as many turns as a single subscriber, so on a
 //! saturated node groups would starve the others. A group therefore dissolves when batches grow, or pile up.
 //!
-//! The log keeps a batch until all active readers have taken it. A member's reader is suspended and resumed under the group's
+//! The in-memory log keeps a batch until all active readers have taken it. A member's reader is suspended and resumed under the group's
 //! lock, while the group's reader is not ahead of it. So no batch is dropped in between.
 
 use std::future::poll_fn;

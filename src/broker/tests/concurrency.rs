@@ -1,4 +1,5 @@
 //! Subscriptions start, read and end on several threads while messages are delivered.
+//! A *log* is the in-memory buffer of a topic's latest events, kept while the topic has subscribers.
 
 use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};

@@ -1,4 +1,5 @@
 //! When topic logs are flushed. A *round* is one flush cycle: it lasts until all subscribers have written the batch.
+//! A *log* is the in-memory buffer of a topic's latest events, kept while the topic has subscribers.
 
 use std::time::Duration;
 

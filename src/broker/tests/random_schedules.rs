@@ -1,4 +1,5 @@
 //! A subscription sees exactly what it selected, in whatever order things happen.
+//! A *log* is the in-memory buffer of a topic's latest events, kept while the topic has subscribers.
 
 use std::time::Duration;
 

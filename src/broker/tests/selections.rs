@@ -1,5 +1,6 @@
 //! Selections (a subscription's topic names and patterns), and topics that are created and deleted.
 //! In results, `1` is the first message, and `1!` a topic deletion after it.
+//! A *log* is the in-memory buffer of a topic's latest events, kept while the topic has subscribers.
 
 use super::*;
 

@@ -1,5 +1,6 @@
 //! Subscribers get each message once and in order, whether their own task or a write group sends it.
 //! A *write group* is one task that writes for several subscribers that have caught up.
+//! A *log* is the in-memory buffer of a topic's latest events, kept while the topic has subscribers.
 
 use std::sync::Mutex;
 use std::sync::atomic::AtomicBool;
