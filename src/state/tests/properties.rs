@@ -1,4 +1,7 @@
 //! Properties that hold for any log and any timing of restarts, checked against a naive model.
+//!
+//! `AllotNode` allocates a node id, and `Mark` takes a digest of the state. A message with `end` is the last of its
+//! topic. A *ticket* is a short-lived credential for streams, issued in exchange for a token.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
