@@ -20,7 +20,7 @@ const NUMBERS: [u64; 12] =
     [0, 1, 0x7f, 0x80, 0xff, 0x7fff, 0xffff, 0x00ff_ffff, 0x0100_0000, 0x7fff_ffff, 0xffff_ffff, u64::MAX];
 
 /// A directory for files that are rewritten for each input: in memory if the system has `/dev/shm`.
-pub(crate) fn in_memory() -> TempDir {
+pub(crate) fn tmpfs_dir() -> TempDir {
     tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).expect("a directory")
 }
 

@@ -10,7 +10,7 @@ use thiserror::Error;
 use super::claims::{Audience, NumericDate, check_times};
 use super::{ClaimError, TokenError};
 use crate::domain::Timestamp;
-use crate::mercure::{Dialect, HubUrl, Selector, SelectorError, Syntax, Topic};
+use crate::mercure::{HubUrl, ProtocolVersion, Selector, SelectorError, Syntax, Topic};
 
 /// The `type` of the hub's entries in `authorization_details` (RFC 9396).
 pub(crate) const DETAIL_TYPE: &str = "https://mercure.rocks/authorization-detail";
@@ -62,7 +62,7 @@ impl From<ClaimError> for HubTokenError {
 /// The permissions of a hub token, as topic selectors.
 #[derive(Debug)]
 pub(crate) struct Grants {
-    pub(crate) dialect: Dialect,
+    pub(crate) dialect: ProtocolVersion,
     pub(crate) expires_at: Option<Timestamp>,
     publish: Vec<Selector>,
     subscribe: Vec<ReadGrant>,
@@ -88,7 +88,8 @@ impl Grants {
     pub(crate) fn payload(&self, subscribed: &Selector) -> Option<&Value> {
         let topic = Topic::new(subscribed.as_str());
         let covers = |grant: &&ReadGrant| {
-            self.dialect == Dialect::V0 || grant.selectors.iter().any(|one| one == subscribed || one.matches(&topic))
+            self.dialect == ProtocolVersion::V0
+                || grant.selectors.iter().any(|one| one == subscribed || one.matches(&topic))
         };
         self.subscribe.iter().find(covers)?.payload.as_ref()
     }
@@ -166,7 +167,8 @@ impl HubClaims {
         if !self.aud.is_some_and(|audience| audience.includes(hub.as_str())) {
             return Err(HubTokenError::Audience(hub.as_str().to_owned()));
         }
-        let mut grants = Grants { dialect: Dialect::V1, expires_at, publish: Vec::new(), subscribe: Vec::new() };
+        let mut grants =
+            Grants { dialect: ProtocolVersion::V1, expires_at, publish: Vec::new(), subscribe: Vec::new() };
         let details = self.authorization_details.into_iter().flatten();
         for detail in details.filter(|detail| detail.get("type").is_some_and(|kind| kind == DETAIL_TYPE)) {
             Detail::deserialize(detail).map_err(|_| HubTokenError::Detail)?.add_to(&mut grants, hub)?;
@@ -181,7 +183,7 @@ impl MercureClaim {
             texts.iter().flatten().map(|text| Selector::parse(Syntax::Template, text, hub)).collect()
         };
         let subscribe = vec![ReadGrant { selectors: parse(self.subscribe)?, payload: self.payload }];
-        Ok(Grants { dialect: Dialect::V0, expires_at, publish: parse(self.publish)?, subscribe })
+        Ok(Grants { dialect: ProtocolVersion::V0, expires_at, publish: parse(self.publish)?, subscribe })
     }
 }
 

@@ -132,7 +132,7 @@ impl OpenBatch {
 impl Batch {
     /// Memory use, including the index.
     pub(super) fn memory_bytes(&self) -> usize {
-        self.blocks.framed().len() + self.index.len() * size_of::<Frame>() + size_of::<Self>()
+        self.blocks.http_chunk().len() + self.index.len() * size_of::<Frame>() + size_of::<Self>()
     }
 
     /// The frames after `after`. They are copied only if the subscriber has some of the batch already.

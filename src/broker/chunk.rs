@@ -16,17 +16,17 @@ const END: &[u8] = b"\r\n";
 
 impl Chunk {
     #[must_use]
-    pub fn blocks(&self) -> Bytes {
+    pub fn sse_bytes(&self) -> Bytes {
         self.framed.slice(self.start..self.framed.len() - END.len())
     }
 
     /// The blocks as a chunk of HTTP/1.1.
     #[must_use]
-    pub fn framed(&self) -> &[u8] {
+    pub fn http_chunk(&self) -> &[u8] {
         &self.framed
     }
 
-    /// As [`Self::framed`], for a writer that may have to keep them.
+    /// As [`Self::http_chunk`], for a writer that may have to keep them.
     pub(crate) fn framed_bytes(&self) -> &Bytes {
         &self.framed
     }
@@ -117,8 +117,8 @@ mod tests {
         for len in [1, 9, 10, 15, 16, 255, 256, 4_095, 4_096, 65_536, 70_000] {
             let blocks = "x".repeat(len);
             let chunk = Chunk::from(blocks.as_bytes());
-            assert_eq!(chunk.framed(), format!("{len:x}\r\n{blocks}\r\n").as_bytes());
-            assert_eq!((chunk.blocks().as_ref(), chunk.as_ref()), (blocks.as_bytes(), blocks.as_bytes()));
+            assert_eq!(chunk.http_chunk(), format!("{len:x}\r\n{blocks}\r\n").as_bytes());
+            assert_eq!((chunk.sse_bytes().as_ref(), chunk.as_ref()), (blocks.as_bytes(), blocks.as_bytes()));
         }
     }
 }

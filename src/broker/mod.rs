@@ -75,7 +75,7 @@ use self::registry::Registry;
 use self::stats::Counters;
 use crate::domain::{Epoch, Position, Selection, TopicName};
 use crate::histogram::DurationHistogram;
-use crate::mercure::View;
+use crate::mercure::StreamFilter;
 
 /// Limits of a broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -174,7 +174,7 @@ impl Broker {
 
     /// As [`Self::subscribe`], for the updates of the Mercure hub that a view includes. Equal views share one log and
     /// the returned `Arc`.
-    pub(crate) fn subscribe_view(&self, view: View) -> (Subscription, Arc<View>) {
+    pub(crate) fn subscribe_view(&self, view: StreamFilter) -> (Subscription, Arc<StreamFilter>) {
         Subscription::for_view(Arc::clone(&self.inner), view)
     }
 
@@ -236,5 +236,19 @@ impl Subscription {
     #[deprecated(note = "renamed to `resume_position`")]
     pub fn quiet_position(&mut self) -> Option<Position> {
         self.resume_position()
+    }
+}
+
+impl Chunk {
+    #[deprecated(note = "renamed to `sse_bytes`")]
+    #[must_use]
+    pub fn blocks(&self) -> bytes::Bytes {
+        self.sse_bytes()
+    }
+
+    #[deprecated(note = "renamed to `http_chunk`")]
+    #[must_use]
+    pub fn framed(&self) -> &[u8] {
+        self.http_chunk()
     }
 }

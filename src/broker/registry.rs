@@ -12,7 +12,7 @@ use super::subscriber_set::ReaderId;
 use super::subscription_index::{PatternsId, SubscriptionIndex};
 use super::topic_log::TopicLog;
 use crate::domain::{Position, Selection, TopicName};
-use crate::mercure::{Envelope, View, ViewIndex};
+use crate::mercure::{Envelope, FilterIndex, StreamFilter};
 use crate::state::Event;
 
 /// Assigns serial numbers to events, and adds and removes subscriptions, under one lock. So each event comes either
@@ -30,7 +30,7 @@ struct State {
     /// One index per payload format: whole messages, or values only.
     full: SubscriptionIndex,
     value: SubscriptionIndex,
-    views: ViewIndex<Arc<TopicLog>>,
+    views: FilterIndex<Arc<TopicLog>>,
 }
 
 /// A subscription gets what comes after this point.
@@ -76,7 +76,7 @@ impl Registry {
         let [full, value] = [PayloadFormat::Full, PayloadFormat::Value]
             .map(|format| SubscriptionIndex::new(format, Arc::clone(common)));
         let now = Start { serial: Serial::default(), position: Position::ZERO };
-        Self { state: Mutex::new(State { now, full, value, views: ViewIndex::default() }) }
+        Self { state: Mutex::new(State { now, full, value, views: FilterIndex::default() }) }
     }
 
     /// Where a subscription made now starts.
@@ -93,7 +93,11 @@ impl Registry {
     }
 
     /// Adds a subscription to the Mercure hub. A view is a stream's topic selectors plus its read permissions.
-    pub(super) fn add_view(&self, view: View, common: &Arc<Common>) -> (Start, Arc<View>, Arc<TopicLog>, ReaderId) {
+    pub(super) fn add_view(
+        &self,
+        view: StreamFilter,
+        common: &Arc<Common>,
+    ) -> (Start, Arc<StreamFilter>, Arc<TopicLog>, ReaderId) {
         let State { now, views, .. } = &mut *self.lock();
         let new_log = || Arc::new(TopicLog::new(TopicName::hub(), PayloadFormat::Value, Arc::clone(common)));
         let (view, log) = views.acquire(view, new_log);
@@ -123,7 +127,13 @@ impl Registry {
         (state.now, inputs, patterns)
     }
 
-    pub(super) fn remove_single(&self, log: &Arc<TopicLog>, id: ReaderId, view: Option<&View>, wake: &mut Vec<Waker>) {
+    pub(super) fn remove_single(
+        &self,
+        log: &Arc<TopicLog>,
+        id: ReaderId,
+        view: Option<&StreamFilter>,
+        wake: &mut Vec<Waker>,
+    ) {
         let mut state = self.lock();
         match view {
             Some(view) => state.views.release(view),

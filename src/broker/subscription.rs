@@ -19,7 +19,7 @@ use super::subscriber_set::ReaderId;
 use super::topic_log::{Polled, TopicLog};
 use super::write_group::{Member, Membership, SUBSCRIBERS_MIN, Sent, Sink, is_small};
 use crate::domain::{Position, Selection};
-use crate::mercure::View;
+use crate::mercure::StreamFilter;
 
 /// What a subscription gets.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,7 +56,7 @@ enum Source {
         log: Arc<TopicLog>,
         id: ReaderId,
         /// Mercure hub only: the topic selectors and read permissions that filter this log.
-        view: Option<Arc<View>>,
+        view: Option<Arc<StreamFilter>>,
     },
     Merge(Box<Merge>),
 }
@@ -81,7 +81,7 @@ impl Subscription {
         Self::starting(inner, start, source)
     }
 
-    pub(super) fn for_view(inner: Arc<Inner>, view: View) -> (Self, Arc<View>) {
+    pub(super) fn for_view(inner: Arc<Inner>, view: StreamFilter) -> (Self, Arc<StreamFilter>) {
         let (start, view, log, id) = inner.registry.add_view(view, &inner.common);
         (Self::starting(inner, start, Source::Topic { log, id, view: Some(Arc::clone(&view)) }), view)
     }

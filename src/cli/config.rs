@@ -56,7 +56,7 @@ pub(super) fn run(
     if name == "show" {
         return Ok(show(matches, &config::load(command::flags(matches), environment)?.given).into());
     }
-    let loaded = config::examine(command::flags(matches), environment);
+    let loaded = config::load_reporting_all_errors(command::flags(matches), environment);
     let warnings = loaded.as_ref().map(|loaded| loaded.settings.warnings()).unwrap_or_default();
     let mut errors = startup_errors(loaded);
     match errors.pop() {

@@ -17,16 +17,16 @@ const ROUTE: &str = "/console/feed";
 const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
 
 #[derive(Debug)]
-pub enum FeedEvent {
+pub enum StatusEvent {
     /// The state of the cluster, its topics and the server.
     Sample(Value),
     /// The connection is lost; the next server is tried.
-    Away(Option<ClientError>),
+    Disconnected(Option<ClientError>),
 }
 
 /// Samples from one server at a time.
 #[derive(Debug)]
-pub struct Feed<'a> {
+pub struct StatusStream<'a> {
     client: &'a Client,
     stream: Option<Stream>,
     samples: VecDeque<Value>,
@@ -36,20 +36,25 @@ pub struct Feed<'a> {
 impl Client {
     /// Does not connect yet.
     #[must_use]
-    pub fn feed(&self) -> Feed<'_> {
-        Feed { client: self, stream: None, samples: VecDeque::new(), failover: Failover::new(self.retry_timeout) }
+    pub fn feed(&self) -> StatusStream<'_> {
+        StatusStream {
+            client: self,
+            stream: None,
+            samples: VecDeque::new(),
+            failover: Failover::new(self.retry_timeout),
+        }
     }
 }
 
-impl Feed<'_> {
+impl StatusStream<'_> {
     /// Waits for the next event. The feed never ends by itself.
     ///
     /// # Errors
     /// A server refuses the request, or none responds within the [retry timeout](super::Options::patience).
-    pub async fn next(&mut self) -> Result<FeedEvent, ClientError> {
+    pub async fn next(&mut self) -> Result<StatusEvent, ClientError> {
         loop {
             if let Some(sample) = self.samples.pop_front() {
-                return Ok(FeedEvent::Sample(sample));
+                return Ok(StatusEvent::Sample(sample));
             }
             let Some(stream) = &mut self.stream else {
                 match self.failover.attempt(Stream::open(self.client, ROUTE, |request| request)).await {
@@ -71,10 +76,10 @@ impl Feed<'_> {
     }
 
     /// Switches to the next server, with a pause if all have failed.
-    async fn fail_over(&mut self, error: Option<ClientError>) -> Result<FeedEvent, ClientError> {
+    async fn fail_over(&mut self, error: Option<ClientError>) -> Result<StatusEvent, ClientError> {
         self.stream = None;
         let (pause, error) = self.failover.failed(self.client.next_server(), None, error)?;
         sleep(pause).await;
-        Ok(FeedEvent::Away(error))
+        Ok(StatusEvent::Disconnected(error))
     }
 }

@@ -27,7 +27,7 @@ pub use reqwest::{Method, header};
 pub use self::certificates::Certificates;
 pub use self::error::ClientError;
 use self::failover::Backoff;
-pub use self::feed::{Feed, FeedEvent};
+pub use self::feed::{StatusEvent, StatusStream};
 pub use self::server::{Server, ServerError};
 pub use self::subscription::{Event, Message, Subscription};
 use crate::proxy;
@@ -261,8 +261,8 @@ async fn read_body(server: &Server, mut response: Response) -> Result<Vec<u8>, C
 #[deprecated(note = "renamed to `Idempotent`")]
 pub type Twice = Idempotent;
 
-#[deprecated(note = "renamed to `FeedEvent`")]
-pub type Told = FeedEvent;
+#[deprecated(note = "renamed to `StatusEvent`")]
+pub type Told = StatusEvent;
 
 impl Client {
     #[deprecated(note = "renamed to `with_retry_callback`")]

@@ -51,7 +51,7 @@ pub(super) fn check(settings: &Settings, sources: &Sources) -> Result<(), Config
     }
 
     let (listen, peer_listen) = (settings.listen, settings.peer_listen_address());
-    if !is_loopback(listen.ip()) && !settings.asks_for_tokens() && !settings.insecure {
+    if !is_loopback(listen.ip()) && !settings.requires_auth() && !settings.insecure {
         return Err(ConfigError::OpenToAll { name: name("listen"), address: listen.to_string() });
     }
     if !is_loopback(peer_listen.ip()) && !settings.authenticates_peers() {

@@ -52,14 +52,14 @@ pub fn load(
     flags: impl IntoIterator<Item = (&'static Setting, Vec<String>)>,
     environment: impl IntoIterator<Item = (OsString, OsString)>,
 ) -> Result<Loaded, ConfigError> {
-    examine(flags, environment).map_err(|mut errors| errors.swap_remove(0))
+    load_reporting_all_errors(flags, environment).map_err(|mut errors| errors.swap_remove(0))
 }
 
 /// Like [`load`], but reports all errors.
 ///
 /// # Errors
 /// All invalid values, or, if each value is valid, the first that conflicts with another.
-pub fn examine(
+pub fn load_reporting_all_errors(
     flags: impl IntoIterator<Item = (&'static Setting, Vec<String>)>,
     environment: impl IntoIterator<Item = (OsString, OsString)>,
 ) -> Result<Loaded, Vec<ConfigError>> {
@@ -110,5 +110,16 @@ impl Sources {
     #[must_use]
     pub fn wrong(&self, setting: &Setting, text: &str, reason: String) -> ConfigError {
         self.invalid_value(setting, text, reason)
+    }
+}
+
+#[deprecated(note = "renamed to `load_reporting_all_errors`")]
+pub use self::load_reporting_all_errors as examine;
+
+impl Settings {
+    #[deprecated(note = "renamed to `requires_auth`")]
+    #[must_use]
+    pub fn asks_for_tokens(&self) -> bool {
+        self.requires_auth()
     }
 }

@@ -298,7 +298,7 @@ impl Settings {
     /// Whether clients are authenticated. If other machines can reach the Mercure hub, the rest of the API requires
     /// tokens too, even if it has no token keys.
     #[must_use]
-    pub fn asks_for_tokens(&self) -> bool {
+    pub fn requires_auth(&self) -> bool {
         !self.token_key_file.is_empty()
             || !self.token_secret_file.is_empty()
             || self.token_jwks_url.is_some()

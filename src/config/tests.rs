@@ -37,8 +37,8 @@ fn check_refused(file: &str, args: &str, expected: &str) {
 #[test]
 fn a_public_mercure_hub_requires_tokens_for_the_rest_of_the_api() {
     let hub = "--mercure-publisher-key-file=key --mercure-anonymous=true";
-    assert!(!settings("", hub).asks_for_tokens());
-    assert!(settings("", &format!("{hub} --listen=0.0.0.0:7375")).asks_for_tokens());
+    assert!(!settings("", hub).requires_auth());
+    assert!(settings("", &format!("{hub} --listen=0.0.0.0:7375")).requires_auth());
     let alone = "--mercure-publisher-key-file also needs --mercure-subscriber-key-file";
     check_refused("", "--mercure-publisher-key-file=key", alone);
 }
@@ -197,7 +197,7 @@ fn all_errors_are_reported_at_once() {
     file.write_all(b"lisen = 'a'\nkeep-alive = 1.5\nmax-messages = 'many'\n").expect("written");
     let path = file.path().to_str().expect("a path of ASCII").to_owned();
     let environment = ["REPL_WIBBLE", "REPL_MAX_BYTES"].map(|name| (name.into(), "x".into()));
-    let errors = examine([(&CONFIG, vec![path.clone()])], environment).expect_err("wrong");
+    let errors = load_reporting_all_errors([(&CONFIG, vec![path.clone()])], environment).expect_err("wrong");
     let errors: Vec<String> = errors.iter().map(|error| error.to_string().replace(&path, "repl.toml")).collect();
     let parts =
         ["REPL_WIBBLE", "line 2: `keep-alive`", "line 1: unknown setting", "line 3: `max-messages`", "REPL_MAX_BYTES"];
@@ -247,7 +247,7 @@ fn clients_from_other_machines_need_tokens_or_insecure() {
     );
     assert!(settings("", "--listen=0.0.0.0:7375 --insecure=true").insecure);
     for auth_flag in ["--token-key-file=k", "--token-secret-file=s", "--anonymous-subscribe=public:**"] {
-        assert!(settings("", &format!("--listen=0.0.0.0:7375 {auth_flag}")).asks_for_tokens());
+        assert!(settings("", &format!("--listen=0.0.0.0:7375 {auth_flag}")).requires_auth());
     }
     assert!(try_load("", "--listen=[::ffff:127.0.0.1]:1").is_ok());
 }

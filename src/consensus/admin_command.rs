@@ -74,7 +74,7 @@ impl Consensus {
     /// # Errors
     /// See [`AdminCommandRefused`].
     pub(crate) async fn execute_locally(&self, command: AdminCommand) -> Result<(), AdminCommandRefused> {
-        if !self.leads() {
+        if !self.is_leader() {
             return Err(AdminCommandRefused::NotLeader);
         }
         match command {
@@ -169,7 +169,7 @@ impl Consensus {
     }
 
     fn role(&self, node: NodeId) -> Result<Role, AdminCommandRefused> {
-        let member = self.roles().into_iter().find(|(member, ..)| *member == node);
+        let member = self.members_with_roles().into_iter().find(|(member, ..)| *member == node);
         member.map(|(.., role)| role).ok_or(AdminCommandRefused::UnknownNode { node })
     }
 

@@ -54,7 +54,7 @@ impl Consensus {
                 Ok(()) = log.changed() => {}
                 Ok(()) = checkpoints.changed() => {}
                 () = stop.cancelled() => {
-                    self.inner.log.give_up();
+                    self.inner.log.fail_on_full_disk();
                     disk_space.stopping.cancel();
                     return;
                 }

@@ -64,7 +64,7 @@ impl Consensus {
 
     /// Whether this node leads, as far as it knows.
     #[must_use]
-    pub fn leads(&self) -> bool {
+    pub fn is_leader(&self) -> bool {
         self.inner.raft.metrics().borrow_watched().current_leader == Some(self.inner.node)
     }
 
@@ -78,7 +78,7 @@ impl Consensus {
     /// Whether this node is in contact with a leader: within the last [`Self::contact_timeout`] the leader has sent an append, or,
     /// if this node leads, a majority has answered.
     #[must_use]
-    pub fn hears_leader(&self) -> bool {
+    pub fn has_leader_contact(&self) -> bool {
         self.leader_in_contact(&self.inner.raft.metrics().borrow_watched()).is_some()
     }
 
@@ -150,7 +150,7 @@ impl Consensus {
     /// Transfers leadership to the voter with the most entries, if this node leads others, and waits until that one leads.
     /// Does nothing without a majority, since then no other node could become the leader.
     pub async fn transfer_leadership(&self) {
-        if self.hears_leader() && !is_only_voter(&self.inner.raft.metrics().borrow_watched()) {
+        if self.has_leader_contact() && !is_only_voter(&self.inner.raft.metrics().borrow_watched()) {
             self.step_down().await;
         }
     }

@@ -82,8 +82,8 @@ impl Consensus {
         if self.was_removed(node) {
             return AnnounceReply::Expelled(Expelled::Removed);
         }
-        let leads = self.leads();
-        if !leads && self.hears_leader() {
+        let leads = self.is_leader();
+        if !leads && self.has_leader_contact() {
             return AnnounceReply::NotLeader { leader: self.other_leader() };
         }
         let (members, peers) = (self.members(), &self.inner.peers);
@@ -128,7 +128,7 @@ impl Consensus {
             let members = self.members();
             let addresses = members.nodes().map(|(node, member)| (*node, member.peer.clone())).collect();
             self.inner.peers.set_addresses(addresses);
-            if !self.leads() && self.hears_leader() {
+            if !self.is_leader() && self.has_leader_contact() {
                 self.inner.peers.forget_moved();
             }
             let next = next_change(&metrics.borrow_watched());

@@ -322,9 +322,9 @@ impl Consensus {
         &self.inner.peers
     }
 
-    /// Every member with its role. No member is the leader while this node [hears from no leader](Self::hears_leader).
+    /// Every member with its role. No member is the leader while this node [hears from no leader](Self::has_leader_contact).
     #[must_use]
-    pub fn roles(&self) -> Vec<(NodeId, ClusterNode, Role)> {
+    pub fn members_with_roles(&self) -> Vec<(NodeId, ClusterNode, Role)> {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow_watched();
         let membership = metrics.membership_config.membership();
@@ -420,6 +420,24 @@ pub use self::batcher::coalesce as until_no_more_come;
 pub use self::new_cluster::force_new_cluster as force_alone;
 
 impl Consensus {
+    #[deprecated(note = "renamed to `is_leader`")]
+    #[must_use]
+    pub fn leads(&self) -> bool {
+        self.is_leader()
+    }
+
+    #[deprecated(note = "renamed to `has_leader_contact`")]
+    #[must_use]
+    pub fn hears_leader(&self) -> bool {
+        self.has_leader_contact()
+    }
+
+    #[deprecated(note = "renamed to `members_with_roles`")]
+    #[must_use]
+    pub fn roles(&self) -> Vec<(NodeId, ClusterNode, Role)> {
+        self.members_with_roles()
+    }
+
     #[deprecated(note = "renamed to `transfer_leadership`")]
     pub async fn hand_over(&self) {
         self.transfer_leadership().await;

@@ -90,8 +90,8 @@ pub async fn recover(
         }
         Ok((store, _, StoreMetadata { applied: None, .. })) => (store, "it is missing".to_owned()),
         Ok((store, ..)) => (store, "it is older than the log".to_owned()),
-        Err(SnapshotError::Store(error @ StoreError::Damaged { .. })) => set_aside(state_dir, error.to_string())?,
-        Err(SnapshotError::Rows(what)) => set_aside(state_dir, what)?,
+        Err(SnapshotError::Store(error @ StoreError::Damaged { .. })) => quarantine(state_dir, error.to_string())?,
+        Err(SnapshotError::Rows(what)) => quarantine(state_dir, what)?,
         Err(SnapshotError::Version(source)) => {
             return Err(RecoveryError::Version { dir: state_dir.to_owned(), source });
         }
@@ -128,8 +128,8 @@ fn open(dir: &Path) -> Result<(Store, Machine, StoreMetadata), SnapshotError> {
 }
 
 /// Moves a damaged store aside, where an operator can examine it.
-fn set_aside(dir: &Path, why: String) -> Result<(Store, String), RecoveryError> {
-    let aside = Store::set_aside(dir).map_err(RecoveryError::Store)?;
+fn quarantine(dir: &Path, why: String) -> Result<(Store, String), RecoveryError> {
+    let aside = Store::quarantine(dir).map_err(RecoveryError::Store)?;
     warn!(error = why, "moved the damaged checkpoint to {}", aside.display());
     Ok((Store::open(dir).map_err(RecoveryError::Store)?, why))
 }

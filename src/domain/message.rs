@@ -93,12 +93,12 @@ pub enum HeadersError {
 
 impl Headers {
     /// The headers of the message that records a presence join or leave in the Mercure hub's topic.
-    pub(crate) fn recording_presence(is_present: bool) -> Self {
+    pub(crate) fn for_presence_change(is_present: bool) -> Self {
         Self(JsonText::parse(if is_present { JOINED } else { LEFT }).expect("an object"))
     }
 
-    /// The inverse of [`Self::recording_presence`]. `None` for other headers.
-    pub(crate) fn records_presence(&self) -> Option<bool> {
+    /// The inverse of [`Self::for_presence_change`]. `None` for other headers.
+    pub(crate) fn presence_change(&self) -> Option<bool> {
         matches!(self.as_str(), JOINED | LEFT).then(|| self.as_str() == JOINED)
     }
 
@@ -182,7 +182,7 @@ impl NewMessage {
 
     /// Marks this as the final message, which closes its topic.
     #[must_use]
-    pub fn ending(mut self) -> Self {
+    pub fn closing_topic(mut self) -> Self {
         self.end = true;
         if let Some((_, fingerprint)) = &mut self.key {
             *fingerprint = Fingerprint::of(&self.value, &self.headers, self.kind.as_ref(), true);
@@ -226,7 +226,7 @@ impl Fingerprint {
 struct NewMessageFields {
     value: JsonText,
     headers: Headers,
-    kind: KindAndEnd<EventType>,
+    kind: TypeAndFinalFlag<EventType>,
     key: Option<(IdempotencyKey, Fingerprint)>,
 }
 
@@ -240,21 +240,21 @@ impl From<NewMessageFields> for NewMessage {
 impl Serialize for NewMessage {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let Self { value, headers, kind, end, key } = self;
-        (value, headers, KindAndEnd::new(kind.as_ref(), *end), key).serialize(serializer)
+        (value, headers, TypeAndFinalFlag::new(kind.as_ref(), *end), key).serialize(serializer)
     }
 }
 
 /// The type of a message, and whether it closes its topic. The first two variants are encoded like an `Option`, which
 /// older releases read and write.
 #[derive(Serialize, Deserialize)]
-pub(crate) enum KindAndEnd<T> {
+pub(crate) enum TypeAndFinalFlag<T> {
     None,
     Some(T),
     EndNone,
     EndSome(T),
 }
 
-impl<T> KindAndEnd<T> {
+impl<T> TypeAndFinalFlag<T> {
     pub(crate) fn new(kind: Option<T>, end: bool) -> Self {
         match (kind, end) {
             (None, false) => Self::None,
@@ -265,13 +265,13 @@ impl<T> KindAndEnd<T> {
     }
 }
 
-impl<T> From<KindAndEnd<T>> for (Option<T>, bool) {
-    fn from(both: KindAndEnd<T>) -> Self {
+impl<T> From<TypeAndFinalFlag<T>> for (Option<T>, bool) {
+    fn from(both: TypeAndFinalFlag<T>) -> Self {
         match both {
-            KindAndEnd::None => (None, false),
-            KindAndEnd::Some(kind) => (Some(kind), false),
-            KindAndEnd::EndNone => (None, true),
-            KindAndEnd::EndSome(kind) => (Some(kind), true),
+            TypeAndFinalFlag::None => (None, false),
+            TypeAndFinalFlag::Some(kind) => (Some(kind), false),
+            TypeAndFinalFlag::EndNone => (None, true),
+            TypeAndFinalFlag::EndSome(kind) => (Some(kind), true),
         }
     }
 }

@@ -46,14 +46,14 @@ pub use clock_offset::ClockOffset;
 pub use cursor::{Cursor, CursorError, Epoch};
 pub use ids::{LogIndex, NodeId, Position, Seq};
 pub use json::{JsonError, JsonText, json_error};
-pub(crate) use message::KindAndEnd;
+pub(crate) use message::TypeAndFinalFlag;
 pub use message::{
     EventType, EventTypeError, Fingerprint, Headers, HeadersError, IdempotencyKey, IdempotencyKeyError, Message,
     NewMessage,
 };
 pub use pattern::{Pattern, PatternError, Selection};
 pub use timestamp::{Timestamp, TimestampError};
-pub use token_identity::{Revoked, TicketId, TokenIdentity};
+pub use token_identity::{RevocationTarget, TicketId, TokenIdentity};
 pub use topic_name::{TopicName, TopicNameError};
 pub use topic_policy::TopicPolicy;
 pub use topic_settings::{Expiry, Retention, RetentionChange, SettingsChange, TopicChange, TopicSettings};
@@ -62,3 +62,6 @@ pub use user_id::{MemberData, MemberDataError, UserId, UserIdError};
 
 #[deprecated(note = "renamed to `TokenIdentity`")]
 pub type Bearer = TokenIdentity;
+
+#[deprecated(note = "renamed to `RevocationTarget`")]
+pub use self::RevocationTarget as Revoked;

@@ -45,7 +45,7 @@ impl TokenIdentity {
 
 /// The target of a revocation.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Revoked {
+pub enum RevocationTarget {
     /// A token, by its `jti`.
     Token(String),
     /// All tokens of a subject that were issued before the revocation.

@@ -37,7 +37,7 @@ pub(crate) struct NodeFacts {
     pub(crate) is_draining: bool,
     /// Why it doesn't respond. `None` if it does.
     pub(crate) down_reason: Option<DownReason>,
-    pub(crate) hears_leader: bool,
+    pub(crate) has_leader_contact: bool,
     /// How many messages it lags behind, if some of them are seconds old.
     pub(crate) lag: Option<u64>,
     pub(crate) clock_offset: Option<ClockOffset>,
@@ -54,7 +54,7 @@ impl NodeFacts {
             is_voter: true,
             is_draining: false,
             down_reason: None,
-            hears_leader: true,
+            has_leader_contact: true,
             lag: None,
             clock_offset: None,
             findings: Vec::new(),
@@ -63,7 +63,7 @@ impl NodeFacts {
 
     /// Whether writes can rely on it if another node fails.
     pub(super) fn is_in_sync(&self) -> bool {
-        self.is_available() && self.hears_leader && self.lag.is_none() && !self.is_draining
+        self.is_available() && self.has_leader_contact && self.lag.is_none() && !self.is_draining
     }
 
     /// Whether it can store entries.

@@ -117,7 +117,7 @@ impl Journal {
             // A finding that is masked by a worse one is not resolved.
             let is_hidden = node.is_some_and(|node| match code {
                 FindingCode::NodeLags | FindingCode::NodeCutOff => {
-                    !(health.writable && node.is_available() && node.hears_leader)
+                    !(health.writable && node.is_available() && node.has_leader_contact)
                 }
                 _ => node.down_reason.is_some(),
             });

@@ -96,7 +96,7 @@ fn findings_of(node: &NodeFacts, writable: bool) -> Vec<Finding> {
     }
     // Report only the root cause: a node with a full disk also loses the leader, and lags.
     let should_keep_up = writable && node.is_available();
-    let cut_off = (!node.hears_leader).then(|| Finding::node_cut_off(node));
+    let cut_off = (!node.has_leader_contact).then(|| Finding::node_cut_off(node));
     let lags = node.lag.map(|lag| Finding::node_lags(node.id, lag));
     let replication = cut_off.into_iter().chain(lags).filter(|_| should_keep_up);
     let clock = node.clock_offset.filter(|offset| offset.is_large()).map(|offset| Finding::clock_skew(node.id, offset));

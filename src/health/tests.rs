@@ -11,7 +11,7 @@ fn facts(nodes: &str, writable: bool) -> Facts {
         is_voter: state != 'l',
         is_draining: state == 's',
         down_reason: "dl".contains(state).then_some(DownReason::Down).or((state == 'w').then_some(DownReason::Slow)),
-        hears_leader: !"cf".contains(state),
+        has_leader_contact: !"cf".contains(state),
         lag: "bcf".contains(state).then_some(7),
         findings: (state == 'f').then(|| Finding::disk_full(NodeId::new(id))).into_iter().collect(),
         ..NodeFacts::healthy(NodeId::new(id), format!("n{id}"))

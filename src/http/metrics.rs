@@ -18,7 +18,7 @@ use super::server::CloseReason;
 use crate::health::Counters;
 use crate::histogram::DurationHistogram;
 use crate::mercure;
-use crate::node::Counts;
+use crate::node::NodeMetrics;
 
 /// Spans from an in-memory read to beyond the write timeout.
 const DURATION_BUCKETS_SECONDS: [f64; 11] = [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.1, 0.25, 1.0, 2.5, 10.0];
@@ -167,7 +167,7 @@ impl Metrics {
     }
 
     /// The counters that the load is computed from, without the uptime.
-    pub(crate) fn counters(&self, counts: &Counts) -> Counters {
+    pub(crate) fn counters(&self, counts: &NodeMetrics) -> Counters {
         Counters {
             uptime_ms: 0,
             // The cluster-wide number of the newest message.

@@ -49,7 +49,7 @@ use tokio_util::sync::CancellationToken;
 pub use self::api::Api;
 pub use self::code::Code;
 pub use self::hub::Hub;
-pub use self::limits::{Rates, StreamLimit};
+pub use self::limits::{RateLimiter, StreamLimit};
 pub use self::metrics::Metrics;
 pub use self::origin::{Origin, OriginError};
 pub use self::problem::Problem;
@@ -98,9 +98,9 @@ pub struct Options {
     pub hub: Option<Arc<Hub>>,
     /// The largest message, as the bytes of its JSON with value, headers and type.
     pub message_bytes_max: usize,
-    pub publish_rates: Rates,
+    pub publish_rates: RateLimiter,
     /// Rate limit for creating topics and stream tickets.
-    pub creation_rates: Rates,
+    pub creation_rates: RateLimiter,
     /// Limit on open streams per client.
     pub stream_places: StreamLimit,
     /// How much history a stream replays before it ends. The client then reconnects and resumes.
@@ -118,8 +118,8 @@ impl Default for Options {
             forward_auth: None,
             hub: None,
             message_bytes_max: 64 * 1024,
-            publish_rates: Rates::default(),
-            creation_rates: Rates::default(),
+            publish_rates: RateLimiter::default(),
+            creation_rates: RateLimiter::default(),
             stream_places: StreamLimit::default(),
             replay_bytes_max: 256 * 1024 * 1024,
             // Longer than an election, so that a write during one usually succeeds.
@@ -140,7 +140,7 @@ pub type Front = StartupGate;
 #[deprecated(note = "renamed to `StreamLimit`")]
 pub type StreamPlaces = StreamLimit;
 
-impl Rates {
+impl RateLimiter {
     #[deprecated(note = "renamed to `for_creations`")]
     #[must_use]
     pub fn of_creations(per_minute: u32) -> Self {
@@ -161,3 +161,6 @@ impl Code {
         self.condition()
     }
 }
+
+#[deprecated(note = "renamed to `RateLimiter`")]
+pub type Rates = RateLimiter;

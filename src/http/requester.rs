@@ -47,7 +47,7 @@ impl Requester {
             Caller::Authenticated(principal) => principal.bearer.subject.as_ref().or(principal.bearer.token.as_ref()),
             Caller::Trusted | Caller::Anonymous(_) => None,
         };
-        let ip = self.remote.and_then(|remote| remote.limited_as);
+        let ip = self.remote.and_then(|remote| remote.rate_limit_ip);
         subject.cloned().map(RateLimitKey::Subject).or(ip.map(RateLimitKey::Ip))
     }
 

@@ -4,7 +4,7 @@
 //! is one message in it, so ordering, durability and retention work as for any topic. What Mercure calls a topic is
 //! only a string in that message, and is never created.
 //!
-//! A stream has a filter, its [`View`]: the topic [`Selector`]s it subscribes to, and those that its token may read.
+//! A stream has a filter, its [`StreamFilter`]: the topic [`Selector`]s it subscribes to, and those that its token may read.
 //!
 //! Invariants:
 //!
@@ -14,6 +14,7 @@
 //! Nothing here does I/O, or knows HTTP or tokens.
 
 pub(crate) mod event_id;
+mod filter;
 mod regexp;
 mod selector;
 mod selector_index;
@@ -23,20 +24,19 @@ mod template;
 mod tests;
 mod topic;
 mod update;
-mod view;
 
+pub(crate) use self::filter::{FilterIndex, StreamFilter};
 pub(crate) use self::selector::{Selector, SelectorError, Syntax};
 pub(crate) use self::subscription::{ActiveSubscription, SubscriptionsPath};
 pub(crate) use self::topic::{HubUrl, Topic};
 pub(crate) use self::update::{Envelope, Update, UpdateError};
-pub(crate) use self::view::{View, ViewIndex};
 
 /// The path of the hub.
 pub(crate) const PATH: &str = "/.well-known/mercure";
 
 /// The versions of the protocol. A hub speaks both at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Dialect {
+pub(crate) enum ProtocolVersion {
     /// 0.x: `topic=` with URI templates, and the claim `mercure`.
     V0,
     /// 1.x: `match=` and `match_urlpattern=`, and the claim `authorization_details`.

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use super::selector::Literal;
 use super::{Selector, Topic};
 
-/// The ids of the stream filters ([`View`](super::View)s) that contain a selector.
-pub(super) type ViewIds = BTreeSet<usize>;
+/// The ids of the stream filters ([`StreamFilter`](super::StreamFilter)s) that contain a selector.
+pub(super) type FilterIds = BTreeSet<usize>;
 
 /// Maps selectors to the views that contain them. A topic is matched only against selectors whose [`Literal`] it
 /// contains, and only once against each, however many views share it.
@@ -20,7 +20,7 @@ pub(super) struct SelectorIndex {
 /// By the length of the literal first, so that finding all prefixes of a text takes one look-up for each length in use.
 type ByLiteral = BTreeMap<usize, HashMap<Box<str>, Bucket>>;
 
-type Bucket = Vec<(Selector, ViewIds)>;
+type Bucket = Vec<(Selector, FilterIds)>;
 
 impl SelectorIndex {
     pub(super) fn insert(&mut self, selector: &Selector, view: usize) {
@@ -29,7 +29,7 @@ impl SelectorIndex {
         let bucket = buckets.entry(literal.into()).or_insert_with(|| Vec::with_capacity(1));
         match bucket.iter_mut().find(|(known, _)| known == selector) {
             Some((_, views)) => views.extend([view]),
-            None => bucket.push((selector.clone(), ViewIds::from([view]))),
+            None => bucket.push((selector.clone(), FilterIds::from([view]))),
         }
     }
 
@@ -47,7 +47,7 @@ impl SelectorIndex {
     }
 
     /// The view ids of each selector that matches one of the topics.
-    pub(super) fn matching(&self, topics: &[Topic<'_>]) -> Vec<&ViewIds> {
+    pub(super) fn matching(&self, topics: &[Topic<'_>]) -> Vec<&FilterIds> {
         let mut found = BTreeMap::new();
         for topic in topics {
             let text = topic.as_str();

@@ -6,7 +6,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_e
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::{Dialect, PATH, Selector, Syntax};
+use super::{PATH, ProtocolVersion, Selector, Syntax};
 use crate::domain::{JsonText, MemberData};
 
 /// The JSON-LD context of documents in Mercure 0.x.
@@ -80,8 +80,8 @@ impl ActiveSubscription {
     }
 
     /// The protocol version that its subscriber uses.
-    pub(super) fn dialect(&self) -> Dialect {
-        if self.syntax == Syntax::Template { Dialect::V0 } else { Dialect::V1 }
+    pub(super) fn dialect(&self) -> ProtocolVersion {
+        if self.syntax == Syntax::Template { ProtocolVersion::V0 } else { ProtocolVersion::V1 }
     }
 
     /// Its path, which is also the topic of its events.
@@ -105,10 +105,10 @@ impl ActiveSubscription {
     fn document<'a>(&'a self, active: bool, last_event_id: Option<&'a str>) -> Document<'a, Single<'a>> {
         let Self { subscriber, syntax, selector, payload } = self;
         let (context, kind, content) = match self.dialect() {
-            Dialect::V0 => {
+            ProtocolVersion::V0 => {
                 (Some(CONTEXT), "Subscription", Single::V0 { subscriber, topic: selector, active, last_event_id })
             }
-            Dialect::V1 => {
+            ProtocolVersion::V1 => {
                 (None, "subscription", Single::V1 { subscriber, r#match: selector, match_type: *syntax, active })
             }
         };
@@ -136,14 +136,14 @@ impl SubscriptionsPath {
         &self,
         all: impl Iterator<Item = ActiveSubscription>,
         last_event_id: &str,
-        dialect: Dialect,
+        dialect: ProtocolVersion,
     ) -> Option<String> {
         let (is_single, required) = match self.0.as_slice() {
             [] => (false, None),
-            [_] => (false, Some(Dialect::V0)),
-            [first, _] if Syntax::from_match_type(first).is_some() => (false, Some(Dialect::V1)),
-            [_, _] => (true, Some(Dialect::V0)),
-            _ => (true, Some(Dialect::V1)),
+            [_] => (false, Some(ProtocolVersion::V0)),
+            [first, _] if Syntax::from_match_type(first).is_some() => (false, Some(ProtocolVersion::V1)),
+            [_, _] => (true, Some(ProtocolVersion::V0)),
+            _ => (true, Some(ProtocolVersion::V1)),
         };
         let is_under_path = |one: &ActiveSubscription| {
             required.is_none_or(|required| required == one.dialect()) && one.segments().take(self.0.len()).eq(&self.0)
@@ -153,8 +153,8 @@ impl SubscriptionsPath {
             return Some(found.first()?.to_document(true, Some(last_event_id)));
         }
         let (context, kind, last_event_id) = match dialect {
-            Dialect::V0 => (Some(CONTEXT), "Subscriptions", Some(last_event_id)),
-            Dialect::V1 => (None, "subscriptions", None),
+            ProtocolVersion::V0 => (Some(CONTEXT), "Subscriptions", Some(last_event_id)),
+            ProtocolVersion::V1 => (None, "subscriptions", None),
         };
         let subscriptions = found.iter().map(|one| Document { context: None, ..one.document(true, None) }).collect();
         let content = Collection { last_event_id, subscriptions };

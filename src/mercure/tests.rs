@@ -86,7 +86,7 @@ fn a_private_update_needs_one_topic_that_is_subscribed_and_one_that_is_readable(
     let exact = |texts: &[&str]| texts.iter().map(|text| parse(Syntax::Exact, text).expect("a selector")).collect();
     // A view is a stream's filter: what it subscribes to, and what its token may read.
     let views = [("a", &["a"][..]), ("a", &["b"]), ("b", &["a"]), ("a", &[]), ("c", &["*"])];
-    let views = views.map(|(subscribed, readable)| View::new(exact(&[subscribed]), exact(readable)));
+    let views = views.map(|(subscribed, readable)| StreamFilter::new(exact(&[subscribed]), exact(readable)));
     assert_eq!(views.each_ref().map(|view| view.includes(&private(&["a"]))), [true, false, false, false, false]);
     assert_eq!(views.each_ref().map(|view| view.includes(&private(&["a", "b"]))), [true, true, true, false, false]);
 }
@@ -170,9 +170,9 @@ proptest! {
         streams in prop::collection::vec((selectors(), selectors(), any::<bool>()), 0..20),
         topics in prop::sample::subsequence(CASES.iter().flat_map(|case| case.2).copied().collect::<Vec<_>>(), 1..3),
     ) {
-        let (mut index, mut expected, update) = (ViewIndex::default(), BTreeSet::new(), private(&topics));
+        let (mut index, mut expected, update) = (FilterIndex::default(), BTreeSet::new(), private(&topics));
         for (number, (subscribed, readable, has_ended)) in streams.into_iter().enumerate() {
-            let (view, &first) = index.acquire(View::new(subscribed, readable), || number);
+            let (view, &first) = index.acquire(StreamFilter::new(subscribed, readable), || number);
             if has_ended {
                 index.release(&view);
             } else if view.includes(&update) {

@@ -9,7 +9,7 @@ use serde_json::value::to_raw_value;
 use thiserror::Error;
 
 use super::topic::{self, TEXT_BYTES_MAX};
-use super::{ActiveSubscription, Dialect, Topic, event_id};
+use super::{ActiveSubscription, ProtocolVersion, Topic, event_id};
 use crate::domain::{Cursor, EventType, EventTypeError, Headers, IdempotencyKey, JsonText, Message, NewMessage};
 
 const TOPICS_MAX: usize = 1_000;
@@ -131,7 +131,7 @@ impl Update {
 
     /// Decodes a message of the hub's topic: a published update, or the record of a subscription that began or ended.
     pub(crate) fn of(message: &Message) -> Option<Self> {
-        if let Some(active) = message.headers.records_presence() {
+        if let Some(active) = message.headers.presence_change() {
             return Some(Self::for_subscription(&ActiveSubscription::from_json(message.value.as_str())?, active));
         }
         let envelope = serde_json::from_str(message.headers.as_str()).ok()?;
@@ -141,7 +141,7 @@ impl Update {
     fn for_subscription(subscription: &ActiveSubscription, active: bool) -> Self {
         Self {
             envelope: Envelope { topics: subscription.id().into(), private: Some(Private::On), id: None, retry: None },
-            kind: EventType::parse(HUB_TYPE).ok().filter(|_| subscription.dialect() == Dialect::V1),
+            kind: EventType::parse(HUB_TYPE).ok().filter(|_| subscription.dialect() == ProtocolVersion::V1),
             data: subscription.to_document(active, None),
         }
     }

@@ -90,7 +90,7 @@ impl Node {
         let consensus = &self.inner.consensus;
         let (node, member, unanswered) = match command {
             AdminCommand::Drain { node } | AdminCommand::Rebalance { node } => {
-                let member = consensus.roles().into_iter().find(|(member, ..)| *member == node);
+                let member = consensus.members_with_roles().into_iter().find(|(member, ..)| *member == node);
                 let (node, member, _) =
                     member.ok_or(AdminCommandError::Refused(AdminCommandRefused::UnknownNode { node }))?;
                 (node, member, AdminCommandError::Unreachable { node })
@@ -112,7 +112,7 @@ impl Node {
 
     /// Whether the effect of a command is visible on this node.
     fn has_effect(&self, command: AdminCommand, leader_before: Option<NodeId>) -> bool {
-        let roles = self.inner.consensus.roles();
+        let roles = self.inner.consensus.members_with_roles();
         let role = |node: NodeId| roles.iter().find(|(member, ..)| *member == node).map(|(.., role)| *role);
         match command {
             AdminCommand::Promote { node } => role(node).is_some_and(|role| role != Role::Learner),

@@ -31,12 +31,12 @@ use uuid::Uuid;
 
 use super::join::{JOIN_RETRY_INTERVAL, ask};
 use super::seeds::{Seed, resolve};
-use super::wire::{Candidate, Discover, Discovered, Plan};
+use super::wire::{BootstrapPeer, Discover, Discovered, Plan};
 use super::{NodeError, Settings};
 use crate::consensus::wire::kind;
 use crate::consensus::{ClusterNode, Peers};
 use crate::rpc::Channel;
-use crate::storage::{DataDirError, Identity, PlanFile};
+use crate::storage::{BootstrapPlanFile, DataDirError, Identity};
 
 /// Timeout for the answer of a node that will be asked again.
 const RETRIED_TIMEOUT: Duration = Duration::from_secs(2);
@@ -66,7 +66,7 @@ struct Inner {
 #[derive(Debug, Default)]
 struct State {
     /// Where promises are kept. `None` while this node gives none.
-    file: Option<PlanFile>,
+    file: Option<BootstrapPlanFile>,
     /// The other new nodes that answered when all were last asked.
     seen: BTreeSet<String>,
     /// The plan that this node has promised to take part in, and when. `None` if that was before a restart.
@@ -80,7 +80,7 @@ struct State {
 /// What the other nodes have answered.
 #[derive(Debug, Default)]
 struct Answers {
-    candidates: BTreeMap<String, Candidate>,
+    candidates: BTreeMap<String, BootstrapPeer>,
     clusters: BTreeSet<[u8; 16]>,
 }
 
@@ -99,7 +99,7 @@ impl Bootstrap {
     }
 
     /// Waits until it is known that this node belongs to no cluster, so that others can be answered.
-    pub async fn opened(&self) {
+    pub async fn wait_until_open(&self) {
         // The sender lives as long as `self`.
         let _ = self.inner.open.subscribe().wait_for(|open| *open).await;
     }
@@ -130,14 +130,19 @@ impl Bootstrap {
                 }
             }
         }
-        self.inner.expected.map(|_| Discovered::Candidate(self.candidate(&state)))
+        self.inner.expected.map(|_| Discovered::BootstrapPeer(self.candidate(&state)))
     }
 
     /// Bootstraps a cluster with the other new nodes, and returns its plan. `None` if there is a cluster to join.
     ///
     /// # Errors
     /// The directory can't be read or written.
-    pub(super) async fn run(&self, seeds: &[Seed], peers: &Peers, file: PlanFile) -> Result<Option<Plan>, NodeError> {
+    pub(super) async fn run(
+        &self,
+        seeds: &[Seed],
+        peers: &Peers,
+        file: BootstrapPlanFile,
+    ) -> Result<Option<Plan>, NodeError> {
         let Some(expected) = self.inner.expected else { return Ok(None) };
         {
             let mut state = self.state();
@@ -184,7 +189,7 @@ impl Bootstrap {
             match answer {
                 Some(Discovered::Member { cluster }) if cluster == *own.as_bytes() => return None,
                 Some(Discovered::Member { cluster }) => other = Some((address, Uuid::from_bytes(cluster))),
-                Some(Discovered::Candidate(_)) | None => {}
+                Some(Discovered::BootstrapPeer(_)) | None => {}
             }
         }
         other
@@ -201,8 +206,8 @@ impl Bootstrap {
         for reply in replies.into_iter().flatten() {
             match reply {
                 Discovered::Member { cluster } => drop(answers.clusters.insert(cluster)),
-                Discovered::Candidate(candidate) if candidate.instance == self.inner.instance => {}
-                Discovered::Candidate(candidate) => {
+                Discovered::BootstrapPeer(candidate) if candidate.instance == self.inner.instance => {}
+                Discovered::BootstrapPeer(candidate) => {
                     answers.candidates.insert(candidate.member.peer.clone(), candidate);
                 }
             }
@@ -271,7 +276,7 @@ impl Bootstrap {
     async fn collect_promises(&self, plan: &Plan, peers: &Peers) -> bool {
         let others = plan.voters.iter().filter(|voter| **voter != self.inner.member);
         let answers = join_all(others.map(|voter| self.ask(peers, &voter.peer, Some(plan), RETRIED_TIMEOUT))).await;
-        let promises = |answer: &Option<Discovered>| matches!(answer, Some(Discovered::Candidate(candidate)) if candidate.plan.as_ref() == Some(plan));
+        let promises = |answer: &Option<Discovered>| matches!(answer, Some(Discovered::BootstrapPeer(candidate)) if candidate.plan.as_ref() == Some(plan));
         answers.iter().all(promises)
     }
 
@@ -287,7 +292,7 @@ impl Bootstrap {
     }
 
     /// Whether to promise to take part in a plan. Its coordinator may replace an earlier plan of its own.
-    fn may_promise(&self, state: &State, plan: &Plan, coordinator: &Candidate) -> bool {
+    fn may_promise(&self, state: &State, plan: &Plan, coordinator: &BootstrapPeer) -> bool {
         let own = |voter: &ClusterNode| *voter == self.inner.member;
         let is_free = match &state.promise {
             Some((promise, _)) => promise.coordinator() == plan.coordinator(),
@@ -303,10 +308,10 @@ impl Bootstrap {
     }
 
     /// How this node describes itself. It expects 0 nodes if it bootstraps no cluster.
-    fn candidate(&self, state: &State) -> Candidate {
+    fn candidate(&self, state: &State) -> BootstrapPeer {
         let Inner { member, instance, expected, .. } = &*self.inner;
         let promise = state.promise.as_ref().map(|(plan, _)| plan);
-        Candidate {
+        BootstrapPeer {
             member: member.clone(),
             instance: *instance,
             expected: expected.map_or(0, |expected| expected as u64),
@@ -334,12 +339,12 @@ pub(super) fn identity(plan: &Plan, member: &ClusterNode) -> Option<Identity> {
 ///
 /// # Errors
 /// It can't be read.
-pub(super) fn read_plan(file: &PlanFile) -> Result<Option<Plan>, DataDirError> {
+pub(super) fn read_plan(file: &BootstrapPlanFile) -> Result<Option<Plan>, DataDirError> {
     let Some(bytes) = file.read()? else { return Ok(None) };
     serde_json::from_slice(&bytes).map(Some).map_err(|error| file.damaged(error.to_string()))
 }
 
-fn write_plan(file: &PlanFile, plan: &Plan) -> Result<(), DataDirError> {
+fn write_plan(file: &BootstrapPlanFile, plan: &Plan) -> Result<(), DataDirError> {
     file.write(&serde_json::to_vec(plan).expect("a plan is JSON"))
 }
 
@@ -357,8 +362,8 @@ mod tests {
         Plan { cluster: [cluster; 16], voters: voters.map(member).into() }
     }
 
-    fn candidate(peer: &str, plan: Option<&Plan>) -> Candidate {
-        Candidate { member: member(peer), instance: [9; 16], expected: 3, plan: plan.cloned() }
+    fn candidate(peer: &str, plan: Option<&Plan>) -> BootstrapPeer {
+        BootstrapPeer { member: member(peer), instance: [9; 16], expected: 3, plan: plan.cloned() }
     }
 
     /// The node `b`, which keeps its promises in `dir`.
@@ -376,7 +381,7 @@ mod tests {
         bootstrap
     }
 
-    fn answers<const N: usize>(candidates: [Candidate; N]) -> Answers {
+    fn answers<const N: usize>(candidates: [BootstrapPeer; N]) -> Answers {
         let candidates = candidates.map(|candidate| (candidate.member.peer.clone(), candidate)).into();
         Answers { candidates, ..Answers::default() }
     }
@@ -385,7 +390,7 @@ mod tests {
     fn promises(bootstrap: &Bootstrap, coordinator: &str, offer: &Plan) -> bool {
         let request = Discover { candidate: candidate(coordinator, Some(offer)), offer: Some(offer.clone()) };
         match bootstrap.answer(&request) {
-            Some(Discovered::Candidate(answer)) => answer.plan.as_ref() == Some(offer),
+            Some(Discovered::BootstrapPeer(answer)) => answer.plan.as_ref() == Some(offer),
             Some(Discovered::Member { .. }) | None => false,
         }
     }

@@ -31,7 +31,7 @@ impl Node {
         let mut known = Vec::new();
         let mut throttle = LogThrottle::default();
         while !self.inner.stop.is_cancelled() {
-            let members = consensus.roles();
+            let members = consensus.members_with_roles();
             let others: Vec<String> = members
                 .iter()
                 .filter(|(id, ..)| *id != consensus.node())
@@ -54,7 +54,7 @@ impl Node {
             let own = members.iter().find(|(id, ..)| *id == consensus.node());
             let announced = own.is_some_and(|(_, member, _)| member.has_same_addresses(consensus.member()));
             // A node that hears from no leader may have been removed.
-            if !announced || !consensus.hears_leader() {
+            if !announced || !consensus.has_leader_contact() {
                 let throttle = (!announced).then_some(&mut throttle);
                 self.announce_once(&known, throttle).await;
             }
@@ -69,7 +69,7 @@ impl Node {
     async fn announce_once(&self, others: &[String], mut throttle: Option<&mut LogThrottle>) {
         let consensus = &self.inner.consensus;
         let announce = Announce { node: consensus.node(), member: consensus.member().clone() };
-        if consensus.leads() && consensus.hears_leader() {
+        if consensus.is_leader() && consensus.has_leader_contact() {
             return self.stop_if_expelled(consensus.announce(announce).await);
         }
         let leader = consensus.leader().map(|(_, member)| member.peer);

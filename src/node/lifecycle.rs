@@ -31,7 +31,7 @@ use crate::consensus::{
 use crate::domain::{Epoch, NodeId};
 use crate::rpc::Endpoint;
 use crate::state::{Command, Machine};
-use crate::storage::{DataDir, DataDirError, Identity, Log, LogError, LogOptions, PlanFile};
+use crate::storage::{BootstrapPlanFile, DataDir, DataDirError, Identity, Log, LogError, LogOptions};
 
 /// The node can't start. Nothing on disk has changed.
 #[derive(Debug, Error)]
@@ -285,7 +285,7 @@ impl Node {
     }
 
     /// Waits until the node serves streams. `false` if it is stopped first.
-    pub async fn served(&self) -> bool {
+    pub async fn wait_until_serving(&self) -> bool {
         tokio::select! {
             () = self.inner.serving.cancelled() => true,
             () = self.inner.stop.cancelled() => false,
@@ -322,7 +322,7 @@ impl Node {
             // Read on every node, even if nothing expires: this is how jumps of the system clock are detected.
             let now = consensus.clock().now();
             let due = consensus.replica().read(Machine::next_expiry).is_some_and(|at| at <= now);
-            if consensus.leads() && due {
+            if consensus.is_leader() && due {
                 // If it fails, the next tick tries again.
                 let _ = consensus.propose(vec![Command::Tick.encode()]).await;
             }
@@ -332,7 +332,10 @@ impl Node {
     /// Why the leader of a term was replaced. Unknown to learners: only voters are notified of a leadership transfer.
     fn why_replaced(&self, leader: NodeId, term: u64) -> Option<&'static str> {
         let consensus = &self.inner.consensus;
-        let is_voter = consensus.roles().iter().any(|(id, _, role)| *id == consensus.node() && *role != Role::Learner);
+        let is_voter = consensus
+            .members_with_roles()
+            .iter()
+            .any(|(id, _, role)| *id == consensus.node() && *role != Role::Learner);
         match () {
             () if consensus.was_transferred(term) => Some("handed it over"),
             () if leader == consensus.node() => Some("lost contact with the majority"),
@@ -392,7 +395,7 @@ async fn bootstrap_or_join(
     settings: &Settings,
     bootstrap: &Bootstrap,
     peers: &Peers,
-    plan: PlanFile,
+    plan: BootstrapPlanFile,
 ) -> Result<Identity, NodeError> {
     let plan = bootstrap.run(&settings.join, peers, plan).await?;
     match plan.and_then(|plan| bootstrap::identity(&plan, &settings.member)) {

@@ -68,7 +68,7 @@ use self::monitor::Monitor;
 use self::presence::LocalPresence;
 pub use self::presence::{PresenceTargets, PresenceUser};
 pub use self::seeds::Seed;
-pub use self::settings::{Connections, NewTopics, Settings};
+pub use self::settings::{Connections, Settings, TopicDefaults};
 use self::status::PeerHealth;
 pub use self::status::{ClusterView, NodeState, NodeView};
 pub(crate) use self::stream::HubStreamRequest;
@@ -76,7 +76,7 @@ use self::stream::{BlockCache, StreamRegistry};
 pub use self::stream::{
     NotServing, Start, Stream, StreamAuth, StreamMetadata, StreamPhase, StreamRequest, StreamStats, StreamView,
 };
-pub use self::topics::{Occupancy, TopicView};
+pub use self::topics::{SubscriberCount, TopicView};
 pub use self::verify::{Difference, Verification};
 pub use self::write::{Created, Stored, WriteError};
 use crate::broker::{Broker, BrokerStats};
@@ -129,7 +129,7 @@ struct Inner {
 
 /// Metrics of a node.
 #[derive(Clone, Debug)]
-pub struct Counts {
+pub struct NodeMetrics {
     pub broker: BrokerStats,
     pub streams: StreamStats,
     /// Latencies from a command's arrival until it was applied, while this node led.
@@ -191,18 +191,18 @@ impl Node {
     }
 
     #[must_use]
-    pub fn counts(&self) -> Counts {
+    pub fn counts(&self) -> NodeMetrics {
         let consensus = &self.inner.consensus;
         let clock_offset = consensus.clock().offset();
-        consensus.replica().read(|machine| Counts {
+        consensus.replica().read(|machine| NodeMetrics {
             broker: self.inner.broker.stats(),
             streams: self.inner.streams.stats(),
             commits: consensus.commits(),
             deliveries: self.inner.broker.deliveries(),
             log: consensus.log_metrics(),
             leadership: consensus.leadership(),
-            is_leader: consensus.leads(),
-            hears_leader: consensus.hears_leader(),
+            is_leader: consensus.is_leader(),
+            hears_leader: consensus.has_leader_contact(),
             position: machine.position(),
             topics: machine.topic_count(),
             members: machine.member_count(),
@@ -232,6 +232,11 @@ pub type DisasterError = DisasterRecoveryError;
 pub type Profile = StreamMetadata;
 
 impl Node {
+    #[deprecated(note = "renamed to `wait_until_serving`")]
+    pub async fn served(&self) -> bool {
+        self.wait_until_serving().await
+    }
+
     /// # Errors
     /// As [`Self::execute_admin_command`].
     #[deprecated(note = "renamed to `execute_admin_command`")]
@@ -267,5 +272,27 @@ impl Stream {
     #[must_use]
     pub fn has_enough_history(&self) -> bool {
         self.reached_replay_limit()
+    }
+}
+
+#[deprecated(note = "renamed to `TopicDefaults`")]
+pub type NewTopics = TopicDefaults;
+#[deprecated(note = "renamed to `SubscriberCount`")]
+pub type Occupancy = SubscriberCount;
+#[deprecated(note = "renamed to `NodeMetrics`")]
+pub type Counts = NodeMetrics;
+
+impl Bootstrap {
+    #[deprecated(note = "renamed to `wait_until_open`")]
+    pub async fn opened(&self) {
+        self.wait_until_open().await;
+    }
+}
+
+impl NodeState {
+    #[deprecated(note = "renamed to `is_reachable`")]
+    #[must_use]
+    pub fn answers(self) -> bool {
+        self.is_reachable()
     }
 }

@@ -110,7 +110,7 @@ impl Node {
     pub(super) fn is_writable(&self) -> bool {
         let consensus = &self.inner.consensus;
         let leadership = consensus.leadership();
-        let stalled_term = match leadership.leader.filter(|_| consensus.hears_leader()) {
+        let stalled_term = match leadership.leader.filter(|_| consensus.has_leader_contact()) {
             None => return false,
             Some(leader) if leader == consensus.node() => self.stalled_term(),
             Some(leader) => match self.inner.peer_health.report(leader) {
@@ -124,11 +124,11 @@ impl Node {
     pub(super) fn own_report(&self) -> HealthReport {
         let consensus = &self.inner.consensus;
         let disk_full = consensus.is_disk_full().then(|| Finding::disk_full(consensus.node()));
-        let (hears_leader, stalled_term) = (consensus.hears_leader(), self.stalled_term());
+        let (has_leader_contact, stalled_term) = (consensus.has_leader_contact(), self.stalled_term());
         let state = self.inner.monitor.lock();
         let returned = state.returned.values().map(|(_, finding)| finding);
         HealthReport {
-            leaderless: !hears_leader && state.leaderless_samples >= LEADERLESS_SAMPLES,
+            leaderless: !has_leader_contact && state.leaderless_samples >= LEADERLESS_SAMPLES,
             stalled_term,
             findings: state.probed.iter().chain(returned).cloned().chain(disk_full).collect(),
             counters: state.counters.clone(),
@@ -156,7 +156,7 @@ impl Node {
         let request = wire::encode(&Failed { node: consensus.node(), error: with_causes(&fault) });
         // The node's own connections are closed by now.
         let peers = Peers::new(Endpoint { stop: CancellationToken::new(), ..self.endpoint().clone() });
-        let others = consensus.roles().into_iter().filter(|(id, ..)| *id != consensus.node());
+        let others = consensus.members_with_roles().into_iter().filter(|(id, ..)| *id != consensus.node());
         let others: Vec<_> =
             others.map(|(id, member, _)| peers.connect(&member.peer, Some(id), Channel::Status)).collect();
         join_all(others.iter().map(|peer| peer.call(kind::FAILED, request.clone(), REPORT_FAULT_TIMEOUT))).await;
@@ -171,7 +171,7 @@ impl Node {
     fn stalled_term(&self) -> Option<u64> {
         let consensus = &self.inner.consensus;
         let (leadership, has_quorum, is_full) =
-            (consensus.leadership(), consensus.hears_leader(), consensus.is_disk_full());
+            (consensus.leadership(), consensus.has_leader_contact(), consensus.is_disk_full());
         if leadership.leader != Some(consensus.node()) {
             return None;
         }
@@ -187,12 +187,13 @@ impl Node {
 
     fn sample_node(&self, counters: Counters, probed: Vec<Finding>) {
         let consensus = &self.inner.consensus;
-        let (leadership, hears_leader, leads) = (consensus.leadership(), consensus.hears_leader(), consensus.leads());
+        let (leadership, has_leader_contact, leads) =
+            (consensus.leadership(), consensus.has_leader_contact(), consensus.is_leader());
         let in_a_row = |holds: bool, samples: u32| if holds { samples.saturating_add(1) } else { 0 };
         let mut state = self.inner.monitor.lock();
         let is_stalled = leads && leadership.last > leadership.committed && state.committed == leadership.committed;
         state.stalled_samples = in_a_row(is_stalled, state.stalled_samples);
-        state.leaderless_samples = in_a_row(!hears_leader, state.leaderless_samples);
+        state.leaderless_samples = in_a_row(!has_leader_contact, state.leaderless_samples);
         state.committed = leadership.committed;
         state.counters = self.inner.serving.is_cancelled().then_some(counters);
         state.probed = probed;
@@ -231,8 +232,8 @@ impl Node {
                 url: node.client_url,
                 is_voter: node.role != Role::Learner,
                 is_draining: node.state == NodeState::Draining,
-                down_reason: (!node.state.answers()).then(|| self.inner.peer_health.down_reason(node.id)),
-                hears_leader: !report.leaderless,
+                down_reason: (!node.state.is_reachable()).then(|| self.inner.peer_health.down_reason(node.id)),
+                has_leader_contact: !report.leaderless,
                 lag: node.lag.filter(|lag| *lag > 0 && node.applied.get() < overdue),
                 clock_offset: node.clock_offset,
                 findings: report.findings.clone(),

@@ -207,7 +207,7 @@ impl Node {
 
     /// Keeps the state up to date with the members on this node.
     pub(super) async fn report_presence(self) {
-        if !self.served().await {
+        if !self.wait_until_serving().await {
             return;
         }
         let (replica, id) = (self.inner.consensus.replica(), self.inner.consensus.node());
@@ -277,7 +277,7 @@ impl Node {
                 _ = ticks.tick() => {}
                 () = self.inner.stop.cancelled() => return,
             }
-            if !consensus.leads() {
+            if !consensus.is_leader() {
                 continue;
             }
             let nodes: Vec<NodeId> = consensus.replica().read(|machine| machine.nodes_with_presence().collect());

@@ -39,7 +39,7 @@ pub struct Settings {
     pub quotas: Quotas,
     /// When to flush the in-memory state to the store.
     pub checkpoint: CheckpointOptions,
-    pub new_topics: NewTopics,
+    pub new_topics: TopicDefaults,
     /// How long a user counts as present after their last stream has ended, or their node has been lost.
     pub presence_grace: Duration,
     /// A stream that is idle for this long is sent an SSE comment.
@@ -63,7 +63,7 @@ impl Settings {
 
 /// Defaults for new topics, and which ones are created automatically.
 #[derive(Clone, Debug, Default)]
-pub struct NewTopics {
+pub struct TopicDefaults {
     pub retention: Retention,
     /// Presence is enabled for topics that match.
     pub presence: Vec<Pattern>,
@@ -73,7 +73,7 @@ pub struct NewTopics {
     pub inboxes: bool,
 }
 
-impl NewTopics {
+impl TopicDefaults {
     /// The settings of a new topic.
     pub(super) fn settings(&self, name: &TopicName) -> TopicSettings {
         let presence = self.presence.iter().any(|pattern| pattern.matches(name));

@@ -69,7 +69,7 @@ pub enum NodeState {
 impl NodeState {
     /// Whether the last status of a node in this state still holds.
     #[must_use]
-    pub fn answers(self) -> bool {
+    pub fn is_reachable(self) -> bool {
         match self {
             Self::Up | Self::Draining => true,
             Self::Suspect | Self::Down => false,
@@ -125,7 +125,8 @@ impl ClusterView {
     /// If a majority of the voters can't answer: the number of voters, and those that don't answer.
     pub(super) fn lost_majority(&self) -> Option<(usize, Vec<NodeId>)> {
         let voters = self.voters().count();
-        let missing: Vec<NodeId> = self.voters().filter(|node| !node.state.answers()).map(|node| node.id).collect();
+        let missing: Vec<NodeId> =
+            self.voters().filter(|node| !node.state.is_reachable()).map(|node| node.id).collect();
         (2 * missing.len() >= voters.max(1)).then_some((voters, missing))
     }
 }
@@ -235,7 +236,7 @@ impl Node {
     #[must_use]
     pub fn cluster(&self) -> ClusterView {
         let consensus = &self.inner.consensus;
-        let members = consensus.roles();
+        let members = consensus.members_with_roles();
         let leader = members.iter().find(|(.., role)| *role == Role::Leader).map(|(id, ..)| *id);
         let peers = self.inner.peer_health.peers.lock().expect(LOCK).clone();
         let (replies, now) = (&peers.nodes, peers.now());
@@ -250,8 +251,8 @@ impl Node {
             let applied = status.as_ref().map(|status| status.position).unwrap_or_default();
             let newest = replies.get(&id).map_or_else(|| peers.newest(), |reply| reply.newest);
             // For values that hold only while it answers.
-            let current = status.as_ref().filter(|_| state.answers());
-            let silence = replies.get(&id).filter(|_| !state.answers()).map(|reply| now.duration_since(reply.at));
+            let current = status.as_ref().filter(|_| state.is_reachable());
+            let silence = replies.get(&id).filter(|_| !state.is_reachable()).map(|reply| now.duration_since(reply.at));
             NodeView {
                 id,
                 role,
@@ -283,7 +284,7 @@ impl Node {
 
     /// Whether too many voters are down to form a quorum.
     pub(super) fn is_majority_down(&self) -> bool {
-        let voters = self.inner.consensus.roles().into_iter().filter(|(.., role)| *role != Role::Learner);
+        let voters = self.inner.consensus.members_with_roles().into_iter().filter(|(.., role)| *role != Role::Learner);
         let (down, up): (Vec<_>, Vec<_>) =
             voters.partition(|(id, ..)| self.inner.peer_health.silence(*id) >= Some(DOWN_AFTER));
         down.len() >= up.len()
@@ -315,7 +316,7 @@ impl Node {
         // A node that was just upgraded is asked again soon.
         let upgrade_deadline = deadline.min(Instant::now() + 2 * POLL_INTERVAL);
         loop {
-            let members = self.inner.consensus.roles().into_iter().map(|(id, ..)| id);
+            let members = self.inner.consensus.members_with_roles().into_iter().map(|(id, ..)| id);
             let others = members.filter(|id| *id != self.inner.consensus.node());
             let peers = self.inner.peer_health.peers.lock().expect(LOCK).clone();
             let readable = |id: &NodeId| Some(peers.nodes.get(id)?.status.as_ref()?.format >= format.get());
@@ -349,8 +350,8 @@ impl Node {
                 polled = Some(now);
                 health.own_cpu.lock().expect(LOCK).measure();
             }
-            let members = consensus.roles();
-            let (heard, mut peers) = (&consensus.peers().local().heard, health.peers.lock().expect(LOCK));
+            let members = consensus.members_with_roles();
+            let (heard, mut peers) = (&consensus.peers().local().last_contact, health.peers.lock().expect(LOCK));
             peers.tick(|node| heard.last(node));
             let is_member = |id| members.iter().any(|(member, ..)| *member == id);
             peers.nodes.retain(|id, _| is_member(*id));

@@ -4,7 +4,7 @@ use tokio::time::{Instant, timeout};
 
 use super::stream::LEADER_TIMEOUT;
 use super::{Node, WriteError};
-use crate::domain::{ClockOffset, Revoked, TicketId, Timestamp, TokenIdentity};
+use crate::domain::{ClockOffset, RevocationTarget, TicketId, Timestamp, TokenIdentity};
 use crate::state::{Command, Ticket};
 
 impl Node {
@@ -31,9 +31,14 @@ impl Node {
     ///
     /// # Errors
     /// Refused if there are too many; see [`WriteError`] for the rest.
-    pub async fn revoke(&self, revoked: Revoked, until: Timestamp, deadline: Instant) -> Result<(), WriteError> {
+    pub async fn revoke(
+        &self,
+        revoked: RevocationTarget,
+        until: Timestamp,
+        deadline: Instant,
+    ) -> Result<(), WriteError> {
         // A retry for a JWT subject would also revoke the tokens issued between the two attempts.
-        let idempotent = !matches!(revoked, Revoked::Subject(_));
+        let idempotent = !matches!(revoked, RevocationTarget::Subject(_));
         let until = self.inner.consensus.clock().to_log_time(until);
         self.write(&Command::Revoke { whom: revoked, until }, idempotent, deadline).await.map(|_| ())
     }

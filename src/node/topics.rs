@@ -28,7 +28,7 @@ pub struct TopicView {
 /// The number of open streams of a topic on all nodes. Each node knows only its own, and is asked on demand: exchanging
 /// all counts continuously would be a lot of traffic for numbers that are rarely read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Occupancy {
+pub struct SubscriberCount {
     /// Streams that select the topic by name or pattern.
     pub streams: u64,
     /// Whether all nodes have answered.
@@ -62,7 +62,7 @@ impl Node {
         limit: usize,
         deadline: Instant,
     ) -> Result<Vec<TopicInfo>, WriteError> {
-        self.up_to_date(deadline).await?;
+        self.read_barrier(deadline).await?;
         let replica = self.inner.consensus.replica();
         Ok(replica.read(|machine| machine.matching(pattern).filter(wanted).take(limit).collect()))
     }
@@ -82,11 +82,11 @@ impl Node {
     }
 
     /// Counts the open streams of a topic on all nodes.
-    pub async fn occupancy(&self, topic: &TopicName) -> Occupancy {
-        let members = self.inner.consensus.roles();
+    pub async fn occupancy(&self, topic: &TopicName) -> SubscriberCount {
+        let members = self.inner.consensus.members_with_roles();
         let counts = join_all(members.into_iter().map(|member| self.count_streams(member, topic))).await;
         let complete = counts.iter().all(Option::is_some);
-        Occupancy { streams: counts.into_iter().flatten().sum(), complete }
+        SubscriberCount { streams: counts.into_iter().flatten().sum(), complete }
     }
 
     async fn count_streams(&self, (node, member, _): (NodeId, ClusterNode, Role), topic: &TopicName) -> Option<u64> {

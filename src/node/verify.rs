@@ -7,7 +7,7 @@
 use futures_util::future::join_all;
 use tokio::time::{Duration, Instant, timeout};
 
-use super::wire::{Inspect, InspectReply, Part};
+use super::wire::{DigestRequest, InspectReply, Part};
 use super::{Node, WriteError};
 use crate::consensus::ClusterNode;
 use crate::consensus::wire::{self, kind};
@@ -51,7 +51,7 @@ impl Node {
             reply => unreachable!("a mark is not answered {reply:?}"),
         };
         let members: Vec<_> =
-            self.inner.consensus.roles().into_iter().map(|(node, member, _)| (node, member)).collect();
+            self.inner.consensus.members_with_roles().into_iter().map(|(node, member, _)| (node, member)).collect();
         let digests = members.iter().map(async |member| match self.query(member, entry, Part::Whole).await {
             Some(InspectReply::Whole(digest)) => Some(digest),
             _ => None,
@@ -95,7 +95,7 @@ impl Node {
     }
 
     async fn query(&self, (node, member): &(NodeId, ClusterNode), entry: LogIndex, part: Part) -> Option<InspectReply> {
-        let request = Inspect { entry, part };
+        let request = DigestRequest { entry, part };
         if *node == self.inner.consensus.node() {
             return timeout(INSPECT_TIMEOUT, self.inspect(request)).await.ok()?;
         }
@@ -105,7 +105,7 @@ impl Node {
     }
 
     /// The requested digests of this node's state, as of the marker.
-    pub(crate) async fn inspect(&self, Inspect { entry, part }: Inspect) -> Option<InspectReply> {
+    pub(crate) async fn inspect(&self, DigestRequest { entry, part }: DigestRequest) -> Option<InspectReply> {
         self.applied(Some(entry)).await;
         self.inner.consensus.replica().read(|machine| {
             let mark = machine.digest_checkpoint(entry)?;

@@ -37,7 +37,7 @@ pub(crate) type ProposeReply = Result<Proposed, ProposeError>;
 /// Asks a node for a checksum (*digest*) of its state at a marker entry, a
 /// [`Command::Mark`](crate::state::Command::Mark), once it has applied that.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) struct Inspect {
+pub(crate) struct DigestRequest {
     /// The log index of the marker.
     pub(crate) entry: LogIndex,
     pub(crate) part: Part,
@@ -53,7 +53,7 @@ pub(crate) enum Part {
     Messages { topic: TopicId },
 }
 
-/// The answer to [`Inspect`]; there is none if the node no longer has the digests for that marker.
+/// The answer to [`DigestRequest`]; there is none if the node no longer has the digests for that marker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum InspectReply {
     Whole(Digest),
@@ -77,7 +77,7 @@ pub(crate) struct Join {
 /// Sent by a new node to find the nodes to bootstrap a cluster with.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Discover {
-    pub(crate) candidate: Candidate,
+    pub(crate) candidate: BootstrapPeer,
     /// Asks the receiver for a promise to take part in this bootstrap plan and no other.
     pub(crate) offer: Option<Plan>,
 }
@@ -85,7 +85,7 @@ pub(crate) struct Discover {
 /// The answer to [`Discover`].
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Discovered {
-    Candidate(Candidate),
+    BootstrapPeer(BootstrapPeer),
     /// A member of an existing cluster.
     Member {
         cluster: [u8; 16],
@@ -94,7 +94,7 @@ pub(crate) enum Discovered {
 
 /// An empty node that waits to bootstrap a cluster with others. Not a Raft candidate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Candidate {
+pub(crate) struct BootstrapPeer {
     pub(crate) member: ClusterNode,
     /// Random for each process.
     pub(crate) instance: [u8; 16],
@@ -163,18 +163,19 @@ mod tests {
     fn fuzz_requests_between_nodes() {
         let member = ClusterNode::new("a:7376".to_owned(), "http://a:7375".to_owned(), false);
         let plan = Plan { cluster: [7; 16], voters: vec![member.clone(); 3] };
-        let candidate = Candidate { member: member.clone(), instance: [8; 16], expected: 3, plan: Some(plan.clone()) };
+        let candidate =
+            BootstrapPeer { member: member.clone(), instance: [8; 16], expected: 3, plan: Some(plan.clone()) };
         let command = crate::state::Command::Tick.encode().as_bytes().clone();
         let corpus = [
             Propose { commands: vec![command.clone(), command], traces: vec![trace()] }.encode(),
-            encode(&Inspect { entry: LogIndex::new(7), part: Part::Topics }),
+            encode(&DigestRequest { entry: LogIndex::new(7), part: Part::Topics }),
             encode(&Join { member }),
             encode(&Discover { candidate, offer: Some(plan) }),
             encode(&ProposeReply::Ok(Proposed { index: LogIndex::new(7), outcomes: Vec::new() })),
         ];
         let corpus = corpus.into_iter().map(|bytes| bytes.to_vec()).collect();
         crate::fuzz::Target::new("requests between nodes", corpus).run(|input| {
-            let _ = (Propose::decode(input), decode::<Inspect>(input), decode::<Join>(input));
+            let _ = (Propose::decode(input), decode::<DigestRequest>(input), decode::<Join>(input));
             let _ = (decode::<Discover>(input), decode::<Discovered>(input), decode::<ProposeReply>(input));
         });
     }

@@ -133,7 +133,7 @@ impl Node {
         let has_policies = || self.inner.consensus.replica().read(Machine::format) >= FormatVersion::POLICIES;
         if !has_policies() {
             // Another node may have made the first one a moment ago.
-            self.up_to_date(deadline).await?;
+            self.read_barrier(deadline).await?;
         }
         Ok(has_policies())
     }
@@ -160,11 +160,11 @@ impl Node {
         deadline: Instant,
     ) -> Result<Vec<Stored>, WriteError> {
         let create = self.auto_create_settings(&topic, deadline).await?;
-        self.publish_creating(topic, messages, create, deadline).await
+        self.publish_with_auto_create(topic, messages, create, deadline).await
     }
 
     /// As [`Self::publish`]. `create`: the settings to create the topic with if it doesn't exist.
-    pub(super) async fn publish_creating(
+    pub(super) async fn publish_with_auto_create(
         &self,
         topic: TopicName,
         messages: Vec<NewMessage>,
@@ -199,7 +199,7 @@ impl Node {
             return Ok(None);
         }
         // Another node may have raised the limit, or stored the same message, a moment ago.
-        self.up_to_date(deadline).await?;
+        self.read_barrier(deadline).await?;
         Ok(find())
     }
 
@@ -214,13 +214,13 @@ impl Node {
         messages: &[NewMessage],
         deadline: Instant,
     ) -> Result<Duration, WriteError> {
-        self.up_to_date(deadline).await?;
+        self.read_barrier(deadline).await?;
         let (window, now) = (self.inner.settings.key_window, self.inner.consensus.clock().now());
         Ok(self.inner.consensus.replica().read(|machine| machine.effective_dedup_window(topic, messages, window, now)))
     }
 
     /// Waits until this node has applied everything that is committed now.
-    pub(super) async fn up_to_date(&self, deadline: Instant) -> Result<(), WriteError> {
+    pub(super) async fn read_barrier(&self, deadline: Instant) -> Result<(), WriteError> {
         let caught_up = async {
             loop {
                 if let Some(committed) = self.committed().await {
@@ -245,7 +245,7 @@ impl Node {
         let mut should_create = creates();
         if !should_create && self.inner.consensus.replica().read(|machine| machine.topic(topic).is_none()) {
             // Another node may have created it, or set a policy, a moment ago.
-            self.up_to_date(deadline).await?;
+            self.read_barrier(deadline).await?;
             should_create = creates();
         }
         Ok(should_create.then(|| new_topics.settings(topic)))

@@ -41,7 +41,7 @@ const REFUSED_LOG_INTERVAL: Duration = Duration::from_secs(5);
 /// Answers other nodes while this one belongs to no cluster: they can't join it, but may bootstrap a cluster with it. Never
 /// returns.
 pub async fn serve_bootstrap(listener: &TcpListener, bootstrap: &Bootstrap, endpoint: &Endpoint) -> Infallible {
-    bootstrap.opened().await;
+    bootstrap.wait_until_open().await;
     let unauthenticated = Arc::new(UnauthenticatedPeers::default());
     loop {
         let (stream, address) = match listener.accept().await {

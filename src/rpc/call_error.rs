@@ -60,8 +60,8 @@ pub enum ConnectError {
     /// The address has no listener, or can't be reached or resolved.
     #[error("can't connect")]
     Socket(#[source] io::Error),
-    /// Connecting took longer than [`super::CONNECT_MAX`].
-    #[error("can't connect within {} ms", super::CONNECT_MAX.as_millis())]
+    /// Connecting took longer than [`super::CONNECT_TIMEOUT`].
+    #[error("can't connect within {} ms", super::CONNECT_TIMEOUT.as_millis())]
     Timeout,
     #[error("connected, but the handshake failed")]
     Handshake(#[from] HandshakeError),

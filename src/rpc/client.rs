@@ -18,14 +18,14 @@ use super::call_error::{CallError, ConnectError, NotSent, Unanswered};
 use super::calls::{Answer, Call, Calls, Expired};
 use super::endpoint::{Endpoint, Target, host};
 use super::frame::{Frame, PAYLOAD_BYTES_MAX};
-use super::handshake::{self, FrameMacs, HANDSHAKE_MAX, HandshakeError};
+use super::handshake::{self, FrameMacs, HANDSHAKE_TIMEOUT, HandshakeError};
 use super::last_contact::ContactRecorder;
 use super::link::{FrameReader, FrameWriter, InFlightBytes, LinkError};
 use crate::tls;
 
 /// Timeout of a TCP connect. A round trip between nodes takes milliseconds; a machine that needs longer is probably
 /// off, and the caller has other nodes to ask.
-pub const CONNECT_MAX: Duration = Duration::from_secs(1);
+pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A client for one node and channel (traffic class). Cheap to clone; dropping the last clone disconnects.
 ///
@@ -175,7 +175,7 @@ async fn run(route: Arc<Route>, calls: Arc<Calls>, close: CancellationToken) {
         None => LinkError::Released,
         Some(Ok((socket, macs))) => {
             debug!(peer, ?channel, "connected");
-            let last_contact = route.local.heard.recorder(route.target.node);
+            let last_contact = route.local.last_contact.recorder(route.target.node);
             match socket {
                 Socket::Plain(socket) => {
                     let (read, write) = socket.into_split();
@@ -207,7 +207,7 @@ enum Socket {
 }
 
 async fn connect(local: &Endpoint, target: &Target) -> Result<(Socket, FrameMacs), ConnectError> {
-    let mut stream = timeout(CONNECT_MAX, TcpStream::connect(&target.address))
+    let mut stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(&target.address))
         .await
         .map_err(|_| ConnectError::Timeout)?
         .map_err(ConnectError::Socket)?;
@@ -217,7 +217,7 @@ async fn connect(local: &Endpoint, target: &Target) -> Result<(Socket, FrameMacs
         let macs = handshake::call(&mut stream, local, target.channel(), target.node).await?;
         return Ok((Socket::Plain(stream), macs));
     };
-    let connecting = timeout(HANDSHAKE_MAX, Box::pin(tls.connect(stream, host(&target.address)))).await;
+    let connecting = timeout(HANDSHAKE_TIMEOUT, Box::pin(tls.connect(stream, host(&target.address)))).await;
     let connected = connecting.unwrap_or(Err(io::ErrorKind::TimedOut.into()));
     let mut stream = Box::new(connected.map_err(HandshakeError::Tls)?);
     let macs = handshake::call(&mut stream, local, target.channel(), target.node).await?;

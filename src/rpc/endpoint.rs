@@ -27,7 +27,7 @@ pub struct Endpoint {
     /// Number of connections that this side closed because the other was silent, stalled or sent invalid frames.
     pub given_up: Arc<AtomicU64>,
     /// When something was last received from each node.
-    pub heard: LastContact,
+    pub last_contact: LastContact,
     /// Runs every task of a connection, so that stopping can wait for them.
     pub tasks: TaskTracker,
     /// Closes all connections.

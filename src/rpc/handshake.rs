@@ -32,7 +32,7 @@ use crate::domain::NodeId;
 use crate::tls;
 
 /// Timeout of a handshake. It takes two round trips and four hashes; the rest is for a busy machine.
-pub const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
+pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a handshake failed.
 #[derive(Debug, Error)]
@@ -50,7 +50,7 @@ pub enum HandshakeError {
     /// One side doesn't trust the other's certificate, or doesn't use TLS.
     #[error("no TLS connection with the other side: both need a certificate of the same authority (--peer-tls-ca)")]
     Tls(#[source] io::Error),
-    #[error("the other side did not finish the handshake within {} s", HANDSHAKE_MAX.as_secs())]
+    #[error("the other side did not finish the handshake within {} s", HANDSHAKE_TIMEOUT.as_secs())]
     Timeout,
     #[error("the connection failed during the handshake")]
     Io(#[source] io::Error),
@@ -121,7 +121,7 @@ pub(super) async fn call<S>(
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    timeout(HANDSHAKE_MAX, call_without_timeout(stream, local, channel, to))
+    timeout(HANDSHAKE_TIMEOUT, call_without_timeout(stream, local, channel, to))
         .await
         .unwrap_or(Err(HandshakeError::Timeout))
 }
@@ -135,7 +135,7 @@ pub(super) async fn answer<S>(
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    timeout(HANDSHAKE_MAX, answer_without_timeout(stream, local, certificate_matches))
+    timeout(HANDSHAKE_TIMEOUT, answer_without_timeout(stream, local, certificate_matches))
         .await
         .unwrap_or(Err(HandshakeError::Timeout))
 }
@@ -262,7 +262,7 @@ where
     let _ = timeout(CLOSE_TIMEOUT, closed).await;
 }
 
-/// How long a refused caller may take to close the connection. Well below [`HANDSHAKE_MAX`], which would hide the reason.
+/// How long a refused caller may take to close the connection. Well below [`HANDSHAKE_TIMEOUT`], which would hide the reason.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// First bytes of TLS records (RFC 8446, section 5.1). The next byte is 3.

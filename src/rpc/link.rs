@@ -2,7 +2,7 @@
 //!
 //! Networks fail silently: a partition or a dead machine sends no reset, and TCP alone notices after minutes. So both
 //! sides send a heartbeat every [`HEARTBEAT_INTERVAL`]. A side closes the connection if it receives no complete frame for
-//! [`SILENCE_MAX`], or can't write for [`STALL_MAX`]. Heartbeats aren't answered, so if only one direction is cut, the
+//! [`IDLE_TIMEOUT`], or can't write for [`WRITE_TIMEOUT`]. Heartbeats aren't answered, so if only one direction is cut, the
 //! side that receives nothing notices.
 
 use std::io;
@@ -24,10 +24,10 @@ use super::mac::FrameMac;
 pub const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// How long a side waits for the next complete frame: several heartbeats, or 16 MiB at 9 Mbit/s.
-pub const SILENCE_MAX: Duration = Duration::from_secs(15);
+pub const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How long a side waits for a blocked write to make progress.
-pub const STALL_MAX: Duration = Duration::from_secs(10);
+pub const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Write size. Queued frames are written together up to about this size.
 const WRITE_BYTES: usize = 256 * 1024;
@@ -40,11 +40,11 @@ pub enum LinkError {
     /// The node is stopping, or the connection is no longer used.
     #[error("this side closed the connection")]
     Released,
-    /// No complete frame for [`SILENCE_MAX`].
-    #[error("nothing was received for {} s", SILENCE_MAX.as_secs())]
+    /// No complete frame for [`IDLE_TIMEOUT`].
+    #[error("nothing was received for {} s", IDLE_TIMEOUT.as_secs())]
     Silent,
-    /// The other side read nothing for [`STALL_MAX`].
-    #[error("the other side has read nothing for {} s", STALL_MAX.as_secs())]
+    /// The other side read nothing for [`WRITE_TIMEOUT`].
+    #[error("the other side has read nothing for {} s", WRITE_TIMEOUT.as_secs())]
     Stalled,
     #[error("a call timed out, and nothing was received since it was sent")]
     Unresponsive,
@@ -82,7 +82,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
                 return Ok(frame);
             }
             let read = self.io.read_buf(self.decoder.read_buffer());
-            match timeout_at(self.last_received + SILENCE_MAX, read).await {
+            match timeout_at(self.last_received + IDLE_TIMEOUT, read).await {
                 Ok(Ok(0)) => return Err(LinkError::Closed),
                 Ok(Ok(_)) => {}
                 Ok(Err(error)) => return Err(error.into()),
@@ -145,7 +145,7 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
     async fn flush(&mut self) -> Result<(), LinkError> {
         let large = self.buffer.len() > 2 * WRITE_BYTES;
         while self.buffer.has_remaining() {
-            match timeout(STALL_MAX, self.io.write_buf(&mut self.buffer)).await {
+            match timeout(WRITE_TIMEOUT, self.io.write_buf(&mut self.buffer)).await {
                 Ok(Ok(0)) => return Err(LinkError::Closed),
                 Ok(Ok(_)) => {}
                 Ok(Err(error)) => return Err(error.into()),

@@ -6,7 +6,7 @@
 //! Invariants:
 //!
 //! - Every wait has a timeout: connecting, the handshake, a call, silence, a write. A partition that sends no reset is
-//!   noticed when the first call times out, and on an idle connection within [`SILENCE_MAX`].
+//!   noticed when the first call times out, and on an idle connection within [`IDLE_TIMEOUT`].
 //! - A failed call says whether it was certainly not sent or may have been executed ([`CallError`]). Nothing is
 //!   retried here.
 //! - Calls arrive in the order in which they were sent. Answers come in any order.
@@ -35,12 +35,12 @@ mod server;
 mod tests;
 
 pub use call_error::{CallError, ConnectError, NotSent, Unanswered};
-pub use client::{CONNECT_MAX, Peer, Pending};
+pub use client::{CONNECT_TIMEOUT, Peer, Pending};
 pub use endpoint::{Channel, Endpoint, Target};
 pub use frame::{FrameError, PAYLOAD_BYTES_MAX};
-pub use handshake::{HANDSHAKE_MAX, HandshakeError, PeerHello};
+pub use handshake::{HANDSHAKE_TIMEOUT, HandshakeError, PeerHello};
 pub use last_contact::LastContact;
-pub use link::{HEARTBEAT_INTERVAL, IN_FLIGHT_BYTES_MAX, IN_FLIGHT_BYTES_MIN, LinkError, SILENCE_MAX, STALL_MAX};
+pub use link::{HEARTBEAT_INTERVAL, IDLE_TIMEOUT, IN_FLIGHT_BYTES_MAX, IN_FLIGHT_BYTES_MIN, LinkError, WRITE_TIMEOUT};
 pub use refusal::Refusal;
 pub use secret::{Secret, SecretError};
 pub use server::{AnswerTooLarge, Connection, Replier, Request};
@@ -57,3 +57,12 @@ impl Connection {
         self.may_advertise(address)
     }
 }
+
+#[deprecated(note = "renamed to `CONNECT_TIMEOUT`")]
+pub const CONNECT_MAX: std::time::Duration = CONNECT_TIMEOUT;
+#[deprecated(note = "renamed to `HANDSHAKE_TIMEOUT`")]
+pub const HANDSHAKE_MAX: std::time::Duration = HANDSHAKE_TIMEOUT;
+#[deprecated(note = "renamed to `IDLE_TIMEOUT`")]
+pub const SILENCE_MAX: std::time::Duration = IDLE_TIMEOUT;
+#[deprecated(note = "renamed to `WRITE_TIMEOUT`")]
+pub const STALL_MAX: std::time::Duration = WRITE_TIMEOUT;

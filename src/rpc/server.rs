@@ -15,7 +15,7 @@ use tracing::debug;
 
 use super::endpoint::{Endpoint, host};
 use super::frame::{Frame, PAYLOAD_BYTES_MAX};
-use super::handshake::{self, FrameMacs, HANDSHAKE_MAX, HandshakeError, PeerHello};
+use super::handshake::{self, FrameMacs, HANDSHAKE_TIMEOUT, HandshakeError, PeerHello};
 use super::last_contact::ContactRecorder;
 use super::link::{FrameReader, FrameWriter, InFlightBytes, LinkError, Outbox, Permit};
 use crate::domain::NodeId;
@@ -39,7 +39,7 @@ pub(super) struct Caller {
 }
 
 impl Connection {
-    /// Does the handshake, within [`HANDSHAKE_MAX`]. The owner of the listener limits how many run at once and how often
+    /// Does the handshake, within [`HANDSHAKE_TIMEOUT`]. The owner of the listener limits how many run at once and how often
     /// failures are logged, since anyone can try a thousand times a second. `member_address` returns the address of a
     /// member, as far as this node knows.
     ///
@@ -68,7 +68,7 @@ impl Connection {
         address: SocketAddr,
         member_address: impl Fn(NodeId) -> Option<String>,
     ) -> Result<Self, HandshakeError> {
-        let (mut stream, certificate) = match timeout(HANDSHAKE_MAX, tls.accept(stream)).await {
+        let (mut stream, certificate) = match timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await {
             Ok(Ok(accepted)) => accepted,
             Ok(Err((error, mut stream))) => {
                 handshake::close_after_caller(&mut stream).await;
@@ -90,7 +90,7 @@ impl Connection {
         let (sender, requests) = mpsc::unbounded_channel();
         let (stop, Caller { hello, address, .. }) = (local.stop.clone(), caller.clone());
         let broken_connections = Arc::clone(&local.given_up);
-        let last_contact = local.heard.recorder(hello.from.filter(|_| hello.certificate_matches()));
+        let last_contact = local.last_contact.recorder(hello.from.filter(|_| hello.certificate_matches()));
         local.tasks.spawn(async move {
             let ended = stop.run_until_cancelled(exchange(read, write, macs, last_contact, sender)).await;
             let channel = hello.channel();

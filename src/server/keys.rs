@@ -104,7 +104,7 @@ pub(super) fn check(settings: &Settings) -> Result<(), KeysError> {
 /// # Errors
 /// A file can't be used. If the issuer doesn't respond, it is asked again later.
 pub(super) async fn load(settings: &Settings) -> Result<Option<(Arc<TokenVerifier>, Keys)>, KeysError> {
-    if !settings.asks_for_tokens() {
+    if !settings.requires_auth() {
         return Ok(None);
     }
     let keys = Keys::load(settings).await?;

@@ -354,7 +354,7 @@ impl Reporter {
         let (mut status, mut serves) = (interval(STATUS_INTERVAL), false);
         loop {
             let reported = tokio::select! {
-                served = node.served(), if !serves => {
+                served = node.wait_until_serving(), if !serves => {
                     serves = served;
                     if served { report(ServerEvent::Serves(&self.startup_report(node))) } else { Ok(()) }
                 }

@@ -9,8 +9,8 @@ use tokio::runtime::Handle;
 use super::{ServerError, descriptors};
 use crate::auth::TokenVerifier;
 use crate::config::{HeaderName, JoinTarget, Settings};
-use crate::http::{self, ForwardAuth, Limits, Metrics, Origin, Rates, StreamLimit};
-use crate::node::{self, CheckpointOptions, ClusterNode, Connections, NewTopics, Seed, Timing};
+use crate::http::{self, ForwardAuth, Limits, Metrics, Origin, RateLimiter, StreamLimit};
+use crate::node::{self, CheckpointOptions, ClusterNode, Connections, Seed, Timing, TopicDefaults};
 use crate::rpc::Secret;
 use crate::state::{DedupWindow, Quotas};
 use crate::tls::MutualTls;
@@ -44,9 +44,9 @@ pub(super) fn http_options(
         // The caller adds the Mercure hub.
         hub: None,
         message_bytes_max: usize::try_from(settings.message_bytes_max.bytes()).unwrap_or(usize::MAX),
-        publish_rates: settings.max_publish_rate.map(|max| Rates::for_publishes(rate(max))).unwrap_or_default(),
+        publish_rates: settings.max_publish_rate.map(|max| RateLimiter::for_publishes(rate(max))).unwrap_or_default(),
         // For creating topics and tickets (short-lived stream credentials).
-        creation_rates: Rates::for_creations(rate(settings.max_creation_rate)),
+        creation_rates: RateLimiter::for_creations(rate(settings.max_creation_rate)),
         // The limit on open streams per client.
         stream_places: StreamLimit::new(count(settings.max_streams_per_subject)),
         replay_bytes_max: settings.replay_bytes_max.bytes(),
@@ -89,7 +89,7 @@ pub(super) fn node_settings(
             interval: settings.checkpoint_interval,
             ..CheckpointOptions::default()
         },
-        new_topics: NewTopics {
+        new_topics: TopicDefaults {
             retention: settings.retention(),
             presence: settings.presence.clone(),
             auto_create: settings.auto_create,

@@ -15,7 +15,7 @@ use prometheus_client::registry::Unit;
 use crate::auth::TokenVerifier;
 use crate::health::Health;
 use crate::histogram::DurationHistogram;
-use crate::node::{ClusterView, Counts, Node};
+use crate::node::{ClusterView, Node, NodeMetrics};
 use crate::tls::{Acceptor, MutualTls};
 
 #[derive(Debug)]
@@ -97,7 +97,7 @@ impl Collector for TokenCollector {
     }
 }
 
-fn raft(counts: &Counts, out: &mut Scrape<'_, '_>) -> fmt::Result {
+fn raft(counts: &NodeMetrics, out: &mut Scrape<'_, '_>) -> fmt::Result {
     let leadership = &counts.leadership;
     out.gauge("raft_term", "Current term", leadership.term)?;
     out.gauge("raft_is_leader", "1 if this node leads", u64::from(counts.is_leader))?;
@@ -117,19 +117,19 @@ fn raft(counts: &Counts, out: &mut Scrape<'_, '_>) -> fmt::Result {
     out.gauge("presence_members", "Users present in topics", u64::try_from(counts.members).unwrap_or(u64::MAX))
 }
 
-fn clock(counts: &Counts, out: &mut Scrape<'_, '_>) -> fmt::Result {
+fn clock(counts: &NodeMetrics, out: &mut Scrape<'_, '_>) -> fmt::Result {
     let help = "How far this machine's clock is ahead of the time of the log; negative if it is behind";
     let encoder = out.0.encode_descriptor("clock_offset", help, Some(&Unit::Seconds), MetricType::Gauge)?;
     ConstGauge::new(counts.clock_offset.as_millis() / 1_000).encode(encoder)
 }
 
 fn members(view: &ClusterView, out: &mut Scrape<'_, '_>) -> fmt::Result {
-    let voters: Vec<bool> = view.voters().map(|node| node.state.answers()).collect();
+    let voters: Vec<bool> = view.voters().map(|node| node.state.is_reachable()).collect();
     let up = voters.iter().filter(|answers| **answers).count();
     out.gauge("voters", "Voters", voters.len() as u64)?;
     out.gauge("voters_up", "Voters that respond, including this node", up as u64)?;
     let others = view.nodes.iter().filter(|node| node.id != view.node);
-    let others: Vec<_> = others.map(|node| (node.id.to_string(), u64::from(node.state.answers()))).collect();
+    let others: Vec<_> = others.map(|node| (node.id.to_string(), u64::from(node.state.is_reachable()))).collect();
     out.gauges("node_up", "1 if the other node responds to this one", "node", &others)
 }
 
@@ -146,7 +146,7 @@ fn health(health: &Health, out: &mut Scrape<'_, '_>) -> fmt::Result {
     Ok(())
 }
 
-fn log(counts: &Counts, out: &mut Scrape<'_, '_>) -> fmt::Result {
+fn log(counts: &NodeMetrics, out: &mut Scrape<'_, '_>) -> fmt::Result {
     let log = &counts.log;
     out.counter("log_entries", "Entries written to the log", None, log.entries)?;
     out.counter("log_written", "Bytes written to the log", Some(&Unit::Bytes), log.bytes)?;
@@ -156,7 +156,7 @@ fn log(counts: &Counts, out: &mut Scrape<'_, '_>) -> fmt::Result {
     out.gauge("log_cached_bytes", "Size of the log entries cached in memory", log.cached_bytes)
 }
 
-fn broker(counts: &Counts, out: &mut Scrape<'_, '_>) -> fmt::Result {
+fn broker(counts: &NodeMetrics, out: &mut Scrape<'_, '_>) -> fmt::Result {
     let broker = &counts.broker;
     out.gauge("subscriptions", "Subscriptions", broker.subscriptions)?;
     out.gauge(
@@ -172,7 +172,7 @@ fn broker(counts: &Counts, out: &mut Scrape<'_, '_>) -> fmt::Result {
     out.counter("subscriptions_behind", "Times a slow subscription had to read from history", None, broker.behind)
 }
 
-fn streams(counts: &Counts, out: &mut Scrape<'_, '_>) -> fmt::Result {
+fn streams(counts: &NodeMetrics, out: &mut Scrape<'_, '_>) -> fmt::Result {
     let streams = &counts.streams;
     let results = [("gap", streams.resumed_with_gap), ("whole", streams.resumed_whole)];
     out.counters("stream_resumes", "Streams that resumed from a cursor and have caught up", "result", &results)?;

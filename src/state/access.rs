@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::expiring_map::{ExpiringMap, Item};
 use super::outcome::{Outcome, Refusal, Reply};
 use super::{Machine, Quotas};
-use crate::domain::{MemberData, Pattern, Revoked, TicketId, Timestamp, TokenIdentity};
+use crate::domain::{MemberData, Pattern, RevocationTarget, TicketId, Timestamp, TokenIdentity};
 
 /// Tickets that exist at the same time in the cluster. Each takes a few kilobytes at most.
 pub const TICKETS_MAX: u64 = 50_000;
@@ -35,12 +35,12 @@ impl Ticket {
 pub(super) type RevokedAt = Timestamp;
 
 pub(super) type TicketItem = Item<TicketId, Ticket>;
-pub(super) type RevocationItem = Item<Revoked, RevokedAt>;
+pub(super) type RevocationItem = Item<RevocationTarget, RevokedAt>;
 
 #[derive(Debug)]
 pub(super) struct Access {
     pub(super) tickets: ExpiringMap<TicketId, Ticket>,
-    pub(super) revocations: ExpiringMap<Revoked, RevokedAt>,
+    pub(super) revocations: ExpiringMap<RevocationTarget, RevokedAt>,
     /// See [`Machine::revocations`]. Not a part of the state.
     revocations_applied: u64,
 }
@@ -77,8 +77,9 @@ impl Access {
             // Revoking a token or subject deletes its tickets.
             return self.tickets.get(ticket).is_none();
         }
-        let by_token = token.clone().is_some_and(|token| self.revocations.get(&Revoked::Token(token)).is_some());
-        let by_subject = subject.clone().and_then(|subject| self.revocations.get(&Revoked::Subject(subject)));
+        let by_token =
+            token.clone().is_some_and(|token| self.revocations.get(&RevocationTarget::Token(token)).is_some());
+        let by_subject = subject.clone().and_then(|subject| self.revocations.get(&RevocationTarget::Subject(subject)));
         // A token without `iat` may be older than the revocation.
         by_token || by_subject.is_some_and(|revoked| issued_at.is_none_or(|issued_at| issued_at <= revoked.value))
     }
@@ -107,18 +108,18 @@ impl Machine {
         Ok(Reply::TicketCreated)
     }
 
-    pub(super) fn revoke(&mut self, key: Revoked, until: Timestamp) -> Outcome {
+    pub(super) fn revoke(&mut self, key: RevocationTarget, until: Timestamp) -> Outcome {
         let known = self.access.revocations.get(&key).map(|known| known.expires_at);
-        let needs_record = !matches!(key, Revoked::Ticket(_));
+        let needs_record = !matches!(key, RevocationTarget::Ticket(_));
         if needs_record && known.is_none() && self.access.revocations.len() >= REVOCATIONS_MAX {
             return Err(Refusal::RevocationsFull);
         }
         match &key {
-            Revoked::Ticket(ticket) => self.access.tickets.remove(ticket),
-            Revoked::Token(id) => {
+            RevocationTarget::Ticket(ticket) => self.access.tickets.remove(ticket),
+            RevocationTarget::Token(id) => {
                 self.access.tickets.remove_where(|ticket| ticket.value.bearer.token.as_ref() == Some(id));
             }
-            Revoked::Subject(subject) => {
+            RevocationTarget::Subject(subject) => {
                 self.access.tickets.remove_where(|ticket| ticket.value.bearer.subject.as_ref() == Some(subject));
             }
         }

@@ -200,7 +200,7 @@ fn keys_of(id: TopicId) -> impl Fn(u64) -> RowKey {
 /// Rows that belong to no topic.
 fn numbered<T: Serialize>(changes: &[(u64, Option<T>)], key: fn(u64) -> RowKey) -> impl Iterator<Item = RowChange> {
     changes.iter().map(move |(number, value)| match value {
-        Some(value) => put(key(*number), codec::encode_bare(value)),
+        Some(value) => put(key(*number), codec::encode_unversioned(value)),
         None => delete(key(*number)),
     })
 }

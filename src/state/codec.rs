@@ -24,16 +24,16 @@ pub(super) fn encode<T: Serialize>(version: u8, value: &T) -> Vec<u8> {
 
 /// Reads what [`encode`] has written.
 pub(super) fn decode<T: DeserializeOwned>(version: u8, bytes: &[u8]) -> Result<T, CodecError> {
-    decode_bare(versioned(version, bytes)?)
+    decode_unversioned(versioned(version, bytes)?)
 }
 
 /// Encodes without a version, for rows: their version is in the meta row.
-pub(super) fn encode_bare<T: Serialize>(value: &T) -> Vec<u8> {
+pub(super) fn encode_unversioned<T: Serialize>(value: &T) -> Vec<u8> {
     append(Vec::new(), value)
 }
 
-/// Reads what [`encode_bare`] has written.
-pub(super) fn decode_bare<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
+/// Reads what [`encode_unversioned`] has written.
+pub(super) fn decode_unversioned<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     let (value, rest) = take(bytes)?;
     end(rest)?;
     Ok(value)
@@ -49,7 +49,7 @@ pub(super) fn decode_extended<T: DeserializeOwned, U: DeserializeOwned + Default
     bytes: &[u8],
 ) -> Result<(T, U), CodecError> {
     let (value, rest) = take(bytes)?;
-    Ok((value, if rest.is_empty() { U::default() } else { decode_bare(rest)? }))
+    Ok((value, if rest.is_empty() { U::default() } else { decode_unversioned(rest)? }))
 }
 
 pub(super) fn append<T: Serialize>(bytes: Vec<u8>, value: &T) -> Vec<u8> {

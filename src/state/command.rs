@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::codec::{self, CodecError};
 use super::{FormatVersion, PresenceEntry, Ticket};
 use crate::domain::{
-    Expiry, NewMessage, NodeId, Pattern, Revoked, SettingsChange, TicketId, Timestamp, TopicName, TopicPolicy,
+    Expiry, NewMessage, NodeId, Pattern, RevocationTarget, SettingsChange, TicketId, Timestamp, TopicName, TopicPolicy,
     TopicSettings, UserId,
 };
 
@@ -52,7 +52,7 @@ pub enum Command {
     /// Revokes access that was granted before.
     Revoke {
         /// The token, subject or ticket to revoke.
-        whom: Revoked,
+        whom: RevocationTarget,
         /// When everything it revokes has expired anyway, so that the revocation can be forgotten.
         until: Timestamp,
     },
@@ -151,7 +151,7 @@ impl EncodedCommand {
     /// They are not a command, or one that this program doesn't know.
     pub fn parse(bytes: Bytes) -> Result<Self, CodecError> {
         let (found, body) = FormatVersion::take(&bytes)?;
-        let expected = codec::decode_bare::<Command>(body)?.format();
+        let expected = codec::decode_unversioned::<Command>(body)?.format();
         if found == expected {
             Ok(Self(bytes))
         } else {

@@ -117,11 +117,11 @@ impl Machine {
         for (id, topic) in &topics {
             digest.add(Digest::of([id.get(), topic.get()]));
         }
-        let tombstones = self.tombstones.rows.values().map(codec::encode_bare);
-        let tickets = self.access.tickets.rows.values().map(codec::encode_bare);
-        let revocations = self.access.revocations.rows.values().map(codec::encode_bare);
-        let members = self.presence.rows.values().map(codec::encode_bare);
-        let policies = self.policies.0.values().map(codec::encode_bare);
+        let tombstones = self.tombstones.rows.values().map(codec::encode_unversioned);
+        let tickets = self.access.tickets.rows.values().map(codec::encode_unversioned);
+        let revocations = self.access.revocations.rows.values().map(codec::encode_unversioned);
+        let members = self.presence.rows.values().map(codec::encode_unversioned);
+        let policies = self.policies.0.values().map(codec::encode_unversioned);
         for row in tombstones.chain(tickets).chain(revocations).chain(members).chain(policies) {
             digest.add(Digest::of_row(&[], &row));
         }

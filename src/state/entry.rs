@@ -109,8 +109,8 @@ impl Default for Quotas {
 mod tests {
     use super::*;
     use crate::domain::{
-        Expiry, Headers, IdempotencyKey, JsonText, MemberData, NewMessage, NodeId, Pattern, Revoked, SettingsChange,
-        TicketId, TokenIdentity, TopicName, TopicPolicy, TopicSettings, UserId,
+        Expiry, Headers, IdempotencyKey, JsonText, MemberData, NewMessage, NodeId, Pattern, RevocationTarget,
+        SettingsChange, TicketId, TokenIdentity, TopicName, TopicPolicy, TopicSettings, UserId,
     };
     use crate::state::{PresenceEntry, Ticket};
 
@@ -145,7 +145,10 @@ mod tests {
                     },
                     expires_at: Timestamp::from_millis(9_000),
                 },
-                Command::Revoke { whom: Revoked::Subject("eve".to_owned()), until: Timestamp::from_millis(9_000) },
+                Command::Revoke {
+                    whom: RevocationTarget::Subject("eve".to_owned()),
+                    until: Timestamp::from_millis(9_000),
+                },
                 Command::update_presence(
                     NodeId::new(2),
                     vec![PresenceEntry { topic: topic.clone(), user: user.clone(), data: Some(data) }],

@@ -75,7 +75,7 @@ pub use presence::{
     MEMBERS_MAX, MEMBERS_PER_TOPIC_MAX, MEMBERSHIPS_PER_USER_MAX, PresenceEntry, PresentUser, Roster, RosterChange,
     UserStatus,
 };
-pub use restore::{Contradiction, RestoreError};
+pub use restore::{Inconsistency, RestoreError};
 pub use tombstones::TOMBSTONES_MAX;
 pub use topic::{TopicId, TopicInfo};
 
@@ -149,3 +149,6 @@ pub type KeyWindow = DedupWindow;
 
 #[deprecated(note = "renamed to `MessageSource`")]
 pub type Slot = MessageSource;
+
+#[deprecated(note = "renamed to `Inconsistency`")]
+pub use self::Inconsistency as Contradiction;

@@ -25,9 +25,9 @@ pub(super) fn pack<T: Serialize>(records: impl Iterator<Item = (u64, T)>) -> imp
     let mut records = records.peekable();
     std::iter::from_fn(move || {
         let (first, record) = records.next()?;
-        let (mut row, mut last) = (codec::encode_bare(&record), first);
+        let (mut row, mut last) = (codec::encode_unversioned(&record), first);
         while let Some((number, record)) = records.peek() {
-            let encoded = codec::encode_bare(&(number - last, record));
+            let encoded = codec::encode_unversioned(&(number - last, record));
             if row.len() + encoded.len() > ROW_BYTES_MAX {
                 break;
             }

@@ -312,7 +312,7 @@ impl Machine {
         let (now, position, payloads) = (self.time, &mut self.position, &mut self.payloads);
         self.topics.update(id, window, |topic| {
             for (data, is_present) in joined.chain(left) {
-                let message = NewMessage::new(data.into_json(), Headers::recording_presence(is_present), None, None);
+                let message = NewMessage::new(data.into_json(), Headers::for_presence_change(is_present), None, None);
                 *position = position.next();
                 events.push(Event::Published(topic.append(message, *position, now, payloads)));
             }

@@ -32,12 +32,12 @@ pub enum RestoreError<E> {
     #[error("a row can't be read")]
     Row { key: Vec<u8>, source: CodecError },
     #[error("the rows contradict each other: {0}")]
-    Contradiction(Contradiction),
+    Contradiction(Inconsistency),
 }
 
 /// An inconsistency between rows.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
-pub enum Contradiction {
+pub enum Inconsistency {
     /// The meta row isn't the first, or exists twice.
     #[error("there is more than one meta row")]
     Meta,
@@ -67,8 +67,8 @@ pub enum Contradiction {
     Policies,
 }
 
-impl<E> From<Contradiction> for RestoreError<E> {
-    fn from(contradiction: Contradiction) -> Self {
+impl<E> From<Inconsistency> for RestoreError<E> {
+    fn from(contradiction: Inconsistency) -> Self {
         Self::Contradiction(contradiction)
     }
 }
@@ -91,7 +91,7 @@ impl Machine {
                     let (format, meta, policies) = rows::decode_meta(&value).map_err(damaged)?;
                     builder = Some(MachineBuilder::new(format, meta, policies));
                 }
-                (RowKey::Meta, Some(_)) => return Err(Contradiction::Meta.into()),
+                (RowKey::Meta, Some(_)) => return Err(Inconsistency::Meta.into()),
                 (_, None) => return Err(RestoreError::MetaMissing),
                 (RowKey::Topic(id), Some(machine)) => {
                     let (row, lifetime) = rows::decode_topic(&value).map_err(damaged)?;
@@ -109,23 +109,23 @@ impl Machine {
                     }
                 }
                 (RowKey::Tombstone(number), Some(machine)) => {
-                    let row = codec::decode_bare(&value).map_err(damaged)?;
-                    check(machine.tombstones.restore(number, row), Contradiction::Tombstones)?;
+                    let row = codec::decode_unversioned(&value).map_err(damaged)?;
+                    check(machine.tombstones.restore(number, row), Inconsistency::Tombstones)?;
                 }
                 (RowKey::Ticket(number), Some(machine)) => {
-                    let row = codec::decode_bare(&value).map_err(damaged)?;
-                    check(machine.access.tickets.restore(number, row), Contradiction::Access)?;
+                    let row = codec::decode_unversioned(&value).map_err(damaged)?;
+                    check(machine.access.tickets.restore(number, row), Inconsistency::Access)?;
                 }
                 (RowKey::Revocation(number), Some(machine)) => {
-                    let row = codec::decode_bare(&value).map_err(damaged)?;
-                    check(machine.access.revocations.restore(number, row), Contradiction::Access)?;
+                    let row = codec::decode_unversioned(&value).map_err(damaged)?;
+                    check(machine.access.revocations.restore(number, row), Inconsistency::Access)?;
                 }
                 (RowKey::Member(number), Some(machine)) => {
-                    machine.member(number, codec::decode_bare(&value).map_err(damaged)?)?;
+                    machine.member(number, codec::decode_unversioned(&value).map_err(damaged)?)?;
                 }
                 (RowKey::Policy(number), Some(machine)) => {
-                    let row = codec::decode_bare(&value).map_err(damaged)?;
-                    check(machine.policies.restore(number, row), Contradiction::Policies)?;
+                    let row = codec::decode_unversioned(&value).map_err(damaged)?;
+                    check(machine.policies.restore(number, row), Inconsistency::Policies)?;
                 }
             }
         }
@@ -161,7 +161,7 @@ impl MachineBuilder {
         Self { format, meta, policy_count, topics: BTreeMap::new(), tombstones, access, presence, policies }
     }
 
-    fn topic(&mut self, id: TopicId, row: TopicRow, lifetime: TopicLifetime) -> Result<(), Contradiction> {
+    fn topic(&mut self, id: TopicId, row: TopicRow, lifetime: TopicLifetime) -> Result<(), Inconsistency> {
         let new = NewTopic { settings: row.settings, expiry: lifetime.expiry };
         let mut topic = Topic::new(id, row.name.clone(), new, row.created_at, row.inherited_tombstone);
         topic.expiry_since = lifetime.expiry_since;
@@ -172,44 +172,44 @@ impl MachineBuilder {
         topic.keys = Keys::starting_at(row.first_key);
         topic.expiry_check_at = row.expiry_check_at;
         let is_new = self.topics.insert(id, TopicBuilder { topic, row }).is_none();
-        check(is_new && id < self.meta.next_topic, Contradiction::Topic(id))
+        check(is_new && id < self.meta.next_topic, Inconsistency::Topic(id))
     }
 
-    fn topic_builder(&mut self, id: TopicId) -> Result<&mut TopicBuilder, Contradiction> {
-        self.topics.get_mut(&id).ok_or(Contradiction::Orphan(id))
+    fn topic_builder(&mut self, id: TopicId) -> Result<&mut TopicBuilder, Inconsistency> {
+        self.topics.get_mut(&id).ok_or(Inconsistency::Orphan(id))
     }
 
-    fn message(&mut self, id: TopicId, message: &Message) -> Result<(), Contradiction> {
+    fn message(&mut self, id: TopicId, message: &Message) -> Result<(), Inconsistency> {
         let TopicBuilder { topic, row } = self.topic_builder(id)?;
         if message.position <= topic.evicted.position {
             return Ok(());
         }
         if message.seq != topic.next_seq() || message.seq >= row.next_seq || message.position <= topic.last_message {
-            return Err(Contradiction::Messages(id));
+            return Err(Inconsistency::Messages(id));
         }
         topic.retain(MessageMeta::of(message));
         Ok(())
     }
 
-    fn key(&mut self, id: TopicId, number: u64, record: KeyRecord) -> Result<(), Contradiction> {
+    fn key(&mut self, id: TopicId, number: u64, record: KeyRecord) -> Result<(), Inconsistency> {
         let TopicBuilder { topic, row } = self.topic_builder(id)?;
         if number < row.first_key {
             return Ok(());
         }
         if number != topic.keys.remembered().end || number >= row.next_key {
-            return Err(Contradiction::Keys(id));
+            return Err(Inconsistency::Keys(id));
         }
         topic.keys.restore(record);
         Ok(())
     }
 
-    fn member(&mut self, number: u64, row: MemberRow) -> Result<(), Contradiction> {
+    fn member(&mut self, number: u64, row: MemberRow) -> Result<(), Inconsistency> {
         let has_topic = self.topics.get(&row.topic).is_some_and(|rebuilt| rebuilt.row.settings.presence);
-        check(self.presence.restore(number, row) && has_topic, Contradiction::Presence)
+        check(self.presence.restore(number, row) && has_topic, Inconsistency::Presence)
     }
 
     /// Checks that no row is missing.
-    fn finish(self) -> Result<Machine, Contradiction> {
+    fn finish(self) -> Result<Machine, Inconsistency> {
         let Self { format, meta, policy_count, topics: rebuilt, tombstones, access, presence, policies } = self;
         let mut topics = TopicMap::new(meta.next_topic);
         for (id, TopicBuilder { topic, row }) in rebuilt {
@@ -218,18 +218,18 @@ impl MachineBuilder {
                 && topic.digest == row.messages
                 && topic.last_message == row.last_message
                 && row.last_message <= meta.position;
-            check(messages_match, Contradiction::Messages(id))?;
+            check(messages_match, Inconsistency::Messages(id))?;
             let keys_match = topic.keys.remembered().end == row.next_key && topic.keys.digest() == row.keys;
-            check(keys_match, Contradiction::Keys(id))?;
-            check(topics.insert(topic), Contradiction::Topic(id))?;
+            check(keys_match, Inconsistency::Keys(id))?;
+            check(topics.insert(topic), Inconsistency::Topic(id))?;
         }
         let (found, expected) = (topics.len() as u64, meta.topics);
-        check(found == expected, Contradiction::Topics { found, expected })?;
-        check(tombstones.rows.len() as u64 == meta.tombstones, Contradiction::Tombstones)?;
+        check(found == expected, Inconsistency::Topics { found, expected })?;
+        check(tombstones.rows.len() as u64 == meta.tombstones, Inconsistency::Tombstones)?;
         let access_matches = access.tickets.len() == meta.tickets && access.revocations.len() == meta.revocations;
-        check(access_matches, Contradiction::Access)?;
-        check(presence.rows.len() as u64 == meta.members, Contradiction::Presence)?;
-        check(policies.0.len() as u64 == policy_count, Contradiction::Policies)?;
+        check(access_matches, Inconsistency::Access)?;
+        check(presence.rows.len() as u64 == meta.members, Inconsistency::Presence)?;
+        check(policies.0.len() as u64 == policy_count, Inconsistency::Policies)?;
         Ok(Machine {
             format,
             applied: meta.applied,
@@ -247,6 +247,6 @@ impl MachineBuilder {
     }
 }
 
-fn check(holds: bool, otherwise: Contradiction) -> Result<(), Contradiction> {
+fn check(holds: bool, otherwise: Inconsistency) -> Result<(), Inconsistency> {
     if holds { Ok(()) } else { Err(otherwise) }
 }

@@ -31,7 +31,7 @@ use super::tombstones::Deleted;
 use super::topic::{Evicted, TopicId};
 use super::{FormatVersion, packing};
 use crate::domain::{
-    Expiry, KindAndEnd, LogIndex, Message, NodeId, Position, Seq, Timestamp, TopicName, TopicSettings,
+    Expiry, LogIndex, Message, NodeId, Position, Seq, Timestamp, TopicName, TopicSettings, TypeAndFinalFlag,
 };
 
 /// The format version before [`FormatVersion::FIRST`]. It decodes the same way, with one record per row.
@@ -102,7 +102,7 @@ pub fn decode_messages(topic: &TopicName, key: &[u8], value: &[u8]) -> Result<Ve
 
 pub(super) fn unpack_messages(topic: &TopicName, first: Position, value: &[u8]) -> Result<Vec<Message>, CodecError> {
     let message = |(position, (seq, created_at, value, headers, kind))| {
-        let (kind, end) = KindAndEnd::into(kind);
+        let (kind, end) = TypeAndFinalFlag::into(kind);
         let (position, topic) = (Position::new(position), topic.clone());
         Message { position, topic, seq, created_at, value, headers, kind, end }
     };
@@ -116,7 +116,7 @@ pub(super) fn pack_messages<'a>(
 ) -> impl Iterator<Item = (RowKey, Vec<u8>)> {
     let records = messages.map(|message| {
         let Message { position, topic: _, seq, created_at, value, headers, kind, end } = message;
-        (position.get(), (seq, created_at, value, headers, KindAndEnd::new(kind.as_ref(), *end)))
+        (position.get(), (seq, created_at, value, headers, TypeAndFinalFlag::new(kind.as_ref(), *end)))
     });
     packing::pack(records).map(move |(first, row)| (RowKey::Messages(id, Position::new(first)), row))
 }
@@ -271,7 +271,7 @@ pub(super) struct TopicLifetime {
 }
 
 pub(super) fn encode_topic(row: &TopicRow, lifetime: &TopicLifetime) -> Vec<u8> {
-    codec::extend(codec::encode_bare(row), lifetime)
+    codec::extend(codec::encode_unversioned(row), lifetime)
 }
 
 pub(super) fn decode_topic(bytes: &[u8]) -> Result<(TopicRow, TopicLifetime), CodecError> {

@@ -153,8 +153,8 @@ impl DataDir {
 
     /// For the bootstrap plan that the initial nodes of a cluster agree on.
     #[must_use]
-    pub fn plan_file(&self) -> PlanFile {
-        PlanFile(self.path.join(PLAN))
+    pub fn plan_file(&self) -> BootstrapPlanFile {
+        BootstrapPlanFile(self.path.join(PLAN))
     }
 
     /// The last known addresses of the other nodes, for use before consensus runs. Empty if they can't be read: they only
@@ -178,9 +178,9 @@ impl DataDir {
 
 /// A file with the bootstrap plan that a node accepted before its cluster formed. Cheap to clone. [`DataDir`] locks it.
 #[derive(Clone, Debug)]
-pub struct PlanFile(PathBuf);
+pub struct BootstrapPlanFile(PathBuf);
 
-impl PlanFile {
+impl BootstrapPlanFile {
     /// The plan, if there is one.
     ///
     /// # Errors

@@ -8,7 +8,7 @@ mod durable;
 mod log;
 mod store;
 
-pub use data_dir::{DataDir, DataDirError, Identity, PlanFile};
+pub use data_dir::{BootstrapPlanFile, DataDir, DataDirError, Identity};
 pub use log::{Log, LogError, LogFailure, LogMetrics, LogOptions, LogState};
 pub use store::{
     Change, Export, KEY_BYTES_MAX, Row, Rows, Store, StoreError, VALUE_BYTES_MAX, exported_rows, verify_export,
@@ -21,3 +21,6 @@ impl Store {
         Self::open_with_sync_hook(dir, synced)
     }
 }
+
+#[deprecated(note = "renamed to `BootstrapPlanFile`")]
+pub type PlanFile = BootstrapPlanFile;

@@ -112,7 +112,7 @@ pub(super) async fn churn_topics(net: SimNetwork, mut rng: fastrand::Rng, stop: 
                 let policy = TopicPolicy { expiry: Expiry::AfterSeconds(rng.u64(1..4)), ..TopicPolicy::default() };
                 Command::SetPolicy { pattern: pattern.clone(), policy }
             }
-            2 => publish(message.ending()),
+            2 => publish(message.closing_topic()),
             _ => publish(message),
         };
         let node = rng.choice(net.desired()).expect("a node");
@@ -197,7 +197,7 @@ impl Reader {
             match timeout(POLL_INTERVAL, subscription.next()).await {
                 _ if !is_alive => return,
                 Ok(Delivery::Frames { chunk, position }) => {
-                    let blocks = chunk.blocks();
+                    let blocks = chunk.sse_bytes();
                     let text = str::from_utf8(&blocks).expect("UTF-8");
                     let data = text.lines().filter_map(|line| line.strip_prefix("data: "));
                     // The subscriber itself must skip messages already received from another node.

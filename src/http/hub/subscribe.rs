@@ -17,7 +17,7 @@ use crate::http::access::Rejection;
 use crate::http::requester::Requester;
 use crate::http::routes::subscribe::answer_with;
 use crate::http::{App, Code, LAST_EVENT_ID, MERCURE_LAST_EVENT_ID, Problem};
-use crate::mercure::{ActiveSubscription, HubUrl, Selector, Syntax, View, event_id};
+use crate::mercure::{ActiveSubscription, HubUrl, Selector, StreamFilter, Syntax, event_id};
 use crate::node::{HubStreamRequest, PresenceUser, Start, StreamAuth};
 
 /// Limit on `topic` parameters (Mercure 0.x).
@@ -53,7 +53,7 @@ async fn open(app: &Arc<App>, context: &HubContext, parts: &Parts) -> Result<Res
     let requester = Requester::by_address(parts);
     let request = HubStreamRequest {
         // What the stream subscribes to, and what its token may read.
-        view: View::new(selectors, grants.iter().flat_map(|grants| grants.readable()).cloned().collect()),
+        view: StreamFilter::new(selectors, grants.iter().flat_map(|grants| grants.readable()).cloned().collect()),
         start,
         auth: grants
             .and_then(|grants| Some(StreamAuth { bearer: TokenIdentity::default(), expires_at: grants.expires_at? })),

@@ -12,7 +12,7 @@ use super::access::HubContext;
 use crate::http::access::Rejection;
 use crate::http::body::JSON;
 use crate::http::{App, Code, Problem};
-use crate::mercure::{ActiveSubscription, Dialect, PATH, SubscriptionsPath, Topic, event_id};
+use crate::mercure::{ActiveSubscription, PATH, ProtocolVersion, SubscriptionsPath, Topic, event_id};
 
 pub(super) async fn get(State(app): State<Arc<App>>, context: HubContext, parts: Parts) -> Response {
     context.respond(document(&app, &context, &parts).await)
@@ -46,6 +46,6 @@ async fn document(app: &App, context: &HubContext, parts: &Parts) -> Result<Resp
     });
     let document = document.await.map_err(|error| Problem::internal(&error))?;
     let document = document.ok_or_else(|| Problem::new(Code::RouteNotFound, "There is no such subscription."))?;
-    let media_type = if dialect == Dialect::V0 { "application/ld+json" } else { JSON };
+    let media_type = if dialect == ProtocolVersion::V0 { "application/ld+json" } else { JSON };
     Ok(([(CONTENT_TYPE, media_type.to_owned()), (ETAG, etag), (LINK, link)], document).into_response())
 }

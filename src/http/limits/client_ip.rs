@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 pub(crate) struct Remote {
     pub(crate) address: SocketAddr,
     /// `None` if limits don't apply: by default to loopback.
-    pub(crate) limited_as: Option<ClientIp>,
+    pub(crate) rate_limit_ip: Option<ClientIp>,
 }
 
 /// An IPv4 address, or the /64 of an IPv6 address: a customer is usually given all of it.

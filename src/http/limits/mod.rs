@@ -25,9 +25,9 @@ pub(super) enum RateLimitKey {
 
 /// A per-client rate limit; unlimited by default. Clones share the same buckets.
 #[derive(Clone, Debug, Default)]
-pub struct Rates(Option<Arc<TokenBuckets<RateLimitKey>>>);
+pub struct RateLimiter(Option<Arc<TokenBuckets<RateLimitKey>>>);
 
-impl Rates {
+impl RateLimiter {
     /// Messages that a client may publish per second. Allows a burst of ten seconds' worth.
     #[must_use]
     pub fn for_publishes(per_second: u32) -> Self {

@@ -16,7 +16,7 @@ use crate::http::body::Json;
 use crate::http::path::{TopicPath, UserPath};
 use crate::http::query::{self, FromParameters, Parameters, QueryString};
 use crate::http::{App, Problem};
-use crate::node::Occupancy;
+use crate::node::SubscriberCount;
 use crate::state::PresentUser;
 
 const PAGE_MEMBERS_MAX: usize = 1_000;
@@ -73,7 +73,7 @@ pub(crate) struct RosterBody {
 }
 
 #[derive(Debug, Serialize, ToSchema)]
-#[schema(as = Occupancy)]
+#[schema(as = SubscriberCount)]
 pub(crate) struct OccupancyBody {
     topic: String,
     /// Open streams of the topic on all nodes, by name or by pattern.
@@ -142,7 +142,7 @@ pub(crate) async fn occupancy(
     Topic { name: topic, .. }: Topic<access::Subscribe>,
 ) -> Result<Json<OccupancyBody>, Problem> {
     app.node.topic(&topic).ok_or_else(Problem::topic_not_found)?;
-    let Occupancy { streams, complete } = app.node.occupancy(&topic).await;
+    let SubscriberCount { streams, complete } = app.node.occupancy(&topic).await;
     Ok(Json(OccupancyBody { topic: topic.into(), streams, complete }))
 }
 

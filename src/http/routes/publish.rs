@@ -259,7 +259,7 @@ pub(crate) fn message(text: &[u8], key: Option<IdempotencyKey>) -> Result<NewMes
         body.kind.map(|kind| EventType::parse(&kind)).transpose()?,
         key,
     );
-    Ok(if body.end { message.ending() } else { message })
+    Ok(if body.end { message.closing_topic() } else { message })
 }
 
 fn larger_than_topic(bytes_max: u64) -> Problem {

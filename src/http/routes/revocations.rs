@@ -9,7 +9,7 @@ use serde::Deserialize;
 use utoipa::ToSchema;
 
 use crate::auth::TokenPolicy;
-use crate::domain::{Revoked, TicketId, Timestamp, TokenIdentity};
+use crate::domain::{RevocationTarget, TicketId, Timestamp, TokenIdentity};
 use crate::http::access::Operator;
 use crate::http::body::Json;
 use crate::http::{App, Code, Problem};
@@ -44,9 +44,13 @@ pub(crate) async fn create(
     Json(revocation): Json<NewRevocation>,
 ) -> Result<StatusCode, Problem> {
     let revoked = match revocation {
-        NewRevocation { token: Some(token), subject: None, ticket: None } => Revoked::Token(name(token)?),
-        NewRevocation { token: None, subject: Some(subject), ticket: None } => Revoked::Subject(name(subject)?),
-        NewRevocation { token: None, subject: None, ticket: Some(ticket) } => Revoked::Ticket(TicketId::of(&ticket)),
+        NewRevocation { token: Some(token), subject: None, ticket: None } => RevocationTarget::Token(name(token)?),
+        NewRevocation { token: None, subject: Some(subject), ticket: None } => {
+            RevocationTarget::Subject(name(subject)?)
+        }
+        NewRevocation { token: None, subject: None, ticket: Some(ticket) } => {
+            RevocationTarget::Ticket(TicketId::of(&ticket))
+        }
         _ => return Err(Problem::new(Code::InvalidBody, "Send exactly one of `token`, `subject` and `ticket`.")),
     };
     let life_max = app.options.auth.as_ref().map_or(TokenPolicy::default().life_max, |verifier| verifier.life_max());

@@ -54,18 +54,18 @@ impl Admission {
     /// The connection has to be closed at once, for this reason.
     pub(super) fn admit(&self, address: SocketAddr) -> Result<(Remote, Admitted), CloseReason> {
         let is_limited = self.limits_loopback || !address.ip().to_canonical().is_loopback();
-        let limited_as = is_limited.then(|| ClientIp::from(address.ip()));
-        if limited_as.is_some_and(|ip| !self.new_per_ip.take(ip, 1)) {
+        let rate_limit_ip = is_limited.then(|| ClientIp::from(address.ip()));
+        if rate_limit_ip.is_some_and(|ip| !self.new_per_ip.take(ip, 1)) {
             return Err(CloseReason::RateLimited);
         }
-        let permits = self.open.acquire(limited_as);
+        let permits = self.open.acquire(rate_limit_ip);
         // Close an idle connection before the limit is reached, since closing takes a moment.
         if self.open.is_nearly_full() {
             self.idle.close_one(None);
-        } else if limited_as.is_some_and(|ip| self.open.is_nearly_full_for(ip)) {
-            self.idle.close_one(limited_as);
+        } else if rate_limit_ip.is_some_and(|ip| self.open.is_nearly_full_for(ip)) {
+            self.idle.close_one(rate_limit_ip);
         }
-        Ok((Remote { address, limited_as }, Admitted { _permits: permits? }))
+        Ok((Remote { address, rate_limit_ip }, Admitted { _permits: permits? }))
     }
 }
 
@@ -123,7 +123,7 @@ struct ConnectionStreams {
 
 impl StreamAdmission {
     pub(super) fn new(admission: &Arc<Admission>, remote: Remote) -> Self {
-        let (admission, ip) = (Arc::clone(admission), remote.limited_as);
+        let (admission, ip) = (Arc::clone(admission), remote.rate_limit_ip);
         Self(Arc::new(ConnectionStreams { admission, ip, permits: Mutex::default() }))
     }
 

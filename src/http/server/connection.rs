@@ -121,7 +121,7 @@ fn answer<S: Service>(
     let in_flight = state.begin_request(version);
     let (mut head, body) = request.into_parts();
     // Only these requests need them; inserting one allocates.
-    if remote.limited_as.is_some() || head.method == Method::GET {
+    if remote.rate_limit_ip.is_some() || head.method == Method::GET {
         head.extensions.insert(remote);
     }
     if head.method == Method::GET {
@@ -199,7 +199,7 @@ async fn drive<S, C: Future<Output = hyper::Result<()>>>(
             };
             let idle = match &mut idle {
                 Some(idle) if idle.deadline == deadline => idle,
-                idle => idle.insert(server.admission.idle.add(remote.limited_as, true, deadline)),
+                idle => idle.insert(server.admission.idle.add(remote.rate_limit_ip, true, deadline)),
             };
             if closing.is_none() && idle.poll_close(cx).is_ready() {
                 closing = Some(CloseReason::Idle);

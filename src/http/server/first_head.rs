@@ -24,7 +24,7 @@ pub(super) async fn read<S, I: AsyncRead + Unpin>(
     server: &Server<S>,
 ) -> Result<Vec<u8>, CloseReason> {
     let deadline = Instant::now() + server.limits.head_timeout;
-    let idle = server.admission.idle.add(remote.limited_as, false, deadline);
+    let idle = server.admission.idle.add(remote.rate_limit_ip, false, deadline);
     tokio::select! {
         head = timeout_at(deadline, read_head(socket)) => head.map_err(|_| CloseReason::Idle)?.ok_or(CloseReason::Client),
         () = idle.closed() => Err(CloseReason::Idle),

@@ -143,7 +143,7 @@ impl<S: Chunks> ServiceResponse<S> {
                 Body::from_stream(stream::unfold(chunks, async |mut chunks| {
                     let chunk = chunks.next(None).await?;
                     // Its SSE events and comments, without the HTTP/1.1 chunk framing.
-                    Some((Ok::<_, Infallible>(chunk.blocks()), chunks))
+                    Some((Ok::<_, Infallible>(chunk.sse_bytes()), chunks))
                 }))
             }),
         }

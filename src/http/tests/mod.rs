@@ -38,7 +38,7 @@ use tokio_util::task::TaskTracker;
 
 use super::limits::{ClientIp, Remote};
 use super::{Api, App, Metrics, Options};
-use crate::node::{Bootstrap, CheckpointOptions, ClusterNode, Connections, NewTopics, Node, Settings, Timing};
+use crate::node::{Bootstrap, CheckpointOptions, ClusterNode, Connections, Node, Settings, Timing, TopicDefaults};
 use crate::state::{DedupWindow, Quotas};
 use crate::trace::Tracer;
 
@@ -64,7 +64,7 @@ async fn node() -> Node {
         quotas: Quotas::default(),
         checkpoint: CheckpointOptions::default(),
         // Inboxes are the per-user topics `inbox:USER`.
-        new_topics: NewTopics { inboxes: true, ..NewTopics::default() },
+        new_topics: TopicDefaults { inboxes: true, ..TopicDefaults::default() },
         presence_grace: Duration::from_millis(100),
         keep_alive: Duration::from_secs(15),
         // How long SSE streams have to move to another node.
@@ -79,7 +79,7 @@ async fn node() -> Node {
         std::future::pending::<()>().await;
         drop(dir);
     });
-    assert!(node.served().await, "it serves");
+    assert!(node.wait_until_serving().await, "it serves");
     node
 }
 
@@ -170,7 +170,7 @@ fn json(method: Method, path: &str, body: impl Into<Body>) -> Request<Body> {
 
 /// A client that limits apply to.
 fn remote(address: [u8; 4]) -> Remote {
-    Remote { address: (address, 7).into(), limited_as: Some(ClientIp::from(IpAddr::from(address))) }
+    Remote { address: (address, 7).into(), rate_limit_ip: Some(ClientIp::from(IpAddr::from(address))) }
 }
 
 /// An answer. The body of a stream is left out.

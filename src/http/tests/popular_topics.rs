@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use super::sockets::{Client, Server};
 use super::*;
 use crate::broker::{Chunk, PayloadFormat, SUBSCRIBERS_MIN, Sink};
-use crate::domain::{Position, Revoked, Selection, Timestamp, TokenIdentity, TopicName};
+use crate::domain::{Position, RevocationTarget, Selection, Timestamp, TokenIdentity, TopicName};
 use crate::http::Limits;
 use crate::node::{PresenceTargets, Start, StreamAuth, StreamRequest};
 
@@ -110,7 +110,9 @@ async fn nothing_is_sent_after_a_revocation_even_before_the_stream_notices_it() 
     assert!(poll!(&mut next).is_pending());
     publish("third").await;
     assert_eq!(*sent.borrow(), 1);
-    node.revoke(Revoked::Token("stolen".to_owned()), expires_at, Instant::now() + SOON).await.expect("revoked");
+    node.revoke(RevocationTarget::Token("stolen".to_owned()), expires_at, Instant::now() + SOON)
+        .await
+        .expect("revoked");
     publish("secret").await;
     assert_eq!(*sent.borrow(), 1);
     let last = String::from_utf8(next.await.expect("a last event").as_ref().to_vec()).expect("UTF-8");

@@ -9,7 +9,7 @@ use axum::routing::get;
 
 use super::*;
 use crate::domain::{NodeId, TraceContext};
-use crate::http::{Code, Problem, Rates};
+use crate::http::{Code, Problem, RateLimiter};
 use crate::node::{AdminCommandError, AdminCommandRefused, HistoryError, NotReady, ReadError, WriteError};
 use crate::state::{CodecError, Refusal};
 use crate::trace::Tracer;
@@ -137,7 +137,7 @@ async fn too_fast() -> Answer {
         request.extensions_mut().insert(remote([10, 0, 0, 1]));
         request
     };
-    let api = Api::with(Options { publish_rates: Rates::for_publishes(1), ..Options::default() }).await;
+    let api = Api::with(Options { publish_rates: RateLimiter::for_publishes(1), ..Options::default() }).await;
     api.post("/topics", r#"{"name":"t"}"#).await;
     assert_eq!(api.send(publish(10)).await.status, StatusCode::CREATED);
     let refused = api.send(publish(1)).await;
@@ -152,7 +152,7 @@ async fn created_too_fast() -> Answer {
         request.extensions_mut().insert(remote([10, 0, 0, 1]));
         request
     };
-    let api = Api::with(Options { creation_rates: Rates::for_creations(1), ..Options::default() }).await;
+    let api = Api::with(Options { creation_rates: RateLimiter::for_creations(1), ..Options::default() }).await;
     assert_eq!(api.send(create("a")).await.status, StatusCode::CREATED);
     assert_eq!(api.send(create("a")).await.status, StatusCode::OK);
     let refused = api.send(create("b")).await;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use tokio::sync::MutexGuard;
 
 use crate::domain::{Position, Selection, TopicName};
-use crate::mercure::{Envelope, View};
+use crate::mercure::{Envelope, StreamFilter};
 use crate::node::{Node, ReadError, history};
 use crate::state::{MessageSource, PageLimit};
 
@@ -72,7 +72,7 @@ impl UpdateIndex {
     /// The next updates after `after` that may pass the filter `view`, and how far the search got (at most `upto`).
     pub(in crate::node) fn candidates(
         &self,
-        view: &View,
+        view: &StreamFilter,
         after: Position,
         upto: Position,
     ) -> (Vec<(Position, Arc<Envelope>)>, Position) {

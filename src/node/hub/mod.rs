@@ -38,7 +38,8 @@ impl Node {
         settings: TopicSettings,
         deadline: Instant,
     ) -> Result<Stored, WriteError> {
-        let mut stored = self.publish_creating(TopicName::hub(), vec![message], Some(settings), deadline).await?;
+        let mut stored =
+            self.publish_with_auto_create(TopicName::hub(), vec![message], Some(settings), deadline).await?;
         Ok(stored.pop().expect("each message has an outcome"))
     }
 
@@ -55,7 +56,7 @@ impl Node {
         let mut position = find().await?;
         if position.is_none() && id != event_id::EARLIEST {
             // The id may come from a node that is ahead of this one.
-            self.up_to_date(Instant::now() + LEADER_TIMEOUT).await.ok()?;
+            self.read_barrier(Instant::now() + LEADER_TIMEOUT).await.ok()?;
             position = find().await?;
         }
         let Some(position) = position else { return Some(ResumePoint { start: Start::Earliest, is_complete: false }) };
@@ -82,7 +83,7 @@ impl Node {
 
     /// The active subscriptions of the whole cluster, and the cursor after which their changes follow.
     pub(crate) async fn hub_subscriptions(&self, deadline: Instant) -> Result<(Vec<MemberData>, Cursor), WriteError> {
-        self.up_to_date(deadline).await?;
+        self.read_barrier(deadline).await?;
         let hub = TopicName::hub();
         // The roster lists the topic's presence members: here, one for each subscription.
         let (roster, position) = self.inner.consensus.replica().read(|machine| {
@@ -105,7 +106,7 @@ impl Node {
             ticks.tick().await;
             let name = TopicName::hub();
             let command = match self.topic(&name) {
-                _ if !self.inner.consensus.leads() => continue,
+                _ if !self.inner.consensus.is_leader() => continue,
                 // Otherwise the first update creates it.
                 None if settings.presence => Command::CreateTopic { name, settings: change, default: settings },
                 Some(topic) if topic.info.settings != settings => Command::ChangeTopic { name, change },

@@ -1,4 +1,4 @@
-//! Streams of the Mercure hub: the updates in its topic that pass a subscriber's filter ([`View`]).
+//! Streams of the Mercure hub: the updates in its topic that pass a subscriber's filter ([`StreamFilter`]).
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use super::{NotServing, Start, Stream, StreamAuth, StreamRequest};
 use crate::broker::PayloadFormat;
 use crate::broker::frame::GapReason;
 use crate::domain::{Position, Selection, TopicName};
-use crate::mercure::View;
+use crate::mercure::StreamFilter;
 use crate::node::presence::PresenceGuard;
 use crate::node::{Node, PresenceTargets, PresenceUser, ReadError};
 use crate::state::MessageRef;
@@ -15,7 +15,7 @@ use crate::state::MessageRef;
 /// See [`StreamRequest`] for the shared fields.
 #[derive(Debug)]
 pub(crate) struct HubStreamRequest {
-    pub(crate) view: View,
+    pub(crate) view: StreamFilter,
     pub(crate) start: Start,
     pub(crate) auth: Option<StreamAuth>,
     /// Listed as active subscriptions while the stream is open.
@@ -28,7 +28,7 @@ pub(crate) struct HubStreamRequest {
 /// The Mercure-specific state of a stream.
 #[derive(Debug)]
 pub(super) struct HubStream {
-    view: Arc<View>,
+    view: Arc<StreamFilter>,
     pub(super) control_events: bool,
     _subscriptions: Box<[PresenceGuard]>,
 }

@@ -51,13 +51,13 @@ async fn both_sides_of_a_connection_record_the_last_contact() {
     let [own, other] = [1, 2].map(|number| node(number, Some(SECRET)));
     let before = tokio::time::Instant::now();
     let peer = Peer::new(own.clone(), target(&echo(other.clone()).await));
-    assert_eq!(own.heard.last(NodeId::new(2)), None);
+    assert_eq!(own.last_contact.last(NodeId::new(2)), None);
     with_timeout(peer.call(0, payload("hello"), TEST_TIMEOUT)).await.expect("answered");
     for (endpoint, heard) in [(&own, 2), (&other, 1)] {
-        assert!(endpoint.heard.last(NodeId::new(heard)).is_some_and(|at| at >= before));
+        assert!(endpoint.last_contact.last(NodeId::new(heard)).is_some_and(|at| at >= before));
     }
-    other.heard.retain(|_| false);
-    assert_eq!(other.heard.last(NodeId::new(1)), None);
+    other.last_contact.retain(|_| false);
+    assert_eq!(other.last_contact.last(NodeId::new(1)), None);
 }
 
 #[tokio::test]

@@ -219,7 +219,7 @@ async fn a_handshake_times_out_if_either_side_falls_silent() {
         let (mut client, mut server) = duplex(1024);
         client.write_all(sent).await.expect("sent");
         assert!(matches!(answer(&mut server, &node(2, None), |_| true).await.map(drop), Err(HandshakeError::Timeout)));
-        assert_eq!(started.elapsed(), HANDSHAKE_MAX);
+        assert_eq!(started.elapsed(), HANDSHAKE_TIMEOUT);
     }
     let started = Instant::now();
     let (mut client, _server) = duplex(1024);
@@ -227,7 +227,7 @@ async fn a_handshake_times_out_if_either_side_falls_silent() {
         call(&mut client, &node(1, None), Channel::Append, None).await.map(drop),
         Err(HandshakeError::Timeout)
     ));
-    assert_eq!(started.elapsed(), HANDSHAKE_MAX);
+    assert_eq!(started.elapsed(), HANDSHAKE_TIMEOUT);
 }
 
 proptest! {
@@ -249,7 +249,7 @@ proptest! {
             client.write_all(&later).await.expect("sent");
             let started = Instant::now();
             let answered = answer(&mut server, &called, |_| true).await;
-            assert!(started.elapsed() <= HANDSHAKE_MAX);
+            assert!(started.elapsed() <= HANDSHAKE_TIMEOUT);
             assert!(answered.is_err(), "nobody guesses a proof");
         });
     }
@@ -267,7 +267,7 @@ proptest! {
             client.write_all(&bytes).await.expect("sent");
             let started = Instant::now();
             assert!(connection.next_request().await.is_none());
-            assert!(started.elapsed() <= SILENCE_MAX);
+            assert!(started.elapsed() <= IDLE_TIMEOUT);
         });
     }
 }

@@ -56,7 +56,7 @@ async fn a_caller_closes_the_connection_to_a_silent_node() {
     let started = Instant::now();
     let (_answered, ended) = call(client).await;
     assert!(matches!(ended.await, Ok(LinkError::Silent)));
-    assert_eq!(started.elapsed(), SILENCE_MAX);
+    assert_eq!(started.elapsed(), IDLE_TIMEOUT);
 }
 
 #[tokio::test(start_paused = true)]
@@ -64,7 +64,7 @@ async fn a_called_node_closes_the_connection_of_a_silent_caller() {
     let (_client, server) = duplex(4096);
     let started = Instant::now();
     assert!(open(server).next_request().await.is_none());
-    assert_eq!(started.elapsed(), SILENCE_MAX);
+    assert_eq!(started.elapsed(), IDLE_TIMEOUT);
 }
 
 #[tokio::test(start_paused = true)]
@@ -85,7 +85,7 @@ async fn bytes_that_never_complete_a_frame_count_as_silence() {
         request = connection.next_request() => assert!(request.is_none()),
         () = trickle => {}
     }
-    assert!(started.elapsed() <= SILENCE_MAX + Duration::from_secs(1));
+    assert!(started.elapsed() <= IDLE_TIMEOUT + Duration::from_secs(1));
 }
 
 #[tokio::test(start_paused = true)]
@@ -115,7 +115,7 @@ async fn the_connection_to_a_peer_that_does_not_read_is_closed() {
         request = connection.next_request() => assert!(request.is_none()),
         () = write => {}
     }
-    assert_eq!(started.elapsed(), STALL_MAX);
+    assert_eq!(started.elapsed(), WRITE_TIMEOUT);
 }
 
 #[tokio::test(start_paused = true)]
@@ -130,7 +130,7 @@ async fn a_caller_that_has_too_much_in_flight_is_not_read_until_it_is_answered()
         writer.write_all(&bytes).await.expect("open");
     }
     let mut requests = Vec::new();
-    while let Ok(request) = timeout(SILENCE_MAX * 2, connection.next_request()).await {
+    while let Ok(request) = timeout(IDLE_TIMEOUT * 2, connection.next_request()).await {
         requests.push(request.expect("this side's own delay is not the caller's silence"));
     }
     assert_eq!(requests.len(), requests_max);

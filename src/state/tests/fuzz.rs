@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use super::restore::rows;
 use crate::domain::{NodeId, Timestamp};
 use crate::fuzz::Target;
-use crate::state::codec::encode_bare;
+use crate::state::codec::encode_unversioned;
 use crate::state::{
     Command, DedupWindow, EncodedCommand, Entry, Machine, Quotas, Refusal, Reply, decode_outcome, encode_outcome,
 };
@@ -46,10 +46,10 @@ fn fuzz_commands_and_outcomes() {
 #[test]
 fn fuzz_rows() {
     let rows: Vec<_> = rows().into_iter().collect();
-    let corpus = vec![encode_bare(&rows)];
+    let corpus = vec![encode_unversioned(&rows)];
     Target { allocated_max: (1 << 20, 256), cost: 4, ..Target::new("rows of a snapshot", corpus) }.run(|input| {
         // Mutated rows may be in any order.
-        if let Ok(rows) = crate::state::codec::decode_bare::<Vec<(Vec<u8>, Vec<u8>)>>(input) {
+        if let Ok(rows) = crate::state::codec::decode_unversioned::<Vec<(Vec<u8>, Vec<u8>)>>(input) {
             let _ = Machine::restore(rows.into_iter().map(Ok::<_, Infallible>));
         }
     });

@@ -11,8 +11,8 @@ use proptest::prelude::*;
 use super::replica::{Replica, Rows};
 use crate::domain::{
     Expiry, Headers, IdempotencyKey, JsonText, MemberData, Message, NewMessage, NodeId, Pattern, Position, Retention,
-    RetentionChange, Revoked, Selection, SettingsChange, TicketId, Timestamp, TokenIdentity, TopicName, TopicPolicy,
-    TopicSettings, UserId,
+    RetentionChange, RevocationTarget, Selection, SettingsChange, TicketId, Timestamp, TokenIdentity, TopicName,
+    TopicPolicy, TopicSettings, UserId,
 };
 use crate::state::{
     Command, DedupWindow, EXPIRY_STEPS_PER_ENTRY_MAX, Entry, Event, HistoryRange, MEMBERS_PER_TOPIC_MAX,
@@ -92,11 +92,11 @@ fn identity() -> impl Strategy<Value = TokenIdentity> {
     })
 }
 
-fn revoked() -> impl Strategy<Value = Revoked> {
+fn revoked() -> impl Strategy<Value = RevocationTarget> {
     prop_oneof![
-        "[ab]".prop_map(Revoked::Token),
-        "[ab]".prop_map(Revoked::Subject),
-        "[ab]?".prop_map(|ticket| Revoked::Ticket(TicketId::of(&ticket))),
+        "[ab]".prop_map(RevocationTarget::Token),
+        "[ab]".prop_map(RevocationTarget::Subject),
+        "[ab]?".prop_map(|ticket| RevocationTarget::Ticket(TicketId::of(&ticket))),
     ]
 }
 
@@ -155,7 +155,7 @@ fn message() -> impl Strategy<Value = NewMessage> {
     let end = prop::bool::weighted(0.02);
     (value, key, end).prop_map(|(value, key, end)| {
         let message = NewMessage::new(value, Headers::default(), None, key);
-        if end { message.ending() } else { message }
+        if end { message.closing_topic() } else { message }
     })
 }
 

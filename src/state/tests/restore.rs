@@ -6,12 +6,12 @@ use proptest::prelude::*;
 
 use super::replica::{Replica, Rows};
 use crate::domain::{
-    Headers, IdempotencyKey, JsonText, LogIndex, NewMessage, NodeId, Pattern, Revoked, TicketId, Timestamp,
+    Headers, IdempotencyKey, JsonText, LogIndex, NewMessage, NodeId, Pattern, RevocationTarget, TicketId, Timestamp,
     TokenIdentity, TopicName, TopicPolicy, TopicSettings, UserId,
 };
 use crate::state::rows::{self, RESERVED_CONSENSUS, RowKey};
 use crate::state::{
-    CodecError, Command, Contradiction, DedupWindow, Entry, Machine, PresenceEntry, Quotas, RestoreError, Ticket,
+    CodecError, Command, DedupWindow, Entry, Inconsistency, Machine, PresenceEntry, Quotas, RestoreError, Ticket,
 };
 
 fn name(name: &str) -> TopicName {
@@ -43,7 +43,7 @@ pub(super) fn commands() -> Vec<Command> {
         publish("gone"),
         Command::DeleteTopic { name: name("gone") },
         Command::CreateTicket { id: TicketId::of("t"), ticket, expires_at: Timestamp::from_millis(9) },
-        Command::Revoke { whom: Revoked::Subject("eve".to_owned()), until: Timestamp::from_millis(9) },
+        Command::Revoke { whom: RevocationTarget::Subject("eve".to_owned()), until: Timestamp::from_millis(9) },
         Command::update_presence(NodeId::new(1), vec![presence_entry], Vec::new()),
         Command::SetPolicy { pattern: Pattern::parse("orders:*").expect("a pattern"), policy: TopicPolicy::default() },
     ]
@@ -88,13 +88,13 @@ fn a_missing_row_is_detected() {
         let error = restore(rows).expect_err("a row is missing");
         match missing[0] {
             1 => assert!(matches!(error, RestoreError::MetaMissing), "{error}"),
-            2 => assert!(matches!(error, RestoreError::Contradiction(Contradiction::Orphan(_))), "{error}"),
-            3 => assert!(matches!(error, RestoreError::Contradiction(Contradiction::Messages(_))), "{error}"),
-            4 => assert!(matches!(error, RestoreError::Contradiction(Contradiction::Keys(_))), "{error}"),
-            5 => assert!(matches!(error, RestoreError::Contradiction(Contradiction::Tombstones)), "{error}"),
-            9 => assert!(matches!(error, RestoreError::Contradiction(Contradiction::Policies)), "{error}"),
-            8 => assert!(matches!(error, RestoreError::Contradiction(Contradiction::Presence)), "{error}"),
-            _ => assert!(matches!(error, RestoreError::Contradiction(Contradiction::Access)), "{error}"),
+            2 => assert!(matches!(error, RestoreError::Contradiction(Inconsistency::Orphan(_))), "{error}"),
+            3 => assert!(matches!(error, RestoreError::Contradiction(Inconsistency::Messages(_))), "{error}"),
+            4 => assert!(matches!(error, RestoreError::Contradiction(Inconsistency::Keys(_))), "{error}"),
+            5 => assert!(matches!(error, RestoreError::Contradiction(Inconsistency::Tombstones)), "{error}"),
+            9 => assert!(matches!(error, RestoreError::Contradiction(Inconsistency::Policies)), "{error}"),
+            8 => assert!(matches!(error, RestoreError::Contradiction(Inconsistency::Presence)), "{error}"),
+            _ => assert!(matches!(error, RestoreError::Contradiction(Inconsistency::Access)), "{error}"),
         }
     }
 }
@@ -194,7 +194,7 @@ fn changed_values_are_detected_even_if_they_are_valid() {
         restore(rows).expect_err("of the same length, and readable")
     };
     let error = replaced(3, b"\x011\x02{}", b"\x017\x02{}");
-    assert!(matches!(error, RestoreError::Contradiction(Contradiction::Messages(_))), "{error}");
+    assert!(matches!(error, RestoreError::Contradiction(Inconsistency::Messages(_))), "{error}");
     let error = replaced(4, b"\x011", b"\x017");
-    assert!(matches!(error, RestoreError::Contradiction(Contradiction::Keys(_))), "{error}");
+    assert!(matches!(error, RestoreError::Contradiction(Inconsistency::Keys(_))), "{error}");
 }

@@ -9,8 +9,8 @@ use goldenscript::{Argument, Context};
 use super::replica::Replica;
 use crate::domain::{
     Expiry, Headers, IdempotencyKey, JsonText, MemberData, NewMessage, NodeId, Pattern, Position, Retention,
-    RetentionChange, Revoked, Selection, SettingsChange, TicketId, Timestamp, TokenIdentity, TopicName, TopicPolicy,
-    TopicSettings, UserId,
+    RetentionChange, RevocationTarget, Selection, SettingsChange, TicketId, Timestamp, TokenIdentity, TopicName,
+    TopicPolicy, TopicSettings, UserId,
 };
 use crate::state::{
     Command, DedupWindow, Entry, Event, Gap, HistoryRange, MessageSource, Missed, Outcome, Page, PageLimit,
@@ -134,7 +134,7 @@ fn parse_command(name: &str, args: &mut Args<'_>) -> Fallible<Option<Command>> {
             let topic = args.topic()?;
             let mut messages: Vec<NewMessage> = args.0.iter().map(message).collect::<Fallible<_>>()?;
             if name == "publish-last" {
-                messages = messages.into_iter().map(NewMessage::ending).collect();
+                messages = messages.into_iter().map(NewMessage::closing_topic).collect();
             }
             Command::Publish { topic, messages, create: (name == "publish-or-create").then(TopicSettings::default) }
         }
@@ -146,9 +146,9 @@ fn parse_command(name: &str, args: &mut Args<'_>) -> Fallible<Option<Command>> {
         }
         "revoke" => {
             let target = match args.identity()? {
-                TokenIdentity { token: Some(token), .. } => Revoked::Token(token),
-                TokenIdentity { subject: Some(subject), .. } => Revoked::Subject(subject),
-                TokenIdentity { ticket, .. } => Revoked::Ticket(ticket.ok_or("nothing to revoke")?),
+                TokenIdentity { token: Some(token), .. } => RevocationTarget::Token(token),
+                TokenIdentity { subject: Some(subject), .. } => RevocationTarget::Subject(subject),
+                TokenIdentity { ticket, .. } => RevocationTarget::Ticket(ticket.ok_or("nothing to revoke")?),
             };
             Command::Revoke { whom: target, until: args.time("until")? }
         }

@@ -5,11 +5,11 @@ use std::sync::mpsc;
 
 use super::record::Frame;
 use super::*;
-use crate::fuzz::{Target, in_memory};
+use crate::fuzz::{Target, tmpfs_dir};
 
 /// A log with a few records of each kind, and its only segment.
 fn log() -> (tempfile::TempDir, std::path::PathBuf) {
-    let dir = in_memory();
+    let dir = tmpfs_dir();
     let log = Log::open(dir.path(), LogOptions::default()).expect("a log");
     let (done, is_done) = mpsc::channel();
     let on_durable = || {

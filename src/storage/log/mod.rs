@@ -228,8 +228,8 @@ impl Log {
     }
 
     /// Stops retrying writes to a full disk: the log [fails](Self::failed) instead.
-    pub fn give_up(&self) {
-        self.handle.shared.give_up();
+    pub fn fail_on_full_disk(&self) {
+        self.handle.shared.fail_on_full_disk();
     }
 
     #[must_use]
@@ -252,5 +252,12 @@ impl Drop for Handle {
             // `failed` has reported its panic.
             let _ = writer.join();
         }
+    }
+}
+
+impl Log {
+    #[deprecated(note = "renamed to `fail_on_full_disk`")]
+    pub fn give_up(&self) {
+        self.fail_on_full_disk();
     }
 }

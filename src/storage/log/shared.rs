@@ -168,7 +168,7 @@ impl Shared {
     }
 
     /// From now on a full disk is an error like any other.
-    pub(super) fn give_up(&self) {
+    pub(super) fn fail_on_full_disk(&self) {
         self.lock().fail_when_full = true;
         self.wake.notify_one();
     }

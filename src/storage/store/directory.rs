@@ -75,7 +75,7 @@ impl Directory {
     }
 
     /// Renames the whole directory. Returns its new path.
-    pub(super) fn set_aside(self) -> Result<PathBuf, StoreError> {
+    pub(super) fn quarantine(self) -> Result<PathBuf, StoreError> {
         let mut number = 1_u64;
         let target = loop {
             let mut name = self.path.file_name().unwrap_or(OsStr::new("state")).to_owned();

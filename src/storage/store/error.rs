@@ -18,7 +18,7 @@ pub enum StoreError {
         found: u32,
         known: u32,
     },
-    /// Rows are missing or damaged. The store can't be repaired: [move it away](super::Store::set_aside), and fill a new one
+    /// Rows are missing or damaged. The store can't be repaired: [move it away](super::Store::quarantine), and fill a new one
     /// from another node.
     #[error("the store in {} is damaged: {what}", dir.display())]
     Damaged { dir: PathBuf, what: String },

@@ -256,11 +256,11 @@ mod tests {
     use std::fs;
 
     use super::*;
-    use crate::fuzz::{Target, in_memory};
+    use crate::fuzz::{Target, tmpfs_dir};
 
     #[test]
     fn fuzz_exports() {
-        let dir = in_memory();
+        let dir = tmpfs_dir();
         let path = dir.path().join("export");
         let mut file = File::create(&path).expect("a file");
         let mut writer = Writer::new(&mut file).expect("a header");

@@ -151,8 +151,8 @@ impl Store {
     ///
     /// # Errors
     /// [`StoreError::Locked`], [`StoreError::Io`].
-    pub fn set_aside(dir: &Path) -> Result<PathBuf, StoreError> {
-        Directory::open(dir)?.set_aside()
+    pub fn quarantine(dir: &Path) -> Result<PathBuf, StoreError> {
+        Directory::open(dir)?.quarantine()
     }
 
     /// Applies the changes in order, all or nothing, durably. Readers see all of them or none.
@@ -356,4 +356,13 @@ fn fill(dir: &Path, file: &Path) -> Result<(Database, StoreChecksum), StoreError
     }
     database.sync()?;
     Ok((database, checksum))
+}
+
+impl Store {
+    /// # Errors
+    /// As [`Self::quarantine`].
+    #[deprecated(note = "renamed to `quarantine`")]
+    pub fn set_aside(dir: &Path) -> Result<PathBuf, StoreError> {
+        Self::quarantine(dir)
+    }
 }

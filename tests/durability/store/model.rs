@@ -160,7 +160,7 @@ fn a_store_can_only_be_opened_once() {
     let dir = directory_in_memory();
     let store = Store::open(dir.path()).expect("opens");
     assert!(matches!(Store::open(dir.path()), Err(StoreError::Locked { .. })));
-    assert!(matches!(Store::set_aside(dir.path()), Err(StoreError::Locked { .. })));
+    assert!(matches!(Store::quarantine(dir.path()), Err(StoreError::Locked { .. })));
     drop(store);
     Store::open(dir.path()).expect("opens when it is closed");
 }

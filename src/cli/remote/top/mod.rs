@@ -18,7 +18,7 @@ use self::render::View;
 use crate::cli::arguments::{option, switch};
 use crate::cli::output::{self, is_json};
 use crate::cli::terminal::{RawMode, Screen};
-use crate::client::{Client, ClientError, FeedEvent, Server};
+use crate::client::{Client, ClientError, Server, StatusEvent};
 
 /// How long a notice is shown, in samples.
 const NOTICE_SAMPLES: usize = 5;
@@ -65,7 +65,7 @@ pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result
 async fn sample_twice(client: &Client) -> Result<Load, ClientError> {
     let (mut feed, mut load) = (client.feed(), Load::default());
     while !load.has_rates() {
-        if let FeedEvent::Sample(sample) = feed.next().await? {
+        if let StatusEvent::Sample(sample) = feed.next().await? {
             discover_servers(client, &sample);
             load.record(sample);
         }
@@ -113,10 +113,10 @@ impl LiveScreen<'_> {
         }
     }
 
-    fn handle(&mut self, event: FeedEvent) {
+    fn handle(&mut self, event: StatusEvent) {
         let server = self.client.server().to_string();
         match event {
-            FeedEvent::Sample(sample) => {
+            StatusEvent::Sample(sample) => {
                 discover_servers(self.client, &sample);
                 self.load.record(sample);
                 if self.view.server != server {
@@ -128,7 +128,7 @@ impl LiveScreen<'_> {
                 }
                 self.notice_left = self.notice_left.saturating_sub(1);
             }
-            FeedEvent::Away(error) => {
+            StatusEvent::Disconnected(error) => {
                 let why = error.map_or_else(|| format!("{} has stopped", self.view.server), |error| error.to_string());
                 self.view.notice = Some(format!("connection lost: {why}; trying {server}"));
                 self.notice_left = NOTICE_SAMPLES;

@@ -6,17 +6,17 @@ use std::sync::Arc;
 use slab::Slab;
 
 use super::selector::Literal;
-use super::selector_index::{SelectorIndex, ViewIds};
+use super::selector_index::{FilterIds, SelectorIndex};
 use super::{Envelope, Selector, Topic};
 
 /// What a stream subscribes to, and what its token may read. Streams with equal views get the same bytes.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct View {
+pub(crate) struct StreamFilter {
     subscribed: Box<[Selector]>,
     readable: Box<[Selector]>,
 }
 
-impl View {
+impl StreamFilter {
     pub(crate) fn new(subscribed: Vec<Selector>, readable: Vec<Selector>) -> Self {
         let [subscribed, readable] = [subscribed, readable].map(|mut selectors| {
             selectors.sort_unstable();
@@ -42,8 +42,8 @@ impl View {
 
 /// Maps each view in use to a value, and finds the views that include an update.
 #[derive(Debug)]
-pub(crate) struct ViewIndex<T> {
-    ids: BTreeMap<Arc<View>, usize>,
+pub(crate) struct FilterIndex<T> {
+    ids: BTreeMap<Arc<StreamFilter>, usize>,
     entries: Slab<Entry<T>>,
     subscribed: SelectorIndex,
     readable: SelectorIndex,
@@ -51,21 +51,21 @@ pub(crate) struct ViewIndex<T> {
 
 #[derive(Debug)]
 struct Entry<T> {
-    view: Arc<View>,
+    view: Arc<StreamFilter>,
     value: T,
     ref_count: usize,
 }
 
-impl<T> Default for ViewIndex<T> {
+impl<T> Default for FilterIndex<T> {
     fn default() -> Self {
         let (subscribed, readable) = Default::default();
         Self { ids: BTreeMap::new(), entries: Slab::new(), subscribed, readable }
     }
 }
 
-impl<T> ViewIndex<T> {
+impl<T> FilterIndex<T> {
     /// Increments a view's reference count. Returns the shared copy of the view, and its value.
-    pub(crate) fn acquire(&mut self, view: View, value: impl FnOnce() -> T) -> (Arc<View>, &T) {
+    pub(crate) fn acquire(&mut self, view: StreamFilter, value: impl FnOnce() -> T) -> (Arc<StreamFilter>, &T) {
         let id = *self.ids.entry(Arc::new(view)).or_insert_with_key(|view| {
             let id = self.entries.insert(Entry { view: Arc::clone(view), value: value(), ref_count: 0 });
             view.subscribed.iter().for_each(|selector| self.subscribed.insert(selector, id));
@@ -78,7 +78,7 @@ impl<T> ViewIndex<T> {
     }
 
     /// Decrements the reference count, and removes the view at zero.
-    pub(crate) fn release(&mut self, view: &View) {
+    pub(crate) fn release(&mut self, view: &StreamFilter) {
         let Some(&id) = self.ids.get(view) else { return };
         let entry = self.entries.get_mut(id).expect("each view has an entry");
         entry.ref_count -= 1;
@@ -90,7 +90,7 @@ impl<T> ViewIndex<T> {
         }
     }
 
-    /// The values of the views that [include](View::includes) an update, each once.
+    /// The values of the views that [include](StreamFilter::includes) an update, each once.
     pub(crate) fn including(&self, update: &Envelope) -> impl Iterator<Item = &T> {
         let topics: Vec<Topic<'_>> = update.topics().collect();
         let subscribed = self.subscribed.matching(&topics);
@@ -113,7 +113,7 @@ impl<T> ViewIndex<T> {
 
 /// The view ids in both unions. Iterates over the smaller one: all users may subscribe to a topic that only one of them
 /// may read.
-fn intersection(mut unions: [Vec<&ViewIds>; 2]) -> ViewIds {
+fn intersection(mut unions: [Vec<&FilterIds>; 2]) -> FilterIds {
     unions.sort_by_key(|sets| sets.iter().map(|set| set.len()).sum::<usize>());
     let [smaller, larger] = unions;
     smaller.into_iter().flatten().copied().filter(|id| larger.iter().any(|set| set.contains(id))).collect()
