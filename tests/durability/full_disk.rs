@@ -16,15 +16,15 @@ const FILE_SIZE_LIMIT: [&str; 3] = ["sh", "-c", r#"trap "" XFSZ; ulimit -f 60; e
 fn a_log_whose_write_fails_keeps_everything_acknowledged() {
     let dir = TempDir::new().expect("a directory");
     let mut workload = LogWorkload::default();
-    let acknowledged = Worker::start::<LogWorkload>(dir.path(), 1, Fsync::Done, &FILE_SIZE_LIMIT).end();
+    let acknowledged = Worker::start::<LogWorkload>(dir.path(), 1, Fsync::Enabled, &FILE_SIZE_LIMIT).end();
     assert!(acknowledged.is_some());
-    workload.verify(dir.path(), 1, acknowledged).expect("all there");
+    workload.verify(dir.path(), 1, acknowledged).expect("nothing is lost");
     // Without the limit it continues.
-    let mut running = Worker::start::<LogWorkload>(dir.path(), 2, Fsync::Done, &[]);
-    running.wait_for(200);
+    let mut running = Worker::start::<LogWorkload>(dir.path(), 2, Fsync::Enabled, &[]);
+    running.wait_for_step(200);
     let acknowledged = running.kill();
     assert!(acknowledged >= Some(200));
-    workload.verify(dir.path(), 2, acknowledged).expect("all there");
+    workload.verify(dir.path(), 2, acknowledged).expect("nothing is lost");
 }
 
 #[test]
@@ -32,20 +32,20 @@ fn a_log_on_a_full_disk_can_be_opened_and_continues_when_there_is_space() {
     let Some(disk) = Ext4::new(8 << 20) else { return };
     let dir = disk.path().join("log");
     let mut workload = LogWorkload::default();
-    let mut running = Worker::start::<LogWorkload>(&dir, 1, Fsync::Done, &[]);
-    running.wait_for(100);
+    let mut running = Worker::start::<LogWorkload>(&dir, 1, Fsync::Enabled, &[]);
+    running.wait_for_step(100);
     disk.fill();
     let acknowledged = running.run_for(Duration::from_millis(500));
     running.kill();
-    workload.verify(&dir, 1, acknowledged).expect("all there");
+    workload.verify(&dir, 1, acknowledged).expect("nothing is lost");
 
     // It waits for space and doesn't exit.
-    let mut running = Worker::start::<LogWorkload>(&dir, 2, Fsync::Done, &[]);
+    let mut running = Worker::start::<LogWorkload>(&dir, 2, Fsync::Enabled, &[]);
     running.run_for(Duration::from_millis(500));
     disk.free();
-    running.wait_for(200);
+    running.wait_for_step(200);
     let acknowledged = running.kill();
-    workload.verify(&dir, 2, acknowledged).expect("all there");
+    workload.verify(&dir, 2, acknowledged).expect("nothing is lost");
 }
 
 #[test]
@@ -67,5 +67,5 @@ fn a_commit_can_use_reserved_space_on_a_full_disk() {
     // sled writes an index when it opens the store.
     disk.free();
     let store = Store::open(&disk.path().join("store")).expect("opens");
-    assert_eq!(store.all().collect::<Result<Vec<_>, _>>().expect("whole"), rows(2).collect::<Vec<_>>());
+    assert_eq!(store.all().collect::<Result<Vec<_>, _>>().expect("intact rows"), rows(2).collect::<Vec<_>>());
 }

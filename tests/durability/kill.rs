@@ -4,8 +4,7 @@ use fastrand::Rng;
 use tempfile::TempDir;
 
 use super::log::LogWorkload;
-// Store workloads: `Imported` imports snapshots, `Mixed` commits rows of all sizes.
-use super::store::{Imported, Mixed, StoreWorkload};
+use super::store::{MixedRowSizes, SnapshotImports, StoreWorkload};
 use super::workload::{Fsync, Worker, Workload};
 
 fn check_kills<W: Workload>(kills: u64) {
@@ -14,8 +13,8 @@ fn check_kills<W: Workload>(kills: u64) {
     let mut rng = Rng::with_seed(1);
     let mut steps = 0;
     for seed in 0..kills {
-        let mut running = Worker::start::<W>(dir.path(), seed, Fsync::Done, &[]);
-        running.wait_for(rng.u64(..W::STEPS));
+        let mut running = Worker::start::<W>(dir.path(), seed, Fsync::Enabled, &[]);
+        running.wait_for_step(rng.u64(..W::STEPS));
         running.run_for(W::STEP_TIME_MAX.mul_f64(rng.f64()));
         let acknowledged = running.kill();
         steps += acknowledged.unwrap_or(0);
@@ -33,10 +32,10 @@ fn a_killed_log_keeps_all_that_it_acknowledged() {
 
 #[test]
 fn a_killed_store_holds_the_last_acknowledged_commit_or_the_one_under_way() {
-    check_kills::<StoreWorkload<Mixed>>(20);
+    check_kills::<StoreWorkload<MixedRowSizes>>(20);
 }
 
 #[test]
 fn a_killed_import_leaves_the_old_rows_or_the_new_ones() {
-    check_kills::<StoreWorkload<Imported>>(10);
+    check_kills::<StoreWorkload<SnapshotImports>>(10);
 }

@@ -16,8 +16,7 @@ mod workload;
 use std::path::Path;
 
 use log::LogWorkload;
-// Store workloads: `Bulky` commits megabytes, `Imported` imports snapshots, `Mixed` commits rows of all sizes.
-use store::{Bulky, Imported, Mixed, StoreWorkload};
+use store::{LargeCommits, MixedRowSizes, SnapshotImports, StoreWorkload};
 use tempfile::TempDir;
 use workload::{Task, Workload};
 
@@ -27,9 +26,9 @@ fn run_workload() {
     let Some(task) = Task::from_environment() else { return };
     match task.workload.as_str() {
         LogWorkload::NAME => task.run::<LogWorkload>(),
-        StoreWorkload::<Mixed>::NAME => task.run::<StoreWorkload<Mixed>>(),
-        StoreWorkload::<Bulky>::NAME => task.run::<StoreWorkload<Bulky>>(),
-        StoreWorkload::<Imported>::NAME => task.run::<StoreWorkload<Imported>>(),
+        StoreWorkload::<MixedRowSizes>::NAME => task.run::<StoreWorkload<MixedRowSizes>>(),
+        StoreWorkload::<LargeCommits>::NAME => task.run::<StoreWorkload<LargeCommits>>(),
+        StoreWorkload::<SnapshotImports>::NAME => task.run::<StoreWorkload<SnapshotImports>>(),
         unknown => panic!("unknown workload {unknown}"),
     }
 }

@@ -6,8 +6,7 @@ use fastrand::Rng;
 
 use super::ext4::Ext4;
 use super::log::LogWorkload;
-// Store workloads: `Bulky` commits megabytes, `Imported` imports snapshots, `Mixed` commits rows of all sizes.
-use super::store::{Bulky, Imported, Mixed, StoreWorkload};
+use super::store::{LargeCommits, MixedRowSizes, SnapshotImports, StoreWorkload};
 use super::workload::{Fsync, Worker, Workload};
 
 const CUTS: u64 = 8;
@@ -34,7 +33,7 @@ fn cut<W: Workload>(
     let dir = disk.path().join(name);
     let power_switch = disk.power_switch();
     let mut running = Worker::start::<W>(&dir, seed, fsync, &[]);
-    running.wait_for(cut_point.steps);
+    running.wait_for_step(cut_point.steps);
     // Acknowledgements during the cut don't count: an fsync that runs while ext4 is shut down may report success although its
     // transaction is dropped (seen on Linux 6.18). In a real power cut no process would see that.
     let acknowledged = running.run_for(cut_point.delay);
@@ -52,7 +51,7 @@ fn check_power_cuts<W: Workload>() {
     for seed in 0..CUTS {
         let steps = rng.u64(W::STEPS / 20..W::STEPS);
         let cut_point = CutPoint { steps, delay: W::STEP_TIME_MAX.mul_f64(rng.f64()) };
-        let outcome = cut(&disk, &mut workload, W::NAME, seed, Fsync::Done, &cut_point);
+        let outcome = cut(&disk, &mut workload, W::NAME, seed, Fsync::Enabled, &cut_point);
         assert!(outcome.is_ok(), "power cut {seed}, after {steps} steps: {outcome:?}");
     }
 }
@@ -80,21 +79,21 @@ fn a_log_without_fsync_loses_what_it_acknowledged_when_the_power_fails() {
 
 #[test]
 fn a_store_keeps_all_that_it_acknowledged_when_the_power_fails() {
-    check_power_cuts::<StoreWorkload<Mixed>>();
+    check_power_cuts::<StoreWorkload<MixedRowSizes>>();
 }
 
 #[test]
-fn a_store_keeps_all_that_it_acknowledged_when_the_power_fails_while_sled_moves_rows_and_cuts_its_file() {
-    check_power_cuts::<StoreWorkload<Bulky>>();
+fn a_store_keeps_all_that_it_acknowledged_when_the_power_fails_while_sled_compacts_and_truncates_its_file() {
+    check_power_cuts::<StoreWorkload<LargeCommits>>();
 }
 
 #[test]
 fn an_imported_store_keeps_the_last_import_when_the_power_fails() {
-    check_power_cuts::<StoreWorkload<Imported>>();
+    check_power_cuts::<StoreWorkload<SnapshotImports>>();
 }
 
 /// sled's own flush is not durable.
 #[test]
 fn a_store_without_fsync_loses_what_it_acknowledged_when_the_power_fails() {
-    check_power_cuts_are_noticed::<StoreWorkload<Mixed>>();
+    check_power_cuts_are_noticed::<StoreWorkload<MixedRowSizes>>();
 }

@@ -37,7 +37,7 @@ pub(crate) trait Workload: Default {
 /// Whether the store calls fsync. Skipping it proves that the tests detect a missing fsync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fsync {
-    Done,
+    Enabled,
     Skipped,
 }
 
@@ -63,7 +63,7 @@ impl Task {
             workload,
             dir: variable(DIR).into(),
             seed: variable(SEED).parse().expect("a number"),
-            fsync: if variable(FSYNC) == "skipped" { Fsync::Skipped } else { Fsync::Done },
+            fsync: if variable(FSYNC) == "skipped" { Fsync::Skipped } else { Fsync::Enabled },
         })
     }
 
@@ -99,7 +99,7 @@ impl Worker {
             .env(WORKLOAD, W::NAME)
             .env(DIR, dir)
             .env(SEED, seed.to_string())
-            .env(FSYNC, if fsync == Fsync::Skipped { "skipped" } else { "done" })
+            .env(FSYNC, if fsync == Fsync::Skipped { "skipped" } else { "enabled" })
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
             .spawn()
@@ -117,9 +117,9 @@ impl Worker {
         Self { child, steps, acknowledged: None }
     }
 
-    /// Waits until this many steps are acknowledged, or the child ends. Returns the last acknowledged step.
-    pub(crate) fn wait_for(&mut self, steps: u64) -> Option<u64> {
-        while self.acknowledged < Some(steps)
+    /// Waits until step `target` (from 0) is acknowledged, or the child ends. Returns the last acknowledged step.
+    pub(crate) fn wait_for_step(&mut self, target: u64) -> Option<u64> {
+        while self.acknowledged < Some(target)
             && let Ok(step) = self.steps.recv()
         {
             self.acknowledged = self.acknowledged.max(Some(step));
@@ -145,7 +145,7 @@ impl Worker {
 
     /// Waits until the child ends because its store has failed. Returns the last acknowledged step.
     pub(crate) fn end(mut self) -> Option<u64> {
-        self.wait_for(u64::MAX);
+        self.wait_for_step(u64::MAX);
         self.child.wait().expect("ended");
         self.acknowledged
     }

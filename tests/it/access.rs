@@ -14,7 +14,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-use crate::cluster::{Client, Cluster, Message, Node, Seen, Subscriber, until};
+use crate::cluster::{Client, Cluster, Message, Node, Observation, Subscriber, wait_until};
 
 /// Writes a new key pair to `<name>.pem` and `<name>.pub.pem`.
 fn write_keys(directory: &Path, name: &str) {
@@ -54,7 +54,7 @@ async fn a_changed_token_key_takes_effect_without_a_restart() {
     let [one, two] = ["one", "two"].map(|name| create(directory.path(), &format!("--key-file {name}.pem --publish a")));
     let keys = directory.path().join("keys.pem");
     fs::copy(directory.path().join("one.pub.pem"), &keys).expect("copied");
-    let keys_flag = keys.to_str().expect("a path of ASCII").to_owned();
+    let keys_flag = keys.to_str().expect("a UTF-8 path").to_owned();
     let mut node = Node::new(
         &directory.path().join("node"),
         &["--auto-create", "--reload-interval", "50ms", "--token-key-file", &keys_flag],
@@ -65,11 +65,11 @@ async fn a_changed_token_key_takes_effect_without_a_restart() {
 
     // An invalid key file changes nothing.
     fs::write(&keys, "no key").expect("written");
-    until("the node keeps its keys", async || node.log().contains("keeping the old ones").then_some(())).await;
+    wait_until("the node keeps its keys", async || node.log().contains("keeping the old ones").then_some(())).await;
     assert_eq!(publish(&client, &url, &one).await, 201);
 
     fs::copy(directory.path().join("two.pub.pem"), &keys).expect("copied");
-    until("the other key is used", async || (publish(&client, &url, &two).await == 201).then_some(())).await;
+    wait_until("the other key is used", async || (publish(&client, &url, &two).await == 201).then_some(())).await;
     assert_eq!(publish(&client, &url, &one).await, 401);
 }
 
@@ -85,9 +85,9 @@ async fn token_keys_are_fetched_from_the_issuer_when_a_token_names_a_new_one_and
         while let Ok((mut socket, _)) = issuer.accept().await {
             let _ = socket.read(&mut [0; 1024]).await;
             let jwks = published.borrow().clone();
-            let answer =
+            let response =
                 format!("HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{jwks}", jwks.len());
-            let _ = socket.write_all(answer.as_bytes()).await;
+            let _ = socket.write_all(response.as_bytes()).await;
         }
     });
     let issuer = format!("http://{address}/jwks.json");
@@ -105,14 +105,15 @@ async fn token_keys_are_fetched_from_the_issuer_when_a_token_names_a_new_one_and
             assert!(found == 503 || found == status, "{found}");
             (found == status).then_some(())
         };
-        until("the issuer's keys are fetched", has_status).await;
+        wait_until("the issuer's keys are fetched", has_status).await;
     };
     retry_until(201, &next).await;
     retry_until(401, &good).await;
 
     document.send_replace(jwks(directory.path(), "key"));
     node.signal(Signal::HUP);
-    until("the first key is used again", async || (publish(&client, &url, &good).await == 201).then_some(())).await;
+    wait_until("the first key is used again", async || (publish(&client, &url, &good).await == 201).then_some(()))
+        .await;
 }
 
 /// A public key as a JWKS document.
@@ -127,11 +128,11 @@ fn jwks(directory: &Path, name: &str) -> String {
 }
 
 /// Finds the `repl.auth` event that ends a stream for this reason.
-fn closed_because(reason: &str) -> impl FnMut(&[Seen]) -> Option<()> {
+fn closed_because(reason: &str) -> impl FnMut(&[Observation]) -> Option<()> {
     let data = format!("{{\"reason\":\"{reason}\"}}");
     move |seen| {
         let is_found =
-            seen.iter().filter_map(Seen::as_event).any(|event| event.kind == "repl.auth" && event.data == data);
+            seen.iter().filter_map(Observation::as_event).any(|event| event.kind == "repl.auth" && event.data == data);
         is_found.then_some(())
     }
 }
@@ -141,7 +142,7 @@ async fn a_ticket_is_valid_on_every_node_until_it_is_revoked_on_any() {
     let directory = tempfile::tempdir().expect("a directory");
     write_keys(directory.path(), "key");
     let keys = directory.path().join("key.pub.pem");
-    let keys = keys.to_str().expect("a path of ASCII");
+    let keys = keys.to_str().expect("a UTF-8 path");
     // Anonymous rights make `/cluster` readable for the test.
     let arguments = ["--auto-create", "--token-key-file", keys, "--anonymous-subscribe", "public:**"];
     let mut cluster = Cluster::with(3, &arguments).await;
@@ -151,8 +152,8 @@ async fn a_ticket_is_valid_on_every_node_until_it_is_revoked_on_any() {
     let (writer, reader, admin) = (make("--publish a"), make("--subscribe a --subject eve"), make("--admin"));
     let publish = async |node: usize, value: u64| {
         let request = client.publish_request(&urls[node], "a", &value.into()).bearer_auth(&writer);
-        let answer = client.send_with_retries(request.header("Idempotency-Key", value.to_string())).await;
-        serde_json::from_value::<Message>(answer.json()).expect("a message")
+        let response = client.send_with_retries(request.header("Idempotency-Key", value.to_string())).await;
+        serde_json::from_value::<Message>(response.json()).expect("a message")
     };
     let send = async |node: usize, path: &str, token: &str, body: serde_json::Value| {
         let request = client.request(Method::POST, &format!("{}{path}", urls[node])).bearer_auth(token).json(&body);
@@ -161,8 +162,8 @@ async fn a_ticket_is_valid_on_every_node_until_it_is_revoked_on_any() {
     let first = publish(0, 1).await;
     let ticket = async |node: usize| {
         let body = serde_json::json!({ "topics": ["a"] });
-        let answer = send(node, "/tickets", &reader, body).await.expect(201).json();
-        answer["ticket"].as_str().expect("a ticket").to_owned()
+        let response = send(node, "/tickets", &reader, body).await.expect(201).json();
+        response["ticket"].as_str().expect("a ticket").to_owned()
     };
     let (one, other) = (ticket(0).await, ticket(1).await);
     let path = |ticket: &str| format!("/sse?topic=a&after=earliest&ticket={ticket}");
@@ -174,21 +175,21 @@ async fn a_ticket_is_valid_on_every_node_until_it_is_revoked_on_any() {
 
     send(2, "/revocations", &admin, serde_json::json!({ "ticket": one })).await.expect(204);
     for stream in &streams[1..3] {
-        stream.until("the end of a ticket", closed_because("revoked")).await;
+        stream.wait_until("the ticket's stream closes", closed_because("revoked")).await;
     }
     let second = publish(1, 2).await;
     for stream in [&streams[0], &streams[3]] {
-        stream.has_seen(&[first.clone(), second.clone()]).await;
+        stream.assert_receives(&[first.clone(), second.clone()]).await;
     }
     for stream in &streams[1..3] {
-        stream.until("a refusal", |seen| seen.contains(&Seen::Refused { status: 401 }).then_some(())).await;
+        stream.wait_until("a refusal", |seen| seen.contains(&Observation::Refused { status: 401 }).then_some(())).await;
         assert_eq!(stream.ids(), [first.id.as_str()]);
     }
 
     // Revocations survive a restart of all nodes.
     send(0, "/revocations", &admin, serde_json::json!({ "subject": "eve" })).await.expect(204);
     for stream in [&streams[0], &streams[3]] {
-        stream.until("the end of a subject", closed_because("revoked")).await;
+        stream.wait_until("the revoked subject's stream closes", closed_because("revoked")).await;
     }
     for node in &mut cluster.nodes {
         node.kill();
@@ -197,14 +198,14 @@ async fn a_ticket_is_valid_on_every_node_until_it_is_revoked_on_any() {
         node.spawn();
     }
     for node in &mut cluster.nodes {
-        node.serves().await;
+        node.wait_until_serving().await;
     }
     for url in &urls {
-        client.readiness(url, 200).await;
+        client.wait_for_readyz(url, 200).await;
         let request = client.request(Method::GET, &format!("{url}/topics/a/messages")).bearer_auth(&reader);
         assert_eq!(client.send(request).await.code().as_deref(), Some("invalid-token"));
-        let answer = client.refused(url, &path(&other)).await;
-        assert_eq!(answer.code().as_deref(), Some("invalid-token"));
+        let response = client.wait_until_refused(url, &path(&other)).await;
+        assert_eq!(response.code().as_deref(), Some("invalid-token"));
     }
 }
 
@@ -214,7 +215,7 @@ const CANARY: &str = "c4n4ryc4n4ryc4n4ryc4n4ryc4n4ryc4n4ry";
 #[tokio::test]
 async fn secrets_and_payloads_never_reach_the_log() {
     let directory = tempfile::tempdir().expect("a directory");
-    let path = |name: &str| directory.path().join(name).to_str().expect("a path of ASCII").to_owned();
+    let path = |name: &str| directory.path().join(name).to_str().expect("a UTF-8 path").to_owned();
     fs::write(path("secret"), CANARY).expect("written");
     fs::write(path("cluster"), CANARY).expect("written");
     let (secret, cluster_secret) = (path("secret"), path("cluster"));
@@ -241,8 +242,8 @@ async fn secrets_and_payloads_never_reach_the_log() {
         // Requests that succeed,
         call(Method::POST, "/topics/a", text("value")).await.expect(201);
         let keyed = format!("{{\"value\":1,\"key\":\"{CANARY}{}\"}}", tickets.len());
-        let answer = call(Method::POST, "/topics/a", keyed).await;
-        assert!(matches!(answer.status, 200 | 201), "{answer:?}");
+        let response = call(Method::POST, "/topics/a", keyed).await;
+        assert!(matches!(response.status, 200 | 201), "{response:?}");
         call(Method::GET, "/topics/a/messages", String::new()).await.expect(200);
         call(Method::POST, "/revocations", text("token")).await.expect(204);
         let ticket = call(Method::POST, "/tickets", "{\"topics\":[\"a\"]}".to_owned()).await.expect(201).json();
@@ -256,8 +257,8 @@ async fn secrets_and_payloads_never_reach_the_log() {
             call(Method::POST, "/revocations", body).await.expect(400);
         }
         for path in ["/topics?x=", "/sse?topic=a&ticket=", "/sse?topic=a&after=", "/topics/a/messages?before="] {
-            let answer = client.refused(&url, &format!("{path}{CANARY}")).await;
-            assert!(matches!(answer.status, 400 | 401), "{answer:?}");
+            let response = client.wait_until_refused(&url, &format!("{path}{CANARY}")).await;
+            assert!(matches!(response.status, 400 | 401), "{response:?}");
         }
         let forged = good.replace(&signature, CANARY);
         for (header, value) in [
@@ -270,13 +271,13 @@ async fn secrets_and_payloads_never_reach_the_log() {
             send(Method::GET, "/metrics", header, &value, String::new()).await.expect(401);
         }
         let stream = client.request(Method::GET, &format!("{url}/sse?topic=public:x&_={CANARY}"));
-        let stream = stream.header("last-event-id", CANARY).send().await.expect("an answer");
+        let stream = stream.header("last-event-id", CANARY).send().await.expect("a response");
         assert_eq!(stream.status().as_u16(), 200);
     }
     // An invalid secret isn't logged either.
     fs::write(path("secret"), format!("{CANARY}\n{CANARY}")).expect("written");
     for node in &cluster.nodes {
-        until("the node keeps its keys", async || node.log().contains("keeping the old ones").then_some(())).await;
+        wait_until("the node keeps its keys", async || node.log().contains("keeping the old ones").then_some(())).await;
     }
     for node in &mut cluster.nodes {
         node.stop().await;

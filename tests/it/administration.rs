@@ -3,19 +3,20 @@
 use serde_json::{Value, json};
 
 use crate::cluster::{
-    Cluster, Node, Publisher, ReservedAddress, STABLE_LEADER, Seen, Subscriber, Subscription, View, copy_dir, until,
+    Cluster, ClusterView, Node, Observation, Publisher, ReservedAddress, STABLE_LEADER, Subscriber, Subscription,
+    copy_dir, wait_until,
 };
 
 /// The exit code by which a service manager knows not to restart a removed node.
 const REMOVED: Option<i32> = Some(3);
 
 fn id(cluster: &Cluster, node: usize) -> String {
-    cluster.nodes[node].started().node.to_string()
+    cluster.nodes[node].ready_info().node.to_string()
 }
 
 /// Waits until a command is refused with this error code. Other transient errors may come first.
-async fn is_refused(node: &Node, args: &[&str], problem: &str) {
-    until(&format!("{args:?} is refused: {problem}"), async || {
+async fn wait_until_refused(node: &Node, args: &[&str], problem: &str) {
+    wait_until(&format!("{args:?} is refused: {problem}"), async || {
         let (code, text) = node.try_admin(args).await;
         assert_eq!(code, Some(1), "{args:?}: {text}");
         text.contains(&format!("({problem})")).then_some(())
@@ -42,15 +43,15 @@ async fn any_node_shows_the_cluster_and_can_transfer_leadership() {
 
     let table = cluster.nodes[0].admin(&["status"]).await;
     for node in &cluster.nodes {
-        let started = node.started();
+        let started = node.ready_info();
         let line = table.lines().find(|line| line.starts_with(&started.node.to_string())).expect("a line");
         assert!(line.contains(&started.url) && line.contains(&started.peer), "{line}");
     }
     let json = cluster.nodes[1].admin(&["status", "--output", "json"]).await;
     let view: Value = serde_json::from_str(&json).expect("JSON");
-    let own = json!(cluster.nodes[1].started().node);
+    let own = json!(cluster.nodes[1].ready_info().node);
     assert_eq!((&view["node"], view["nodes"].as_array().map(Vec::len)), (&own, Some(3)));
-    is_refused(&cluster.nodes[0], &["transfer-leader", "9"], "node-not-found").await;
+    wait_until_refused(&cluster.nodes[0], &["transfer-leader", "9"], "node-not-found").await;
 }
 
 #[tokio::test]
@@ -60,7 +61,7 @@ async fn a_removed_node_stops_and_is_refused_until_it_joins_as_a_new_one() {
     client.ensure_topic(cluster.url(0), "orders").await;
     let mut messages = client.publish_all(cluster.url(0), "orders", 0..10).await;
     let leader = cluster.leader().await;
-    // A follower, and then the leader, which is down and learns of its removal only when it restarts.
+    // A follower, and then the leader, which can't be removed while it is down and is restarted first.
     let mut alive: Vec<usize> = vec![0, 1, 2];
     for (gone, is_down) in [((leader + 1) % 3, false), (leader, true)] {
         let old = id(&cluster, gone);
@@ -78,25 +79,25 @@ async fn a_removed_node_stops_and_is_refused_until_it_joins_as_a_new_one() {
         }
         cluster.nodes[via].admin(&["remove", &old]).await;
         cluster.nodes[via].admin(&["remove", &old]).await;
-        let (code, text) = cluster.nodes[gone].exits().await;
+        let (code, text) = cluster.nodes[gone].wait_for_exit().await;
         assert!(code == REMOVED && text.contains("was removed from its cluster"), "{text}");
         // It can't restart with its old data either.
-        assert_eq!(cluster.nodes[gone].fails_to_start().await.0, REMOVED);
+        assert_eq!(cluster.nodes[gone].start_expecting_exit().await.0, REMOVED);
         messages.push(client.publish(cluster.url(via), "orders", json!(old)).await);
     }
     let last = alive[0];
     let only = id(&cluster, last);
-    is_refused(&cluster.nodes[last], &["remove", &only], "last-voter").await;
-    client.sees(cluster.url(last), "itself alone", |view| view.nodes.len() == 1).await;
+    wait_until_refused(&cluster.nodes[last], &["remove", &only], "last-voter").await;
+    client.wait_for_view(cluster.url(last), "a single node", |view| view.nodes.len() == 1).await;
 
-    let peer = cluster.nodes[last].started().peer.clone();
+    let peer = cluster.nodes[last].ready_info().peer.clone();
     for gone in (0..3).filter(|node| *node != last) {
         cluster.nodes[gone].wipe();
         cluster.nodes[gone].set_arguments(&["--join", &peer]);
         assert!(cluster.nodes[gone].start().await.node > 3);
     }
-    cluster.all_see("three voters", |view| view.voters() == 3 && view.nodes.len() == 3).await;
-    cluster.all_store("orders", &messages).await;
+    cluster.wait_for_views("three voters", |view| view.voters() == 3 && view.nodes.len() == 3).await;
+    cluster.wait_until_replicated("orders", &messages).await;
 }
 
 #[tokio::test]
@@ -108,11 +109,11 @@ async fn a_leader_that_is_removed_transfers_leadership_first() {
     client.ensure_topic(cluster.url(via), "orders").await;
     let mut messages = client.publish_all(cluster.url(via), "orders", 0..10).await;
     cluster.nodes[leader].admin(&["remove", &id(&cluster, leader)]).await;
-    assert_eq!(cluster.nodes[leader].exits().await.0, REMOVED);
+    assert_eq!(cluster.nodes[leader].wait_for_exit().await.0, REMOVED);
     messages.extend(client.publish_all(cluster.url(via), "orders", 10..20).await);
     for node in [via, (leader + 2) % 3] {
-        client.sees(cluster.url(node), "two voters", |view| view.voters() == 2 && view.nodes.len() == 2).await;
-        client.stores(cluster.url(node), "orders", &messages).await;
+        client.wait_for_view(cluster.url(node), "two voters", |view| view.voters() == 2 && view.nodes.len() == 2).await;
+        client.wait_until_stored(cluster.url(node), "orders", &messages).await;
     }
 }
 
@@ -126,22 +127,24 @@ async fn changes_that_would_cost_the_majority_are_refused_and_dead_nodes_are_rep
     let (dead, alive) = ((leader + 1) % 3, (leader + 2) % 3);
     let (dead_id, alive_id) = (id(&cluster, dead), id(&cluster, alive));
     cluster.nodes[dead].kill();
-    is_refused(&cluster.nodes[leader], &["remove", &alive_id], "quorum-at-risk").await;
-    is_refused(&cluster.nodes[alive], &["transfer-leader", &dead_id], "not-caught-up").await;
-    is_refused(&cluster.nodes[alive], &["promote", "77"], "node-not-found").await;
+    wait_until_refused(&cluster.nodes[leader], &["remove", &alive_id], "quorum-at-risk").await;
+    wait_until_refused(&cluster.nodes[alive], &["transfer-leader", &dead_id], "not-caught-up").await;
+    wait_until_refused(&cluster.nodes[alive], &["promote", "77"], "node-not-found").await;
 
     cluster.nodes[alive].admin(&["remove", &dead_id]).await;
-    let peer = cluster.nodes[leader].started().peer.clone();
+    let peer = cluster.nodes[leader].ready_info().peer.clone();
     let new = cluster.add(&["--join", &peer]).await;
-    assert!(cluster.nodes[new].started().node > 3);
+    assert!(cluster.nodes[new].ready_info().node > 3);
     for node in [leader, alive, new] {
-        client.sees(cluster.url(node), "three voters", |view| view.voters() == 3 && view.nodes.len() == 3).await;
+        client
+            .wait_for_view(cluster.url(node), "three voters", |view| view.voters() == 3 && view.nodes.len() == 3)
+            .await;
         messages.push(client.publish(cluster.url(node), "orders", json!(node)).await);
     }
     for node in [leader, alive, new] {
-        client.stores(cluster.url(node), "orders", &messages).await;
+        client.wait_until_stored(cluster.url(node), "orders", &messages).await;
     }
-    assert_eq!(cluster.nodes[dead].fails_to_start().await.0, REMOVED);
+    assert_eq!(cluster.nodes[dead].start_expecting_exit().await.0, REMOVED);
 }
 
 #[tokio::test]
@@ -150,27 +153,27 @@ async fn a_learner_replicates_without_a_vote_until_it_is_promoted() {
     let client = cluster.client.clone();
     client.ensure_topic(cluster.url(0), "orders").await;
     let help = cluster.nodes[0].admin(&["add", "--learner"]).await;
-    let line = help.lines().find_map(|line| line.trim().strip_prefix("repl ")).expect("a line to start it with");
+    let line = help.lines().find_map(|line| line.trim().strip_prefix("repl ")).expect("a start command");
     let learner = cluster.add(&line.split(' ').collect::<Vec<_>>()).await;
     let learner_id = id(&cluster, learner);
     let messages = client.publish_all(cluster.url(learner), "orders", 0..100).await;
-    cluster.all_store("orders", &messages).await;
+    cluster.wait_until_replicated("orders", &messages).await;
     // A node that isn't a learner would have a vote by now.
-    let is_learner = |view: &View| view.nodes.len() == 2 && view.voters() == 1;
-    cluster.all_see("a learner", is_learner).await;
-    is_refused(&cluster.nodes[0], &["transfer-leader", &learner_id], "not-voter").await;
+    let is_learner = |view: &ClusterView| view.nodes.len() == 2 && view.voters() == 1;
+    cluster.wait_for_views("a learner", is_learner).await;
+    wait_until_refused(&cluster.nodes[0], &["transfer-leader", &learner_id], "not-voter").await;
     assert_eq!(cluster.nodes[learner].stop().await, Some(0));
     cluster.nodes[learner].start().await;
 
     cluster.nodes[learner].admin(&["promote", &learner_id]).await;
-    cluster.all_see("two voters", |view| view.voters() == 2).await;
+    cluster.wait_for_views("two voters", |view| view.voters() == 2).await;
     // It stays a voter although the arguments still say `--learner`, also at a new address.
     assert_eq!(cluster.nodes[learner].stop().await, Some(0));
     cluster.nodes[learner].set_arguments(&["--learner", "--listen", "127.0.0.1:0", "--peer-listen", "127.0.0.1:0"]);
     cluster.nodes[learner].start().await;
     let url = cluster.url(learner).to_owned();
     cluster
-        .all_see("it moved", |view| view.voters() == 2 && view.nodes.iter().any(|node| node.client_url == url))
+        .wait_for_views("it moved", |view| view.voters() == 2 && view.nodes.iter().any(|node| node.client_url == url))
         .await;
 }
 
@@ -186,7 +189,7 @@ async fn a_copy_of_a_node_does_not_start_while_the_original_runs() {
     copy_dir(&cluster.nodes[copied].data_dir(), &cluster.nodes[copy].data_dir());
     let original = cluster.nodes[copied].start().await;
 
-    let (code, text) = cluster.nodes[copy].fails_to_start().await;
+    let (code, text) = cluster.nodes[copy].start_expecting_exit().await;
     assert!(
         code == Some(1) && text.contains(&format!("another process runs as this node, at {}", original.peer)),
         "{text}"
@@ -199,14 +202,14 @@ async fn a_copy_of_a_node_does_not_start_while_the_original_runs() {
     assert_eq!(now.node, original.node);
     let others: Vec<usize> = (0..3).filter(|node| *node != copied).collect();
     for node in &others {
-        let is_there = |view: &View| view.nodes.iter().any(|member| member.peer_addr == now.peer);
-        client.sees(cluster.url(*node), "the copy", is_there).await;
+        let is_there = |view: &ClusterView| view.nodes.iter().any(|member| member.peer_addr == now.peer);
+        client.wait_for_view(cluster.url(*node), "the copy", is_there).await;
     }
-    let (code, text) = cluster.nodes[copied].fails_to_start().await;
+    let (code, text) = cluster.nodes[copied].start_expecting_exit().await;
     assert!(code == Some(1) && text.contains(&format!("another process runs as this node, at {}", now.peer)), "{text}");
     messages.push(client.publish(cluster.url(copy), "orders", json!("in its place")).await);
     for node in others.into_iter().chain([copy]) {
-        client.stores(cluster.url(node), "orders", &messages).await;
+        client.wait_until_stored(cluster.url(node), "orders", &messages).await;
     }
 }
 
@@ -215,46 +218,46 @@ async fn a_cluster_grows_to_five_nodes_and_shrinks_to_one_under_load() {
     let mut cluster = Cluster::without_nodes(&[]);
     cluster.add(&["--bootstrap"]).await;
     let client = cluster.client.clone();
-    client.ensure_topic_keeping(cluster.url(0), "orders", 1_000_000).await;
+    client.ensure_topic_with_retention(cluster.url(0), "orders", 1_000_000).await;
     let (first_node, survivor) = (cluster.url(0).to_owned(), ReservedAddress::new());
     let both = [first_node.clone(), format!("http://{}", survivor.address)];
     let both = both.each_ref().map(String::as_str);
     let first_subscriber = Subscriber::start(&client, Subscription::new(both, "/topics/orders/sse?after=earliest"));
     let mut publishers: Vec<_> = (0..3).map(|_| Publisher::start(&client, cluster.urls(), "orders")).collect();
 
-    let peer = cluster.nodes[0].started().peer.clone();
+    let peer = cluster.nodes[0].ready_info().peer.clone();
     cluster.add(&["--join", &peer, "--listen", &survivor.address]).await;
     for size in [3, 5] {
         while cluster.nodes.len() < size {
             cluster.join().await;
         }
-        cluster.all_see("all vote", |view| view.voters() == size).await;
+        cluster.wait_for_views("all vote", |view| view.voters() == size).await;
         for publisher in &mut publishers {
             publisher.set_nodes(cluster.urls());
-            publisher.publishes(20).await;
+            publisher.wait_for_acks(20).await;
         }
     }
     let last_subscriber = Subscription::new([cluster.url(4), both[1]], "/sse?match=**&after=earliest");
     let last_subscriber = Subscriber::start(&client, last_subscriber);
-    last_subscriber.event("repl.ready").await;
+    last_subscriber.wait_for_event("repl.ready").await;
     for gone in [4, 3, 2, 0] {
         cluster.nodes[1].admin(&["remove", &id(&cluster, gone)]).await;
-        assert_eq!(cluster.nodes[gone].exits().await.0, REMOVED);
+        assert_eq!(cluster.nodes[gone].wait_for_exit().await.0, REMOVED);
         for publisher in &mut publishers {
-            publisher.publishes(20).await;
+            publisher.wait_for_acks(20).await;
         }
     }
-    client.sees(cluster.url(1), "itself alone", |view| view.nodes.len() == 1 && view.voters() == 1).await;
+    client.wait_for_view(cluster.url(1), "a single node", |view| view.nodes.len() == 1 && view.voters() == 1).await;
 
     let mut acknowledged = Vec::new();
     for publisher in publishers {
         acknowledged.extend(publisher.stop().await);
     }
     acknowledged.sort_by_key(|message| message.seq);
-    client.stores(cluster.url(1), "orders", &acknowledged).await;
+    client.wait_until_stored(cluster.url(1), "orders", &acknowledged).await;
     for subscriber in [first_subscriber, last_subscriber] {
-        subscriber.has_seen(&acknowledged).await;
-        let opened = subscriber.seen().iter().filter(|seen| **seen == Seen::Opened).count();
+        subscriber.assert_receives(&acknowledged).await;
+        let opened = subscriber.seen().iter().filter(|seen| **seen == Observation::Opened).count();
         assert_eq!(opened, 2, "one reconnect, when its node had to go");
     }
 }

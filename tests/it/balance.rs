@@ -2,11 +2,11 @@
 
 use serde_json::json;
 
-use crate::cluster::{Cluster, Seen, Subscriber, Subscription, View, until};
+use crate::cluster::{Cluster, ClusterView, Observation, Subscriber, Subscription, wait_until};
 
 const STREAMS: usize = 60;
 
-fn connections(view: &View, id: u64) -> u64 {
+fn connections(view: &ClusterView, id: u64) -> u64 {
     let node = view.nodes.iter().find(|node| node.id == id);
     node.map_or(0, |node| node.connections)
 }
@@ -22,20 +22,20 @@ async fn streams_move_from_an_overloaded_node_and_miss_nothing() {
     for number in 0..STREAMS {
         let nodes = [&urls[0], &urls[1 + number % 2]].map(String::as_str);
         let subscriber = Subscriber::start(&client, Subscription::new(nodes, "/topics/orders/sse?after=earliest"));
-        subscriber.event("repl.ready").await;
+        subscriber.wait_for_event("repl.ready").await;
         subscribers.push(subscriber);
     }
 
-    let overloaded = cluster.nodes[0].started().node;
-    let is_overloaded = |view: &View| connections(view, overloaded) >= STREAMS as u64;
+    let overloaded = cluster.nodes[0].ready_info().node;
+    let is_overloaded = |view: &ClusterView| connections(view, overloaded) >= STREAMS as u64;
     for url in &urls {
-        client.sees(url, "all streams are on one node", is_overloaded).await;
+        client.wait_for_view(url, "all streams are on one node", is_overloaded).await;
     }
     let offered = async || {
-        let answer = client.get(&urls[1], "/cluster/nodes?for=stream").await.expect(200);
-        answer.json()["nodes"].as_array().expect("a list").iter().map(|node| node["id"].clone()).collect::<Vec<_>>()
+        let response = client.get(&urls[1], "/cluster/nodes?for=stream").await.expect(200);
+        response.json()["nodes"].as_array().expect("a list").iter().map(|node| node["id"].clone()).collect::<Vec<_>>()
     };
-    until("all nodes are offered", async || (offered().await.len() == 3).then_some(())).await;
+    wait_until("all nodes are offered", async || (offered().await.len() == 3).then_some(())).await;
     for _ in 0..20 {
         assert_ne!(offered().await.first(), Some(&json!(overloaded)), "the overloaded node is not offered first");
     }
@@ -44,9 +44,9 @@ async fn streams_move_from_an_overloaded_node_and_miss_nothing() {
     for number in 5..25 {
         messages.push(client.publish(&urls[1], "orders", json!(number)).await);
     }
-    client.sees(&urls[1], "streams have moved", |view| connections(view, overloaded) < 45).await;
+    client.wait_for_view(&urls[1], "streams have moved", |view| connections(view, overloaded) < 45).await;
     for subscriber in &subscribers {
-        subscriber.has_seen(&messages).await;
+        subscriber.assert_receives(&messages).await;
     }
     let moved =
         subscribers.iter().filter(|subscriber| subscriber.events().iter().any(|event| event.kind == "repl.move"));
@@ -54,11 +54,14 @@ async fn streams_move_from_an_overloaded_node_and_miss_nothing() {
     let moved = moved.count();
     assert!((15..STREAMS).contains(&moved), "{moved} of {STREAMS} were told to move");
     let ended = subscribers.iter().filter(|subscriber| {
-        subscriber.seen().iter().any(|seen| matches!(seen, Seen::Closed { graceful: true, within_event: false, .. }))
+        subscriber
+            .seen()
+            .iter()
+            .any(|seen| matches!(seen, Observation::Closed { graceful: true, mid_event: false, .. }))
     });
     assert!(ended.count() <= moved, "streams that stay are not interrupted");
 
-    let members = client.view(&urls[1]).await.expect("it serves").nodes;
+    let members = client.view(&urls[1]).await.expect("a view").nodes;
     assert!(members.iter().all(|member| member.cores > 0), "{members:?}");
     let refused = client.get(&urls[1], "/cluster/nodes?for=ever").await;
     assert!(refused.expect(400).text.contains("`stream`"));

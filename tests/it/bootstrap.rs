@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::json;
 
-use crate::cluster::{Cluster, Node, ReservedAddress, View, until};
+use crate::cluster::{Cluster, ClusterView, Node, ReservedAddress, wait_until};
 
 /// Nodes with the same arguments except for their addresses.
 struct Peers {
@@ -43,20 +43,20 @@ impl Peers {
     }
 
     /// Waits until all nodes serve, and asserts that they form one cluster with this many voters, which accepts writes.
-    async fn form_one_cluster(&mut self, voters: usize) {
+    async fn assert_one_cluster(&mut self, voters: usize) {
         let mut clusters = BTreeSet::new();
         for node in &mut self.cluster.nodes {
-            clusters.insert(node.serves().await.cluster);
+            clusters.insert(node.wait_until_serving().await.cluster);
         }
         assert_eq!(clusters.len(), 1, "{clusters:?}");
         let is_voter = |role: &str| role == "leader" || role == "follower";
         self.cluster
-            .all_see(&format!("{voters} voters"), |view| view.ids(|node| is_voter(&node.role)).len() == voters)
+            .wait_for_views(&format!("{voters} voters"), |view| view.ids(|node| is_voter(&node.role)).len() == voters)
             .await;
         let client = self.cluster.client.clone();
         client.ensure_topic(self.cluster.url(0), "orders").await;
         let message = client.publish(self.cluster.url(0), "orders", json!("first")).await;
-        self.cluster.all_store("orders", &[message]).await;
+        self.cluster.wait_until_replicated("orders", &[message]).await;
     }
 }
 
@@ -65,40 +65,40 @@ async fn three_nodes_that_start_together_form_one_cluster_and_a_fourth_joins_it(
     let mut nodes = Peers::of(4, 3);
     nodes.spawn(0..3);
     for number in 0..3 {
-        nodes.node(number).serves().await;
+        nodes.node(number).wait_until_serving().await;
     }
-    let ids: BTreeSet<u64> = (0..3).map(|number| nodes.node(number).started().node).collect();
+    let ids: BTreeSet<u64> = (0..3).map(|number| nodes.node(number).ready_info().node).collect();
     assert_eq!(ids, BTreeSet::from([1, 2, 3]));
 
     nodes.spawn([3]);
-    assert!(nodes.node(3).serves().await.node > 3);
-    nodes.form_one_cluster(4).await;
+    assert!(nodes.node(3).wait_until_serving().await.node > 3);
+    nodes.assert_one_cluster(4).await;
 }
 
 #[tokio::test]
 async fn a_cluster_forms_only_once_all_expected_nodes_are_there() {
     let mut nodes = Peers::of(3, 3);
     nodes.spawn([2]);
-    nodes.node(2).logs("1 of 3 nodes are here").await;
+    nodes.node(2).wait_for_log("1 of 3 nodes are here").await;
     nodes.spawn([0]);
-    nodes.node(0).logs("2 of 3 nodes are here").await;
-    nodes.node(2).logs("2 of 3 nodes are here").await;
+    nodes.node(0).wait_for_log("2 of 3 nodes are here").await;
+    nodes.node(2).wait_for_log("2 of 3 nodes are here").await;
     assert!(!nodes.node(0).is_ready() && !nodes.node(2).is_ready());
     nodes.spawn([1]);
-    nodes.form_one_cluster(3).await;
+    nodes.assert_one_cluster(3).await;
 }
 
 #[tokio::test]
 async fn a_node_that_dies_during_bootstrap_is_waited_for() {
     let mut nodes = Peers::of(3, 3);
     nodes.spawn(0..2);
-    nodes.node(0).logs("2 of 3 nodes are here").await;
+    nodes.node(0).wait_for_log("2 of 3 nodes are here").await;
     nodes.node(1).kill();
     nodes.spawn([2]);
-    nodes.node(2).logs("2 of 3 nodes are here").await;
+    nodes.node(2).wait_for_log("2 of 3 nodes are here").await;
     assert!(!nodes.node(0).is_ready() && !nodes.node(2).is_ready());
     nodes.spawn([1]);
-    nodes.form_one_cluster(3).await;
+    nodes.assert_one_cluster(3).await;
 }
 
 /// The files mark three steps: the node has accepted the proposed cluster, has saved its identity, and serves.
@@ -110,10 +110,11 @@ async fn one_cluster_forms_whichever_node_is_killed_during_bootstrap() {
             nodes.spawn(0..3);
             let marker = nodes.node(victim).data_dir().join(file);
             let node = nodes.node(victim).data_dir().join("node.json");
-            until("the node has reached this step", async || (marker.exists() || node.exists()).then_some(())).await;
+            wait_until("the node has reached this step", async || (marker.exists() || node.exists()).then_some(()))
+                .await;
             nodes.node(victim).kill();
             nodes.spawn([victim]);
-            nodes.form_one_cluster(3).await;
+            nodes.assert_one_cluster(3).await;
         }
     }
 }
@@ -122,16 +123,16 @@ async fn one_cluster_forms_whichever_node_is_killed_during_bootstrap() {
 async fn a_node_that_lost_its_disk_never_bootstraps_a_second_cluster() {
     let mut nodes = Peers::of(3, 3);
     nodes.spawn(0..3);
-    nodes.form_one_cluster(3).await;
+    nodes.assert_one_cluster(3).await;
     // The node with the lowest address proposes the cluster.
-    let first = (0..3).min_by_key(|number| nodes.addresses[*number].address.clone()).expect("three");
+    let first = (0..3).min_by_key(|number| nodes.addresses[*number].address.clone()).expect("three nodes");
     let others: Vec<usize> = (0..3).filter(|number| *number != first).collect();
-    let cluster = nodes.node(first).started().cluster.clone();
+    let cluster = nodes.node(first).ready_info().cluster.clone();
 
     (0..3).for_each(|number| nodes.node(number).kill());
     nodes.node(first).wipe();
     nodes.spawn([first]);
-    until("it waits for the others again", async || {
+    wait_until("the node waits for the others again", async || {
         let log = nodes.node(first).log();
         log.rsplit_once("serving").filter(|(_, since)| since.contains("1 of 3 nodes are here")).map(drop)
     })
@@ -140,18 +141,18 @@ async fn a_node_that_lost_its_disk_never_bootstraps_a_second_cluster() {
 
     nodes.spawn(others.iter().copied());
     for number in [first, others[0], others[1]] {
-        assert_eq!(nodes.node(number).serves().await.cluster, cluster);
+        assert_eq!(nodes.node(number).wait_until_serving().await.cluster, cluster);
     }
-    assert!(nodes.node(first).started().node > 3, "it joins as a new node");
-    nodes.cluster.all_see("three voters", |view| view.ids(|node| node.role != "learner").len() == 3).await;
+    assert!(nodes.node(first).ready_info().node > 3, "it joins as a new node");
+    nodes.cluster.wait_for_views("three voters", |view| view.ids(|node| node.role != "learner").len() == 3).await;
 }
 
 #[tokio::test]
 async fn nodes_that_all_return_at_new_addresses_find_each_other() {
     let mut nodes = Peers::of(3, 3);
     nodes.spawn(0..3);
-    nodes.form_one_cluster(3).await;
-    let ids: Vec<u64> = (0..3).map(|number| nodes.node(number).started().node).collect();
+    nodes.assert_one_cluster(3).await;
+    let ids: Vec<u64> = (0..3).map(|number| nodes.node(number).ready_info().node).collect();
     (0..3).for_each(|number| nodes.node(number).kill());
 
     // Two of them now have the former addresses of others.
@@ -161,12 +162,13 @@ async fn nodes_that_all_return_at_new_addresses_find_each_other() {
     nodes.spawn(0..3);
     let mut members = BTreeSet::new();
     for (number, id) in ids.into_iter().enumerate() {
-        let started = nodes.node(number).serves().await;
+        let started = nodes.node(number).wait_until_serving().await;
         assert_eq!(started.node, id);
         members.insert((id, started.peer.clone()));
     }
-    let listed = |view: &View| view.nodes.iter().map(|node| (node.id, node.peer_addr.clone())).collect::<BTreeSet<_>>();
-    nodes.cluster.all_see("the new addresses", |view| listed(view) == members).await;
+    let listed =
+        |view: &ClusterView| view.nodes.iter().map(|node| (node.id, node.peer_addr.clone())).collect::<BTreeSet<_>>();
+    nodes.cluster.wait_for_views("the new addresses", |view| listed(view) == members).await;
     nodes.cluster.client.publish(nodes.cluster.url(0), "orders", json!("second")).await;
 }
 
@@ -178,6 +180,6 @@ async fn nodes_that_expect_different_sizes_form_no_cluster() {
     cluster.prepare(&["--peer-listen", &first.address, "--bootstrap-expect", "2", "--join", &all]);
     cluster.prepare(&["--peer-listen", &second.address, "--bootstrap-expect", "3", "--join", &all]);
     cluster.nodes.iter_mut().for_each(Node::spawn);
-    cluster.nodes[0].logs("give all nodes the same").await;
+    cluster.nodes[0].wait_for_log("give all nodes the same").await;
     assert!(!cluster.nodes[0].is_ready());
 }

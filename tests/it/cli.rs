@@ -57,11 +57,11 @@ impl Running {
     fn stop(self, signal: &str) -> Option<i32> {
         let kill = format!("kill -{signal} {}", self.child.id());
         assert!(Command::new("sh").args(["-c", &kill]).status().expect("a shell").success());
-        self.exits()
+        self.wait_for_exit()
     }
 
     /// Waits until the program exits. Returns its exit code.
-    pub(crate) fn exits(mut self) -> Option<i32> {
+    pub(crate) fn wait_for_exit(mut self) -> Option<i32> {
         loop {
             match self.lines.recv_timeout(DEADLINE) {
                 Ok(_) => {}
@@ -111,12 +111,12 @@ fn completion_scripts_work_in_their_shells() {
         assert_eq!(output.status.code(), Some(0));
         printed(output)
     };
-    // Bash loads it, and it completes commands and flags.
+    // Bash loads it, and it completes commands and flags. `--patience` is the retry timeout.
     let args =
         "source /dev/stdin; COMP_WORDS=(repl topic list --p); COMP_CWORD=3; _repl repl --p list; echo ${COMPREPLY[@]}";
     let mut bash = Command::new("bash").args(["-c", args]).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
     let bash = bash.as_mut().expect("bash");
-    bash.stdin.take().expect("a pipe").write_all(script("bash").as_bytes()).expect("it reads");
+    bash.stdin.take().expect("a pipe").write_all(script("bash").as_bytes()).expect("written");
     let mut completed = String::new();
     bash.stdout.take().expect("a pipe").read_to_string(&mut completed).expect("UTF-8");
     assert!(bash.wait().expect("it ends").success());
@@ -135,7 +135,7 @@ fn completion_scripts_work_in_their_shells() {
 #[test]
 fn invalid_arguments_are_explained_and_exit_with_2() {
     let secret = tempfile::NamedTempFile::new().expect("a temporary file");
-    let secret = secret.path().to_str().expect("a path of ASCII");
+    let secret = secret.path().to_str().expect("a UTF-8 path");
     let long = format!("/run/{}.sock", "x".repeat(100));
     let usage_errors: [&[&str]; 22] = [
         &["--lisen", "127.0.0.1:1"],
@@ -173,7 +173,7 @@ fn invalid_arguments_are_explained_and_exit_with_2() {
 #[test]
 fn a_failed_start_names_the_setting_to_change_and_exits_with_1() {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let path = |name: &str| directory.path().join(name).to_str().expect("a path of ASCII").to_owned();
+    let path = |name: &str| directory.path().join(name).to_str().expect("a UTF-8 path").to_owned();
     let taken = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let taken = taken.local_addr().expect("an address").to_string();
     fs::write(path("file"), "something else").expect("written");
@@ -217,7 +217,7 @@ fn unknown_environment_variables_are_refused() {
 fn a_node_prints_its_address_and_shuts_down_cleanly_on_a_signal() {
     for signal in ["INT", "TERM"] {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let path = |name: &str| directory.path().join(name).to_str().expect("a path of ASCII").to_owned();
+        let path = |name: &str| directory.path().join(name).to_str().expect("a UTF-8 path").to_owned();
         // Once it serves, a node writes its addresses and ids to the `--ready-file`.
         let (ready, data) = (path("ready.json"), path("data"));
         fs::write(&ready, "of an earlier start").expect("written");
@@ -276,7 +276,7 @@ async fn key_presses_add_and_kill_nodes_of_a_development_cluster() {
     let mut command = repl(&args);
     let mut cluster = Running::start(command.env("TMPDIR", temporary.path()).stdin(Stdio::piped()));
     let mut keys = cluster.child.stdin.take().expect("a pipe");
-    let mut press = move |key: &str| keys.write_all(key.as_bytes()).expect("it reads");
+    let mut press = move |key: &str| keys.write_all(key.as_bytes()).expect("written");
     cluster.read_until(&format!("node 2 is ready at {}", url(2)));
     let banner = cluster.read_until("/topics/hello");
     assert!(banner.contains(&format!("console  {}/console", url(1))), "{banner}");
@@ -298,12 +298,12 @@ async fn key_presses_add_and_kill_nodes_of_a_development_cluster() {
     messages.push(client.publish(&url(3), "orders", json!(2)).await);
     press("1");
     cluster.read_until(&format!("node 1 is ready at {}", url(1)));
-    client.stores(&url(1), "orders", &messages).await;
+    client.wait_until_stored(&url(1), "orders", &messages).await;
     press("7");
     cluster.read_until("there is no node 7");
     press("q");
     cluster.read_until("stopping");
-    assert_eq!(cluster.exits(), Some(0));
+    assert_eq!(cluster.wait_for_exit(), Some(0));
     assert_eq!(fs::read_dir(temporary.path()).expect("a directory").count(), 0, "its data is gone");
 }
 

@@ -1,4 +1,4 @@
-//! Clock skew. The "time of the log" is the timestamp that the leader puts on Raft entries; it never goes back.
+//! Clock skew. The leader timestamps Raft entries. That time never goes back, so the log can be ahead of the clocks.
 
 use std::fs;
 
@@ -7,7 +7,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 
 use crate::cli::repl;
-use crate::cluster::{Client, Cluster, STABLE_LEADER, Subscriber, WallClock, until};
+use crate::cluster::{Client, Cluster, STABLE_LEADER, Subscriber, WallClock, wait_until};
 
 const YEAR_SECONDS: i64 = 365 * 86_400;
 
@@ -24,9 +24,9 @@ async fn hours_ahead(client: &Client, node: &str) -> i64 {
     at.duration_since(Timestamp::now()).as_hours()
 }
 
-async fn messages_expire(client: &Client, node: &str) {
+async fn assert_messages_expire(client: &Client, node: &str) {
     let count = async || client.get(node, "/topics/short").await.expect(200).json()["messages"].as_u64();
-    until("all messages have expired", async || (count().await == Some(0)).then_some(())).await;
+    wait_until("all messages have expired", async || (count().await == Some(0)).then_some(())).await;
 }
 
 #[tokio::test]
@@ -42,13 +42,13 @@ async fn a_clock_that_is_wrong_for_a_while_is_reported_and_changes_no_dates() {
     for (ahead, offset) in [(YEAR_SECONDS, "8760h ahead of"), (-YEAR_SECONDS, "8760h behind")] {
         clock.set(ahead);
         assert_eq!(hours_ahead(client, url).await, 0, "{offset}");
-        cluster.nodes[0].logs(&format!("this machine's clock is {offset} the time of the log")).await;
+        cluster.nodes[0].wait_for_log(&format!("this machine's clock is {offset} the time of the log")).await;
         let check = repl(&["check", "--server", url]).output().expect("it runs");
         let text = String::from_utf8_lossy(&check.stdout);
         assert!(text.starts_with(&format!("WARNING: The clock of node 1 is {offset} the time of the log")), "{text}");
         clock.set(0);
         assert_eq!(hours_ahead(client, url).await, 0, "after {offset}");
-        messages_expire(client, url).await;
+        assert_messages_expire(client, url).await;
     }
     assert_eq!(client.metric(url, "repl_clock_offset_seconds").await, Some(0));
 }
@@ -62,14 +62,15 @@ async fn a_leader_whose_clock_is_wrong_from_the_start_uses_those_of_the_others()
     clock.attach(&mut cluster.nodes[0]);
     assert_eq!(cluster.nodes[0].stop().await, Some(0));
     cluster.nodes[0].start().await;
-    let id = cluster.nodes[0].started().node.to_string();
+    let id = cluster.nodes[0].ready_info().node.to_string();
     cluster.nodes[1].admin(&["transfer-leader", &id]).await;
     assert_eq!(cluster.leader().await, 0);
 
     assert_eq!(hours_ahead(&cluster.client, cluster.url(1)).await, 0);
-    messages_expire(&cluster.client, cluster.url(1)).await;
+    assert_messages_expire(&cluster.client, cluster.url(1)).await;
 }
 
+/// Tickets are short-lived credentials for SSE URLs.
 #[tokio::test]
 async fn while_the_log_is_ahead_messages_expire_tickets_work_and_revoked_users_can_sign_in_again() {
     let mut cluster = Cluster::without_nodes(&[]);
@@ -84,7 +85,7 @@ async fn while_the_log_is_ahead_messages_expire_tickets_work_and_revoked_users_c
     clock.set(0);
     let secret = cluster.path("secret");
     fs::write(&secret, "0123456789abcdef0123456789abcdef").expect("written");
-    let secret = secret.to_str().expect("a path of ASCII").to_owned();
+    let secret = secret.to_str().expect("a UTF-8 path").to_owned();
     cluster.nodes[0].set_arguments(&["--token-secret-file", &secret, "--anonymous-publish", "**"]);
     cluster.nodes[0].start().await;
 
@@ -103,13 +104,15 @@ async fn while_the_log_is_ahead_messages_expire_tickets_work_and_revoked_users_c
     };
     let (admin, before) = (token("admin"), token("eve"));
     assert!(hours_ahead(client, url).await >= 8_759);
-    until("all messages have expired", async || (get(&admin).await.expect(200).json()["messages"] == 0).then_some(()))
-        .await;
+    wait_until("all messages have expired", async || {
+        (get(&admin).await.expect(200).json()["messages"] == 0).then_some(())
+    })
+    .await;
 
     post("/revocations", &admin, json!({ "subject": "eve" })).await.expect(204);
     get(&before).await.expect(401);
     // A token's `iat` has a resolution of one second.
-    let after = until("eve can sign in again", async || {
+    let after = wait_until("eve can sign in again", async || {
         let token = token("eve");
         (get(&token).await.status == 200).then_some(token)
     })
@@ -123,5 +126,5 @@ async fn while_the_log_is_ahead_messages_expire_tickets_work_and_revoked_users_c
     get(&after).await.expect(200);
     let stream = Subscriber::live(client, url, &format!("/sse?topic=short&ticket={ticket}")).await;
     let message = client.publish(url, "short", json!("to a ticket")).await;
-    stream.has_seen(&[message]).await;
+    stream.assert_receives(&[message]).await;
 }

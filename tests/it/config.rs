@@ -18,7 +18,7 @@ fn config(args: &[&str], variables: &[(&str, &str)]) -> (Option<i32>, String) {
 #[test]
 fn settings_are_shown_with_their_origin_and_without_secrets() {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let path = |name: &str| directory.path().join(name).to_str().expect("a path of ASCII").to_owned();
+    let path = |name: &str| directory.path().join(name).to_str().expect("a UTF-8 path").to_owned();
     let (file, secret) = (path("repl.toml"), path("secret"));
     fs::write(&secret, "a secret of the cluster").expect("written");
     fs::write(
@@ -63,7 +63,7 @@ fn settings_are_shown_with_their_origin_and_without_secrets() {
 #[test]
 fn config_check_finds_what_a_node_would_refuse() {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let path = |name: &str| directory.path().join(name).to_str().expect("a path of ASCII").to_owned();
+    let path = |name: &str| directory.path().join(name).to_str().expect("a UTF-8 path").to_owned();
     let (file, secret, key) = (path("repl.toml"), path("secret"), path("key.pem"));
     fs::write(&secret, "short").expect("written");
     fs::write(&key, "no key").expect("written");
@@ -84,13 +84,13 @@ fn config_check_finds_what_a_node_would_refuse() {
         assert_eq!(code, Some(2), "{args:?}");
         texts += &format!("$ repl config check {}\n{text}\n", args.join(" "));
     }
-    golden::check("config-faults.txt", &texts.replace(&path(""), ""));
+    golden::check("config-errors.txt", &texts.replace(&path(""), ""));
 
     let (code, document) = config(&["check", "--config", &file, "--output", "json"], &[]);
     let document: Value = serde_json::from_str(&document).expect("JSON");
     assert_eq!((code, &document["valid"]), (Some(2), &json!(false)));
     let errors = document["errors"].as_array().expect("a list");
-    let error = |entry: &Value| entry["error"].as_str().expect("a text").to_owned();
+    let error = |entry: &Value| entry["error"].as_str().expect("a string").to_owned();
     assert!(errors.len() == 2 && errors.iter().map(error).any(|text| text.contains("line 1")), "{document}");
     let (code, document) = config(&["check", "--output", "json"], &[]);
     assert_eq!((code, document.as_str()), (Some(0), "{\"valid\":true}\n"));
@@ -100,7 +100,7 @@ fn config_check_finds_what_a_node_would_refuse() {
 #[test]
 fn config_check_warns_of_an_issuer_whose_tokens_for_other_applications_are_accepted() {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let path = |name: &str| directory.path().join(name).to_str().expect("a path of ASCII").to_owned();
+    let path = |name: &str| directory.path().join(name).to_str().expect("a UTF-8 path").to_owned();
     let (key, secret) = (path("jwk.json"), path("secret"));
     fs::write(&key, r#"{"kty":"OKP","crv":"Ed25519","x":"11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}"#)
         .expect("written");
@@ -115,7 +115,11 @@ fn config_check_warns_of_an_issuer_whose_tokens_for_other_applications_are_accep
         assert_eq!((&document["valid"], document["warnings"].as_array().map(Vec::len)), (&json!(true), Some(1)));
         assert_eq!(check(&["--token-audience", "chat"]).1, valid);
     }
-    assert_eq!(config(&["check", "--token-secret-file", &secret], &[]).1, valid, "shared with nobody");
+    assert_eq!(
+        config(&["check", "--token-secret-file", &secret], &[]).1,
+        valid,
+        "a dedicated secret needs no audience"
+    );
 }
 
 #[test]
@@ -125,7 +129,7 @@ fn the_default_settings_file_is_valid() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let file = directory.path().join("repl.toml");
     fs::write(&file, template.replace("#listen = \"127.0.0.1:7375\"", "listen = \"127.0.0.1:1\"")).expect("written");
-    let file = file.to_str().expect("a path of ASCII");
+    let file = file.to_str().expect("a UTF-8 path");
     assert_eq!(config(&["check", "--config", file], &[]).0, Some(0));
     let (_, shown) = config(&["show", "--config", file], &[]);
     let (_, expected) = config(&["show", "--listen", "127.0.0.1:1"], &[("REPL_CONFIG", "")]);

@@ -89,7 +89,7 @@ fn the_image_matches_the_settings_and_the_toolchain() {
     check(&open);
 
     let manifest = read("Cargo.toml");
-    let msrv = manifest.lines().find_map(|line| line.strip_prefix("rust-version = \"")).expect("there is one");
+    let msrv = manifest.lines().find_map(|line| line.strip_prefix("rust-version = \"")).expect("a rust-version");
     let dockerfile = read("deploy/docker/Dockerfile");
     let builder = dockerfile.split_once("FROM rust:").expect("a builder").1.split_once('-').expect("a version").0;
     let version =
@@ -126,7 +126,7 @@ fn the_nodes_of_the_compose_file_find_each_other() {
     let names: Vec<&str> = services.keys().map(String::as_str).collect();
     for (name, service) in services {
         let own = service["environment"].as_object().expect("variables");
-        let own = own.iter().map(|(name, value)| (name.clone(), value.as_str().expect("a text").to_owned()));
+        let own = own.iter().map(|(name, value)| (name.clone(), value.as_str().expect("a string").to_owned()));
         let variables = variables(own);
         check(&variables);
         assert_eq!(variables["REPL_JOIN"].split(',').collect::<Vec<_>>(), names);
@@ -153,7 +153,7 @@ fn the_pods_of_the_stateful_set_find_each_other() {
     let path = "deploy/kubernetes/repl.yaml";
     let documents = yaml(path);
     let kind = |kind: &str| documents.iter().filter(|document| document["kind"] == kind).collect::<Vec<_>>();
-    let [set] = kind("StatefulSet").try_into().expect("one");
+    let [set] = kind("StatefulSet").try_into().expect("exactly one");
     let pod = &set["spec"]["template"]["spec"];
     let container = &pod["containers"][0];
     let labels = &set["spec"]["template"]["metadata"]["labels"];
@@ -196,7 +196,7 @@ fn the_pods_of_the_stateful_set_find_each_other() {
         (&headless["spec"]["clusterIP"], &headless["spec"]["publishNotReadyAddresses"]),
         (&"None".into(), &true.into())
     );
-    let [budget] = kind("PodDisruptionBudget").try_into().expect("one");
+    let [budget] = kind("PodDisruptionBudget").try_into().expect("exactly one");
     for selector in [&set["spec"]["selector"], &budget["spec"]["selector"]] {
         assert_eq!(&selector["matchLabels"], labels);
     }

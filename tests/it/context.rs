@@ -109,7 +109,7 @@ async fn the_token_of_a_context_is_private_and_sent_only_to_its_servers() {
     assert_eq!(home.run_with(&add, &[], &format!("{token}\n")).0, Some(0));
     assert_eq!(home.run(&["context", "add", "read", "--server", url, "--token-file", path]).0, Some(0));
     assert_eq!(home.run(&["context", "add", "none", "--server", url]).0, Some(0));
-    let mode = |path: &Path| fs::metadata(path).expect("it is there").permissions().mode() & 0o777;
+    let mode = |path: &Path| fs::metadata(path).expect("the file exists").permissions().mode() & 0o777;
     assert_eq!(mode(&home.file()), 0o600);
     assert!(!home.run(&["context", "list"]).1.contains("chmod"));
     fs::set_permissions(home.file(), fs::Permissions::from_mode(0o644)).expect("changed");
@@ -130,6 +130,7 @@ async fn the_token_of_a_context_is_private_and_sent_only_to_its_servers() {
 
     let (_, shown) = home.run(&["context", "show", "kept", "--output", "json"]);
     let shown: Value = serde_json::from_str(&shown).expect("JSON");
+    // `used` marks the current context.
     let expected = json!({
         "name": "kept", "used": true, "servers": [url], "hasToken": true, "tokenFile": null, "caFile": null
     });
@@ -147,13 +148,13 @@ fn concurrent_changes_are_all_kept() {
     let mut slow = add("slow", &["--token-stdin"]);
     let mut token = slow.stdin.take().expect("a pipe");
     // More than a pipe buffers, so the command is reading now.
-    token.write_all(&[b' '; 1 << 20]).expect("it reads");
+    token.write_all(&[b' '; 1 << 20]).expect("written");
     let names: Vec<String> = (0..20).map(|number| format!("quick-{number:02}")).collect();
     let quick: Vec<Child> = names.iter().map(|name| add(name, &[])).collect();
     for mut child in quick {
         assert!(child.wait().expect("it ends").success());
     }
-    token.write_all(b"secret").expect("it reads");
+    token.write_all(b"secret").expect("written");
     drop(token);
     assert!(slow.wait().expect("it ends").success());
     let (_, list) = home.run(&["context", "list", "--output", "json"]);
@@ -176,7 +177,7 @@ fn a_damaged_context_file_is_reported_and_left_alone() {
         assert!(code == Some(2) && text.contains("contexts.toml, line 5: invalid context"), "{args:?}: {text}");
         assert!(!text.contains("half of a tok"), "{text}");
     }
-    assert_eq!(fs::read_to_string(home.file()).expect("it is there"), damaged);
+    assert_eq!(fs::read_to_string(home.file()).expect("the file exists"), damaged);
     // With `--server` the file isn't needed.
     let (code, text) = home.run(&["topic", "list", "--server", "http://127.0.0.1:1", "--patience", "5s"]);
     assert!(code == Some(4) && text.contains("Is a broker running there?"), "{text}");

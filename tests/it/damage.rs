@@ -51,7 +51,7 @@ pub(crate) fn files_by_kind(dir: &Path) -> BTreeMap<String, PathBuf> {
     files.sort();
     let mut kinds = BTreeMap::new();
     for file in files.into_iter().filter(|file| fs::metadata(file).expect("a file").len() > 0) {
-        let name = file.strip_prefix(dir).expect("within").to_str().expect("ASCII").to_owned();
+        let name = file.strip_prefix(dir).expect("a path inside the directory").to_str().expect("ASCII").to_owned();
         if name.starts_with("state-damaged-") {
             continue;
         }
@@ -88,7 +88,7 @@ async fn damage_all(cluster: &mut Cluster, node: usize, messages: &mut Vec<Messa
         for value in 0..5 {
             messages.push(client.publish(cluster.url(via), "orders", json!([value, "x".repeat(1_000)])).await);
         }
-        client.stores(cluster.url(node), "orders", messages).await;
+        client.wait_until_stored(cluster.url(node), "orders", messages).await;
         cluster.nodes[node].kill();
         copy_dir(&data_dir, &intact);
         let Some(file) = files_by_kind(&data_dir).remove(&kind) else {
@@ -98,7 +98,7 @@ async fn damage_all(cluster: &mut Cluster, node: usize, messages: &mut Vec<Messa
         };
         damage.apply(&file);
         let logged = cluster.nodes[node].log().len();
-        let outcome = if cluster.nodes[node].tries_to_start().await {
+        let outcome = if cluster.nodes[node].try_start().await {
             "starts"
         } else {
             let log = cluster.nodes[node].log();
@@ -111,7 +111,7 @@ async fn damage_all(cluster: &mut Cluster, node: usize, messages: &mut Vec<Messa
         };
         let _ = fs::remove_dir_all(&intact);
         outcomes.insert(format!("{damage:?} of {kind}"), outcome);
-        client.stores(cluster.url(node), "orders", messages).await;
+        client.wait_until_stored(cluster.url(node), "orders", messages).await;
     }
     outcomes
 }
@@ -120,7 +120,7 @@ async fn damage_all(cluster: &mut Cluster, node: usize, messages: &mut Vec<Messa
 async fn one_of_three_nodes_with_any_file_damaged_heals_or_refuses_to_start_and_nothing_is_lost() {
     let mut cluster = Cluster::with(3, &ARGUMENTS).await;
     let client = cluster.client.clone();
-    client.ensure_topic_keeping(cluster.url(0), "orders", 100_000).await;
+    client.ensure_topic_with_retention(cluster.url(0), "orders", 100_000).await;
     let mut messages = Vec::new();
     for number in 0..100 {
         messages.push(client.publish(cluster.url(0), "orders", json!([number, "x".repeat(1_000)])).await);
@@ -128,7 +128,7 @@ async fn one_of_three_nodes_with_any_file_damaged_heals_or_refuses_to_start_and_
     let node = cluster.follower().await;
     let outcomes = damage_all(&mut cluster, node, &mut messages).await;
     assert!(outcomes.len() >= 30 && outcomes.values().any(|outcome| *outcome == "refuses"), "{outcomes:#?}");
-    cluster.all_store("orders", &messages).await;
+    cluster.wait_until_replicated("orders", &messages).await;
     cluster.nodes[0].admin(&["verify"]).await;
 }
 
@@ -136,7 +136,7 @@ async fn one_of_three_nodes_with_any_file_damaged_heals_or_refuses_to_start_and_
 async fn a_single_node_with_any_file_damaged_refuses_to_start_or_has_all_it_acknowledged() {
     let mut cluster = Cluster::with(1, &ARGUMENTS).await;
     let client = cluster.client.clone();
-    client.ensure_topic_keeping(cluster.url(0), "orders", 100_000).await;
+    client.ensure_topic_with_retention(cluster.url(0), "orders", 100_000).await;
     let mut messages = client.publish_all(cluster.url(0), "orders", 0..100).await;
     let outcomes = damage_all(&mut cluster, 0, &mut messages).await;
     let segments: Vec<_> = outcomes.iter().filter(|(what, _)| what.contains(".seg")).collect();

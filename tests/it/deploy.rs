@@ -73,7 +73,8 @@ fn systemd_accepts_the_unit() {
     // 100 is a service without any restriction.
     let exposure_max = "--threshold=20";
     let mut security = Command::new("systemd-analyze");
-    let output = security.args(["security", "--offline=true", exposure_max]).arg(&unit).output().expect("it is there");
+    let output =
+        security.args(["security", "--offline=true", exposure_max]).arg(&unit).output().expect("systemd-analyze runs");
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success() && text.contains("Overall exposure level"), "{text}");
 }

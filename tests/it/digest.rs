@@ -9,13 +9,14 @@ use repl::storage::{Log, LogOptions};
 use reqwest::Method;
 use serde_json::json;
 
-use crate::cluster::{Cluster, until};
+use crate::cluster::{Cluster, wait_until};
 
 #[tokio::test]
 async fn replicas_are_identical_during_writes_and_after_restarts_and_replacements() {
+    // Checkpoints are taken and idempotency keys expire during the test.
     let mut cluster = Cluster::with(3, &["--checkpoint-bytes", "16KiB", "--key-max-age", "1s"]).await;
     let client = cluster.client.clone();
-    client.ensure_topic_keeping(cluster.url(0), "short", 3).await;
+    client.ensure_topic_with_retention(cluster.url(0), "short", 3).await;
     client.ensure_topic(cluster.url(0), "orders").await;
     client.ensure_topic(cluster.url(0), "gone").await;
     let publishing = tokio::spawn({
@@ -41,7 +42,7 @@ async fn replicas_are_identical_during_writes_and_after_restarts_and_replacement
     cluster.nodes[2].wipe();
     cluster.nodes[1].start().await;
     cluster.nodes[2].start().await;
-    cluster.all_see("three voters", |view| view.voters() == 3 && view.nodes.len() == 3).await;
+    cluster.wait_for_views("three voters", |view| view.voters() == 3 && view.nodes.len() == 3).await;
     for node in &cluster.nodes {
         let text = node.admin(&["verify"]).await;
         let digests: Vec<_> = text.lines().skip(1).filter_map(|line| line.split_whitespace().last()).collect();
@@ -49,7 +50,7 @@ async fn replicas_are_identical_during_writes_and_after_restarts_and_replacement
     }
 
     cluster.nodes[1].kill();
-    until("the missing node is reported", async || {
+    wait_until("the missing node is reported", async || {
         let (code, text) = cluster.nodes[0].try_admin(&["verify"]).await;
         assert_eq!(code, Some(1), "{text}");
         text.contains("not all nodes could be compared").then_some(())
@@ -73,11 +74,11 @@ async fn a_message_that_differs_on_one_node_is_found() {
     forge(&cluster.nodes[tampered].data_dir().join("log"), b"\"three\"", b"\"seven\"");
     cluster.nodes[tampered].start().await;
     for node in &cluster.nodes {
-        let id = cluster.nodes[tampered].started().node;
+        let id = cluster.nodes[tampered].ready_info().node;
         let found = format!("and {id} have different data");
         // Positions count the messages of all topics.
         let place = "first in topic \"billing\", at position 3";
-        until("the difference is found", async || {
+        wait_until("the difference is found", async || {
             let (code, text) = node.try_admin(&["verify"]).await;
             assert_eq!(code, Some(1), "{text}");
             (text.contains(&found) && text.contains(place)).then_some(())

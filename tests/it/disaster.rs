@@ -9,7 +9,7 @@ use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixListener;
 
-use crate::cluster::{Client, Cluster, Message, Seen, Subscriber, Subscription};
+use crate::cluster::{Client, Cluster, Message, Observation, Subscriber, Subscription};
 use crate::terminal::Terminal;
 
 /// Runs `repl` with these arguments. Returns its exit code and its output.
@@ -29,7 +29,7 @@ fn without_epoch(messages: &[Message]) -> Vec<Message> {
 }
 
 /// Asserts that a stream which resumes in a new cluster, after a message of the old one, gets a gap and then all messages.
-async fn resumes_after_a_gap(client: &Client, url: &str, topic: &str, last: &Message) {
+async fn assert_resumes_after_a_gap(client: &Client, url: &str, topic: &str, last: &Message) {
     let subscriber = Subscriber::start(
         client,
         Subscription {
@@ -39,14 +39,14 @@ async fn resumes_after_a_gap(client: &Client, url: &str, topic: &str, last: &Mes
             messages_per_stream: None,
         },
     );
-    let gap = |seen: &[Seen]| {
-        let events: Vec<_> = seen.iter().filter_map(Seen::as_event).collect();
+    let gap = |seen: &[Observation]| {
+        let events: Vec<_> = seen.iter().filter_map(Observation::as_event).collect();
         let first = events.first()?;
         assert_eq!(first.kind, "repl.gap", "before anything else");
         assert_eq!(first.json()["reason"], "epoch");
         events.iter().any(|event| event.kind == "message").then_some(())
     };
-    subscriber.until("a gap and messages", gap).await;
+    subscriber.wait_until("a gap and messages", gap).await;
 }
 
 #[tokio::test]
@@ -69,7 +69,7 @@ async fn a_backup_taken_under_load_restores_as_a_new_cluster() {
     let (code, text) = backup(&["verify", path]).await;
     assert!(code == Some(0) && text.starts_with("valid backup: 1 topic with "), "{text}");
     assert_eq!(fs::read_dir(directory.path()).expect("a directory").count(), 1, "no temporary file is left");
-    let mode = fs::metadata(&file).expect("it is there").permissions().mode();
+    let mode = fs::metadata(&file).expect("the file exists").permissions().mode();
     assert_eq!(mode & 0o077, 0, "only its owner can read it");
 
     let number = cluster.prepare(&[]);
@@ -80,19 +80,19 @@ async fn a_backup_taken_under_load_restores_as_a_new_cluster() {
     assert!(code == Some(1) && text.contains("is not empty"), "{text}");
     cluster.nodes[number].start().await;
     let node = &cluster.nodes[number];
-    assert_ne!(node.started().cluster, cluster.nodes[0].started().cluster);
+    assert_ne!(node.ready_info().cluster, cluster.nodes[0].ready_info().cluster);
     let messages = client.messages(node.url(), "orders").await.expect("the topic is there");
     let all = without_epoch(&[&before[..], &after].concat());
     assert!(messages.len() >= 50, "it has all messages acknowledged before");
     assert_eq!(without_epoch(&messages), all[..messages.len()], "and later ones without a gap");
-    resumes_after_a_gap(&client, node.url(), "orders", &before[0]).await;
+    assert_resumes_after_a_gap(&client, node.url(), "orders", &before[0]).await;
     // Other nodes can join it.
     client.publish(node.url(), "orders", json!("new")).await;
-    let peer = node.started().peer.clone();
+    let peer = node.ready_info().peer.clone();
     let kept = client.messages(cluster.url(number), "orders").await.expect("the topic is there");
     let joined = cluster.add(&["--join", &peer]).await;
-    client.sees(cluster.url(joined), "two voters", |view| view.voters() == 2 && view.nodes.len() == 2).await;
-    client.stores(cluster.url(joined), "orders", &kept).await;
+    client.wait_for_view(cluster.url(joined), "two voters", |view| view.voters() == 2 && view.nodes.len() == 2).await;
+    client.wait_until_stored(cluster.url(joined), "orders", &kept).await;
     cluster.nodes[joined].admin(&["verify"]).await;
 }
 
@@ -119,7 +119,7 @@ async fn an_invalid_backup_is_refused_and_nothing_is_changed() {
     let path_of_socket = socket.to_str().expect("ASCII");
     let (code, text) = cluster.nodes[0].run(&["backup", "save", path_of_socket, "--force"]).await;
     assert!(code == Some(2) && text.contains("is not a regular file"), "{text}");
-    assert!(fs::metadata(&socket).expect("there").file_type().is_socket());
+    assert!(fs::metadata(&socket).expect("the socket exists").file_type().is_socket());
     // A backup to standard output is the same.
     let mut save = Command::new(env!("CARGO_BIN_EXE_repl"));
     save.env_clear().args(["backup", "save", "-", "--data-dir"]).arg(cluster.nodes[0].data_dir());
@@ -152,7 +152,7 @@ async fn an_invalid_backup_is_refused_and_nothing_is_changed() {
     assert!(code == Some(1) && text.contains("is not empty"), "{text}");
     let (code, _) = repl(&["backup", "save", path, "--force"], &directory.path().join("no-node"));
     assert_eq!(code, Some(4));
-    assert_eq!(fs::read(&file).expect("still there"), intact);
+    assert_eq!(fs::read(&file).expect("the file still exists"), intact);
 }
 
 #[tokio::test]
@@ -161,7 +161,7 @@ async fn the_survivor_of_a_lost_majority_recovers_alone_and_grows_again() {
     let client = cluster.client.clone();
     client.ensure_topic(cluster.url(0), "orders").await;
     let messages = client.publish_all(cluster.url(0), "orders", 0..200).await;
-    cluster.all_store("orders", &messages).await;
+    cluster.wait_until_replicated("orders", &messages).await;
     let survivor = cluster.follower().await;
     let data_dir = cluster.nodes[survivor].data_dir();
     let recover = || repl(&["recover", "--force-new-cluster"], &data_dir);
@@ -176,34 +176,35 @@ async fn the_survivor_of_a_lost_majority_recovers_alone_and_grows_again() {
     let (code, text) = recover();
     assert!(code == Some(0) && text.contains("the only one of its cluster"), "{text}");
 
-    let old = cluster.nodes[survivor].started().cluster.clone();
+    let old = cluster.nodes[survivor].ready_info().cluster.clone();
     assert_ne!(cluster.nodes[survivor].start().await.cluster, old);
     let url = cluster.url(survivor).to_owned();
-    client.sees(&url, "one voter", |view| view.voters() == 1 && view.nodes.len() == 1).await;
+    client.wait_for_view(&url, "one voter", |view| view.voters() == 1 && view.nodes.len() == 1).await;
     let kept = client.messages(&url, "orders").await.expect("the topic is there");
     assert_eq!(without_epoch(&kept), without_epoch(&messages));
-    resumes_after_a_gap(&client, &url, "orders", &messages[100]).await;
+    assert_resumes_after_a_gap(&client, &url, "orders", &messages[100]).await;
     client.publish(&url, "orders", json!("new")).await;
 
     // A node of the old cluster is refused, and has no majority.
     let other = (survivor + 1) % 3;
     cluster.nodes[other].set_arguments(&["--publish-timeout", "500ms"]);
     cluster.nodes[other].spawn();
-    cluster.nodes[other].logs("the caller to another one").await;
+    // The survivor refuses its calls: their cluster ids differ.
+    cluster.nodes[other].wait_for_log("the caller to another one").await;
     let request = client.publish_request(cluster.url(other), "orders", &json!("refused"));
     // 504 if it was still looking for a leader at the timeout.
-    let answer = client.send(request).await;
-    assert!(matches!(answer.status, 503 | 504), "{answer:?}");
+    let response = client.send(request).await;
+    assert!(matches!(response.status, 503 | 504), "{response:?}");
     cluster.nodes[other].kill();
-    let peer = cluster.nodes[survivor].started().peer.clone();
+    let peer = cluster.nodes[survivor].ready_info().peer.clone();
     cluster.nodes[other].set_arguments(&["--join", &peer]);
-    let (code, text) = cluster.nodes[other].fails_to_start().await;
+    let (code, text) = cluster.nodes[other].start_expecting_exit().await;
     assert!(code == Some(2) && text.contains(&format!("belongs to cluster {old}")), "{text}");
     cluster.nodes[other].wipe();
     cluster.nodes[other].start().await;
-    client.sees(&url, "two voters", |view| view.voters() == 2).await;
+    client.wait_for_view(&url, "two voters", |view| view.voters() == 2).await;
     let kept = client.messages(&url, "orders").await.expect("the topic is there");
-    client.stores(cluster.url(other), "orders", &kept).await;
+    client.wait_until_stored(cluster.url(other), "orders", &kept).await;
     cluster.nodes[other].admin(&["verify"]).await;
 }
 
@@ -226,17 +227,17 @@ async fn a_backup_shows_its_progress_on_a_terminal() {
     // A fake node that sends the beginning of a backup and then closes the connection.
     let listener = UnixListener::bind(&socket).expect("bound");
     let mut terminal = Terminal::start(&["backup", "save", &backup, "--admin-socket", &socket]);
-    let (mut node, _) = listener.accept().await.expect("it asks");
+    let (mut node, _) = listener.accept().await.expect("the command connects");
     let mut request = Vec::new();
     while !request.ends_with(b"\r\n\r\n") {
-        assert_ne!(node.read_buf(&mut request).await.expect("it asks"), 0);
+        assert_ne!(node.read_buf(&mut request).await.expect("a request"), 0);
     }
     node.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 1000000000\r\n\r\n").await.expect("sent");
     node.write_all(&vec![0; 3 * 1024 * 1024]).await.expect("sent");
-    terminal.prints(" s, 3 MiB").await;
+    terminal.wait_for_output(" s, 3 MiB").await;
     drop(node);
-    assert_eq!(terminal.exits().await, Some(1));
+    assert_eq!(terminal.wait_for_exit().await, Some(1));
     // The progress is erased before the error.
-    terminal.prints("\r\x1b[Kerror: ").await;
+    terminal.wait_for_output("\r\x1b[Kerror: ").await;
     assert!(!Path::new(&backup).exists());
 }

@@ -80,7 +80,7 @@ fn check(pages: &BTreeMap<String, Page>, page: &Page, label: &str, target: &str)
     }
     // A label in backquotes names a test of the file.
     let test = label.strip_prefix('`').and_then(|label| label.strip_suffix('`')).filter(|_| is_test(&file))?;
-    let text = fs::read_to_string(full_path).expect("a test is text");
+    let text = fs::read_to_string(full_path).expect("a UTF-8 source file");
     let title = if file.ends_with(".rs") { format!("fn {test}(") } else { test.to_owned() };
     (!text.contains(&title)).then(|| format!("{file} has no test {test}"))
 }

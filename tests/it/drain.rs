@@ -3,15 +3,15 @@
 use rustix::process::Signal;
 use serde_json::json;
 
-use crate::cluster::{Cluster, Publisher, Seen, Subscriber, Subscription};
+use crate::cluster::{Cluster, Observation, Publisher, Subscriber, Subscription};
 
 /// Longer than any test, so that a test which waits for its end fails.
 const ENDLESS_DRAIN: [&str; 2] = ["--drain-window", "1h"];
 
-fn closed_between_events(seen: &Seen) -> bool {
+fn closed_between_events(seen: &Observation) -> bool {
     match seen {
-        Seen::Closed { graceful, within_event, .. } => *graceful && !within_event,
-        Seen::Opened | Seen::Event(_) | Seen::Refused { .. } => true,
+        Observation::Closed { graceful, mid_event, .. } => *graceful && !mid_event,
+        Observation::Opened | Observation::Event(_) | Observation::Refused { .. } => true,
     }
 }
 
@@ -30,41 +30,43 @@ async fn a_draining_node_moves_its_streams_and_still_takes_writes() {
         let mut subscribers = Vec::new();
         for path in paths {
             let subscriber = Subscriber::start(&client, Subscription::new(nodes.iter().copied(), path));
-            subscriber.event("repl.ready").await;
+            subscriber.wait_for_event("repl.ready").await;
             subscribers.push(subscriber);
         }
         let mut messages = client.publish_all(nodes[0], "orders", 0..10).await;
 
         if by_command {
-            let id = cluster.nodes[leader].started().node.to_string();
+            let id = cluster.nodes[leader].ready_info().node.to_string();
             cluster.nodes[other].admin(&["drain", &id]).await;
         } else {
             cluster.nodes[leader].signal(Signal::TERM);
         }
         for subscriber in &subscribers {
-            let mut event = subscriber.event("repl.move").await.json();
+            let mut event = subscriber.wait_for_event("repl.move").await.json();
             let urls = event["nodes"].as_array_mut().expect("a list");
             urls.sort_by_key(|url| *url == nodes[2]);
             assert_eq!(event, json!({ "nodes": nodes[1..], "withinMs": 3_600_000 }));
         }
-        client.readiness(nodes[0], 503).await;
-        let id = cluster.nodes[leader].started().node;
-        client.sees(nodes[0], "leadership was transferred", |view| view.leader.is_some_and(|now| now != id)).await;
-        let draining = |view: &crate::cluster::View| view.ids(|node| node.state == "draining") == [id];
-        client.sees(nodes[1], "the node is draining", draining).await;
+        client.wait_for_readyz(nodes[0], 503).await;
+        let id = cluster.nodes[leader].ready_info().node;
+        client
+            .wait_for_view(nodes[0], "leadership was transferred", |view| view.leader.is_some_and(|now| now != id))
+            .await;
+        let draining = |view: &crate::cluster::ClusterView| view.ids(|node| node.state == "draining") == [id];
+        client.wait_for_view(nodes[1], "the node is draining", draining).await;
         let refused = client.get(nodes[0], "/sse?topic=orders").await.expect(200);
         assert!(!refused.text.contains("data"), "new streams are sent elsewhere: {refused:?}");
         messages.push(client.publish(nodes[0], "orders", json!("meanwhile")).await);
         assert!(cluster.nodes[leader].is_running(), "it waits for its streams");
 
         for subscriber in &subscribers {
-            subscriber.has_seen(&messages).await;
+            subscriber.assert_receives(&messages).await;
             subscriber.reconnect_to(1);
         }
-        assert_eq!(cluster.nodes[leader].exits().await.0, Some(0));
+        assert_eq!(cluster.nodes[leader].wait_for_exit().await.0, Some(0));
         messages.push(client.publish(nodes[1], "orders", json!("afterwards")).await);
         for subscriber in &subscribers {
-            subscriber.has_seen(&messages).await;
+            subscriber.assert_receives(&messages).await;
         }
     }
 }
@@ -75,8 +77,8 @@ async fn a_node_without_streams_or_without_other_nodes_stops_at_once() {
     let client = cluster.client.clone();
     let subscriber = Subscriber::live(&client, cluster.url(0), "/sse?topic=orders").await;
     assert_eq!(cluster.nodes[0].stop().await, Some(0));
-    let end = |seen: &[Seen]| seen.iter().find(|seen| matches!(seen, Seen::Closed { .. })).cloned();
-    assert!(closed_between_events(&subscriber.until("the end of the stream", end).await));
+    let end = |seen: &[Observation]| seen.iter().find(|seen| matches!(seen, Observation::Closed { .. })).cloned();
+    assert!(closed_between_events(&subscriber.wait_until("the end of the stream", end).await));
     assert!(!subscriber.events().iter().any(|event| event.kind == "repl.move"));
 
     let mut cluster = Cluster::with(3, &ENDLESS_DRAIN).await;
@@ -91,16 +93,16 @@ async fn a_second_signal_ends_a_drain_at_once() {
     let node = cluster.follower().await;
     let subscriber = Subscriber::live(&cluster.client, cluster.url(node), "/sse?topic=orders").await;
     cluster.nodes[node].signal(Signal::TERM);
-    subscriber.event("repl.move").await;
+    subscriber.wait_for_event("repl.move").await;
     cluster.nodes[node].signal(Signal::TERM);
-    assert_eq!(cluster.nodes[node].exits().await.0, Some(128 + 15));
+    assert_eq!(cluster.nodes[node].wait_for_exit().await.0, Some(128 + 15));
 }
 
 #[tokio::test]
 async fn a_rolling_restart_under_load_loses_nothing() {
     let mut cluster = Cluster::of(3).await;
     let client = cluster.client.clone();
-    client.ensure_topic_keeping(cluster.url(0), "orders", 1_000_000).await;
+    client.ensure_topic_with_retention(cluster.url(0), "orders", 1_000_000).await;
     let urls = cluster.urls();
     let mut publishers: Vec<_> = (0..4).map(|_| Publisher::start(&client, urls.clone(), "orders")).collect();
     let subscribers: Vec<_> = (0..6)
@@ -112,21 +114,21 @@ async fn a_rolling_restart_under_load_loses_nothing() {
         .collect();
     for node in [0, 1, 2] {
         for publisher in &mut publishers {
-            publisher.publishes(20).await;
+            publisher.wait_for_acks(20).await;
         }
         assert_eq!(cluster.nodes[node].stop().await, Some(0));
         cluster.nodes[node].start().await;
-        client.readiness(&urls[node], 200).await;
+        client.wait_for_readyz(&urls[node], 200).await;
     }
     let mut acknowledged = Vec::new();
     for mut publisher in publishers {
-        publisher.publishes(20).await;
+        publisher.wait_for_acks(20).await;
         acknowledged.extend(publisher.stop().await);
     }
     acknowledged.sort_by_key(|message| message.seq);
-    cluster.all_store("orders", &acknowledged).await;
+    cluster.wait_until_replicated("orders", &acknowledged).await;
     for subscriber in &subscribers {
-        subscriber.has_seen(&acknowledged).await;
+        subscriber.assert_receives(&acknowledged).await;
         assert!(subscriber.seen().iter().all(closed_between_events));
         assert!(subscriber.events().iter().all(|event| event.kind != "repl.gap"));
     }

@@ -2,30 +2,30 @@
 
 use serde_json::json;
 
-use crate::cluster::{Cluster, Fsync, STABLE_LEADER};
+use crate::cluster::{Cluster, FsyncFaults, STABLE_LEADER};
 
 /// Publishes while the fsync of one node fails. Returns the log of the node, which exits.
-async fn fail_fsync(cluster: &mut Cluster, node: usize, fsync: &Fsync) -> String {
+async fn fail_fsync(cluster: &mut Cluster, node: usize, fsync: &FsyncFaults) -> String {
     let client = cluster.client.clone();
     fsync.fail();
     let url = cluster.url(node).to_owned();
     // It must not be acknowledged; whether it is stored is unknown.
-    let answer = client.try_send(client.publish_request(&url, "orders", &json!("in vain"))).await;
-    let (code, log) = cluster.nodes[node].exits().await;
+    let response = client.try_send(client.publish_request(&url, "orders", &json!("never synced"))).await;
+    let (code, log) = cluster.nodes[node].wait_for_exit().await;
     assert_eq!(code, Some(1), "{log}");
     if cluster.nodes.len() == 1 {
-        assert!(answer.is_err() || answer.is_ok_and(|answer| matches!(answer.status, 503 | 504)));
+        assert!(response.is_err() || response.is_ok_and(|response| matches!(response.status, 503 | 504)));
     }
     fsync.restore();
     log
 }
 
 /// A cluster with a topic, whose first node has an interceptable fsync. `None` if this machine can't intercept it.
-async fn cluster_of(nodes: usize) -> Option<(Cluster, Fsync)> {
+async fn cluster_of(nodes: usize) -> Option<(Cluster, FsyncFaults)> {
     let mut cluster = Cluster::with(nodes, &STABLE_LEADER).await;
-    let fsync = Fsync::new(&cluster.path(""))?;
+    let fsync = FsyncFaults::new(&cluster.path(""))?;
     cluster.client.ensure_topic(cluster.url(0), "orders").await;
-    cluster.nodes[0].set_fsync(fsync.clone());
+    cluster.nodes[0].set_fsync_faults(fsync.clone());
     assert_eq!(cluster.nodes[0].stop().await, Some(0));
     cluster.nodes[0].start().await;
     Some((cluster, fsync))
@@ -48,7 +48,7 @@ async fn a_node_whose_fsync_fails_stops_and_keeps_all_it_acknowledged() {
 async fn writes_continue_when_the_fsync_of_the_leader_fails() {
     let Some((mut cluster, fsync)) = cluster_of(3).await else { return };
     let client = cluster.client.clone();
-    let id = cluster.nodes[0].started().node.to_string();
+    let id = cluster.nodes[0].ready_info().node.to_string();
     cluster.nodes[1].admin(&["transfer-leader", &id]).await;
     assert_eq!(cluster.leader().await, 0);
     let mut messages = client.publish_all(cluster.url(1), "orders", 0..10).await;
@@ -58,6 +58,6 @@ async fn writes_continue_when_the_fsync_of_the_leader_fails() {
     cluster.nodes[0].start().await;
     let kept = client.messages(cluster.url(1), "orders").await.expect("a page");
     assert!(messages.iter().all(|message| kept.contains(message)));
-    cluster.all_store("orders", &kept).await;
+    cluster.wait_until_replicated("orders", &kept).await;
     cluster.nodes[0].admin(&["verify"]).await;
 }

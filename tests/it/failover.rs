@@ -11,7 +11,7 @@ use futures_util::future::select_ok;
 use rustix::process::Signal;
 use serde_json::json;
 
-use crate::cluster::{Client, Cluster, Message, View, until, within};
+use crate::cluster::{Client, Cluster, ClusterView, Message, wait_until, with_timeout};
 
 fn rounds() -> usize {
     env::var("REPL_FAILOVER_ROUNDS").map_or(2, |text| text.parse().expect("a number"))
@@ -44,7 +44,7 @@ struct Trial {
 impl Trial {
     async fn run(cluster: Cluster, fault: Fault) {
         let mut trial = Self { cluster, acknowledged: Vec::new(), took: Vec::new() };
-        trial.cluster.client.ensure_topic_keeping(trial.cluster.url(0), "orders", 1_000_000).await;
+        trial.cluster.client.ensure_topic_with_retention(trial.cluster.url(0), "orders", 1_000_000).await;
         for _ in 0..rounds() {
             trial.round(fault).await;
         }
@@ -56,7 +56,7 @@ impl Trial {
         let leader = self.cluster.leader().await;
         // All nodes are ready before the fault.
         for url in self.cluster.urls() {
-            self.cluster.client.readiness(&url, 200).await;
+            self.cluster.client.wait_for_readyz(&url, 200).await;
             self.acknowledged.push(self.cluster.client.publish(&url, "orders", json!("before")).await);
         }
         let (one, other) = ((leader + 1) % 3, (leader + 2) % 3);
@@ -73,12 +73,12 @@ impl Trial {
         }
         let urls = [one, other].map(|node| self.cluster.url(node).to_owned());
         let first = select_ok(urls.map(|url| Box::pin(publish(self.cluster.client.clone(), url))));
-        let (message, rest) = within("an acknowledgement", first).await.expect("it is repeated until there is one");
+        let (message, rest) = with_timeout("an acknowledgement", first).await.expect("retried until acknowledged");
         self.took.push(begun.elapsed());
         self.acknowledged.push(message);
         self.repair(fault, leader, one).await;
         for publish in rest {
-            self.acknowledged.push(within("the other acknowledgement", publish).await.expect("as above"));
+            self.acknowledged.push(with_timeout("the other acknowledgement", publish).await.expect("as above"));
         }
     }
 
@@ -89,14 +89,14 @@ impl Trial {
             }
             Fault::Pause => self.cluster.nodes[leader].signal(Signal::CONT),
             Fault::Stop => {
-                assert_eq!(self.cluster.nodes[leader].exits().await.0, Some(0));
+                assert_eq!(self.cluster.nodes[leader].wait_for_exit().await.0, Some(0));
                 self.cluster.nodes[leader].start().await;
             }
             Fault::Isolate => {
                 let (client, url) = (self.cluster.client.clone(), self.cluster.url(leader).to_owned());
-                let answer = client.send(client.publish_request(&url, "orders", &json!("without a majority"))).await;
-                assert!(matches!(answer.status, 503 | 504), "it acknowledges nothing: {answer:?}");
-                client.readiness(&url, 503).await;
+                let response = client.send(client.publish_request(&url, "orders", &json!("without a majority"))).await;
+                assert!(matches!(response.status, 503 | 504), "it acknowledges nothing: {response:?}");
+                client.wait_for_readyz(&url, 503).await;
                 self.cluster.network().heal();
             }
             Fault::DropInbound | Fault::PartialPartition => {
@@ -115,14 +115,16 @@ impl Trial {
         let client = &self.cluster.client;
         let mut kept = Vec::new();
         for node in &self.cluster.nodes {
-            let all = until("all that was acknowledged", async || {
+            let all = wait_until("all that was acknowledged", async || {
                 let kept = client.messages(node.url(), "orders").await?;
                 self.acknowledged.iter().all(|message| kept.contains(message)).then_some(kept)
             });
             kept = all.await;
         }
-        self.cluster.all_store("orders", &kept).await;
-        self.cluster.all_see("three voters", |view: &View| view.voters() == 3 && view.leader.is_some()).await;
+        self.cluster.wait_until_replicated("orders", &kept).await;
+        self.cluster
+            .wait_for_views("three voters", |view: &ClusterView| view.voters() == 3 && view.leader.is_some())
+            .await;
     }
 
     fn report(mut self, fault: Fault) {

@@ -9,7 +9,7 @@ use reqwest::Method;
 use serde_json::json;
 use tokio::net::TcpListener;
 
-use crate::cluster::{Answer, Cluster, until};
+use crate::cluster::{Cluster, Response, wait_until};
 
 /// A node, and an application whose sessions are the names of its users.
 struct Site {
@@ -20,18 +20,18 @@ struct Site {
 #[derive(Default)]
 struct Application {
     requests: Vec<HeaderMap>,
-    /// Overrides the response to every request. With status 408 it never answers.
+    /// Overrides the response to every request. With status 408 it never responds.
     forced: Option<(u16, String)>,
 }
 
 impl Application {
-    fn answer(&mut self, headers: HeaderMap) -> (u16, String) {
+    fn respond(&mut self, headers: HeaderMap) -> (u16, String) {
         let text = |name| headers.get(name).map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned());
         let user = ["x-api-key", "authorization", "cookie"].into_iter().find_map(text).unwrap_or_default();
         let user = user.rsplit(['=', ' ']).next().unwrap_or_default();
         self.requests.push(headers);
         let exp = jiff::Timestamp::now().as_second() + if user == "brief" { 4 } else { 600 };
-        let claims = json!({ "sub": user, "exp": exp, "repl": { "subscribe": ["of:{sub}"], "publish": ["of:{sub}"], "admin": user == "root" } });
+        let claims = json!({ "sub": user, "exp": exp, "repl": { "subscribe": ["user:{sub}"], "publish": ["user:{sub}"], "admin": user == "root" } });
         self.forced.clone().unwrap_or(if user == "nobody" { (401, String::new()) } else { (200, claims.to_string()) })
     }
 }
@@ -41,7 +41,7 @@ impl Site {
         let application = Arc::<Mutex<Application>>::default();
         let shared = Arc::clone(&application);
         let router = Router::new().fallback(async move |headers: HeaderMap| {
-            let (status, body) = shared.lock().unwrap().answer(headers);
+            let (status, body) = shared.lock().unwrap().respond(headers);
             if status == 408 {
                 std::future::pending::<()>().await;
             }
@@ -55,7 +55,7 @@ impl Site {
         Self { cluster, application }
     }
 
-    async fn send(&self, method: Method, path: &str, headers: &[(&str, &str)]) -> Answer {
+    async fn send(&self, method: Method, path: &str, headers: &[(&str, &str)]) -> Response {
         let client = &self.cluster.client;
         let mut request = client.request(method.clone(), &format!("{}{path}", self.cluster.url(0)));
         if method == Method::POST {
@@ -67,15 +67,17 @@ impl Site {
 
     /// Publishes to Ada's topic from a page of the application. Returns the status.
     async fn publish(&self, cookie: &str) -> u16 {
-        self.send(Method::POST, "/topics/of:ada", &[("cookie", cookie), ("origin", "https://app.example")]).await.status
+        self.send(Method::POST, "/topics/user:ada", &[("cookie", cookie), ("origin", "https://app.example")])
+            .await
+            .status
     }
 
     fn calls(&self) -> usize {
         self.application.lock().unwrap().requests.len()
     }
 
-    fn force_answer(&self, answer: Option<(u16, &str)>) {
-        self.application.lock().unwrap().forced = answer.map(|(status, body)| (status, body.to_owned()));
+    fn force_response(&self, response: Option<(u16, &str)>) {
+        self.application.lock().unwrap().forced = response.map(|(status, body)| (status, body.to_owned()));
     }
 }
 
@@ -87,10 +89,10 @@ async fn the_application_is_asked_once_for_each_session_and_its_claims_apply() {
     site.send(Method::HEAD, "/sse?topic=public", &[("cookie", "session=ada")]).await.expect(200);
     assert_eq!([site.publish("session=eve").await, site.publish("session=nobody").await], [404, 401]);
     for header in [("x-api-key", "ada"), ("authorization", "Bearer ada")] {
-        site.send(Method::POST, "/topics/of:ada", &[header]).await.expect(201);
+        site.send(Method::POST, "/topics/user:ada", &[header]).await.expect(201);
     }
     let before = site.calls();
-    site.send(Method::POST, "/topics/of:ada", &[]).await.expect(401);
+    site.send(Method::POST, "/topics/user:ada", &[]).await.expect(401);
     assert_eq!(site.calls(), before, "there is nothing to ask about");
 
     let headers = [("cookie", "a=b"), ("cookie", "session=nobody"), ("x-forwarded-user", "root")];
@@ -108,8 +110,8 @@ async fn pages_of_other_origins_can_not_use_a_session() {
     assert_eq!(site.publish("session=ada").await, 201);
     for credential in [("cookie", "session=ada"), ("authorization", "Bearer ada"), ("x-api-key", "ada")] {
         for page in [("origin", "https://other.example"), ("sec-fetch-site", "cross-site")] {
-            let answer = site.send(Method::POST, "/topics/of:ada", &[credential, page]).await;
-            assert_eq!(answer.code().as_deref(), Some("origin-not-allowed"), "{credential:?} {page:?}");
+            let response = site.send(Method::POST, "/topics/user:ada", &[credential, page]).await;
+            assert_eq!(response.code().as_deref(), Some("origin-not-allowed"), "{credential:?} {page:?}");
         }
     }
     assert_eq!(site.calls(), 1);
@@ -121,16 +123,16 @@ async fn while_the_application_fails_new_sessions_are_refused_and_streams_are_to
     assert_eq!(site.publish("known=ada").await, 201);
     let large = " ".repeat(10_000);
     for failure in [(500, ""), (408, ""), (302, ""), (200, "<html>"), (200, &large), (200, r#"{"sub":"ada"}"#)] {
-        site.force_answer(Some(failure));
+        site.force_response(Some(failure));
         assert_eq!([site.publish("session=ada").await, site.publish("known=ada").await], [503, 201], "{}", failure.0);
     }
     let stream =
-        site.send(Method::GET, "/sse?topic=of:ada&after=earliest", &[("cookie", "session=ada")]).await.expect(200);
+        site.send(Method::GET, "/sse?topic=user:ada&after=earliest", &[("cookie", "session=ada")]).await.expect(200);
     assert!(stream.text.contains("retry:") && !stream.text.contains("data:"), "{stream:?}");
-    site.cluster.nodes[0].logs("Node 1 gets no valid answer from the auth URL").await;
+    site.cluster.nodes[0].wait_for_log("Node 1 gets no valid answer from the auth URL").await;
     let status = async || site.cluster.nodes[0].admin(&["status"]).await;
-    until("the cause is named", async || status().await.contains("has no `exp`").then_some(())).await;
-    site.force_answer(None);
+    wait_until("the cause is named", async || status().await.contains("has no `exp`").then_some(())).await;
+    site.force_response(None);
     assert_eq!(site.publish("session=ada").await, 201);
     assert!(!site.cluster.nodes[0].log().contains("session=ada"));
 }
@@ -139,13 +141,14 @@ async fn while_the_application_fails_new_sessions_are_refused_and_streams_are_to
 async fn the_application_is_asked_again_after_an_expiry_or_a_revocation() {
     let site = Site::start().await;
     let brief = [("cookie", "session=brief")];
-    let stream = site.send(Method::GET, "/sse?topic=of:brief", &brief).await.expect(200);
+    let stream = site.send(Method::GET, "/sse?topic=user:brief", &brief).await.expect(200);
+    // This event ends a stream whose credentials have expired.
     assert!(stream.text.contains("repl.auth"), "{stream:?}");
     assert_eq!(site.publish("session=ada").await, 201);
     site.send(Method::POST, "/revocations", &[("x-api-key", "root")]).await.expect(204);
-    site.force_answer(Some((403, "")));
+    site.force_response(Some((403, "")));
     assert_eq!(site.publish("session=ada").await, 401);
-    site.send(Method::GET, "/sse?topic=of:brief", &brief).await.expect(401);
-    site.force_answer(None);
-    until("Ada can sign in again", async || (site.publish("session=ada").await == 201).then_some(())).await;
+    site.send(Method::GET, "/sse?topic=user:brief", &brief).await.expect(401);
+    site.force_response(None);
+    wait_until("Ada can sign in again", async || (site.publish("session=ada").await == 201).then_some(())).await;
 }

@@ -4,18 +4,18 @@ use std::slice;
 
 use serde_json::json;
 
-use crate::cluster::{Client, Cluster, View, until};
+use crate::cluster::{Client, Cluster, ClusterView, wait_until};
 use crate::ext4::Ext4;
 
 /// Enough for a node with a few megabytes of log.
 const DISK_BYTES: u64 = 64 << 20;
 
 /// Waits until a node is not ready because its disk is full. It may report a missing leader first.
-async fn reports_full_disk(client: &Client, node: &str) {
-    until("the node reports a full disk", async || {
-        let answer = client.readiness(node, 503).await;
-        assert_eq!(answer.code().as_deref(), Some("not-ready"), "{answer:?}");
-        answer.text.contains("no room").then_some(())
+async fn wait_for_full_disk(client: &Client, node: &str) {
+    wait_until("the node reports a full disk", async || {
+        let response = client.wait_for_readyz(node, 503).await;
+        assert_eq!(response.code().as_deref(), Some("not-ready"), "{response:?}");
+        response.text.contains("no room").then_some(())
     })
     .await;
 }
@@ -28,7 +28,7 @@ async fn writes_continue_while_one_disk_is_full_and_its_node_recovers_by_itself(
     let client = cluster.client.clone();
     client.ensure_topic(cluster.url(1), "orders").await;
     let mut messages = client.publish_all(cluster.url(1), "orders", 0..10).await;
-    let id = |cluster: &Cluster, node: usize| cluster.nodes[node].started().node;
+    let id = |cluster: &Cluster, node: usize| cluster.nodes[node].ready_info().node;
     // With the full disk on the leader, and then on a follower.
     for leader in [0, 1] {
         let to = id(&cluster, leader).to_string();
@@ -39,27 +39,31 @@ async fn writes_continue_while_one_disk_is_full_and_its_node_recovers_by_itself(
             messages.push(client.publish(cluster.url(2), "orders", json!(vec![number; 1_000])).await);
         }
         let full = id(&cluster, 0);
-        client.sees(cluster.url(2), "another node leads", |view: &View| view.leader.is_some_and(|id| id != full)).await;
-        reports_full_disk(&client, cluster.url(0)).await;
+        client
+            .wait_for_view(cluster.url(2), "another node leads", |view: &ClusterView| {
+                view.leader.is_some_and(|id| id != full)
+            })
+            .await;
+        wait_for_full_disk(&client, cluster.url(0)).await;
         let request = client.publish_request(cluster.url(0), "orders", &json!("refused"));
         let refused = client.send(request).await;
         assert_eq!(refused.code(), Some("no-leader".to_owned()), "{refused:?}");
         assert!(cluster.nodes[0].is_running());
 
         disk.free();
-        client.readiness(cluster.url(0), 200).await;
+        client.wait_for_readyz(cluster.url(0), 200).await;
         messages.push(client.publish(cluster.url(0), "orders", json!("there is room")).await);
-        cluster.all_store("orders", &messages).await;
+        cluster.wait_until_replicated("orders", &messages).await;
         cluster.nodes[0].admin(&["verify"]).await;
     }
     // A message fits into the preallocated end of the log, and the checkpoint at shutdown into its reserved space.
     disk.fill();
     messages.push(client.publish(cluster.url(2), "orders", json!("last")).await);
-    cluster.all_store("orders", &messages).await;
+    cluster.wait_until_replicated("orders", &messages).await;
     assert_eq!(cluster.nodes[0].stop().await, Some(0));
     disk.free();
     cluster.nodes[0].start().await;
-    cluster.all_store("orders", &messages).await;
+    cluster.wait_until_replicated("orders", &messages).await;
 }
 
 #[tokio::test]
@@ -70,23 +74,27 @@ async fn a_checkpoint_waits_for_disk_space_while_the_log_still_has_some() {
     let mut cluster = Cluster::build(3, &arguments, None, slice::from_ref(&disk)).await;
     let client = cluster.client.clone();
     client.ensure_topic(cluster.url(1), "orders").await;
-    let to = cluster.nodes[0].started().node;
+    let to = cluster.nodes[0].ready_info().node;
     cluster.nodes[2].admin(&["transfer-leader", &to.to_string()]).await;
     disk.fill_leaving(6 << 20);
     let mut messages = Vec::new();
     for number in 0..100 {
         messages.push(client.publish(cluster.url(2), "orders", json!(vec![number; 10_000])).await);
     }
-    cluster.nodes[0].logs("can't write a checkpoint").await;
-    client.sees(cluster.url(2), "another node leads", |view: &View| view.leader.is_some_and(|id| id != to)).await;
-    reports_full_disk(&client, cluster.url(0)).await;
+    cluster.nodes[0].wait_for_log("can't write a checkpoint").await;
+    client
+        .wait_for_view(cluster.url(2), "another node leads", |view: &ClusterView| {
+            view.leader.is_some_and(|id| id != to)
+        })
+        .await;
+    wait_for_full_disk(&client, cluster.url(0)).await;
     messages.push(client.publish(cluster.url(2), "orders", json!("the log has room")).await);
-    cluster.all_store("orders", &messages).await;
+    cluster.wait_until_replicated("orders", &messages).await;
 
     disk.free();
-    client.readiness(cluster.url(0), 200).await;
+    client.wait_for_readyz(cluster.url(0), 200).await;
     cluster.nodes[0].kill();
     cluster.nodes[0].start().await;
-    cluster.all_store("orders", &messages).await;
+    cluster.wait_until_replicated("orders", &messages).await;
     cluster.nodes[0].admin(&["verify"]).await;
 }

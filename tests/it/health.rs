@@ -8,7 +8,7 @@ use tokio::task::spawn_blocking;
 
 use crate::ca::TestCa;
 use crate::cli::repl;
-use crate::cluster::{Cluster, Fsync, ReservedAddress, STABLE_LEADER, WallClock, until};
+use crate::cluster::{Cluster, FsyncFaults, ReservedAddress, STABLE_LEADER, WallClock, wait_until};
 use crate::ext4::Ext4;
 
 /// A node, and the token to query it with.
@@ -24,10 +24,10 @@ fn at(cluster: &Cluster, node: usize) -> Observer<'_> {
 
 impl Observer<'_> {
     /// Waits until all four sources report the same fault, severity and advice. Returns `health` from `/cluster`.
-    async fn reports(&self, code: &str, status: &str, text: &str, advice: &str) -> Value {
+    async fn wait_for_fault(&self, code: &str, status: &str, text: &str, advice: &str) -> Value {
         let says_both = |line: &str| line.contains(text) && line.contains(advice);
         let (exit_code, level) = if status == "critical" { (2, " ERROR ") } else { (1, " WARN ") };
-        let health = until(&format!("/cluster says: {text}"), async || {
+        let health = wait_until(&format!("/cluster says: {text}"), async || {
             let health = self.json("/cluster").await["health"].take();
             let matches = |finding: &&Value| finding["code"] == code && says_both(&finding.to_string());
             let finding = health["findings"].as_array()?.iter().find(matches)?;
@@ -38,14 +38,14 @@ impl Observer<'_> {
         })
         .await;
         let is_logged = || self.log().lines().any(|line| line.contains(level) && says_both(line));
-        until(&format!("the log says: {text}"), async || is_logged().then_some(())).await;
-        until(&format!("the metrics have {code}"), async || {
+        wait_until(&format!("the log says: {text}"), async || is_logged().then_some(())).await;
+        wait_until(&format!("the metrics have {code}"), async || {
             let metrics = self.get("/metrics").await;
             let series = [format!("repl_health_finding{{code=\"{code}\""), format!("repl_health_status {exit_code}")];
             series.iter().all(|series| metrics.contains(series)).then_some(())
         })
         .await;
-        until(&format!("repl check says: {text}"), async || {
+        wait_until(&format!("repl check says: {text}"), async || {
             let mut check = repl(&["check", "--server", self.cluster.url(self.node)]);
             check.env("REPL_TOKEN", self.token);
             let output = spawn_blocking(move || check.output()).await.expect("no panic").expect("it runs");
@@ -57,11 +57,11 @@ impl Observer<'_> {
     }
 
     /// Waits until the log and the console's history have an event, and three nodes are healthy.
-    async fn recovers(&self, event: &str) {
-        self.cluster.nodes[self.node].logs(event).await;
+    async fn wait_for_recovery(&self, event: &str) {
+        self.cluster.nodes[self.node].wait_for_log(event).await;
         assert!(self.get("/console/history").await.contains(event));
         let is_healthy = async || self.json("/cluster").await["health"]["summary"] == "Healthy. Can lose 1 more node.";
-        until("the cluster is healthy", async || is_healthy().await.then_some(())).await;
+        wait_until("the cluster is healthy", async || is_healthy().await.then_some(())).await;
     }
 
     fn log(&self) -> String {
@@ -80,7 +80,7 @@ impl Observer<'_> {
 }
 
 fn id(cluster: &Cluster, node: usize) -> u64 {
-    cluster.nodes[node].started().node
+    cluster.nodes[node].ready_info().node
 }
 
 /// Such as `Node 2 (http://…)`.
@@ -89,13 +89,13 @@ fn name(cluster: &Cluster, node: usize) -> String {
 }
 
 /// Three nodes with a topic, of which the first leads and the last has an fsync that can be made to fail.
-async fn with_fsync() -> Option<(Cluster, Fsync)> {
+async fn with_fsync() -> Option<(Cluster, FsyncFaults)> {
     let mut cluster = Cluster::with(2, &STABLE_LEADER).await;
-    let fsync = Fsync::new(&cluster.path(""))?;
+    let fsync = FsyncFaults::new(&cluster.path(""))?;
     cluster.prepare_next();
-    cluster.nodes[2].set_fsync(fsync.clone());
+    cluster.nodes[2].set_fsync_faults(fsync.clone());
     cluster.nodes[2].start().await;
-    cluster.all_see("three voters", |view| view.voters() == 3).await;
+    cluster.wait_for_views("three voters", |view| view.voters() == 3).await;
     cluster.client.ensure_topic(cluster.url(0), "orders").await;
     Some((cluster, fsync))
 }
@@ -107,20 +107,20 @@ async fn a_killed_follower_is_a_warning_and_a_killed_majority_is_critical() {
     let (first, second) = ((leader + 1) % 3, (leader + 2) % 3);
     cluster.nodes[first].kill();
     let down = format!("{} is down.", name(&cluster, first));
-    at(&cluster, leader).reports("node_down", "warning", &down, "Start it again.").await;
+    at(&cluster, leader).wait_for_fault("node_down", "warning", &down, "Start it again.").await;
     let status = cluster.nodes[leader].admin(&["status"]).await;
     assert!(status.contains(&down), "{status}");
 
     cluster.nodes[second].kill();
     let outage = "1 of 3 voters are up, but writes need 2.";
-    let health = at(&cluster, leader).reports("no_quorum", "critical", outage, "Bring back node ").await;
+    let health = at(&cluster, leader).wait_for_fault("no_quorum", "critical", outage, "Bring back node ").await;
     assert_eq!((&health["summary"], &health["writable"]), (&json!("Nothing can be written."), &json!(false)));
     cluster.client.get(cluster.url(leader), "/readyz").await.expect(503);
 
     cluster.nodes[first].start().await;
     cluster.nodes[second].start().await;
-    at(&cluster, leader).recovers("Writes work again, after ").await;
-    at(&cluster, leader).recovers(&format!("{} is back, after ", name(&cluster, first))).await;
+    at(&cluster, leader).wait_for_recovery("Writes work again, after ").await;
+    at(&cluster, leader).wait_for_recovery(&format!("{} is back, after ", name(&cluster, first))).await;
     let log = at(&cluster, leader).log();
     assert!(log.contains("Nothing can be written since 20") && !log.contains("channel"), "{log}");
     assert_eq!(log.matches(&down).count(), 1, "{log}");
@@ -131,13 +131,15 @@ async fn the_log_says_whether_the_leader_was_killed_or_handed_over() {
     let mut cluster = Cluster::with(3, &STABLE_LEADER).await;
     let second = id(&cluster, 1);
     cluster.nodes[0].admin(&["transfer-leader", &second.to_string()]).await;
-    cluster.nodes[0].logs(&format!("handing leadership to node {second}, because an operator")).await;
-    cluster.nodes[1].logs(&format!("Leadership moved from node 1 to node {second}: node 1 handed it over.")).await;
+    cluster.nodes[0].wait_for_log(&format!("handing leadership to node {second}, because an operator")).await;
+    cluster.nodes[1]
+        .wait_for_log(&format!("Leadership moved from node 1 to node {second}: node 1 handed it over."))
+        .await;
 
     cluster.nodes[1].kill();
-    cluster.nodes[0].logs(&format!(": node {second} was no longer heard.")).await;
+    cluster.nodes[0].wait_for_log(&format!(": node {second} was no longer heard.")).await;
     let down = format!("{} is down.", name(&cluster, 1));
-    let health = at(&cluster, 0).reports("node_down", "warning", &down, "Start it again.").await;
+    let health = at(&cluster, 0).wait_for_fault("node_down", "warning", &down, "Start it again.").await;
     assert_eq!(health["summary"], "Writes work. Can't lose another node.");
 }
 
@@ -146,11 +148,11 @@ async fn both_sides_report_a_node_that_is_cut_off() {
     let Some(cluster) = Cluster::in_namespaces(3).await else { return };
     cluster.network().isolate(2);
     let unreachable = format!("{} is unreachable.", name(&cluster, 2));
-    at(&cluster, 0).reports("node_down", "warning", &unreachable, "Check its machine, and the network").await;
+    at(&cluster, 0).wait_for_fault("node_down", "warning", &unreachable, "Check its machine, and the network").await;
     let advice = format!("Check the network: node {} is cut off from node 1 and ", id(&cluster, 2));
-    at(&cluster, 2).reports("no_quorum", "critical", "1 of 3 voters are up", &advice).await;
+    at(&cluster, 2).wait_for_fault("no_quorum", "critical", "1 of 3 voters are up", &advice).await;
     cluster.network().heal();
-    at(&cluster, 2).recovers("Writes work again").await;
+    at(&cluster, 2).wait_for_recovery("Writes work again").await;
 }
 
 #[tokio::test]
@@ -158,11 +160,11 @@ async fn a_follower_is_not_ready_if_the_leader_that_it_hears_can_not_commit() {
     let mut cluster = Cluster::with(2, &["--election-timeout", "1m"]).await;
     let third = cluster.join().await;
     let fourth = cluster.join().await;
-    cluster.all_see("four voters", |view| view.voters() == 4).await;
+    cluster.wait_for_views("four voters", |view| view.voters() == 4).await;
     cluster.client.ensure_topic(cluster.url(0), "orders").await;
     [third, fourth].into_iter().for_each(|node| cluster.nodes[node].signal(Signal::STOP));
     cluster.client.send(cluster.client.publish_request(cluster.url(0), "orders", &json!(1))).await.expect(504);
-    cluster.client.readiness(cluster.url(1), 503).await;
+    cluster.client.wait_for_readyz(cluster.url(1), 503).await;
     let view = at(&cluster, 1).json("/cluster").await;
     assert_eq!((&view["leader"], &view["health"]["status"]), (&json!(1), &json!("critical")), "{view}");
 }
@@ -177,10 +179,10 @@ async fn other_nodes_report_a_full_disk() {
         cluster.client.publish(cluster.url(1), "orders", json!(vec![number; 1_000])).await;
     }
     let health =
-        at(&cluster, 1).reports("disk_full", "warning", "The disk of node 1 is full.", "Free some space").await;
+        at(&cluster, 1).wait_for_fault("disk_full", "warning", "The disk of node 1 is full.", "Free some space").await;
     assert_eq!(health["failureTolerance"], 0);
     disk.free();
-    at(&cluster, 1).recovers("Node 1 has disk space again").await;
+    at(&cluster, 1).wait_for_recovery("Node 1 has disk space again").await;
 }
 
 #[tokio::test]
@@ -188,9 +190,9 @@ async fn other_nodes_report_a_failed_disk_after_its_node_has_exited() {
     let Some((mut cluster, fsync)) = with_fsync().await else { return };
     fsync.fail();
     cluster.client.publish(cluster.url(0), "orders", json!(1)).await;
-    cluster.nodes[2].exits().await;
+    cluster.nodes[2].wait_for_exit().await;
     let text = format!("{} has stopped after a storage error.", name(&cluster, 2));
-    let health = at(&cluster, 1).reports("node_down", "warning", &text, "Repair or replace its disk").await;
+    let health = at(&cluster, 1).wait_for_fault("node_down", "warning", &text, "Repair or replace its disk").await;
     assert!(health.to_string().contains("Input/output error"), "{health}");
 }
 
@@ -200,11 +202,12 @@ async fn a_node_whose_disk_hangs_is_reported_as_lagging() {
     fsync.hang();
     // More entries than the node accepts without flushing.
     cluster.client.publish_all(cluster.url(0), "orders", 0..200).await;
-    let health =
-        at(&cluster, 0).reports("node_lags", "warning", " messages behind.", "check its disk, CPU and network").await;
+    let health = at(&cluster, 0)
+        .wait_for_fault("node_lags", "warning", " messages behind.", "check its disk, CPU and network")
+        .await;
     assert_eq!(health["failureTolerance"], 0);
     fsync.restore();
-    at(&cluster, 0).recovers(&format!("Node {} has caught up", id(&cluster, 2))).await;
+    at(&cluster, 0).wait_for_recovery(&format!("Node {} has caught up", id(&cluster, 2))).await;
 }
 
 #[tokio::test]
@@ -216,9 +219,11 @@ async fn other_nodes_report_a_wrong_clock() {
     cluster.nodes[2].start().await;
     clock.set(9_000);
     let subject = format!("The clock of node {}", id(&cluster, 2));
-    at(&cluster, 0).reports("clock_skew", "warning", &format!("{subject} is 2h "), "Synchronize the clocks").await;
+    at(&cluster, 0)
+        .wait_for_fault("clock_skew", "warning", &format!("{subject} is 2h "), "Synchronize the clocks")
+        .await;
     clock.set(0);
-    at(&cluster, 0).recovers(&format!("{subject} is right again")).await;
+    at(&cluster, 0).wait_for_recovery(&format!("{subject} is right again")).await;
 }
 
 #[tokio::test]
@@ -227,7 +232,7 @@ async fn a_certificate_is_a_warning_before_it_expires_and_critical_afterwards() 
     let Some(clock) = WallClock::new(&cluster.path("")) else { return };
     let files = TestCa::new().issue_until(&cluster.path(""), "node", &["127.0.0.1"], 2100);
     let [certificate, key] = [&files.certificate, &files.key].map(|path| path.to_str().expect("UTF-8"));
-    let first = cluster.nodes[0].started().peer.clone();
+    let first = cluster.nodes[0].ready_info().peer.clone();
     cluster.prepare(&["--join", &first, "--learner", "--tls-cert", certificate, "--tls-key", key]);
     clock.attach(&mut cluster.nodes[1]);
     cluster.nodes[1].start().await;
@@ -236,7 +241,7 @@ async fn a_certificate_is_a_warning_before_it_expires_and_critical_afterwards() 
     for (days, verb, status) in [(-3, "expires", "warning"), (1, "expired", "critical")] {
         clock.set(left + days * 86_400);
         let text = format!("The certificate of node {} (--tls-cert) {verb} at {expiry}.", id(&cluster, 1));
-        at(&cluster, 0).reports(&format!("certificate_{verb}"), status, &text, "Renew it").await;
+        at(&cluster, 0).wait_for_fault(&format!("certificate_{verb}"), status, &text, "Renew it").await;
     }
 }
 
@@ -247,12 +252,12 @@ async fn a_node_at_its_connection_limit_says_so() {
         async || cluster.client.request(reqwest::Method::GET, &format!("{}/sse?topic=a", cluster.url(0))).send().await;
     let mut streams = Vec::new();
     for _ in 0..30 {
-        streams.push(open().await.expect("an answer"));
+        streams.push(open().await.expect("a response"));
     }
     let (node, text) = (at(&cluster, 0), "Node 1 is at its connection limit, and refuses new streams.");
     tokio::select! {
-        _ = node.reports("connection_limit", "warning", text, "Raise `--max-connections`") => {}
-        () = until("a client retries until it is reported", async || open().await.ok().and(None)) => {}
+        _ = node.wait_for_fault("connection_limit", "warning", text, "Raise `--max-connections`") => {}
+        () = wait_until("a client retries until it is reported", async || open().await.ok().and(None)) => {}
     }
 }
 
@@ -266,7 +271,7 @@ async fn an_issuer_that_is_down_is_reported_and_only_operators_see_the_cause() {
     let token = repl(&["token", "create", "--secret-file", secret, "--admin"]).output().expect("it runs").stdout;
     let operator = Observer { cluster: &cluster, node: 0, token: std::str::from_utf8(&token).expect("UTF-8").trim() };
     let text = "Node 1 can't fetch the keys of the token issuer";
-    let health = operator.reports("issuer_unreachable", "warning", text, "Check the issuer").await;
+    let health = operator.wait_for_fault("issuer_unreachable", "warning", text, "Check the issuer").await;
     assert!(health.to_string().contains(&url), "{health}");
     let public = cluster.client.get(cluster.url(0), "/cluster").await.expect(200).text;
     assert!(public.contains(text) && !public.contains(&url), "{public}");
@@ -278,12 +283,12 @@ async fn a_removed_node_is_reported_when_it_comes_back() {
     let mut cluster = Cluster::of(3).await;
     let node = name(&cluster, 2);
     cluster.nodes[2].kill();
-    cluster.nodes[0].logs(&format!("{node} is down.")).await;
+    cluster.nodes[0].wait_for_log(&format!("{node} is down.")).await;
     cluster.nodes[0].admin(&["remove", &id(&cluster, 2).to_string()]).await;
-    cluster.nodes[1].logs(&format!("{node} was removed from the cluster.")).await;
-    assert_eq!(cluster.nodes[2].fails_to_start().await.0, Some(3));
+    cluster.nodes[1].wait_for_log(&format!("{node} was removed from the cluster.")).await;
+    assert_eq!(cluster.nodes[2].start_expecting_exit().await.0, Some(3));
     let text = format!("{node} was removed from the cluster, and has tried to come back.");
-    at(&cluster, 1).reports("removed_node", "warning", &text, "start it with an empty data directory").await;
+    at(&cluster, 1).wait_for_fault("removed_node", "warning", &text, "start it with an empty data directory").await;
 }
 
 #[tokio::test]
@@ -292,7 +297,7 @@ async fn every_node_keeps_the_load_of_the_whole_cluster() {
     cluster.client.ensure_topic(cluster.url(0), "orders").await;
     let request = cluster.client.request(reqwest::Method::GET, &format!("{}/sse?topic=orders", cluster.url(1)));
     let mut stream = request.try_clone().expect("no body").send().await.expect("a stream");
-    until("a node without clients knows of the publishes and the stream", async || {
+    wait_until("a node without clients knows of the publishes and the stream", async || {
         cluster.client.publish(cluster.url(0), "orders", json!(1)).await;
         if !matches!(stream.chunk().await, Ok(Some(_))) {
             stream = request.try_clone()?.send().await.ok()?;

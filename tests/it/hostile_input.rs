@@ -11,7 +11,7 @@ use reqwest::Method;
 use serde_json::{Value, json};
 use tokio::runtime::Builder;
 
-use crate::cluster::{Client, Cluster, DEADLINE, Event, Parser, within};
+use crate::cluster::{Client, Cluster, DEADLINE, Event, Parser, with_timeout};
 
 /// Text with sequences that have a meaning in event streams, HTTP or JSON.
 fn hostile() -> impl Strategy<Value = String> {
@@ -52,16 +52,16 @@ fn message() -> impl Strategy<Value = (String, Value)> {
 /// The events of a stream of all topics after an event id, up to `repl.ready`, which ends the replay.
 async fn events(client: &Client, node: &str, format: &str, after: &str) -> Vec<Event> {
     let url = format!("{node}/sse?match=**&format={format}&after={after}");
-    let mut answer = client.request(Method::GET, &url).send().await.expect("a stream");
+    let mut response = client.request(Method::GET, &url).send().await.expect("a stream");
     let (mut parser, mut events) = (Parser::default(), Vec::new());
     let read = async {
         while events.last().is_none_or(|event: &Event| event.kind != "repl.ready") {
-            let bytes = answer.chunk().await.expect("no error").expect("no end");
+            let bytes = response.chunk().await.expect("no error").expect("the stream stays open");
             events.extend(parser.feed(&bytes));
         }
     };
-    within("a stream that is live", read).await;
-    assert_eq!((parser.empty_blocks(), parser.comments(), parser.is_within_event()), (0, 1, false));
+    with_timeout("a stream that is live", read).await;
+    assert_eq!((parser.empty_blocks(), parser.comments(), parser.is_mid_event()), (0, 1, false));
     events
 }
 
@@ -76,13 +76,13 @@ fn no_published_text_forges_an_event_or_a_field() {
             let created = client.create(node, &topic).await;
             assert!(matches!(created.status, 200 | 201 | 400), "{created:?}");
             let path = format!("/topics/{}", utf8_percent_encode(&topic, NON_ALPHANUMERIC));
-            let answer = client.post(node, &path, &message).await;
+            let response = client.post(node, &path, &message).await;
             let after = last_id.lock().expect("no panic").clone();
             let (full, values) =
                 (events(&client, node, "message", &after).await, events(&client, node, "value", &after).await);
-            full.last().expect("it is live").id.clone_into(&mut last_id.lock().expect("no panic"));
-            if answer.status == 201 {
-                let sent = answer.json();
+            full.last().expect("an event").id.clone_into(&mut last_id.lock().expect("no panic"));
+            if response.status == 201 {
+                let sent = response.json();
                 assert_eq!((&sent["topic"], &sent["value"]), (&json!(topic), &message["value"]));
                 assert_eq!((&sent["type"], &sent["headers"]), (&message["type"], &message["headers"]));
                 let event = |data: &Value| Event {
@@ -98,7 +98,7 @@ fn no_published_text_forges_an_event_or_a_field() {
                 assert_eq!((seen(&full), seen(&values)), (event(&sent), event(&message["value"])));
                 stored.fetch_add(1, Ordering::Relaxed);
             } else {
-                assert!(matches!(answer.status, 400 | 404), "{answer:?}");
+                assert!(matches!(response.status, 400 | 404), "{response:?}");
                 assert_eq!((full.len(), values.len()), (1, 1), "refused messages are not sent: {full:?}");
                 refused.fetch_add(1, Ordering::Relaxed);
             }
@@ -141,14 +141,14 @@ async fn no_input_stops_a_node() {
         for (path, body) in bodies {
             let request = cluster.client.request(Method::POST, &format!("{url}{path}"));
             let request = request.header("content-type", "application/json").body(body.to_vec());
-            let answer = cluster.client.send_with_retries(request).await;
-            assert!((400..500).contains(&answer.status) && answer.code().is_some(), "{path}: {answer:?}");
+            let response = cluster.client.send_with_retries(request).await;
+            assert!((400..500).contains(&response.status) && response.code().is_some(), "{path}: {response:?}");
         }
         for path in paths {
-            let answer = cluster.client.get(&url, path).await;
-            assert!((400..500).contains(&answer.status) && answer.code().is_some(), "{path}: {answer:?}");
+            let response = cluster.client.get(&url, path).await;
+            assert!((400..500).contains(&response.status) && response.code().is_some(), "{path}: {response:?}");
         }
-        for address in [url.trim_start_matches("http://"), cluster.nodes[node].started().peer.as_str()] {
+        for address in [url.trim_start_matches("http://"), cluster.nodes[node].ready_info().peer.as_str()] {
             send_garbage(address);
         }
     }
@@ -160,7 +160,7 @@ async fn no_input_stops_a_node() {
         cluster.nodes[node].start().await;
     }
     let message = cluster.client.publish(cluster.url(1), "orders", json!("fine")).await;
-    cluster.all_store("orders", &[message]).await;
+    cluster.wait_until_replicated("orders", &[message]).await;
 }
 
 /// Sends garbage to a port, and asserts that the node closes the connection.

@@ -18,13 +18,13 @@ fn linked() -> Crates {
     let settings = fs::read_to_string(root().join("deploy/licences/about.toml")).expect("the settings");
     let settings: toml::Table = settings.parse().expect("TOML");
     for target in settings["targets"].as_array().expect("a list") {
-        cargo.arg("--target").arg(target.as_str().expect("a text"));
+        cargo.arg("--target").arg(target.as_str().expect("a string"));
     }
     let output = cargo.current_dir(root()).output().expect("cargo runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let lines = String::from_utf8(output.stdout).expect("UTF-8");
     let crates = lines.lines().filter(|line| !line.is_empty()).map(|line| {
-        let (package, licences) = line.split_once('\t').expect("as it was asked for");
+        let (package, licences) = line.split_once('\t').expect("the requested format");
         // A path or `(proc-macro)` may follow the version.
         let [name, version, ..] = package.split(' ').collect::<Vec<_>>()[..] else { panic!("{line}") };
         (format!("{name} {}", version.trim_start_matches('v')), licences.to_owned())

@@ -9,7 +9,8 @@ use serde_json::json;
 use tokio::task::JoinHandle;
 
 use crate::cluster::{
-    Client, Cluster, Message, Publisher, ReservedAddress, STABLE_LEADER, Seen, StalledSubscriber, Subscriber, until,
+    Client, Cluster, Message, Observation, Publisher, ReservedAddress, STABLE_LEADER, StalledSubscriber, Subscriber,
+    wait_until,
 };
 
 /// Publishes until a request fails. Returns all acknowledged messages.
@@ -22,8 +23,8 @@ fn publish_until_refused(client: &Client, node: &str, topic: &str) -> JoinHandle
             let request = client.publish_request(&node, &topic, &json!(acknowledged.len()));
             let request = request.header("Idempotency-Key", format!("{:032x}", fastrand::u128(..)));
             match client.try_send(request).await {
-                Ok(answer) if matches!(answer.status, 200 | 201) => {
-                    acknowledged.push(serde_json::from_value(answer.json()).expect("a message"));
+                Ok(response) if matches!(response.status, 200 | 201) => {
+                    acknowledged.push(serde_json::from_value(response.json()).expect("a message"));
                 }
                 Ok(_) | Err(_) => return acknowledged,
             }
@@ -38,7 +39,7 @@ async fn a_killed_node_restarts_with_its_data_and_its_identity() {
         cluster.add(arguments).await;
         let client = cluster.client.clone();
         client.ensure_topic(cluster.url(0), "orders").await;
-        let before = cluster.nodes[0].started().clone();
+        let before = cluster.nodes[0].ready_info().clone();
         let mut messages = Vec::new();
         for round in 0..3 {
             messages.extend(client.publish_all(cluster.url(0), "orders", round * 10..round * 10 + 10).await);
@@ -46,7 +47,7 @@ async fn a_killed_node_restarts_with_its_data_and_its_identity() {
             let now = cluster.nodes[0].start().await;
             assert_eq!((now.node, &now.cluster, &now.url), (before.node, &before.cluster, &before.url));
         }
-        cluster.all_store("orders", &messages).await;
+        cluster.wait_until_replicated("orders", &messages).await;
         let seqs: Vec<u64> = messages.iter().map(|message| message.seq).collect();
         assert_eq!(seqs, (1..=30).collect::<Vec<_>>());
     }
@@ -56,15 +57,15 @@ async fn a_killed_node_restarts_with_its_data_and_its_identity() {
 async fn acknowledged_messages_survive_killing_all_nodes_at_once() {
     let mut cluster = Cluster::of(3).await;
     let client = cluster.client.clone();
-    client.ensure_topic_keeping(cluster.url(0), "orders", 1_000_000).await;
+    client.ensure_topic_with_retention(cluster.url(0), "orders", 1_000_000).await;
     let mut publishers: Vec<_> = (0..12).map(|_| Publisher::start(&client, cluster.urls(), "orders")).collect();
     for publisher in &mut publishers {
-        publisher.publishes(20).await;
+        publisher.wait_for_acks(20).await;
     }
     cluster.nodes.iter_mut().for_each(|node| node.kill());
     cluster.nodes.iter_mut().for_each(|node| node.spawn());
     for node in &mut cluster.nodes {
-        node.serves().await;
+        node.wait_until_serving().await;
     }
 
     let mut acknowledged = Vec::new();
@@ -72,7 +73,7 @@ async fn acknowledged_messages_survive_killing_all_nodes_at_once() {
         acknowledged.extend(publisher.stop().await);
     }
     acknowledged.sort_by_key(|message| message.seq);
-    cluster.all_store("orders", &acknowledged).await;
+    cluster.wait_until_replicated("orders", &acknowledged).await;
 }
 
 #[tokio::test]
@@ -86,7 +87,8 @@ async fn a_data_directory_of_an_unknown_version_is_refused_and_left_alone() {
     let identity = node.data_dir().join("node.json");
     let segments = fs::read_dir(node.data_dir().join("log")).expect("a directory");
     let segments = segments.map(|entry| entry.expect("an entry").path());
-    let segment = segments.filter(|file| file.extension().is_some_and(|suffix| suffix == "seg")).max().expect("one");
+    let segment =
+        segments.filter(|file| file.extension().is_some_and(|suffix| suffix == "seg")).max().expect("a segment");
 
     for (file, version) in [(identity, 77), (segment, 99)] {
         let before = fs::read(&file).expect("a file");
@@ -100,7 +102,7 @@ async fn a_data_directory_of_an_unknown_version_is_refused_and_left_alone() {
             _ => bytes[8..12].copy_from_slice(&99_u32.to_le_bytes()),
         }
         fs::write(&file, &bytes).expect("written");
-        let (code, text) = node.fails_to_start().await;
+        let (code, text) = node.start_expecting_exit().await;
         assert_eq!(code, Some(1), "{text}");
         let expected = format!("{} has format version {version}", file.display());
         assert!(text.contains(&expected), "{expected}: {text}");
@@ -108,20 +110,20 @@ async fn a_data_directory_of_an_unknown_version_is_refused_and_left_alone() {
         fs::write(&file, before).expect("written");
     }
     node.start().await;
-    cluster.all_store("orders", &messages).await;
+    cluster.wait_until_replicated("orders", &messages).await;
 }
 
 #[tokio::test]
 async fn a_second_process_on_the_same_data_directory_is_refused() {
     let mut cluster = Cluster::of(1).await;
-    let data_dir = cluster.nodes[0].data_dir().to_str().expect("a path of ASCII").to_owned();
+    let data_dir = cluster.nodes[0].data_dir().to_str().expect("a UTF-8 path").to_owned();
     let second = cluster.prepare(&["--data-dir", &data_dir]);
-    let (code, text) = cluster.nodes[second].fails_to_start().await;
+    let (code, text) = cluster.nodes[second].start_expecting_exit().await;
 
     assert_eq!(code, Some(1));
     assert!(text.contains(&format!("{data_dir} is in use by another process")), "{text}");
     assert!(text.contains("--data-dir") && !text.contains("stopped"), "it exits before it runs: {text}");
-    cluster.client.readiness(cluster.url(0), 200).await;
+    cluster.client.wait_for_readyz(cluster.url(0), 200).await;
 }
 
 #[tokio::test]
@@ -137,8 +139,8 @@ async fn a_node_that_can_not_write_exits_with_the_cause_and_keeps_all_it_acknowl
     loop {
         let request = client.publish_request(&url, "orders", &json!("x".repeat(60_000)));
         match client.try_send(request).await {
-            Ok(answer) if answer.status == 201 => {
-                acknowledged.push(serde_json::from_value(answer.json()).expect("a message"));
+            Ok(response) if response.status == 201 => {
+                acknowledged.push(serde_json::from_value(response.json()).expect("a message"));
             }
             Ok(_) | Err(_) => break,
         }
@@ -150,16 +152,16 @@ async fn a_node_that_can_not_write_exits_with_the_cause_and_keeps_all_it_acknowl
         let (_, report) = text.rsplit_once("\nerror: ").expect("a report");
         report.contains(&directory) && report.contains("because: File too large")
     };
-    let (code, text) = cluster.nodes[0].exits().await;
+    let (code, text) = cluster.nodes[0].wait_for_exit().await;
     assert!(code == Some(1) && names_cause(&text), "{text}");
     // It can't start, either, while writes fail.
-    let (code, more) = cluster.nodes[0].fails_to_start().await;
+    let (code, more) = cluster.nodes[0].start_expecting_exit().await;
     assert!(code == Some(1) && names_cause(&more[text.len()..]), "{more}");
 
     cluster.nodes[0].limit_file_size(false);
     cluster.nodes[0].start().await;
     let kept = client.messages(&url, "orders").await.expect("a page");
-    assert!(kept.starts_with(&acknowledged), "of {} it keeps {}", acknowledged.len(), kept.len());
+    assert!(kept.starts_with(&acknowledged), "kept {} of {}", kept.len(), acknowledged.len());
 }
 
 #[tokio::test]
@@ -167,7 +169,7 @@ async fn a_node_without_its_log_refuses_to_start() {
     let mut cluster = Cluster::of(1).await;
     cluster.nodes[0].kill();
     fs::remove_dir_all(cluster.nodes[0].data_dir().join("log")).expect("there was a log");
-    let (code, text) = cluster.nodes[0].fails_to_start().await;
+    let (code, text) = cluster.nodes[0].start_expecting_exit().await;
 
     assert_eq!(code, Some(1));
     assert!(text.contains("has no log") && text.contains("empty data directory"), "{text}");
@@ -182,7 +184,7 @@ async fn a_node_refuses_to_start_on_part_of_its_data() {
     let dir = cluster.nodes[0].data_dir().to_owned();
 
     fs::rename(dir.join("node.json"), cluster.path("node.json")).expect("there was an identity");
-    let (code, text) = cluster.nodes[0].fails_to_start().await;
+    let (code, text) = cluster.nodes[0].start_expecting_exit().await;
     assert_eq!(code, Some(1));
     assert!(text.contains("node.json is gone"), "{text}");
     fs::rename(cluster.path("node.json"), dir.join("node.json")).expect("put back");
@@ -191,7 +193,7 @@ async fn a_node_refuses_to_start_on_part_of_its_data() {
     let (log, lost) = (dir.join("log"), cluster.path("lost"));
     fs::rename(&log, &lost).expect("there was a log");
     fs::create_dir(&log).expect("created");
-    let (code, text) = cluster.nodes[0].fails_to_start().await;
+    let (code, text) = cluster.nodes[0].start_expecting_exit().await;
     assert_eq!(code, Some(1));
     assert!(text.contains("has no log") && text.contains("empty data directory"), "{text}");
 
@@ -214,16 +216,17 @@ async fn a_signal_stops_a_node_and_ends_its_streams_between_events() {
         }
         let stalled = StalledSubscriber::open(&node, "/topics/orders/sse").await;
         let publishers: Vec<_> = (0..4).map(|_| publish_until_refused(&client, &node, "orders")).collect();
-        subscribers[0].until("some messages", |seen| (seen.len() > 100).then_some(())).await;
+        subscribers[0].wait_until("some messages", |seen| (seen.len() > 100).then_some(())).await;
 
         cluster.nodes[0].signal(signal);
-        let (code, text) = cluster.nodes[0].exits().await;
+        let (code, text) = cluster.nodes[0].wait_for_exit().await;
         assert_eq!(code, Some(0), "{text}");
         drop(stalled);
         for subscriber in subscribers {
-            let closed = |seen: &[Seen]| seen.iter().find(|seen| matches!(seen, Seen::Closed { .. })).cloned();
-            let closed = subscriber.until("the end of the stream", closed).await;
-            let between_events = matches!(closed, Seen::Closed { graceful: true, within_event: false, .. });
+            let closed =
+                |seen: &[Observation]| seen.iter().find(|seen| matches!(seen, Observation::Closed { .. })).cloned();
+            let closed = subscriber.wait_until("the end of the stream", closed).await;
+            let between_events = matches!(closed, Observation::Closed { graceful: true, mid_event: false, .. });
             assert!(between_events, "{closed:?}");
         }
 
@@ -247,27 +250,27 @@ async fn a_browser_that_connects_too_early_retries_until_it_is_served() {
     cluster.nodes[early].spawn();
     let (client, url) = (cluster.client.clone(), format!("http://{}", listen.address));
 
-    let not_ready = client.readiness(&url, 503).await;
+    let not_ready = client.wait_for_readyz(&url, 503).await;
     assert_eq!(not_ready.code().as_deref(), Some("not-ready"));
     client.get(&url, "/livez").await.expect(200);
     let refused = client.send(client.publish_request(&url, "orders", &json!(1))).await.expect(503);
     assert_eq!(refused.code().as_deref(), Some("not-ready"));
     for path in ["/sse?topic=orders", "/topics/orders/sse"] {
-        let answer = client.get(&url, path).await.expect(200);
-        assert!(answer.media_type.starts_with("text/event-stream"), "{answer:?}");
-        assert!(answer.text.contains("retry: ") && !answer.text.contains("data"), "{answer:?}");
+        let response = client.get(&url, path).await.expect(200);
+        assert!(response.media_type.starts_with("text/event-stream"), "{response:?}");
+        assert!(response.text.contains("retry: ") && !response.text.contains("data"), "{response:?}");
     }
     let subscriber = Subscriber::of(&client, &url, "/sse?topic=orders");
-    subscriber.opened(3).await;
+    subscriber.wait_for_streams(3).await;
 
     cluster.add(&["--bootstrap", "--peer-listen", &first_node.address]).await;
-    cluster.nodes[early].serves().await;
-    client.readiness(&url, 200).await;
-    subscriber.event("repl.ready").await;
+    cluster.nodes[early].wait_until_serving().await;
+    client.wait_for_readyz(&url, 200).await;
+    subscriber.wait_for_event("repl.ready").await;
     client.ensure_topic(&url, "orders").await;
     let message = client.publish(&url, "orders", json!("at last")).await;
-    subscriber.has_seen(&[message]).await;
-    assert!(!subscriber.seen().iter().any(|seen| matches!(seen, Seen::Refused { .. })));
+    subscriber.assert_receives(&[message]).await;
+    assert!(!subscriber.seen().iter().any(|seen| matches!(seen, Observation::Refused { .. })));
 }
 
 #[tokio::test]
@@ -279,28 +282,28 @@ async fn without_a_majority_nothing_is_acknowledged_and_a_pending_write_is_not_r
     let others: Vec<usize> = (0..3).filter(|node| *node != leader).collect();
     let url = cluster.url(leader).to_owned();
     client.ensure_topic(&url, "orders").await;
-    cluster.all_store("orders", &[]).await;
+    cluster.wait_until_replicated("orders", &[]).await;
     let subscriber = Subscriber::live(&client, &url, "/topics/orders/sse").await;
 
     others.iter().for_each(|node| cluster.nodes[*node].signal(Signal::STOP));
     for node in &others {
-        cluster.nodes[*node].is_suspended().await;
+        cluster.nodes[*node].wait_until_suspended().await;
     }
     let publish = || client.publish_request(&url, "orders", &json!("paid")).header("Idempotency-Key", "order-1");
     let unknown = client.send(publish()).await.expect(504);
     assert_eq!((unknown.code().as_deref(), &unknown.json()["outcome"]), (Some("outcome-unknown"), &json!("unknown")));
-    client.readiness(&url, 503).await;
+    client.wait_for_readyz(&url, 503).await;
     let refused = client.get(&url, "/sse?topic=orders").await.expect(200);
     assert!(!refused.text.contains("data"), "new streams are refused: {refused:?}");
 
     others.iter().for_each(|node| cluster.nodes[*node].signal(Signal::CONT));
-    client.readiness(&url, 200).await;
-    let answer = until("an acknowledgement", async || {
-        Some(client.send(publish()).await).filter(|answer| matches!(answer.status, 200 | 201))
+    client.wait_for_readyz(&url, 200).await;
+    let response = wait_until("an acknowledgement", async || {
+        Some(client.send(publish()).await).filter(|response| matches!(response.status, 200 | 201))
     });
-    let stored: Message = serde_json::from_value(answer.await.json()).expect("a message");
-    cluster.all_store("orders", std::slice::from_ref(&stored)).await;
-    subscriber.has_seen(&[stored]).await;
+    let stored: Message = serde_json::from_value(response.await.json()).expect("a message");
+    cluster.wait_until_replicated("orders", std::slice::from_ref(&stored)).await;
+    subscriber.assert_receives(&[stored]).await;
     assert_eq!(subscriber.streams(), 1, "the open stream stays");
 }
 
@@ -309,24 +312,28 @@ async fn a_leader_without_a_majority_reports_no_leader_and_stops_at_once() {
     let mut cluster = Cluster::of(3).await;
     let client = cluster.client.clone();
     let leader = cluster.leader().await;
-    let (url, id) = (cluster.url(leader).to_owned(), cluster.nodes[leader].started().node);
+    let (url, id) = (cluster.url(leader).to_owned(), cluster.nodes[leader].ready_info().node);
     for other in (0..3).filter(|node| *node != leader) {
         cluster.nodes[other].kill();
     }
 
-    client.readiness(&url, 503).await;
+    client.wait_for_readyz(&url, 503).await;
     client
-        .sees(&url, "no leader", |view| view.leader.is_none() && view.ids(|node| node.role == "leader").is_empty())
+        .wait_for_view(&url, "no leader", |view| {
+            view.leader.is_none() && view.ids(|node| node.role == "leader").is_empty()
+        })
         .await;
-    let view = client.sees(&url, "the others are down", |view| view.ids(|node| node.state == "down").len() == 2).await;
+    let view = client
+        .wait_for_view(&url, "the others are down", |view| view.ids(|node| node.state == "down").len() == 2)
+        .await;
     assert_eq!(view.ids(|node| node.lag.is_some()), [id], "the lag of the others is unknown: {view:?}");
-    let down = view.ids(|node| node.silent_ms.is_some_and(|silent| silent >= 3_000) && node.connections == 0);
+    let down = view.ids(|node| node.last_contact_ms.is_some_and(|silent| silent >= 3_000) && node.connections == 0);
     assert_eq!(down, view.ids(|node| node.id != id), "{view:?}");
     let names_missing_nodes = async || {
-        let problem = client.readiness(&url, 503).await.json();
+        let problem = client.wait_for_readyz(&url, 503).await.json();
         (problem["missing"] == json!(down)).then_some(problem)
     };
-    let problem = until("the missing nodes are named", &names_missing_nodes).await;
+    let problem = wait_until("the missing nodes are named", &names_missing_nodes).await;
     assert_eq!((&problem["voters"], &problem["answering"]), (&json!(3), &json!(1)), "{problem}");
     let detail = problem["detail"].as_str().expect("a sentence");
     let missing = format!("1 of 3 voters answer, and 2 are needed; no answer from node {}, node {}.", down[0], down[1]);
@@ -334,7 +341,7 @@ async fn a_leader_without_a_majority_reports_no_leader_and_stops_at_once() {
     assert_eq!(cluster.nodes[leader].stop().await, Some(0));
     // The reason is the same while it starts.
     cluster.nodes[leader].spawn();
-    until("the missing nodes are named again", names_missing_nodes).await;
+    wait_until("the missing nodes are named again", names_missing_nodes).await;
     let log = cluster.nodes[leader].log();
     assert!(log.contains("stopped") && !log.contains("waiting for another node to lead"), "{log}");
 }
@@ -348,15 +355,17 @@ async fn a_paused_leader_returns_as_a_follower() {
     let subscriber = Subscriber::live(&client, cluster.url(old), "/topics/orders/sse").await;
     cluster.nodes[old].signal(Signal::STOP);
     let other = (old + 1) % 3;
-    let old_id = cluster.nodes[old].started().node;
-    client.sees(cluster.url(other), "another leader", |view| view.leader.is_some_and(|leader| leader != old_id)).await;
+    let old_id = cluster.nodes[old].ready_info().node;
+    client
+        .wait_for_view(cluster.url(other), "another leader", |view| view.leader.is_some_and(|leader| leader != old_id))
+        .await;
     let messages = client.publish_all(cluster.url(other), "orders", 0..20).await;
     cluster.nodes[old].signal(Signal::CONT);
 
-    cluster.all_store("orders", &messages).await;
-    subscriber.has_seen(&messages).await;
+    cluster.wait_until_replicated("orders", &messages).await;
+    subscriber.assert_receives(&messages).await;
     let message = client.publish(cluster.url(old), "orders", json!("through the old leader")).await;
-    cluster.all_store("orders", &[messages, vec![message]].concat()).await;
+    cluster.wait_until_replicated("orders", &[messages, vec![message]].concat()).await;
 }
 
 #[tokio::test]
@@ -377,10 +386,10 @@ async fn writes_in_flight_to_a_paused_leader_are_retried_with_the_next() {
         let request = request.header("Idempotency-Key", format!("number {number}"));
         tokio::spawn(async move { tokio::time::timeout(soon, client.send(request)).await })
     };
-    let answers: Vec<_> = (0..20).map(publish).collect();
-    for answer in answers {
-        let answer = answer.await.expect("no panic").expect("an answer soon");
-        assert!(matches!(answer.status, 200 | 201), "{answer:?}");
+    let responses: Vec<_> = (0..20).map(publish).collect();
+    for response in responses {
+        let response = response.await.expect("no panic").expect("a prompt response");
+        assert!(matches!(response.status, 200 | 201), "{response:?}");
     }
     cluster.nodes[leader].signal(Signal::CONT);
 }
@@ -410,15 +419,15 @@ async fn a_topic_change_or_deletion_of_unknown_outcome_is_not_retried() {
     let leader = cluster.leader().await;
     let follower = cluster.url((leader + 1) % 3).to_owned();
     // Opens a connection to the leader.
-    client.ensure_topic_keeping(&follower, "changed", 7).await;
+    client.ensure_topic_with_retention(&follower, "changed", 7).await;
     client.ensure_topic(&follower, "deleted").await;
 
     cluster.nodes[leader].signal(Signal::STOP);
     let write = |method: Method, topic: &str| client.request(method, &format!("{follower}/topics/{topic}"));
     let change = write(Method::PATCH, "changed").json(&json!({ "retention": { "maxMessages": 8 } }));
     let (changed, deleted) = tokio::join!(client.send(change), client.send(write(Method::DELETE, "deleted")));
-    for answer in [changed.expect(504), deleted.expect(504)] {
-        assert_eq!(answer.json()["outcome"], "unknown");
+    for response in [changed.expect(504), deleted.expect(504)] {
+        assert_eq!(response.json()["outcome"], "unknown");
     }
     cluster.nodes[leader].signal(Signal::CONT);
 
@@ -439,12 +448,12 @@ async fn a_leader_that_is_stopped_transfers_leadership_first() {
     let other = cluster.url((leader + 1) % 3).to_owned();
     let publisher = publish_until_refused(&client, &other, "orders");
     let subscriber = Subscriber::live(&client, &other, "/topics/orders/sse").await;
-    subscriber.until("some messages", |seen| (seen.len() > 20).then_some(())).await;
+    subscriber.wait_until("some messages", |seen| (seen.len() > 20).then_some(())).await;
 
     assert_eq!(cluster.nodes[leader].stop().await, Some(0));
     let seen = subscriber.seen().len();
-    subscriber.until("messages after the leader is gone", |now| (now.len() > seen + 20).then_some(())).await;
+    subscriber.wait_until("messages after the leader is gone", |now| (now.len() > seen + 20).then_some(())).await;
     assert!(!publisher.is_finished(), "no publish through another node failed");
     publisher.abort();
-    client.readiness(&other, 200).await;
+    client.wait_for_readyz(&other, 200).await;
 }

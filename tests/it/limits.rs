@@ -5,7 +5,7 @@ use repl::domain::NodeId;
 use repl::rpc::{Channel, Endpoint, Peer, Target};
 use serde_json::json;
 
-use crate::cluster::{Client, Cluster, DEADLINE, IdleConnections, SlowHeaders, StalledSubscriber, until};
+use crate::cluster::{Client, Cluster, DEADLINE, IdleConnections, SlowHeaders, StalledSubscriber, wait_until};
 
 /// The limit of open files. A node uses half of them for clients.
 const DESCRIPTORS: u64 = 300;
@@ -23,17 +23,17 @@ const STATUS: u8 = 11;
 async fn idle_connections_that_exhaust_descriptors_block_neither_publishes_nor_other_nodes() {
     let mut cluster = Cluster::without_nodes(&[]);
     for number in 0..3 {
-        let first_node = cluster.nodes.first().map(|first_node| first_node.started().peer.clone());
+        let first_node = cluster.nodes.first().map(|first_node| first_node.ready_info().peer.clone());
         cluster.prepare(&first_node.as_ref().map_or(vec!["--bootstrap"], |first_node| vec!["--join", first_node]));
         cluster.nodes[number].limit_descriptors(DESCRIPTORS);
         cluster.nodes[number].start().await;
     }
-    cluster.all_see("3 voters", |view| view.voters() == 3 && view.leader.is_some()).await;
+    cluster.wait_for_views("3 voters", |view| view.voters() == 3 && view.leader.is_some()).await;
     let client = cluster.client.clone();
     client.ensure_topic(cluster.url(0), "orders").await;
-    let peers: Vec<_> = cluster.nodes.iter().map(|node| IdleConnections::open(&node.started().peer, 100)).collect();
+    let peers: Vec<_> = cluster.nodes.iter().map(|node| IdleConnections::open(&node.ready_info().peer, 100)).collect();
     let clients = IdleConnections::open(cluster.url(0), 200);
-    until("client connections are at the limit", async || {
+    wait_until("client connections are at the limit", async || {
         client.metric(cluster.url(0), IDLE).await.filter(|closed| *closed > 0)
     })
     .await;
@@ -42,16 +42,16 @@ async fn idle_connections_that_exhaust_descriptors_block_neither_publishes_nor_o
     cluster.nodes[2].kill();
     messages.extend(client.publish_all(cluster.url(0), "orders", 20..25).await);
     cluster.nodes[2].start().await;
-    client.stores(cluster.url(2), "orders", &messages).await;
+    client.wait_until_stored(cluster.url(2), "orders", &messages).await;
     for node in &cluster.nodes {
         assert!(!node.log().contains("can't accept"), "descriptors are reserved for this");
     }
 
     drop((peers, clients));
     let new_client = Client::new();
-    new_client.readiness(cluster.url(0), 200).await;
+    new_client.wait_for_readyz(cluster.url(0), 200).await;
     messages.push(new_client.publish(cluster.url(0), "orders", json!("below the limit")).await);
-    cluster.all_store("orders", &messages).await;
+    cluster.wait_until_replicated("orders", &messages).await;
 }
 
 #[tokio::test]
@@ -61,17 +61,17 @@ async fn a_node_out_of_descriptors_serves_open_connections_and_later_accepts_new
     let (client, node) = (cluster.client.clone(), &cluster.nodes[0]);
     client.ensure_topic(node.url(), "orders").await;
     node.limit_free_descriptors(2);
-    let idle = [IdleConnections::open(node.url(), 5), IdleConnections::open(&node.started().peer, 5)];
-    node.logs("can't accept connections").await;
-    node.logs("can't accept peers").await;
+    let idle = [IdleConnections::open(node.url(), 5), IdleConnections::open(&node.ready_info().peer, 5)];
+    node.wait_for_log("can't accept connections").await;
+    node.wait_for_log("can't accept peers").await;
     let mut messages = client.publish_all(node.url(), "orders", 0..5).await;
 
     drop(idle);
     let new_client = Client::new();
-    new_client.readiness(node.url(), 200).await;
-    node.logs("accepting connections again").await;
+    new_client.wait_for_readyz(node.url(), 200).await;
+    node.wait_for_log("accepting connections again").await;
     messages.push(new_client.publish(node.url(), "orders", json!("again")).await);
-    new_client.stores(node.url(), "orders", &messages).await;
+    new_client.wait_until_stored(node.url(), "orders", &messages).await;
 }
 
 #[tokio::test]
@@ -89,8 +89,9 @@ async fn slow_headers_and_stalled_streams_are_closed_while_publishes_continue() 
         client.publish(node, "orders", large.clone()).await;
     }
     let stalled = r#"repl_http_connections_closed_total{reason="stalled"}"#;
-    until("stalled streams are closed", async || client.metric(node, stalled).await.filter(|count| *count == 30)).await;
-    slow_headers.are_closed().await;
+    wait_until("stalled streams are closed", async || client.metric(node, stalled).await.filter(|count| *count == 30))
+        .await;
+    slow_headers.wait_until_closed().await;
     client.publish(node, "orders", json!("afterwards")).await;
 }
 
@@ -99,13 +100,13 @@ async fn peer_connections_beyond_the_limit_are_closed() {
     let cluster = Cluster::of(1).await;
     let (client, node) = (cluster.client.clone(), &cluster.nodes[0]);
     client.ensure_topic(node.url(), "orders").await;
-    let id = node.started().cluster.parse().expect("an id");
+    let id = node.ready_info().cluster.parse().expect("an id");
     let member = Endpoint { cluster: Some(id), node: Some(NodeId::new(2)), ..Endpoint::default() };
-    let target = Target::new(node.started().peer.clone(), None, Channel::Status);
-    let answers = async |peer: &Peer| peer.call(STATUS, Bytes::new(), DEADLINE).await.is_ok();
+    let target = Target::new(node.ready_info().peer.clone(), None, Channel::Status);
+    let responds = async |peer: &Peer| peer.call(STATUS, Bytes::new(), DEADLINE).await.is_ok();
     let connected = async || {
         let peer = Peer::new(member.clone(), target.clone());
-        answers(&peer).await.then_some(peer)
+        responds(&peer).await.then_some(peer)
     };
     let mut peers = Vec::new();
     while peers.len() < PEERS_MAX {
@@ -114,9 +115,9 @@ async fn peer_connections_beyond_the_limit_are_closed() {
     assert!(connected().await.is_none());
     let rejected = r#"repl_peer_callers_turned_away_total{reason="full"}"#;
     assert_eq!(client.metric(node.url(), rejected).await, Some(1));
-    assert!(answers(&peers[0]).await, "open connections keep working");
+    assert!(responds(&peers[0]).await, "open connections keep working");
     client.publish(node.url(), "orders", json!("still accepted")).await;
 
     drop(peers.pop());
-    until("a new connection is accepted", connected).await;
+    wait_until("a new connection is accepted", connected).await;
 }

@@ -9,32 +9,32 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use crate::cli::repl;
-use crate::cluster::{Client, until};
+use crate::cluster::{Client, wait_until};
 
 /// Runs a node that logs to `log` until lines are dropped. It must serve all the time, and stop when asked to.
 async fn loses_lines_and_keeps_serving(log: impl Into<Stdio>, output: impl Into<Stdio>) {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let path = |name: &str| directory.path().join(name).to_str().expect("a path of ASCII").to_owned();
+    let path = |name: &str| directory.path().join(name).to_str().expect("a UTF-8 path").to_owned();
     // Once it serves, a node writes its addresses and ids to the `--ready-file`.
     let (data, ready) = (path("data"), path("ready.json"));
     let mut command = repl(&["--listen", "127.0.0.1:0", "--peer-listen", "127.0.0.1:0", "--auto-create"]);
     command.args(["--data-dir", &data, "--ready-file", &ready, "--log-level", "trace,repl=trace"]);
     let mut node = command.stdin(Stdio::null()).stdout(output).stderr(log).spawn().expect("it starts");
-    let started: Value = until("the node serves", async || {
+    let started: Value = wait_until("the node serves", async || {
         assert_eq!(node.try_wait().expect("a process"), None, "it runs");
         serde_json::from_slice(&std::fs::read(&ready).ok()?).ok()
     })
     .await;
 
     let (client, url) = (Client::new(), started["url"].as_str().expect("a URL"));
-    until("lines are lost", async || {
+    wait_until("lines are lost", async || {
         client.publish(url, "orders", json!("x".repeat(10_000))).await;
         client.metric(url, "repl_logging_lines_lost_total").await.filter(|lost| *lost > 0)
     })
     .await;
     client.publish(url, "orders", json!(1)).await;
     kill_process(Pid::from_child(&node), Signal::TERM).expect("it runs");
-    let status = until("the node exits", async || node.try_wait().expect("a process")).await;
+    let status = wait_until("the node exits", async || node.try_wait().expect("a process")).await;
     assert_eq!(status.code(), Some(0));
 }
 
@@ -53,7 +53,7 @@ async fn a_node_keeps_serving_when_the_reader_of_its_output_has_stopped() {
 
 #[tokio::test]
 async fn a_node_keeps_serving_when_the_disk_of_its_log_is_full() {
-    let full = File::options().write(true).open("/dev/full").expect("Linux has it");
+    let full = File::options().write(true).open("/dev/full").expect("/dev/full exists");
     loses_lines_and_keeps_serving(full, Stdio::null()).await;
 }
 
@@ -64,6 +64,6 @@ async fn a_node_that_can_not_start_exits_when_the_reader_of_its_log_has_stopped(
     while writer.write(b"\n").is_ok() {}
     fcntl_setfl(&writer, OFlags::empty()).expect("a pipe");
     let mut node = repl(&["--data-dir", "/dev/null"]).stderr(writer).spawn().expect("it starts");
-    let status = until("the node exits", async || node.try_wait().expect("a process")).await;
+    let status = wait_until("the node exits", async || node.try_wait().expect("a process")).await;
     assert_eq!(status.code(), Some(1));
 }

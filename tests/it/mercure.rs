@@ -7,30 +7,30 @@ use serde_json::Value;
 
 use crate::chaos::history::Update;
 use crate::cluster::hub::{self, KeyFile, PATH};
-use crate::cluster::{Cluster, STABLE_LEADER, Seen, Subscriber, Subscription, until};
+use crate::cluster::{Cluster, Observation, STABLE_LEADER, Subscriber, Subscription, wait_until};
 
 const TOPIC: &str = "https://example.com/books/1";
 
 /// Publishes an update whose data is also its id.
 async fn publish(cluster: &Cluster, id: &str) {
     let request = hub::publish_request(&cluster.client, cluster.url(0), &[("topic", TOPIC), ("id", id), ("data", id)]);
-    let answer = cluster.client.send_with_retries(request.header("Idempotency-Key", id)).await;
-    assert_eq!(answer.expect(200).text, id);
+    let response = cluster.client.send_with_retries(request.header("Idempotency-Key", id)).await;
+    assert_eq!(response.expect(200).text, id);
 }
 
 /// The ids that a node replays after one id, up to another.
 async fn replay(cluster: &Cluster, node: usize, after: &str, last: &str) -> Vec<String> {
     let subscription = Subscription::new([cluster.url(node)], &format!("{PATH}?topic={TOPIC}")).after(after);
     let subscriber = Subscriber::start(&cluster.client, subscription);
-    hub::reads_up_to(&subscriber, last).await.into_iter().map(|update| update.id).collect()
+    hub::read_until(&subscriber, last).await.into_iter().map(|update| update.id).collect()
 }
 
 /// Waits until a node lists subscriptions of exactly these topics. Returns them, ordered by topic.
 async fn wait_for_list(cluster: &Cluster, node: usize, topics: &[&str]) -> Vec<Value> {
     let path = format!("{PATH}/subscriptions?authorization={}", hub::token());
-    until(&format!("subscriptions of {topics:?}"), async || {
-        let answer = cluster.client.get(cluster.url(node), &path).await;
-        let document = (!matches!(answer.status, 503 | 504)).then(|| answer.expect(200).json())?;
+    wait_until(&format!("subscriptions of {topics:?}"), async || {
+        let response = cluster.client.get(cluster.url(node), &path).await;
+        let document = (!matches!(response.status, 503 | 504)).then(|| response.expect(200).json())?;
         let mut listed = document["subscriptions"].as_array().expect("a list").clone();
         listed.sort_by_key(|one| one["topic"].to_string());
         listed.iter().map(|one| &one["topic"]).eq(topics).then_some(listed)
@@ -75,7 +75,7 @@ async fn publishes_without_an_idempotency_key_survive_a_failover_and_arrive_once
     let publisher = async |publisher| {
         let mut updates = Vec::new();
         for number in 0..UPDATES_EACH {
-            // The first to get this far kills the leader, while the others wait for answers.
+            // The first to get this far kills the leader, while the others wait for responses.
             if number == UPDATES_EACH / 2
                 && let Some(leader) = leader.take()
             {
@@ -88,7 +88,7 @@ async fn publishes_without_an_idempotency_key_survive_a_failover_and_arrive_once
     let mut acknowledged = join_all((0..PUBLISHERS).map(&publisher)).await.concat();
     acknowledged.sort();
     acknowledged.push(send_once("last".to_owned()).await);
-    assert_eq!(hub::reads_up_to(&subscriber, "last").await, acknowledged);
+    assert_eq!(hub::read_until(&subscriber, "last").await, acknowledged);
 }
 
 #[tokio::test]
@@ -109,13 +109,13 @@ async fn subscriptions_are_listed_on_every_node_and_end_with_their_node() {
     cluster.nodes[killed].kill();
     drop(subscriber);
     for subscription in &listed[1..] {
-        let has_ended = |seen: &[Seen]| {
+        let has_ended = |seen: &[Observation]| {
             let documents = seen.iter().filter_map(|seen| Some(seen.as_event()?.json()));
             let own = documents.filter(|document| document["id"] == subscription["id"]);
             let states: Vec<_> = own.map(|document| document["active"].as_bool()).collect();
             states.ends_with(&[Some(true), Some(false)]).then_some(())
         };
-        watcher.until("the beginning and the end of a subscription", has_ended).await;
+        watcher.wait_until("the beginning and the end of a subscription", has_ended).await;
     }
     cluster.nodes[killed].start().await;
     for node in 0..3 {
@@ -136,6 +136,8 @@ async fn a_changed_history_limit_applies_after_a_restart() {
     assert_eq!(cluster.nodes[0].stop().await, Some(0));
     cluster.nodes[0].set_arguments(&key.arguments(&["--bootstrap", "--mercure-history", "2"]));
     cluster.nodes[0].start().await;
-    until("two updates are kept", async || (replay(&cluster, 0, "earliest", "e").await == ["d", "e"]).then_some(()))
-        .await;
+    wait_until("two updates are kept", async || {
+        (replay(&cluster, 0, "earliest", "e").await == ["d", "e"]).then_some(())
+    })
+    .await;
 }

@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
-use crate::cluster::{Client, Cluster, Message, StalledSubscriber, until};
+use crate::cluster::{Client, Cluster, Message, StalledSubscriber, wait_until};
 
 struct Node<'a> {
     client: &'a Client,
@@ -17,7 +17,7 @@ impl Node<'_> {
     /// Waits until a metric has this value.
     async fn wait_for(&self, metric: &str, expected: u64) {
         let what = format!("{metric} is {expected}");
-        until(&what, async || self.client.metric(self.url, metric).await.filter(|found| *found == expected)).await;
+        wait_until(&what, async || self.client.metric(self.url, metric).await.filter(|found| *found == expected)).await;
     }
 
     async fn metric(&self, metric: &str) -> u64 {
@@ -31,7 +31,7 @@ async fn messages_and_streams_are_counted() {
     let cluster = Cluster::with(1, &["--checkpoint-interval", "1h"]).await;
     let (client, url) = (&cluster.client, cluster.url(0));
     let node = Node { client, url };
-    client.ensure_topic_keeping(url, "orders", 2).await;
+    client.ensure_topic_with_retention(url, "orders", 2).await;
     let commits = node.metric("repl_commit_duration_seconds_count").await;
     let fsyncs = node.metric("repl_log_fsync_duration_seconds_count").await;
     let mut stream = StalledSubscriber::open(url, "/topics/orders/sse").await;
@@ -48,10 +48,11 @@ async fn messages_and_streams_are_counted() {
     let fsyncs = node.metric("repl_log_fsync_duration_seconds_count").await - fsyncs;
     assert!((1..=5).contains(&fsyncs), "{fsyncs} for five requests one after the other");
 
-    stream.reads_up_to("the last message", |event| event.data.contains("once")).await;
+    stream.read_until("the last message", |event| event.data.contains("once")).await;
     let deliveries = node.metric("repl_publish_to_deliver_seconds_count").await;
     assert!((1..=4).contains(&deliveries), "{deliveries} of four messages to one subscriber");
 
+    // A resume counts as `gap` if retention has removed messages after its cursor, and otherwise as `whole`.
     for (message, result) in [(&messages[0], "gap"), (&messages[2], "whole")] {
         let after = message.id.clone();
         StalledSubscriber::open(url, &format!("/topics/orders/sse?after={after}")).await;
@@ -63,7 +64,7 @@ async fn messages_and_streams_are_counted() {
 async fn the_other_nodes_report_a_node_that_is_down() {
     let mut cluster = Cluster::of(3).await;
     let gone = cluster.follower().await;
-    let id = cluster.nodes[gone].started().node;
+    let id = cluster.nodes[gone].ready_info().node;
     let client = cluster.client.clone();
     let others: Vec<String> = (0..3).filter(|node| *node != gone).map(|node| cluster.url(node).to_owned()).collect();
     let check = async |up: u64| {
@@ -91,7 +92,7 @@ async fn a_stream_counts_as_slow_until_it_has_caught_up() {
     join_all((0..100).map(|_| client.publish(url, "orders", large.clone()))).await;
     client.publish(url, "orders", json!("the last")).await;
     node.wait_for("repl_slow_subscribers", 0).await;
-    stalled.reads_up_to("the last message", |event| event.data.contains("the last")).await;
+    stalled.read_until("the last message", |event| event.data.contains("the last")).await;
     assert!(node.metric("repl_subscriptions_behind_total").await > 0);
     node.wait_for("repl_slow_subscribers", 0).await;
 }
@@ -100,7 +101,7 @@ async fn a_stream_counts_as_slow_until_it_has_caught_up() {
 async fn callers_of_the_peer_port_that_are_not_nodes_are_counted() {
     let cluster = Cluster::of(1).await;
     let node = Node { client: &cluster.client, url: cluster.url(0) };
-    let address = cluster.nodes[0].started().peer.clone();
+    let address = cluster.nodes[0].ready_info().peer.clone();
     let mut caller = TcpStream::connect(address).expect("it listens");
     caller.write_all(b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n").expect("sent");
     node.wait_for(r#"repl_peer_callers_turned_away_total{reason="refused"}"#, 1).await;

@@ -15,7 +15,7 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::ca::TestCa;
 use crate::cli::repl;
-use crate::cluster::{Cluster, ReservedAddress, until};
+use crate::cluster::{Cluster, ReservedAddress, wait_until};
 
 /// Returns the exit code and the standard output.
 async fn check(servers: &str, args: &[&str]) -> (Option<i32>, String) {
@@ -27,7 +27,7 @@ async fn check(servers: &str, args: &[&str]) -> (Option<i32>, String) {
 /// Waits until a check exits with this code and prints this text. Returns the output.
 async fn check_until(servers: &str, args: &[&str], code: i32, expected: &str) -> String {
     let what = format!("{args:?} ends with {code} and prints {expected}");
-    until(&what, async || {
+    wait_until(&what, async || {
         let (exit_code, text) = check(servers, args).await;
         eprint!("{text}");
         (exit_code == Some(code) && text.contains(expected)).then_some(text)
@@ -54,7 +54,7 @@ async fn check_reports_what_is_wrong_and_how_severe_it_is() {
     let leader = cluster.leader().await;
     let (gone, other) = ((leader + 1) % 3, (leader + 2) % 3);
     let serving = cluster.url(leader).to_owned();
-    let id = cluster.nodes[gone].started().node.to_string();
+    let id = cluster.nodes[gone].ready_info().node.to_string();
     cluster.nodes[gone].kill();
     let down = format!("Node {id} ({}) is down.", cluster.url(gone));
     check_until(&serving, &[], 1, &format!("WARNING: {down}")).await;
@@ -64,7 +64,7 @@ async fn check_reports_what_is_wrong_and_how_severe_it_is() {
     check_until(&serving, &["--down-warning", "2"], 0, "2 of 3 voters are up").await;
     check_until(&all, &["--down-warning", "2"], 1, &format!("no response from {}", cluster.url(gone))).await;
     check_until(cluster.url(gone), &[], 2, "CRITICAL: no response from http").await;
-    // It accepts connections, but never answers.
+    // It accepts connections, but never responds.
     let silent = TcpListener::bind("127.0.0.1:0").await.expect("an address");
     let silent = format!("http://{}", silent.local_addr().expect("an address"));
     check_until(&format!("{serving},{silent}"), &[], 1, &format!("s from {silent}")).await;

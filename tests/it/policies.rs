@@ -3,7 +3,7 @@
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::cluster::{Cluster, Subscriber, until};
+use crate::cluster::{Cluster, Subscriber, wait_until};
 
 /// A node with a policy for new topics.
 async fn with_policy(arguments: &[&str], pattern: &str, policy: Value) -> Cluster {
@@ -15,10 +15,11 @@ async fn with_policy(arguments: &[&str], pattern: &str, policy: Value) -> Cluste
 
 #[tokio::test]
 async fn topics_of_old_orders_make_room_for_new_ones() {
+    // A topic doesn't expire while it remembers an idempotency key.
     let arguments = ["--max-topics", "2", "--key-max-age", "1s"];
     let cluster = with_policy(&arguments, "orders:*", json!({ "autoCreate": true, "expireAfterSeconds": 1 })).await;
     for order in 0..5 {
-        until("there is room for a new order", async || {
+        wait_until("there is room for a new order", async || {
             let request = cluster.client.publish_request(cluster.url(0), &format!("orders:{order}"), &json!("paid"));
             (cluster.client.send(request).await.status == 201).then_some(())
         })
@@ -34,10 +35,10 @@ async fn a_new_subscriber_gets_the_last_message_of_a_long_idle_topic() {
     client.publish(node, "orders:1", json!("paid")).await;
     let order = client.publish(node, "orders:1", json!("sent")).await;
     client.publish(node, "news", json!("published after the order")).await;
-    until("the news has expired", async || client.messages(node, "news").await?.is_empty().then_some(())).await;
+    wait_until("the news has expired", async || client.messages(node, "news").await?.is_empty().then_some(())).await;
 
     let page = Subscriber::live(client, node, "/sse?match=orders:*&tail=1").await;
-    page.has_seen(&[order]).await;
+    page.assert_receives(&[order]).await;
 }
 
 #[tokio::test]
@@ -62,11 +63,12 @@ async fn late_subscribers_learn_that_a_topic_has_ended() {
     let cluster = with_policy(&[], "answers:*", json!({ "autoCreate": true })).await;
     let (client, node) = (&cluster.client, cluster.url(0));
     client.publish(node, "answers:1", json!("It")).await;
+    // `end` marks the final message, which closes the topic.
     let last = client.post(node, "/topics/answers:1", &json!({ "value": " depends.", "end": true })).await.expect(201);
 
     for query in ["after=earliest", "after=earliest&format=value", "after=now"] {
         let late = Subscriber::live(client, node, &format!("/sse?topic=answers:1&{query}")).await;
-        assert_eq!(late.event("repl.end").await.json(), json!({ "topic": "answers:1" }), "{query}");
+        assert_eq!(late.wait_for_event("repl.end").await.json(), json!({ "topic": "answers:1" }), "{query}");
     }
     let resume = client.request(Method::GET, &format!("{node}/topics/answers:1/sse"));
     let id = last.json()["id"].as_str().expect("an id").to_owned();

@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::cluster::{Client, Cluster, Event, Network, Seen, Subscriber, Subscription, until};
+use crate::cluster::{Client, Cluster, Event, Network, Observation, Subscriber, Subscription, wait_until};
 
 /// The members of a topic, as computed from `repl.presence` events.
 #[derive(Debug, Default)]
@@ -19,9 +19,9 @@ struct MemberList {
 }
 
 impl MemberList {
-    fn of(seen: &[Seen]) -> Self {
+    fn of(seen: &[Observation]) -> Self {
         let mut list = Self::default();
-        let events = seen.iter().filter_map(Seen::as_event).filter(|event| event.kind == "repl.presence");
+        let events = seen.iter().filter_map(Observation::as_event).filter(|event| event.kind == "repl.presence");
         events.map(Event::json).filter(|event| event["topic"] == "room").for_each(|event| list.apply(&event));
         list
     }
@@ -55,15 +55,15 @@ fn names(names: &[&str]) -> BTreeSet<String> {
 }
 
 /// Waits until a watcher (a subscriber of presence events) sees exactly these members.
-async fn sees(watcher: &Subscriber, members: &BTreeSet<String>) {
+async fn wait_for_members(watcher: &Subscriber, members: &BTreeSet<String>) {
     let what = format!("a watcher sees {} members", members.len());
-    watcher.until(&what, |seen| (MemberList::of(seen).members == *members).then_some(())).await;
+    watcher.wait_until(&what, |seen| (MemberList::of(seen).members == *members).then_some(())).await;
 }
 
 /// Waits until a node lists exactly these members.
-async fn lists(client: &Client, node: &str, members: &BTreeSet<String>) {
+async fn wait_for_listed_members(client: &Client, node: &str, members: &BTreeSet<String>) {
     let what = format!("{node} lists {} members", members.len());
-    until(&what, async || {
+    wait_until(&what, async || {
         let page = client.get(node, "/topics/room/presence").await;
         (page.status == 200 && ids(page.json()["members"].as_array()?) == *members).then_some(())
     })
@@ -105,7 +105,7 @@ async fn users_stay_present_when_the_node_of_one_is_killed() {
     let bob = reader(&client, "bob", &[&urls[other]]);
     let eve = reader(&client, "eve", &[&urls[leader]]);
     for watcher in &watchers {
-        sees(watcher, &names(&["ada", "bob", "eve"])).await;
+        wait_for_members(watcher, &names(&["ada", "bob", "eve"])).await;
     }
     let mut in_room = vec![client.publish(&urls[leader], "room", json!("hello")).await];
     let mut to_ada = vec![in_room[0].clone(), client.publish(&urls[other], "inbox:ada", json!("psst")).await];
@@ -115,12 +115,12 @@ async fn users_stay_present_when_the_node_of_one_is_killed() {
     to_ada.push(in_room[1].clone());
     to_ada.push(client.publish(&urls[other], "inbox:ada", json!("in private")).await);
     let to_bob = client.publish(&urls[one], "inbox:bob", json!("yes")).await;
-    bob.has_seen(&[&in_room[..], &[to_bob]].concat()).await;
-    ada.has_seen(&to_ada).await;
+    bob.assert_receives(&[&in_room[..], &[to_bob]].concat()).await;
+    ada.assert_receives(&to_ada).await;
 
     // Only the user that didn't reconnect has left, and only once.
     for watcher in &watchers {
-        sees(watcher, &names(&["ada", "bob"])).await;
+        wait_for_members(watcher, &names(&["ada", "bob"])).await;
         let list = MemberList::of(&watcher.seen());
         assert_eq!(list.left, BTreeMap::from([("eve".to_owned(), 1)]), "no other user has left");
     }
@@ -130,24 +130,24 @@ async fn users_stay_present_when_the_node_of_one_is_killed() {
     drop(eve);
     cluster.nodes[leader].start().await;
     for url in &urls {
-        lists(&client, url, &names(&["ada", "bob"])).await;
+        wait_for_listed_members(&client, url, &names(&["ada", "bob"])).await;
     }
 
     // Users that a stopping node moves to others don't leave either.
-    let gone = format!("peer={}", cluster.nodes[one].started().node);
+    let gone = format!("peer={}", cluster.nodes[one].ready_info().node);
     assert_eq!(cluster.nodes[one].stop().await, Some(0));
-    ada.opened(3).await;
+    ada.wait_for_streams(3).await;
     let after = client.publish(&urls[leader], "inbox:ada", json!("after the move")).await;
     to_ada.push(after);
-    ada.has_seen(&to_ada).await;
+    ada.assert_receives(&to_ada).await;
     // Either node may lead by then.
-    until("the node is presumed dead", async || {
+    wait_until("the node is presumed dead", async || {
         let mut lines = [leader, other].into_iter().flat_map(|node| presumed_dead(&cluster, node));
         lines.any(|line| line.contains(&gone)).then_some(())
     })
     .await;
     for url in [&urls[leader], &urls[other]] {
-        lists(&client, url, &names(&["ada", "bob"])).await;
+        wait_for_listed_members(&client, url, &names(&["ada", "bob"])).await;
     }
     let left = MemberList::of(&watchers[1].seen()).left;
     assert_eq!(left, BTreeMap::from([("eve".to_owned(), 1)]));
@@ -156,7 +156,7 @@ async fn users_stay_present_when_the_node_of_one_is_killed() {
 #[tokio::test]
 async fn every_watcher_sees_a_thousand_users_of_a_killed_node_leave_once() {
     const MEMBERS: usize = 1_000;
-    // Longer than a busy machine suspends a node.
+    // The grace period must outlast scheduling pauses on a loaded machine.
     let mut cluster = Cluster::with(3, &["--presence-grace", "30s"]).await;
     let client = cluster.client.clone();
     let urls = cluster.urls();
@@ -172,13 +172,13 @@ async fn every_watcher_sees_a_thousand_users_of_a_killed_node_leave_once() {
     let readers: Vec<Subscriber> = users.iter().map(|user| reader(&client, user, &[&urls[victim]])).collect();
     let all: BTreeSet<String> = users.iter().cloned().chain(["stays".to_owned()]).collect();
     for watcher in &watchers {
-        sees(watcher, &all).await;
+        wait_for_members(watcher, &all).await;
     }
 
     cluster.nodes[victim].kill();
     drop(readers);
     for watcher in &watchers {
-        sees(watcher, &names(&["stays"])).await;
+        wait_for_members(watcher, &names(&["stays"])).await;
     }
     let [one, other] = [&watchers[0], &watchers[1]].map(|watcher| MemberList::of(&watcher.seen()));
     assert_eq!(one.left, users.iter().map(|user| (user.clone(), 1)).collect(), "each user once, and no other");
@@ -186,7 +186,7 @@ async fn every_watcher_sees_a_thousand_users_of_a_killed_node_leave_once() {
     let lines: Vec<String> = others.into_iter().flat_map(|node| presumed_dead(&cluster, node)).collect();
     assert!(lines.len() == 1 && lines[0].contains("members=1000"), "one log entry for all of them: {lines:?}");
     cluster.nodes[victim].start().await;
-    lists(&client, &urls[victim], &names(&["stays"])).await;
+    wait_for_listed_members(&client, &urls[victim], &names(&["stays"])).await;
     drop(stays);
 }
 
@@ -199,7 +199,7 @@ async fn after_a_restart_of_all_nodes_exactly_the_users_who_reconnect_are_presen
     let ada = reader(&client, "ada", &[&urls[0], &urls[1]]);
     let bob = reader(&client, "bob", &[&urls[2]]);
     for url in &urls {
-        lists(&client, url, &names(&["ada", "bob"])).await;
+        wait_for_listed_members(&client, url, &names(&["ada", "bob"])).await;
     }
     let since = client.get(&urls[0], "/users/ada/presence").await.json()["since"].clone();
 
@@ -207,16 +207,16 @@ async fn after_a_restart_of_all_nodes_exactly_the_users_who_reconnect_are_presen
     cluster.nodes.iter_mut().for_each(|node| node.kill());
     cluster.nodes.iter_mut().for_each(|node| node.spawn());
     for node in &mut cluster.nodes {
-        node.serves().await;
+        node.wait_until_serving().await;
     }
     for url in &urls {
-        lists(&client, url, &names(&["ada"])).await;
+        wait_for_listed_members(&client, url, &names(&["ada"])).await;
         let user = client.get(url, "/users/ada/presence").await.json();
         assert_eq!((&user["online"], &user["since"]), (&json!(true), &since));
     }
     drop(ada);
     for url in &urls {
-        lists(&client, url, &names(&[])).await;
+        wait_for_listed_members(&client, url, &names(&[])).await;
     }
 }
 
@@ -230,15 +230,15 @@ async fn a_node_that_was_presumed_dead_registers_its_users_again() {
     let other = (paused + 1) % 3;
     let watcher = Subscriber::live(&client, &urls[other], "/sse?presence=room").await;
     let ada = reader(&client, "ada", &[&urls[paused]]);
-    sees(&watcher, &names(&["ada"])).await;
+    wait_for_members(&watcher, &names(&["ada"])).await;
 
     cluster.nodes[paused].signal(Signal::STOP);
-    sees(&watcher, &names(&[])).await;
+    wait_for_members(&watcher, &names(&[])).await;
     cluster.nodes[paused].signal(Signal::CONT);
-    sees(&watcher, &names(&["ada"])).await;
+    wait_for_members(&watcher, &names(&["ada"])).await;
     assert_eq!(ada.streams(), 1, "her stream stayed open");
     for url in &urls {
-        lists(&client, url, &names(&["ada"])).await;
+        wait_for_listed_members(&client, url, &names(&["ada"])).await;
     }
 }
 
@@ -251,23 +251,23 @@ async fn a_resumed_stream_gets_the_current_members_and_continues_from_its_last_i
     let path = "/sse?topic=room&presence=room";
     let nodes = urls.iter().map(String::as_str);
     let watcher = Subscriber::start(&client, Subscription::new(nodes, path));
-    watcher.event("repl.ready").await;
+    watcher.wait_for_event("repl.ready").await;
     let ada = reader(&client, "ada", &[&urls[1]]);
-    sees(&watcher, &names(&["ada"])).await;
+    wait_for_members(&watcher, &names(&["ada"])).await;
     let mut messages = vec![client.publish(&urls[2], "room", json!(0)).await];
-    watcher.has_seen(&messages).await;
+    watcher.assert_receives(&messages).await;
 
     for node in [1, 2, 0] {
         watcher.reconnect_to(node);
         messages.push(client.publish(&urls[node], "room", json!(node)).await);
         let bob = reader(&client, "bob", &[&urls[2]]);
-        sees(&watcher, &names(&["ada", "bob"])).await;
-        watcher.has_seen(&messages).await;
+        wait_for_members(&watcher, &names(&["ada", "bob"])).await;
+        watcher.assert_receives(&messages).await;
         drop(bob);
-        sees(&watcher, &names(&["ada"])).await;
+        wait_for_members(&watcher, &names(&["ada"])).await;
     }
     let has_id = |event: &Event| event.has_id;
-    assert!(watcher.events().iter().all(has_id), "so that the last id is never one of another stream");
+    assert!(watcher.events().iter().all(has_id), "an event without an id would keep another stream's Last-Event-ID");
     drop(ada);
 }
 
@@ -286,7 +286,7 @@ async fn subscribers_of_topics_without_presence_cause_no_log_entries() {
     // A barrier: once this later join is applied, any entry for `room` would have been applied, too.
     client.ensure_topic_with(url, &json!({"name": "other", "presence": true})).await;
     let other = Subscriber::live(&client, url, "/sse?topic=other&as=ada").await;
-    until("the other topic has a member", async || {
+    wait_until("the other topic has a member", async || {
         let page = client.get(url, "/topics/other/presence").await.json();
         (page["count"] == 1).then_some(())
     })
@@ -306,13 +306,13 @@ async fn a_private_message_reaches_its_user_on_any_node() {
     for url in &urls {
         to_ada.push(client.publish(url, "inbox:ada", json!("psst")).await);
     }
-    ada.has_seen(&to_ada).await;
+    ada.assert_receives(&to_ada).await;
     let to_bob = client.publish(&urls[0], "inbox:bob", json!("call me")).await;
     let bob =
         Subscriber::start(&client, Subscription::new([urls[2].as_str()], "/sse?topic=inbox:bob&after=earliest&as=bob"));
-    bob.has_seen(&[to_bob]).await;
+    bob.assert_receives(&[to_bob]).await;
     for (url, user) in [(&urls[0], "ada"), (&urls[0], "bob"), (&urls[2], "ada")] {
-        until("the user is online", async || {
+        wait_until("the user is online", async || {
             let status = client.get(url, &format!("/users/{user}/presence")).await.json();
             (status["online"] == true && status["topics"][0]["topic"] == format!("inbox:{user}")).then_some(())
         })
@@ -336,11 +336,11 @@ async fn occupancy_counts_the_streams_of_all_nodes_even_without_presence() {
     // A pattern matches a topic from its next message on.
     let message = client.publish(&urls[0], "plain", json!(1)).await;
     for subscriber in &subscribers {
-        subscriber.has_seen(std::slice::from_ref(&message)).await;
+        subscriber.assert_receives(std::slice::from_ref(&message)).await;
     }
-    // Nodes that don't answer in time are left out.
+    // Nodes that don't respond in time are left out.
     let counts = async |url: &str, streams: u64, complete: bool| {
-        until(&format!("{streams} streams, complete: {complete}"), async || {
+        wait_until(&format!("{streams} streams, complete: {complete}"), async || {
             let counted = client.get(url, "/topics/plain/occupancy").await.expect(200).json();
             (counted == json!({"topic": "plain", "streams": streams, "complete": complete})).then_some(())
         })
@@ -367,11 +367,11 @@ async fn users_of_a_removed_node_have_the_grace_period_to_reconnect() {
     let watcher = Subscriber::live(&client, &urls[stays], "/sse?presence=room").await;
     let ada = reader(&client, "ada", &[&urls[removed], &urls[stays]]);
     let eve = reader(&client, "eve", &[&urls[removed]]);
-    sees(&watcher, &names(&["ada", "eve"])).await;
+    wait_for_members(&watcher, &names(&["ada", "eve"])).await;
 
-    let id = cluster.nodes[removed].started().node.to_string();
+    let id = cluster.nodes[removed].ready_info().node.to_string();
     cluster.nodes[leader].admin(&["remove", &id]).await;
-    sees(&watcher, &names(&["ada"])).await;
+    wait_for_members(&watcher, &names(&["ada"])).await;
     assert_eq!(MemberList::of(&watcher.seen()).left, BTreeMap::from([("eve".to_owned(), 1)]));
     drop((ada, eve));
 }
@@ -388,12 +388,12 @@ async fn a_user_whose_network_is_gone_is_no_longer_present() {
     phone.args(["netns", "exec", &cluster.network().namespace(1), "curl", "--no-buffer", "--max-time", "120"]);
     phone.arg(format!("{node}/sse?topic=room&as=ada")).stdout(Stdio::null()).stderr(Stdio::null());
     let mut phone = phone.spawn().expect("started");
-    lists(client, node, &names(&["ada"])).await;
+    wait_for_listed_members(client, node, &names(&["ada"])).await;
 
     // Nothing is closed or reset.
     cluster.network().cut(0, 1);
-    lists(client, node, &names(&[])).await;
-    assert!(phone.try_wait().expect("its state").is_none(), "it still waits");
+    wait_for_listed_members(client, node, &names(&[])).await;
+    assert!(phone.try_wait().expect("the process status").is_none(), "it still waits");
     phone.kill().expect("killed");
-    phone.wait().expect("an end");
+    phone.wait().expect("the process exits");
 }

@@ -55,15 +55,15 @@ fn accept_socks5(mut socket: &TcpStream) -> String {
         bytes
     };
     read(read(2)[1]);
-    socket.write_all(&[5, 0]).expect("it is read");
+    socket.write_all(&[5, 0]).expect("sent");
     let host = read(read(5)[4]);
     let port = read(2);
-    socket.write_all(&[5, 0, 0, 1, 0, 0, 0, 0, 0, 0]).expect("it is read");
+    socket.write_all(&[5, 0, 0, 1, 0, 0, 0, 0, 0, 0]).expect("sent");
     format!("{}:{}", String::from_utf8_lossy(&host), u16::from_be_bytes([port[0], port[1]]))
 }
 
 #[tokio::test]
-async fn commands_send_nothing_for_this_machine_to_a_proxy() {
+async fn loopback_requests_bypass_the_proxy() {
     let (cluster, proxy) = (Cluster::of(1).await, Proxy::start("http"));
     let port = cluster.url(0).rsplit(':').next().expect("a port");
     for variable in ["http_proxy", "HTTP_PROXY", "all_proxy", "ALL_PROXY"] {

@@ -19,7 +19,7 @@ async fn a_publish_to_a_follower_is_readable_there_at_once_and_stored_on_all_nod
             published.push(message);
         }
     }
-    cluster.all_store("orders", &published).await;
+    cluster.wait_until_replicated("orders", &published).await;
 }
 
 #[tokio::test]
@@ -44,7 +44,7 @@ async fn a_publish_retried_with_its_idempotency_key_is_stored_once() {
     assert_eq!(after.text, first.text, "through a change of leader too");
     cluster.nodes[leader].start().await;
     let stored: Message = serde_json::from_value(first.json()).expect("a message");
-    cluster.all_store("orders", &[stored]).await;
+    cluster.wait_until_replicated("orders", &[stored]).await;
 }
 
 #[tokio::test]
@@ -59,8 +59,9 @@ async fn a_lagging_node_refuses_a_retry_whose_idempotency_key_was_evicted() {
     };
     client.send(publish(follower, "first")).await.expect(201);
     cluster.nodes[follower].signal(Signal::STOP);
-    cluster.nodes[follower].is_suspended().await;
+    cluster.nodes[follower].wait_until_suspended().await;
     client.send(publish(leader, "second")).await.expect(201);
+    // `ageMs` is the time since the first attempt.
     let again = publish(follower, "first").query(&[("ageMs", 60_000)]);
     let again = tokio::spawn({
         let client = client.clone();

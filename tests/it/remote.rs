@@ -13,7 +13,7 @@ use tokio::task::spawn_blocking;
 
 use crate::ca::TestCa;
 use crate::cli::Running;
-use crate::cluster::{Cluster, ReservedAddress, Subscriber, until, within};
+use crate::cluster::{Cluster, ReservedAddress, Subscriber, wait_until, with_timeout};
 use crate::terminal::Terminal;
 
 fn repl(servers: &str, args: &[&str]) -> Command {
@@ -43,7 +43,7 @@ async fn run_with_input(mut command: Command, input: &str) -> (Option<i32>, Stri
 async fn an_unresponsive_server_is_skipped() {
     let cluster = Cluster::of(1).await;
     cluster.client.ensure_topic(cluster.url(0), "a").await;
-    // The kernel accepts connections for it, but no answer comes.
+    // The kernel accepts connections for it, but no response comes.
     let unresponsive = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let servers = format!("http://{},{}", unresponsive.local_addr().expect("an address"), cluster.url(0));
     let (written, read) = tokio::join!(
@@ -53,25 +53,25 @@ async fn an_unresponsive_server_is_skipped() {
     assert_eq!((written.0, read), (Some(0), (Some(0), "1\n".to_owned())));
 }
 
-/// A server that gives the same answer to every request, and closes the connection. Returns its address.
-fn unrelated_server(answer: String) -> String {
+/// A server that gives the same response to every request, and closes the connection. Returns its address.
+fn unrelated_server(response: String) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("an address").to_string();
     std::thread::spawn(move || {
         for mut socket in listener.incoming().map_while(Result::ok) {
             let _ = socket.read(&mut [0; 4096]);
             // The client may have closed the connection.
-            let _ = socket.write_all(answer.as_bytes());
+            let _ = socket.write_all(response.as_bytes());
         }
     });
     address
 }
 
 #[tokio::test]
-async fn answers_of_unrelated_servers_are_errors() {
+async fn responses_of_unrelated_servers_are_errors() {
     let cluster = Cluster::of(1).await;
     cluster.client.ensure_topic(cluster.url(0), "a").await;
-    let answers = [
+    let responses = [
         "200 OK\r\n\r\n<html>it works</html>".to_owned(),
         "200 OK\r\n\r\n{\"status\":\"ok\"}".to_owned(),
         "200 OK\r\n\r\n".to_owned(),
@@ -79,9 +79,9 @@ async fn answers_of_unrelated_servers_are_errors() {
         // With a GET, this URL would succeed.
         format!("301 Moved Permanently\r\nlocation: {}/topics/a\r\n\r\n", cluster.url(0)),
     ];
-    for answer in answers {
-        let server = unrelated_server(format!("HTTP/1.1 {answer}"));
-        let start = answer.get(..answer.len().min(60));
+    for response in responses {
+        let server = unrelated_server(format!("HTTP/1.1 {response}"));
+        let start = response.get(..response.len().min(60));
         assert_eq!(run(repl(&server, &["pub", "a", "1"])).await, (Some(1), String::new()), "{start:?}");
         assert_eq!(
             run_with_input(repl(&server, &["pub", "a", "--lines"]), "1\n").await,
@@ -98,14 +98,14 @@ async fn answers_of_unrelated_servers_are_errors() {
 async fn lines_are_sent_in_batches_that_servers_accept_however_long_their_encoding() {
     let cluster = Cluster::of(1).await;
     cluster.client.ensure_topic(cluster.url(0), "a").await;
-    let publishes = async |args: &[&str], input: &str| {
+    let publish = async |args: &[&str], input: &str| {
         run_with_input(repl(cluster.url(0), &[&["pub", "a"], args].concat()), input).await
     };
     // In JSON, each character takes six bytes: 10 MB.
     let escaped = format!("{}\n", "\u{1}".repeat(9_000)).repeat(200);
-    assert_eq!(publishes(&["--lines", "--text"], &escaped).await.0, Some(0));
+    assert_eq!(publish(&["--lines", "--text"], &escaped).await.0, Some(0));
     let header = format!("name={}", "x".repeat(6_000));
-    assert_eq!(publishes(&["--lines", "--header", &header], &"1\n".repeat(1_000)).await.0, Some(0));
+    assert_eq!(publish(&["--lines", "--header", &header], &"1\n".repeat(1_000)).await.0, Some(0));
 }
 
 #[tokio::test]
@@ -115,25 +115,25 @@ async fn streaming_commands_retry_until_the_timeout_of_the_patience_flag() {
     for args in [&[&follow[..], &["1h", "-n", "1"]].concat(), &vec!["top", "--once", "--patience", "1h"]] {
         let reserved = ReservedAddress::new();
         let address = &reserved.address;
-        let listener = tokio::net::TcpListener::bind(address).await.expect("its own");
+        let listener = tokio::net::TcpListener::bind(address).await.expect("the reserved address");
         let retrying = spawn_blocking({
             let mut command = repl(address, args);
             move || command.output()
         });
         // The command has failed at least once.
-        drop(within("a connection", listener.accept()).await.expect("a connection"));
+        drop(with_timeout("a connection", listener.accept()).await.expect("a connection"));
         drop(listener);
         let mut cluster = Cluster::without_nodes(&["--auto-create", "--listen", address]);
         let node = cluster.add(&[]).await;
         cluster.client.publish(cluster.url(node), "a", json!("found")).await;
-        let output = within("it is found", retrying).await.expect("no panic").expect("it runs");
+        let output = with_timeout("the command connects", retrying).await.expect("no panic").expect("it runs");
         assert_eq!(output.status.code(), Some(0), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
 
         let subscriber = Running::start(&mut repl(address, &[&follow[..], &["5s"]].concat()));
         subscriber.read_until("found");
         cluster.nodes[node].kill();
         // The connection is refused, or the time is up during an attempt.
-        let code = spawn_blocking(|| subscriber.exits()).await.expect("no panic");
+        let code = spawn_blocking(|| subscriber.wait_for_exit()).await.expect("no panic");
         assert!(matches!(code, Some(4 | 7)), "{code:?}");
     }
 
@@ -205,8 +205,8 @@ async fn sub_exits_after_the_last_message_of_its_topic() {
     let sub = async |args: &[&str]| {
         run(repl(cluster.url(0), &[&["sub", "answer", "--format", "{value}"], args].concat())).await
     };
-    let answer = "{\"value\": 4}\n{\"value\": 2, \"end\": true}\n";
-    assert_eq!(run_with_input(repl(cluster.url(0), &["pub", "answer", "--jsonl"]), answer).await.0, Some(0));
+    let lines = "{\"value\": 4}\n{\"value\": 2, \"end\": true}\n";
+    assert_eq!(run_with_input(repl(cluster.url(0), &["pub", "answer", "--jsonl"]), lines).await.0, Some(0));
     assert_eq!(sub(&["--from", "earliest"]).await, (Some(0), "4\n2\n".to_owned()));
     assert_eq!(sub(&[]).await, (Some(0), String::new()), "it has ended before");
     assert_eq!(sub(&["--tail", "1", "-n", "2"]).await, (Some(1), "2\n".to_owned()), "another one won't come");
@@ -226,7 +226,8 @@ async fn presence_is_shown_and_followed() {
         Subscriber::live(&cluster.client, cluster.url(0), &path).await
     };
     let _ada = subscribe("ada").await;
-    until("Ada is there", async || execute(&["presence", "room"]).await.1.contains("\nada\t").then_some(())).await;
+    wait_until("Ada is present", async || execute(&["presence", "room"]).await.1.contains("\nada\t").then_some(()))
+        .await;
     let (_, roster) = execute(&["presence", "room", "--output", "json"]).await;
     assert!(roster.contains(r#""count":1"#) && roster.contains(r#""id":"ada""#), "{roster}");
     let (_, status) = execute(&["presence", "--user", "ada"]).await;
@@ -256,7 +257,7 @@ async fn a_closed_pipe_is_a_success_for_sub_and_an_error_for_pub() {
         drop(child.stdout.take());
         // A command that reads no input may have exited.
         let _ = child.stdin.take().expect("a pipe").write_all(b"1\n");
-        until("the command ends", async || child.try_wait().expect("a process")).await.code()
+        wait_until("the command ends", async || child.try_wait().expect("a process")).await.code()
     };
     assert_eq!(without_reader(&["pub", "a", "--lines", "--output", "json"]).await, Some(1));
     assert_eq!(without_reader(&["sub", "a", "--from", "earliest"]).await, Some(0));
@@ -354,7 +355,7 @@ async fn an_invalid_line_is_reported_by_its_place_in_the_input() {
     let cluster = Cluster::with(1, &["--auto-create"]).await;
     let file = cluster.path("lines");
     let path = file.to_str().expect("UTF-8");
-    let publishes = async |lines: &str| {
+    let publish = async |lines: &str| {
         fs::write(&file, lines).expect("written");
         stderr_of(repl(cluster.url(0), &["pub", "a", "--jsonl", "--file", path])).await
     };
@@ -366,11 +367,11 @@ async fn an_invalid_line_is_reported_by_its_place_in_the_input() {
         ("\n{\"value\": 2, foo: 3}\n", ["can't publish line 2", "not valid JSON: key must be a string", "(column 14)"]),
         ("[]\n", ["can't publish line 1", "not a JSON object", "(column 0)"]),
     ] {
-        let error = publishes(lines).await;
+        let error = publish(lines).await;
         assert!(expected.iter().all(|part| error.contains(part)), "{expected:?} in {error}");
     }
     let numbers = "{\"value\": 1.00000000000000000001}\n{\"key\": \"once\", \"value\": 2.50 }\n";
-    assert_eq!((publishes(numbers).await, publishes(numbers).await), (String::new(), String::new()));
+    assert_eq!((publish(numbers).await, publishes(numbers).await), (String::new(), String::new()));
     let args = ["sub", "a", "--from", "earliest", "--exit-at-ready", "--format", "{value}"];
     let (_, values) = run(repl(cluster.url(0), &args)).await;
     assert!(values.ends_with("1.00000000000000000001\n2.50\n1.00000000000000000001\n"), "{values}");
@@ -380,9 +381,9 @@ async fn an_invalid_line_is_reported_by_its_place_in_the_input() {
 async fn pub_at_a_terminal_says_how_to_end_the_input() {
     let cluster = Cluster::with(1, &["--auto-create"]).await;
     let mut terminal = Terminal::start(&["pub", "a", "--server", cluster.url(0)]);
-    terminal.prints("repl pub: type the message, and press Ctrl-D to end it").await;
+    terminal.wait_for_output("repl pub: type the message, and press Ctrl-D to end it").await;
     terminal.press("[1,\n2]\n\x04");
-    assert_eq!(terminal.exits().await, Some(0));
+    assert_eq!(terminal.wait_for_exit().await, Some(0));
     let (_, values) = run(repl(cluster.url(0), &["sub", "a", "--tail", "1", "-n", "1", "--format", "{value}"])).await;
     assert_eq!(values, "[1,2]\n");
 }
@@ -406,21 +407,21 @@ async fn a_command_that_retries_says_why() {
 }
 
 #[tokio::test]
-async fn a_timeout_reports_the_last_problem_that_a_server_answered() {
+async fn a_timeout_reports_the_last_problem_that_a_server_returned() {
     let problem =
         json!({"title": "The cluster has no leader", "detail": "Ask again.", "code": "no-leader"}).to_string();
-    let answer = format!(
+    let response = format!(
         "HTTP/1.1 503 Service Unavailable\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{problem}",
         problem.len()
     );
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("an address").to_string();
-    // It answers only the first request.
+    // It responds only to the first request.
     tokio::spawn(async move {
         let (mut socket, _) = listener.accept().await.expect("a connection");
         let read = socket.read(&mut [0; 4096]).await.expect("a request");
         assert_ne!(read, 0);
-        socket.write_all(answer.as_bytes()).await.expect("it is read");
+        socket.write_all(response.as_bytes()).await.expect("sent");
         drop(socket);
         let mut held = Vec::new();
         while let Ok(accepted) = listener.accept().await {
@@ -435,7 +436,7 @@ async fn a_timeout_reports_the_last_problem_that_a_server_answered() {
 async fn commands_continue_at_another_server_when_theirs_dies() {
     const LINES: usize = 2_000;
     let mut cluster = Cluster::of(3).await;
-    cluster.client.ensure_topic_keeping(cluster.url(0), "a", LINES as u64).await;
+    cluster.client.ensure_topic_with_retention(cluster.url(0), "a", LINES as u64).await;
     let servers = cluster.urls().join(",");
     let count = LINES.to_string();
     let args = ["sub", "a", "--from", "earliest", "-n", &count, "--format", "{value}"];
@@ -443,8 +444,8 @@ async fn commands_continue_at_another_server_when_theirs_dies() {
     let mut writer = repl(&servers, &["pub", "a", "--lines"]).stdin(Stdio::piped()).spawn().expect("it runs");
     let mut lines = writer.stdin.take().expect("a pipe");
     let mut write = move |numbers: std::ops::Range<usize>| {
-        numbers.for_each(|number| writeln!(lines, "{number}").expect("it reads"));
-        lines.flush().expect("it reads");
+        numbers.for_each(|number| writeln!(lines, "{number}").expect("written"));
+        lines.flush().expect("written");
     };
     let mut read = BufReader::new(reader.stdout.take().expect("a pipe")).lines();
 
@@ -457,7 +458,7 @@ async fn commands_continue_at_another_server_when_theirs_dies() {
     let expected: Vec<_> = (1..LINES).map(|number| number.to_string()).collect();
     assert_eq!(rest, expected, "none is missing or duplicated");
     let ends = async |child: &mut std::process::Child| {
-        until("the command ends", async || child.try_wait().expect("a process")).await.code()
+        wait_until("the command ends", async || child.try_wait().expect("a process")).await.code()
     };
     assert_eq!((ends(&mut reader).await, ends(&mut writer).await), (Some(0), Some(0)));
 }

@@ -16,18 +16,18 @@ async fn a_cursor_resumes_on_any_node_without_a_gap_or_a_duplicate() {
     let urls = cluster.urls();
     let nodes = urls.iter().map(String::as_str);
     let subscriber = Subscriber::start(client, Subscription::new(nodes, "/sse?topic=orders&match=*"));
-    subscriber.event("repl.ready").await;
+    subscriber.wait_for_event("repl.ready").await;
 
     let mut expected = Vec::new();
     for round in 0..6 {
         for topic in ["orders", "other"] {
             expected.extend(client.publish_all(cluster.url(round % 3), topic, 0..3).await);
         }
-        subscriber.has_seen(&expected).await;
+        subscriber.assert_receives(&expected).await;
         // Messages that are published while it reconnects arrive on the new stream.
         subscriber.reconnect_to((round + 1) % 3);
         expected.extend(client.publish_all(cluster.url(round % 3), "orders", 3..6).await);
-        subscriber.has_seen(&expected).await;
+        subscriber.assert_receives(&expected).await;
     }
 }
 
@@ -38,20 +38,20 @@ async fn a_node_that_lags_behind_a_cursor_catches_up_before_it_streams() {
     let follower = (leader + 1) % 3;
     let client = cluster.client.clone();
     client.ensure_topic(cluster.url(leader), "orders").await;
-    cluster.all_store("orders", &[]).await;
+    cluster.wait_until_replicated("orders", &[]).await;
     let urls = [cluster.url(leader), cluster.url(follower)];
     let subscriber = Subscriber::start(&client, Subscription::new(urls, "/topics/orders/sse"));
-    subscriber.event("repl.ready").await;
+    subscriber.wait_for_event("repl.ready").await;
 
     cluster.nodes[follower].signal(Signal::STOP);
     let mut messages = client.publish_all(cluster.url(leader), "orders", 0..50).await;
-    subscriber.has_seen(&messages).await;
+    subscriber.assert_receives(&messages).await;
     subscriber.reconnect_to(1);
     cluster.nodes[follower].signal(Signal::CONT);
-    subscriber.opened(2).await;
+    subscriber.wait_for_streams(2).await;
     messages.extend(client.publish_all(cluster.url(leader), "orders", 50..60).await);
 
-    subscriber.has_seen(&messages).await;
+    subscriber.assert_receives(&messages).await;
     let gaps: Vec<_> = subscriber.events().into_iter().filter(|event| event.kind == "repl.gap").collect();
     assert_eq!(gaps, []);
 }
@@ -68,22 +68,22 @@ async fn after_a_restart_old_messages_are_not_sent_as_new() {
     let subscribers = paths.map(|path| Subscriber::of(&client, cluster.url(0), path));
     cluster.nodes[0].start().await;
     for subscriber in &subscribers {
-        subscriber.event("repl.ready").await;
+        subscriber.wait_for_event("repl.ready").await;
     }
 
     let new = client.publish(cluster.url(0), "orders", json!("new")).await;
     for subscriber in &subscribers {
-        subscriber.has_seen(std::slice::from_ref(&new)).await;
+        subscriber.assert_receives(std::slice::from_ref(&new)).await;
     }
     let kept: Vec<Message> = old.into_iter().chain([new]).collect();
-    cluster.all_store("orders", &kept).await;
+    cluster.wait_until_replicated("orders", &kept).await;
 }
 
 #[tokio::test]
 async fn a_subscriber_that_falls_too_far_behind_gets_a_gap_event() {
     let cluster = Cluster::of(1).await;
     let (client, node) = (&cluster.client, cluster.url(0));
-    client.ensure_topic_keeping(node, "orders", 10).await;
+    client.ensure_topic_with_retention(node, "orders", 10).await;
     let mut stalled = StalledSubscriber::open(node, "/topics/orders/sse").await;
     let large = Value::from("x".repeat(60_000));
     // Concurrently, as a stalled stream is closed after 25 seconds.
@@ -93,7 +93,7 @@ async fn a_subscriber_that_falls_too_far_behind_gets_a_gap_event() {
 
     // It may catch up and fall behind several times, as long as the system buffers what it doesn't read.
     let is_last = |event: &Event| event.kind == "message" && event.id == kept[9].id;
-    let events = stalled.reads_up_to("the last message", is_last).await;
+    let events = stalled.read_until("the last message", is_last).await;
     let (mut last_seq, mut gap) = (0, None);
     for event in &events {
         let data = event.json();
@@ -120,17 +120,17 @@ async fn a_subscriber_that_falls_too_far_behind_gets_a_gap_event() {
 async fn messages_lost_to_retention_are_reported_before_the_next_message() {
     let cluster = Cluster::of(3).await;
     let client = &cluster.client;
-    client.ensure_topic_keeping(cluster.url(0), "orders", 5).await;
+    client.ensure_topic_with_retention(cluster.url(0), "orders", 5).await;
     let first = client.publish(cluster.url(0), "orders", json!("seen")).await;
     client.publish_all(cluster.url(0), "orders", 0..20).await;
     let kept = client.messages(cluster.url(0), "orders").await.expect("a page");
     assert_eq!(kept.len(), 5);
-    cluster.all_store("orders", &kept).await;
+    cluster.wait_until_replicated("orders", &kept).await;
 
     for node in 0..3 {
         let subscription = Subscription::new([cluster.url(node)], "/topics/orders/sse").after(&first.id);
         let subscriber = Subscriber::start(client, subscription);
-        subscriber.has_seen(&kept).await;
+        subscriber.assert_receives(&kept).await;
         let gap = subscriber.events().into_iter().next().expect("an event");
         assert_eq!(gap.kind, "repl.gap");
         let expected = json!({
@@ -156,7 +156,7 @@ async fn a_resumed_stream_learns_that_its_topic_was_deleted_even_if_it_was_recre
     let events_after = async |cluster: &Cluster, last: &Message| {
         let subscription = Subscription::new([cluster.url(0)], "/topics/orders/sse").after(&last.id);
         let subscriber = Subscriber::start(&client, subscription);
-        subscriber.event("repl.ready").await;
+        subscriber.wait_for_event("repl.ready").await;
         subscriber.events().into_iter().map(|event| (event.kind.clone(), event.json())).collect::<Vec<_>>()
     };
     for _ in 0..2 {
@@ -183,7 +183,7 @@ async fn a_stream_from_the_earliest_message_reports_what_has_expired_before_it()
     let cluster = Cluster::of(1).await;
     let (client, node) = (&cluster.client, cluster.url(0));
     client.ensure_topic(node, "whole").await;
-    client.ensure_topic_keeping(node, "short", 1).await;
+    client.ensure_topic_with_retention(node, "short", 1).await;
     client.ensure_topic(node, "gone").await;
     let mut kept = vec![client.publish(node, "whole", json!(1)).await];
     client.publish_all(node, "short", 0..5).await;
@@ -199,9 +199,10 @@ async fn a_stream_from_the_earliest_message_reports_what_has_expired_before_it()
             [("earliest", "retention", json!(["short"])), (foreign, "epoch", json!([]))]
         {
             let subscriber = Subscriber::live(client, node, &format!("/sse?{topics}&after={after}")).await;
-            subscriber.has_seen(&kept).await;
-            let own: Vec<_> = subscriber.events().into_iter().filter(|event| event.kind.starts_with("repl.")).collect();
-            let [gap, ready] = own.as_slice() else { panic!("{own:?}") };
+            subscriber.assert_receives(&kept).await;
+            let control_events: Vec<_> =
+                subscriber.events().into_iter().filter(|event| event.kind.starts_with("repl.")).collect();
+            let [gap, ready] = control_events.as_slice() else { panic!("{control_events:?}") };
             assert_eq!((gap.kind.as_str(), ready.kind.as_str()), ("repl.gap", "repl.ready"));
             assert_eq!((&gap.json()["reason"], &gap.json()["topics"]), (&json!(reason), &truncated_topics));
             assert_eq!(gap.json()["firstAvailable"], kept[0].id.as_str());

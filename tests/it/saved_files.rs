@@ -33,7 +33,7 @@ impl Folder {
     fn write(&self, name: &str, content: impl AsRef<[u8]>) -> String {
         let path = self.0.path().join(name);
         fs::write(&path, content).expect("written");
-        path.to_str().expect("a path of ASCII").to_owned()
+        path.to_str().expect("a UTF-8 path").to_owned()
     }
 }
 

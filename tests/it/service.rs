@@ -6,7 +6,7 @@ use std::os::unix::net::{self, SocketAddr};
 use rustix::process::Signal;
 use tokio::net::UnixDatagram;
 
-use crate::cluster::{Cluster, Node, within};
+use crate::cluster::{Cluster, Node, with_timeout};
 
 /// A fake service manager.
 struct Manager {
@@ -18,13 +18,13 @@ impl Manager {
     /// Listens on a socket, and passes its name to the node.
     fn of(node: &mut Node, address: &SocketAddr, name: &str) -> Self {
         let socket = net::UnixDatagram::bind_addr(address).expect("a socket");
-        socket.set_nonblocking(true).expect("it can");
+        socket.set_nonblocking(true).expect("non-blocking mode");
         node.set_variable("NOTIFY_SOCKET", name);
         Self { socket: UnixDatagram::from_std(socket).expect("a socket"), lines: Vec::new() }
     }
 
     /// Waits for a line with this suffix. Returns all lines up to it since the previous call.
-    async fn receives(&mut self, suffix: &str) -> Vec<String> {
+    async fn wait_for_line(&mut self, suffix: &str) -> Vec<String> {
         let received = async {
             loop {
                 if let Some(at) = self.lines.iter().position(|line| line.ends_with(suffix)) {
@@ -32,12 +32,12 @@ impl Manager {
                     return std::mem::replace(&mut self.lines, after);
                 }
                 let mut datagram = [0; 4096];
-                let length = self.socket.recv(&mut datagram).await.expect("it is open");
+                let length = self.socket.recv(&mut datagram).await.expect("a datagram");
                 let text = std::str::from_utf8(&datagram[..length]).expect("UTF-8");
                 self.lines.extend(text.lines().map(str::to_owned));
             }
         };
-        within(suffix, received).await
+        with_timeout(suffix, received).await
     }
 }
 
@@ -46,7 +46,7 @@ async fn a_service_manager_is_told_when_the_node_serves_and_when_it_stops() {
     for is_abstract in [false, true] {
         let mut cluster = Cluster::without_nodes(&[]);
         let number = cluster.prepare(&[]);
-        let path = cluster.path("notify").to_str().expect("a path of ASCII").to_owned();
+        let path = cluster.path("notify").to_str().expect("a UTF-8 path").to_owned();
         let (address, name) = if is_abstract {
             (SocketAddr::from_abstract_name(&path).expect("an address"), format!("@{path}"))
         } else {
@@ -57,17 +57,17 @@ async fn a_service_manager_is_told_when_the_node_serves_and_when_it_stops() {
         node.set_variable("WATCHDOG_USEC", "60000000");
 
         node.spawn();
-        assert_eq!(manager.receives("STATUS=starting").await, ["WATCHDOG=1", "STATUS=starting"]);
-        manager.receives("READY=1").await;
+        assert_eq!(manager.wait_for_line("STATUS=starting").await, ["WATCHDOG=1", "STATUS=starting"]);
+        manager.wait_for_line("READY=1").await;
         // The ready file (`--ready-file`) has the addresses and ids of a node that serves.
         assert!(node.is_ready(), "the ready file is written before");
-        node.serves().await;
-        manager.receives("STATUS=node 1, leader, ready").await;
-        manager.receives("WATCHDOG=1").await;
+        node.wait_until_serving().await;
+        manager.wait_for_line("STATUS=node 1, leader, ready").await;
+        manager.wait_for_line("WATCHDOG=1").await;
 
         node.signal(Signal::TERM);
-        assert!(!manager.receives("STOPPING=1").await.contains(&"READY=1".to_owned()), "it is sent only once");
-        assert_eq!(node.exits().await.0, Some(0));
+        assert!(!manager.wait_for_line("STOPPING=1").await.contains(&"READY=1".to_owned()), "it is sent only once");
+        assert_eq!(node.wait_for_exit().await.0, Some(0));
     }
 }
 
@@ -75,16 +75,16 @@ async fn a_service_manager_is_told_when_the_node_serves_and_when_it_stops() {
 async fn a_service_manager_is_told_why_a_node_is_not_ready() {
     let mut cluster = Cluster::of(2).await;
     let address = cluster.path("notify");
-    let name = address.to_str().expect("a path of ASCII").to_owned();
+    let name = address.to_str().expect("a UTF-8 path").to_owned();
     let address = SocketAddr::from_pathname(&address).expect("an address");
     let node = &mut cluster.nodes[1];
     // Either node may lead afterwards.
     assert_eq!(node.stop().await, Some(0));
     let mut manager = Manager::of(node, &address, &name);
     node.start().await;
-    manager.receives("r, ready").await;
+    manager.wait_for_line("r, ready").await;
 
     cluster.nodes[0].kill();
     // Other reasons may be reported first.
-    manager.receives("not ready: 1 of 2 voters answer, and 2 are needed; no answer from node 1").await;
+    manager.wait_for_line("not ready: 1 of 2 voters answer, and 2 are needed; no answer from node 1").await;
 }

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::interval;
 
-use crate::cluster::{Client, Cluster, Event, POLL_INTERVAL, Parser, Usage, until};
+use crate::cluster::{Client, Cluster, Event, POLL_INTERVAL, Parser, Usage, wait_until};
 
 const TOPICS: u64 = 10;
 
@@ -26,7 +26,7 @@ const BATCH: u64 = 1_000;
 /// Publishers that create topics at the same time.
 const PUBLISHERS: u64 = 50;
 
-/// How often resource usage is sampled. The second half of the samples is compared with the first.
+/// How often resource usage is sampled. The last quarter of the samples is compared with the second.
 const SAMPLES: u64 = 20;
 
 /// Normal variation, such as pages that the allocator keeps and a log segment that isn't purged yet.
@@ -35,7 +35,7 @@ const DISK_SLACK_KIB: u64 = 16 * 1024;
 const DESCRIPTORS_SLACK: u64 = 32;
 
 /// Checkpoints depend on the log's size and not on time, so that both halves of the test have as many on any machine: sled's disk
-/// usage grows over the first ten.
+/// usage grows over the first ten. The number of idempotency keys is capped, too.
 const ARGUMENTS: [&str; 6] = ["--checkpoint-bytes", "256KiB", "--checkpoint-interval", "1m", "--key-max-count", "1000"];
 
 /// The number of messages or topics, and whether to print resource usage, which is done if the variable is set.
@@ -125,8 +125,8 @@ impl Reader {
     }
 
     /// Waits until a number that the reader counts reaches `goal`.
-    async fn reaches(&self, goal: u64, what: &str, count: &AtomicU64) {
-        until(what, async || {
+    async fn wait_for_count(&self, goal: u64, what: &str, count: &AtomicU64) {
+        wait_until(what, async || {
             assert!(!self.0.is_finished(), "the reader has failed, before {what}");
             (count.load(Ordering::Relaxed) >= goal).then_some(())
         })
@@ -163,8 +163,8 @@ async fn publish(client: &Client, node: &str, batch: u64) {
     let lines: Vec<String> = (0..BATCH).map(|number| line(number).to_string()).collect();
     let request = client.request(Method::POST, &format!("{node}/topics/soak:{topic}"));
     let request = request.header("Content-Type", "application/x-ndjson").body(lines.join("\n"));
-    let answer = client.send_with_retries(request).await;
-    assert!(matches!(answer.status, 200 | 201), "{answer:?}");
+    let response = client.send_with_retries(request).await;
+    assert!(matches!(response.status, 200 | 201), "{response:?}");
 }
 
 #[tokio::test]
@@ -175,7 +175,7 @@ async fn resources_stay_bounded_under_sustained_load() {
     let client = cluster.client.clone();
     let topics: Vec<String> = (0..TOPICS).map(|topic| format!("soak:{topic}")).collect();
     for topic in &topics {
-        client.ensure_topic_keeping(cluster.url(0), topic, RETAINED).await;
+        client.ensure_topic_with_retention(cluster.url(0), topic, RETAINED).await;
     }
     let mut readers = Vec::new();
     for (number, topic) in topics.iter().enumerate() {
@@ -197,7 +197,7 @@ async fn resources_stay_bounded_under_sustained_load() {
     }
     for (topic, (reader, count)) in topics.iter().zip(&readers) {
         let published = batches / TOPICS * BATCH;
-        reader.reaches(published, "the last message", count).await;
+        reader.wait_for_count(published, "the last message", count).await;
         let kept = client.messages(cluster.url(0), topic).await.expect("a page");
         let last: Option<&Value> = kept.last().map(|message| &message.value["number"]);
         assert_eq!((kept.len() as u64, last), (RETAINED, Some(&json!(BATCH - 1))));
@@ -214,8 +214,8 @@ async fn resources_stay_bounded_while_topics_come_and_go() {
     // A topic that remembers an idempotency key doesn't expire.
     let cluster = Cluster::with(3, &[&ARGUMENTS[..], &["--key-max-age", "10s"]].concat()).await;
     let client = cluster.client.clone();
-    let policy = json!({ "autoCreate": true, "expireAfterSeconds": 5, "retention": { "maxMessages": 1 } });
-    let request = client.request(Method::PUT, &format!("{}/policies/orders:*", cluster.url(0))).json(&policy);
+    let topic_defaults = json!({ "autoCreate": true, "expireAfterSeconds": 5, "retention": { "maxMessages": 1 } });
+    let request = client.request(Method::PUT, &format!("{}/policies/orders:*", cluster.url(0))).json(&topic_defaults);
     client.send(request).await.expect(201);
     let mut readers = Vec::new();
     for node in cluster.urls() {
@@ -249,11 +249,11 @@ async fn resources_stay_bounded_while_topics_come_and_go() {
         samples.take(&cluster, created);
     }
     for (reader, published, expired) in &readers {
-        reader.reaches(created, "all messages", published).await;
-        reader.reaches(created, "the end of all topics", expired).await;
+        reader.wait_for_count(created, "all messages", published).await;
+        reader.wait_for_count(created, "the end of all topics", expired).await;
     }
     for node in cluster.urls() {
-        until("all topics have expired", async || {
+        wait_until("all topics have expired", async || {
             (client.get(&node, "/topics").await.json()["topics"] == json!([])).then_some(())
         })
         .await;

@@ -4,7 +4,7 @@ use futures_util::future::join_all;
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::cluster::{Cluster, Message, Seen, StalledSubscriber, Subscriber, Subscription};
+use crate::cluster::{Cluster, Message, Observation, StalledSubscriber, Subscriber, Subscription};
 
 /// Publishes `count` messages concurrently.
 async fn burst(cluster: &Cluster, node: usize, topic: &str, count: u64) -> Vec<Message> {
@@ -22,14 +22,14 @@ async fn burst(cluster: &Cluster, node: usize, topic: &str, count: u64) -> Vec<M
 async fn bursts_arrive_complete_and_in_order() {
     let cluster = Cluster::of(1).await;
     let (client, node) = (&cluster.client, cluster.url(0));
-    client.ensure_topic_keeping(node, "orders", 5_000).await;
+    client.ensure_topic_with_retention(node, "orders", 5_000).await;
     let subscriber = Subscriber::live(client, node, "/topics/orders/sse").await;
     let by_pattern = Subscriber::live(client, node, "/sse?match=*").await;
     let mut messages = Vec::new();
     for count in [1, 63, 64, 65, 1_000] {
         messages.extend(burst(&cluster, 0, "orders", count).await);
-        subscriber.has_seen(&messages).await;
-        by_pattern.has_seen(&messages).await;
+        subscriber.assert_receives(&messages).await;
+        by_pattern.assert_receives(&messages).await;
     }
 }
 
@@ -57,8 +57,8 @@ async fn a_stalled_subscriber_holds_up_neither_publishers_nor_other_subscribers(
         }
     }
 
-    healthy.has_seen(&orders).await;
-    elsewhere.has_seen(&all).await;
+    healthy.assert_receives(&orders).await;
+    elsewhere.assert_receives(&all).await;
     assert_eq!((healthy.streams(), elsewhere.streams()), (1, 1));
     // Of the 18 MB published, the broker holds no more than a topic's fan-out buffer.
     let kept = client.metric(node, "repl_fanout_kept_bytes").await.expect("a number");
@@ -70,20 +70,20 @@ async fn every_event_of_the_broker_has_data_and_an_id() {
     let cluster = Cluster::with(1, &["--keep-alive", "100ms"]).await;
     let (client, node) = (&cluster.client, cluster.url(0));
     for topic in ["orders", "other"] {
-        client.ensure_topic_keeping(node, topic, 2).await;
+        client.ensure_topic_with_retention(node, topic, 2).await;
     }
     let first = client.publish(node, "orders", json!(1)).await;
     client.publish_all(node, "orders", 2..6).await;
     let subscription = Subscription::new([node], "/sse?topic=orders").after(&first.id);
     let subscriber = Subscriber::start(client, subscription);
 
-    subscriber.event("repl.gap").await;
-    let ready = subscriber.event("repl.ready").await;
+    subscriber.wait_for_event("repl.gap").await;
+    let ready = subscriber.wait_for_event("repl.ready").await;
     let elsewhere = client.publish(node, "other", json!(1)).await;
     // `repl.cursor` gives a later id to resume from when only other topics had messages.
-    let moved = subscriber.event("repl.cursor").await;
+    let moved = subscriber.wait_for_event("repl.cursor").await;
     client.send(client.request(Method::DELETE, &format!("{node}/topics/orders"))).await.expect(204);
-    let deleted = subscriber.event("repl.topic").await;
+    let deleted = subscriber.wait_for_event("repl.topic").await;
 
     assert_eq!(ready.json(), json!({ "cursor": ready.id }));
     assert_eq!((moved.json(), &moved.id), (json!({ "cursor": elsewhere.id }), &elsewhere.id));
@@ -99,13 +99,13 @@ async fn keep_alives_on_an_idle_stream_are_not_taken_for_events() {
     let subscriber = Subscriber::live(&cluster.client, cluster.url(0), "/sse?topic=quiet").await;
     // Once a later stream has had five keep-alives, the first one has had about as many.
     let mut second = StalledSubscriber::open(cluster.url(0), "/sse?topic=quiet").await;
-    second.comments(5).await;
+    second.wait_for_comments(5).await;
     assert_eq!(cluster.nodes[0].stop().await, Some(0));
 
-    let closed = |seen: &[Seen]| seen.iter().find(|seen| matches!(seen, Seen::Closed { .. })).cloned();
-    let closed = subscriber.until("the end of the stream", closed).await;
-    let Seen::Closed { graceful, within_event, comments, empty_blocks } = closed else { panic!("it is closed") };
-    assert!(graceful && !within_event && comments >= 4, "{comments} comments");
+    let closed = |seen: &[Observation]| seen.iter().find(|seen| matches!(seen, Observation::Closed { .. })).cloned();
+    let closed = subscriber.wait_until("the end of the stream", closed).await;
+    let Observation::Closed { graceful, mid_event, comments, empty_blocks } = closed else { panic!("it is closed") };
+    assert!(graceful && !mid_event && comments >= 4, "{comments} comments");
     assert_eq!(empty_blocks, 0);
 }
 
@@ -126,9 +126,9 @@ async fn a_node_without_subscribers_of_a_topic_does_no_fan_out_for_it() {
 
     let messages = client.publish_all(&urls[2], "busy", 0..MESSAGES).await;
     for reader in &readers {
-        reader.has_seen(&messages).await;
+        reader.assert_receives(&messages).await;
     }
-    cluster.all_store("busy", &messages).await;
+    cluster.wait_until_replicated("busy", &messages).await;
     let metric = async |node: usize, name: &str| client.metric(&urls[node], name).await.expect("a number");
     // A frame is an encoded SSE event.
     assert_eq!(metric(0, "repl_fanout_frames_total").await, MESSAGES, "encoded once for all subscribers");
@@ -138,6 +138,6 @@ async fn a_node_without_subscribers_of_a_topic_does_no_fan_out_for_it() {
         }
     }
     let message = client.publish(&urls[0], "quiet", 1.into()).await;
-    elsewhere.has_seen(&[message]).await;
+    elsewhere.assert_receives(&[message]).await;
     assert_eq!(metric(1, "repl_fanout_frames_total").await, 1);
 }

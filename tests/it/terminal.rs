@@ -12,7 +12,7 @@ use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use rustix::termios::{LocalModes, Winsize, tcgetattr, tcsetwinsize};
 
 use crate::cli::repl;
-use crate::cluster::until;
+use crate::cluster::wait_until;
 
 /// A command that runs on a pseudoterminal.
 pub(crate) struct Terminal {
@@ -25,7 +25,7 @@ pub(crate) struct Terminal {
 impl Terminal {
     pub(crate) fn start(args: &[&str]) -> Self {
         let master = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).expect("a terminal");
-        grantpt(&master).expect("ours");
+        grantpt(&master).expect("access is granted");
         unlockpt(&master).expect("unlocked");
         let name = ptsname(&master, Vec::new()).expect("a name");
         let device = open(name.as_c_str(), OFlags::RDWR | OFlags::NOCTTY, Mode::empty()).expect("the device");
@@ -50,13 +50,13 @@ impl Terminal {
     }
 
     /// Waits until the output contains a text.
-    pub(crate) async fn prints(&self, text: &str) {
-        until(&format!("{text} on the terminal"), async || self.seen().contains(text).then_some(())).await;
+    pub(crate) async fn wait_for_output(&self, text: &str) {
+        wait_until(&format!("{text} on the terminal"), async || self.seen().contains(text).then_some(())).await;
     }
 
     /// Waits until the latest complete screen contains all parts. Returns it.
-    pub(crate) async fn shows(&self, parts: &[&str]) -> String {
-        until(&format!("{parts:?} on the screen"), async || {
+    pub(crate) async fn wait_for_screen(&self, parts: &[&str]) -> String {
+        wait_until(&format!("{parts:?} on the screen"), async || {
             let seen = self.seen();
             let screen = seen.rsplit("\x1b[H").find(|screen| screen.ends_with("\x1b[J"))?;
             parts.iter().all(|part| screen.contains(part)).then(|| screen.to_owned())
@@ -65,7 +65,7 @@ impl Terminal {
     }
 
     pub(crate) fn press(&mut self, keys: &str) {
-        self.input.write_all(keys.as_bytes()).expect("it reads");
+        self.input.write_all(keys.as_bytes()).expect("written");
     }
 
     /// Whether typed characters are echoed.
@@ -73,8 +73,8 @@ impl Terminal {
         tcgetattr(self.device.as_fd()).expect("a terminal").local_modes.contains(LocalModes::ECHO)
     }
 
-    pub(crate) async fn exits(&mut self) -> Option<i32> {
-        until("it ends", async || self.child.try_wait().expect("a process")).await.code()
+    pub(crate) async fn wait_for_exit(&mut self) -> Option<i32> {
+        wait_until("the command exits", async || self.child.try_wait().expect("a process")).await.code()
     }
 }
 

@@ -11,7 +11,7 @@ use repl::tls::{MutualTls, MutualTlsFiles};
 use rustix::process::Signal;
 
 use crate::ca::{Files, TestCa};
-use crate::cluster::{Cluster, DEADLINE, Node, until};
+use crate::cluster::{Cluster, DEADLINE, Node, wait_until};
 
 /// A curl process that writes a stream to a file. Dropping it kills the process.
 struct Reader(Child);
@@ -50,7 +50,7 @@ async fn read_topic(node: &Node, ca: &Path, path: &Path) -> Reader {
 }
 
 async fn wait_for_text(path: &Path, text: &str) {
-    until(text, async || fs::read_to_string(path).ok()?.contains(text).then_some(())).await;
+    wait_until(text, async || fs::read_to_string(path).ok()?.contains(text).then_some(())).await;
 }
 
 #[tokio::test]
@@ -68,7 +68,7 @@ async fn a_node_reloads_its_certificate_without_closing_streams() {
     let node = &cluster.nodes[node];
     assert!(node.url().starts_with("https://127.0.0.1:"), "{}", node.url());
     let livez = format!("{}/livez", node.url());
-    let response = call(&trusts_first, &["--write-out", "%{http_version}", &livez]).await.expect("an answer");
+    let response = call(&trusts_first, &["--write-out", "%{http_version}", &livez]).await.expect("a response");
     assert!(response.ends_with("}\n2"), "{response}");
     assert_eq!(call(&trusts_second, &[&livez]).await, None);
 
@@ -81,14 +81,14 @@ async fn a_node_reloads_its_certificate_without_closing_streams() {
     let _reader = read_topic(node, &trusts_first, &output).await;
     second.issue(&directory, "node", &["127.0.0.1"]);
     node.signal(Signal::HUP);
-    node.logs("reloaded the certificate in").await;
+    node.wait_for_log("reloaded the certificate in").await;
     assert!(call(&trusts_second, &[&livez]).await.is_some());
     assert_eq!(call(&trusts_first, &[&livez]).await, None);
 
     first.issue(&directory, "other", &["127.0.0.1"]);
     fs::copy(directory.join("other.key"), &files.key).expect("copied");
     node.signal(Signal::HUP);
-    node.logs("doesn't match the certificate").await;
+    node.wait_for_log("doesn't match the certificate").await;
     publish(&trusts_second, "after").await;
     wait_for_text(&output, "after").await;
 }
@@ -104,7 +104,7 @@ async fn changed_certificates_are_reloaded_automatically() {
     let trusts_second = second.write_certificate(&directory, "second");
     second.issue(&directory, "node", &["127.0.0.1"]);
     let livez = format!("{}/livez", cluster.nodes[node].url());
-    until("the new certificate is shown", async || call(&trusts_second, &[&livez]).await).await;
+    wait_until("the new certificate is served", async || call(&trusts_second, &[&livez]).await).await;
 }
 
 /// The TLS files of a node, and the arguments that name them.
@@ -136,9 +136,9 @@ fn with_tls<'a>(args: &[&'a str], files: &'a PeerFiles) -> Vec<&'a str> {
 async fn nodes_with_certificates_form_a_cluster_and_others_are_refused() {
     let mut cluster = Cluster::without_nodes(&[]);
     let (ca, directory) = (TestCa::new(), cluster.path(""));
-    let first_node = peer_files(&ca, &directory, "founder", "127.0.0.1");
+    let first_node = peer_files(&ca, &directory, "first", "127.0.0.1");
     cluster.add(&with_tls(&["--bootstrap"], &first_node)).await;
-    let peer = cluster.nodes[0].started().peer.clone();
+    let peer = cluster.nodes[0].ready_info().peer.clone();
 
     let untrusted = peer_files(&TestCa::new(), &directory, "untrusted", "127.0.0.1");
     let cases = [
@@ -148,14 +148,14 @@ async fn nodes_with_certificates_form_a_cluster_and_others_are_refused() {
     for (arguments, caller_error, callee_error) in cases {
         let node = cluster.prepare(&arguments);
         cluster.nodes[node].spawn();
-        cluster.nodes[node].logs(caller_error).await;
-        cluster.nodes[0].logs(callee_error).await;
+        cluster.nodes[node].wait_for_log(caller_error).await;
+        cluster.nodes[0].wait_for_log(callee_error).await;
         assert_eq!(cluster.nodes[node].stop().await, Some(1));
         let right = peer_files(&ca, &directory, &format!("node-{node}"), "127.0.0.1");
         cluster.nodes[node].set_arguments(&with_tls(&["--join", &peer], &right));
         cluster.nodes[node].start().await;
     }
-    cluster.all_see("three voters", |view| view.voters() == 3 && view.leader.is_some()).await;
+    cluster.wait_for_views("three voters", |view| view.voters() == 3 && view.leader.is_some()).await;
 
     let client = cluster.client.clone();
     client.ensure_topic(cluster.url(0), "orders").await;
@@ -165,7 +165,7 @@ async fn nodes_with_certificates_form_a_cluster_and_others_are_refused() {
     let other = cluster.leader().await;
     messages.extend(client.publish_all(cluster.url(other), "orders", 10..20).await);
     cluster.nodes[leader].start().await;
-    cluster.all_store("orders", &messages).await;
+    cluster.wait_until_replicated("orders", &messages).await;
 }
 
 #[tokio::test]
@@ -176,17 +176,17 @@ async fn a_node_of_another_cluster_of_the_same_authority_is_refused() {
     cluster.add(&with_tls(&["--bootstrap"], &ours)).await;
     let other = cluster.add(&with_tls(&["--bootstrap"], &theirs)).await;
     cluster.nodes[other].stop().await;
-    let peer = cluster.nodes[0].started().peer.clone();
+    let peer = cluster.nodes[0].ready_info().peer.clone();
     cluster.nodes[other].set_arguments(&with_tls(&["--join", &peer], &theirs));
-    let [ours, foreign] = [0, other].map(|node| cluster.nodes[node].started().cluster.clone());
-    let (code, text) = cluster.nodes[other].fails_to_start().await;
+    let [ours, foreign] = [0, other].map(|node| cluster.nodes[node].ready_info().cluster.clone());
+    let (code, text) = cluster.nodes[other].start_expecting_exit().await;
     assert!(code == Some(2) && text.contains(&format!("belongs to cluster {foreign}, but --join leads")), "{text}");
 
     // It is refused, too, when it calls as a member of its own cluster.
     let endpoint = Endpoint {
         cluster: Some(foreign.parse().expect("a UUID")),
         node: Some(NodeId::new(1)),
-        tls: Some(MutualTls::new(theirs.files, "127.0.0.1".to_owned()).expect("files of use")),
+        tls: Some(MutualTls::new(theirs.files, "127.0.0.1".to_owned()).expect("valid TLS files")),
         ..Endpoint::default()
     };
     let actual = Some(ours.parse().expect("a UUID"));
@@ -205,21 +205,21 @@ async fn a_node_of_another_cluster_of_the_same_authority_is_refused() {
 async fn a_certificate_for_another_address_does_not_authenticate_a_node() {
     let mut cluster = Cluster::without_nodes(&[]);
     let (ca, directory) = (TestCa::new(), cluster.path(""));
-    let first_node = peer_files(&ca, &directory, "founder", "127.0.0.1");
+    let first_node = peer_files(&ca, &directory, "first", "127.0.0.1");
     cluster.add(&with_tls(&["--bootstrap"], &first_node)).await;
-    let node = cluster.nodes[0].started().clone();
+    let node = cluster.nodes[0].ready_info().clone();
 
     // The program refuses to start with such a certificate.
     let elsewhere = peer_files(&ca, &directory, "elsewhere", "127.0.0.2");
     let refused_by_itself = cluster.prepare(&with_tls(&["--join", &node.peer], &elsewhere));
-    let (code, text) = cluster.nodes[refused_by_itself].fails_to_start().await;
+    let (code, text) = cluster.nodes[refused_by_itself].start_expecting_exit().await;
     assert!(code == Some(2) && text.contains("for 127.0.0.1, the address that this node advertises"), "{text}");
 
     // A caller that claims the id of another node is refused.
     let endpoint = Endpoint {
         cluster: Some(node.cluster.parse().expect("a UUID")),
         node: Some(NodeId::new(1)),
-        tls: Some(MutualTls::new(elsewhere.files, "127.0.0.2".to_owned()).expect("files of use")),
+        tls: Some(MutualTls::new(elsewhere.files, "127.0.0.2".to_owned()).expect("valid TLS files")),
         ..Endpoint::default()
     };
     let call = async |endpoint: Endpoint, channel: Channel, kind: u8, request: &[u8]| {

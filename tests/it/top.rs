@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use tokio::task::spawn_blocking;
 
 use crate::cli::repl;
-use crate::cluster::{Cluster, Publisher, ReservedAddress, until};
+use crate::cluster::{Cluster, Publisher, ReservedAddress, wait_until};
 use crate::terminal::Terminal;
 
 #[tokio::test]
@@ -18,26 +18,29 @@ async fn top_switches_to_another_node_when_its_own_dies() {
     let gone = cluster.follower().await;
     let url = cluster.url(gone).to_owned();
     let mut terminal = Terminal::start(&["top", "--server", &url]);
-    terminal.shows(&[&url, "3 of 3 voters are up", "leader", " busy", " calm", "2 topics, by rate"]).await;
+    terminal.wait_for_screen(&[&url, "3 of 3 voters are up", "leader", " busy", " calm", "2 topics, by rate"]).await;
     assert!(!terminal.echoes());
     terminal.press("\x1b[B");
-    let screen = terminal.shows(&[" calm", "by rate"]).await;
+    let screen = terminal.wait_for_screen(&[" calm", "by rate"]).await;
     assert!(screen.lines().count() == 20, "{screen}");
-    until("the list is scrolled", async || (!terminal.shows(&[" calm"]).await.contains(" busy")).then_some(())).await;
+    wait_until("the list is scrolled", async || {
+        (!terminal.wait_for_screen(&[" calm"]).await.contains(" busy")).then_some(())
+    })
+    .await;
     terminal.press("\x1b[A\x1b[D");
-    terminal.shows(&[" busy", " calm", "2 topics, by name"]).await;
+    terminal.wait_for_screen(&[" busy", " calm", "2 topics, by name"]).await;
 
     cluster.nodes[gone].kill();
-    let screen = terminal.shows(&["down", "2 of 3 voters are up"]).await;
+    let screen = terminal.wait_for_screen(&["down", "2 of 3 voters are up"]).await;
     assert!(!screen.contains(&format!("repl top\x1b[0m  {url}")), "{screen}");
     assert!(terminal.seen().contains("connection lost: ") && terminal.seen().contains("now connected to http://"));
     drop(publisher);
 
     terminal.press("q");
-    assert_eq!(terminal.exits().await, Some(0));
+    assert_eq!(terminal.wait_for_exit().await, Some(0));
     assert!(terminal.echoes(), "the terminal mode is restored");
     // The previous screen is restored.
-    terminal.prints("\x1b[?1049l").await;
+    terminal.wait_for_output("\x1b[?1049l").await;
 }
 
 #[tokio::test]

@@ -3,11 +3,11 @@
 use reqwest::Method;
 use serde_json::json;
 
-use crate::cluster::{Cluster, STABLE_LEADER, Subscriber, until};
+use crate::cluster::{Cluster, STABLE_LEADER, Subscriber, wait_until};
 
 #[tokio::test]
 async fn a_topic_can_be_created_on_a_follower() {
-    // After an election, the first create may be retried, and answer 200 instead of 201.
+    // After an election, the first create may be retried, and return 200 instead of 201.
     let mut cluster = Cluster::with(3, &STABLE_LEADER).await;
     let leader = cluster.leader().await;
     for follower in (0..3).filter(|node| *node != leader) {
@@ -30,7 +30,7 @@ async fn any_node_streams_a_topic_that_was_just_created() {
         let topic = format!("new-{number}");
         cluster.client.ensure_topic(cluster.url(leader), &topic).await;
         let url = format!("{}/topics/{topic}/sse", cluster.url(follower));
-        let stream = cluster.client.request(Method::GET, &url).send().await.expect("an answer");
+        let stream = cluster.client.request(Method::GET, &url).send().await.expect("a response");
         assert_eq!(stream.status(), 200, "{topic}");
     }
 }
@@ -47,24 +47,28 @@ async fn creating_an_existing_topic_does_not_disturb_its_subscribers() {
     client.post(node, "/topics", &other).await.expect(409);
     let message = client.publish(node, "orders", json!("still here")).await;
 
-    subscriber.has_seen(&[message]).await;
+    subscriber.assert_receives(&[message]).await;
     assert_eq!(subscriber.streams(), 1);
 }
 
 #[tokio::test]
 async fn a_topic_that_nobody_publishes_to_expires_on_all_nodes() {
+    // A topic doesn't expire while it remembers an idempotency key.
     let cluster = Cluster::with(3, &["--key-max-age", "1s"]).await;
     let (client, node) = (&cluster.client, cluster.url(0));
-    let policy = json!({ "autoCreate": true, "expireAfterSeconds": 1 });
-    client.send(client.request(Method::PUT, &format!("{node}/policies/answers:*")).json(&policy)).await.expect(201);
+    let topic_defaults = json!({ "autoCreate": true, "expireAfterSeconds": 1 });
+    client
+        .send(client.request(Method::PUT, &format!("{node}/policies/answers:*")).json(&topic_defaults))
+        .await
+        .expect(201);
     let subscriber = Subscriber::live(client, cluster.url(1), "/sse?match=answers:*").await;
     let first = client.publish(cluster.url(2), "answers:1", json!("first")).await;
     for node in cluster.urls() {
-        until("the topic has expired", async || {
+        wait_until("the topic has expired", async || {
             (client.get(&node, "/topics/answers:1").await.status == 404).then_some(())
         })
         .await;
     }
     let next = client.publish(cluster.url(2), "answers:1", json!("next")).await;
-    subscriber.has_seen(&[first, next]).await;
+    subscriber.assert_receives(&[first, next]).await;
 }

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-use crate::cluster::{Cluster, STABLE_LEADER, until};
+use crate::cluster::{Cluster, STABLE_LEADER, wait_until};
 
 const TRACE: &str = "0af7651916cd43dd8448eb211c80319c";
 const CALLER_SPAN: &str = "00b7ad6b71692033";
@@ -23,11 +23,11 @@ const CALLER_SPAN: &str = "00b7ad6b71692033";
 struct Collector {
     url: String,
     spans: Arc<Mutex<Vec<Span>>>,
-    answer: watch::Sender<Option<Answer>>,
+    response: watch::Sender<Option<Response>>,
 }
 
 /// A status, and the body.
-type Answer = (StatusCode, String);
+type Response = (StatusCode, String);
 
 /// A span, with the id of the node that exported it.
 #[derive(Clone, Debug, Deserialize)]
@@ -66,31 +66,31 @@ impl Collector {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let url = format!("http://{}", listener.local_addr().expect("an address"));
         let collector =
-            Self { url, spans: Arc::default(), answer: watch::Sender::new(Some((StatusCode::OK, String::new()))) };
+            Self { url, spans: Arc::default(), response: watch::Sender::new(Some((StatusCode::OK, String::new()))) };
         let router = axum::Router::new().route("/v1/traces", post(Self::receive)).with_state(collector.clone());
         tokio::spawn(async { axum::serve(listener, router).await });
         collector
     }
 
-    /// Answers with this status from now on. `None` delays answers until the next call.
+    /// Responds with this status from now on. `None` delays responses until the next call.
     fn respond_with(&self, status: impl Into<Option<StatusCode>>) {
-        self.answer.send_replace(status.into().map(|status| (status, String::new())));
+        self.response.send_replace(status.into().map(|status| (status, String::new())));
     }
 
     /// Accepts requests from now on, but responds with an OTLP `partialSuccess`.
     fn partial_success(&self, rejected: &Value, message: &str) {
         let body = json!({"partialSuccess": {"rejectedSpans": rejected, "errorMessage": message}});
-        self.answer.send_replace(Some((StatusCode::OK, body.to_string())));
+        self.response.send_replace(Some((StatusCode::OK, body.to_string())));
     }
 
-    async fn receive(State(collector): State<Self>, body: Bytes) -> Answer {
-        let mut answer = collector.answer.subscribe();
-        let answer = answer.wait_for(Option::is_some).await.expect("the sender exists").clone();
-        let answer = answer.expect("by the line before");
-        if answer.0.is_success() {
+    async fn receive(State(collector): State<Self>, body: Bytes) -> Response {
+        let mut response = collector.response.subscribe();
+        let response = response.wait_for(Option::is_some).await.expect("the sender exists").clone();
+        let response = response.expect("checked above");
+        if response.0.is_success() {
             collector.spans.lock().expect("no panic").extend(spans(&body));
         }
-        answer
+        response
     }
 
     fn spans(&self) -> Vec<Span> {
@@ -126,11 +126,11 @@ async fn a_publish_to_a_follower_is_one_trace_through_both_nodes() {
     let request = client.publish_request(node, "orders", &json!(1));
     client.send(request.header("traceparent", format!("00-{TRACE}-{CALLER_SPAN}-01"))).await.expect(201);
 
-    let spans = until("three spans", async || Some(collector.spans()).filter(|spans| spans.len() >= 3)).await;
+    let spans = wait_until("three spans", async || Some(collector.spans()).filter(|spans| spans.len() >= 3)).await;
     assert!(spans.iter().all(|span| span.trace_id == TRACE), "only this trace is sampled: {spans:?}");
     let by_name: HashMap<&str, &Span> = spans.iter().map(|span| (span.name.as_str(), span)).collect();
     let [request, forward, commit] = ["POST /topics/{topic}", "forward", "commit"].map(|name| by_name[name]);
-    let id = |number: usize| cluster.nodes[number].started().node.to_string();
+    let id = |number: usize| cluster.nodes[number].ready_info().node.to_string();
     assert_eq!([&request.node, &forward.node, &commit.node], [&id(follower), &id(follower), &id(leader)]);
     assert_eq!([&request.parent_span_id, &forward.parent_span_id], [CALLER_SPAN, &request.span_id]);
     assert_eq!(commit.parent_span_id, forward.span_id);
@@ -144,7 +144,7 @@ async fn a_publish_to_a_follower_is_one_trace_through_both_nodes() {
 
     let exported = async |node: &str| client.metric(node, "repl_trace_spans_exported_total").await;
     let two = async || exported(cluster.url(follower)).await.filter(|count| *count == 2);
-    until("two spans of the follower are counted", two).await;
+    wait_until("two spans of the follower are counted", two).await;
 }
 
 #[tokio::test]
@@ -158,9 +158,9 @@ async fn a_node_that_shuts_down_sends_its_remaining_spans() {
         client.send(client.publish_request(node, "orders", &json!(value))).await.expect(201);
     }
     cluster.nodes[0].signal(Signal::TERM);
-    cluster.nodes[0].logs("stopping: waiting for the last traces to be sent").await;
+    cluster.nodes[0].wait_for_log("stopping: waiting for the last traces to be sent").await;
     collector.respond_with(StatusCode::OK);
-    assert_eq!(cluster.nodes[0].exits().await.0, Some(0));
+    assert_eq!(cluster.nodes[0].wait_for_exit().await.0, Some(0));
     let spans = collector.spans();
     let publishes: Vec<_> = spans.iter().filter(|span| span.name == "POST /topics/{topic}").collect();
     assert_eq!(publishes.len(), 20);
@@ -184,22 +184,22 @@ async fn a_failing_collector_costs_spans_and_nothing_else() {
     };
     let counts = async |metric: &str, expected: u64| {
         let metric = format!("repl_trace_spans_{metric}_total");
-        until(&metric, async || client.metric(node, &metric).await.filter(|count| *count == expected)).await;
+        wait_until(&metric, async || client.metric(node, &metric).await.filter(|count| *count == expected)).await;
     };
     publish().await;
     counts("dropped", 2).await;
-    cluster.nodes[0].logs("can't export traces (--otlp-endpoint)").await;
+    cluster.nodes[0].wait_for_log("can't export traces (--otlp-endpoint)").await;
     collector.respond_with(StatusCode::OK);
     publish().await;
     counts("exported", 2).await;
-    cluster.nodes[0].logs("exporting traces again").await;
+    cluster.nodes[0].wait_for_log("exporting traces again").await;
     counts("dropped", 2).await;
 
     collector.respond_with(None);
     publish().await;
     publish().await;
     assert_eq!(cluster.nodes[0].stop().await, Some(0));
-    cluster.nodes[0].logs("dropped the last traces: the collector is too slow").await;
+    cluster.nodes[0].wait_for_log("dropped the last traces: the collector is too slow").await;
     assert_eq!(collector.spans().len(), 2);
 }
 
@@ -213,7 +213,7 @@ async fn spans_that_a_collector_refuses_are_lost_and_the_log_says_why() {
     let counts = async |exported: u64, dropped: u64| {
         let request = client.publish_request(node, "orders", &json!(1));
         client.send(request.header("traceparent", format!("00-{TRACE}-{CALLER_SPAN}-01"))).await.expect(201);
-        until("the spans are counted", async || {
+        wait_until("the spans are counted", async || {
             let count = async |what: &str| client.metric(node, &format!("repl_trace_spans_{what}_total")).await;
             (count("exported").await == Some(exported) && count("dropped").await == Some(dropped)).then_some(())
         })
@@ -221,14 +221,14 @@ async fn spans_that_a_collector_refuses_are_lost_and_the_log_says_why() {
     };
     collector.partial_success(&json!("1000"), "quota used up");
     counts(0, 2).await;
-    cluster.nodes[0].logs("the collector refuses traces (--otlp-endpoint)").await;
-    cluster.nodes[0].logs("quota used up").await;
+    cluster.nodes[0].wait_for_log("the collector refuses traces (--otlp-endpoint)").await;
+    cluster.nodes[0].wait_for_log("quota used up").await;
     collector.respond_with(StatusCode::OK);
     counts(2, 2).await;
-    cluster.nodes[0].logs("exporting traces again").await;
+    cluster.nodes[0].wait_for_log("exporting traces again").await;
     collector.partial_success(&json!(0), "send protobuf instead");
     counts(4, 2).await;
-    cluster.nodes[0].logs("send protobuf instead").await;
+    cluster.nodes[0].wait_for_log("send protobuf instead").await;
 }
 
 #[tokio::test]
@@ -236,7 +236,7 @@ async fn the_trace_id_of_an_error_response_is_in_the_log() {
     let cluster = Cluster::with(1, &["--log-format", "json", "--log-level", "debug"]).await;
     let missing = cluster.client.get(cluster.url(0), "/topics/missing").await.expect(404).json();
     let trace = missing["traceId"].as_str().expect("an id");
-    cluster.nodes[0].logs(trace).await;
+    cluster.nodes[0].wait_for_log(trace).await;
     let log = cluster.nodes[0].log();
     // The last line of the log may be incomplete.
     let lines = log.lines().filter(|line| line.contains(trace));

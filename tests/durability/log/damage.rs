@@ -38,10 +38,10 @@ fn newest(dir: &Path) -> PathBuf {
     segments(dir).pop().expect("a log has a segment")
 }
 
-/// The last synced offset of the newest segment, from the end mark file. Preallocated space follows.
-fn marked_end(dir: &Path) -> usize {
-    let mark = fs::read_to_string(dir.join("end")).expect("a mark");
-    let newest = mark.lines().max().expect("it has two lines");
+/// The last synced offset of the newest segment, from the marker file `end`. Preallocated space follows.
+fn synced_offset(dir: &Path) -> usize {
+    let marker = fs::read_to_string(dir.join("end")).expect("the `end` file");
+    let newest = marker.lines().max().expect("it has two lines");
     let bytes = newest.split(' ').nth(1).expect("a number of bytes");
     usize::from_str_radix(bytes, 16).expect("hexadecimal")
 }
@@ -60,11 +60,11 @@ impl RecordedLog {
             let segment = recorded.dir.path().join(newest.file_name().expect("a file"));
             if !segment.exists() {
                 fs::hard_link(newest, &segment).expect("linked");
-                // An old end mark, as after a power cut.
+                // An old synced-offset marker, as after a power cut.
                 fs::copy(live.join("end"), recorded.dir.path().join("end")).expect("copied");
                 recorded.acknowledged = vec![(0, acknowledged)];
             }
-            recorded.acknowledged.push((marked_end(&live), recorded.states.len() - 1));
+            recorded.acknowledged.push((synced_offset(&live), recorded.states.len() - 1));
         }
         drop(log);
         recorded
@@ -91,8 +91,8 @@ impl RecordedLog {
 
     /// Opens the log with different content in one segment, then restores the files.
     fn open_with(&self, path: &Path, content: &[u8]) -> Result<Model, String> {
-        let mark = self.dir.path().join("end");
-        let originals = [path, &mark].map(|file| (file, fs::read(file).expect("a file")));
+        let marker = self.dir.path().join("end");
+        let originals = [path, &marker].map(|file| (file, fs::read(file).expect("a file")));
         fs::write(path, content).expect("written");
         let outcome =
             Log::open(self.dir.path(), options()).map(|log| Model::of(&log)).map_err(|error| error.to_string());
@@ -102,8 +102,8 @@ impl RecordedLog {
         outcome
     }
 
-    /// With a current end mark, as after a kill.
-    fn with_end_mark(self) -> Self {
+    /// With a current synced-offset marker, as after a kill.
+    fn with_current_marker(self) -> Self {
         fs::copy(self.dir.path().join("live/end"), self.dir.path().join("end")).expect("copied");
         self
     }
@@ -131,7 +131,7 @@ fn a_truncated_newest_segment_has_what_was_acknowledged_at_that_length() {
                             "seed {seed}, {length} bytes and {padding} zeros: not what was written"
                         );
                     }
-                    // Segments get their name when their beginning is complete, so an incomplete one is damage.
+                    // A segment is renamed into place once its header is written, so a partial header is damage.
                     Err(error) => assert_eq!(end, 0, "seed {seed}, {length} bytes and {padding} zeros: {error}"),
                 }
             }
@@ -163,9 +163,9 @@ fn a_flipped_bit_is_detected_unless_it_is_in_the_last_write() {
 }
 
 #[test]
-fn with_a_current_end_mark_all_damage_is_detected() {
+fn with_a_current_marker_all_damage_is_detected() {
     for seed in 0..2 {
-        let recorded = RecordedLog::new(seed).with_end_mark();
+        let recorded = RecordedLog::new(seed).with_current_marker();
         let path = newest(recorded.dir.path());
         let intact = fs::read(&path).expect("a segment");
         let (end, _) = *recorded.acknowledged.last().expect("begins at 0");

@@ -12,7 +12,7 @@ use crate::directory_in_memory;
 pub(crate) enum Step {
     Append(Vec<(LogIndex, Bytes)>),
     Truncate(LogIndex),
-    /// The last index to remove, and the Raft log id of that entry (`mark`).
+    /// The last index to remove, and the Raft log id of that entry.
     Purge(LogIndex, Bytes),
     Vote(Bytes),
     Committed(Bytes),
@@ -24,7 +24,7 @@ impl Step {
         match self {
             Self::Append(entries) => log.append(entries, done),
             Self::Truncate(from) => log.truncate_from(from, done),
-            Self::Purge(upto, mark) => log.purge(upto, mark, done),
+            Self::Purge(upto, log_id) => log.purge(upto, log_id, done),
             Self::Vote(vote) => log.save_vote(vote, done),
             Self::Committed(id) => log.save_committed(id),
         }
@@ -87,9 +87,9 @@ impl Model {
         match step {
             Step::Append(entries) => self.entries.extend_from_slice(entries),
             Step::Truncate(from) => self.entries.retain(|(index, _)| index < from),
-            Step::Purge(upto, mark) => {
+            Step::Purge(upto, log_id) => {
                 if self.state.purged.as_ref().is_none_or(|(purged, _)| upto > purged) {
-                    self.state.purged = Some((*upto, mark.clone()));
+                    self.state.purged = Some((*upto, log_id.clone()));
                     self.entries.retain(|(index, _)| index > upto);
                 }
             }

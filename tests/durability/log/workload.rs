@@ -25,7 +25,7 @@ const STEPS_AHEAD_MAX: u64 = 2_000;
 fn options(fsync: Fsync) -> LogOptions {
     let small = LogOptions { segment_bytes: 64 * 1024, cache_bytes: 16 * 1024, ..LogOptions::default() };
     match fsync {
-        Fsync::Done => small,
+        Fsync::Enabled => small,
         Fsync::Skipped => LogOptions { sync: |_| Ok(()), ..small },
     }
 }
@@ -66,7 +66,7 @@ impl Workload for LogWorkload {
     }
 
     fn verify(&mut self, dir: &Path, seed: u64, acknowledged: Option<u64>) -> Result<u64, String> {
-        let log = Log::open(dir, options(Fsync::Done)).map_err(|error| error.to_string())?;
+        let log = Log::open(dir, options(Fsync::Enabled)).map_err(|error| error.to_string())?;
         let found = Model::of(&log);
         let mut rng = Rng::with_seed(seed);
         let acknowledged = acknowledged.map_or(0, |last| last + 1);

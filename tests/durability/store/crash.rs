@@ -180,8 +180,8 @@ fn a_damaged_store_can_be_moved_away_and_replaced() {
         generations::commit_up_to(&Store::open(&state).expect("opens"), 3, varied_changes);
         fs::remove_file(state.join(DB)).expect("removes");
         assert!(matches!(Store::open(&state), Err(StoreError::Damaged { .. })));
-        let aside = Store::quarantine(&state).expect("sets aside");
-        assert_eq!(aside, dir.path().join(format!("state-damaged-{number}")));
+        let quarantined = Store::quarantine(&state).expect("quarantined");
+        assert_eq!(quarantined, dir.path().join(format!("state-damaged-{number}")));
         assert_eq!(generations::verify(&Store::open(&state).expect("opens"), varied_changes), Ok(0));
     }
     assert_eq!(files::names(dir.path()), ["state", "state-damaged-1", "state-damaged-2"]);

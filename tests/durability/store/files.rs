@@ -1,4 +1,4 @@
-//! Helpers for rows and files of stores.
+//! Helpers for the key-value rows and the files of stores.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -31,7 +31,7 @@ pub(crate) fn commit(rows: &mut Rows, changes: Vec<Change>) {
 
 /// Reads all rows of a store.
 pub(crate) fn rows(store: &Store) -> Rows {
-    store.all().collect::<Result<_, _>>().expect("rows are whole")
+    store.all().collect::<Result<_, _>>().expect("intact rows")
 }
 
 /// sled's file, after its threads have truncated it.
@@ -61,7 +61,7 @@ pub(crate) fn copy(from: &Path, to: &Path) {
 pub(crate) fn names(dir: &Path) -> Vec<String> {
     let mut names: Vec<_> = fs::read_dir(dir)
         .expect("reads")
-        .map(|entry| entry.expect("reads").file_name().into_string().expect("is text"))
+        .map(|entry| entry.expect("reads").file_name().into_string().expect("UTF-8"))
         .collect();
     names.sort();
     names

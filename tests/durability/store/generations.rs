@@ -78,11 +78,11 @@ pub(crate) fn changes(generation: u64) -> Vec<Change> {
 
 /// Changes that make sled move a lot of data, in cycles of four: half of the large rows are written, all are written, most
 /// shrink, all are deleted.
-pub(crate) fn bulky_changes(generation: u64) -> Vec<Change> {
+pub(crate) fn large_changes(generation: u64) -> Vec<Change> {
     let mut changes = vec![put_number(generation)];
     changes.extend((0..BULKY_ROWS).filter_map(|row| {
         let seed = mix(generation ^ row << 32);
-        let key = format!("bulky/{row}").into_bytes();
+        let key = format!("large/{row}").into_bytes();
         match generation % 4 {
             1 if seed.is_multiple_of(2) => None,
             1 | 2 => Some(Change::Put { key, value: bytes(seed, 8_000 + seed % 30_000) }),
@@ -94,10 +94,10 @@ pub(crate) fn bulky_changes(generation: u64) -> Vec<Change> {
     changes
 }
 
-/// Mostly small changes, sometimes those of [`bulky_changes`].
+/// Mostly small changes, sometimes those of [`large_changes`].
 pub(crate) fn varied_changes(generation: u64) -> Vec<Change> {
     let bits = mix(generation);
-    let mut changes = if bits.is_multiple_of(3) { bulky_changes(bits / 3) } else { changes(generation) };
+    let mut changes = if bits.is_multiple_of(3) { large_changes(bits / 3) } else { changes(generation) };
     changes.push(put_number(generation));
     changes
 }
@@ -137,7 +137,7 @@ fn bytes(bits: u64, len: u64) -> Vec<u8> {
     for word in 0..len.div_ceil(8) {
         bytes.extend_from_slice(&(bits ^ mix(word)).to_le_bytes());
     }
-    bytes.truncate(usize::try_from(len).expect("short"));
+    bytes.truncate(usize::try_from(len).expect("fits in usize"));
     bytes
 }
 

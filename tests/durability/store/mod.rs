@@ -1,4 +1,4 @@
-//! The checkpoint store: its workloads (bulky commits, imports, mixed row sizes), a model, exports, and crashes.
+//! The checkpoint store: its workloads (large commits, imports, mixed row sizes), a model, exports, and crashes.
 
 mod crash;
 mod export;
@@ -8,4 +8,4 @@ mod generations;
 mod model;
 mod workload;
 
-pub(crate) use workload::{Bulky, Imported, Mixed, StoreWorkload};
+pub(crate) use workload::{LargeCommits, MixedRowSizes, SnapshotImports, StoreWorkload};

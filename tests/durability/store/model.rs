@@ -106,7 +106,7 @@ fn rows_in_range(model: &Rows, from: &[u8], to: &[u8]) -> Vec<Row> {
 }
 
 fn collect(store: &Store, from: &[u8], to: &[u8], reverse: bool) -> Vec<Row> {
-    store.range(from, to, reverse).collect::<Result<_, _>>().expect("rows are whole")
+    store.range(from, to, reverse).collect::<Result<_, _>>().expect("intact rows")
 }
 
 fn put(key: &[u8], value: &[u8]) -> Change {
@@ -145,13 +145,13 @@ fn reading_a_range_blocks_no_commits_and_returns_consistent_rows() {
     let mut seen = Vec::new();
     for byte in 1..5 {
         for row in reading.by_ref().take(100) {
-            let (key, value) = row.expect("is whole");
+            let (key, value) = row.expect("an intact row");
             assert!(value.iter().all(|byte| Some(byte) == value.first()), "a torn value");
             seen.push(key);
         }
         store.commit(generation(byte)).expect("commits");
     }
-    seen.extend(reading.map(|row| row.expect("is whole").0));
+    seen.extend(reading.map(|row| row.expect("an intact row").0));
     assert_eq!(seen, (0..500_u32).map(|key| key.to_be_bytes().to_vec()).collect::<Vec<_>>());
 }
 

@@ -28,9 +28,9 @@ pub(crate) trait Generations: Default {
 
 /// Commits with rows of all sizes, which fill one or a few of sled's segments.
 #[derive(Default)]
-pub(crate) struct Mixed;
+pub(crate) struct MixedRowSizes;
 
-impl Generations for Mixed {
+impl Generations for MixedRowSizes {
     const NAME: &'static str = "store-mixed";
     const STEPS: u64 = 24;
     const STEP_TIME_MAX: Duration = Duration::from_millis(30);
@@ -42,23 +42,23 @@ impl Generations for Mixed {
 
 /// Commits that write, overwrite and delete megabytes, so that sled moves rows, and truncates its file in a separate thread.
 #[derive(Default)]
-pub(crate) struct Bulky;
+pub(crate) struct LargeCommits;
 
-impl Generations for Bulky {
-    const NAME: &'static str = "store-bulky";
+impl Generations for LargeCommits {
+    const NAME: &'static str = "store-large";
     const STEPS: u64 = 16;
     const STEP_TIME_MAX: Duration = Duration::from_millis(200);
 
     fn changes(generation: u64) -> Vec<Change> {
-        generations::bulky_changes(generation)
+        generations::large_changes(generation)
     }
 }
 
 /// Imports each generation from the export of another store.
 #[derive(Default)]
-pub(crate) struct Imported;
+pub(crate) struct SnapshotImports;
 
-impl Generations for Imported {
+impl Generations for SnapshotImports {
     const NAME: &'static str = "store-imported";
     const STEPS: u64 = 8;
     const STEP_TIME_MAX: Duration = Duration::from_millis(400);
@@ -94,7 +94,7 @@ impl<G: Generations> Workload for StoreWorkload<G> {
     fn run(dir: &Path, _seed: u64, fsync: Fsync, acknowledge: impl Fn(u64) + Clone + Send + 'static) {
         let path = dir.join("store");
         let opened = match fsync {
-            Fsync::Done => Store::open(&path),
+            Fsync::Enabled => Store::open(&path),
             Fsync::Skipped => Store::open_without_sync(&path),
         };
         let mut store = opened.expect("opens");
@@ -125,13 +125,13 @@ impl<G: Generations> Workload for StoreWorkload<G> {
 }
 
 #[test]
-fn sled_truncates_its_file_under_the_bulky_workload() {
+fn sled_truncates_its_file_under_large_commits() {
     let dir = crate::directory_in_memory();
     let mut store = Store::open(dir.path()).expect("opens");
     let mut sizes = Vec::new();
     // The timing depends on sled's threads.
     for generation in 1..=60 {
-        store = Bulky::advance(store, dir.path(), generation);
+        store = LargeCommits::advance(store, dir.path(), generation);
         sizes.push(files::read_when_stable(&dir.path().join(files::DB)).len());
         if sizes.iter().max() > sizes.last() {
             return;

@@ -1,8 +1,8 @@
 //! Checks a [`History`] for violations of the guarantees. It is a pure function that knows nothing about faults.
 //!
-//! It compares three records of the same messages: the answers to publishers, what each node stores, and what each subscriber
-//! received. An acknowledged message must be in all of them exactly once, with one id and at one place in the order. One with an
-//! unknown outcome may be missing, and a refused one must be.
+//! It compares three records of the same messages: the responses to publishers, what each node stores, and what each
+//! subscriber received. An acknowledged message must be in all of them exactly once, with one id and at one place in
+//! the order. One with an unknown outcome may be missing, and a refused one must be.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -45,15 +45,15 @@ pub(crate) enum Violation {
         node: String,
         key: String,
     },
-    /// Two publishes with the same idempotency key were answered with different messages.
+    /// Two publishes with the same idempotency key returned different messages.
     ConflictingAcks {
         key: String,
         ids: [String; 2],
     },
-    /// A message (`key`) is ordered after another (`by`), although it was acknowledged before that publish began.
+    /// A message is ordered after another, although it was acknowledged before that publish began.
     RealTimeOrder {
         key: String,
-        by: String,
+        overtaken_by: String,
     },
     /// A node acknowledged a message while it was cut off from all others.
     AcknowledgedAlone {
@@ -89,7 +89,7 @@ pub(crate) fn check(history: &History) -> Vec<Violation> {
         violations.extend(check_order(node, state));
         violations.extend(check_keys(history, node, state));
     }
-    violations.extend(check_answers(history));
+    violations.extend(check_responses(history));
     violations.extend(check_real_time(history));
     violations.extend(check_isolations(history));
     violations.extend(check_hub(&history.hub));
@@ -167,7 +167,7 @@ fn check_keys(history: &History, node: &str, state: &StoredState) -> Vec<Violati
 }
 
 /// All responses for an idempotency key name the same message.
-fn check_answers(history: &History) -> Vec<Violation> {
+fn check_responses(history: &History) -> Vec<Violation> {
     let mut first = BTreeMap::new();
     let mut violations = Vec::new();
     for (_, acknowledged) in history.acknowledged() {
@@ -208,7 +208,7 @@ fn check_real_time(history: &History) -> Vec<Violation> {
             last = last.filter(|last| last.position > before.position).or(Some(before));
         }
         if let Some(last) = last.filter(|last| last.position > message.position) {
-            violations.push(Violation::RealTimeOrder { key: last.key.clone(), by: message.key.clone() });
+            violations.push(Violation::RealTimeOrder { key: last.key.clone(), overtaken_by: message.key.clone() });
         }
     }
     violations
@@ -218,10 +218,10 @@ fn check_real_time(history: &History) -> Vec<Violation> {
 fn check_isolations(history: &History) -> Vec<Violation> {
     let mut violations = Vec::new();
     for isolation in &history.isolations {
-        let within = |begun, ended| isolation.begun < begun && ended < isolation.ended;
+        let is_during_isolation = |begun, ended| isolation.begun < begun && ended < isolation.ended;
         let alone = history
             .acknowledged()
-            .filter(|(attempt, _)| attempt.node == isolation.node && within(attempt.begun, attempt.ended));
+            .filter(|(attempt, _)| attempt.node == isolation.node && is_during_isolation(attempt.begun, attempt.ended));
         let violation = |key: &String| Violation::AcknowledgedAlone { node: isolation.node.clone(), key: key.clone() };
         violations.extend(alone.map(|(attempt, _)| violation(&attempt.key)));
     }
@@ -293,7 +293,7 @@ fn check_hub(history: &HubHistory) -> Vec<Violation> {
     let pairs = history.publishers.iter().flat_map(|updates| updates.windows(2));
     let mut violations: Vec<Violation> = pairs
         .filter(|pair| pair[1].id <= pair[0].id)
-        .map(|pair| Violation::RealTimeOrder { key: pair[0].data.clone(), by: pair[1].data.clone() })
+        .map(|pair| Violation::RealTimeOrder { key: pair[0].data.clone(), overtaken_by: pair[1].data.clone() })
         .collect();
     let acknowledged: BTreeSet<_> = history.publishers.iter().flatten().collect();
     for (name, updates) in &history.subscribers {

@@ -58,7 +58,7 @@ fn check_tampered(tamper: impl FnOnce(&mut History), expected: &[Violation]) {
 }
 
 fn stored_on<'a>(history: &'a mut History, node: &str, topic: &str) -> &'a mut Vec<Message> {
-    history.nodes.get_mut(node).and_then(|state| state.topics.get_mut(topic)).expect("it is there")
+    history.nodes.get_mut(node).and_then(|state| state.topics.get_mut(topic)).expect("the node has the topic")
 }
 
 fn on_both(history: &mut History, topic: &str, tamper: impl Fn(&mut Vec<Message>)) {
@@ -171,8 +171,8 @@ fn a_deleted_topic_that_still_exists_is_found() {
 fn an_idempotency_key_acknowledged_with_different_messages_is_found() {
     let again = |position: u64| {
         move |history: &mut History| {
-            let answer = Message { key: key(4), ..message("a", position, position / 2) };
-            history.attempts.push(attempt(&answer, 200, Outcome::Acknowledged(answer.clone())));
+            let acknowledged = Message { key: key(4), ..message("a", position, position / 2) };
+            history.attempts.push(attempt(&acknowledged, 200, Outcome::Acknowledged(acknowledged.clone())));
         }
     };
     check_tampered(again(4), &[]);
@@ -186,7 +186,7 @@ fn a_message_ordered_after_one_that_began_later_violates_real_time_order() {
         history.attempts[6].begun = 200;
         history.attempts[6].ended = 201;
     };
-    check_tampered(late, &[Violation::RealTimeOrder { key: key(10), by: key(7) }]);
+    check_tampered(late, &[Violation::RealTimeOrder { key: key(10), overtaken_by: key(7) }]);
     // Concurrent publishes may be ordered either way.
     let together = |history: &mut History| {
         late(history);
@@ -302,5 +302,5 @@ fn lost_duplicated_and_reordered_mercure_updates_are_found() {
     let stored_twice = [update(1), update(2), update(3), Update { id: id(4), ..update(3) }];
     check_tampered(hub(all, &stored_twice), &[Violation::Unknown { subscriber: reader(), id: id(4) }]);
     check_tampered(hub(all, &[1, 3, 2].map(update)), &[Violation::Reordered { subscriber: reader(), id: id(2) }]);
-    check_tampered(hub([1, 3, 2], &all.map(update)), &[Violation::RealTimeOrder { key: key(3), by: key(2) }]);
+    check_tampered(hub([1, 3, 2], &all.map(update)), &[Violation::RealTimeOrder { key: key(3), overtaken_by: key(2) }]);
 }

@@ -6,7 +6,7 @@ use rustix::process::Signal;
 use super::history::{Clock, Isolation};
 use super::load::{Load, PublishRequest, Publisher, Topics};
 use super::testbed::{NODES_MAX, Testbed, VOTERS};
-use crate::cluster::{Cluster, View};
+use crate::cluster::{Cluster, ClusterView};
 use crate::damage::{Damage, files_by_kind};
 
 /// Messages that have to be acknowledged during a fault that leaves a majority.
@@ -156,7 +156,7 @@ impl Injector<'_> {
             Fault::GrowAndShrink => self.grow_and_shrink(leader).await,
             Fault::TransferLeader => {
                 for node in [one, other, leader] {
-                    let id = self.cluster().nodes[node].started().node.to_string();
+                    let id = self.cluster().nodes[node].ready_info().node.to_string();
                     self.cluster().nodes[follower].admin(&["transfer-leader", &id]).await;
                     self.load.wait_for_acks(ACKS_DURING_FAULT).await;
                 }
@@ -166,7 +166,7 @@ impl Injector<'_> {
                 for number in 0..Self::BURST {
                     // The `bounded` topic retains only its newest messages.
                     let (topic, key) = (self.topics.bounded.clone(), format!("burst-{number}"));
-                    let request = PublishRequest { topic, key, bytes: Self::BURST_BYTES, gives_up: false };
+                    let request = PublishRequest { topic, key, bytes: Self::BURST_BYTES, no_retry_if_unknown: false };
                     self.publisher.publish(&request).await;
                 }
             }
@@ -229,10 +229,10 @@ impl Injector<'_> {
         let newest = files.remove(&format!("{kind}, the newest")).or_else(|| files.remove(kind));
         Damage::BitInMiddle.apply(&newest.expect("a file of this kind"));
         self.load.wait_for_acks(ACKS_DURING_FAULT).await;
-        if !self.cluster().nodes[node].tries_to_start().await {
+        if !self.cluster().nodes[node].try_start().await {
             self.rejoin(node).await;
         } else {
-            self.cluster().nodes[node].serves().await;
+            self.cluster().nodes[node].wait_until_serving().await;
         }
     }
 
@@ -241,21 +241,21 @@ impl Injector<'_> {
         self.cluster().nodes[node].wipe();
         let new = self.cluster().nodes[node].start().await.node;
         let url = self.cluster().url(node).to_owned();
-        let votes = |view: &View| view.ids(|member| member.role != "learner").contains(&new);
-        self.cluster().client.sees(&url, "the new node votes", votes).await;
+        let votes = |view: &ClusterView| view.ids(|member| member.role != "learner").contains(&new);
+        self.cluster().client.wait_for_view(&url, "the new node votes", votes).await;
     }
 
     async fn remove(&mut self, node: usize, via: usize) {
-        let id = self.cluster().nodes[node].started().node.to_string();
+        let id = self.cluster().nodes[node].ready_info().node.to_string();
         self.cluster().nodes[via].admin(&["remove", &id]).await;
-        assert_eq!(self.cluster().nodes[node].exits().await.0, Some(3));
+        assert_eq!(self.cluster().nodes[node].wait_for_exit().await.0, Some(3));
     }
 
     async fn grow_and_shrink(&mut self, via: usize) {
         for node in VOTERS..NODES_MAX {
             assert_eq!(self.cluster().join().await, node);
         }
-        self.cluster().all_see("all vote", |view: &View| view.voters() == NODES_MAX).await;
+        self.cluster().wait_for_views("all vote", |view: &ClusterView| view.voters() == NODES_MAX).await;
         self.load.wait_for_acks(ACKS_DURING_FAULT).await;
         for node in VOTERS..NODES_MAX {
             self.remove(node, via).await;

@@ -1,4 +1,4 @@
-//! The record of a run: the answers that publishers got, what subscribers received, and what the nodes store in the end.
+//! The record of a run: what publishers and subscribers received, and what the nodes store in the end.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -45,14 +45,14 @@ pub(crate) struct Attempt {
     pub(crate) outcome: Outcome,
 }
 
-/// What the answer says about the message.
+/// What the response says about the message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
     /// Stored as this message.
     Acknowledged(Message),
     /// Not stored by this request.
     Refused,
-    /// No answer, or one of unknown outcome.
+    /// No response, or one of unknown outcome.
     Unknown,
 }
 
@@ -63,6 +63,7 @@ pub(crate) struct Message {
     pub(crate) id: String,
     /// The number in the id, which is the message's place in the cluster-wide order.
     pub(crate) position: u64,
+    /// Its number within its topic.
     pub(crate) seq: u64,
     pub(crate) key: String,
 }

@@ -8,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 use super::history::{HubHistory, Update};
 use super::load::ATTEMPT_TIMEOUT;
 use crate::cluster::hub;
-use crate::cluster::{Client, POLL_INTERVAL, Subscriber, Subscription, within};
+use crate::cluster::{Client, POLL_INTERVAL, Subscriber, Subscription, with_timeout};
 
 const PUBLISHERS: usize = 2;
 
@@ -33,7 +33,7 @@ pub(super) struct HubLoad {
 
 impl HubLoad {
     pub(super) fn start(client: &Client, nodes: &[String], rng: &mut Rng, topic: &str) -> Self {
-        // The second one also resumes from the ids of control events.
+        // `repl=events` opts in to the broker's control events, so the second one also resumes from their ids.
         let paths = [hub::history_of(topic), format!("{}?match={topic}&last_event_id=earliest&repl=events", hub::PATH)];
         let subscribers = paths.map(|path| {
             let mut subscription = Subscription::new(nodes.iter().map(String::as_str), &path);
@@ -58,7 +58,7 @@ impl HubLoad {
         let path = hub::history_of(topic);
         let replays = nodes.iter().map(|node| (format!("{node}{path}"), Subscriber::of(client, node, &path)));
         for (name, subscriber) in self.subscribers.into_iter().chain(replays) {
-            history.subscribers.insert(name, hub::reads_up_to(&subscriber, LAST).await);
+            history.subscribers.insert(name, hub::read_until(&subscriber, LAST).await);
         }
         history
     }
@@ -93,13 +93,13 @@ impl Publisher {
                 let node = rng.choice(&*nodes).expect("a node");
                 let request = hub::publish_request(client, node, &[("topic", topic), ("data", &data)]);
                 let request = request.header("Idempotency-Key", format!("{topic}-{data}"));
-                if let Ok(Ok(answer)) = timeout(ATTEMPT_TIMEOUT, client.try_send(request)).await
-                    && !matches!(answer.status, 503 | 504)
+                if let Ok(Ok(response)) = timeout(ATTEMPT_TIMEOUT, client.try_send(request)).await
+                    && !matches!(response.status, 503 | 504)
                 {
-                    return answer.expect(200).text;
+                    return response.expect(200).text;
                 }
             }
         };
-        Update { id: within("an acknowledgement of the hub", acknowledged).await, data }
+        Update { id: with_timeout("an acknowledgement of the hub", acknowledged).await, data }
     }
 }

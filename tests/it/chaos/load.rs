@@ -12,7 +12,9 @@ use tokio::task::JoinHandle;
 use tokio::time::{interval, timeout};
 
 use super::history::{self, Attempt, Clock, Message, Outcome};
-use crate::cluster::{self, Answer, Client, Event, POLL_INTERVAL, Seen, Subscriber, Subscription, within};
+use crate::cluster::{
+    self, Client, Event, Observation, POLL_INTERVAL, Response, Subscriber, Subscription, with_timeout,
+};
 
 const PUBLISHERS: usize = 8;
 
@@ -63,7 +65,7 @@ pub(super) struct PublishRequest {
     /// Bytes of padding in the payload.
     pub(super) bytes: usize,
     /// Whether the publisher gives up when the outcome is unknown.
-    pub(super) gives_up: bool,
+    pub(super) no_retry_if_unknown: bool,
 }
 
 /// Publishes through random nodes, and records each attempt.
@@ -85,12 +87,12 @@ impl Publisher {
                 polls.tick().await;
                 match self.attempt(request).await {
                     Outcome::Acknowledged(_) => return true,
-                    Outcome::Unknown if request.gives_up => return false,
+                    Outcome::Unknown if request.no_retry_if_unknown => return false,
                     Outcome::Unknown | Outcome::Refused => {}
                 }
             }
         };
-        within("an acknowledgement", outcome).await
+        with_timeout("an acknowledgement", outcome).await
     }
 
     async fn attempt(&mut self, request: &PublishRequest) -> Outcome {
@@ -100,9 +102,9 @@ impl Publisher {
         let begun = self.clock.now();
         let request = self.client.publish_request(&node, topic, &value).header("Idempotency-Key", key);
         let request = request.header("traceparent", TRACEPARENT);
-        let answer = timeout(ATTEMPT_TIMEOUT, self.client.try_send(request)).await;
-        let outcome = match answer {
-            Ok(Ok(answer)) => outcome(&answer),
+        let response = timeout(ATTEMPT_TIMEOUT, self.client.try_send(request)).await;
+        let outcome = match response {
+            Ok(Ok(response)) => outcome(&response),
             // The node died or is suspended. The message may be stored or not.
             Ok(Err(_)) | Err(_) => Outcome::Unknown,
         };
@@ -125,9 +127,13 @@ impl Publisher {
                 break;
             }
             let topic = String::clone(self.rng.choice(&topics_all).expect("a topic"));
-            let gives_up = topic != topics.bounded && self.rng.usize(..GIVE_UP_ONE_IN) == 0;
-            let request =
-                PublishRequest { topic, key: format!("{name}-{number}"), bytes: self.rng.usize(BYTES), gives_up };
+            let no_retry_if_unknown = topic != topics.bounded && self.rng.usize(..GIVE_UP_ONE_IN) == 0;
+            let request = PublishRequest {
+                topic,
+                key: format!("{name}-{number}"),
+                bytes: self.rng.usize(BYTES),
+                no_retry_if_unknown,
+            };
             if self.publish(&request).await {
                 acknowledged.push(request);
                 count.send_modify(|count| *count += 1);
@@ -151,6 +157,7 @@ async fn churn_topics(client: Client, nodes: Vec<String>, mut rng: Rng, mut stop
             break;
         }
         let node = rng.choice(&nodes).expect("a node");
+        // Settings for new topics that match the pattern.
         let policy = json!({ "autoCreate": true, "expireAfterSeconds": rng.u64(1..4) });
         let requests = [
             client.request(Method::PUT, &format!("{node}/policies/answers:*")).json(&policy),
@@ -165,12 +172,12 @@ async fn churn_topics(client: Client, nodes: Vec<String>, mut rng: Rng, mut stop
     }
 }
 
-fn outcome(answer: &Answer) -> Outcome {
-    match answer.status {
-        200 | 201 => Outcome::Acknowledged(message(answer.json())),
+fn outcome(response: &Response) -> Outcome {
+    match response.status {
+        200 | 201 => Outcome::Acknowledged(message(response.json())),
         503 => Outcome::Refused,
         504 => Outcome::Unknown,
-        _ => panic!("{answer:?}"),
+        _ => panic!("{response:?}"),
     }
 }
 
@@ -207,7 +214,7 @@ impl Load {
     /// Waits until `target` messages are acknowledged in all.
     pub(super) async fn wait_for_total_acks(&mut self, target: usize) {
         let enough = self.acknowledged.wait_for(|count| *count >= target);
-        within("more acknowledgements", enough).await.expect("publishers run");
+        with_timeout("more acknowledgements", enough).await.expect("publishers run");
     }
 
     /// Returns all attempts.
@@ -215,9 +222,9 @@ impl Load {
         self.stop.send_replace(true);
         let mut attempts = Vec::new();
         for publisher in self.publishers {
-            attempts.extend(within("the last acknowledgement", publisher).await.expect("no panic"));
+            attempts.extend(with_timeout("the last acknowledgement", publisher).await.expect("no panic"));
         }
-        within("the last answer", self.topic_churn).await.expect("no panic");
+        with_timeout("the topic churn stops", self.topic_churn).await.expect("no panic");
         attempts
     }
 }
@@ -248,16 +255,16 @@ impl RoamingSubscriber {
 
     /// Waits until it has seen the last message of each of these topics. Returns what it has seen since the previous call.
     pub(super) async fn wait_for_last_messages(&mut self, topics: &BTreeSet<String>) -> history::Subscriber {
-        let last_keys: BTreeSet<String> = topics.iter().map(|topic| last_key(topic)).collect();
+        let sentinel_keys: BTreeSet<String> = topics.iter().map(|topic| sentinel_key(topic)).collect();
         let from = self.consumed;
-        let has_last_messages = |seen: &[Seen]| {
-            let events = || seen[from..].iter().filter_map(Seen::as_event);
+        let has_last_messages = |seen: &[Observation]| {
+            let events = || seen[from..].iter().filter_map(Observation::as_event);
             let texts = events().filter(|event| event.data.contains(r#""last-"#));
             let keys: BTreeSet<String> = texts.map(|event| text(&event.json()["value"]["key"])).collect();
-            last_keys.is_subset(&keys).then(|| (seen.len(), events().cloned().collect::<Vec<_>>()))
+            sentinel_keys.is_subset(&keys).then(|| (seen.len(), events().cloned().collect::<Vec<_>>()))
         };
         let what = format!("the last messages, by {}", self.name);
-        let (consumed, events) = self.subscriber.until(&what, has_last_messages).await;
+        let (consumed, events) = self.subscriber.wait_until(&what, has_last_messages).await;
         self.consumed = consumed;
         to_history(&self.name, topics, &events)
     }
@@ -265,14 +272,14 @@ impl RoamingSubscriber {
     /// How many of its streams after the first have delivered messages.
     pub(super) fn reconnects(&self) -> usize {
         let seen = self.subscriber.seen();
-        let is_message = |seen: &Seen| seen.as_event().is_some_and(|event| event.kind == "message");
-        let streams = seen.split(|seen| *seen == Seen::Opened);
+        let is_message = |seen: &Observation| seen.as_event().is_some_and(|event| event.kind == "message");
+        let streams = seen.split(|seen| *seen == Observation::Opened);
         streams.filter(|stream| stream.iter().any(is_message)).count().saturating_sub(1)
     }
 }
 
-/// The key of the last message that is published to a topic.
-pub(super) fn last_key(topic: &str) -> String {
+/// The idempotency key of the last message that is published to a topic.
+pub(super) fn sentinel_key(topic: &str) -> String {
     format!("last-{topic}")
 }
 
@@ -316,5 +323,5 @@ fn position(id: &str) -> u64 {
 
 #[track_caller]
 fn text(value: &Value) -> String {
-    value.as_str().expect("a text").to_owned()
+    value.as_str().expect("a string").to_owned()
 }

@@ -11,9 +11,8 @@ mod fault;
 pub(crate) mod history;
 // Load on the Mercure hub.
 mod hub;
+mod injected_bugs;
 mod load;
-// Deliberate bugs that the checker has to notice.
-mod planted;
 mod round;
 mod testbed;
 mod upgrade;

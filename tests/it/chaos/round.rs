@@ -10,9 +10,9 @@ use super::checker::{Violation, check};
 use super::fault::{Fault, Injector};
 use super::history::{self, Clock, History, Outcome};
 use super::hub::HubLoad;
-use super::load::{Load, PublishRequest, Publisher, RoamingSubscriber, Topics, last_key, to_history};
+use super::load::{Load, PublishRequest, Publisher, RoamingSubscriber, Topics, sentinel_key, to_history};
 use super::testbed::Testbed;
-use crate::cluster::{Event, Seen, StalledSubscriber, Subscriber, Subscription};
+use crate::cluster::{Event, Observation, StalledSubscriber, Subscriber, Subscription};
 
 /// Common to the topics of all rounds, for subscribers that read all rounds.
 const PREFIX: &str = "chaos";
@@ -119,7 +119,8 @@ impl Run {
             history.hub = hub.stop().await;
         }
         for topic in topics.all() {
-            let last = PublishRequest { topic: topic.clone(), key: last_key(topic), bytes: 0, gives_up: false };
+            let last =
+                PublishRequest { topic: topic.clone(), key: sentinel_key(topic), bytes: 0, no_retry_if_unknown: false };
             publisher.publish(&last).await;
         }
         history.attempts.extend(publisher.attempts);
@@ -153,9 +154,9 @@ impl Run {
     async fn create_topics(&self, topics: &Topics) {
         let (client, url) = (&self.testbed.cluster.client, self.testbed.cluster.url(0));
         for topic in &topics.unbounded {
-            client.ensure_topic_keeping(url, topic, UNBOUNDED_MESSAGES).await;
+            client.ensure_topic_with_retention(url, topic, UNBOUNDED_MESSAGES).await;
         }
-        client.ensure_topic_keeping(url, &topics.bounded, Topics::BOUNDED_MESSAGES).await;
+        client.ensure_topic_with_retention(url, &topics.bounded, Topics::BOUNDED_MESSAGES).await;
     }
 
     /// One for each topic, two that read several, and more for the first topic.
@@ -183,8 +184,8 @@ impl Run {
     async fn delete(&mut self, topic: &str) {
         let client = &self.testbed.cluster.client;
         let url = format!("{}/topics/{topic}", self.testbed.cluster.url(0));
-        let answer = client.send_with_retries(client.request(Method::DELETE, &url)).await;
-        assert!(matches!(answer.status, 204 | 404), "{answer:?}");
+        let response = client.send_with_retries(client.request(Method::DELETE, &url)).await;
+        assert!(matches!(response.status, 204 | 404), "{response:?}");
         self.deleted.insert(topic.to_owned());
     }
 }
@@ -195,20 +196,20 @@ fn stream_of(topic: &str) -> String {
 
 /// Lets a stalled subscriber read up to the last message, on a new stream if the broker has closed the old one.
 async fn resume_stalled(testbed: &Testbed, mut stalled: StalledSubscriber, topic: &str) -> history::Subscriber {
-    let text = format!("\"{}\"", last_key(topic));
+    let text = format!("\"{}\"", sentinel_key(topic));
     let is_last = |event: &Event| event.data.contains(&text);
-    let mut events = stalled.reads_up_to("the last message", is_last).await;
+    let mut events = stalled.read_until("the last message", is_last).await;
     if !events.last().is_some_and(is_last) {
         let last_id = events.last().map(|event| event.id.clone());
         let path = format!("{}?after=earliest", stream_of(topic));
         let subscription =
             Subscription { last_id, ..Subscription::new(testbed.urls.iter().map(String::as_str), &path) };
         let subscriber = Subscriber::start(&testbed.cluster.client, subscription);
-        let all = |seen: &[Seen]| {
-            let seen: Vec<Event> = seen.iter().filter_map(Seen::as_event).cloned().collect();
+        let all = |seen: &[Observation]| {
+            let seen: Vec<Event> = seen.iter().filter_map(Observation::as_event).cloned().collect();
             seen.iter().any(is_last).then_some(seen)
         };
-        events.extend(subscriber.until("the last message", all).await);
+        events.extend(subscriber.wait_until("the last message", all).await);
     }
     to_history("stalled subscriber", &BTreeSet::from([topic.to_owned()]), &events)
 }

@@ -6,7 +6,7 @@ use std::fs;
 use super::history::{Message, StoredState};
 use super::hub::HISTORY_UPDATES;
 use super::load;
-use crate::cluster::{Cluster, Network, Node, View, hub, until};
+use crate::cluster::{Cluster, ClusterView, Network, Node, hub, wait_until};
 use crate::ext4::{Ext4, PowerSwitch};
 use rustix::process::Signal;
 
@@ -55,7 +55,7 @@ impl Testbed {
     /// Lets every node, including the first, rejoin through the others after it lost its data.
     pub(super) fn allow_rejoining(&mut self) {
         let nodes = &mut self.cluster.nodes;
-        let peers: Vec<String> = nodes.iter().map(|node| node.started().peer.clone()).collect();
+        let peers: Vec<String> = nodes.iter().map(|node| node.ready_info().peer.clone()).collect();
         for (number, node) in nodes.iter_mut().enumerate() {
             let others: Vec<String> = peers.iter().filter(|peer| **peer != peers[number]).cloned().collect();
             node.join_via(&others);
@@ -74,10 +74,11 @@ impl Testbed {
     /// Waits until all nodes vote and are ready.
     pub(super) async fn wait_for_recovery(&mut self) {
         let voters = self.cluster.ids();
-        let all_vote = |view: &View| view.leader.is_some() && view.ids(|member| member.role != "learner") == voters;
-        self.cluster.all_see("all vote", all_vote).await;
+        let all_vote =
+            |view: &ClusterView| view.leader.is_some() && view.ids(|member| member.role != "learner") == voters;
+        self.cluster.wait_for_views("all vote", all_vote).await;
         for node in &self.cluster.nodes {
-            self.cluster.client.readiness(node.url(), 200).await;
+            self.cluster.client.wait_for_readyz(node.url(), 200).await;
         }
     }
 
@@ -88,7 +89,7 @@ impl Testbed {
         let nodes = &mut self.cluster.nodes;
         nodes.iter().for_each(|node| node.signal(Signal::STOP));
         for node in &*nodes {
-            node.is_suspended().await;
+            node.wait_until_suspended().await;
         }
         switches.into_iter().for_each(PowerSwitch::cut_power);
         nodes.iter_mut().for_each(Node::kill);
@@ -99,7 +100,7 @@ impl Testbed {
     pub(super) async fn start_together(&mut self, nodes: &[usize]) {
         nodes.iter().for_each(|node| self.cluster.nodes[*node].spawn());
         for node in nodes {
-            self.cluster.nodes[*node].serves().await;
+            self.cluster.nodes[*node].wait_until_serving().await;
         }
     }
 
@@ -108,11 +109,11 @@ impl Testbed {
         let digests = self.digests().await;
         let mut nodes = BTreeMap::new();
         for node in &self.cluster.nodes {
-            let mut state = StoredState { digest: digests[&node.started().node].clone(), ..StoredState::default() };
+            let mut state = StoredState { digest: digests[&node.ready_info().node].clone(), ..StoredState::default() };
             for topic in self.topics(node.url()).await {
-                let last = load::last_key(&topic);
+                let last = load::sentinel_key(&topic);
                 let is_awaited = topics.contains(&&topic);
-                let messages = until("the last message of each topic on each node", async || {
+                let messages = wait_until("the last message of each topic on each node", async || {
                     let messages = self.cluster.client.messages(node.url(), &topic).await?;
                     let has_last = messages.iter().any(|message| message.value["key"] == last.as_str());
                     (has_last || !is_awaited).then_some(messages)
@@ -135,7 +136,7 @@ impl Testbed {
 
     /// The state checksum of each node by id, from `repl cluster verify`, once it could compare all of them.
     async fn digests(&self) -> BTreeMap<u64, String> {
-        until("all nodes can be compared", async || {
+        wait_until("all nodes can be compared", async || {
             let (_, text) = self.cluster.nodes[0].try_admin(&["verify"]).await;
             let digest = |line: &str| {
                 let (node, digest) = line.strip_prefix("node ")?.split_once("  ")?;

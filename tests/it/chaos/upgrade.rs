@@ -43,12 +43,13 @@ async fn a_rolling_upgrade_keeps_the_guarantees() {
         }
         let all_upgraded = before == next || node + 1 == VOTERS;
         let Cluster { client, nodes, .. } = &run.testbed.cluster;
+        // A topic policy (settings for new topics) can only be set once all nodes support it.
         let policy = client.request(Method::PUT, &format!("{}/policies/orders:*", nodes[node].url())).json(&json!({}));
-        let answer = client.send(policy).await;
+        let response = client.send(policy).await;
         if all_upgraded {
-            assert!(answer.status < 300, "{answer:?}");
+            assert!(response.status < 300, "{response:?}");
         } else {
-            assert_eq!(answer.code().as_deref(), Some("not-upgraded"), "{answer:?}");
+            assert_eq!(response.code().as_deref(), Some("not-upgraded"), "{response:?}");
         }
     }
 }

@@ -76,22 +76,24 @@ async fn forward(State(upstream): State<Upstream>, request: Request) -> Response
     }
     let body = to_bytes(body, usize::MAX).await.expect("a body");
     let request = upstream.client.request(head.method, &format!("{}{}", upstream.node, head.uri));
-    let answer = request.headers(head.headers).body(body).send().await;
-    let Ok(answer) = answer else { return Response::builder().status(504).body(Body::empty()).expect("an answer") };
-    let mut response = Response::builder().status(answer.status());
-    let kind = answer.headers().get("content-type").cloned();
+    let original = request.headers(head.headers).body(body).send().await;
+    let Ok(original) = original else {
+        return Response::builder().status(504).body(Body::empty()).expect("a response");
+    };
+    let mut response = Response::builder().status(original.status());
+    let kind = original.headers().get("content-type").cloned();
     let is_stream = kind.as_ref().is_some_and(|kind| kind.as_bytes().starts_with(b"text/event-stream"));
     if let Some(kind) = kind {
         response = response.header("content-type", kind);
     }
     let body = if is_stream && upstream.bug == Bug::DropsDelivery {
         let mut rest = Vec::new();
-        let chunks = answer.bytes_stream();
+        let chunks = original.bytes_stream();
         Body::from_stream(chunks.map(move |chunk| chunk.map(|chunk| upstream.drop_one(&mut rest, &chunk))))
     } else {
-        Body::from_stream(answer.bytes_stream())
+        Body::from_stream(original.bytes_stream())
     };
-    response.body(body).expect("an answer")
+    response.body(body).expect("a response")
 }
 
 impl Upstream {

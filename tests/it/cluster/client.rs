@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::time::interval;
 
-use super::wait::{POLL_INTERVAL, until, within};
+use super::wait::{POLL_INTERVAL, wait_until, with_timeout};
 
 /// For one request. Only a suspended node takes longer.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -20,13 +20,13 @@ pub(crate) struct Client {
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Answer {
+pub(crate) struct Response {
     pub(crate) status: u16,
     pub(crate) media_type: String,
     pub(crate) text: String,
 }
 
-impl Answer {
+impl Response {
     #[track_caller]
     pub(crate) fn json(&self) -> Value {
         serde_json::from_str(&self.text).unwrap_or_else(|error| panic!("{self:?}: {error}"))
@@ -51,6 +51,7 @@ impl Answer {
 pub(crate) struct Message {
     pub(crate) id: String,
     pub(crate) topic: String,
+    /// Its number within its topic.
     pub(crate) seq: u64,
     pub(crate) value: Value,
     pub(crate) created_at: String,
@@ -58,7 +59,7 @@ pub(crate) struct Message {
 
 /// A node's view of the cluster (`GET /cluster`).
 #[derive(Clone, Debug, Deserialize)]
-pub(crate) struct View {
+pub(crate) struct ClusterView {
     pub(crate) cluster: String,
     pub(crate) leader: Option<u64>,
     pub(crate) nodes: Vec<Member>,
@@ -70,7 +71,8 @@ pub(crate) struct Member {
     pub(crate) id: u64,
     pub(crate) role: String,
     pub(crate) state: String,
-    pub(crate) silent_ms: Option<u64>,
+    #[serde(rename = "silentMs")]
+    pub(crate) last_contact_ms: Option<u64>,
     pub(crate) lag: Option<u64>,
     pub(crate) cores: u32,
     pub(crate) connections: u64,
@@ -86,7 +88,7 @@ fn raise_open_file_limit() {
     setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).expect("up to the hard limit");
 }
 
-impl View {
+impl ClusterView {
     /// The ids of the members that match, in ascending order.
     pub(crate) fn ids(&self, matches: impl Fn(&Member) -> bool) -> Vec<u64> {
         let mut ids: Vec<u64> = self.nodes.iter().filter(|member| matches(member)).map(|member| member.id).collect();
@@ -112,28 +114,28 @@ impl Client {
 
     /// # Errors
     /// There was no connection, or it broke. The request may have taken effect.
-    pub(crate) async fn try_send(&self, request: RequestBuilder) -> Result<Answer, reqwest::Error> {
+    pub(crate) async fn try_send(&self, request: RequestBuilder) -> Result<Response, reqwest::Error> {
         let response = request.timeout(REQUEST_TIMEOUT).send().await?;
         let media_type = response.headers().get("content-type").and_then(|value| value.to_str().ok());
         let media_type = media_type.unwrap_or_default().to_owned();
         let status = response.status().as_u16();
-        Ok(Answer { status, media_type, text: response.text().await? })
+        Ok(Response { status, media_type, text: response.text().await? })
     }
 
-    pub(crate) async fn send(&self, request: RequestBuilder) -> Answer {
-        self.try_send(request).await.expect("an answer")
+    pub(crate) async fn send(&self, request: RequestBuilder) -> Response {
+        self.try_send(request).await.expect("a response")
     }
 
-    pub(crate) async fn get(&self, node: &str, path: &str) -> Answer {
+    pub(crate) async fn get(&self, node: &str, path: &str) -> Response {
         self.send(self.request(Method::GET, &format!("{node}{path}"))).await
     }
 
-    pub(crate) async fn post(&self, node: &str, path: &str, body: &Value) -> Answer {
+    pub(crate) async fn post(&self, node: &str, path: &str, body: &Value) -> Response {
         self.send(self.request(Method::POST, &format!("{node}{path}")).json(body)).await
     }
 
     /// Tries once to create a topic.
-    pub(crate) async fn create(&self, node: &str, topic: &str) -> Answer {
+    pub(crate) async fn create(&self, node: &str, topic: &str) -> Response {
         self.post(node, "/topics", &json!({ "name": topic })).await
     }
 
@@ -143,14 +145,14 @@ impl Client {
     }
 
     /// As [`Self::ensure_topic`], with a limit on the messages that it retains.
-    pub(crate) async fn ensure_topic_keeping(&self, node: &str, topic: &str, max_messages: u64) {
+    pub(crate) async fn ensure_topic_with_retention(&self, node: &str, topic: &str, max_messages: u64) {
         self.ensure_topic_with(node, &json!({ "name": topic, "retention": { "maxMessages": max_messages } })).await;
     }
 
     /// As [`Self::ensure_topic`], with the body of the request.
     pub(crate) async fn ensure_topic_with(&self, node: &str, topic: &Value) {
-        let answer = self.send_with_retries(self.request(Method::POST, &format!("{node}/topics")).json(topic)).await;
-        assert!(matches!(answer.status, 200 | 201), "{answer:?}");
+        let response = self.send_with_retries(self.request(Method::POST, &format!("{node}/topics")).json(topic)).await;
+        assert!(matches!(response.status, 200 | 201), "{response:?}");
     }
 
     /// Publishes a message exactly once, with as many retries as that takes. Returns it as stored.
@@ -159,32 +161,32 @@ impl Client {
         let key = format!("{:032x}", fastrand::u128(..));
         async move {
             let request = client.publish_request(&node, &topic, &value).header("Idempotency-Key", &key);
-            let answer = client.send_with_retries(request).await;
-            assert!(matches!(answer.status, 200 | 201), "{answer:?}");
-            serde_json::from_value(answer.json()).expect("a message")
+            let response = client.send_with_retries(request).await;
+            assert!(matches!(response.status, 200 | 201), "{response:?}");
+            serde_json::from_value(response.json()).expect("a message")
         }
     }
 
-    /// Sends an idempotent request again while the answer is 503 or 504.
-    pub(crate) async fn send_with_retries(&self, request: RequestBuilder) -> Answer {
+    /// Sends an idempotent request again while the status is 503 or 504.
+    pub(crate) async fn send_with_retries(&self, request: RequestBuilder) -> Response {
         let mut attempts = interval(POLL_INTERVAL);
-        let answer = async {
+        let response = async {
             loop {
                 attempts.tick().await;
                 match self.try_send(request.try_clone().expect("its body is in memory")).await {
-                    Ok(answer) if !matches!(answer.status, 503 | 504) => return answer,
+                    Ok(response) if !matches!(response.status, 503 | 504) => return response,
                     Ok(_) => {}
-                    Err(error) => assert!(error.is_timeout(), "no answer: {error:?}"),
+                    Err(error) => assert!(error.is_timeout(), "no response: {error:?}"),
                 }
             }
         };
-        within("an answer other than 503 or 504", answer).await
+        with_timeout("a status other than 503 or 504", response).await
     }
 
-    /// Requests a stream until it is refused. A node that can't decide yet answers 200 and closes the stream.
-    pub(crate) async fn refused(&self, node: &str, path: &str) -> Answer {
+    /// Requests a stream until it is refused. A node that can't decide yet returns 200 and closes the stream.
+    pub(crate) async fn wait_until_refused(&self, node: &str, path: &str) -> Response {
         let what = format!("{node} refuses {path}");
-        until(&what, async || Some(self.get(node, path).await).filter(|answer| answer.status != 200)).await
+        wait_until(&what, async || Some(self.get(node, path).await).filter(|response| response.status != 200)).await
     }
 
     /// Publishes values one by one.
@@ -206,7 +208,7 @@ impl Client {
         self.request(Method::POST, &format!("{node}/topics/{topic}")).json(&json!({ "value": value }))
     }
 
-    /// All messages of a topic on a node. `None` if it has no such topic, or can't answer now.
+    /// All messages of a topic on a node. `None` if it has no such topic, or can't respond now.
     pub(crate) async fn messages(&self, node: &str, topic: &str) -> Option<Vec<Message>> {
         self.history(node, topic).await
     }
@@ -222,8 +224,8 @@ impl Client {
         let mut after = String::new();
         loop {
             let url = format!("{node}/topics/{topic}/messages?limit=1000{after}");
-            let answer = self.try_send(self.request(Method::GET, &url)).await.ok()?;
-            let page: Page<T> = serde_json::from_str(&answer.text).ok().filter(|_| answer.status == 200)?;
+            let response = self.try_send(self.request(Method::GET, &url)).await.ok()?;
+            let page: Page<T> = serde_json::from_str(&response.text).ok().filter(|_| response.status == 200)?;
             messages.extend(page.messages);
             match page.next {
                 Some(next) => after = format!("&after={next}"),
@@ -233,33 +235,39 @@ impl Client {
     }
 
     /// Waits until a node stores exactly these messages of a topic.
-    pub(crate) async fn stores(&self, node: &str, topic: &str, expected: &[Message]) {
-        let what = format!("{node} keeps {} messages of {topic}", expected.len());
-        until(&what, async || self.messages(node, topic).await.filter(|messages| messages == expected)).await;
+    pub(crate) async fn wait_until_stored(&self, node: &str, topic: &str, expected: &[Message]) {
+        let what = format!("{node} stores {} messages of {topic}", expected.len());
+        wait_until(&what, async || self.messages(node, topic).await.filter(|messages| messages == expected)).await;
     }
 
-    /// A node's view of the cluster. `None` if it doesn't answer.
-    pub(crate) async fn view(&self, node: &str) -> Option<View> {
-        let answer = self.try_send(self.request(Method::GET, &format!("{node}/cluster"))).await.ok()?;
-        serde_json::from_str(&answer.text).ok()
+    /// A node's view of the cluster. `None` if it doesn't respond.
+    pub(crate) async fn view(&self, node: &str) -> Option<ClusterView> {
+        let response = self.try_send(self.request(Method::GET, &format!("{node}/cluster"))).await.ok()?;
+        serde_json::from_str(&response.text).ok()
     }
 
     /// Waits until a condition holds for a node's view of the cluster.
-    pub(crate) async fn sees(&self, node: &str, what: &str, matches: impl Fn(&View) -> bool) -> View {
-        until(what, async || self.view(node).await.filter(&matches)).await
+    pub(crate) async fn wait_for_view(
+        &self,
+        node: &str,
+        what: &str,
+        matches: impl Fn(&ClusterView) -> bool,
+    ) -> ClusterView {
+        wait_until(what, async || self.view(node).await.filter(&matches)).await
     }
 
     /// The value of a metric. `None` if the node doesn't report it.
     pub(crate) async fn metric(&self, node: &str, name: &str) -> Option<u64> {
-        let answer = self.try_send(self.request(Method::GET, &format!("{node}/metrics"))).await.ok()?;
-        let mut values = answer.text.lines().filter_map(|line| line.strip_prefix(name)?.trim().parse().ok());
+        let response = self.try_send(self.request(Method::GET, &format!("{node}/metrics"))).await.ok()?;
+        let mut values = response.text.lines().filter_map(|line| line.strip_prefix(name)?.trim().parse().ok());
         values.next()
     }
 
-    /// Waits until `/readyz` answers with this status.
-    pub(crate) async fn readiness(&self, node: &str, status: u16) -> Answer {
+    /// Waits until `/readyz` responds with this status.
+    pub(crate) async fn wait_for_readyz(&self, node: &str, status: u16) -> Response {
         let request = || self.request(Method::GET, &format!("{node}/readyz"));
-        let what = format!("{node} answers {status} to /readyz");
-        until(&what, async || self.try_send(request()).await.ok().filter(|answer| answer.status == status)).await
+        let what = format!("{node} returns {status} for /readyz");
+        wait_until(&what, async || self.try_send(request()).await.ok().filter(|response| response.status == status))
+            .await
     }
 }

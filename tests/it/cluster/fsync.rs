@@ -7,12 +7,12 @@ use super::preload::compile;
 
 /// Controls the fsync calls of the nodes that are started with it.
 #[derive(Clone, Debug)]
-pub(crate) struct Fsync {
+pub(crate) struct FsyncFaults {
     library: PathBuf,
     mode: PathBuf,
 }
 
-impl Fsync {
+impl FsyncFaults {
     /// Works normally at first. Prints the reason and returns `None` if this machine can't replace it.
     pub(crate) fn new(dir: &Path) -> Option<Self> {
         let (library, mode) = (dir.join("fsync.so"), dir.join("fsync"));

@@ -9,7 +9,7 @@ use tempfile::NamedTempFile;
 
 use super::client::Client;
 use super::sse::Event;
-use super::subscriber::{Seen, Subscriber};
+use super::subscriber::{Observation, Subscriber};
 use crate::chaos::history::Update;
 
 pub(crate) const PATH: &str = "/.well-known/mercure";
@@ -29,7 +29,7 @@ impl KeyFile {
 
     /// The arguments that make a node a hub, followed by `more`.
     pub(crate) fn arguments<'a>(&'a self, more: &[&'a str]) -> Vec<&'a str> {
-        let file = self.0.path().to_str().expect("a path of ASCII");
+        let file = self.0.path().to_str().expect("a UTF-8 path");
         let keys = ["--mercure-publisher-key-file", file, "--mercure-subscriber-key-file", file];
         [&keys[..], &["--mercure-anonymous", "--mercure-legacy-tokens"], more].concat()
     }
@@ -54,9 +54,11 @@ pub(crate) fn history_of(topic: &str) -> String {
 }
 
 /// Waits for the update with this data. Returns all updates so far.
-pub(crate) async fn reads_up_to(subscriber: &Subscriber, last: &str) -> Vec<Update> {
-    let has_last = |seen: &[Seen]| seen.iter().filter_map(Seen::as_event).any(|event| event.data == last).then_some(());
-    subscriber.until(&format!("the update {last:?}"), has_last).await;
+pub(crate) async fn read_until(subscriber: &Subscriber, last: &str) -> Vec<Update> {
+    let has_last = |seen: &[Observation]| {
+        seen.iter().filter_map(Observation::as_event).any(|event| event.data == last).then_some(())
+    };
+    subscriber.wait_until(&format!("the update {last:?}"), has_last).await;
     let updates = subscriber.events().into_iter().filter(|event| event.kind == "message");
     updates.map(|Event { id, data, .. }| Update { id, data }).collect()
 }

@@ -7,7 +7,7 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::{interval, timeout};
 
-use super::wait::within;
+use super::wait::with_timeout;
 
 const RECONNECT_AFTER: Duration = Duration::from_millis(250);
 
@@ -47,8 +47,8 @@ impl SlowHeaders {
     }
 
     /// Waits until the node has closed all of them.
-    pub(crate) async fn are_closed(mut self) {
-        within("the end of all slow headers", async { while self.tasks.join_next().await.is_some() {} }).await;
+    pub(crate) async fn wait_until_closed(mut self) {
+        with_timeout("the end of all slow headers", async { while self.tasks.join_next().await.is_some() {} }).await;
     }
 }
 

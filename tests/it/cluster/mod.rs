@@ -30,8 +30,8 @@ use std::thread;
 use tempfile::TempDir;
 
 pub(crate) use self::buggy_proxy::{Bug, BuggyProxy};
-pub(crate) use self::client::{Answer, Client, Message, View};
-pub(crate) use self::fsync::Fsync;
+pub(crate) use self::client::{Client, ClusterView, Message, Response};
+pub(crate) use self::fsync::FsyncFaults;
 pub(crate) use self::idle_connections::{IdleConnections, SlowHeaders};
 pub(crate) use self::network::Network;
 pub(crate) use self::node::{Node, Usage};
@@ -40,8 +40,8 @@ pub(crate) use self::publisher::Publisher;
 pub(crate) use self::reserved_address::ReservedAddress;
 pub(crate) use self::sse::{Event, Parser};
 pub(crate) use self::stalled_subscriber::StalledSubscriber;
-pub(crate) use self::subscriber::{Seen, Subscriber, Subscription};
-pub(crate) use self::wait::{DEADLINE, POLL_INTERVAL, until, within};
+pub(crate) use self::subscriber::{Observation, Subscriber, Subscription};
+pub(crate) use self::wait::{DEADLINE, POLL_INTERVAL, wait_until, with_timeout};
 pub(crate) use self::wall_clock::WallClock;
 use crate::ext4::Ext4;
 
@@ -89,7 +89,7 @@ impl Cluster {
         if network.is_some() {
             let secret = cluster.path("secret");
             fs::write(&secret, "a secret that is long enough").expect("written");
-            let secret = secret.to_str().expect("a path of ASCII");
+            let secret = secret.to_str().expect("a UTF-8 path");
             cluster.arguments.extend(["--insecure", "--cluster-secret-file", secret].map(str::to_owned));
         }
         cluster.network = network;
@@ -100,14 +100,14 @@ impl Cluster {
             }
             cluster.nodes[number].start().await;
         }
-        cluster.all_see(&format!("{size} voters"), |view| view.voters() == size && view.leader.is_some()).await;
+        cluster.wait_for_views(&format!("{size} voters"), |view| view.voters() == size && view.leader.is_some()).await;
         cluster
     }
 
     /// Adds a node without starting it. The first one bootstraps the cluster, and later ones join through it. Returns its index.
     pub(crate) fn prepare_next(&mut self) -> usize {
         let number = self.nodes.len();
-        let first = self.nodes.first().map(|first| first.started().peer.clone());
+        let first = self.nodes.first().map(|first| first.ready_info().peer.clone());
         let role = first.as_ref().map_or(vec!["--bootstrap"], |first| vec!["--join", first]);
         let Some(network) = &self.network else { return self.prepare(&role) };
         let (listen, peer_listen) = (network.client_address(number), network.peer_address(number));
@@ -158,22 +158,22 @@ impl Cluster {
         self.nodes.iter().map(|node| node.url().to_owned()).collect()
     }
 
-    /// The ids of all nodes, in ascending order. There may be gaps: a joining node that misses the answer gets another id.
+    /// The ids of all nodes, in ascending order. A joining node that misses the response skips an id.
     pub(crate) fn ids(&self) -> Vec<u64> {
-        let mut ids: Vec<u64> = self.nodes.iter().map(|node| node.started().node).collect();
+        let mut ids: Vec<u64> = self.nodes.iter().map(|node| node.ready_info().node).collect();
         ids.sort_unstable();
         ids
     }
 
     /// The index of the leader, once all running nodes agree on it.
     pub(crate) async fn leader(&mut self) -> usize {
-        let leader = until("all running nodes agree on a leader", async || {
+        let leader = wait_until("all running nodes agree on a leader", async || {
             let mut leaders = Vec::new();
             for node in self.nodes.iter_mut().filter_map(|node| node.is_running().then_some(&*node)) {
                 leaders.push(self.client.view(node.url()).await?.leader?);
             }
             let leader = *leaders.first()?;
-            let number = self.nodes.iter().position(|node| node.started().node == leader)?;
+            let number = self.nodes.iter().position(|node| node.ready_info().node == leader)?;
             (leaders.iter().all(|other| *other == leader) && self.nodes[number].is_running()).then_some(number)
         });
         leader.await
@@ -186,16 +186,16 @@ impl Cluster {
     }
 
     /// Waits until a condition holds for every node's view of the cluster.
-    pub(crate) async fn all_see(&self, what: &str, matches: impl Fn(&View) -> bool) {
+    pub(crate) async fn wait_for_views(&self, what: &str, matches: impl Fn(&ClusterView) -> bool) {
         for node in &self.nodes {
-            self.client.sees(node.url(), what, &matches).await;
+            self.client.wait_for_view(node.url(), what, &matches).await;
         }
     }
 
     /// Waits until every node stores exactly these messages of a topic.
-    pub(crate) async fn all_store(&self, topic: &str, messages: &[Message]) {
+    pub(crate) async fn wait_until_replicated(&self, topic: &str, messages: &[Message]) {
         for node in &self.nodes {
-            self.client.stores(node.url(), topic, messages).await;
+            self.client.wait_until_stored(node.url(), topic, messages).await;
         }
     }
 }

@@ -9,9 +9,9 @@ use std::thread;
 use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, kill_process, prlimit};
 use serde::Deserialize;
 
-use super::fsync::Fsync;
+use super::fsync::FsyncFaults;
 use super::reserved_address::ReservedAddress;
-use super::wait::until;
+use super::wait::wait_until;
 
 /// Lines of each node's log that are shown when a test fails.
 const TAIL_LINES: usize = 60;
@@ -42,16 +42,16 @@ pub(crate) struct Node {
     limits_file_size: bool,
     /// The limit of open files, if not that of the test.
     descriptors_max: Option<u64>,
-    fsync: Option<Fsync>,
+    fsync_faults: Option<FsyncFaults>,
     variables: Vec<(String, String)>,
     child: Option<Child>,
-    started: Option<Started>,
+    ready_info: Option<ReadyInfo>,
 }
 
 /// The content of the `--ready-file`, which a node writes once it accepts requests.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Started {
+pub(crate) struct ReadyInfo {
     pub(crate) cluster: String,
     pub(crate) node: u64,
     pub(crate) url: String,
@@ -80,16 +80,16 @@ impl Node {
             namespace: None,
             limits_file_size: false,
             descriptors_max: None,
-            fsync: None,
+            fsync_faults: None,
             variables: Vec::new(),
             child: None,
-            started: None,
+            ready_info: None,
         }
     }
 
     /// Starts the process, without waiting for anything.
     pub(crate) fn spawn(&mut self) {
-        assert!(self.child.is_none(), "it runs already");
+        assert!(self.child.is_none(), "the node is already running");
         let _ = fs::remove_file(self.ready_file());
         let [listen, peer_listen] = self.addresses.each_ref().map(|reserved| &reserved.address);
         let (data_dir, ready_file) = (self.data_dir(), self.ready_file());
@@ -101,7 +101,7 @@ impl Node {
             ("--log-format", "text".as_ref()),
             ("--drain-window", "1s".as_ref()),
         ];
-        let program = self.program.to_str().expect("a path of ASCII");
+        let program = self.program.to_str().expect("a UTF-8 path");
         // Each wrapper replaces itself with the command that it wraps, so the process id stays.
         // `ip netns exec` would create a mount namespace, too, in which the test's disks stay mounted.
         let ulimit = self.descriptors_max.map(|count| format!(r#"ulimit -n {count}; exec "$0" "$@""#));
@@ -113,9 +113,12 @@ impl Node {
             .filter(|_| self.limits_file_size);
         let descriptors = ulimit.iter().flat_map(|script| ["sh", "-c", script]);
         let mut args = namespace.chain(limit).chain(descriptors).chain([program]);
-        let mut command = Command::new(args.next().expect("the program at least"));
+        let mut command = Command::new(args.next().expect("a program"));
         command.args(args);
-        command.env_clear().envs(self.fsync.iter().flat_map(Fsync::variables)).envs(self.variables.iter().cloned());
+        command
+            .env_clear()
+            .envs(self.fsync_faults.iter().flat_map(FsyncFaults::variables))
+            .envs(self.variables.iter().cloned());
         for (flag, value) in defaults {
             if !self.arguments.iter().any(|argument| argument == flag) {
                 command.arg(flag).arg(value);
@@ -127,45 +130,45 @@ impl Node {
     }
 
     /// Starts the process, and waits until it serves.
-    pub(crate) async fn start(&mut self) -> Started {
+    pub(crate) async fn start(&mut self) -> ReadyInfo {
         self.spawn();
-        self.serves().await
+        self.wait_until_serving().await
     }
 
     /// Waits until the started process serves.
-    pub(crate) async fn serves(&mut self) -> Started {
-        let started = until("the node serves", async || {
+    pub(crate) async fn wait_until_serving(&mut self) -> ReadyInfo {
+        let ready_info = wait_until("the node serves", async || {
             if let Some(status) = self.exited() {
-                panic!("it exits with {status} instead:\n{}", self.log());
+                panic!("the node exited with {status} instead:\n{}", self.log());
             }
             serde_json::from_slice(&fs::read(self.ready_file()).ok()?).ok()
         });
-        let started: Started = started.await;
-        self.started = Some(started.clone());
-        started
+        let ready_info: ReadyInfo = ready_info.await;
+        self.ready_info = Some(ready_info.clone());
+        ready_info
     }
 
     /// Starts the process. Returns whether it serves; otherwise it has exited with 1.
-    pub(crate) async fn tries_to_start(&mut self) -> bool {
+    pub(crate) async fn try_start(&mut self) -> bool {
         self.spawn();
-        let exit = until("the node serves or exits", async || match self.exited() {
+        let exit = wait_until("the node serves or exits", async || match self.exited() {
             Some(status) => Some(Some(status.code())),
             None => fs::read(self.ready_file()).is_ok().then_some(None),
         });
         let exit = exit.await;
-        assert!(matches!(exit, None | Some(Some(1))), "it exits with {exit:?}");
+        assert!(matches!(exit, None | Some(Some(1))), "the node exited with {exit:?}");
         exit.is_none()
     }
 
     /// Starts the process, which is expected to exit. Returns its exit code and its whole log.
-    pub(crate) async fn fails_to_start(&mut self) -> (Option<i32>, String) {
+    pub(crate) async fn start_expecting_exit(&mut self) -> (Option<i32>, String) {
         self.spawn();
-        self.exits().await
+        self.wait_for_exit().await
     }
 
     /// Waits until the process has exited. Returns its exit code and its whole log.
-    pub(crate) async fn exits(&mut self) -> (Option<i32>, String) {
-        let status = until("the node exits", async || self.exited()).await;
+    pub(crate) async fn wait_for_exit(&mut self) -> (Option<i32>, String) {
+        let status = wait_until("the node exits", async || self.exited()).await;
         (status.code(), self.log())
     }
 
@@ -179,7 +182,7 @@ impl Node {
     /// Shuts the process down with SIGTERM. Returns its exit code.
     pub(crate) async fn stop(&mut self) -> Option<i32> {
         self.signal(Signal::TERM);
-        self.exits().await.0
+        self.wait_for_exit().await.0
     }
 
     /// Sends a signal: SIGSTOP suspends the process until SIGCONT.
@@ -188,7 +191,7 @@ impl Node {
     }
 
     /// Waits until no thread runs after a SIGSTOP. Threads that wait for the disk are stopped as soon as it answers.
-    pub(crate) async fn is_suspended(&self) {
+    pub(crate) async fn wait_until_suspended(&self) {
         let tasks = format!("/proc/{}/task", self.child.as_ref().expect("it runs").id());
         let is_stopped = |task: PathBuf| {
             // A thread may exit meanwhile.
@@ -196,8 +199,8 @@ impl Node {
             // The state follows the name, which is in parentheses.
             matches!(stat.rsplit_once(") ").map(|(_, rest)| &rest[..1]), Some("T" | "D"))
         };
-        until("the node is suspended", async || {
-            let mut tasks = fs::read_dir(&tasks).expect("it is there");
+        wait_until("the node is suspended", async || {
+            let mut tasks = fs::read_dir(&tasks).expect("the process exists");
             tasks.all(|task| is_stopped(task.expect("a task").path())).then_some(())
         })
         .await;
@@ -218,7 +221,7 @@ impl Node {
 
     /// As [`Self::try_admin`], with retries while the error is transient, as on a busy machine. Returns the output.
     pub(crate) async fn admin(&self, args: &[&str]) -> String {
-        until(&format!("{args:?} succeeds"), async || {
+        wait_until(&format!("{args:?} succeeds"), async || {
             let (code, text) = self.try_admin(args).await;
             let is_transient = TRANSIENT.iter().any(|why| text.contains(why));
             assert!(code == Some(0) || is_transient, "{args:?}: {code:?}, {text}");
@@ -251,7 +254,7 @@ impl Node {
 
     /// Deletes the node's data, so that it starts as a new node.
     pub(crate) fn wipe(&self) {
-        assert!(self.child.is_none(), "it runs");
+        assert!(self.child.is_none(), "the node is still running");
         // Not the directory itself, which may be a mount point.
         for entry in fs::read_dir(self.data_dir()).expect("it had data") {
             let path = entry.expect("an entry").path();
@@ -282,8 +285,8 @@ impl Node {
         self.arguments.extend(peers.iter().flat_map(|peer| ["--join".to_owned(), peer.clone()]));
     }
 
-    pub(crate) fn set_fsync(&mut self, fsync: Fsync) {
-        self.fsync = Some(fsync);
+    pub(crate) fn set_fsync_faults(&mut self, fsync: FsyncFaults) {
+        self.fsync_faults = Some(fsync);
     }
 
     pub(crate) fn set_program(&mut self, program: &Path) {
@@ -311,12 +314,12 @@ impl Node {
     }
 
     pub(crate) fn url(&self) -> &str {
-        &self.started().url
+        &self.ready_info().url
     }
 
     /// The ready file of its latest start.
-    pub(crate) fn started(&self) -> &Started {
-        self.started.as_ref().expect("it has served")
+    pub(crate) fn ready_info(&self) -> &ReadyInfo {
+        self.ready_info.as_ref().expect("the node was started")
     }
 
     pub(crate) fn data_dir(&self) -> PathBuf {
@@ -324,8 +327,8 @@ impl Node {
     }
 
     /// Waits until its log contains a text.
-    pub(crate) async fn logs(&self, text: &str) {
-        until(&format!("the node logs: {text}"), async || self.log().contains(text).then_some(())).await;
+    pub(crate) async fn wait_for_log(&self, text: &str) {
+        wait_until(&format!("the node logs: {text}"), async || self.log().contains(text).then_some(())).await;
     }
 
     /// The standard error of all its processes so far.

@@ -8,7 +8,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-/// Forwards connections to another address. While it is cut, open connections are closed and new ones get no answer.
+/// Forwards connections to another address. While it is cut, open connections are closed and new ones hang.
 /// Dropping it closes the listener.
 #[derive(Debug)]
 pub(crate) struct Proxy {
@@ -60,7 +60,7 @@ async fn forward(
         return;
     }
     let Ok(mut to) = TcpStream::connect(&target).await else { return };
-    let ((mut requests, mut caller), (mut answers, mut target)) = (from.split(), to.split());
+    let ((mut requests, mut caller), (mut responses, mut target)) = (from.split(), to.split());
     let count = async {
         let mut buffer = vec![0; 64 * 1024];
         while let Ok(bytes @ 1..) = requests.read(&mut buffer).await
@@ -72,7 +72,7 @@ async fn forward(
     // Either way, both streams are dropped here, which closes them.
     tokio::select! {
         () = count => {}
-        _ = copy(&mut answers, &mut caller) => {}
+        _ = copy(&mut responses, &mut caller) => {}
         _ = is_connected.wait_for(|connected| !*connected) => {}
     }
 }

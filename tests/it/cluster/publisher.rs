@@ -8,7 +8,7 @@ use tokio::task::JoinHandle;
 use tokio::time::interval;
 
 use super::client::{Client, Message};
-use super::wait::{POLL_INTERVAL, within};
+use super::wait::{POLL_INTERVAL, with_timeout};
 
 #[derive(Debug)]
 pub(crate) struct Publisher {
@@ -33,15 +33,17 @@ impl Publisher {
     }
 
     /// Waits until `more` further messages are acknowledged.
-    pub(crate) async fn publishes(&mut self, more: usize) {
+    pub(crate) async fn wait_for_acks(&mut self, more: usize) {
         let target = *self.count.borrow() + more;
-        within("more messages", self.count.wait_for(|count| *count >= target)).await.expect("it runs");
+        with_timeout("more messages", self.count.wait_for(|count| *count >= target))
+            .await
+            .expect("the task is running");
     }
 
     /// Returns all messages that were acknowledged, in order.
     pub(crate) async fn stop(self) -> Vec<Message> {
         self.stop.send_replace(true);
-        within("the last acknowledgement", self.running).await.expect("no panic")
+        with_timeout("the last acknowledgement", self.running).await.expect("no panic")
     }
 }
 
@@ -61,10 +63,10 @@ async fn run(
             let node = fastrand::choice(&*nodes.lock().expect("no panic")).cloned().expect("a node");
             let request = client.publish_request(&node, &topic, &value).header("Idempotency-Key", &key);
             match client.try_send(request).await {
-                Ok(answer) if matches!(answer.status, 200 | 201) => {
-                    break serde_json::from_value(answer.json()).expect("a message");
+                Ok(response) if matches!(response.status, 200 | 201) => {
+                    break serde_json::from_value(response.json()).expect("a message");
                 }
-                Ok(answer) => assert!(matches!(answer.status, 503 | 504), "{answer:?}"),
+                Ok(response) => assert!(matches!(response.status, 503 | 504), "{response:?}"),
                 // The connection broke: the message may be stored or not.
                 Err(_) => {}
             }

@@ -14,7 +14,7 @@ impl ReservedAddress {
     pub(crate) fn new() -> Self {
         let socket = TcpSocket::new_v4().expect("a socket");
         // Lets a node, which sets it too, listen on the same address.
-        socket.set_reuseaddr(true).expect("it can");
+        socket.set_reuseaddr(true).expect("SO_REUSEADDR is set");
         socket.bind("127.0.0.1:0".parse().expect("an address")).expect("a free port");
         let address = socket.local_addr().expect("an address").to_string();
         Self { address, _bound: socket }

@@ -73,7 +73,7 @@ impl Parser {
     }
 
     /// Whether the last event is incomplete.
-    pub(crate) fn is_within_event(&self) -> bool {
+    pub(crate) fn is_mid_event(&self) -> bool {
         !self.line.is_empty() || !self.data.is_empty() || !self.kind.is_empty() || self.has_id
     }
 
@@ -139,7 +139,7 @@ fn a_stream_is_parsed_alike_wherever_its_chunks_end() {
         events.extend(parser.feed(&stream.as_bytes()[cut..]));
         assert_eq!(events, expected, "cut at {cut}");
         assert_eq!((parser.retry_ms(), parser.comments(), parser.empty_blocks()), (Some(1500), 2, 2));
-        assert!(parser.is_within_event());
+        assert!(parser.is_mid_event());
         assert_eq!(parser.last_id, "3", "a block without data still moves the id");
     }
 }

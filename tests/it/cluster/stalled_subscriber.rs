@@ -6,7 +6,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 
 use super::sse::{Event, Parser};
-use super::wait::within;
+use super::wait::with_timeout;
 
 /// Small, so that the node's socket buffer is soon full.
 const RECEIVE_BUFFER_BYTES: u32 = 4 * 1024;
@@ -21,20 +21,20 @@ pub(crate) struct StalledSubscriber {
 impl StalledSubscriber {
     /// Opens a stream, and reads up to the `repl.ready` event, after which it is live.
     pub(crate) async fn open(node: &str, path: &str) -> Self {
-        let address: SocketAddr = node.trim_start_matches("http://").parse().expect("a URL of an address");
+        let address: SocketAddr = node.trim_start_matches("http://").parse().expect("a socket address");
         let socket = TcpSocket::new_v4().expect("a socket");
         socket.set_recv_buffer_size(RECEIVE_BUFFER_BYTES).expect("a size");
-        let mut socket = within("a connection", socket.connect(address)).await.expect("a connection");
+        let mut socket = with_timeout("a connection", socket.connect(address)).await.expect("a connection");
         // A response to HTTP/1.0 is not chunked: the stream follows the headers as it is.
         let request = format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n");
         socket.write_all(request.as_bytes()).await.expect("sent");
         let mut stalled = Self { socket, parser: Parser::default() };
-        stalled.event("repl.ready").await;
+        stalled.wait_for_event("repl.ready").await;
         stalled
     }
 
     /// Reads until it has received `count` comments in all.
-    pub(crate) async fn comments(&mut self, count: usize) {
+    pub(crate) async fn wait_for_comments(&mut self, count: usize) {
         let mut buffer = [0; 1024];
         let read = async {
             while self.parser.comments() < count {
@@ -43,19 +43,19 @@ impl StalledSubscriber {
                 self.parser.feed(&buffer[..count]);
             }
         };
-        within("keep-alive comments", read).await;
+        with_timeout("keep-alive comments", read).await;
     }
 
     /// Reads up to the next event of this type. Returns all events up to it; those that arrived with it are dropped.
-    pub(crate) async fn event(&mut self, kind: &str) -> Vec<Event> {
-        let events = self.reads_up_to(&format!("an event of the type {kind}"), |event| event.kind == kind).await;
+    pub(crate) async fn wait_for_event(&mut self, kind: &str) -> Vec<Event> {
+        let events = self.read_until(&format!("an event of type {kind}"), |event| event.kind == kind).await;
         assert!(events.last().is_some_and(|event| event.kind == kind), "the stream is open; {} events", events.len());
         events
     }
 
     /// Reads up to the next event that matches, or to the end of the stream: the broker closes one that stalls for too long.
     /// Returns all events up to there; those that arrived with the last one are dropped.
-    pub(crate) async fn reads_up_to(&mut self, what: &str, matches: impl Fn(&Event) -> bool) -> Vec<Event> {
+    pub(crate) async fn read_until(&mut self, what: &str, matches: impl Fn(&Event) -> bool) -> Vec<Event> {
         let mut events = Vec::new();
         let mut buffer = vec![0; 16 * 1024];
         let read = async {
@@ -68,7 +68,7 @@ impl StalledSubscriber {
                 }
             }
         };
-        within(what, read).await;
+        with_timeout(what, read).await;
         events
     }
 }

@@ -11,20 +11,19 @@ use tokio::time::interval;
 
 use super::client::{Client, Message};
 use super::sse::{Event, Parser};
-use super::wait::{POLL_INTERVAL, within};
+use super::wait::{POLL_INTERVAL, with_timeout};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Seen {
+pub(crate) enum Observation {
     Opened,
     Event(Event),
     /// The stream ended, or the subscriber left it.
     Closed {
         /// Whether the server completed the response.
         graceful: bool,
-        /// Whether the last event was incomplete.
-        within_event: bool,
+        mid_event: bool,
         comments: usize,
-        /// See [`Parser::empty_blocks`].
+        /// The number of SSE blocks without data.
         empty_blocks: usize,
     },
     /// The response was not a stream.
@@ -48,7 +47,7 @@ pub(crate) struct Subscription {
 /// Runs in the background until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Subscriber {
-    seen: Arc<Mutex<Vec<Seen>>>,
+    seen: Arc<Mutex<Vec<Observation>>>,
     count: watch::Receiver<usize>,
     commands: mpsc::UnboundedSender<usize>,
     reader: JoinHandle<()>,
@@ -63,7 +62,7 @@ impl Subscriber {
     /// As [`Self::of`], and waits for the `repl.ready` event, which marks the end of the replay.
     pub(crate) async fn live(client: &Client, node: &str, path: &str) -> Self {
         let subscriber = Self::of(client, node, path);
-        subscriber.event("repl.ready").await;
+        subscriber.wait_for_event("repl.ready").await;
         subscriber
     }
 
@@ -85,15 +84,15 @@ impl Subscriber {
 
     /// Leaves the current stream, and continues at the node with this index.
     pub(crate) fn reconnect_to(&self, node: usize) {
-        self.commands.send(node).expect("it runs");
+        self.commands.send(node).expect("the task is running");
     }
 
-    pub(crate) fn seen(&self) -> Vec<Seen> {
+    pub(crate) fn seen(&self) -> Vec<Observation> {
         self.seen.lock().expect("no panic").clone()
     }
 
     pub(crate) fn events(&self) -> Vec<Event> {
-        self.seen().into_iter().filter_map(Seen::event).collect()
+        self.seen().into_iter().filter_map(Observation::event).collect()
     }
 
     /// The ids of all messages so far.
@@ -102,7 +101,7 @@ impl Subscriber {
     }
 
     /// Waits until `find` returns `Some`. It is called with everything recorded so far.
-    pub(crate) async fn until<T>(&self, what: &str, mut find: impl FnMut(&[Seen]) -> Option<T>) -> T {
+    pub(crate) async fn wait_until<T>(&self, what: &str, mut find: impl FnMut(&[Observation]) -> Option<T>) -> T {
         let mut count = self.count.clone();
         let found = async {
             loop {
@@ -110,37 +109,39 @@ impl Subscriber {
                 if let Some(found) = find(&self.seen.lock().expect("no panic")) {
                     return found;
                 }
-                count.changed().await.expect("it runs");
+                count.changed().await.expect("the task is running");
             }
         };
-        within(what, found).await
+        with_timeout(what, found).await
     }
 
     /// Waits for the first event of this type, which may have been seen before.
-    pub(crate) async fn event(&self, kind: &str) -> Event {
-        let what = format!("an event of the type {kind}");
-        let find = |seen: &[Seen]| seen.iter().filter_map(Seen::as_event).find(|event| event.kind == kind).cloned();
-        self.until(&what, find).await
+    pub(crate) async fn wait_for_event(&self, kind: &str) -> Event {
+        let what = format!("an event of type {kind}");
+        let find = |seen: &[Observation]| {
+            seen.iter().filter_map(Observation::as_event).find(|event| event.kind == kind).cloned()
+        };
+        self.wait_until(&what, find).await
     }
 
     /// Waits until this many streams were opened.
-    pub(crate) async fn opened(&self, streams: usize) {
-        let enough = |seen: &[Seen]| (count(seen, |seen| *seen == Seen::Opened) >= streams).then_some(());
-        self.until(&format!("{streams} streams"), enough).await;
+    pub(crate) async fn wait_for_streams(&self, streams: usize) {
+        let enough = |seen: &[Observation]| (count(seen, |seen| *seen == Observation::Opened) >= streams).then_some(());
+        self.wait_until(&format!("{streams} streams"), enough).await;
     }
 
     /// Waits for `expected.len()` messages, and asserts that their ids match `expected`, in order.
-    pub(crate) async fn has_seen(&self, expected: &[Message]) {
+    pub(crate) async fn assert_receives(&self, expected: &[Message]) {
         let what = format!("{} messages", expected.len());
-        let is_message = |seen: &Seen| seen.as_event().is_some_and(|event| event.kind == "message");
-        self.until(&what, |seen| (count(seen, is_message) >= expected.len()).then_some(())).await;
+        let is_message = |seen: &Observation| seen.as_event().is_some_and(|event| event.kind == "message");
+        self.wait_until(&what, |seen| (count(seen, is_message) >= expected.len()).then_some(())).await;
         let ids: Vec<&str> = expected.iter().map(|message| message.id.as_str()).collect();
         assert_eq!(self.ids(), ids);
     }
 
     /// How many streams were opened so far.
     pub(crate) fn streams(&self) -> usize {
-        count(&self.seen(), |seen| *seen == Seen::Opened)
+        count(&self.seen(), |seen| *seen == Observation::Opened)
     }
 }
 
@@ -161,7 +162,7 @@ impl Subscription {
     }
 }
 
-impl Seen {
+impl Observation {
     pub(crate) fn as_event(&self) -> Option<&Event> {
         match self {
             Self::Event(event) => Some(event),
@@ -177,7 +178,7 @@ impl Seen {
     }
 }
 
-fn count(seen: &[Seen], matches: impl Fn(&Seen) -> bool) -> usize {
+fn count(seen: &[Observation], matches: impl Fn(&Observation) -> bool) -> usize {
     seen.iter().filter(|seen| matches(seen)).count()
 }
 
@@ -188,7 +189,7 @@ struct Reader {
     /// Index of the node that it reads from.
     node: usize,
     last_id: Option<String>,
-    seen: Arc<Mutex<Vec<Seen>>>,
+    seen: Arc<Mutex<Vec<Observation>>>,
     counter: watch::Sender<usize>,
     commands: mpsc::UnboundedReceiver<usize>,
 }
@@ -221,10 +222,10 @@ impl Reader {
         let Ok(mut response) = response else { return self.continue_at(Some(next)) };
         let status = response.status().as_u16();
         if status != 200 {
-            self.record([Seen::Refused { status }]);
+            self.record([Observation::Refused { status }]);
             return self.continue_at(Some(next));
         }
-        self.record([Seen::Opened]);
+        self.record([Observation::Opened]);
         let (mut parser, mut messages) = (Parser::default(), 0);
         let (graceful, node) = loop {
             if self.subscription.messages_per_stream.is_some_and(|max| messages >= max) {
@@ -240,7 +241,7 @@ impl Reader {
             }
         };
         let (comments, empty_blocks) = (parser.comments(), parser.empty_blocks());
-        self.record([Seen::Closed { graceful, within_event: parser.is_within_event(), comments, empty_blocks }]);
+        self.record([Observation::Closed { graceful, mid_event: parser.is_mid_event(), comments, empty_blocks }]);
         self.continue_at(node)
     }
 
@@ -251,11 +252,11 @@ impl Reader {
             self.last_id = Some(event.id.clone());
         }
         let messages = events.iter().filter(|event| event.kind == "message").count();
-        self.record(events.into_iter().map(Seen::Event));
+        self.record(events.into_iter().map(Observation::Event));
         messages
     }
 
-    fn record(&self, what: impl IntoIterator<Item = Seen>) {
+    fn record(&self, what: impl IntoIterator<Item = Observation>) {
         let mut seen = self.seen.lock().expect("no panic");
         seen.extend(what);
         self.counter.send_replace(seen.len());

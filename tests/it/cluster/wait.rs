@@ -11,7 +11,7 @@ pub(crate) const DEADLINE: Duration = Duration::from_secs(90);
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Polls until there is a result.
-pub(crate) async fn until<T>(what: &str, mut poll: impl AsyncFnMut() -> Option<T>) -> T {
+pub(crate) async fn wait_until<T>(what: &str, mut poll: impl AsyncFnMut() -> Option<T>) -> T {
     let mut polls = interval(POLL_INTERVAL);
     let result = async {
         loop {
@@ -21,11 +21,11 @@ pub(crate) async fn until<T>(what: &str, mut poll: impl AsyncFnMut() -> Option<T
             }
         }
     };
-    within(what, result).await
+    with_timeout(what, result).await
 }
 
 /// Waits for a future until the deadline.
-pub(crate) async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {
+pub(crate) async fn with_timeout<T>(what: &str, future: impl Future<Output = T>) -> T {
     match timeout(DEADLINE, future).await {
         Ok(result) => result,
         Err(_) => panic!("not within {} s: {what}", DEADLINE.as_secs()),

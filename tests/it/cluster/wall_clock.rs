@@ -31,7 +31,7 @@ impl WallClock {
     /// Gives this clock to a node, from its next start on.
     pub(crate) fn attach(&self, node: &mut Node) {
         for (name, path) in [("LD_PRELOAD", &self.library), ("CLOCK_AHEAD", &self.ahead)] {
-            node.set_variable(name, path.to_str().expect("a path of ASCII"));
+            node.set_variable(name, path.to_str().expect("a UTF-8 path"));
         }
     }
 }

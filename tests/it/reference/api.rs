@@ -12,11 +12,11 @@ use super::{page, wrapped};
 pub(super) fn problems(api: &Value, old: &str) -> String {
     let mut text = page(
         "Problems",
-        "Errors are answered as `application/problem+json` (RFC 9457). Branch on `code`, whose meaning never changes. `detail`\n\
+        "Errors are returned as `application/problem+json` (RFC 9457). Branch on `code`, whose meaning never changes. `detail`\n\
          explains the case at hand. `GET /problems/{code}` of a node redirects to the section here.\n\n\
          With a `Retry-After` header, the same request may succeed later. Without one it will fail again, unless its section says\n\
          otherwise. 503 means that nothing was done. 504 `outcome-unknown` means that the write may have been done: retry it with\n\
-         the same `Idempotency-Key`. Streams never answer with a temporary error: see [the protocol](../protocol.md).",
+         the same `Idempotency-Key`. Streams never return a temporary error: see [the protocol](../protocol.md).",
     );
     let operations = parse_operations(api);
     for code in Code::ALL {
@@ -27,10 +27,10 @@ pub(super) fn problems(api: &Value, old: &str) -> String {
         if let Some(seconds) = code.retry_after_seconds() {
             text += &format!("- **Retry**: after {seconds} s (`Retry-After`).\n");
         }
-        let answered_by: Vec<_> = operations.iter().filter(|operation| operation.codes.contains(&name)).collect();
-        if (1..10).contains(&answered_by.len()) {
-            let links: Vec<_> = answered_by.iter().map(|operation| operation.link("http.md")).collect();
-            text += &wrapped(&format!("- **Answered by**: {}", links.join(", ")), "  ");
+        let returned_by: Vec<_> = operations.iter().filter(|operation| operation.codes.contains(&name)).collect();
+        if (1..10).contains(&returned_by.len()) {
+            let links: Vec<_> = returned_by.iter().map(|operation| operation.link("http.md")).collect();
+            text += &wrapped(&format!("- **Returned by**: {}", links.join(", ")), "  ");
         }
         let section = old.split_once(&format!("\n## {name}\n"));
         let example = section.and_then(|(_, section)| section.split_once("```text\n")?.1.split_once("```\n"));
@@ -44,7 +44,7 @@ struct Operation<'a> {
     method: String,
     path: &'a str,
     spec: &'a Value,
-    /// The problems that it may answer with.
+    /// The problems that it may return.
     codes: Vec<&'static str>,
 }
 
@@ -64,16 +64,16 @@ fn parse_operations(api: &Value) -> Vec<Operation<'_>> {
     let mut found = Vec::new();
     for (path, methods) in api["paths"].as_object().expect("paths") {
         for (method, spec) in methods.as_object().expect("methods") {
-            let answers = spec["responses"].to_string();
+            let responses = spec["responses"].to_string();
             let codes = Code::ALL.iter().map(|code| code.as_str());
-            let codes = codes.filter(|code| answers.contains(&format!("`{code}`"))).collect();
+            let codes = codes.filter(|code| responses.contains(&format!("`{code}`"))).collect();
             found.push(Operation { method: method.to_uppercase(), path, spec, codes });
         }
     }
     found
 }
 
-/// Problems that any operation may answer with.
+/// Problems that any operation may return.
 const COMMON_PROBLEMS: [&str; 6] =
     ["host-not-allowed", "internal", "unauthenticated", "invalid-token", "forbidden", "origin-not-allowed"];
 
@@ -99,7 +99,7 @@ pub(super) fn operations(api: &Value) -> String {
         "Requests may carry a `traceparent` header (W3C Trace Context), and each problem has the id of its trace. See \
          [traces](../operations.md#a-request-in-the-log-and-in-traces)."
             .to_owned(),
-        format!("Any operation may also answer with {common}."),
+        format!("Any operation may also return {common}."),
     ];
     let mut text = page("The HTTP API", about.map(|paragraph| wrapped(&paragraph, "")).join("\n").trim_end());
     let operations = parse_operations(api);
@@ -144,14 +144,14 @@ fn section(operation: &Operation<'_>) -> String {
             let _ = writeln!(text, "- Body: `{media}`, {}", kind(&body["schema"]));
         }
     }
-    for (status, answer) in spec["responses"].as_object().expect("responses") {
+    for (status, response) in spec["responses"].as_object().expect("responses") {
         if status.as_str() < "400" {
-            let body = answer["content"].as_object().and_then(|content| content.iter().next());
+            let body = response["content"].as_object().and_then(|content| content.iter().next());
             let body = body.map(|(media, body)| match kind(&body["schema"]) {
                 named if named.starts_with('[') => format!(" · {named}"),
                 _ => format!(" · `{media}`"),
             });
-            let line = format!("- {status}{}: {}.", body.unwrap_or_default(), text_of(answer, "description"));
+            let line = format!("- {status}{}: {}.", body.unwrap_or_default(), text_of(response, "description"));
             text += &wrapped(&line, "  ");
         }
     }

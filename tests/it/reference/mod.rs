@@ -14,7 +14,7 @@ use reqwest::Method;
 use serde_json::json;
 use tokio::io::AsyncWriteExt;
 
-use crate::cluster::{Cluster, Subscriber, until};
+use crate::cluster::{Cluster, Subscriber, wait_until};
 use crate::golden;
 use crate::sources::root;
 
@@ -27,7 +27,7 @@ fn page(title: &str, about: &str) -> String {
 fn wrapped(text: &str, indent: &str) -> String {
     let mut lines = vec![String::new()];
     for word in text.split_whitespace() {
-        let line = lines.last_mut().expect("one at least");
+        let line = lines.last_mut().expect("at least one line");
         if !line.is_empty() && line.chars().count() + word.chars().count() >= 120 {
             lines.push(format!("{indent}{word}"));
         } else {
@@ -190,12 +190,12 @@ async fn the_pages_of_the_http_api_and_of_metrics_are_up_to_date() {
     client.publish(node, "a", json!(1)).await;
     client.get(node, "/topics/b").await.expect(404);
     drop(Subscriber::live(client, node, "/topics/a/sse").await);
-    let connection = tokio::net::TcpStream::connect(&cluster.nodes[0].started().peer).await;
+    let connection = tokio::net::TcpStream::connect(&cluster.nodes[0].ready_info().peer).await;
     connection.expect("it listens").write_all(&[0; 100]).await.expect("sent");
     let late = ["repl_http_connections_closed_total", "repl_peer_callers_turned_away_total"];
-    let text = until("a closed connection and a refused caller are counted", async || {
-        let answer = client.send(client.request(Method::GET, &format!("{node}/metrics"))).await;
-        late.iter().all(|metric| answer.text.contains(metric)).then_some(answer.text)
+    let text = wait_until("a closed connection and a refused caller are counted", async || {
+        let response = client.send(client.request(Method::GET, &format!("{node}/metrics"))).await;
+        late.iter().all(|metric| response.text.contains(metric)).then_some(response.text)
     });
     golden::check_at("docs/reference/metrics.md", &metrics(&text.await));
 }

@@ -8,7 +8,7 @@ use tokio::task::spawn_blocking;
 
 use super::page;
 use crate::cli::repl;
-use crate::cluster::{Cluster, until};
+use crate::cluster::{Cluster, wait_until};
 use crate::golden;
 
 /// The fields of a document, with placeholders that show the type of each value.
@@ -42,7 +42,7 @@ async fn the_json_output_page_is_up_to_date() {
     let (_, token) = run(&["token", "create", "--secret-file", &secret, "--subject", "ada", "--publish", "a"]).await;
     let token = token.trim();
     assert_eq!(run(&["context", "add", "here", "--server", cluster.url(0)]).await.0, Some(0));
-    until("the node knows its load", async || {
+    wait_until("the node knows its load", async || {
         let (_, status) = run(&["cluster", "status", "--output", "json", "--data-dir", &node]).await;
         status.contains("\"cpu\"").then_some(())
     })

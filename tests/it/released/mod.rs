@@ -24,7 +24,7 @@ fn file(commit: &str, name: &str) -> PathBuf {
 
 /// Asserts that a node serves all that the released build did. It may add fields to topics and messages.
 async fn check(client: &Client, node: &str, commit: &str, is_restored: bool) {
-    client.readiness(node, 200).await;
+    client.wait_for_readyz(node, 200).await;
     let expected = fs::read(file(commit, "expected.json")).expect("a file");
     let expected: Value = serde_json::from_slice(&expected).expect("JSON");
     for topic in expected["topics"].as_array().expect("a list") {
@@ -62,7 +62,7 @@ fn without_epoch(message: &Value) -> Value {
 }
 
 #[tokio::test]
-async fn the_data_directory_of_a_released_build_opens_complete() {
+async fn the_data_directory_of_a_released_build_opens_without_data_loss() {
     for commit in RELEASED {
         let mut cluster = Cluster::without_nodes(&[]);
         let node = cluster.prepare(&[]);
@@ -76,7 +76,7 @@ async fn the_data_directory_of_a_released_build_opens_complete() {
 }
 
 #[tokio::test]
-async fn the_backup_of_a_released_build_is_restored_complete() {
+async fn the_backup_of_a_released_build_is_fully_restored() {
     for commit in RELEASED {
         let mut cluster = Cluster::without_nodes(&[]);
         let node = cluster.prepare(&[]);

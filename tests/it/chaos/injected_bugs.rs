@@ -1,17 +1,17 @@
 //! Tests of the chaos tests: clusters that break a guarantee on purpose, which the checker has to notice.
 //!
-//! The broker itself has no switch for this. Its answers are changed by a [proxy](crate::cluster::BuggyProxy), and its fsync calls
-//! are [intercepted](crate::cluster::Fsync).
+//! The broker itself has no switch for this. Its responses are changed by a [proxy](crate::cluster::BuggyProxy), and
+//! its fsync calls are [intercepted](crate::cluster::FsyncFaults).
 
 use fastrand::Rng;
 
 use super::checker::{Violation, check};
 use super::fault::Fault;
 use super::history::{Clock, History};
-use super::load::{PublishRequest, Publisher, last_key};
+use super::load::{PublishRequest, Publisher, sentinel_key};
 use super::round::Run;
 use super::testbed::{Testbed, VOTERS};
-use crate::cluster::{Bug, BuggyProxy, Cluster, Fsync, Node, until};
+use crate::cluster::{Bug, BuggyProxy, Cluster, FsyncFaults, Node, wait_until};
 
 /// Few, so that one bug causes few violations.
 const MESSAGES: usize = 100;
@@ -52,7 +52,7 @@ async fn a_stream_that_resumes_too_early_is_noticed() {
 }
 
 #[tokio::test]
-async fn a_key_that_is_ignored_is_noticed() {
+async fn an_ignored_idempotency_key_is_noticed() {
     let violations = violations_of(Bug::IgnoresIdempotencyKeys).await;
     assert!(
         violations.iter().any(|violation| matches!(violation, Violation::ConflictingAcks { .. })),
@@ -70,21 +70,21 @@ async fn violations_after_power_cut(testbed: &mut Testbed, topic: &str) -> Optio
         rng: Rng::new(),
         attempts: Vec::new(),
     };
-    let request = |key: String| PublishRequest { topic: topic.to_owned(), key, bytes: 0, gives_up: false };
+    let request = |key: String| PublishRequest { topic: topic.to_owned(), key, bytes: 0, no_retry_if_unknown: false };
     for number in 0..MESSAGES {
         publisher.publish(&request(format!("{topic}-{number}"))).await;
     }
     testbed.cut_power().await;
     let nodes = &mut testbed.cluster.nodes;
     nodes.iter_mut().for_each(Node::spawn);
-    let all_serve = until("all nodes serve, or one refuses to start", async || {
+    let all_serve = wait_until("all nodes serve, or one refuses to start", async || {
         let one_ended = nodes.iter_mut().any(|node| !node.is_running());
         (one_ended || nodes.iter().all(Node::is_ready)).then_some(!one_ended)
     });
     if !all_serve.await {
         return None;
     }
-    publisher.publish(&request(last_key(topic))).await;
+    publisher.publish(&request(sentinel_key(topic))).await;
     let mut nodes = testbed.stored_states(&[&topic.to_owned()]).await;
     nodes.values_mut().for_each(|state| state.topics.retain(|name, _| name == topic));
     Some(check(&History { attempts: publisher.attempts, nodes, ..History::default() }))
@@ -97,9 +97,9 @@ async fn a_skipped_fsync_is_noticed_after_a_power_cut() {
         return;
     }
     let mut cluster = Cluster::build(VOTERS, &[], None, &disks).await;
-    let Some(fsync) = Fsync::new(&cluster.path("")) else { return };
+    let Some(fsync) = FsyncFaults::new(&cluster.path("")) else { return };
     for node in &mut cluster.nodes {
-        node.set_fsync(fsync.clone());
+        node.set_fsync_faults(fsync.clone());
         assert_eq!(node.stop().await, Some(0));
         node.start().await;
     }
