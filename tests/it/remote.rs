@@ -371,7 +371,7 @@ async fn an_invalid_line_is_reported_by_its_place_in_the_input() {
         assert!(expected.iter().all(|part| error.contains(part)), "{expected:?} in {error}");
     }
     let numbers = "{\"value\": 1.00000000000000000001}\n{\"key\": \"once\", \"value\": 2.50 }\n";
-    assert_eq!((publish(numbers).await, publishes(numbers).await), (String::new(), String::new()));
+    assert_eq!((publish(numbers).await, publish(numbers).await), (String::new(), String::new()));
     let args = ["sub", "a", "--from", "earliest", "--exit-at-ready", "--format", "{value}"];
     let (_, values) = run(repl(cluster.url(0), &args)).await;
     assert!(values.ends_with("1.00000000000000000001\n2.50\n1.00000000000000000001\n"), "{values}");
