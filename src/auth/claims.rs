@@ -190,7 +190,7 @@ impl RightsClaim {
 pub(super) fn check_times(
     exp: Option<NumericDate>,
     nbf: Option<NumericDate>,
-    life_max: Duration,
+    max_lifetime: Duration,
     now: Timestamp,
 ) -> Result<Timestamp, ClaimError> {
     if nbf.is_some_and(|NumericDate(not_before)| not_before > now.plus(LEEWAY)) {
@@ -200,8 +200,8 @@ pub(super) fn check_times(
     if expires_at <= now {
         return Err(ClaimError::Expired);
     }
-    if expires_at > now.plus(life_max).plus(LEEWAY) {
-        return Err(ClaimError::TooLong { max: life_max });
+    if expires_at > now.plus(max_lifetime).plus(LEEWAY) {
+        return Err(ClaimError::TooLong { max: max_lifetime });
     }
     Ok(expires_at)
 }

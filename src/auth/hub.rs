@@ -1,4 +1,4 @@
-//! Tokens for the Mercure hub, in protocol versions (dialects) 0.x and 1.x. They grant access to nothing else.
+//! Tokens for the Mercure hub, in protocol versions 0.x and 1.x. They grant access to nothing else.
 
 use std::time::Duration;
 
@@ -62,7 +62,7 @@ impl From<ClaimError> for HubTokenError {
 /// The permissions of a hub token, as topic selectors.
 #[derive(Debug)]
 pub(crate) struct Grants {
-    pub(crate) dialect: ProtocolVersion,
+    pub(crate) version: ProtocolVersion,
     pub(crate) expires_at: Option<Timestamp>,
     publish: Vec<Selector>,
     subscribe: Vec<ReadGrant>,
@@ -88,14 +88,14 @@ impl Grants {
     pub(crate) fn payload(&self, subscribed: &Selector) -> Option<&Value> {
         let topic = Topic::new(subscribed.as_str());
         let covers = |grant: &&ReadGrant| {
-            self.dialect == ProtocolVersion::V0
+            self.version == ProtocolVersion::V0
                 || grant.selectors.iter().any(|one| one == subscribed || one.matches(&topic))
         };
         self.subscribe.iter().find(covers)?.payload.as_ref()
     }
 }
 
-/// The payload of a token of either dialect. Ignores unknown claims.
+/// The payload of a token of either version. Ignores unknown claims.
 #[derive(Debug, Deserialize)]
 pub(super) struct HubClaims {
     exp: Option<NumericDate>,
@@ -136,7 +136,7 @@ impl HubClaims {
         self,
         header: &Header,
         policy: &HubPolicy,
-        life_max: Duration,
+        max_lifetime: Duration,
         hub: &HubUrl,
         now: Timestamp,
     ) -> Result<Grants, HubTokenError> {
@@ -145,7 +145,7 @@ impl HubClaims {
         let claim = self.namespaced.or(self.mercure);
         // Identity providers also issue access tokens with the 0.x `mercure` claim.
         let is_v1 = self.authorization_details.is_some() && (is_access_token || claim.is_none());
-        match check_times(self.exp, self.nbf, life_max, now) {
+        match check_times(self.exp, self.nbf, max_lifetime, now) {
             Ok(_) => {}
             Err(ClaimError::NoExpiry) if is_v1 => return Err(ClaimError::NoExpiry.into()),
             Err(ClaimError::NoExpiry | ClaimError::TooLong { .. }) if policy.legacy_tokens => {}
@@ -168,7 +168,7 @@ impl HubClaims {
             return Err(HubTokenError::Audience(hub.as_str().to_owned()));
         }
         let mut grants =
-            Grants { dialect: ProtocolVersion::V1, expires_at, publish: Vec::new(), subscribe: Vec::new() };
+            Grants { version: ProtocolVersion::V1, expires_at, publish: Vec::new(), subscribe: Vec::new() };
         let details = self.authorization_details.into_iter().flatten();
         for detail in details.filter(|detail| detail.get("type").is_some_and(|kind| kind == DETAIL_TYPE)) {
             Detail::deserialize(detail).map_err(|_| HubTokenError::Detail)?.add_to(&mut grants, hub)?;
@@ -183,7 +183,7 @@ impl MercureClaim {
             texts.iter().flatten().map(|text| Selector::parse(Syntax::Template, text, hub)).collect()
         };
         let subscribe = vec![ReadGrant { selectors: parse(self.subscribe)?, payload: self.payload }];
-        Ok(Grants { dialect: ProtocolVersion::V0, expires_at, publish: parse(self.publish)?, subscribe })
+        Ok(Grants { version: ProtocolVersion::V0, expires_at, publish: parse(self.publish)?, subscribe })
     }
 }
 

@@ -191,7 +191,7 @@ impl Key {
 /// The bytes of a secret, without surrounding whitespace.
 pub(super) fn secret_bytes(text: &[u8]) -> Result<&[u8], KeyError> {
     let secret = text.trim_ascii();
-    // Several lines, JSON or DER are a key or some other document, which may be public.
+    // Inner whitespace, JSON, PEM or DER indicate a key or some other document, which may be public.
     let is_document = secret.iter().any(|byte| byte.is_ascii_whitespace()) || secret.starts_with(b"{");
     if is_document || secret.starts_with(b"-----") || secret.starts_with(&[0x30, 0x82]) {
         return Err(KeyError::NotSecret);

@@ -1,4 +1,4 @@
-//! Authentication and authorisation: tokens, the keys that verify them, and their rights.
+//! Authentication and authorisation: tokens, the keys that verify them, and their permissions.
 //!
 //! A token is a JWT that the application signs. Nodes only verify it, with a [`TokenVerifier`], whose keys can be
 //! replaced. A verified token gives a [`Principal`]: its identity, its expiry, and its [`Rights`], which are patterns
@@ -8,7 +8,7 @@
 //!   only selects among the keys. `none` is not supported.
 //! - Every token expires, at most [`TokenPolicy::life_max`] from now, unless the Mercure hub accepts legacy tokens.
 //! - A token with an invalid claim is refused as a whole.
-//! - `{sub}` in a pattern is replaced by the token's subject, which must not contain a wildcard or several levels.
+//! - `{sub}` in a pattern is replaced by the token's subject, which must not contain a wildcard or the `:` separator.
 //! - Errors and `Debug` output never contain tokens or keys.
 //!
 //! This module is pure: no files, no network, no clock. It does *not* know requests (`http` extracts the token and checks the
@@ -17,8 +17,8 @@
 mod cache;
 mod claims;
 mod hub;
+mod jwks_refresh;
 mod key;
-mod new_keys;
 mod pem;
 mod rights;
 mod signing;
@@ -29,8 +29,8 @@ mod verifier;
 pub(crate) use self::cache::{Cache, Fingerprint};
 pub use self::claims::ClaimError;
 pub(crate) use self::hub::{DETAIL_TYPE, Grants, HubPolicy, HubTokenError};
+pub use self::jwks_refresh::UnknownKeyIds;
 pub use self::key::{KeyError, KeySet};
-pub use self::new_keys::RequestedKeys;
 pub use self::rights::{Action, Principal, Refused, Rights};
 pub use self::signing::{NewToken, SigningError, SigningKey};
 pub(crate) use self::verifier::SessionError;

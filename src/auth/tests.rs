@@ -190,7 +190,7 @@ fn a_public_key_is_not_a_secret_and_a_token_does_not_choose_its_algorithm() {
 }
 
 #[test]
-fn tokens_must_expire_soon() {
+fn token_lifetime_is_limited() {
     let exp = |seconds: u64| verify(&json!({ "exp": seconds }));
     assert_eq!(exp(NOW_SECONDS + 1), Ok(()));
     assert_eq!(exp(NOW_SECONDS), Err(ClaimError::Expired.into()));

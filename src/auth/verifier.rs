@@ -13,8 +13,8 @@ use thiserror::Error;
 use super::cache::{Cache, Fingerprint};
 use super::claims::Claims;
 use super::hub::{Grants, HubClaims, HubPolicy, HubTokenError};
+use super::jwks_refresh::{JwksRefresh, UnknownKeyIds};
 use super::key::Key;
-use super::new_keys::{NewKeys, RequestedKeys};
 use super::{ClaimError, KeySet, Principal, Rights};
 use crate::domain::Timestamp;
 use crate::mercure::HubUrl;
@@ -109,7 +109,7 @@ pub struct TokenVerifier {
     anonymous: Arc<Principal>,
     cached_keys: RwLock<Arc<CachedKeys>>,
     /// Set if keys are fetched from a JWKS URL at run time.
-    new_keys: OnceLock<NewKeys>,
+    jwks_refresh: OnceLock<JwksRefresh>,
     unchecked_audiences: AtomicU64,
 }
 
@@ -127,33 +127,33 @@ impl TokenVerifier {
     pub fn new(keys: KeySet, policy: TokenPolicy, anonymous: Rights) -> Self {
         let cached_keys = RwLock::new(Arc::new(CachedKeys { keys, ..CachedKeys::default() }));
         let anonymous = Arc::new(Principal::anonymous(anonymous));
-        Self { policy, anonymous, cached_keys, new_keys: OnceLock::new(), unchecked_audiences: AtomicU64::new(0) }
+        Self { policy, anonymous, cached_keys, jwks_refresh: OnceLock::new(), unchecked_audiences: AtomicU64::new(0) }
     }
 
     /// Enables on-demand key fetching: a token whose key may still be fetched gets the retryable
     /// [`TokenError::NewKey`]. The caller must fetch keys whenever [`Self::unknown_key_seen`] completes.
     pub fn expect_new_keys(&self) {
-        self.new_keys.get_or_init(NewKeys::default);
+        self.jwks_refresh.get_or_init(JwksRefresh::default);
     }
 
     /// Completes when a token names a key that isn't known.
     pub async fn unknown_key_seen(&self) {
-        match self.new_keys.get() {
-            Some(new_keys) => new_keys.fetch_requested().await,
+        match self.jwks_refresh.get() {
+            Some(jwks_refresh) => jwks_refresh.fetch_requested().await,
             None => pending().await,
         }
     }
 
     /// Call it before keys are fetched.
     #[must_use]
-    pub fn begin_fetch(&self) -> RequestedKeys {
-        self.new_keys.get().map(NewKeys::begin_fetch).unwrap_or_default()
+    pub fn begin_fetch(&self) -> UnknownKeyIds {
+        self.jwks_refresh.get().map(JwksRefresh::begin_fetch).unwrap_or_default()
     }
 
     /// Call it once the fetched keys are [set](Self::set_keys): tokens whose keys are still missing are refused for a while.
-    pub fn end_fetch(&self, requested: RequestedKeys, now: Timestamp) {
-        if let Some(new_keys) = self.new_keys.get() {
-            new_keys.end_fetch(requested, now);
+    pub fn end_fetch(&self, requested: UnknownKeyIds, now: Timestamp) {
+        if let Some(jwks_refresh) = self.jwks_refresh.get() {
+            jwks_refresh.end_fetch(requested, now);
         }
     }
 
@@ -197,7 +197,7 @@ impl TokenVerifier {
         let header = header(token)?;
         let claims = claims::<Claims>(&cached_keys.keys, &header, token).map_err(|error| match error {
             TokenError::UnknownKey | TokenError::Signature
-                if self.may_get_key(&cached_keys.keys, &header, token, now) =>
+                if self.may_fetch_key(&cached_keys.keys, &header, token, now) =>
             {
                 TokenError::NewKey
             }
@@ -223,7 +223,7 @@ impl TokenVerifier {
         let policy = TokenPolicy { audience: None, issuer: None, ..self.policy };
         let mut principal = serde_json::from_slice::<Claims>(json)?.accept(&policy, now)?;
         principal.bearer.issued_at.get_or_insert(requested_at);
-        // A page can leave out a token, but not its cookie: signing in must not take public topics away.
+        // Browsers always send their cookies, so sessions keep the anonymous permissions on public topics.
         principal.rights.subscribe.extend_from_slice(&self.anonymous.rights.subscribe);
         principal.rights.publish.extend_from_slice(&self.anonymous.rights.publish);
         Ok(principal)
@@ -259,13 +259,13 @@ impl TokenVerifier {
     }
 
     /// Whether the key of a token that none of `keys` verifies may still be fetched.
-    fn may_get_key(&self, keys: &KeySet, header: &Header, token: &str, now: Timestamp) -> bool {
-        let Some(new_keys) = self.new_keys.get() else { return false };
+    fn may_fetch_key(&self, keys: &KeySet, header: &Header, token: &str, now: Timestamp) -> bool {
+        let Some(jwks_refresh) = self.jwks_refresh.get() else { return false };
         let id = header.kid.as_deref();
         // Secrets are never fetched. Without an id, only the token itself can be recognized.
         header.alg != Algorithm::HS256
             && !id.is_some_and(|id| keys.contains_id(id))
-            && new_keys.request_fetch(Fingerprint::of(id.unwrap_or(token)), now)
+            && jwks_refresh.request_fetch(Fingerprint::of(id.unwrap_or(token)), now)
     }
 }
 

@@ -3,11 +3,11 @@
 //! The sender of a request is identified by its [`credentials`]: a JWT, a stream ticket (a short-lived credential in
 //! the URL), or else an application session (forward auth).
 //!
-//! Handlers get protected resources only through these extractors: [`Topic`] checks the right to the topic in a path,
+//! Handlers get protected resources only through these extractors: [`Topic`] checks access to the topic in a path,
 //! and streams and lists check with the [`Caller`]. A token is verified once per request. If the operator has
 //! configured neither keys nor rights, everyone may do everything, and no token is read.
 //!
-//! Refusals reveal nothing about topics that the caller has no right to: such a topic is "not found", whether it exists
+//! Refusals reveal nothing about topics that the caller can't access: such a topic is "not found", whether it exists
 //! or not. Requests without a token get 401 before any other check.
 
 use std::marker::PhantomData;
@@ -87,7 +87,7 @@ impl Caller {
             };
         };
         if valid.iter().any(|principal| principal.bearer.subject != newest.bearer.subject) {
-            let detail = "The cookies hold tokens of different users. Delete those of one of them.";
+            let detail = "The cookies hold tokens of different users. Delete all but one user's cookies.";
             return Err(Problem::new(Code::InvalidToken, detail).into());
         }
         Ok(Self::Authenticated(Arc::clone(newest)))
@@ -123,23 +123,23 @@ impl Caller {
         }
     }
 
-    /// Whether the caller may create a topic. The answer is the same if it exists.
+    /// Whether the caller may create a topic. The result is the same if it exists.
     pub(super) fn check_creation(&self, topic: &TopicName) -> Result<(), Problem> {
         let may_manage = |principal: &Principal| principal.rights.allow(Action::Manage, topic);
         self.require(may_manage, "Creating a topic of this name isn't allowed")
     }
 
     /// Whether the caller may manage any topic at all.
-    pub(super) fn check_manager(&self) -> Result<(), Problem> {
+    pub(super) fn check_may_manage(&self) -> Result<(), Problem> {
         self.require(|principal| !principal.rights.manage.is_empty(), "Managing topics isn't allowed")
     }
 
     /// Whether the caller may know that a topic exists.
-    pub(super) fn sees(&self, topic: &TopicName) -> bool {
+    pub(super) fn may_see(&self, topic: &TopicName) -> bool {
         self.principal().is_none_or(|principal| principal.rights.may_see(topic))
     }
 
-    /// The part of a selection that the caller may read. Topics must all be readable; patterns are narrowed.
+    /// Narrows the requested patterns to what the caller may read. Topics requested by name must all be readable.
     pub(super) fn readable(&self, selection: Selection) -> Result<Selection, Problem> {
         let Some(principal) = self.principal() else { return Ok(selection) };
         principal.rights.readable(selection).map_err(|refused| match refused {
@@ -240,9 +240,9 @@ impl Caller {
     }
 }
 
-/// Marker type for the right that a handler requires to a topic.
+/// Marker type for the permission that a handler requires on a topic.
 pub(super) trait RequiredRight {
-    /// `None`: any right to the topic.
+    /// `None`: any permission on the topic.
     const ACTION: Option<Action>;
 }
 
@@ -264,11 +264,11 @@ required_rights! {
     Manage: Some(Action::Manage);
 }
 
-/// The `{topic}` of a path, after checking that the caller has the right `R` to it.
+/// The `{topic}` of a path, after checking that the caller has the permission `R` on it.
 #[derive(Debug)]
 pub(super) struct Topic<R> {
     pub(super) name: TopicName,
-    right: PhantomData<R>,
+    permission: PhantomData<R>,
 }
 
 impl<R: RequiredRight> FromRequestParts<Arc<App>> for Topic<R> {
@@ -277,7 +277,7 @@ impl<R: RequiredRight> FromRequestParts<Arc<App>> for Topic<R> {
     async fn from_request_parts(parts: &mut Parts, app: &Arc<App>) -> Result<Self, Rejection> {
         let name = path::parameter(parts, TopicName::parse, Code::InvalidTopicName).await?;
         Caller::from_request_parts(parts, app).await?.check(R::ACTION, &name)?;
-        Ok(Self { name, right: PhantomData })
+        Ok(Self { name, permission: PhantomData })
     }
 }
 
@@ -295,13 +295,13 @@ impl FromRequestParts<Arc<App>> for User {
     }
 }
 
-/// A caller with any right at all.
+/// A caller with at least one permission.
 #[derive(Debug)]
-pub(super) struct AnyRight {
+pub(super) struct AnyPermission {
     pub(super) is_operator: bool,
 }
 
-impl FromRequestParts<Arc<App>> for AnyRight {
+impl FromRequestParts<Arc<App>> for AnyPermission {
     type Rejection = Rejection;
 
     async fn from_request_parts(parts: &mut Parts, app: &Arc<App>) -> Result<Self, Rejection> {
@@ -311,7 +311,7 @@ impl FromRequestParts<Arc<App>> for AnyRight {
     }
 }
 
-/// A caller with the rights of an operator.
+/// A caller with operator permissions.
 #[derive(Debug)]
 pub(super) struct Operator;
 

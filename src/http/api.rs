@@ -67,13 +67,13 @@ impl Api {
         &self.app
     }
 
-    /// Answers a request: counted, timed and traced. A panic becomes an error response.
-    pub async fn answer(&self, request: Request) -> Response {
-        self.reply(request).await.into_response()
+    /// Handles a request: counted, timed and traced. A panic becomes an error response.
+    pub async fn handle(&self, request: Request) -> Response {
+        self.handle_streaming(request).await.into_response()
     }
 
-    /// Like [`Self::answer`], but an SSE stream is not turned into a body.
-    pub(super) async fn reply(&self, mut request: Request) -> ServiceResponse<Events> {
+    /// Like [`Self::handle`], but an SSE stream is not turned into a body.
+    pub(super) async fn handle_streaming(&self, mut request: Request) -> ServiceResponse<Events> {
         if let Some(uri) = self.reencoded_uri(request.uri()) {
             *request.uri_mut() = uri;
             request.extensions_mut().insert(EncodedSlashes);
@@ -82,27 +82,27 @@ impl Api {
         let (method, route) = (timer.method(), timer.route());
         let mut span = self.app.node.tracer().request(trace_context(request.headers()), || format!("{method} {route}"));
         let is_preflight = request.headers().contains_key(ACCESS_CONTROL_REQUEST_METHOD);
-        let answer = AssertUnwindSafe(self.router.clone().oneshot(request)).catch_unwind();
-        let mut answer = span.scope(answer.map(|answer| answer.unwrap_or_else(panicked).into_response())).await;
+        let response = AssertUnwindSafe(self.router.clone().oneshot(request)).catch_unwind();
+        let mut response = span.scope(response.map(|response| response.unwrap_or_else(panicked).into_response())).await;
         if route.starts_with("/.well-known/") {
-            hub::adapt_cors(method, is_preflight, &mut answer);
+            hub::adapt_cors(method, is_preflight, &mut response);
         }
-        default_to_no_store(&mut answer);
-        timer.answered(&answer);
+        default_to_no_store(&mut response);
+        timer.finish(&response);
         span.set_attribute("http.request.method", method);
         span.set_attribute("http.route", route);
-        span.set_attribute("http.response.status_code", u64::from(answer.status().as_u16()));
-        if answer.status().is_server_error() {
+        span.set_attribute("http.response.status_code", u64::from(response.status().as_u16()));
+        if response.status().is_server_error() {
             span.fail();
         }
-        let Some(events) = answer.extensions_mut().remove::<PendingEvents>() else {
-            return ServiceResponse::Complete(answer);
+        let Some(events) = response.extensions_mut().remove::<PendingEvents>() else {
+            return ServiceResponse::Complete(response);
         };
         // The router saw an empty body.
-        answer.headers_mut().remove(CONTENT_LENGTH);
+        response.headers_mut().remove(CONTENT_LENGTH);
         match events.take().filter(|_| method != "HEAD") {
-            Some(events) => ServiceResponse::Stream(answer.map(|_| events)),
-            None => ServiceResponse::Complete(answer),
+            Some(events) => ServiceResponse::Stream(response.map(|_| events)),
+            None => ServiceResponse::Complete(response),
         }
     }
 
@@ -126,10 +126,10 @@ impl Api {
     }
 }
 
-/// Keeps caches from giving one user's answer to others. A shared cache may store any answer that doesn't forbid it (RFC
-/// 9111, section 3), and some do so for a day. Files have their own caching headers.
-pub(super) fn default_to_no_store(answer: &mut Response) {
-    answer.headers_mut().entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
+/// Keeps caches from giving one user's response to others. A shared cache may store any response that doesn't forbid it
+/// (RFC 9111, section 3), and some do so for a day. Files have their own caching headers.
+pub(super) fn default_to_no_store(response: &mut Response) {
+    response.headers_mut().entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
 }
 
 /// The trace context from the `traceparent` header. Several headers count as none.

@@ -50,7 +50,7 @@ impl<T: DeserializeOwned, S: Sync> FromRequest<S> for Json<T> {
 
 impl<T: Serialize> IntoResponse for Json<T> {
     fn into_response(self) -> Response {
-        let mut text = serde_json::to_vec(&self.0).expect("our types are text and numbers under text keys");
+        let mut text = serde_json::to_vec(&self.0).expect("serialization can't fail: all map keys are strings");
         // For terminals.
         text.push(b'\n');
         ([(CONTENT_TYPE, JSON)], text).into_response()

@@ -90,7 +90,7 @@ catalogue! {
     InvalidQuery: BAD_REQUEST, "invalid-query", "Invalid query";
     /// The Mercure hub got a scheme other than `Bearer`, or its cookie from a page of another origin.
     /// Send `Authorization: Bearer …`, or allow the page's origin with `--cors-origin`.
-    InvalidRequest: BAD_REQUEST, "invalid-request", "The hub does not take a token in this way";
+    InvalidRequest: BAD_REQUEST, "invalid-request", "Unsupported authentication method";
     /// A client without TLS connected to a port that requires it.
     /// Use `https` in the URL.
     TlsRequired: BAD_REQUEST, "tls-required", "The port requires TLS";
@@ -101,7 +101,7 @@ catalogue! {
     /// Get a new token and try once more. `detail` says what is wrong, and so does `repl token verify`.
     InvalidToken: UNAUTHORIZED, "invalid-token", "Invalid token";
     /// The token is valid, but doesn't allow this.
-    /// Get a token with this right from your token issuer.
+    /// Get a token with this permission from your token issuer.
     Forbidden: FORBIDDEN, "forbidden", "The token does not allow this";
     /// A page of another origin sent the cookie.
     /// Allow the page's origin with `--cors-origin`, or send the token in `Authorization`.
@@ -109,7 +109,7 @@ catalogue! {
     /// The API has no such path.
     /// Compare the path with `/openapi.json`. Names in a path are percent-encoded.
     RouteNotFound: NOT_FOUND, "route-not-found", "No such route";
-    /// The topic doesn't exist, or the token has no right to it.
+    /// The topic doesn't exist, or the token grants no access to it.
     /// Create it with `POST /topics`, or run nodes with `--auto-create`.
     TopicNotFound: NOT_FOUND, "topic-not-found", "No such topic";
     /// There is no topic policy (defaults for new topics) for this pattern.
@@ -139,13 +139,13 @@ catalogue! {
     /// The node is the only voter.
     /// Add another node first, then remove this one.
     LastVoter: CONFLICT, "last-voter", "The node is the only voter";
-    /// Without the node, less than a majority of the voters would answer.
+    /// Without the node, less than a majority of the voters would be reachable.
     /// Start the other voters again, or first remove those that are gone for good.
     QuorumAtRisk: CONFLICT, "quorum-at-risk", "The cluster would lose its majority";
     /// The cluster has the maximum number of voters.
     /// Leave the node a learner, or remove a voter first.
     VotersFull: CONFLICT, "voters-full", "There are too many voters";
-    /// The node lags behind the leader, or doesn't answer.
+    /// The node lags behind the leader, or is unreachable.
     /// Wait until its `lag` in `/cluster` is 0, and try again.
     NotCaughtUp: CONFLICT, "not-caught-up", "The node has not caught up";
     /// The node is a learner.
@@ -153,17 +153,17 @@ catalogue! {
     NotVoter: CONFLICT, "not-voter", "The node is not a voter";
     /// The cursor is from before the cluster was restored or recovered.
     /// Read without a cursor, or from `earliest`.
-    ForeignCursor: GONE, "foreign-cursor", "The cursor is from another history";
+    ForeignCursor: GONE, "foreign-cursor", "The cursor predates a restore or recovery";
     /// The message was first sent so long ago (`ageMs`) that its idempotency key may have expired.
-    /// Look at the topic before you send it with a new key. See `--key-max-age` and `--key-max-count`.
-    KeyForgotten: GONE, "key-forgotten", "The idempotency key may be forgotten";
+    /// Check the topic before you send it with a new key. See `--key-max-age` and `--key-max-count`.
+    KeyForgotten: GONE, "key-forgotten", "The idempotency key may have expired";
     /// The body, or a message in it, is too large.
     /// Send at most `maxBytes` or `maxLines`. A message is limited by `--message-bytes-max` and by what its topic keeps.
     TooLarge: PAYLOAD_TOO_LARGE, "too-large", "Too large";
-    /// The URL is too long: with its headers, a request may have 64 KiB before its body.
+    /// The URL is too long: URL and headers together are limited to 64 KiB.
     /// Follow many topics by a pattern (`match=room:*`), or by several streams.
     UrlTooLong: URI_TOO_LONG, "url-too-long", "The URL is too long";
-    /// The headers are too large: with its URL, a request may have 64 KiB before its body.
+    /// The headers are too large: URL and headers together are limited to 64 KiB.
     /// Send fewer or smaller headers. Often these are cookies of other applications on the same host.
     HeadTooLarge: REQUEST_HEADER_FIELDS_TOO_LARGE, "head-too-large", "The headers are too large";
     /// The route doesn't accept this media type or encoding.
@@ -178,7 +178,7 @@ catalogue! {
     /// The client publishes faster than the operator allows.
     /// Slow down, and send it again with the same idempotency key after `Retry-After`.
     PublishRate: TOO_MANY_REQUESTS, "publish-rate", "Publishing too fast";
-    /// The client creates topics or stream tickets faster than the operator allows.
+    /// The client creates topics or stream tickets (short-lived URL credentials) faster than the operator allows.
     /// Slow down, and try again after `Retry-After`.
     CreationRate: TOO_MANY_REQUESTS, "creation-rate", "Creating too fast";
     /// The cluster has reached its limit of topics.
@@ -191,14 +191,14 @@ catalogue! {
     /// Use the tickets it has: each can open any number of streams until it expires.
     SubjectTicketsFull: TOO_MANY_REQUESTS, "subject-tickets-full", "The subject has too many tickets";
     /// An internal server error.
-    /// Look at the node's log, and please report it. Retry a write only with an `Idempotency-Key`.
+    /// Check the node's log, and please report it. Retry a write only with an `Idempotency-Key`.
     Internal: INTERNAL_SERVER_ERROR, "internal", "Internal error";
     /// The cluster has no leader at the moment.
     /// Nothing was written. Retry: a leader is elected within seconds if a majority of the voters is up.
     NoLeader: SERVICE_UNAVAILABLE, "no-leader", "The cluster has no leader";
-    /// The node that has to do this doesn't answer.
+    /// The node that has to do this is unreachable.
     /// Check that the node is running, and try again. If it is gone for good, remove it.
-    NodeUnreachable: SERVICE_UNAVAILABLE, "node-unreachable", "The node does not answer";
+    NodeUnreachable: SERVICE_UNAVAILABLE, "node-unreachable", "The node is unreachable";
     /// The membership is already being changed.
     /// Wait until `/cluster` shows the result, and try again.
     Busy: SERVICE_UNAVAILABLE, "busy", "The cluster is being changed";

@@ -20,7 +20,7 @@ const COOKIES_MAX: usize = 8;
 /// The query parameter for tickets.
 pub(super) const TICKET: &str = "ticket";
 
-/// Whether the request is for a stream, which is refused permanently only if its page can do something about it.
+/// Whether the request is for an SSE stream. An `EventSource` never retries after an error status.
 pub(super) fn is_for_stream(parts: &Parts) -> bool {
     let path = parts.uri.path();
     let is_stream = path == "/sse" || path.strip_prefix("/topics/").is_some_and(|topic| topic.ends_with("/sse"));
@@ -103,7 +103,7 @@ mod tests {
             tokens(&["a=__Secure-repl_token=x", "repl_token=y", "__secure-repl_token=z", "__Secure-repl_token2=w"]),
             ""
         );
-        assert_eq!(tokens(&["__Secure-repl_token=é"]), "é", "it is the broker's, and no token");
+        assert_eq!(tokens(&["__Secure-repl_token=é"]), "é", "the value is returned even if it isn't a valid token");
         assert_eq!(cookies(&headers(&COOKIE, &["__Secure-repl_token=x; "].repeat(100))).len(), COOKIES_MAX);
     }
 

@@ -35,7 +35,7 @@ pub struct Metrics {
     streams_opened: Family<OutcomeLabels, Counter>,
     connections: Gauge,
     connections_closed: Family<ReasonLabels, Counter>,
-    replays_cut: Counter,
+    replays_truncated: Counter,
     messages: Family<OutcomeLabels, Counter>,
     problems: Family<ProblemLabels, Counter>,
     tokens_refused: Family<ReasonLabels, Counter>,
@@ -95,36 +95,36 @@ impl Metrics {
             streams_opened: Family::default(),
             connections: Gauge::default(),
             connections_closed: Family::default(),
-            replays_cut: Counter::default(),
+            replays_truncated: Counter::default(),
             messages: Family::default(),
             problems: Family::default(),
             tokens_refused: Family::default(),
         };
-        let help = "Messages published through this node, by what became of them";
+        let help = "Messages published through this node, by outcome";
         registry.register("messages_published", help, metrics.messages.clone());
         let registry = registry.sub_registry_with_prefix("http");
-        registry.register("requests", "Requests answered, by class of status", metrics.requests.clone());
+        registry.register("requests", "Completed requests, by status class", metrics.requests.clone());
         registry.register_with_unit(
             "request_duration",
-            "Time from a request's head to its answer's head",
+            "Time from request headers to response headers",
             Unit::Seconds,
             metrics.durations.clone(),
         );
-        registry.register("requests_in_flight", "Requests not answered yet", metrics.in_flight.clone());
+        registry.register("requests_in_flight", "Requests in progress", metrics.in_flight.clone());
         registry.register("streams", "Open streams", metrics.streams.clone());
         registry.register("streams_opened", "Streams asked for", metrics.streams_opened.clone());
         registry.register("connections", "Open connections", metrics.connections.clone());
         registry.register("connections_closed", "Connections closed, by reason", metrics.connections_closed.clone());
-        let help = "Streams ended after as much history as one request is sent";
-        registry.register("replays_cut", help, metrics.replays_cut.clone());
-        registry.register("problems", "Requests answered with a problem, by its code", metrics.problems.clone());
-        let help = "Tokens and tickets that were not accepted, by reason";
+        let help = "Streams closed at the per-request replay limit";
+        registry.register("replays_cut", help, metrics.replays_truncated.clone());
+        registry.register("problems", "Error responses, by problem code", metrics.problems.clone());
+        let help = "Rejected tokens and stream tickets (short-lived URL credentials), by reason";
         registry.register("tokens_refused", help, metrics.tokens_refused.clone());
         metrics
     }
 
-    pub(super) fn messages_published(&self, stored: usize, repeated: usize) {
-        for (result, count) in [("stored", stored), ("repeated", repeated)] {
+    pub(super) fn messages_published(&self, stored: usize, duplicates: usize) {
+        for (result, count) in [("stored", stored), ("repeated", duplicates)] {
             if count > 0 {
                 self.messages.get_or_create(&OutcomeLabels { result }).inc_by(count as u64);
             }
@@ -148,7 +148,7 @@ impl Metrics {
 
     /// Counts a stream that ended at the per-request replay limit.
     pub(super) fn replay_truncated(&self) {
-        self.replays_cut.inc();
+        self.replays_truncated.inc();
     }
 
     pub(super) fn connection_opened(&self) {
@@ -230,17 +230,17 @@ impl RequestTimer<'_> {
         self.labels.route
     }
 
-    pub(super) fn answered(self, answer: &Response) {
+    pub(super) fn finish(self, response: &Response) {
         let took = self.started.elapsed();
-        if PUBLISHES.contains(&self.labels) && answer.status().is_success() {
+        if PUBLISHES.contains(&self.labels) && response.status().is_success() {
             self.metrics.publishes.record(took);
         }
-        if let Some(code) = answer.extensions().get::<Code>() {
+        if let Some(code) = response.extensions().get::<Code>() {
             self.metrics.problems.get_or_create(&ProblemLabels { code: code.as_str() }).inc();
         }
         self.metrics.durations.get_or_create(&self.labels).observe(took.as_secs_f64());
         let RouteLabels { route, method } = self.labels;
-        self.metrics.requests.get_or_create(&RequestLabels { route, method, status: class(answer.status()) }).inc();
+        self.metrics.requests.get_or_create(&RequestLabels { route, method, status: class(response.status()) }).inc();
     }
 }
 
@@ -287,7 +287,7 @@ fn closed_labels(reason: CloseReason) -> ReasonLabels {
         CloseReason::TooManyFromAddress => "address",
         CloseReason::RateLimited => "rate",
         CloseReason::Handshake => "handshake",
-        CloseReason::Head => "head",
+        CloseReason::HeadersTooLarge => "head",
         CloseReason::Idle => "idle",
         CloseReason::Stalled => "stalled",
         CloseReason::Stopped => "stopped",

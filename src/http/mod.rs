@@ -1,14 +1,14 @@
 //! The clients' port: REST for topics and messages, Server-Sent Events for streams, and pages for operators.
 //!
-//! A request is parsed into types of `domain` and handed to [`Node`], whose result becomes the answer. The only state here
-//! is counters and limits, nothing knows of Raft or storage, and nothing waits except for the node and the client.
+//! A request is parsed into types of `domain` and handed to [`Node`], whose result becomes the response. The only state
+//! here is counters and limits, nothing knows of Raft or storage, and nothing waits except for the node and the client.
 //!
-//! - Every request is answered: by a success, or by a [`Problem`] with a stable [`Code`]. Extractors reject with
+//! - Every request gets a response: a success, or a [`Problem`] with a stable [`Code`]. Extractors reject with
 //!   problems, errors of the node become problems by an exhaustive `match`, and so does a panic.
-//! - Everything that clients can make grow has a named bound: [`Limits`] has those of connections, [`Options`] those of
-//!   messages, and each route its own.
+//! - Every client-controlled resource has an explicit limit: see [`Limits`] for connections, [`Options`] for messages,
+//!   and each route for the rest.
 //! - Bodies are types of this module, so that what `domain` stores can change its form without changing the API.
-//! - [`Api`] answers requests; [`serve()`] accepts connections. Tests mostly need only the first.
+//! - [`Api`] handles requests; [`serve()`] accepts connections. Tests mostly need only the first.
 //! - Rights are checked in one place, by the extractors of `access`. The Mercure `hub` has tokens and rights of its own.
 //! - The console and the manual are for people, and not part of the API.
 //! - Only [`serve_admin`] changes the cluster, on a listener of its own.
@@ -99,13 +99,13 @@ pub struct Options {
     /// The largest message, as the bytes of its JSON with value, headers and type.
     pub message_bytes_max: usize,
     pub publish_rates: RateLimiter,
-    /// Rate limit for creating topics and stream tickets.
+    /// Rate limit for creating topics and stream tickets (short-lived URL credentials).
     pub creation_rates: RateLimiter,
     /// Limit on open streams per client.
     pub stream_places: StreamLimit,
     /// How much history a stream replays before it ends. The client then reconnects and resumes.
     pub replay_bytes_max: u64,
-    /// How long a write may take before it is answered with "outcome unknown".
+    /// How long a write may take before it returns "outcome unknown".
     pub write_timeout: Duration,
 }
 
@@ -151,6 +151,13 @@ impl RateLimiter {
     #[must_use]
     pub fn of_publishes(per_second: u32) -> Self {
         Self::for_publishes(per_second)
+    }
+}
+
+impl Api {
+    #[deprecated(note = "renamed to `handle`")]
+    pub async fn answer(&self, request: axum::extract::Request) -> axum::response::Response {
+        self.handle(request).await
     }
 }
 

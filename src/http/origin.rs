@@ -2,11 +2,11 @@
 //!
 //! Any page that a user visits can send requests to a server on their machine. Three rules protect it:
 //!
-//! - *CORS*: pages from this machine may read answers, others only if the operator has configured their origin. `*`
+//! - *CORS*: pages from this machine may read responses, others only if the operator has configured their origin. `*`
 //!   allows all pages, but without cookies.
-//! - *Cookies*: browsers also send them with requests of foreign pages. So a token cookie is valid only for pages of
+//! - *Cookies*: browsers also send them with cross-origin requests. So a token cookie is valid only for pages of
 //!   this origin and of configured ones.
-//! - *Host*: a node that listens only on loopback serves only requests to a name of loopback, or to its own. Otherwise a
+//! - *Host*: a node that listens only on loopback accepts only loopback names and its own as `Host`. Otherwise a
 //!   page whose domain resolves to 127.0.0.1 (DNS rebinding) would have the same origin as the node, and CORS wouldn't
 //!   apply.
 
@@ -106,7 +106,7 @@ pub(super) fn cors(options: &Options) -> CorsLayer {
         .allow_credentials(credentials)
         .allow_methods([Method::GET, Method::HEAD, Method::POST, Method::PUT, Method::PATCH, Method::DELETE])
         .allow_headers(AllowHeaders::mirror_request())
-        // Only answers to preflights vary with the headers that they ask for, and caches don't keep those.
+        // Only responses to preflights vary with the headers that they ask for, and caches don't keep those.
         .vary(vary)
         .expose_headers(exposed)
         .max_age(PREFLIGHT_MAX_AGE)
@@ -125,7 +125,7 @@ fn with_cookies(options: &Options) -> Vec<Origin> {
 }
 
 /// Refuses the cookie if a foreign page may have sent the request. Browsers send `Origin` with everything but GET and
-/// HEAD, and with those if the page could read the answer.
+/// HEAD, and with those if the page could read the response.
 pub(super) fn check_cookie(options: &Options, parts: &Parts) -> Result<(), Problem> {
     let is_allowed = match (parts.headers.get(SEC_FETCH_SITE), parts.headers.get(ORIGIN)) {
         // The browser knows which URL it used, even if proxies have changed it.

@@ -14,7 +14,7 @@ use crate::domain::TopicName;
 #[derive(Debug, ToSchema)]
 #[schema(as = TopicName, min_length = 1, max_length = 255, pattern = r"^(?!\*$|\.\.?$|repl\.|\$)[^\u0000-\u001f\u007f-\u009f]+$")]
 #[expect(dead_code, reason = "documentation")]
-pub(super) struct NameText(String);
+pub(super) struct TopicNameSchema(String);
 
 /// The path of a topic's routes.
 #[derive(Debug, IntoParams)]
@@ -22,7 +22,7 @@ pub(super) struct NameText(String);
 #[expect(dead_code, reason = "documentation of `parameter`")]
 pub(super) struct TopicPath {
     /// The topic's name, percent-encoded once.
-    topic: NameText,
+    topic: TopicNameSchema,
 }
 
 /// The path of a user's routes.
@@ -57,7 +57,7 @@ where
 pub(super) struct EncodedSlashes;
 
 /// Re-encodes slashes that a proxy has decoded in a topic name or user id: nginx passes `/hub/topics/a%2Fb/sse` on
-/// as `/topics/a/b/sse`, if it strips `/hub`. `None`: no route has such a name in this place.
+/// as `/topics/a/b/sse`, if it strips `/hub`. `None`: no route with a path parameter matches.
 pub(super) fn with_encoded_slashes(uri: &Uri, routes: &[&str]) -> Option<Uri> {
     let path = uri.path();
     let named = routes.iter().filter_map(|route| {

@@ -71,7 +71,7 @@ impl Problem {
     pub fn failed() -> Self {
         Self::new(
             Code::Internal,
-            "This is an error of the server; its log says more. Retry a write only with an Idempotency-Key.",
+            "Internal server error; see the server log. Retry a write only with an Idempotency-Key.",
         )
     }
 
@@ -79,18 +79,18 @@ impl Problem {
         Self::new(Code::TlsRequired, "Use a URL that begins with https.")
     }
 
-    pub(super) fn head_too_large(by_url: bool) -> Self {
-        if by_url {
+    pub(super) fn head_too_large(is_url_too_long: bool) -> Self {
+        if is_url_too_long {
             Self::new(
                 Code::UrlTooLong,
-                "A request's URL and headers may have 64 KiB. To follow more topics than fit, use a pattern \
+                "A request's URL and headers are limited to 64 KiB. To follow more topics than fit, use a pattern \
                  (`match=room:*`), or several streams.",
             )
         } else {
             Self::new(
                 Code::HeadTooLarge,
-                "A request's URL and headers may have 64 KiB. Send fewer or smaller headers: often these are cookies, which \
-                 a host of its own for the broker avoids.",
+                "A request's URL and headers are limited to 64 KiB. Send fewer or smaller headers. If cookies are the \
+                 cause, serve the broker from its own hostname.",
             )
         }
     }
@@ -98,8 +98,8 @@ impl Problem {
     pub fn topic_not_found() -> Self {
         Self::new(
             Code::TopicNotFound,
-            "This topic doesn't exist, or your token gives no right to it. Create it with `POST /topics`, or run nodes with \
-             `--auto-create`.",
+            "This topic doesn't exist, or your token grants no access to it. Create it with `POST /topics`, or run \
+             nodes with `--auto-create`.",
         )
     }
 
@@ -126,7 +126,7 @@ impl Problem {
         )
     }
 
-    /// The whole answer as bytes, for a connection that isn't served by hyper.
+    /// The whole response as bytes, for a connection that isn't served by hyper.
     pub(super) fn to_http_1(&self) -> Vec<u8> {
         let (status, body) = (self.code.status(), self.body());
         let head = format!(
@@ -138,7 +138,7 @@ impl Problem {
     }
 
     fn body(&self) -> Vec<u8> {
-        let mut body = serde_json::to_vec(self).expect("a problem is text and numbers under text keys");
+        let mut body = serde_json::to_vec(self).expect("serialization can't fail: all map keys are strings");
         body.push(b'\n');
         body
     }
@@ -167,7 +167,7 @@ impl Serialize for Problem {
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
         let code = self.code;
-        debug!(code = code.as_str(), "answered with a problem");
+        debug!(code = code.as_str(), "sent an error response");
         // The trace id lets operators find the request in the log.
         let problem = match trace::current() {
             Some(context) => self.with("traceId", context.trace.to_string()),
@@ -208,7 +208,7 @@ impl From<WriteError> for Problem {
                 Code::OutcomeUnknown,
                 format!(
                     "The cluster did not confirm the write within {} ms. It may still be done. Retrying is safe for creating \
-                     a topic and for publishing with the same Idempotency-Key. Look at the topic before you change or \
+                     a topic and for publishing with the same Idempotency-Key. Check the topic before you change or \
                      delete it again.",
                     waited.as_millis()
                 ),
@@ -230,7 +230,7 @@ impl From<AdminCommandError> for Problem {
             AdminCommandError::Unreachable { node } => Self::new(
                 Code::NodeUnreachable,
                 format!(
-                    "Node {node} did not answer. Check that it is running, and try again. If it is gone for good, remove it."
+                    "Node {node} did not respond. Check that it is running, and try again. If it is gone for good, remove it."
                 ),
             ),
         }
@@ -248,34 +248,34 @@ impl From<AdminCommandRefused> for Problem {
                 Code::LastVoter,
                 format!("Node {node} is the only voter. Add another node first."),
             ),
-            AdminCommandRefused::QuorumAtRisk { node, voters, answering } => Self::new(
+            AdminCommandRefused::QuorumAtRisk { node, voters, answering: reachable } => Self::new(
                 Code::QuorumAtRisk,
                 format!(
-                    "Without node {node} there would be {voters} voters, of which {answering} answer: nothing could be \
+                    "Without node {node} there would be {voters} voters, only {reachable} of them reachable: nothing could be \
                      written. Start the others again, or first remove those that are gone for good. If they are about to \
                      come back, use `force`."
                 ),
             )
             .with("voters", voters)
-            .with("answering", answering),
+            .with("answering", reachable),
             AdminCommandRefused::VotersFull => Self::new(
                 Code::VotersFull,
                 format!("There are {VOTERS_MAX} voters already, and more would make writes slower. Remove one first."),
             ),
             AdminCommandRefused::NotCaughtUp { node } => Self::new(
                 Code::NotCaughtUp,
-                format!("Node {node} does not answer, or lags behind the leader. Wait until its lag in /cluster is 0."),
+                format!("Node {node} is unreachable, or lags behind the leader. Wait until its lag in /cluster is 0."),
             ),
             AdminCommandRefused::NotVoter { node } => {
                 Self::new(Code::NotVoter, format!("Node {node} is a learner. Promote it first, or choose a voter."))
             }
             AdminCommandRefused::NoSuccessor => Self::new(
                 Code::NotCaughtUp,
-                "No other voter answers, so none could become leader. Start one, or add a node.",
+                "No other voter is reachable, so none could become leader. Start one, or add a node.",
             ),
             AdminCommandRefused::Busy => Self::new(
                 Code::Busy,
-                "The membership is already being changed. Look at /cluster, and try again.",
+                "The membership is already being changed. Check /cluster, and try again.",
             ),
         }
     }
@@ -307,7 +307,7 @@ impl From<Refusal> for Problem {
             ),
             Refusal::TopicEnded => Self::new(
                 Code::TopicEnded,
-                "Nothing was stored: the topic has its last message. Publish to another topic, or delete this one first.",
+                "Nothing was stored: a final message closed the topic. Publish to another topic, or delete this one first.",
             ),
             Refusal::PolicyNotFound => Self::policy_not_found(),
             Refusal::PoliciesFull => Self::new(
@@ -348,6 +348,7 @@ impl From<NotReady> for Problem {
                 let missing: Vec<u64> = missing.into_iter().map(NodeId::get).collect();
                 problem.with("voters", voters).with("answering", voters - missing.len()).with("missing", missing)
             }
+            // `NoRoom`: the disk is full.
             NotReady::Starting
             | NotReady::CatchingUp { .. }
             | NotReady::NoRoom
@@ -382,6 +383,7 @@ codes! {
 impl From<PatternError> for Problem {
     fn from(error: PatternError) -> Self {
         match &error {
+            // A misplaced wildcard.
             PatternError::RestNotLast | PatternError::PartOfLevel => Self::new(Code::InvalidPattern, sentence(&error)),
             PatternError::Name(source) => Self::new(Code::InvalidPattern, sentence(source)),
         }

@@ -36,7 +36,7 @@ impl Requester {
         Self { caller, remote: parts.extensions.get().copied(), streams: parts.extensions.get().cloned() }
     }
 
-    /// A Mercure client: it is limited by IP address, and has no right to any topic.
+    /// A Mercure client: it is limited by IP address, and has no access to any topic.
     pub(super) fn by_address(parts: &Parts) -> Self {
         Self::new(Caller::Anonymous(Arc::new(Principal::anonymous(Rights::default()))), parts)
     }

@@ -1,7 +1,7 @@
-//! The beginning of a stream, and the answer if a stream can't be served now.
+//! The beginning of a stream, and the response if a stream can't be served now.
 //!
 //! A native `EventSource` gives up permanently on any status but 200. So a stream is refused with a status only if a retry
-//! can't help; otherwise the answer is a 200 that only says when to reconnect.
+//! can't help; otherwise the response is a 200 that only says when to reconnect.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;

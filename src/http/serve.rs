@@ -34,16 +34,16 @@ struct ClientPort {
 impl Service for ClientPort {
     type Stream = Events;
 
-    async fn answer(&self, request: Request) -> ServiceResponse<Events> {
-        self.gate.answer(request).await
+    async fn handle(&self, request: Request) -> ServiceResponse<Events> {
+        self.gate.handle(request).await
     }
 
     fn tls_required_response(&self) -> Vec<u8> {
         Problem::tls_required().to_http_1()
     }
 
-    fn head_too_large(&self, by_url: bool) -> Vec<u8> {
-        Problem::head_too_large(by_url).to_http_1()
+    fn head_too_large(&self, is_url_too_long: bool) -> Vec<u8> {
+        Problem::head_too_large(is_url_too_long).to_http_1()
     }
 
     fn connection_opened(&self) {

@@ -1,4 +1,4 @@
-//! Answers requests while the node is starting.
+//! Handles requests while the node is starting.
 
 use std::sync::{Arc, OnceLock};
 
@@ -47,13 +47,13 @@ impl StartupGate {
         let _ = self.api.set(api);
     }
 
-    pub(super) async fn answer(&self, request: Request) -> ServiceResponse<Events> {
+    pub(super) async fn handle(&self, request: Request) -> ServiceResponse<Events> {
         match self.api.get() {
-            Some(api) => api.reply(request).await,
+            Some(api) => api.handle_streaming(request).await,
             None => {
-                let mut answer = self.starting.clone().oneshot(request).await.into_response();
-                default_to_no_store(&mut answer);
-                ServiceResponse::Complete(answer)
+                let mut response = self.starting.clone().oneshot(request).await.into_response();
+                default_to_no_store(&mut response);
+                ServiceResponse::Complete(response)
             }
         }
     }

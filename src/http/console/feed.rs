@@ -136,7 +136,7 @@ impl Sample {
 }
 
 fn event(sample: &Sample) -> Bytes {
-    let data = serde_json::to_string(sample).expect("our types are text and numbers under text keys");
+    let data = serde_json::to_string(sample).expect("serialization can't fail: all map keys are strings");
     format!("data: {data}\n\n").into()
 }
 

@@ -1,6 +1,6 @@
 //! The Mercure hub: its routes, for both versions of the protocol at once.
 //!
-//! The protocol decides what requests and answers look like, so these routes are not part of `/openapi.json`, and
+//! The protocol decides what requests and responses look like, so these routes are not part of `/openapi.json`, and
 //! ignore unknown parameters. Errors follow RFC 9457, with the `WWW-Authenticate` challenges of Mercure 1.x.
 
 mod access;

@@ -15,7 +15,7 @@ use crate::broker::frame;
 use crate::domain::{MemberData, TokenIdentity, UserId};
 use crate::http::access::Rejection;
 use crate::http::requester::Requester;
-use crate::http::routes::subscribe::answer_with;
+use crate::http::routes::subscribe::stream_response_with;
 use crate::http::{App, Code, LAST_EVENT_ID, MERCURE_LAST_EVENT_ID, Problem};
 use crate::mercure::{ActiveSubscription, HubUrl, Selector, StreamFilter, Syntax, event_id};
 use crate::node::{HubStreamRequest, PresenceUser, Start, StreamAuth};
@@ -66,7 +66,7 @@ async fn open(app: &Arc<App>, context: &HubContext, parts: &Parts) -> Result<Res
         app.node.subscription_listed(&last).await;
     }
     // No `retry:` field: in Mercure, publishers set it.
-    let mut response = answer_with(app, opened, frame::COMMENT);
+    let mut response = stream_response_with(app, opened, frame::COMMENT);
     if let Some(id) = resumed_after {
         response.headers_mut().extend([(LAST_EVENT_ID, id.clone()), (MERCURE_LAST_EVENT_ID, id)]);
     }

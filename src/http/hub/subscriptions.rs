@@ -39,13 +39,13 @@ async fn document(app: &App, context: &HubContext, parts: &Parts) -> Result<Resp
         return Ok((StatusCode::NOT_MODIFIED, [(ETAG, etag)]).into_response());
     }
     let link = format!("<{PATH}>; rel=\"mercure\"; last-event-id=\"{last_event_id}\"");
-    let dialect = grants.dialect;
+    let version = grants.version;
     let document = tokio::task::spawn_blocking(move || {
         let all = members.iter().filter_map(|data| ActiveSubscription::from_json(data.as_str()));
-        path.to_document(all, &last_event_id, dialect)
+        path.to_document(all, &last_event_id, version)
     });
     let document = document.await.map_err(|error| Problem::internal(&error))?;
     let document = document.ok_or_else(|| Problem::new(Code::RouteNotFound, "There is no such subscription."))?;
-    let media_type = if dialect == ProtocolVersion::V0 { "application/ld+json" } else { JSON };
+    let media_type = if version == ProtocolVersion::V0 { "application/ld+json" } else { JSON };
     Ok(([(CONTENT_TYPE, media_type.to_owned()), (ETAG, etag), (LINK, link)], document).into_response())
 }

@@ -70,7 +70,7 @@ pub(super) static CHAPTERS: &[Chapter] = &[
         pages: &[
             page!("chat", "Chat", "docs/chat.md"),
             page!("dashboard", "Live dashboard", "examples/dashboard/README.md"),
-            page!("answers", "Answers of a model", "examples/answers/README.md"),
+            page!("answers", "Streaming LLM responses", "examples/answers/README.md"),
         ],
     },
     Chapter {

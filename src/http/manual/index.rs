@@ -5,7 +5,7 @@ use serde::Serialize;
 
 use super::contents::{CHAPTERS, Chapter, Page};
 use super::markdown::parsed;
-use super::page::ROOT_FROM_HOME;
+use super::page::ROOT_URL_FROM_INDEX_PAGE;
 
 /// A heading, and what follows it up to the next one.
 #[derive(Default, Serialize)]
@@ -33,7 +33,7 @@ pub(super) fn sections() -> Vec<Section> {
 fn page_sections(chapter: &Chapter, page: &Page) -> Vec<Section> {
     let mut sections: Vec<Section> = Vec::new();
     let mut buffer = String::new();
-    for event in parsed(page, ROOT_FROM_HOME).0 {
+    for event in parsed(page, ROOT_URL_FROM_INDEX_PAGE).0 {
         match (event, sections.last_mut()) {
             (Event::Start(Tag::Heading { id: Some(anchor), .. }), _) => {
                 let url = format!("{}#{anchor}", page.url());

@@ -56,12 +56,12 @@ async function handleKey(event) {
 
 async function search() {
   loading ??= fetch(new URL('search.json', import.meta.url))
-    .then(async (answer) => new Index(await answer.json()))
+    .then(async (response) => new Index(await response.json()))
     .catch(() => (loading = undefined))
   const found = (await loading)?.search(field.value)
   const shown = found?.sections.slice(0, RESULTS_MAX) ?? []
   results.hidden = field.value.trim() === '' || !box.contains(document.activeElement)
-  status.textContent = found ? countLabel(found.sections.length) : 'No search: the node doesn’t answer.'
+  status.textContent = found ? countLabel(found.sections.length) : 'Search is unavailable: the node is not responding.'
   list.replaceChildren(...shown.map((section) => entry(section, found.terms)))
   results.scrollTop = 0
 }

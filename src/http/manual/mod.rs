@@ -19,7 +19,7 @@ use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::{MethodRouter, get};
 
 use self::contents::{HOME, pages};
-use self::page::{ROOT_FROM_HOME, ROOT_FROM_SUBPAGE};
+use self::page::{ROOT_URL_FROM_INDEX_PAGE, ROOT_URL_FROM_SUBPAGE};
 use super::console::HEADERS;
 use super::{App, Code, Problem};
 
@@ -50,13 +50,13 @@ pub(super) fn routes() -> [(&'static str, MethodRouter<Arc<App>>); 4] {
 }
 
 fn home() -> Response {
-    static HTML: LazyLock<Bytes> = LazyLock::new(|| page::html(&HOME, ROOT_FROM_HOME).into());
+    static HTML: LazyLock<Bytes> = LazyLock::new(|| page::html(&HOME, ROOT_URL_FROM_INDEX_PAGE).into());
     document(&HTML)
 }
 
 fn show(name: &str) -> Result<Response, Problem> {
     static HTML: LazyLock<BTreeMap<&str, Bytes>> =
-        LazyLock::new(|| pages().map(|page| (page.name, page::html(page, ROOT_FROM_SUBPAGE).into())).collect());
+        LazyLock::new(|| pages().map(|page| (page.name, page::html(page, ROOT_URL_FROM_SUBPAGE).into())).collect());
     static INDEX_JSON: LazyLock<Bytes> = LazyLock::new(|| serde_json::json!(index::sections()).to_string().into());
     if let Some((_, media_type, text)) = ASSETS.iter().find(|(asset, ..)| *asset == name) {
         return Ok((HEADERS, [(CONTENT_TYPE, *media_type)], *text).into_response());

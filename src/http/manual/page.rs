@@ -7,8 +7,8 @@ use super::markdown::{Heading, parsed, relative};
 
 /// The relative path to the node's root, from `/docs` and from the paths below it. All links are relative, so that a
 /// proxy can serve the node below any path.
-pub(super) const ROOT_FROM_HOME: &str = "./";
-pub(super) const ROOT_FROM_SUBPAGE: &str = "../";
+pub(super) const ROOT_URL_FROM_INDEX_PAGE: &str = "./";
+pub(super) const ROOT_URL_FROM_SUBPAGE: &str = "../";
 
 /// The whole page. `root` is the prefix of its links.
 pub(super) fn html(page: &Page, root: &str) -> String {
@@ -77,7 +77,7 @@ mod tests {
     #[test]
     fn a_page_is_html_with_anchors_at_its_headings() {
         let text = "# A & B\n\n<!-- filled in -->\n## `Is` it, <b>?\n\n[here](presence.md) and [there](../src)\n\n|a|b|\n|---|--:|\n|c|1|\n## C\n## C";
-        let page = html(&Page { name: "faq", label: "A & B", file: "docs/faq.md", text }, ROOT_FROM_SUBPAGE);
+        let page = html(&Page { name: "faq", label: "A & B", file: "docs/faq.md", text }, ROOT_URL_FROM_SUBPAGE);
         for part in [
             "<title>A &amp; B · repl</title>",
             "<li class=\"h2\"><a href=\"#is-it-b\">Is it, &lt;b&gt;?</a></li>",

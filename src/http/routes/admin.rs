@@ -1,4 +1,4 @@
-//! The admin socket: a Unix socket, which only users with access to the file can open, and no web page.
+//! The admin socket: a Unix socket, protected by file permissions and unreachable from a browser.
 //!
 //! Bodies and errors are the same as on the clients' port. Any node accepts any command, and forwards it if the
 //! leader has to carry it out.
@@ -89,7 +89,7 @@ struct VerificationBody {
     /// The log entry at which the nodes were compared.
     entry: u64,
     nodes: Vec<DigestBody>,
-    /// Whether every node answered, and with the same digest (checksum of its state).
+    /// Whether every node responded, and with the same digest (checksum of its state).
     equal: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     difference: Option<DifferenceBody>,
@@ -98,7 +98,7 @@ struct VerificationBody {
 #[derive(Debug, Serialize)]
 struct DigestBody {
     id: NodeId,
-    /// Null if the node did not answer in time.
+    /// Null if the node did not respond in time.
     digest: Option<String>,
 }
 

@@ -10,7 +10,7 @@ use utoipa::{IntoParams, ToSchema};
 
 use crate::domain::ClockOffset;
 use crate::health::Health;
-use crate::http::access::AnyRight;
+use crate::http::access::AnyPermission;
 use crate::http::body::Json;
 use crate::http::query::{self, FromParameters, Parameters, QueryString};
 use crate::http::{App, Problem};
@@ -22,7 +22,7 @@ pub(crate) struct ClusterBody {
     /// The cluster's id.
     #[schema(format = "uuid")]
     cluster: String,
-    /// The id of the node that answers.
+    /// The id of the responding node.
     node: u64,
     /// The leader's id; null if this node knows of no leader.
     leader: Option<u64>,
@@ -45,24 +45,25 @@ struct NodeBody {
     #[serde(skip_serializing_if = "Option::is_none")]
     peer_addr: Option<String>,
     state: StateBody,
-    /// Milliseconds since the answering node last heard from it, or was started. Absent if the node answers.
+    /// Milliseconds since the responding node last heard from it, or was started. Absent if it is reachable.
     #[serde(skip_serializing_if = "Option::is_none")]
     silent_ms: Option<u64>,
     /// The last position (cluster-wide message number) that it is known to have applied.
     applied: u64,
-    /// How many messages it lags behind the most advanced node. Absent if it doesn't answer.
+    /// How many messages it lags behind the most advanced node. Absent if it is unreachable.
     #[serde(skip_serializing_if = "Option::is_none")]
     lag: Option<u64>,
-    /// CPU usage, from 0 to 1 for all cores. Absent if unknown, or if the node doesn't answer.
+    /// CPU usage, from 0 to 1 for all cores. Absent if unknown, or if the node is unreachable.
     #[serde(skip_serializing_if = "Option::is_none")]
     cpu: Option<f64>,
     /// CPU cores; 0 if unknown.
     cores: u32,
-    /// Client connections; 0 if the node doesn't answer.
+    /// Client connections; 0 if the node is unreachable.
     connections: u64,
     /// The version of `repl` that it runs.
     version: String,
-    /// By how many milliseconds its clock is ahead of the Raft log's clock; negative if behind. Absent if unknown.
+    /// By how many milliseconds its clock is ahead of the time that the leader stamps on log entries; negative if
+    /// behind. Absent if unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     clock_offset_ms: Option<i64>,
 }
@@ -91,7 +92,10 @@ enum StateBody {
 /// Inspect the cluster
 #[utoipa::path(get, path = "/cluster", operation_id = "getCluster", tag = "operations",
     responses((status = 200, description = "The cluster as this node sees it", body = ClusterBody)))]
-pub(crate) async fn get(State(app): State<Arc<App>>, AnyRight { is_operator }: AnyRight) -> Json<ClusterBody> {
+pub(crate) async fn get(
+    State(app): State<Arc<App>>,
+    AnyPermission { is_operator }: AnyPermission,
+) -> Json<ClusterBody> {
     Json(ClusterBody::new(&app.node, is_operator))
 }
 
@@ -133,7 +137,7 @@ impl FromParameters for NodesQuery {
     responses((status = 200, description = "The nodes as this one sees them", body = NodesBody)))]
 pub(crate) async fn list(
     State(app): State<Arc<App>>,
-    AnyRight { is_operator }: AnyRight,
+    AnyPermission { is_operator }: AnyPermission,
     QueryString(NodesQuery { purpose }): QueryString<NodesQuery>,
 ) -> Json<NodesBody> {
     let nodes = match purpose {

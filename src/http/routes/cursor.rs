@@ -8,7 +8,7 @@ use utoipa::ToSchema;
 
 use super::history::CursorText;
 use crate::http::App;
-use crate::http::access::AnyRight;
+use crate::http::access::AnyPermission;
 use crate::http::body::Json;
 
 /// Where a stream can start.
@@ -24,6 +24,6 @@ pub(crate) struct CurrentCursor {
 /// database, and start the stream `after` the cursor. Changes made in between appear in both, and nothing is missing.
 #[utoipa::path(get, path = "/cursor", operation_id = "getCursor", tag = "streams",
     responses((status = 200, description = "The cursor of the newest message on this node", body = CurrentCursor)))]
-pub(crate) async fn get(State(app): State<Arc<App>>, _: AnyRight) -> Json<CurrentCursor> {
+pub(crate) async fn get(State(app): State<Arc<App>>, _: AnyPermission) -> Json<CurrentCursor> {
     Json(CurrentCursor { cursor: app.node.cursor().to_string() })
 }

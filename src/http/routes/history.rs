@@ -14,7 +14,7 @@ use super::other_parameters::AFTER_SYNONYMS;
 use crate::domain::{Cursor, Position};
 use crate::http::access::{self, Topic};
 use crate::http::body::JSON;
-use crate::http::path::{NameText, TopicPath};
+use crate::http::path::{TopicNameSchema, TopicPath};
 use crate::http::query::{FromParameters, Parameters, QueryString};
 use crate::http::{App, Code, Problem};
 use crate::node::{HistoryPage, HistoryQuery};
@@ -30,20 +30,20 @@ const PAGE_MESSAGES_DEFAULT: usize = 100;
 pub(crate) struct CursorText(String);
 
 // Only documentation: `domain::Message` writes its own JSON, so that a message is the same bytes in a page, in a
-// stream, and in the answer to its publisher.
+// stream, and in the response to its publisher.
 /// A stored message.
 #[derive(Debug, ToSchema)]
 #[expect(dead_code, reason = "documentation")]
 pub(crate) struct Message {
     /// The message's cursor: reading can continue after it, on any node.
     id: CursorText,
-    topic: NameText,
+    topic: TopicNameSchema,
     /// The message's number in the topic: 1, 2, 3 …
     seq: u64,
     value: serde_json::Value,
     /// Strings that are delivered with the value.
     headers: std::collections::BTreeMap<String, String>,
-    /// By the leader's clock. RFC 3339, in milliseconds.
+    /// By the leader's clock. RFC 3339, with millisecond precision.
     #[schema(rename = "createdAt", format = DateTime)]
     created_at: String,
     /// The type of the SSE event, if it has one.
@@ -111,6 +111,7 @@ pub(crate) async fn page(
         if index > 0 {
             page.push(',');
         }
+        // The epoch, part of every cursor, changes when the cluster is restored or recovered.
         message.write_json(app.node.epoch(), &mut page);
     }
     page.push(']');
@@ -123,7 +124,7 @@ pub(crate) async fn page(
 }
 
 impl App {
-    /// The position of a cursor, which must be from the current epoch: since the last restore or recovery.
+    /// The position (cluster-wide message number) of a cursor, which must be from the current epoch.
     fn position(&self, cursor: Option<Cursor>) -> Result<Option<Position>, Problem> {
         match cursor {
             Some(cursor) if cursor.epoch != self.node.epoch() => Err(Problem::new(

@@ -9,7 +9,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::Serialize;
 use utoipa::{IntoParams, ToSchema};
 
-use super::topics::ChangedSettings;
+use super::topics::SettingsPatch;
 use crate::auth::Action;
 use crate::domain::{Pattern, TopicChange, TopicName};
 use crate::http::access::Caller;
@@ -41,7 +41,8 @@ impl FromParameters for MatchQuery {
 }
 
 #[derive(Debug, Serialize, ToSchema)]
-pub(crate) struct Changed {
+#[schema(as = Changed)]
+pub(crate) struct BulkResult {
     /// How many topics were changed or deleted. Those that had the settings already don't count.
     topics: u64,
     /// `true` if there are more: send the request again. Otherwise absent.
@@ -53,14 +54,14 @@ pub(crate) struct Changed {
 ///
 /// Takes the same settings as for one topic, for up to 10,000 at a time. If it fails, some may have been changed.
 #[utoipa::path(patch, path = "/topics", operation_id = "changeTopics", tag = "topics", params(MatchQuery),
-    request_body = ChangedSettings,
-    responses((status = 200, description = "What was changed", body = Changed)))]
+    request_body = SettingsPatch,
+    responses((status = 200, description = "What was changed", body = BulkResult)))]
 pub(crate) async fn change(
     State(app): State<Arc<App>>,
     caller: Caller,
     QueryString(MatchQuery { pattern }): QueryString<MatchQuery>,
-    Json(change): Json<ChangedSettings>,
-) -> Result<Json<Changed>, Problem> {
+    Json(change): Json<SettingsPatch>,
+) -> Result<Json<BulkResult>, Problem> {
     write_all(&app, &caller, &pattern, Write::Change(change.into())).await
 }
 
@@ -69,12 +70,12 @@ pub(crate) async fn change(
 /// Deletes their messages too, for up to 10,000 topics at a time. If it fails, some may have been deleted. A retry also
 /// deletes topics that were created meanwhile.
 #[utoipa::path(delete, path = "/topics", operation_id = "deleteTopics", tag = "topics", params(MatchQuery),
-    responses((status = 200, description = "What was deleted", body = Changed)))]
+    responses((status = 200, description = "What was deleted", body = BulkResult)))]
 pub(crate) async fn delete(
     State(app): State<Arc<App>>,
     caller: Caller,
     QueryString(MatchQuery { pattern }): QueryString<MatchQuery>,
-) -> Result<Json<Changed>, Problem> {
+) -> Result<Json<BulkResult>, Problem> {
     write_all(&app, &caller, &pattern, Write::Delete).await
 }
 
@@ -84,17 +85,22 @@ enum Write {
     Delete,
 }
 
-/// Changes or deletes the matching topics visible to the caller, who must have the right to manage them all.
-async fn write_all(app: &Arc<App>, caller: &Caller, pattern: &Pattern, write: Write) -> Result<Json<Changed>, Problem> {
-    caller.check_manager()?;
-    let wanted = |topic: &TopicInfo| caller.sees(&topic.name) && write.changes(topic);
+/// Changes or deletes the matching topics visible to the caller, who must have permission to manage them all.
+async fn write_all(
+    app: &Arc<App>,
+    caller: &Caller,
+    pattern: &Pattern,
+    write: Write,
+) -> Result<Json<BulkResult>, Problem> {
+    caller.check_may_manage()?;
+    let wanted = |topic: &TopicInfo| caller.may_see(&topic.name) && write.changes(topic);
     let mut topics = app.node.matching(pattern, wanted, TOPICS_MAX + 1, app.write_deadline()).await?;
     topics.iter().try_for_each(|topic| caller.check(Some(Action::Manage), &topic.name))?;
     let more = (topics.len() > TOPICS_MAX).then_some(true);
     topics.truncate(TOPICS_MAX);
     let written = stream::iter(topics).map(|topic| write.run(Arc::clone(app), topic.name)).buffer_unordered(WRITES_MAX);
     let topics = written.try_fold(0, async |sum, one| Ok(sum + one)).await?;
-    Ok(Json(Changed { topics, more }))
+    Ok(Json(BulkResult { topics, more }))
 }
 
 impl Write {

@@ -83,6 +83,7 @@ const WRITE: &[Code] = &[Code::NoLeader, Code::Stopping, Code::OutcomeUnknown];
 const CREATION: &[Code] = &[Code::CreationRate, Code::TopicsFull];
 const TOPIC: &[Code] = &[Code::InvalidTopicName, Code::TopicNotFound];
 const MATCH: &[Code] = &[Code::InvalidQuery, Code::InvalidPattern];
+/// A policy holds the default settings for new topics that match a pattern.
 const POLICY: &[Code] = &[Code::InvalidPattern, Code::PolicyNotFound];
 
 /// The error codes of an operation, without [`COMMON`] and [`ACCESS`]. `None`: there is no such operation.
@@ -103,10 +104,11 @@ fn problems(operation: &str) -> Option<Vec<Code>> {
         "setPolicy" => [BODY, WRITE, &[Code::InvalidPattern, Code::PoliciesFull, Code::NotUpgraded]].concat(),
         "deletePolicy" => [POLICY, WRITE].concat(),
         "publish" => {
-            let keys = [Code::InvalidKey, Code::KeyReused, Code::KeyForgotten];
+            let idempotency = [Code::InvalidKey, Code::KeyReused, Code::KeyForgotten];
             let own = [Code::InvalidQuery, Code::PublishRate, Code::TopicEnded, Code::NotUpgraded];
-            [TOPIC, BODY, WRITE, CREATION, &keys, &own].concat()
+            [TOPIC, BODY, WRITE, CREATION, &idempotency, &own].concat()
         }
+        // A foreign cursor predates a restore or recovery of the cluster.
         "readMessages" => [TOPIC, &[Code::InvalidQuery, Code::InvalidCursor, Code::ForeignCursor]].concat(),
         "listMembers" => [TOPIC, &[Code::InvalidQuery, Code::InvalidUser, Code::PresenceOff]].concat(),
         "getUserPresence" => vec![Code::InvalidUser],
@@ -142,7 +144,7 @@ fn schemes(operation: &str) -> &'static [&'static str] {
     responses((status = 200, description = "OpenAPI 3.1", body = serde_json::Value)))]
 pub(crate) async fn document() -> Response {
     static DOCUMENT: LazyLock<Bytes> = LazyLock::new(|| {
-        let document = serde_json::to_vec(&describe()).expect("a document is text and numbers under text keys");
+        let document = serde_json::to_vec(&describe()).expect("serialization can't fail: all map keys are strings");
         document.into()
     });
     ([(CONTENT_TYPE, JSON)], DOCUMENT.clone()).into_response()
@@ -218,7 +220,7 @@ fn problem_schema() -> Object {
         .property("title", text())
         .property("status", number())
         .property("code", text().enum_values(Some(Code::ALL.iter().map(|code| code.as_str()))))
-        .property("detail", text().description(Some("What to do, for people")))
+        .property("detail", text().description(Some("A human-readable explanation")))
         .property("traceId", text().description(Some("The request's id in the node's log")))
         .property("line", number().description(Some("The line of the batch, counted from 1")))
         .property("parameter", text().description(Some("The query parameter")))
@@ -229,7 +231,7 @@ fn problem_schema() -> Object {
         .property("outcome", text().enum_values(Some(["unknown"])))
         .property("voters", number().description(Some("The number of voters")))
         .property("nodes", Array::new(Object::with_type(Type::Integer)))
-        .property("answering", number().description(Some("How many of the voters answer")))
+        .property("answering", number().description(Some("How many of the voters are reachable")))
         .property("existing", ObjectBuilder::new().property("retention", Ref::from_schema_name("Retention")))
         .required("type")
         .required("title")

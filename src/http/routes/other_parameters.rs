@@ -1,7 +1,7 @@
 //! Unknown query parameters in a stream's URL.
 //!
-//! Service workers, caches and libraries add parameters to the URL that a page has asked for, and an `EventSource` that is
-//! answered 400 never asks again. So on streams an unknown parameter is ignored, unless it was probably meant for the
+//! Service workers, caches and libraries add parameters to the URL that a page has asked for, and an `EventSource` that
+//! gets a 400 never reconnects. So on streams an unknown parameter is ignored, unless it was probably meant for the
 //! broker: a misspelt parameter, or a token.
 
 use crate::domain::Cursor;
@@ -9,7 +9,7 @@ use crate::http::query::Parameters;
 use crate::http::routes::start_position;
 use crate::http::{Code, Problem};
 
-/// Every parameter of `/sse`.
+/// Every parameter of `/sse`. A `ticket` is a short-lived credential that stands in for a token in URLs.
 const PARAMETERS: [&str; 10] =
     ["after", "as", "format", "lastEventId", "match", "presence", "tail", "ticket", "topic", "user"];
 

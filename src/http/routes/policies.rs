@@ -120,7 +120,7 @@ pub(crate) async fn set(
 
 /// Delete a policy
 ///
-/// Topics that were created by it stay as they are. After a 504 it may be gone: look before you retry.
+/// Existing topics are unaffected. After a 504, check whether it was deleted before retrying.
 #[utoipa::path(delete, path = "/policies/{pattern}", operation_id = "deletePolicy", tag = "policies", params(PolicyPath),
     responses((status = 204, description = "The policy was deleted")))]
 pub(crate) async fn delete(

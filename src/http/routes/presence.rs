@@ -47,7 +47,7 @@ impl FromParameters for MembersQuery {
 pub(crate) struct MemberBody {
     /// The `sub` of the user's token.
     id: String,
-    /// When the user joined. RFC 3339, in milliseconds.
+    /// When the user joined. RFC 3339, with millisecond precision.
     #[schema(format = DateTime)]
     since: String,
     /// Data for other members, from the user's token.
@@ -73,12 +73,12 @@ pub(crate) struct RosterBody {
 }
 
 #[derive(Debug, Serialize, ToSchema)]
-#[schema(as = SubscriberCount)]
-pub(crate) struct OccupancyBody {
+#[schema(as = Occupancy)]
+pub(crate) struct SubscriberCountBody {
     topic: String,
     /// Open streams of the topic on all nodes, by name or by pattern.
     streams: u64,
-    /// Whether all nodes answered.
+    /// Whether all nodes responded.
     complete: bool,
 }
 
@@ -88,7 +88,7 @@ pub(crate) struct UserBody {
     id: String,
     /// Whether the user is a member of any topic.
     online: bool,
-    /// When the user came online. RFC 3339, in milliseconds.
+    /// When the user came online. RFC 3339, with millisecond precision.
     #[schema(format = DateTime)]
     #[serde(skip_serializing_if = "Option::is_none")]
     since: Option<String>,
@@ -99,7 +99,7 @@ pub(crate) struct UserBody {
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct UserTopic {
     topic: String,
-    /// When the user joined. RFC 3339, in milliseconds.
+    /// When the user joined. RFC 3339, with millisecond precision.
     #[schema(format = DateTime)]
     since: String,
     /// The nodes that the user's streams are open on. Only for operators.
@@ -136,14 +136,14 @@ pub(crate) async fn topic_presence(
 /// On all nodes. Works for any topic, with presence or without.
 #[utoipa::path(get, path = "/topics/{topic}/occupancy", operation_id = "getOccupancy", tag = "presence",
     params(TopicPath),
-    responses((status = 200, description = "The number of streams", body = OccupancyBody)))]
+    responses((status = 200, description = "The number of streams", body = SubscriberCountBody)))]
 pub(crate) async fn occupancy(
     State(app): State<Arc<App>>,
     Topic { name: topic, .. }: Topic<access::Subscribe>,
-) -> Result<Json<OccupancyBody>, Problem> {
+) -> Result<Json<SubscriberCountBody>, Problem> {
     app.node.topic(&topic).ok_or_else(Problem::topic_not_found)?;
     let SubscriberCount { streams, complete } = app.node.occupancy(&topic).await;
-    Ok(Json(OccupancyBody { topic: topic.into(), streams, complete }))
+    Ok(Json(SubscriberCountBody { topic: topic.into(), streams, complete }))
 }
 
 /// Get a user's presence

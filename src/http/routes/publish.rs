@@ -89,14 +89,14 @@ pub(crate) struct BatchMessage {
 /// Publish
 ///
 /// A single message, or a batch as `application/x-ndjson`: all of its messages are stored, one after the other, or
-/// none. The answer is sent once a majority of the nodes has written the messages to disk and this node can serve them.
+/// none. The response is sent once a majority of the nodes has the messages on disk and this node can serve them.
 #[utoipa::path(post, path = "/topics/{topic}", operation_id = "publish", tag = "messages",
     params(
         TopicPath,
         ("Idempotency-Key" = Option<String>, Header, description = "However often the message is sent with this key, it \
             is stored once. Not for batches: their lines have a `key`", min_length = 1, max_length = 255),
         ("ageMs" = Option<u64>, Query, description = "If the messages are sent again: how many milliseconds ago they \
-            were first sent. They are refused if their keys may be forgotten, and they could be stored twice")),
+            were first sent. They are rejected if that exceeds the deduplication window")),
     request_body(content(
         (MessageBody<'static> = "application/json"),
         (MessageBody<'static> = "application/x-ndjson"))),
@@ -238,7 +238,8 @@ pub(crate) fn batch(text: &[u8], message_bytes_max: usize) -> Result<Vec<NewMess
         .collect::<Result<_, _>>()?;
     match messages.iter().position(|message| message.end) {
         Some(at) if at + 1 < messages.len() => {
-            Err(Problem::new(Code::InvalidBody, "Only the last line can have `end`.").at_line(at + 1))
+            Err(Problem::new(Code::InvalidBody, "Only the last line can have `end`, which closes the topic.")
+                .at_line(at + 1))
         }
         _ => Ok(messages),
     }

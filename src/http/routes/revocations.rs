@@ -33,7 +33,7 @@ pub(crate) struct NewRevocation {
 
 /// Revoke
 ///
-/// When this is answered, this node no longer accepts what was revoked, and has stopped sending to its streams; they
+/// Once this returns, this node no longer accepts what was revoked, and has stopped sending to its streams; they
 /// end with `repl.auth`. The other nodes follow as soon as they apply the revocation. It is kept until everything that
 /// it revokes would have expired. It is safe to retry.
 #[utoipa::path(post, path = "/revocations", operation_id = "revoke", tag = "access", request_body = NewRevocation,
@@ -53,14 +53,15 @@ pub(crate) async fn create(
         }
         _ => return Err(Problem::new(Code::InvalidBody, "Send exactly one of `token`, `subject` and `ticket`.")),
     };
-    let life_max = app.options.auth.as_ref().map_or(TokenPolicy::default().life_max, |verifier| verifier.life_max());
-    app.node.revoke(revoked, Timestamp::now().plus(life_max).plus(CLOCK_SKEW_MAX), app.write_deadline()).await?;
+    let max_lifetime =
+        app.options.auth.as_ref().map_or(TokenPolicy::default().life_max, |verifier| verifier.life_max());
+    app.node.revoke(revoked, Timestamp::now().plus(max_lifetime).plus(CLOCK_SKEW_MAX), app.write_deadline()).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
 fn name(text: String) -> Result<String, Problem> {
     if text.is_empty() || text.len() > TokenIdentity::NAME_BYTES_MAX {
-        let detail = format!("`token` and `subject` have 1 to {} bytes.", TokenIdentity::NAME_BYTES_MAX);
+        let detail = format!("`token` and `subject` must be 1 to {} bytes long.", TokenIdentity::NAME_BYTES_MAX);
         return Err(Problem::new(Code::InvalidBody, detail));
     }
     Ok(text)

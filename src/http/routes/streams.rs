@@ -65,7 +65,7 @@ pub(crate) struct OpenStream {
     more: usize,
     /// The number of topics and users whose presence it reports.
     watched: usize,
-    /// When it was opened. RFC 3339, in milliseconds.
+    /// When it was opened. RFC 3339, with millisecond precision.
     #[schema(format = DateTime)]
     since: String,
     phase: OpenStreamPhase,
@@ -119,20 +119,20 @@ pub(crate) async fn list(
 impl From<StreamView> for OpenStream {
     fn from(view: StreamView) -> Self {
         let slow = view.is_slow();
-        let StreamView { id, profile, since, phase, bytes, behind, blocked } = view;
-        let selection = &profile.selection;
+        let StreamView { id, profile: metadata, since, phase, bytes, behind, blocked } = view;
+        let selection = &metadata.selection;
         let topics = selection.topics.iter().take(SELECTED_SHOWN_MAX).map(|name| name.as_str().to_owned());
         let topics: Vec<_> = topics.collect();
         let patterns = selection.patterns.iter().take(SELECTED_SHOWN_MAX - topics.len());
         let patterns: Vec<_> = patterns.map(|pattern| pattern.as_str().to_owned()).collect();
         Self {
             id,
-            address: profile.address.map(|address| address.to_string()),
-            user: profile.user.map(String::from),
+            address: metadata.address.map(|address| address.to_string()),
+            user: metadata.user.map(String::from),
             more: selection.topics.len() + selection.patterns.len() - topics.len() - patterns.len(),
             topics,
             patterns,
-            watched: profile.watched,
+            watched: metadata.watched,
             since: since.to_string(),
             phase: match phase {
                 StreamPhase::Waiting => OpenStreamPhase::Waiting,

@@ -54,7 +54,7 @@ pub(crate) struct StreamQuery {
     format: PayloadFormat,
     /// The user who reads the stream, if the node doesn't require tokens. Shown in the presence of the stream's topics.
     #[param(value_type = Option<String>, rename = "as", min_length = 1, max_length = 255)]
-    reader: Option<UserId>,
+    user: Option<UserId>,
     /// A short-lived stream ticket from `POST /tickets`, for an `EventSource` that can't send a token.
     #[expect(dead_code, reason = "documentation: `credentials` reads it")]
     ticket: Option<String>,
@@ -91,11 +91,11 @@ impl FromParameters for StreamQuery {
             Some(_) => return Err(query::invalid("format", "`message` or `value`")),
         };
         let tail = tail.and_then(|tail| u64::try_from(tail).ok());
-        let reader = parameters.one("as")?.map(|user| UserId::parse(&user)).transpose()?;
+        let user = parameters.one("as")?.map(|user| UserId::parse(&user)).transpose()?;
         let ticket = parameters.one(credentials::TICKET)?;
         let last_event_id = other_parameters::last_event_id(parameters);
         other_parameters::ignore(parameters)?;
-        Ok(Self { after: after.unwrap_or(Start::Now), last_event_id, tail, format, reader, ticket })
+        Ok(Self { after: after.unwrap_or(Start::Now), last_event_id, tail, format, user, ticket })
     }
 }
 
@@ -128,13 +128,13 @@ impl FromParameters for SelectionQuery {
 /// Stream one topic
 ///
 /// As Server-Sent Events. If the stream ends, an `EventSource` reconnects and resumes by itself. After the last message of
-/// a topic (`"end": true`) it is answered 204, and stops for good.
+/// a topic (`"end": true`) it gets a 204, and stops for good.
 #[utoipa::path(get, path = "/topics/{topic}/sse", operation_id = "streamTopic", tag = "streams",
     params(TopicPath, StreamQuery,
         ("Last-Event-ID" = Option<String>, Header, description = "The `id` of the last event received")),
-    responses((status = 200, description = "Events without end, or none if the node can't serve now",
+    responses((status = 200, description = "An unbounded event stream; empty if the node can't serve now",
         body = String, content_type = "text/event-stream"),
-        (status = 204, description = "The client has the last message of the topic")))]
+        (status = 204, description = "The client has the topic's final message")))]
 pub(crate) async fn one(
     State(app): State<Arc<App>>,
     Topic { name: topic, .. }: Topic<access::Subscribe>,
@@ -144,7 +144,7 @@ pub(crate) async fn one(
 ) -> Result<Response, Problem> {
     let selection = Selection::topic(topic.clone());
     let request = query.request(selection, PresenceTargets::default(), &resume, &requester.caller, &app.options)?;
-    // A cursor's position only counts in its epoch, which changes when the cluster is restored or recovered.
+    // A cursor's position (cluster-wide message number) is only valid in its epoch: until a restore or recovery.
     if let Start::Cursor(cursor) = request.start
         && cursor.epoch == app.node.epoch()
         && !app.node.ended_topics(&request.selection, cursor.position).is_empty()
@@ -162,7 +162,7 @@ pub(crate) async fn one(
             None => return Ok(retry_later()),
         }
     }
-    Ok(answer(&app, opened))
+    Ok(stream_response(&app, opened))
 }
 
 /// Stream many topics
@@ -172,7 +172,7 @@ pub(crate) async fn one(
 #[utoipa::path(get, path = "/sse", operation_id = "stream", tag = "streams",
     params(SelectionQuery, StreamQuery,
         ("Last-Event-ID" = Option<String>, Header, description = "The `id` of the last event received")),
-    responses((status = 200, description = "Events without end, or none if the node can't serve now",
+    responses((status = 200, description = "An unbounded event stream; empty if the node can't serve now",
         body = String, content_type = "text/event-stream")))]
 pub(crate) async fn many(
     State(app): State<Arc<App>>,
@@ -198,7 +198,7 @@ pub(crate) async fn many(
         return Err(query::invalid("match", "too many patterns when combined with the token's; make it more specific"));
     }
     let request = query.request(selection, presence_targets, &resume, caller, &app.options)?;
-    Ok(answer(&app, app.open(request, &requester).await))
+    Ok(stream_response(&app, app.open(request, &requester).await))
 }
 
 impl StreamQuery {
@@ -213,14 +213,14 @@ impl StreamQuery {
     ) -> Result<StreamRequest, Problem> {
         let start = resume.0.or(self.last_event_id).map_or(self.after, Start::Cursor);
         let tail = self.tail.filter(|_| !matches!(start, Start::Cursor(_)));
-        let (auth, presence_user) = (caller.stream_auth(), caller.presence_user(self.reader)?);
+        let (auth, presence_user) = (caller.stream_auth(), caller.presence_user(self.user)?);
         let (format, history_bytes_max) = (self.format, options.replay_bytes_max);
         Ok(StreamRequest {
             selection,
             format,
             start,
             tail,
-            // The credential, with whose expiry the stream ends.
+            // The stream ends when this credential expires.
             lease: auth,
             reader: presence_user,
             watched: presence_targets,
@@ -237,7 +237,7 @@ pub(crate) enum OpenError {
     NotServing(#[from] NotServing),
     #[error("the subject or address has reached its limit of streams")]
     TooMany,
-    #[error("the connections that are left are for other requests")]
+    #[error("the remaining connections are reserved for non-stream requests")]
     Full,
 }
 
@@ -257,7 +257,8 @@ impl App {
 
     /// Acquires the permits for a new stream, if the limits allow it.
     pub(in crate::http) fn admit(&self, requester: &Requester) -> Result<Permits, OpenError> {
-        let acquire = |key| self.options.stream_places.acquire(key).ok_or(OpenError::TooMany);
+        let stream_limit = &self.options.stream_places;
+        let acquire = |key| stream_limit.acquire(key).ok_or(OpenError::TooMany);
         let permit = requester.limit_key().map(acquire).transpose()?;
         if requester.streams.as_ref().is_some_and(|streams| !streams.admits()) {
             return Err(OpenError::Full);
@@ -266,13 +267,13 @@ impl App {
     }
 }
 
-/// The answer to a request for a stream: its events, or that the client has to reconnect later.
-pub(crate) fn answer(app: &Arc<App>, opened: Result<Opened, OpenError>) -> Response {
-    answer_with(app, opened, &preamble())
+/// The response to a request for a stream: its events, or that the client has to reconnect later.
+pub(crate) fn stream_response(app: &Arc<App>, opened: Result<Opened, OpenError>) -> Response {
+    stream_response_with(app, opened, &preamble())
 }
 
 /// The same, with a custom preamble.
-pub(crate) fn answer_with(app: &Arc<App>, opened: Result<Opened, OpenError>, preamble: &str) -> Response {
+pub(crate) fn stream_response_with(app: &Arc<App>, opened: Result<Opened, OpenError>, preamble: &str) -> Response {
     app.metrics.stream_requested(match &opened {
         Ok(_) => StreamResult::Served,
         Err(OpenError::NotServing(_)) => StreamResult::Refused,
@@ -340,7 +341,7 @@ mod tests {
     #[test]
     fn a_cursor_takes_precedence_over_after_and_tail() {
         let (tail, format) = (Some(5), PayloadFormat::Full);
-        let query = |after| StreamQuery { after, last_event_id: None, tail, format, reader: None, ticket: None };
+        let query = |after| StreamQuery { after, last_event_id: None, tail, format, user: None, ticket: None };
         let cursor = Cursor::parse("00000000-7").expect("a cursor");
         let request = |after, resume| {
             let (selection, presence_targets, resume) =

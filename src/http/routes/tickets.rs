@@ -10,7 +10,7 @@ use utoipa::ToSchema;
 
 use crate::domain::{Pattern, Selection, TicketId, Timestamp, TopicName};
 use crate::http::body::Json;
-use crate::http::path::NameText;
+use crate::http::path::TopicNameSchema;
 use crate::http::requester::Requester;
 use crate::http::{App, Code, Problem};
 use crate::state::Ticket;
@@ -26,7 +26,7 @@ const TTL_SECONDS_MAX: u64 = 86_400;
 pub(crate) struct NewTicket {
     /// Topics to read. Names that contain `*` aren't allowed.
     #[serde(default)]
-    #[schema(value_type = Vec<NameText>)]
+    #[schema(value_type = Vec<TopicNameSchema>)]
     topics: Vec<String>,
     /// Patterns of topics to read. They match only what the token allows.
     #[serde(default, rename = "match")]

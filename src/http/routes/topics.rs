@@ -14,7 +14,7 @@ use utoipa::{IntoParams, ToSchema};
 use crate::domain::{Expiry, TopicChange, TopicName, TopicSettings};
 use crate::http::access::{self, Caller, Topic};
 use crate::http::body::{self, Json, Object, RetentionBody};
-use crate::http::path::{self, NameText, TopicPath};
+use crate::http::path::{self, TopicNameSchema, TopicPath};
 use crate::http::query::{self, FromParameters, Parameters, QueryString};
 use crate::http::requester::Requester;
 use crate::http::{App, Problem};
@@ -27,7 +27,7 @@ const PAGE_TOPICS_MAX: usize = 1_000;
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct NewTopic {
-    #[schema(value_type = NameText)]
+    #[schema(value_type = TopicNameSchema)]
     name: String,
     /// Omitted limits come from the topic policy (defaults by name pattern), or else from the node's defaults.
     #[schema(value_type = Option<RetentionBody>)]
@@ -45,7 +45,7 @@ pub(crate) struct NewTopic {
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schema(as = TopicChange)]
-pub(crate) struct ChangedSettings {
+pub(crate) struct SettingsPatch {
     /// Limits that are left out don't change.
     #[schema(value_type = Option<RetentionBody>)]
     retention: Option<Object<RetentionBody>>,
@@ -82,7 +82,7 @@ pub(crate) struct TopicBody {
     /// `true` if the topic was closed by a final message. Otherwise absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     ended: Option<bool>,
-    /// RFC 3339, in milliseconds.
+    /// RFC 3339, with millisecond precision.
     #[schema(format = DateTime)]
     created_at: String,
 }
@@ -125,7 +125,7 @@ impl FromParameters for TopicsQuery {
 
 /// List topics
 ///
-/// Only topics that the token has a right to.
+/// Only topics that the token has access to.
 #[utoipa::path(get, path = "/topics", operation_id = "listTopics", tag = "topics", params(TopicsQuery),
     responses((status = 200, description = "A page of topics", body = TopicPage)))]
 pub(crate) async fn list(
@@ -183,12 +183,12 @@ pub(crate) async fn get(
 ///
 /// After a 504 the change may have been made: look at the topic before you retry.
 #[utoipa::path(patch, path = "/topics/{topic}", operation_id = "changeTopic", tag = "topics",
-    params(TopicPath), request_body = ChangedSettings,
+    params(TopicPath), request_body = SettingsPatch,
     responses((status = 200, description = "The topic after the change", body = TopicBody)))]
 pub(crate) async fn change(
     State(app): State<Arc<App>>,
     topic: Topic<access::Manage>,
-    Json(change): Json<ChangedSettings>,
+    Json(change): Json<SettingsPatch>,
 ) -> Result<Json<TopicBody>, Problem> {
     let topic = app.node.change(topic.name, change.into(), app.write_deadline()).await?;
     Ok(Json(app.describe(topic)))
@@ -220,7 +220,7 @@ impl App {
             let page = self.node.topics(prefix, after.as_ref(), limit);
             let is_last = page.len() < limit;
             after = page.last().map(|topic| topic.info.name.clone());
-            seen.extend(page.into_iter().filter(|topic| caller.sees(&topic.info.name)));
+            seen.extend(page.into_iter().filter(|topic| caller.may_see(&topic.info.name)));
             if is_last || seen.len() >= limit {
                 seen.truncate(limit);
                 return seen;
@@ -244,8 +244,8 @@ impl App {
     }
 }
 
-impl From<ChangedSettings> for TopicChange {
-    fn from(ChangedSettings { retention, presence, expire_after_seconds }: ChangedSettings) -> Self {
+impl From<SettingsPatch> for TopicChange {
+    fn from(SettingsPatch { retention, presence, expire_after_seconds }: SettingsPatch) -> Self {
         Self { settings: body::settings_change(retention, presence), expiry: expire_after_seconds }
     }
 }

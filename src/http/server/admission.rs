@@ -153,7 +153,7 @@ mod tests {
         for _ in 0..6 {
             admit(1).expect("below the limit again");
         }
-        assert_eq!(admit(1).expect_err("more than ten in no time"), CloseReason::RateLimited);
+        assert_eq!(admit(1).expect_err("the burst of ten is used up"), CloseReason::RateLimited);
     }
 
     #[test]

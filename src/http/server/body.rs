@@ -50,7 +50,7 @@ impl http_body::Body for RequestBody {
     }
 }
 
-/// The body of an answer. Its request is in flight until the body is dropped.
+/// The body of a response. Its request is in flight until the body is dropped.
 #[derive(Debug)]
 pub(super) struct ResponseBody {
     /// `None`: the chunks don't go through hyper.

@@ -44,13 +44,13 @@ const HTTP2_STREAMS_MAX: u32 = 256;
 /// Send buffer per HTTP/2 stream: the size of one batch of events.
 const HTTP2_SEND_BYTES_MAX: usize = 64 * 1024;
 
-/// The interval of HTTP/2 pings, and the timeout for their answers.
+/// The interval of HTTP/2 pings, and the timeout for their acknowledgements.
 const HTTP2_PING: Duration = Duration::from_secs(20);
 
 /// The SSE stream that takes over a connection.
 type NextStream<S> = Arc<Mutex<Option<S>>>;
 
-/// Serves requests until the answer to one is a stream, which takes over the connection.
+/// Serves requests until the response to one is a stream, which takes over the connection.
 ///
 /// # Errors
 /// The connection was closed.
@@ -68,7 +68,7 @@ where
     let next = NextStream::default();
     let streams = StreamAdmission::new(&server.admission, remote);
     let service = service_fn(|request: Request<Incoming>| {
-        answer(request, remote, &state, &streams, Arc::clone(&next), Arc::clone(server))
+        handle(request, remote, &state, &streams, Arc::clone(&next), Arc::clone(server))
     });
     let is_http2 = first_bytes.starts_with(HTTP2_PREFACE);
     let stall_timeout = server.limits.write_stall_timeout;
@@ -85,10 +85,10 @@ where
     let driven = drive(connection.as_mut(), http1::Connection::graceful_shutdown, &state, remote, server).await;
     let http1::Parts { io, read_buf, .. } = Pin::into_inner(connection).into_parts();
     let mut socket = io.into_inner().into_inner();
-    if driven == Err(CloseReason::Head) && state.is_head_too_large() {
+    if driven == Err(CloseReason::HeadersTooLarge) && state.is_head_too_large() {
         refuse_head(&mut socket, &read_buf, server).await;
     }
-    if driven == Err(CloseReason::Head) || driven == Err(CloseReason::Client) && state.has_unread_body() {
+    if driven == Err(CloseReason::HeadersTooLarge) || driven == Err(CloseReason::Client) && state.has_unread_body() {
         server.abort.run_until_cancelled(linger(&mut socket)).await;
     }
     driven?;
@@ -99,17 +99,17 @@ where
 /// Rejects an oversized request head. `beginning` is the part that was read.
 async fn refuse_head<S: Service, I: AsyncWrite + Unpin>(socket: &mut I, beginning: &[u8], server: &Server<S>) {
     let url_bytes = beginning.iter().position(|byte| *byte == b'\n').unwrap_or(beginning.len());
-    let answer = server.service.head_too_large(url_bytes > HEAD_BYTES_MAX / 2);
+    let response = server.service.head_too_large(url_bytes > HEAD_BYTES_MAX / 2);
     let write = async {
-        socket.write_all(&answer).await?;
+        socket.write_all(&response).await?;
         socket.shutdown().await
     };
     // The client may have gone.
     let _ = timeout(server.limits.write_stall_timeout, write).await;
 }
 
-/// Answers a request. Over HTTP/1.1, hyper writes only the head of a stream.
-fn answer<S: Service>(
+/// Handles a request. Over HTTP/1.1, hyper writes only the head of a stream.
+fn handle<S: Service>(
     request: Request<Incoming>,
     remote: Remote,
     state: &Arc<ConnectionState>,
@@ -129,31 +129,31 @@ fn answer<S: Service>(
     }
     let (body, is_read) = RequestBody::new(body);
     async move {
-        let reply = server.service.answer(Request::from_parts(head, Body::new(body))).await;
+        let response = server.service.handle(Request::from_parts(head, Body::new(body))).await;
         let is_read = is_read.load(Ordering::Relaxed);
-        let (mut answer, is_last) = match reply {
+        let (mut response, is_last) = match response {
             ServiceResponse::Stream(stream) if version == Version::HTTP_11 && is_read => {
                 let (head, stream) = stream.into_parts();
                 *next.lock().unwrap_or_else(PoisonError::into_inner) = Some(stream);
                 in_flight.begin_stream();
                 (Response::from_parts(head, ResponseBody::head_only(in_flight)), true)
             }
-            reply => {
+            response => {
                 // hyper closes an HTTP/1 connection if part of a request's body is still unread.
                 if !is_read {
                     in_flight.leave_body_unread();
                 }
-                (reply.into_response().map(|body| ResponseBody::new(body, in_flight)), !is_read)
+                (response.into_response().map(|body| ResponseBody::new(body, in_flight)), !is_read)
             }
         };
         if is_last && version < Version::HTTP_2 {
-            answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
-        Ok(answer)
+        Ok(response)
     }
 }
 
-/// Polls a connection until a stream takes it over. After `stop`, requests in flight are still answered; after `abort`
+/// Polls a connection until a stream takes it over. After `stop`, requests in flight still complete; after `abort`
 /// nothing.
 ///
 /// # Errors
@@ -180,7 +180,7 @@ async fn drive<S, C: Future<Output = hyper::Result<()>>>(
             if let Err(error) = result {
                 debug!(error = &error as &dyn std::error::Error, "a connection failed");
                 if error.is_parse_too_large() || state.is_head_too_large() {
-                    reason = CloseReason::Head;
+                    reason = CloseReason::HeadersTooLarge;
                 }
             }
             return Poll::Ready(Err(if state.is_stalled() { CloseReason::Stalled } else { reason }));
@@ -221,8 +221,8 @@ async fn drive<S, C: Future<Output = hyper::Result<()>>>(
 
 fn http1_builder() -> http1::Builder {
     let mut builder = http1::Builder::new();
-    // A client that has closed its side may still wait for the answer.
-    // The socket refuses a head that is too large one byte before hyper would, whose answer has no body.
+    // A client that has closed its side may still wait for the response.
+    // The socket refuses a head that is too large one byte before hyper would, whose response has no body.
     builder.timer(TokioTimer::new()).header_read_timeout(None).max_buf_size(HEAD_BYTES_MAX + 1).half_close(true);
     builder
 }

@@ -20,7 +20,7 @@ pub(super) struct ConnectionState {
     head_timeout: Duration,
     idle_timeout: Duration,
     activity: Mutex<Activity>,
-    /// The answer is an SSE stream, and hyper has its head.
+    /// The response is an SSE stream whose headers were passed to hyper.
     is_stream: AtomicBool,
     /// hyper has flushed all responses so far to the kernel.
     is_flushed: AtomicBool,
@@ -84,7 +84,7 @@ impl ConnectionState {
         }
     }
 
-    /// How much may be read if a head may have `max` bytes.
+    /// The bytes remaining under the header size limit `max`.
     pub(super) fn readable(&self, max: usize) -> usize {
         let activity = self.activity();
         if activity.requests_in_flight > 0 { usize::MAX } else { max.saturating_sub(activity.head_bytes) }
@@ -136,7 +136,7 @@ impl ConnectionState {
     }
 }
 
-/// A request in flight: from its head to the end of the answer's body.
+/// A request in flight: from its head to the end of the response's body.
 #[derive(Debug)]
 pub(super) struct InFlight {
     state: Arc<ConnectionState>,
@@ -144,7 +144,7 @@ pub(super) struct InFlight {
 }
 
 impl InFlight {
-    /// The answer, which hyper is about to write, is the head of a stream.
+    /// The response, which hyper is about to write, is the head of a stream.
     pub(super) fn begin_stream(&self) {
         self.state.is_flushed.store(false, Ordering::Relaxed);
         self.state.is_stream.store(true, Ordering::Relaxed);

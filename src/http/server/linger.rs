@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::timeout;
 
-/// How long a client may go on sending after the last answer, and how long it may pause. As in nginx
+/// How long a client may go on sending after the last response, and how long it may pause. As in nginx
 /// (`lingering_time`, `lingering_timeout`).
 const TIMEOUT: Duration = Duration::from_secs(30);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
@@ -15,8 +15,8 @@ const BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// Ignores what the client still sends, until it closes the connection or has reached a limit.
 ///
-/// The answer is written, and the server's side is shut down. Closing the socket now, with unread data, would reset
-/// the connection: many clients write the whole request first, and would see a broken pipe instead of the answer (RFC
+/// The response is written, and the server's side is shut down. Closing the socket now, with unread data, would reset
+/// the connection: many clients write the whole request first, and would see a broken pipe instead of the response (RFC
 /// 9112, section 9.6).
 pub(super) async fn linger(socket: &mut (impl AsyncRead + Unpin)) {
     let ignore = async {

@@ -1,8 +1,8 @@
-//! The listener: accepts connections, speaks HTTP, and hands requests to a [`Service`]. It knows no route and no
-//! metric.
+//! The listener: accepts connections, speaks HTTP, and hands requests to a [`Service`]. It is independent of
+//! routing and metrics.
 //!
-//! A connection passes `admission` and, if there is a certificate, a TLS handshake. `first_head` waits for its first
-//! request, and `connection` serves requests with hyper. If the answer over HTTP/1.1 is a stream, no request can
+//! A connection passes `admission` and, if there is a certificate, a TLS handshake. `first_request` waits for its first
+//! request, and `connection` serves requests with hyper. If the response over HTTP/1.1 is a stream, no request can
 //! follow: then hyper gives the socket back, and an [`SseWriter`](sse_writer::SseWriter) writes the stream with a tenth
 //! of the memory.
 //!
@@ -13,7 +13,7 @@ mod admission;
 mod body;
 mod connection;
 mod connection_state;
-mod first_head;
+mod first_request;
 mod idle;
 mod linger;
 mod socket;
@@ -92,10 +92,10 @@ impl Default for Limits {
             handshake_timeout: Duration::from_secs(10),
             handshakes_max: 1_000,
             head_timeout: Duration::from_secs(10),
-            // If the server closes first, a load balancer may just have sent the next request, and answers 502. Cloudflare keeps
-            // idle connections for 15 minutes, Google for 10, AWS and nginx for 1.
+            // If the server closes first, a load balancer may just have sent the next request, and returns 502.
+            // Cloudflare keeps idle connections for 15 minutes, Google for 10, AWS and nginx for 1.
             idle_timeout: Duration::from_secs(16 * 60),
-            // Plus the time until the kernel's buffers are full, a client that never reads is closed within 30 s.
+            // Including the time to fill the kernel's buffers, a client that never reads is closed within 30 s.
             write_stall_timeout: Duration::from_secs(25),
             drain_timeout: Duration::from_secs(5),
         }
@@ -106,13 +106,13 @@ impl Default for Limits {
 pub(super) trait Service: Send + Sync + 'static {
     type Stream: Chunks;
 
-    fn answer(&self, request: Request) -> impl Future<Output = ServiceResponse<Self::Stream>> + Send;
+    fn handle(&self, request: Request) -> impl Future<Output = ServiceResponse<Self::Stream>> + Send;
 
-    /// The whole answer, as bytes, to a client that doesn't use TLS although the listener requires it.
+    /// The whole response, as bytes, to a client that doesn't use TLS although the listener requires it.
     fn tls_required_response(&self) -> Vec<u8>;
 
-    /// The whole answer, as bytes, to a request whose head is too large; `by_url`: mostly because of its URL.
-    fn head_too_large(&self, by_url: bool) -> Vec<u8>;
+    /// The whole response, as bytes, to a request whose head is too large.
+    fn head_too_large(&self, is_url_too_long: bool) -> Vec<u8>;
 
     /// Called once for each accepted connection.
     fn connection_opened(&self);
@@ -121,7 +121,7 @@ pub(super) trait Service: Send + Sync + 'static {
     fn connection_closed(&self, reason: CloseReason);
 }
 
-/// The answer to a request.
+/// The response to a request.
 pub(super) enum ServiceResponse<S> {
     Complete(Response),
     /// A head, and chunks that follow until the client disconnects.
@@ -142,7 +142,6 @@ impl<S: Chunks> ServiceResponse<S> {
             Self::Stream(response) => response.map(|chunks| {
                 Body::from_stream(stream::unfold(chunks, async |mut chunks| {
                     let chunk = chunks.next(None).await?;
-                    // Its SSE events and comments, without the HTTP/1.1 chunk framing.
                     Some((Ok::<_, Infallible>(chunk.sse_bytes()), chunks))
                 }))
             }),
@@ -163,8 +162,7 @@ pub(super) enum CloseReason {
     RateLimited,
     /// The TLS handshake failed, or took too long.
     Handshake,
-    /// A request's head was too large.
-    Head,
+    HeadersTooLarge,
     /// The client sent no request for too long, or sent its head too slowly.
     Idle,
     /// The client didn't read for too long.
@@ -268,12 +266,12 @@ impl<S: Service> Connection<S> {
     where
         I: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
-        match first_head::read(&mut socket, self.remote, &self.server).await {
+        match first_request::read(&mut socket, self.remote, &self.server).await {
             Err(reason) => self.close(reason),
             Ok(first_bytes) => {
                 let server = Arc::clone(&self.server);
                 // When thousands of streams reconnect at once, publishes must not queue behind their requests.
-                let is_stream = first_head::asks_for_stream(&first_bytes);
+                let is_stream = first_request::asks_for_stream(&first_bytes);
                 let runtime = if is_stream { &server.stream_runtime } else { &server.request_runtime };
                 server.tasks.spawn_on(self.serve_requests(socket, first_bytes), runtime);
             }

@@ -63,7 +63,7 @@ impl Api {
         api
     }
 
-    pub(super) async fn send_as(&self, token: &str, mut request: Request<Body>) -> Answer {
+    pub(super) async fn send_as(&self, token: &str, mut request: Request<Body>) -> TestResponse {
         let value = format!("Bearer {token}").parse().expect("a value");
         request.headers_mut().insert("authorization", value);
         self.send(request).await
@@ -86,11 +86,11 @@ fn topic_requests(topic: &str) -> [Request<Body>; 6] {
 async fn codes(api: &Api, token: Option<&str>, topic: &str) -> Vec<String> {
     let mut codes = Vec::new();
     for request in topic_requests(topic) {
-        let answer = match token {
+        let response = match token {
             Some(token) => api.send_as(token, request).await,
             None => api.send(request).await,
         };
-        codes.push(answer.code());
+        codes.push(response.code());
     }
     codes
 }
@@ -108,7 +108,7 @@ async fn each_use_of_a_topic_requires_its_right() {
 }
 
 #[tokio::test]
-async fn without_a_right_the_answer_is_the_same_whether_a_topic_exists_or_not() {
+async fn without_permission_the_response_is_the_same_whether_a_topic_exists_or_not() {
     let api = Api::with_auth(&["secret"]).await;
     for token in [token(&["a"], &["a"], &["a"], true), token(&[], &[], &[], false)] {
         for (existing, missing) in topic_requests("secret").into_iter().zip(topic_requests("missing")) {
@@ -139,18 +139,18 @@ async fn a_list_has_only_topics_that_the_token_has_a_right_to() {
     let api = Api::with_auth(&["a", "b", "c:1", "c:2", "c:3", "d", "public:x"]).await;
     let list = async |token: Option<&str>, query: &str| {
         let request = request(Method::GET, &format!("/topics{query}"), "");
-        let answer = match token {
+        let response = match token {
             Some(token) => api.send_as(token, request).await,
             None => api.send(request).await,
         };
-        let names: Vec<String> = answer
+        let names: Vec<String> = response
             .at("/topics")
             .as_array()
             .expect("topics")
             .iter()
             .map(|topic| topic["name"].as_str().expect("a name").to_owned())
             .collect();
-        (names.join(" "), answer.at("/next").as_str().unwrap_or_default().to_owned())
+        (names.join(" "), response.at("/next").as_str().unwrap_or_default().to_owned())
     };
     let some = token(&["b"], &["c:*"], &["d"], false);
     assert_eq!(list(Some(&some), "").await, ("b c:1 c:2 c:3 d".to_owned(), String::new()));
@@ -165,8 +165,8 @@ async fn a_stream_reads_no_more_than_its_token_allows() {
     let api = Api::with_auth(&["a:1", "a:2", "b:1"]).await;
     let reader = token(&["**"], &["a:1", "c:**"], &["**"], false);
     let refused = async |query: &str| {
-        let answer = api.send_as(&reader, request(Method::GET, &format!("/sse?{query}"), "")).await;
-        (answer.code(), answer.at("/topic"), answer.at("/match"))
+        let response = api.send_as(&reader, request(Method::GET, &format!("/sse?{query}"), "")).await;
+        (response.code(), response.at("/topic"), response.at("/match"))
     };
     assert_eq!(refused("topic=a:1&topic=a:2").await, ("forbidden".to_owned(), "a:2".into(), Value::Null));
     assert_eq!(refused("topic=a:1&match=b:*").await, ("forbidden".to_owned(), Value::Null, "b:*".into()));
@@ -177,10 +177,10 @@ async fn a_stream_reads_no_more_than_its_token_allows() {
     request.headers_mut().insert("authorization", format!("Bearer {reader}").parse().expect("a value"));
     for (topic, value) in [("a:2", 1), ("b:1", 2), ("a:1", 3)] {
         let body = format!("{{\"value\":{value}}}");
-        let answer = api.send_as(&reader, json(Method::POST, &format!("/topics/{topic}"), body)).await;
-        assert_eq!(answer.status, StatusCode::CREATED);
+        let response = api.send_as(&reader, json(Method::POST, &format!("/topics/{topic}"), body)).await;
+        assert_eq!(response.status, StatusCode::CREATED);
     }
-    let mut stream = api.answer(request).await.into_body();
+    let mut stream = api.handle(request).await.into_body();
     let mut seen = String::new();
     while !seen.contains("repl.ready") {
         seen += &next(&mut stream).await;
@@ -202,9 +202,9 @@ async fn a_stream_ends_with_an_event_when_its_token_expires() {
     let short = sign(&NewToken { subscribe: patterns(&["a"]), expires_at, ..new_token() });
     let mut request = request(Method::GET, "/topics/a/sse", "");
     request.headers_mut().insert("authorization", format!("Bearer {short}").parse().expect("a value"));
-    let mut stream = api.answer(request).await.into_body();
+    let mut stream = api.handle(request).await.into_body();
     let mut seen = String::new();
-    while let Some(bytes) = timeout(SOON, stream.frame()).await.expect("an end soon") {
+    while let Some(bytes) = timeout(WAIT_TIMEOUT, stream.frame()).await.expect("the stream ends in time") {
         seen += std::str::from_utf8(bytes.expect("no error").data_ref().expect("data")).expect("UTF-8");
     }
     assert!(seen.ends_with("data: {\"reason\":\"expired\"}\n\n") && seen.contains("event: repl.auth\nid: "), "{seen}");
@@ -234,15 +234,15 @@ async fn metrics_are_only_for_operators_and_health_is_public() {
         );
         assert_eq!(code(Some(&admin), path).await, "");
     }
-    // Clients look there for other nodes, even without a token if they have any right.
+    // `/cluster` is for node discovery: any permission suffices, even an anonymous one.
     assert_eq!((code(None, "/cluster").await, code(Some(&user), "/cluster").await), (String::new(), String::new()));
     assert_eq!(code(Some(&nobody), "/cluster").await, "forbidden");
     // Peer addresses are only for operators.
     for path in ["/cluster", "/cluster/nodes", "/cluster/nodes?for=stream"] {
         let peer = async |token: &str| {
-            let answer = api.send_as(token, request(Method::GET, path, "")).await;
-            assert!(answer.at("/nodes/0/clientUrl").is_string(), "{answer:?}");
-            answer.at("/nodes/0/peerAddr")
+            let response = api.send_as(token, request(Method::GET, path, "")).await;
+            assert!(response.at("/nodes/0/clientUrl").is_string(), "{response:?}");
+            response.at("/nodes/0/peerAddr")
         };
         assert_eq!((peer(&user).await, peer(&admin).await), (Value::Null, "127.0.0.1:7376".into()), "{path}");
     }
@@ -254,13 +254,13 @@ async fn an_invalid_token_is_refused_by_every_route() {
     let past = Timestamp::now().minus(Duration::from_secs(1));
     for bad in ["", "a.b.c", &sign(&NewToken { expires_at: past, ..new_token() })] {
         for path in ["/topics", "/topics/public:x/sse", "/sse?topic=public:x", "/cluster", "/metrics"] {
-            let answer = api.send_as(bad, request(Method::GET, path, "")).await;
-            assert_eq!(answer.code(), "invalid-token", "{path}");
-            assert_eq!(answer.header("www-authenticate"), r#"Bearer realm="repl", error="invalid_token""#);
+            let response = api.send_as(bad, request(Method::GET, path, "")).await;
+            assert_eq!(response.code(), "invalid-token", "{path}");
+            assert_eq!(response.header("www-authenticate"), r#"Bearer realm="repl", error="invalid_token""#);
         }
     }
-    let answer = api.get("/topics/x").await;
-    assert_eq!(answer.header("www-authenticate"), r#"Bearer realm="repl""#);
+    let response = api.get("/topics/x").await;
+    assert_eq!(response.header("www-authenticate"), r#"Bearer realm="repl""#);
     let admin = token(&[], &[], &[], true);
     let metrics = api.send_as(&admin, request(Method::GET, "/metrics", "")).await;
     for line in [
@@ -336,7 +336,7 @@ async fn code_of_stream(api: &Api, path: &str, headers: &[(&'static str, &str)])
 }
 
 #[tokio::test]
-async fn other_cookies_beside_a_valid_one_do_not_end_a_stream() {
+async fn a_stream_ignores_unrelated_credentials() {
     let api = Api::with_auth(&["a"]).await;
     let cookie = format!("__Secure-repl_token={}", token(&[], &["a"], &[], false));
     let gateway_token = {

@@ -7,9 +7,9 @@ async fn allowed_origin(api: &Api, method: Method, origin: &str) -> Option<Strin
     let mut request = request(method, "/livez", "");
     request.headers_mut().insert("origin", origin.parse().expect("a value"));
     request.headers_mut().insert("access-control-request-method", "GET".parse().expect("a value"));
-    let answer = api.send(request).await;
-    assert!(!answer.headers.contains_key("access-control-allow-credentials"), "{origin}");
-    let allowed = answer.headers.get("access-control-allow-origin")?;
+    let response = api.send(request).await;
+    assert!(!response.headers.contains_key("access-control-allow-credentials"), "{origin}");
+    let allowed = response.headers.get("access-control-allow-origin")?;
     Some(allowed.to_str().expect("ASCII").to_owned())
 }
 
@@ -78,17 +78,17 @@ async fn a_preflight_allows_the_headers_that_it_asks_for() {
     ] {
         preflight.headers_mut().insert(name, value.parse().expect("a value"));
     }
-    let answer = api.send(preflight).await;
-    assert_eq!(answer.status, StatusCode::OK);
-    assert_eq!(answer.header("access-control-allow-methods"), "GET,HEAD,POST,PUT,PATCH,DELETE");
-    assert_eq!(answer.header("access-control-allow-headers"), headers);
-    assert_eq!(answer.header("access-control-max-age"), "3600");
+    let response = api.send(preflight).await;
+    assert_eq!(response.status, StatusCode::OK);
+    assert_eq!(response.header("access-control-allow-methods"), "GET,HEAD,POST,PUT,PATCH,DELETE");
+    assert_eq!(response.header("access-control-allow-headers"), headers);
+    assert_eq!(response.header("access-control-max-age"), "3600");
 
     let mut cross_origin = request(Method::GET, "/livez", "");
     cross_origin.headers_mut().insert("origin", "http://localhost:3000".parse().expect("a value"));
-    let answer = api.send(cross_origin).await;
-    assert_eq!(answer.header("access-control-expose-headers"), "date,location,retry-after,www-authenticate");
-    assert!(answer.header("vary").contains("origin"), "{answer:?}");
+    let response = api.send(cross_origin).await;
+    assert_eq!(response.header("access-control-expose-headers"), "date,location,retry-after,www-authenticate");
+    assert!(response.header("vary").contains("origin"), "{response:?}");
 }
 
 #[tokio::test]

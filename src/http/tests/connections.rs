@@ -9,16 +9,16 @@ async fn connections_beyond_the_limit_are_closed_until_another_one_ends() {
     let server = Server::with(Limits { connections_max: 1, ..Limits::default() }).await;
     let mut first = server.connect().await;
     first.write("GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
-    first.until("alive").await;
-    assert_eq!(server.connect().await.rest().await, "");
-    server.await_metric(r#"repl_http_connections_closed_total{reason="full"} 1"#).await;
-    server.await_metric("repl_http_connections 1").await;
+    first.read_until("alive").await;
+    assert_eq!(server.connect().await.read_until_closed().await, "");
+    server.wait_for_metric(r#"repl_http_connections_closed_total{reason="full"} 1"#).await;
+    server.wait_for_metric("repl_http_connections 1").await;
 
     drop(first);
-    server.await_metric("repl_http_connections 0").await;
+    server.wait_for_metric("repl_http_connections 0").await;
     let mut third = server.connect().await;
     third.write("GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
-    third.until("alive").await;
+    third.read_until("alive").await;
     server.stop().await;
 }
 
@@ -30,28 +30,28 @@ async fn streams_leave_connections_for_other_requests_and_are_told_to_reconnect(
     for _ in 0..6 {
         let mut stream = server.connect().await;
         stream.write(STREAM).await;
-        stream.until("event: repl.ready").await;
+        stream.read_until("event: repl.ready").await;
         streams.push(stream);
     }
     for _ in 0..10 {
         let mut refused = server.connect().await;
         refused.write(STREAM).await;
-        let answer = refused.until("\nretry: ").await;
-        assert!(answer.starts_with("HTTP/1.1 200 OK"), "{answer}");
+        let response = refused.read_until("\nretry: ").await;
+        assert!(response.starts_with("HTTP/1.1 200 OK"), "{response}");
         drop(refused);
-        server.await_metric("repl_http_connections 6").await;
+        server.wait_for_metric("repl_http_connections 6").await;
     }
-    server.await_metric(r#"repl_http_streams_opened_total{result="full"} 10"#).await;
+    server.wait_for_metric(r#"repl_http_streams_opened_total{result="full"} 10"#).await;
     let mut check = server.connect().await;
     check.write("GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
-    check.until("alive").await;
+    check.read_until("alive").await;
 
     streams.pop();
-    server.await_metric("repl_http_streams 5").await;
-    server.await_metric("repl_http_connections 6").await;
+    server.wait_for_metric("repl_http_streams 5").await;
+    server.wait_for_metric("repl_http_connections 6").await;
     let mut stream = server.connect().await;
     stream.write(STREAM).await;
-    stream.until("event: repl.ready").await;
+    stream.read_until("event: repl.ready").await;
     server.stop().await;
 }
 
@@ -66,11 +66,11 @@ async fn idle_connections_make_room_for_new_ones() {
         for _ in 0..20 {
             let mut client = server.connect().await;
             client.write("GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
-            client.until("alive").await;
+            client.read_until("alive").await;
             idle.push(client);
             if idle.len() == 8 {
-                assert_eq!(idle.remove(0).rest().await, "", "the one that was idle for longest");
-                server.await_metric("repl_http_connections 7").await;
+                assert_eq!(idle.remove(0).read_until_closed().await, "", "the one that was idle for longest");
+                server.wait_for_metric("repl_http_connections 7").await;
             }
         }
         server.stop().await;
@@ -82,8 +82,8 @@ async fn each_address_has_a_limit_of_open_and_of_new_connections() {
     let few = Limits { connections_per_address_max: 1, limits_loopback: true, ..Limits::default() };
     let server = Server::with(few).await;
     let _first = server.connect().await;
-    assert_eq!(server.connect().await.rest().await, "");
-    server.await_metric(r#"repl_http_connections_closed_total{reason="address"} 1"#).await;
+    assert_eq!(server.connect().await.read_until_closed().await, "");
+    server.wait_for_metric(r#"repl_http_connections_closed_total{reason="address"} 1"#).await;
     server.stop().await;
 
     let server = Server::with(Limits { connection_rate_max: 1, limits_loopback: true, ..Limits::default() }).await;
@@ -92,7 +92,7 @@ async fn each_address_has_a_limit_of_open_and_of_new_connections() {
             server.connect().await;
         }
     };
-    timeout(SOON, refused).await.expect("more than ten in ten seconds");
+    timeout(WAIT_TIMEOUT, refused).await.expect("more than ten in ten seconds");
     server.stop().await;
 
     // By default, these limits don't apply to loopback.
@@ -100,7 +100,7 @@ async fn each_address_has_a_limit_of_open_and_of_new_connections() {
     let mut clients = [server.connect().await, server.connect().await];
     for client in &mut clients {
         client.write("GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
-        client.until("alive").await;
+        client.read_until("alive").await;
     }
     server.stop().await;
 }

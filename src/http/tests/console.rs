@@ -9,7 +9,7 @@ async fn status_stream(api: &Api, token: Option<&str>) -> axum::response::Respon
     if let Some(token) = token {
         request.headers_mut().insert("authorization", format!("Bearer {token}").parse().expect("a value"));
     }
-    api.answer(request).await
+    api.handle(request).await
 }
 
 async fn sample(body: &mut Body) -> Value {
@@ -19,21 +19,21 @@ async fn sample(body: &mut Body) -> Value {
 }
 
 async fn csp(api: &Api) -> String {
-    let page = api.answer(request(Method::GET, "/console", "")).await;
+    let page = api.handle(request(Method::GET, "/console", "")).await;
     assert_eq!(page.status(), StatusCode::OK);
     let header = page.headers().get("content-security-policy").expect("a policy");
     header.to_str().expect("ASCII").to_owned()
 }
 
 #[tokio::test]
-async fn the_address_of_a_node_is_a_page_for_browsers_and_leads_others_to_the_console() {
+async fn the_root_serves_html_to_browsers_and_redirects_other_clients() {
     let (api, mut browser) = (Api::start().await, request(Method::GET, "/", ""));
     browser.headers_mut().insert("accept", "text/html,*/*;q=0.8".parse().expect("a value"));
-    let page = api.answer(browser).await;
+    let page = api.handle(browser).await;
     assert!(page.status() == StatusCode::OK && page.headers().contains_key("content-security-policy"));
-    let answer = api.answer(request(Method::GET, "/", "")).await;
-    assert_eq!(answer.status(), StatusCode::SEE_OTHER);
-    assert_eq!(answer.headers().get("location").map(|location| location.as_bytes()), Some(&b"console"[..]));
+    let response = api.handle(request(Method::GET, "/", "")).await;
+    assert_eq!(response.status(), StatusCode::SEE_OTHER);
+    assert_eq!(response.headers().get("location").map(|location| location.as_bytes()), Some(&b"console"[..]));
 }
 
 #[tokio::test]
@@ -46,7 +46,7 @@ async fn each_file_has_its_media_type_and_no_other_file_is_served() {
         ("/console/console.js", "text/javascript; charset=utf-8"),
         ("/console/icon.svg", "image/svg+xml"),
     ] {
-        let file = api.answer(request(Method::GET, path, "")).await;
+        let file = api.handle(request(Method::GET, path, "")).await;
         let header = |name| file.headers().get(name).and_then(|value| value.to_str().ok());
         assert_eq!(header("content-type"), Some(kind), "{path}");
         assert_eq!(header("x-content-type-options"), Some("nosniff"), "{path}");
@@ -62,7 +62,7 @@ async fn each_file_has_its_media_type_and_no_other_file_is_served() {
 async fn the_links_of_the_page_are_relative_to_its_url() {
     let api = Api::start().await;
     for (path, link) in [("/console", "\"./console/console.js\""), ("/console/", "\"../console/console.js\"")] {
-        let page = api.answer(request(Method::GET, path, "")).await.into_body().collect().await.expect("a page");
+        let page = api.handle(request(Method::GET, path, "")).await.into_body().collect().await.expect("a page");
         let html = String::from_utf8(page.to_bytes().to_vec()).expect("UTF-8");
         assert!(html.contains(link) && !html.contains("\"/"), "{path}: {html}");
     }
@@ -109,7 +109,7 @@ async fn the_status_stream_is_for_operators_and_ends_when_their_token_is_revoked
     sample(&mut body).await;
     let revoked = api.send_as(&operator, json(Method::POST, "/revocations", r#"{"subject":"ada"}"#)).await;
     assert_eq!(revoked.status, StatusCode::NO_CONTENT);
-    timeout(SOON, body.collect()).await.expect("an end soon").expect("no error");
+    timeout(WAIT_TIMEOUT, body.collect()).await.expect("the stream ends in time").expect("no error");
 }
 
 #[tokio::test]
@@ -119,5 +119,5 @@ async fn the_status_stream_ends_when_the_node_stops() {
     let mut body = status_stream(&Api::new(app), None).await.into_body();
     sample(&mut body).await;
     stop.cancel();
-    timeout(SOON, body.collect()).await.expect("an end soon").expect("no error");
+    timeout(WAIT_TIMEOUT, body.collect()).await.expect("the stream ends in time").expect("no error");
 }

@@ -51,7 +51,7 @@ fn fuzz_queries() {
         "after=00000000-7&before=00000000-9&limit=1000&reverse=true",
         "prefix=a%20b%2f&after=%C3%A4&limit=7",
     ];
-    // A parameter of two bytes takes two strings, and each query is parsed three times.
+    // Even a two-byte parameter allocates two strings, and each query is parsed three times.
     Target { allocated_max: (64 * 1024, 256), ..Target::new("queries", corpus(&texts)) }.run(|input| {
         let query = String::from_utf8_lossy(input);
         read_query::<(SelectionQuery, StreamQuery)>(&query);
@@ -70,6 +70,7 @@ fn fuzz_bodies() {
         r#"{"value":{"a":[1,-2.5e3,null,"\ud83d\ude00"]},"type":"paid","headers":{"a":"b"},"key":"k"}"#,
         "{\"value\":1}\n{\"value\":[[[[]]]],\"key\":\"x\"}\n",
         r#"{"name":"orders:1","retention":{"maxMessages":5,"maxBytes":100,"maxAgeSeconds":60},"presence":true}"#,
+        // A request for a stream ticket (a short-lived URL credential).
         r#"{"topics":["a"],"match":["b:*"],"lifeSeconds":60}"#,
         r#"{"token":"t"}"#,
     ];
@@ -94,20 +95,21 @@ fn fuzz_heads() {
     let server = runtime.block_on(Server::with(crate::http::Limits::default()));
     // `cost`: one input takes as long as 100 of a cheap fuzz target.
     Target { cost: 100, ..Target::new("requests over a socket", corpus(&texts)) }.run(|input| {
-        let answer = runtime.block_on(async {
+        let response = runtime.block_on(async {
             let socket = TcpSocket::new_v4().expect("a socket");
             // Without this, connections in TIME_WAIT would use up all ports.
             socket.set_zero_linger().expect("a reset at the end");
             let mut socket = socket.connect(server.address).await.expect("a connection");
             let _ = socket.write_all(input).await;
             let _ = socket.shutdown().await;
-            let mut answer = Vec::new();
+            let mut response = Vec::new();
             // A stream doesn't end.
-            let read =
-                async { while socket.read_buf(&mut answer).await.is_ok_and(|count| count > 0) && answer.len() < 64 {} };
-            timeout(SOON, read).await.expect("an answer, or an end");
-            answer
+            let read = async {
+                while socket.read_buf(&mut response).await.is_ok_and(|count| count > 0) && response.len() < 64 {}
+            };
+            timeout(WAIT_TIMEOUT, read).await.expect("a response or EOF");
+            response
         });
-        assert!(!answer.starts_with(b"HTTP/1.1 500"), "{}", answer.escape_ascii());
+        assert!(!response.starts_with(b"HTTP/1.1 500"), "{}", response.escape_ascii());
     });
 }

@@ -12,7 +12,7 @@ async fn with_values(values: std::ops::RangeInclusive<u32>) -> Api {
     api
 }
 
-fn values(page: &Answer) -> Vec<u64> {
+fn values(page: &TestResponse) -> Vec<u64> {
     let messages = page.at("/messages");
     messages.as_array().expect("messages").iter().filter_map(|message| message["value"].as_u64()).collect()
 }
@@ -55,13 +55,13 @@ async fn a_page_can_start_and_end_at_any_cursor() {
 }
 
 #[tokio::test]
-async fn a_cursor_of_another_history_is_a_problem() {
+async fn a_cursor_from_another_epoch_is_rejected() {
     let api = with_values(1..=1).await;
     for parameter in ["after", "before"] {
-        let answer = api.get(&format!("/topics/t/messages?{parameter}=zzzzzzzz-1")).await;
-        assert_eq!((answer.status.as_u16(), answer.code().as_str()), (410, "foreign-cursor"));
-        let answer = api.get(&format!("/topics/t/messages?{parameter}=1")).await;
-        assert_eq!(answer.code(), "invalid-cursor");
+        let response = api.get(&format!("/topics/t/messages?{parameter}=zzzzzzzz-1")).await;
+        assert_eq!((response.status.as_u16(), response.code().as_str()), (410, "foreign-cursor"));
+        let response = api.get(&format!("/topics/t/messages?{parameter}=1")).await;
+        assert_eq!(response.code(), "invalid-cursor");
     }
 }
 
@@ -76,7 +76,7 @@ async fn a_page_of_large_messages_ends_early() {
     assert!(first.body.len() <= 4 * 1024 * 1024 + 64, "{} bytes", first.body.len());
     let next = first.at("/next").as_str().expect("a next page").to_owned();
     let second = api.get(&format!("/topics/t/messages?limit=1000&after={next}")).await;
-    let count = |page: &Answer| page.at("/messages").as_array().map_or(0, Vec::len);
+    let count = |page: &TestResponse| page.at("/messages").as_array().map_or(0, Vec::len);
     assert_eq!((count(&first) + count(&second), second.at("/next")), (120, Value::Null));
 }
 

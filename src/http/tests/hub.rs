@@ -52,7 +52,7 @@ impl Api {
     async fn post_update(&self, token: &str, form: &str) -> Response {
         let request = Request::post(PATH).header("content-type", "application/x-www-form-urlencoded");
         let request = request.header("authorization", format!("Bearer {token}"));
-        self.answer(request.body(form.to_owned().into()).expect("a request")).await
+        self.handle(request.body(form.to_owned().into()).expect("a request")).await
     }
 
     /// Publishes an update, and returns its id.
@@ -66,7 +66,7 @@ impl Api {
     async fn hub_stream(&self, query: &str, cookie: Option<&str>) -> Response {
         let cookie = cookie.map(|token| format!("mercureAuthorization={token}")).unwrap_or_default();
         let request = Request::get(format!("{PATH}?topic=end&{query}")).header("cookie", cookie);
-        self.answer(request.body(Body::empty()).expect("a request")).await
+        self.handle(request.body(Body::empty()).expect("a request")).await
     }
 }
 
@@ -89,8 +89,7 @@ async fn private_updates_reach_only_those_who_may_read_them_live_and_from_histor
     let open =
         |query| join_all([Some(&*ada), Some(&*ada), Some(&*bob), None].map(|token| api.hub_stream(query, token)));
     let live = open("match_urlpattern=/books/:id").await;
-    // A view is a stream's selectors and read rights; a log is an in-memory buffer of events.
-    assert_eq!(api.app().node.counts().broker.logs, 3, "equal views share a log");
+    assert_eq!(api.app().node.counts().broker.logs, 3, "streams with the same filter share an event buffer");
     api.update("topic=/books/1&topic=/books/2&data=all").await;
     api.update("topic=/books/1&topic=/ada/1&private=on&data=ada").await;
     api.update("topic=/bob/1&private=on&data=unsubscribed").await;
@@ -129,6 +128,7 @@ async fn a_client_resumes_after_any_id_and_is_told_if_updates_may_be_missing() {
             assert_eq!(data(stream).await, expected, "{selectors}&{name}={id}");
         }
     }
+    // `repl=events` opts in to the broker's control events, such as the notice of missed messages.
     let with_events = data(api.hub_stream(&format!("repl=events&lastEventID={evicted}"), None).await).await;
     assert!(with_events[0].contains(r#""reason":"retention""#), "{with_events:?}");
 }
@@ -172,9 +172,9 @@ async fn tokens_of_both_versions_are_checked() {
         ("0.x", token(PUBLISHERS, "t"), [200, 200]),
         ("another topic", token(PUBLISHERS, "u"), [403, 403]),
         ("the other key", token(SUBSCRIBERS, "t"), [401, 401]),
-        ("0.x for ever", sign(PUBLISHERS, "JWT", &json!({ "mercure": all })), [401, 200]),
+        ("0.x without exp", sign(PUBLISHERS, "JWT", &json!({ "mercure": all })), [401, 200]),
         ("not yet", sign(PUBLISHERS, "JWT", &json!({ "mercure": all, "nbf": in_an_hour() })), [401, 401]),
-        ("rights of the API", sign(PUBLISHERS, "JWT", &json!({ "repl": all, "exp": in_an_hour() })), [403, 403]),
+        ("native API token", sign(PUBLISHERS, "JWT", &json!({ "repl": all, "exp": in_an_hour() })), [403, 403]),
         ("1.x", v1("at+jwt", "sub", json!(7)), [200, 200]),
         ("typ", v1("JWT", "sub", json!(7)), [401, 401]),
         ("iss", v1("at+jwt", "iss", json!("other")), [401, 401]),
@@ -209,7 +209,7 @@ async fn a_stream_with_an_expired_cookie_is_told_to_retry() {
 #[tokio::test]
 async fn nothing_but_the_hub_reaches_its_history() {
     let api = Api::with_hub(hub()).await;
-    let open = async |path| api.answer(request(Method::GET, path, "")).await.into_body();
+    let open = async |path| api.handle(request(Method::GET, path, "")).await.into_body();
     let live = open("/sse?match=**&match=*").await;
     api.update("topic=t&private=on&data=secret").await;
     api.post("/topics", r#"{"name":"visible"}"#).await;
@@ -224,6 +224,7 @@ async fn nothing_but_the_hub_reaches_its_history() {
     for path in ["/topics/$mercure", "/topics/$mercure/messages", "/sse?topic=$mercure", "/sse?match=$mercure"] {
         assert_eq!(api.get(path).await.status, 400, "{path}");
     }
+    // A ticket is a short-lived URL credential for streams.
     assert_eq!(api.post("/tickets", r#"{"topics":["$mercure"]}"#).await.status, 400);
     assert!(!api.get("/topics").await.text().contains("mercure"));
     assert_eq!(api.delete("/topics?match=**").await.status, 200);

@@ -13,11 +13,11 @@ fn targets(html: &str, root: &str) -> Vec<String> {
 }
 
 async fn page(api: &Api, path: &str) -> String {
-    let answer = api.answer(request(Method::GET, path, "")).await;
-    assert_eq!(answer.status(), StatusCode::OK, "{path}");
-    let policy = answer.headers().get("content-security-policy").expect("a policy").to_str().expect("ASCII");
+    let response = api.handle(request(Method::GET, path, "")).await;
+    assert_eq!(response.status(), StatusCode::OK, "{path}");
+    let policy = response.headers().get("content-security-policy").expect("a policy").to_str().expect("ASCII");
     assert!(policy.starts_with("default-src 'none'; style-src 'self';"), "{path}: {policy}");
-    let body = answer.into_body().collect().await.expect("a body").to_bytes();
+    let body = response.into_body().collect().await.expect("a body").to_bytes();
     String::from_utf8(body.to_vec()).expect("UTF-8")
 }
 
@@ -42,7 +42,7 @@ async fn every_page_exists_and_so_does_every_heading_that_it_links_to() {
     }
     assert_eq!(api.get("/docs/none").await.code(), "route-not-found");
     for file in ["manual.css", "manual.js", "ranking.js", "words.js"] {
-        assert_eq!(api.answer(request(Method::GET, &format!("/docs/{file}"), "")).await.status(), StatusCode::OK);
+        assert_eq!(api.handle(request(Method::GET, &format!("/docs/{file}"), "")).await.status(), StatusCode::OK);
     }
 }
 
@@ -59,8 +59,8 @@ async fn the_first_page_leads_to_every_page_of_the_menu() {
 #[tokio::test]
 async fn the_search_index_links_to_every_section() {
     let api = Api::start().await;
-    let answer = api.answer(request(Method::GET, "/docs/search.json", "")).await;
-    let body = answer.into_body().collect().await.expect("a body").to_bytes();
+    let response = api.handle(request(Method::GET, "/docs/search.json", "")).await;
+    let body = response.into_body().collect().await.expect("a body").to_bytes();
     let sections: Vec<BTreeMap<String, String>> = serde_json::from_slice(&body).expect("sections");
     for section in &sections {
         let (to, anchor) = section["url"].split_once('#').expect("an anchor");
@@ -78,9 +78,9 @@ async fn every_code_redirects_to_its_explanation() {
     let api = Api::start().await;
     let problems = page(&api, "/docs/problems").await;
     for code in Code::ALL.iter().map(|code| code.as_str()) {
-        let answer = api.answer(request(Method::GET, &format!("/problems/{code}"), "")).await;
-        assert_eq!(answer.status(), StatusCode::SEE_OTHER);
-        assert_eq!(answer.headers()["location"], format!("../docs/problems#{code}"));
+        let response = api.handle(request(Method::GET, &format!("/problems/{code}"), "")).await;
+        assert_eq!(response.status(), StatusCode::SEE_OTHER);
+        assert_eq!(response.headers()["location"], format!("../docs/problems#{code}"));
         assert!(problems.contains(&format!("<h2 id=\"{code}\">")), "{code}");
     }
     assert_eq!(api.get("/problems/none").await.code(), "route-not-found");

@@ -1,20 +1,20 @@
 //! Tests of the API: most without a listener.
 
 mod access;
-mod anything;
 mod browser;
 mod connections;
 mod console;
-mod description;
 mod fuzz;
 mod history;
 mod hub;
 mod manual;
+mod openapi;
 mod policies;
 mod popular_topics;
 mod presence;
 mod problems;
 mod publish;
+mod random_requests;
 mod sockets;
 mod streams;
 mod tickets;
@@ -43,7 +43,7 @@ use crate::state::{DedupWindow, Quotas};
 use crate::trace::Tracer;
 
 /// How long a test waits for something that must happen.
-const SOON: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A timeout that has to expire in real time. Longer than a busy machine may pause.
 const SHORT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -79,7 +79,7 @@ async fn node() -> Node {
         std::future::pending::<()>().await;
         drop(dir);
     });
-    assert!(node.wait_until_serving().await, "it serves");
+    assert!(node.wait_until_serving().await, "the node is ready");
     node
 }
 
@@ -108,36 +108,36 @@ impl Api {
         api
     }
 
-    /// Sends a request, and checks the answer against the OpenAPI document.
-    async fn send(&self, request: Request<Body>) -> Answer {
+    /// Sends a request, and checks the response against the OpenAPI document.
+    async fn send(&self, request: Request<Body>) -> TestResponse {
         let uri = self.reencoded_uri(request.uri()).unwrap_or_else(|| request.uri().clone());
         let (method, path) = (request.method().clone(), uri.path().to_owned());
-        let response = self.answer(request).await;
+        let response = self.handle(request).await;
         let (head, body) = response.into_parts();
         let streams = head.headers.get("content-type").is_some_and(|kind| kind.as_bytes().starts_with(b"text/event"));
         let body = if streams { Bytes::new() } else { body.collect().await.expect("a body").to_bytes() };
-        let answer = Answer { status: head.status, headers: head.headers, body };
-        description::check(&method, &path, &answer);
-        answer
+        let response = TestResponse { status: head.status, headers: head.headers, body };
+        openapi::check(&method, &path, &response);
+        response
     }
 
-    async fn get(&self, path: &str) -> Answer {
+    async fn get(&self, path: &str) -> TestResponse {
         self.send(request(Method::GET, path, "")).await
     }
 
-    async fn delete(&self, path: &str) -> Answer {
+    async fn delete(&self, path: &str) -> TestResponse {
         self.send(request(Method::DELETE, path, "")).await
     }
 
-    async fn post(&self, path: &str, body: impl Into<Body>) -> Answer {
+    async fn post(&self, path: &str, body: impl Into<Body>) -> TestResponse {
         self.send(json(Method::POST, path, body)).await
     }
 
-    async fn put(&self, path: &str, body: impl Into<Body>) -> Answer {
+    async fn put(&self, path: &str, body: impl Into<Body>) -> TestResponse {
         self.send(json(Method::PUT, path, body)).await
     }
 
-    async fn patch(&self, path: &str, body: impl Into<Body>) -> Answer {
+    async fn patch(&self, path: &str, body: impl Into<Body>) -> TestResponse {
         self.send(json(Method::PATCH, path, body)).await
     }
 
@@ -147,7 +147,7 @@ impl Api {
         assert!(page.text().lines().any(|found| found == line), "{line} in\n{}", page.text());
     }
 
-    async fn post_lines(&self, path: &str, body: impl Into<Body>) -> Answer {
+    async fn post_lines(&self, path: &str, body: impl Into<Body>) -> TestResponse {
         let mut request = request(Method::POST, path, body);
         request.headers_mut().insert("content-type", "application/x-ndjson".parse().expect("a value"));
         self.send(request).await
@@ -173,15 +173,15 @@ fn remote(address: [u8; 4]) -> Remote {
     Remote { address: (address, 7).into(), rate_limit_ip: Some(ClientIp::from(IpAddr::from(address))) }
 }
 
-/// An answer. The body of a stream is left out.
+/// A response. The body of a stream is left out.
 #[derive(Debug)]
-struct Answer {
+struct TestResponse {
     status: StatusCode,
     headers: HeaderMap,
     body: Bytes,
 }
 
-impl Answer {
+impl TestResponse {
     fn header(&self, name: &str) -> &str {
         self.headers.get(name).map_or("", |value| value.to_str().expect("ASCII"))
     }
@@ -210,6 +210,6 @@ impl Answer {
 
 /// The next bytes of a stream.
 async fn next(body: &mut Body) -> String {
-    let frame = timeout(SOON, body.frame()).await.expect("bytes soon").expect("no end").expect("no error");
+    let frame = timeout(WAIT_TIMEOUT, body.frame()).await.expect("bytes in time").expect("no end").expect("no error");
     String::from_utf8(frame.into_data().expect("data").to_vec()).expect("UTF-8")
 }

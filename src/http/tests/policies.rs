@@ -8,7 +8,7 @@ use super::*;
 async fn a_policy_is_created_replaced_listed_and_deleted() {
     let api = Api::start().await;
     let path = "/policies/orders%3A*";
-    for (answer, code) in [
+    for (response, code) in [
         (api.get(path).await, "policy-not-found"),
         (api.delete(path).await, "policy-not-found"),
         (api.put("/policies/a*", "{}").await, "invalid-pattern"),
@@ -16,7 +16,7 @@ async fn a_policy_is_created_replaced_listed_and_deleted() {
         (api.put(path, r#"{"expireAfterSeconds":0}"#).await, "invalid-body"),
         (api.put(path, r#"{"expireAfter":60}"#).await, "invalid-body"),
     ] {
-        assert_eq!(answer.code(), code, "{}", answer.text());
+        assert_eq!(response.code(), code, "{}", response.text());
     }
     assert_eq!(api.get("/policies").await.json(), json!({ "policies": [] }));
 
@@ -50,7 +50,7 @@ async fn a_publish_creates_topics_where_a_policy_says_so() {
 #[tokio::test]
 async fn the_expiry_of_a_topic_can_be_set_and_changed() {
     let api = Api::start().await;
-    let expiry = |answer: &Answer| answer.json().get("expireAfterSeconds").cloned();
+    let expiry = |response: &TestResponse| response.json().get("expireAfterSeconds").cloned();
     let created = api.post("/topics", r#"{"name":"orders","expireAfterSeconds":3600}"#).await;
     assert_eq!(expiry(&created), Some(json!(3600)));
     assert_eq!(api.post("/topics", r#"{"name":"orders","expireAfterSeconds":null}"#).await.code(), "topic-exists");

@@ -19,12 +19,12 @@ async fn subscribed() -> (Server, Vec<Client>) {
     for _ in 0..SUBSCRIBERS_MIN {
         let mut client = server.connect().await;
         client.write("GET /topics/t/sse?format=value HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
-        client.until("event: repl.ready").await;
+        client.read_until("event: repl.ready").await;
         clients.push(client);
     }
     server.api.post("/topics/t", r#"{"value":"first"}"#).await;
     for client in &mut clients {
-        client.until("first\"\n\n\r\n").await;
+        client.read_until("first\"\n\n\r\n").await;
     }
     (server, clients)
 }
@@ -50,9 +50,10 @@ fn values(body: &str) -> Vec<String> {
 async fn all_streams_end_with_their_topic() {
     let (server, clients) = subscribed().await;
     server.api.post("/topics/t", r#"{"value":"second"}"#).await;
+    // `end` closes the topic.
     server.api.post("/topics/t", r#"{"value":"last","end":true}"#).await;
     for mut client in clients {
-        assert_eq!(values(&client.rest().await), ["second", "last"]);
+        assert_eq!(values(&client.read_until_closed().await), ["second", "last"]);
     }
 }
 
@@ -65,13 +66,13 @@ async fn clients_that_pause_get_every_byte_once() {
         server.api.post("/topics/t", format!(r#"{{"value":"{value}","end":{}}}"#, number == 299)).await;
     }
     for mut client in clients {
-        assert!(values(&client.rest().await) == published);
+        assert!(values(&client.read_until_closed().await) == published);
     }
 }
 
 /// Counts the chunks that it accepts.
 impl Sink for watch::Sender<usize> {
-    fn try_send(&self, _: &Chunk, _: Position, _: Instant) -> bool {
+    fn try_send(&self, _: &Chunk, _offset: Position, _: Instant) -> bool {
         self.send_modify(|count| *count += 1);
         true
     }
@@ -81,14 +82,14 @@ impl Sink for watch::Sender<usize> {
 async fn nothing_is_sent_after_a_revocation_even_before_the_stream_notices_it() {
     let (server, mut clients) = subscribed().await;
     let (node, expires_at) = (&server.api.app().node, Timestamp::from_millis(4_000_000_000_000));
-    let bearer = TokenIdentity { token: Some("stolen".to_owned()), ..TokenIdentity::default() };
+    let identity = TokenIdentity { token: Some("stolen".to_owned()), ..TokenIdentity::default() };
     let request = StreamRequest {
         selection: Selection { topics: [TopicName::parse("t").expect("a name")].into(), ..Selection::default() },
         format: PayloadFormat::Value,
         start: Start::Now,
         tail: None,
-        // The credential, with whose expiry or revocation the stream ends.
-        lease: Some(StreamAuth { bearer, expires_at }),
+        // The stream ends when this credential expires or is revoked.
+        lease: Some(StreamAuth { bearer: identity, expires_at }),
         // No user to mark as present.
         reader: None,
         watched: PresenceTargets::default(),
@@ -98,7 +99,7 @@ async fn nothing_is_sent_after_a_revocation_even_before_the_stream_notices_it() 
     let mut stream = node.stream(request).expect("a stream");
     let mut publish = async |value: &str| {
         server.api.post("/topics/t", format!(r#"{{"value":"{value}"}}"#)).await;
-        clients[0].until(value).await;
+        clients[0].read_until(value).await;
     };
     stream.next().await.expect("repl.ready");
     publish("second").await;
@@ -110,7 +111,7 @@ async fn nothing_is_sent_after_a_revocation_even_before_the_stream_notices_it() 
     assert!(poll!(&mut next).is_pending());
     publish("third").await;
     assert_eq!(*sent.borrow(), 1);
-    node.revoke(RevocationTarget::Token("stolen".to_owned()), expires_at, Instant::now() + SOON)
+    node.revoke(RevocationTarget::Token("stolen".to_owned()), expires_at, Instant::now() + WAIT_TIMEOUT)
         .await
         .expect("revoked");
     publish("secret").await;

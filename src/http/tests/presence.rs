@@ -9,14 +9,14 @@ use crate::domain::{JsonText, MemberData};
 
 /// Opens a stream, and reads it until it is live.
 async fn open(api: &Api, path: &str) -> (Body, String) {
-    let response = api.answer(request(Method::GET, path, "")).await;
+    let response = api.handle(request(Method::GET, path, "")).await;
     assert_eq!(response.status(), StatusCode::OK, "{path}");
     let mut body = response.into_body();
-    let text = until(&mut body, "event: repl.ready\n").await;
+    let text = read_until(&mut body, "event: repl.ready\n").await;
     (body, text)
 }
 
-async fn until(body: &mut Body, wanted: &str) -> String {
+async fn read_until(body: &mut Body, wanted: &str) -> String {
     let mut text = String::new();
     while !text.contains(wanted) {
         text.push_str(&next(body).await);
@@ -58,7 +58,7 @@ async fn watchers_get_the_members_and_then_each_change() {
     assert_eq!((&ada["user"], &ada["online"], ada.get("since")), (&json!("ada"), &json!(false), None));
 
     let (stream, _) = open(&api, "/sse?topic=room&as=ada").await;
-    let text = until(&mut watcher, "\"online\":true").await;
+    let text = read_until(&mut watcher, "\"online\":true").await;
     let [change, status] = presence(&text).try_into().expect("two events");
     assert_eq!((ids(&change["joined"]), &change["left"]), (vec!["ada"], &json!([])));
     assert!(change["version"].as_u64() > roster["version"].as_u64());
@@ -67,12 +67,12 @@ async fn watchers_get_the_members_and_then_each_change() {
     // Naming the topic is enough to become a member. Later watchers see her, too.
     let (_later, text) = open(&api, "/topics/room/sse?as=bob").await;
     assert_eq!(presence(&text), Vec::<Value>::new(), "subscribers aren't watchers");
-    until(&mut watcher, "\"bob\"").await;
+    read_until(&mut watcher, "\"bob\"").await;
     let (_third, text) = open(&api, "/sse?presence=room").await;
     assert_eq!(ids(&presence(&text)[0]["members"]), ["ada", "bob"]);
 
     drop(stream);
-    let text = until(&mut watcher, "\"online\":false").await;
+    let text = read_until(&mut watcher, "\"online\":false").await;
     assert_eq!(presence(&text)[0]["left"], json!(["ada"]));
 }
 
@@ -115,9 +115,12 @@ async fn members_and_users_can_be_requested() {
     // Presence can be turned on later, and off.
     api.patch("/topics/plain", r#"{"presence":true}"#).await;
     let (mut plain, _) = open(&api, "/sse?presence=plain").await;
-    until(&mut plain, "carl x").await;
+    read_until(&mut plain, "carl x").await;
     api.patch("/topics/plain", r#"{"presence":false}"#).await;
-    assert_eq!(presence(&until(&mut plain, "\"left\":[\"ada\"").await)[0]["left"], json!(["ada", "bob", "carl x"]));
+    assert_eq!(
+        presence(&read_until(&mut plain, "\"left\":[\"ada\"").await)[0]["left"],
+        json!(["ada", "bob", "carl x"])
+    );
 }
 
 #[tokio::test]
@@ -137,9 +140,9 @@ async fn tokens_identify_members_and_decide_who_sees_them() {
 
     let mut stream = request(Method::GET, "/topics/room/sse", "");
     stream.headers_mut().insert("authorization", format!("Bearer {own}").parse().expect("a value"));
-    let _stream = api.answer(stream).await;
+    let _stream = api.handle(stream).await;
     let members = || async { api.send_as(&own, request(Method::GET, "/topics/room/presence", "")).await };
-    let page = timeout(SOON, async {
+    let page = timeout(WAIT_TIMEOUT, async {
         loop {
             let page = members().await;
             if page.at("/count") == 1 {
@@ -148,13 +151,13 @@ async fn tokens_identify_members_and_decide_who_sees_them() {
             tokio::task::yield_now().await;
         }
     });
-    let page = page.await.expect("she joins soon");
+    let page = page.await.expect("she joins in time");
     assert_eq!(
         (page.at("/members/0/id"), page.at("/members/0/data")),
         (json!("ada"), json!({"name": "Ada", "n": 1.0}))
     );
 
-    // Users may see their own presence, and with a right that of others. They see only topics that they may read.
+    // Users may see their own presence, and others' with the presence permission, but only in topics they may read.
     let ada_presence = || request(Method::GET, "/users/ada/presence", "");
     let own_presence = api.send_as(&own, ada_presence()).await;
     assert_eq!((own_presence.at("/topics/0/topic"), own_presence.at("/topics/0/nodes")), (json!("room"), Value::Null));

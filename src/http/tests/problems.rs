@@ -14,28 +14,28 @@ use crate::node::{AdminCommandError, AdminCommandRefused, HistoryError, NotReady
 use crate::state::{CodecError, Refusal};
 use crate::trace::Tracer;
 
-/// Shows an answer for each code. The rest of the page is written by `tests/it/reference`, which copies the answers.
+/// Shows a response for each code. The rest of the page is written by `tests/it/reference`, which copies the responses.
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/problems.md");
 
-/// Compares an answer with the one on the page. With `UPDATE_GOLDENFILES=1` it writes the page instead.
-fn check_golden(answer: &Answer) {
-    let mut found = format!("HTTP/1.1 {}\n", answer.status);
+/// Compares a response with the one on the page. With `UPDATE_GOLDENFILES=1` it writes the page instead.
+fn check_golden(response: &TestResponse) {
+    let mut found = format!("HTTP/1.1 {}\n", response.status);
     for name in ["content-type", "retry-after", "allow", "www-authenticate"] {
-        if answer.headers.contains_key(name) {
-            let _ = writeln!(found, "{name}: {}", answer.header(name));
+        if response.headers.contains_key(name) {
+            let _ = writeln!(found, "{name}: {}", response.header(name));
         }
     }
-    let _ = write!(found, "\n{}", answer.text());
+    let _ = write!(found, "\n{}", response.text());
 
     let is_update = std::env::var_os("UPDATE_GOLDENFILES").is_some_and(|value| value == "1");
-    let heading = format!("\n## {}\n", answer.code());
+    let heading = format!("\n## {}\n", response.code());
     let mut page = std::fs::read_to_string(PAGE).expect("the page");
     if is_update && !page.contains(&heading) {
         page += &format!("{heading}\n```text\n```\n");
     }
     let (before, section) = page.split_once(&heading).unwrap_or_else(|| panic!("{PAGE} has no section{heading}"));
-    let (text, example) = section.split_once("```text\n").expect("an answer in each section");
-    let (golden, after) = example.split_once("```\n").expect("an end of the answer");
+    let (text, example) = section.split_once("```text\n").expect("a response in each section");
+    let (golden, after) = example.split_once("```\n").expect("a closing code fence");
     if is_update {
         let page = [before, &heading, text, "```text\n", &found, "```\n", after].concat();
         std::fs::write(PAGE, page).expect("the page can be written");
@@ -44,19 +44,19 @@ fn check_golden(answer: &Answer) {
     }
 }
 
-async fn answer(problem: impl Into<Problem>) -> Answer {
+async fn traced_response(problem: impl Into<Problem>) -> TestResponse {
     let problem = problem.into();
-    Tracer::default().request(TraceContext::parse(TRACEPARENT), String::new).scope(bare_answer(problem)).await
+    Tracer::default().request(TraceContext::parse(TRACEPARENT), String::new).scope(untraced_response(problem)).await
 }
 
-/// The answer outside of a trace: to clients without TLS, and on the admin socket.
-async fn bare_answer(problem: impl Into<Problem>) -> Answer {
+/// The response outside of a trace: to clients without TLS, and on the admin socket.
+async fn untraced_response(problem: impl Into<Problem>) -> TestResponse {
     let (head, body) = problem.into().into_response().into_parts();
-    Answer { status: head.status, headers: head.headers, body: body.collect().await.expect("a body").to_bytes() }
+    TestResponse { status: head.status, headers: head.headers, body: body.collect().await.expect("a body").to_bytes() }
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_code_has_its_golden_answer() {
+async fn every_code_has_its_golden_response() {
     let api = Api::with_topics(&["t"]).await;
     api.post("/topics/t", r#"{"value":1,"key":"used"}"#).await;
     let broken = futures_util::stream::iter([Err::<Bytes, _>(io::Error::from(io::ErrorKind::ConnectionReset))]);
@@ -69,7 +69,7 @@ async fn every_code_has_its_golden_answer() {
     from_elsewhere.headers_mut().insert("origin", "https://evil.com".parse().expect("a value"));
     let mut basic = request(Method::POST, crate::mercure::PATH, "");
     basic.headers_mut().insert("authorization", "Basic eDp5".parse().expect("a value"));
-    let answers = [
+    let responses = [
         Api::with_hub(hub::hub()).await.send(basic).await,
         api.post("/topics/t", "{").await,
         api.post_lines("/topics/t", "{\"value\":1}\n{\"value\":1,\"ttl\":5}").await,
@@ -77,13 +77,14 @@ async fn every_code_has_its_golden_answer() {
         api.get("/topics/$sys").await,
         api.get("/sse?match=a:**:b").await,
         api.get(&format!("/users/{}/presence", "x".repeat(256))).await,
-        answer(WriteError::Refused(Refusal::TopicEnded)).await,
+        traced_response(WriteError::Refused(Refusal::TopicEnded)).await,
         api.get("/topics/t/presence").await,
         api.get("/sse?topic=t&after=yesterday").await,
         api.post("/topics/t", r#"{"value":1,"key":""}"#).await,
         api.get("/topics?limt=5").await,
         api.get("/topic").await,
         api.get("/topics/missing").await,
+        // Policies are default settings for new topics.
         api.get("/policies/missing").await,
         api.send(request(Method::PUT, "/topics/t", "")).await,
         api.post("/topics/t", Body::from_stream(never)).await,
@@ -94,42 +95,43 @@ async fn every_code_has_its_golden_answer() {
         api.send(misdirected).await,
         api.post_lines("/topics/t", "{\"value\":2,\"key\":\"used\"}").await,
         api.post("/topics/t?ageMs=600001", r#"{"value":1,"key":"used"}"#).await,
-        bare_answer(Problem::tls_required()).await,
-        bare_answer(Problem::head_too_large(true)).await,
-        bare_answer(Problem::head_too_large(false)).await,
+        untraced_response(Problem::tls_required()).await,
+        untraced_response(Problem::head_too_large(true)).await,
+        untraced_response(Problem::head_too_large(false)).await,
         too_fast().await,
-        answer(WriteError::Refused(Refusal::TopicsFull)).await,
-        answer(WriteError::Refused(Refusal::PoliciesFull)).await,
-        answer(WriteError::Refused(Refusal::SubjectTicketsFull)).await,
+        traced_response(WriteError::Refused(Refusal::TopicsFull)).await,
+        traced_response(WriteError::Refused(Refusal::PoliciesFull)).await,
+        // Tickets are short-lived URL credentials for streams.
+        traced_response(WriteError::Refused(Refusal::SubjectTicketsFull)).await,
         created_too_fast().await,
         with_auth.get("/topics/t").await,
         with_auth.send_as("no-token", request(Method::GET, "/topics", "")).await,
         with_auth.send_as(&access::token(&["t"], &[], &[], false), request(Method::GET, "/topics/t/sse", "")).await,
         with_auth.send(from_elsewhere).await,
-        answer(damaged()).await,
-        bare_answer(AdminCommandRefused::UnknownNode { node: NodeId::new(7) }).await,
-        bare_answer(AdminCommandRefused::LastVoter { node: NodeId::new(1) }).await,
-        bare_answer(AdminCommandRefused::QuorumAtRisk { node: NodeId::new(2), voters: 2, answering: 1 }).await,
-        bare_answer(AdminCommandRefused::VotersFull).await,
-        bare_answer(AdminCommandRefused::NotCaughtUp { node: NodeId::new(4) }).await,
-        bare_answer(AdminCommandRefused::NotVoter { node: NodeId::new(6) }).await,
-        bare_answer(AdminCommandRefused::Busy).await,
-        bare_answer(AdminCommandError::Unreachable { node: NodeId::new(3) }).await,
-        answer(WriteError::Refused(Refusal::TicketsFull)).await,
-        answer(WriteError::Refused(Refusal::RevocationsFull)).await,
-        answer(WriteError::NotUpgraded { nodes: vec![NodeId::new(2)] }).await,
-        answer(WriteError::NoLeader).await,
-        answer(NotReady::NoMajority { voters: 3, missing: [1, 3].map(NodeId::new).into() }).await,
-        answer(WriteError::Stopping).await,
-        answer(WriteError::Unknown { waited: Duration::from_secs(5) }).await,
+        traced_response(damaged()).await,
+        untraced_response(AdminCommandRefused::UnknownNode { node: NodeId::new(7) }).await,
+        untraced_response(AdminCommandRefused::LastVoter { node: NodeId::new(1) }).await,
+        untraced_response(AdminCommandRefused::QuorumAtRisk { node: NodeId::new(2), voters: 2, answering: 1 }).await,
+        untraced_response(AdminCommandRefused::VotersFull).await,
+        untraced_response(AdminCommandRefused::NotCaughtUp { node: NodeId::new(4) }).await,
+        untraced_response(AdminCommandRefused::NotVoter { node: NodeId::new(6) }).await,
+        untraced_response(AdminCommandRefused::Busy).await,
+        untraced_response(AdminCommandError::Unreachable { node: NodeId::new(3) }).await,
+        traced_response(WriteError::Refused(Refusal::TicketsFull)).await,
+        traced_response(WriteError::Refused(Refusal::RevocationsFull)).await,
+        traced_response(WriteError::NotUpgraded { nodes: vec![NodeId::new(2)] }).await,
+        traced_response(WriteError::NoLeader).await,
+        traced_response(NotReady::NoMajority { voters: 3, missing: [1, 3].map(NodeId::new).into() }).await,
+        traced_response(WriteError::Stopping).await,
+        traced_response(WriteError::Unknown { waited: Duration::from_secs(5) }).await,
     ];
-    answers.iter().for_each(check_golden);
-    let codes: BTreeSet<_> = answers.iter().map(Answer::code).collect();
+    responses.iter().for_each(check_golden);
+    let codes: BTreeSet<_> = responses.iter().map(TestResponse::code).collect();
     assert_eq!(codes, Code::ALL.iter().map(|code| code.as_str().to_owned()).collect());
 }
 
-/// The answer to the eleventh message of a burst, if the limit is one per second.
-async fn too_fast() -> Answer {
+/// The response to the eleventh message of a burst, if the limit is one per second.
+async fn too_fast() -> TestResponse {
     let publish = |lines: usize| {
         let body = "{\"value\":1}\n".repeat(lines);
         let mut request = request(Method::POST, "/topics/t", body);
@@ -145,8 +147,8 @@ async fn too_fast() -> Answer {
     refused
 }
 
-/// The answer to the second new topic, if the limit is one per minute. Creating the first one again doesn't count.
-async fn created_too_fast() -> Answer {
+/// The response to the second new topic, if the limit is one per minute. Creating the first one again doesn't count.
+async fn created_too_fast() -> TestResponse {
     let create = |name: &str| {
         let mut request = json(Method::POST, "/topics", format!("{{\"name\":\"{name}\"}}"));
         request.extensions_mut().insert(remote([10, 0, 0, 1]));
@@ -168,8 +170,8 @@ fn damaged() -> HistoryError {
 #[tokio::test]
 async fn details_of_internal_errors_are_not_sent_to_clients() {
     let details = CodecError::Empty.to_string();
-    let answer = answer(damaged()).await;
-    assert!(!answer.text().contains(&details), "{}", answer.text());
+    let response = traced_response(damaged()).await;
+    assert!(!response.text().contains(&details), "{}", response.text());
 }
 
 #[tokio::test]
@@ -191,6 +193,9 @@ async fn a_path_without_a_route_and_a_method_without_a_handler_are_problems() {
             assert_eq!(api.send(request(method, path, "")).await.code(), "route-not-found", "{path}");
         }
     }
-    let answer = api.send(request(Method::PUT, "/topics/a", "")).await;
-    assert_eq!((answer.code().as_str(), answer.header("allow")), ("method-not-allowed", "GET,HEAD,POST,PATCH,DELETE"));
+    let response = api.send(request(Method::PUT, "/topics/a", "")).await;
+    assert_eq!(
+        (response.code().as_str(), response.header("allow")),
+        ("method-not-allowed", "GET,HEAD,POST,PATCH,DELETE")
+    );
 }

@@ -5,14 +5,14 @@ use serde_json::json;
 use super::*;
 
 /// Publishes with an `Idempotency-Key`.
-async fn keyed(api: &Api, key: &'static str, body: &'static str) -> Answer {
+async fn keyed(api: &Api, key: &'static str, body: &'static str) -> TestResponse {
     let mut request = json(Method::POST, "/topics/t", body);
     request.headers_mut().append("idempotency-key", key.parse().expect("a value"));
     api.send(request).await
 }
 
 #[tokio::test]
-async fn a_published_message_is_answered_as_it_is_stored() {
+async fn a_publish_returns_the_stored_message() {
     let api = Api::with_topics(&["t"]).await;
     let body = "{ \"value\" : {\"b\": 1.00, \"a\": \"\\u00e4\\/\", \"a\": 12345678901234567890123},\n \
                 \"headers\": {\"x\": \"y\"}, \"type\": \"paid\" }";
@@ -108,7 +108,7 @@ async fn a_retry_with_the_same_idempotency_key_returns_the_first_message() {
     assert_eq!(first.text(), repeat.text());
     let other = keyed(&api, "k", r#"{"value":2}"#).await;
     assert_eq!((other.status.as_u16(), other.code().as_str()), (422, "key-reused"));
-    assert_eq!(other.at("/line"), Value::Null, "one message has no lines");
+    assert_eq!(other.at("/line"), Value::Null, "only batch errors have a line number");
 
     let in_body = api.post("/topics/t", r#"{"value":{"a":1},"key":"k"}"#).await;
     assert_eq!(in_body.status, StatusCode::OK, "a key in the body is the same key");
@@ -127,10 +127,11 @@ async fn a_retry_with_the_same_idempotency_key_returns_the_first_message() {
 }
 
 #[tokio::test]
-async fn a_retry_is_refused_if_its_key_may_be_forgotten() {
+async fn a_retry_is_refused_if_its_idempotency_key_may_have_expired() {
     let api = Api::with_topics(&["t"]).await;
     let body = r#"{"value":1,"key":"k"}"#;
     assert_eq!(api.post("/topics/t", body).await.status, StatusCode::CREATED);
+    // `ageMs`: the time since the first attempt.
     assert_eq!(api.post("/topics/t?ageMs=500000", body).await.status, StatusCode::OK);
     for again in [api.post("/topics/t?ageMs=600001", body).await, api.post_lines("/topics/t?ageMs=600001", body).await]
     {
@@ -141,7 +142,7 @@ async fn a_retry_is_refused_if_its_key_may_be_forgotten() {
 }
 
 #[tokio::test]
-async fn a_batch_is_stored_whole_and_answered_line_by_line() {
+async fn a_batch_is_stored_atomically_with_a_result_per_line() {
     let api = Api::with_topics(&["t"]).await;
     let lines = "{\"value\":1,\"key\":\"a\"}\r\n{\"value\":2,\"type\":\"x\"}\n{\"value\":1,\"key\":\"a\"}\n";
     let stored = api.post_lines("/topics/t", lines).await;
@@ -171,9 +172,9 @@ async fn an_error_in_a_batch_names_its_line_and_nothing_is_stored() {
         ("{\"value\":1,\"headers\":{\"a\":1}}", 1, "invalid-body"),
         (&large, 2, "too-large"),
     ] {
-        let answer = api.post_lines("/topics/t", lines.to_owned()).await;
-        assert_eq!((answer.code().as_str(), answer.at("/line")), (code, line.into()), "{}", answer.text());
-        assert!(answer.at("/detail").as_str().is_some_and(|detail| detail.starts_with(&format!("Line {line}: "))));
+        let response = api.post_lines("/topics/t", lines.to_owned()).await;
+        assert_eq!((response.code().as_str(), response.at("/line")), (code, line.into()), "{}", response.text());
+        assert!(response.at("/detail").as_str().is_some_and(|detail| detail.starts_with(&format!("Line {line}: "))));
     }
     assert_eq!(api.get("/topics/t").await.at("/messages"), 1);
 }
@@ -206,7 +207,7 @@ async fn a_message_that_its_topic_could_not_keep_is_refused_and_evicts_nothing()
 
     let refused = api.post("/topics/small", line(101, "k")).await;
     assert_eq!((refused.code().as_str(), refused.at("/maxBytes")), ("too-large", 100.into()));
-    assert_eq!(refused.at("/line"), Value::Null, "one message has no lines");
+    assert_eq!(refused.at("/line"), Value::Null, "only batch errors have a line number");
     let refused = api.post_lines("/topics/small", format!("{}\n{}", line(10, "a"), line(101, "b"))).await;
     assert_eq!((refused.code().as_str(), refused.at("/line")), ("too-large", 2.into()));
     assert_eq!(api.get("/topics/small").await.at("/messages"), 1);
@@ -219,13 +220,13 @@ async fn a_message_that_its_topic_could_not_keep_is_refused_and_evicts_nothing()
 
 #[tokio::test]
 async fn the_last_message_ends_its_topic_and_the_stream() {
-    let api = Api::with_topics(&["answer"]).await;
-    let first = api.post("/topics/answer", r#"{"value":1}"#).await.at("/id");
-    let mut stream = api.answer(request(Method::GET, "/topics/answer/sse?after=earliest", "")).await.into_body();
+    let api = Api::with_topics(&["chat"]).await;
+    let first = api.post("/topics/chat", r#"{"value":1}"#).await.at("/id");
+    let mut stream = api.handle(request(Method::GET, "/topics/chat/sse?after=earliest", "")).await.into_body();
     for batch in ["{\"value\":2,\"end\":true}\n{\"value\":3}", "{\"value\":2,\"end\":1}"] {
-        assert_eq!(api.post_lines("/topics/answer", batch).await.code(), "invalid-body", "{batch}");
+        assert_eq!(api.post_lines("/topics/chat", batch).await.code(), "invalid-body", "{batch}");
     }
-    let last = api.post("/topics/answer", r#"{"value":2,"key":"k","end":true}"#).await;
+    let last = api.post("/topics/chat", r#"{"value":2,"key":"k","end":true}"#).await;
     assert_eq!((last.status, last.at("/end")), (StatusCode::CREATED, json!(true)));
 
     let mut text = String::new();
@@ -234,13 +235,13 @@ async fn the_last_message_ends_its_topic_and_the_stream() {
     }
     assert!(text.trim_end().ends_with(",\"end\":true}"), "{text}");
     for (after, status) in [(first, StatusCode::OK), (last.at("/id"), StatusCode::NO_CONTENT)] {
-        let path = format!("/topics/answer/sse?after={}", after.as_str().expect("a cursor"));
-        assert_eq!(api.answer(request(Method::GET, &path, "")).await.status(), status);
+        let path = format!("/topics/chat/sse?after={}", after.as_str().expect("a cursor"));
+        assert_eq!(api.handle(request(Method::GET, &path, "")).await.status(), status);
     }
 
-    assert_eq!(api.post("/topics/answer", r#"{"value":3}"#).await.code(), "topic-ended");
-    let repeated = api.post("/topics/answer", r#"{"value":2,"key":"k","end":true}"#).await;
+    assert_eq!(api.post("/topics/chat", r#"{"value":3}"#).await.code(), "topic-ended");
+    let repeated = api.post("/topics/chat", r#"{"value":2,"key":"k","end":true}"#).await;
     assert_eq!((repeated.status, repeated.json()), (StatusCode::OK, last.json()));
-    assert_eq!(api.get("/topics/answer").await.at("/ended"), true);
-    assert_eq!(api.get("/topics/answer/messages").await.at("/messages/1"), last.json());
+    assert_eq!(api.get("/topics/chat").await.at("/ended"), true);
+    assert_eq!(api.get("/topics/chat/messages").await.at("/messages/1"), last.json());
 }

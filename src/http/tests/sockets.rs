@@ -14,7 +14,7 @@ use crate::http::{Limits, StartupGate, serve};
 use crate::tls::Acceptor;
 
 /// A timeout that a test can wait for, and that a busy machine doesn't miss.
-pub(super) const SHORT: Duration = Duration::from_millis(300);
+pub(super) const TINY_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// The API on a port of its own.
 pub(super) struct Server {
@@ -30,10 +30,10 @@ impl Server {
     }
 
     pub(super) async fn with(limits: Limits) -> Self {
-        Self::secured(limits, None).await
+        Self::with_tls(limits, None).await
     }
 
-    pub(super) async fn secured(limits: Limits, tls: Option<Acceptor>) -> Self {
+    pub(super) async fn with_tls(limits: Limits, tls: Option<Acceptor>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("an address");
         let app = app(Options::default()).await;
@@ -52,20 +52,20 @@ impl Server {
         format!("http://{}{path}", self.address)
     }
 
-    /// Stops the server, which has to end soon.
+    /// Stops the server, and waits for it.
     pub(super) async fn stop(self) {
         self.stop.cancel();
-        timeout(SOON, self.task).await.expect("an end soon").expect("no panic");
+        timeout(WAIT_TIMEOUT, self.task).await.expect("the server stops in time").expect("no panic");
     }
 
     /// Waits until `/metrics` has this line.
-    pub(super) async fn await_metric(&self, metric: &str) {
+    pub(super) async fn wait_for_metric(&self, metric: &str) {
         let reached = async {
             while !self.api.get("/metrics").await.text().lines().any(|line| line == metric) {
                 tokio::task::yield_now().await;
             }
         };
-        timeout(SOON, reached).await.unwrap_or_else(|_| panic!("{metric} never came"));
+        timeout(WAIT_TIMEOUT, reached).await.unwrap_or_else(|_| panic!("{metric} never appeared"));
     }
 }
 
@@ -78,24 +78,25 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
     }
 
     /// Reads until the text has arrived.
-    pub(super) async fn until(&mut self, wanted: &str) -> String {
+    pub(super) async fn read_until(&mut self, wanted: &str) -> String {
         let (mut found, mut seen) = (Vec::new(), 0);
         while !found[seen..].windows(wanted.len()).any(|window| window == wanted.as_bytes()) {
             seen = found.len().saturating_sub(wanted.len());
-            let read = timeout(SOON, self.0.read_buf(&mut found)).await.expect("bytes soon").expect("no error");
+            let read =
+                timeout(WAIT_TIMEOUT, self.0.read_buf(&mut found)).await.expect("bytes in time").expect("no error");
             assert_ne!(read, 0, "closed before {wanted:?}");
         }
         String::from_utf8(found).expect("UTF-8")
     }
 
-    /// Reads until the server closes the connection, which has to happen soon.
-    pub(super) async fn rest(&mut self) -> String {
+    /// Reads until the server closes the connection.
+    pub(super) async fn read_until_closed(&mut self) -> String {
         let mut found = Vec::new();
         let read = async {
             // A reset counts, too: the server needn't read what it refuses.
             while self.0.read_buf(&mut found).await.is_ok_and(|read| read > 0) {}
         };
-        timeout(SOON, read).await.expect("closed soon");
+        timeout(WAIT_TIMEOUT, read).await.expect("closed in time");
         String::from_utf8_lossy(&found).into_owned()
     }
 }
@@ -106,16 +107,17 @@ async fn one_port_speaks_http_1_and_cleartext_http_2() {
     let http_1 = reqwest::Client::builder().http1_only().build().expect("a client");
     let http_2 = reqwest::Client::builder().http2_prior_knowledge().build().expect("a client");
     for (client, version) in [(&http_1, reqwest::Version::HTTP_11), (&http_2, reqwest::Version::HTTP_2)] {
-        let response = client.get(server.url("/livez")).send().await.expect("an answer");
+        let response = client.get(server.url("/livez")).send().await.expect("a response");
         assert_eq!((response.status().as_u16(), response.version()), (200, version));
     }
-    http_2.post(server.url("/topics")).json(&serde_json::json!({"name": "t"})).send().await.expect("an answer");
+    http_2.post(server.url("/topics")).json(&serde_json::json!({"name": "t"})).send().await.expect("a response");
     let streams = [&http_1, &http_2].map(|client| client.get(server.url("/topics/t/sse?format=value")).send());
     for stream in streams {
         let mut bytes = stream.await.expect("a stream").bytes_stream();
         let mut text = String::new();
         while !text.contains("event: repl.ready") {
-            let chunk = timeout(SOON, bytes.next()).await.expect("bytes soon").expect("no end").expect("no error");
+            let chunk =
+                timeout(WAIT_TIMEOUT, bytes.next()).await.expect("bytes in time").expect("no end").expect("no error");
             text.push_str(&String::from_utf8_lossy(&chunk));
         }
     }
@@ -127,7 +129,7 @@ async fn a_stream_sends_head_and_first_bytes_before_any_event() {
     let server = Server::start().await;
     let mut client = server.connect().await;
     client.write("GET /sse?topic=t HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
-    let head = client.until("retry: ").await;
+    let head = client.read_until("retry: ").await;
     let (head, body) = head.split_once("\r\n\r\n").expect("a head");
     let mut lines: Vec<_> = head.lines().filter(|line| !line.starts_with("date: ")).collect();
     lines.sort_unstable();
@@ -152,15 +154,15 @@ async fn a_stream_can_follow_other_requests_on_its_connection() {
     server.api.post("/topics", r#"{"name":"t"}"#).await;
     let mut client = server.connect().await;
     client.write("GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
-    client.until("alive").await;
-    // Pipelined: the first answer is written before the stream.
+    client.read_until("alive").await;
+    // Pipelined: the first response is written before the stream.
     client.write("GET /topics/t HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
     client.write("GET /topics/t/sse HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
-    let text = client.until("event: repl.ready").await;
-    let (first, stream) = text.split_once("}\nHTTP/1.1 200 OK\r\n").expect("two answers");
+    let text = client.read_until("event: repl.ready").await;
+    let (first, stream) = text.split_once("}\nHTTP/1.1 200 OK\r\n").expect("two responses");
     assert!(first.contains("application/json") && stream.contains("text/event-stream"), "{text}");
     server.api.post("/topics/t", r#"{"value":"published"}"#).await;
-    client.until("published").await;
+    client.read_until("published").await;
     server.stop().await;
 }
 
@@ -169,12 +171,12 @@ async fn a_stream_ends_when_its_client_disconnects_even_if_nothing_is_sent() {
     let server = Server::start().await;
     let mut client = server.connect().await;
     client.write("GET /sse?topic=t HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
-    client.until("event: repl.ready").await;
-    server.await_metric("repl_http_streams 1").await;
+    client.read_until("event: repl.ready").await;
+    server.wait_for_metric("repl_http_streams 1").await;
     drop(client);
-    server.await_metric("repl_http_streams 0").await;
-    server.await_metric("repl_http_connections 0").await;
-    server.await_metric(r#"repl_http_connections_closed_total{reason="client"} 1"#).await;
+    server.wait_for_metric("repl_http_streams 0").await;
+    server.wait_for_metric("repl_http_connections 0").await;
+    server.wait_for_metric(r#"repl_http_connections_closed_total{reason="client"} 1"#).await;
     server.stop().await;
 }
 
@@ -185,17 +187,17 @@ async fn what_a_client_sends_during_a_stream_is_ignored_up_to_a_limit() {
     let mut client = server.connect().await;
     let request = "GET /topics/t/sse HTTP/1.1\r\nHost: localhost\r\n\r\n";
     client.write(&request.repeat(2)).await;
-    client.until("event: repl.ready").await;
+    client.read_until("event: repl.ready").await;
     client.write(request).await;
     server.api.post("/topics/t", r#"{"value":"published"}"#).await;
-    let text = client.until("published").await;
+    let text = client.read_until("published").await;
     assert!(!text.contains("HTTP/1.1"), "{text}");
-    server.await_metric("repl_http_streams 1").await;
+    server.wait_for_metric("repl_http_streams 1").await;
 
     // The server may have closed before all of it is sent.
     let _ = client.0.write_all(&[b'x'; 32 * 1024]).await;
-    client.rest().await;
-    server.await_metric("repl_http_streams 0").await;
+    client.read_until_closed().await;
+    server.wait_for_metric("repl_http_streams 0").await;
     server.stop().await;
 }
 
@@ -204,14 +206,14 @@ async fn over_http_1_0_a_stream_has_no_chunks() {
     let server = Server::start().await;
     let mut client = server.connect().await;
     client.write("GET /sse?topic=t HTTP/1.0\r\nHost: localhost\r\n\r\n").await;
-    let text = client.until("event: repl.ready").await;
+    let text = client.read_until("event: repl.ready").await;
     assert!(!text.contains("chunked") && text.contains("\r\n\r\n:\nretry: "), "{text}");
     server.stop().await;
 }
 
 #[tokio::test]
 async fn a_head_that_takes_too_long_closes_the_connection_even_if_bytes_keep_coming() {
-    let server = Server::with(Limits { head_timeout: SHORT, ..Limits::default() }).await;
+    let server = Server::with(Limits { head_timeout: TINY_TIMEOUT, ..Limits::default() }).await;
     let mut silent = server.connect().await;
     let mut partial = server.connect().await;
     partial.write("GET /livez HTTP/1.1\r\nHost: local").await;
@@ -219,52 +221,54 @@ async fn a_head_that_takes_too_long_closes_the_connection_even_if_bytes_keep_com
     let trickle = async {
         trickling.write("GET /livez HTTP/1.1\r\nX: ").await;
         // Slow enough to stay below the size limit, fast enough to look alive.
-        let mut pace = interval(SHORT / 20);
+        let mut pace = interval(TINY_TIMEOUT / 20);
         while trickling.0.write_all(b"x").await.is_ok() {
             pace.tick().await;
         }
     };
-    let (silent, partial, trickled) = tokio::join!(silent.rest(), partial.rest(), timeout(SOON, trickle));
-    trickled.expect("closed soon");
+    let (silent, partial, trickled) =
+        tokio::join!(silent.read_until_closed(), partial.read_until_closed(), timeout(WAIT_TIMEOUT, trickle));
+    trickled.expect("closed in time");
     assert_eq!((silent.as_str(), partial.as_str()), ("", ""));
-    server.await_metric(r#"repl_http_connections_closed_total{reason="idle"} 3"#).await;
+    server.wait_for_metric(r#"repl_http_connections_closed_total{reason="idle"} 3"#).await;
     server.stop().await;
 }
 
 #[tokio::test]
 async fn a_connection_is_kept_between_requests_until_the_idle_timeout() {
-    let server = Server::with(Limits { idle_timeout: SHORT, ..Limits::default() }).await;
+    let server = Server::with(Limits { idle_timeout: TINY_TIMEOUT, ..Limits::default() }).await;
     let mut client = server.connect().await;
     for _ in 0..2 {
         client.write("GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
-        client.until("alive").await;
+        client.read_until("alive").await;
     }
-    client.rest().await;
-    server.await_metric(r#"repl_http_connections_closed_total{reason="idle"} 1"#).await;
+    client.read_until_closed().await;
+    server.wait_for_metric(r#"repl_http_connections_closed_total{reason="idle"} 1"#).await;
     server.stop().await;
 }
 
 #[tokio::test]
 async fn an_http_2_connection_is_closed_after_the_idle_timeout() {
-    let server = Server::with(Limits { idle_timeout: SHORT, ..Limits::default() }).await;
+    let server = Server::with(Limits { idle_timeout: TINY_TIMEOUT, ..Limits::default() }).await;
     let client = reqwest::Client::builder().http2_prior_knowledge().build().expect("a client");
-    client.get(server.url("/livez")).send().await.expect("an answer");
-    server.await_metric(r#"repl_http_connections_closed_total{reason="idle"} 1"#).await;
+    client.get(server.url("/livez")).send().await.expect("a response");
+    server.wait_for_metric(r#"repl_http_connections_closed_total{reason="idle"} 1"#).await;
     server.stop().await;
 }
 
 #[tokio::test]
 async fn an_open_stream_is_never_idle() {
-    let server = Server::with(Limits { idle_timeout: SHORT, head_timeout: SHORT, ..Limits::default() }).await;
+    let server =
+        Server::with(Limits { idle_timeout: TINY_TIMEOUT, head_timeout: TINY_TIMEOUT, ..Limits::default() }).await;
     let mut stream = server.connect().await;
     stream.write("GET /sse?topic=t HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
-    stream.until("event: repl.ready").await;
+    stream.read_until("event: repl.ready").await;
     // Once a connection without a request is closed, the stream would have timed out, too.
     let mut idle = server.connect().await;
-    idle.rest().await;
+    idle.read_until_closed().await;
     server.api.post("/topics", r#"{"name":"t"}"#).await;
     server.api.post("/topics/t", r#"{"value":"still here"}"#).await;
-    stream.until("still here").await;
+    stream.read_until("still here").await;
     server.stop().await;
 }
 
@@ -276,7 +280,7 @@ async fn a_request_head_over_64_kib_is_refused_with_advice() {
     let large = |bytes: usize| format!("X: {}\r\n", "x".repeat(bytes));
     let mut stream = server.connect().await;
     stream.write(&head(&topics(250), &large(50_000))).await;
-    stream.until("event: repl.ready").await;
+    stream.read_until("event: repl.ready").await;
 
     // Also after other requests on the same connection.
     for is_first in [true, false] {
@@ -286,18 +290,18 @@ async fn a_request_head_over_64_kib_is_refused_with_advice() {
             let mut client = server.connect().await;
             if !is_first {
                 client.write("GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
-                client.until("alive").await;
+                client.read_until("alive").await;
             }
             client.write(&head).await;
-            let answer = client.rest().await;
-            let answer = answer.rsplit_once("HTTP/1.1 ").map(|(_, answer)| answer).expect("an answer");
-            assert!(answer.starts_with(status) && answer.contains(advice), "{answer}");
+            let response = client.read_until_closed().await;
+            let response = response.rsplit_once("HTTP/1.1 ").map(|(_, response)| response).expect("a response");
+            assert!(response.starts_with(status) && response.contains(advice), "{response}");
         }
     }
     let mut client = server.connect().await;
     client.write(&head("topic=t", &(0..101).map(|n| format!("x-{n}: 1\r\n")).collect::<String>())).await;
-    assert!(client.rest().await.starts_with("HTTP/1.1 431 "));
-    server.await_metric(r#"repl_http_connections_closed_total{reason="head"} 5"#).await;
+    assert!(client.read_until_closed().await.starts_with("HTTP/1.1 431 "));
+    server.wait_for_metric(r#"repl_http_connections_closed_total{reason="head"} 5"#).await;
     server.stop().await;
 }
 
@@ -331,8 +335,8 @@ async fn a_body_whose_announced_length_is_too_large_is_refused_before_it_is_read
              Content-Length: 65537\r\nExpect: 100-continue\r\n\r\n",
         )
         .await;
-    let answer = client.until("too-large").await;
-    assert!(answer.starts_with("HTTP/1.1 413 "), "{answer}");
+    let response = client.read_until("too-large").await;
+    assert!(response.starts_with("HTTP/1.1 413 "), "{response}");
     server.stop().await;
 }
 
@@ -341,13 +345,13 @@ async fn a_health_check_without_a_host_is_answered() {
     let server = Server::start().await;
     let mut client = server.connect().await;
     client.write("GET /readyz HTTP/1.0\r\n\r\n").await;
-    let answer = client.rest().await;
-    assert!(answer.starts_with("HTTP/1.0 200 OK"), "{answer}");
+    let response = client.read_until_closed().await;
+    assert!(response.starts_with("HTTP/1.0 200 OK"), "{response}");
     server.stop().await;
 }
 
 #[tokio::test]
-async fn a_client_that_closes_its_side_still_gets_the_answer() {
+async fn a_client_that_closes_its_side_still_gets_the_response() {
     let server = Server::start().await;
     let mut client = server.connect().await;
     let body = r#"{"name":"t"}"#;
@@ -355,9 +359,9 @@ async fn a_client_that_closes_its_side_still_gets_the_answer() {
         "POST /topics HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: 12\r\n\r\n";
     client.write(&format!("{head}{body}")).await;
     client.0.shutdown().await.expect("shut down");
-    let answer = client.rest().await;
-    assert!(answer.starts_with("HTTP/1.1 201 "), "{answer}");
-    server.await_metric("repl_http_connections 0").await;
+    let response = client.read_until_closed().await;
+    assert!(response.starts_with("HTTP/1.1 201 "), "{response}");
+    server.wait_for_metric("repl_http_connections 0").await;
     server.stop().await;
 }
 
@@ -377,11 +381,11 @@ async fn only_the_connection_of_a_client_that_does_not_read_is_closed() {
     let mut clients = [server.connect().await, server.connect().await];
     for client in &mut clients {
         client.write("GET /topics/t/sse HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
-        client.until("event: repl.ready").await;
+        client.read_until("event: repl.ready").await;
     }
     let [stalled, mut reading] = clients;
-    tokio::join!(publish_too_much(&server), reading.until("the end"));
-    server.await_metric(r#"repl_http_connections_closed_total{reason="stalled"} 1"#).await;
+    tokio::join!(publish_too_much(&server), reading.read_until("the end"));
+    server.wait_for_metric(r#"repl_http_connections_closed_total{reason="stalled"} 1"#).await;
     drop(stalled);
     server.stop().await;
 }
@@ -393,7 +397,7 @@ async fn a_client_that_does_not_read_is_listed_as_slow_until_it_does() {
     let [mut stalled, mut reading] = [server.connect().await, server.connect().await];
     for client in [&mut stalled, &mut reading] {
         client.write("GET /topics/t/sse HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
-        client.until("event: repl.ready").await;
+        client.read_until("event: repl.ready").await;
     }
     // Waits until exactly these are listed as slow, and returns them.
     let await_slow = async |addresses: &[String]| {
@@ -407,31 +411,33 @@ async fn a_client_that_does_not_read_is_listed_as_slow_until_it_does() {
                 tokio::task::yield_now().await;
             }
         };
-        timeout(SOON, listed).await.unwrap_or_else(|_| panic!("never just {addresses:?}"))
+        timeout(WAIT_TIMEOUT, listed)
+            .await
+            .unwrap_or_else(|_| panic!("the list of slow streams never equalled {addresses:?}"))
     };
-    tokio::join!(publish_too_much(&server), reading.until("the end"));
+    tokio::join!(publish_too_much(&server), reading.read_until("the end"));
     let address = stalled.0.local_addr().expect("an address").to_string();
     let slow = await_slow(&[address]).await;
     assert!(slow[0]["blockedMs"].as_u64() >= Some(1_000) && slow[0]["behind"].as_u64() > Some(0), "{slow:?}");
 
-    stalled.until("the end").await;
+    stalled.read_until("the end").await;
     await_slow(&[]).await;
     server.stop().await;
 }
 
 #[tokio::test]
 async fn a_stop_ends_streams_cleanly_and_closes_idle_connections_at_once() {
-    let server = Server::with(Limits { drain_timeout: SOON * 6, ..Limits::default() }).await;
+    let server = Server::with(Limits { drain_timeout: WAIT_TIMEOUT * 6, ..Limits::default() }).await;
     let mut stream = server.connect().await;
     stream.write("GET /sse?topic=t HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
-    stream.until("event: repl.ready").await;
+    stream.read_until("event: repl.ready").await;
     let mut idle = server.connect().await;
     idle.write("GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
-    idle.until("alive").await;
+    idle.read_until("alive").await;
     let address = server.address;
     server.stop().await;
-    assert!(stream.rest().await.ends_with("0\r\n\r\n"), "the last chunk");
-    assert_eq!(idle.rest().await, "");
+    assert!(stream.read_until_closed().await.ends_with("0\r\n\r\n"), "the last chunk");
+    assert_eq!(idle.read_until_closed().await, "");
     assert!(TcpStream::connect(address).await.is_err());
 }
 
@@ -442,18 +448,18 @@ async fn a_stop_waits_for_requests_in_flight_up_to_the_drain_timeout() {
     let server = Server::start().await;
     let mut client = server.connect().await;
     client.write(HEAD).await;
-    server.await_metric("repl_http_requests_in_flight 2").await;
+    server.wait_for_metric("repl_http_requests_in_flight 2").await;
     server.stop.cancel();
     client.write(":\"t\"}").await;
-    assert!(client.rest().await.starts_with("HTTP/1.1 201 "));
+    assert!(client.read_until_closed().await.starts_with("HTTP/1.1 201 "));
     server.stop().await;
 
-    let server = Server::with(Limits { drain_timeout: SHORT, ..Limits::default() }).await;
+    let server = Server::with(Limits { drain_timeout: TINY_TIMEOUT, ..Limits::default() }).await;
     let mut client = server.connect().await;
     client.write(HEAD).await;
-    server.await_metric("repl_http_requests_in_flight 2").await;
+    server.wait_for_metric("repl_http_requests_in_flight 2").await;
     server.stop().await;
-    assert_eq!(client.rest().await, "");
+    assert_eq!(client.read_until_closed().await, "");
 }
 
 #[tokio::test]
@@ -463,8 +469,8 @@ async fn a_client_that_first_sends_all_of_a_large_body_can_read_the_refusal() {
     let body = "x".repeat(8_000_000);
     let head = "POST /topics/t HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: ";
     client.write(&format!("{head}{}\r\n\r\n{body}", body.len())).await;
-    let answer = client.rest().await;
-    assert!(answer.starts_with("HTTP/1.1 413 ") && answer.contains("too-large"), "{answer}");
+    let response = client.read_until_closed().await;
+    assert!(response.starts_with("HTTP/1.1 413 ") && response.contains("too-large"), "{response}");
     server.stop().await;
 }
 
@@ -474,12 +480,12 @@ async fn a_client_whose_body_is_not_read_is_told_that_the_connection_closes() {
     let mut client = server.connect().await;
     let head = "POST /topics HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: ";
     client.write(&format!("{head}10000000\r\n\r\n")).await;
-    let refused = client.until("\r\n\r\n").await;
+    let refused = client.read_until("\r\n\r\n").await;
     assert!(refused.starts_with("HTTP/1.1 413") && refused.contains("connection: close"), "{refused}");
 
     let mut client = server.connect().await;
     client.write(&format!("{head}2\r\n\r\n{{}}")).await;
-    let refused = client.until("\r\n\r\n").await;
+    let refused = client.read_until("\r\n\r\n").await;
     assert!(refused.starts_with("HTTP/1.1 400") && !refused.contains("connection: close"), "{refused}");
     server.stop().await;
 }

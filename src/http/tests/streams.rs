@@ -4,7 +4,7 @@ use axum::http::HeaderValue;
 
 use super::*;
 use crate::http::StreamLimit;
-use crate::http::routes::subscribe::{OpenError, answer};
+use crate::http::routes::subscribe::{OpenError, stream_response};
 use crate::node::NotReady;
 
 /// Opens a stream and checks its head and its first bytes.
@@ -13,7 +13,7 @@ async fn open(api: &Api, path: &str, last_event_id: Option<&str>) -> Body {
     if let Some(id) = last_event_id {
         request.headers_mut().insert("last-event-id", id.parse().expect("a value"));
     }
-    let response = api.answer(request).await;
+    let response = api.handle(request).await;
     check_head(&response);
     let mut body = response.into_body();
     check_preamble(&next(&mut body).await);
@@ -40,7 +40,7 @@ fn check_preamble(text: &str) {
 }
 
 /// Reads until the text has arrived.
-async fn until(body: &mut Body, wanted: &str) -> String {
+async fn read_until(body: &mut Body, wanted: &str) -> String {
     let mut text = String::new();
     while !text.contains(wanted) {
         text.push_str(&next(body).await);
@@ -53,15 +53,15 @@ async fn a_stream_starts_at_once_and_delivers_what_is_published() {
     let api = Api::with_topics(&["a", "b", "c"]).await;
     let mut one = open(&api, "/topics/a/sse", None).await;
     let mut many = open(&api, "/sse?topic=a&match=b&topic=later&format=value", None).await;
-    until(&mut one, "event: repl.ready\n").await;
-    until(&mut many, "event: repl.ready\n").await;
+    read_until(&mut one, "event: repl.ready\n").await;
+    read_until(&mut many, "event: repl.ready\n").await;
 
     let stored = api.post("/topics/a", r#"{"value":{"n":1}}"#).await;
     api.post("/topics/c", r#"{"value":"of another topic"}"#).await;
     api.post("/topics/b", r#"{"value":2,"type":"paid"}"#).await;
-    let whole = until(&mut one, "\n\n").await;
+    let whole = read_until(&mut one, "\n\n").await;
     assert!(whole.contains(&format!("data: {}\n", stored.text())), "{whole}");
-    let values = until(&mut many, "event: paid").await;
+    let values = read_until(&mut many, "event: paid").await;
     assert!(values.contains("data: {\"n\":1}\n") && !values.contains("another"), "{values}");
 }
 
@@ -75,7 +75,7 @@ async fn last_event_id_in_the_header_or_a_polyfill_parameter_overrides_after() {
     }
     let values = async |query: &str, header: Option<&str>| {
         let mut body = open(&api, &format!("/topics/t/sse?format=value{query}"), header).await;
-        let text = until(&mut body, "event: repl.ready\n").await;
+        let text = read_until(&mut body, "event: repl.ready\n").await;
         text.lines()
             .filter_map(|line| line.strip_prefix("data: \""))
             .map(|value| value.replace('"', ""))
@@ -142,14 +142,14 @@ async fn parameters_that_others_add_to_the_url_of_a_stream_are_ignored() {
 }
 
 #[tokio::test]
-async fn an_id_of_another_server_is_answered_with_a_gap_and_all_that_is_kept() {
+async fn an_id_from_another_server_gets_a_gap_and_all_retained_messages() {
     let api = Api::with_topics(&["t"]).await;
     let first = api.post("/topics/t", r#"{"value":1}"#).await.at("/id");
     for id in [&b"-1"[..], b"1", b"urn:uuid:5e94c686-2c0b-4f9b-958c-92ccc3bbb4eb", "ä".as_bytes(), b"\xff"] {
         let mut request = request(Method::GET, "/topics/t/sse?tail=5", "");
         request.headers_mut().insert("last-event-id", HeaderValue::from_bytes(id).expect("a value"));
-        let mut body = api.answer(request).await.into_body();
-        let text = until(&mut body, "event: repl.ready\n").await;
+        let mut body = api.handle(request).await.into_body();
+        let text = read_until(&mut body, "event: repl.ready\n").await;
         // `epoch`: the id is not from this cluster's history.
         let gap = format!(r#"{{"requested":"00000000-0","firstAvailable":{first},"reason":"epoch","topics":[]}}"#);
         assert!(text.contains(&gap) && text.contains("\"value\":1"), "{text}");
@@ -159,11 +159,11 @@ async fn an_id_of_another_server_is_answered_with_a_gap_and_all_that_is_kept() {
 #[tokio::test]
 async fn a_node_that_can_not_serve_now_tells_clients_to_reconnect_later() {
     let app = Arc::new(app(Options::default()).await);
-    let response = answer(&app, Err(OpenError::NotServing(NotReady::Starting.into())));
+    let response = stream_response(&app, Err(OpenError::NotServing(NotReady::Starting.into())));
     check_head(&response);
     let mut body = response.into_body();
     check_preamble(&next(&mut body).await);
-    assert!(timeout(SOON, body.frame()).await.expect("an end soon").is_none());
+    assert!(timeout(WAIT_TIMEOUT, body.frame()).await.expect("the stream ends in time").is_none());
 }
 
 #[tokio::test]
@@ -173,11 +173,11 @@ async fn a_client_with_too_many_streams_is_told_to_reconnect_later() {
     let open_from = async |address: [u8; 4]| {
         let mut request = request(Method::GET, "/sse?topic=t", "");
         request.extensions_mut().insert(remote(address));
-        let response = api.answer(request).await;
+        let response = api.handle(request).await;
         assert_eq!(response.status(), StatusCode::OK);
         let mut body = response.into_body();
         check_preamble(&next(&mut body).await);
-        let ready = timeout(SOON, body.frame()).await.expect("an event, or the end");
+        let ready = timeout(WAIT_TIMEOUT, body.frame()).await.expect("an event, or the end");
         ready.is_some().then_some(body)
     };
     let [one, two] = [open_from([10, 0, 0, 1]).await, open_from([10, 0, 0, 1]).await];
@@ -200,7 +200,7 @@ async fn a_stream_ends_at_the_replay_limit_and_the_next_one_resumes() {
         let mut body = open(&api, "/sse?topic=t&after=earliest", last_id.as_deref()).await;
         let mut text = String::new();
         while !text.contains("event: repl.ready\n")
-            && let Some(frame) = timeout(SOON, body.frame()).await.expect("bytes or an end soon")
+            && let Some(frame) = timeout(WAIT_TIMEOUT, body.frame()).await.expect("data or EOF in time")
         {
             text += std::str::from_utf8(frame.expect("no error").data_ref().expect("data")).expect("UTF-8");
         }
@@ -221,10 +221,10 @@ async fn a_stream_ends_at_the_replay_limit_and_the_next_one_resumes() {
 async fn head_has_the_headers_of_the_stream_and_no_body() {
     let api = Api::with_topics(&["t"]).await;
     for path in ["/topics/t/sse", "/sse?topic=t"] {
-        let response = api.answer(request(Method::HEAD, path, "")).await;
+        let response = api.handle(request(Method::HEAD, path, "")).await;
         check_head(&response);
         let mut body = response.into_body();
-        assert!(timeout(SOON, body.frame()).await.expect("an end soon").is_none());
+        assert!(timeout(WAIT_TIMEOUT, body.frame()).await.expect("the stream ends in time").is_none());
     }
 }
 
@@ -240,7 +240,7 @@ async fn a_gap_is_reported_if_messages_are_evicted_while_the_tail_is_read() {
     assert!(!first.contains(r#""seq":250,"#), "one page");
 
     api.patch("/topics/t", r#"{"retention":{"maxMessages":10}}"#).await;
-    let rest = until(&mut body, "event: repl.ready\n").await;
+    let rest = read_until(&mut body, "event: repl.ready\n").await;
     let (before, after) = rest.split_once("event: repl.gap\n").expect("a gap");
     assert!(!before.contains(r#""seq":"#), "before the next message");
     assert!(after.contains(r#""seq":291,"#) && !after.contains(r#""seq":290,"#), "{after}");
@@ -256,7 +256,7 @@ async fn a_tail_reports_nothing_that_happened_before_it() {
         api.post("/topics/t", format!("{{\"value\":{value}}}")).await;
     }
     let mut body = open(&api, "/sse?topic=t&topic=u&tail=5", None).await;
-    let text = until(&mut body, "event: repl.ready\n").await;
+    let text = read_until(&mut body, "event: repl.ready\n").await;
     let values: Vec<_> = text.lines().filter_map(|line| line.split_once("\"value\":")?.1.chars().next()).collect();
     assert_eq!(values, ['0', '2', '3'], "{text}");
     assert!(!text.contains("repl.gap") && !text.contains("repl.topic"), "{text}");
@@ -269,12 +269,12 @@ async fn a_stop_ends_streams_between_events_and_open_streams_are_counted() {
     let api = Api::new(app);
     let mut bodies = [open(&api, "/sse?topic=t", None).await, open(&api, "/sse?topic=t", None).await];
     for body in &mut bodies {
-        until(body, "event: repl.ready\n").await;
+        read_until(body, "event: repl.ready\n").await;
     }
     api.check_metric("repl_http_streams 2").await;
     stop.cancel();
     for body in &mut bodies {
-        assert!(timeout(SOON, body.frame()).await.expect("an end soon").is_none());
+        assert!(timeout(WAIT_TIMEOUT, body.frame()).await.expect("the stream ends in time").is_none());
     }
     drop(bodies);
     api.check_metric("repl_http_streams 0").await;
@@ -290,7 +290,7 @@ async fn operators_can_list_streams_in_pages() {
     let mut streams = Vec::new();
     for path in paths {
         let mut stream = open(&api, path, None).await;
-        until(&mut stream, "repl.ready").await;
+        read_until(&mut stream, "repl.ready").await;
         streams.push(stream);
     }
 
@@ -331,6 +331,6 @@ async fn a_stream_after_the_current_cursor_has_what_comes_next() {
     api.post("/topics/a", r#"{"value":"next"}"#).await;
     let path = format!("/sse?topic=a&topic=b:*&after={}", cursor.as_str().expect("a cursor"));
     let mut stream = open(&api, &path, None).await;
-    let text = until(&mut stream, "\"next\"").await;
+    let text = read_until(&mut stream, "\"next\"").await;
     assert!(!text.contains("before"), "{text}");
 }

@@ -5,9 +5,9 @@ use super::*;
 
 /// Creates a ticket.
 async fn ticket(api: &Api, token: &str, body: &str) -> String {
-    let answer = api.send_as(token, json(Method::POST, "/tickets", body.to_owned())).await;
-    assert_eq!(answer.status, StatusCode::CREATED, "{answer:?}");
-    answer.at("/ticket").as_str().expect("a ticket").to_owned()
+    let response = api.send_as(token, json(Method::POST, "/tickets", body.to_owned())).await;
+    assert_eq!(response.status, StatusCode::CREATED, "{response:?}");
+    response.at("/ticket").as_str().expect("a ticket").to_owned()
 }
 
 async fn revoke(api: &Api, revocation: Value) {
@@ -26,7 +26,7 @@ async fn live(api: &Api, path: &str, token: Option<&str>) -> Body {
     if let Some(token) = token {
         request.headers_mut().insert("authorization", format!("Bearer {token}").parse().expect("a value"));
     }
-    let mut body = api.answer(request).await.into_body();
+    let mut body = api.handle(request).await.into_body();
     let mut seen = String::new();
     while !seen.contains("repl.ready") {
         seen += &next(&mut body).await;
@@ -35,9 +35,9 @@ async fn live(api: &Api, path: &str, token: Option<&str>) -> Body {
 }
 
 /// Reads until the stream ends.
-async fn rest(mut stream: Body) -> String {
+async fn read_until_closed(mut stream: Body) -> String {
     let mut seen = String::new();
-    while let Some(bytes) = timeout(SOON, stream.frame()).await.expect("an end soon") {
+    while let Some(bytes) = timeout(WAIT_TIMEOUT, stream.frame()).await.expect("the stream ends in time") {
         seen += std::str::from_utf8(bytes.expect("no error").data_ref().expect("data")).expect("UTF-8");
     }
     seen
@@ -93,10 +93,10 @@ async fn a_ticket_never_allows_more_or_lives_longer_than_its_token() {
     let many = serde_json::json!({ "topics": vec!["a"; 33] }).to_string();
     assert_eq!(make(Some(&reader), &many).await.code(), "invalid-body");
     // The token expires in half a minute.
-    let answer = make(Some(&reader), r#"{"topics":["a"],"lifeSeconds":86400}"#).await;
-    let expires_at = answer.at("/expiresAt").as_str().map(crate::domain::Timestamp::parse_rfc3339);
+    let response = make(Some(&reader), r#"{"topics":["a"],"lifeSeconds":86400}"#).await;
+    let expires_at = response.at("/expiresAt").as_str().map(crate::domain::Timestamp::parse_rfc3339);
     let latest = crate::domain::Timestamp::now().plus(Duration::from_secs(30));
-    assert!(expires_at.is_some_and(|at| at.is_ok_and(|at| at <= latest)), "{answer:?}");
+    assert!(expires_at.is_some_and(|at| at.is_ok_and(|at| at <= latest)), "{response:?}");
 }
 
 #[tokio::test]
@@ -105,7 +105,7 @@ async fn a_stream_ends_when_its_ticket_expires_and_the_ticket_is_invalid() {
     let body = serde_json::json!({ "topics": ["a"], "lifeSeconds": SHORT_TIMEOUT.as_secs() }).to_string();
     let text = ticket(&api, &token(&[], &["a"], &[], false), &body).await;
     let path = format!("/sse?topic=a&ticket={text}");
-    let seen = rest(live(&api, &path, None).await).await;
+    let seen = read_until_closed(live(&api, &path, None).await).await;
     assert!(seen.ends_with("data: {\"reason\":\"expired\"}\n\n"), "{seen}");
     assert_eq!(api.get(&path).await.code(), "invalid-token");
 }
@@ -127,13 +127,13 @@ async fn revoked_tickets_and_tokens_are_refused_and_their_streams_end() {
 
     revoke(&api, serde_json::json!({ "ticket": text })).await;
     publish_as_operator(&api).await;
-    let ended = rest(first).await;
+    let ended = read_until_closed(first).await;
     assert!(ended.ends_with("data: {\"reason\":\"revoked\"}\n\n") && !ended.contains("value"), "{ended}");
     assert_eq!(api.get(&by_ticket(&text)).await.code(), "invalid-token");
 
     revoke(&api, serde_json::json!({ "subject": "ada" })).await;
     for stream in [second, third] {
-        let ended = rest(stream).await;
+        let ended = read_until_closed(stream).await;
         assert!(ended.ends_with("data: {\"reason\":\"revoked\"}\n\n"), "{ended}");
     }
     assert_eq!(api.get(&by_ticket(&other)).await.code(), "invalid-token");

@@ -15,7 +15,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use super::sockets::{Client, SHORT, Server};
+use super::sockets::{Client, Server, TINY_TIMEOUT};
 use super::*;
 use crate::http::Limits;
 use crate::tls::Acceptor;
@@ -34,7 +34,7 @@ impl TlsServer {
         let (dir, ca) = (tempfile::tempdir().expect("a directory"), TestCa::new());
         let Files { certificate, key } = ca.issue(dir.path(), "node", &["localhost"]);
         let acceptor = Acceptor::new(certificate, key).expect("a valid certificate");
-        let server = Server::secured(limits, Some(acceptor.clone())).await;
+        let server = Server::with_tls(limits, Some(acceptor.clone())).await;
         Self { server, ca, acceptor, dir }
     }
 
@@ -59,95 +59,96 @@ impl TlsServer {
     async fn stream(&self) -> Client<TlsStream<TcpStream>> {
         let mut client = self.http_1().await;
         client.write("GET /topics/t/sse?format=value HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
-        client.until("event: repl.ready").await;
+        client.read_until("event: repl.ready").await;
         client
     }
 }
 
 #[tokio::test]
 async fn a_stream_over_http_1_can_use_tls() {
-    let secured = TlsServer::start(Limits::default()).await;
-    secured.server.api.post("/topics", r#"{"name":"t"}"#).await;
-    let mut client = secured.http_1().await;
+    let tls = TlsServer::start(Limits::default()).await;
+    tls.server.api.post("/topics", r#"{"name":"t"}"#).await;
+    let mut client = tls.http_1().await;
     client.write("GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
-    client.until("alive").await;
+    client.read_until("alive").await;
     client.write("GET /topics/t/sse?format=value HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
-    client.until("connection: close").await;
-    client.until("event: repl.ready").await;
+    client.read_until("connection: close").await;
+    client.read_until("event: repl.ready").await;
     // More than one TLS record.
     let value = "x".repeat(40_000);
-    secured.server.api.post("/topics/t", format!("{{\"value\":\"{value}\"}}")).await;
-    client.until(&format!("data: \"{value}\"\n\n")).await;
-    secured.server.stop().await;
-    assert!(client.rest().await.ends_with("0\r\n\r\n"), "the last chunk");
+    tls.server.api.post("/topics/t", format!("{{\"value\":\"{value}\"}}")).await;
+    client.read_until(&format!("data: \"{value}\"\n\n")).await;
+    tls.server.stop().await;
+    assert!(client.read_until_closed().await.ends_with("0\r\n\r\n"), "the last chunk");
 }
 
 #[tokio::test]
 async fn clients_that_offer_http_2_get_it() {
-    let secured = TlsServer::start(Limits::default()).await;
-    secured.server.api.post("/topics", r#"{"name":"t"}"#).await;
-    let socket = secured.connect(&secured.ca, "h2").await.expect("a connection");
+    let tls = TlsServer::start(Limits::default()).await;
+    tls.server.api.post("/topics", r#"{"name":"t"}"#).await;
+    let socket = tls.connect(&tls.ca, "h2").await.expect("a connection");
     assert_eq!(socket.get_ref().1.alpn_protocol(), Some(b"h2".as_slice()));
     let (mut client, connection) =
         http2::handshake::<_, _, Body>(TokioExecutor::new(), TokioIo::new(socket)).await.expect("HTTP/2");
     tokio::spawn(connection);
     let request = |path: &str| Request::get(format!("https://localhost{path}")).body(Body::empty()).expect("a request");
-    let answer = client.send_request(request("/topics/t/sse")).await.expect("an answer");
-    assert_eq!((answer.status(), answer.version()), (StatusCode::OK, Version::HTTP_2));
-    let (mut stream, mut text) = (answer.into_body(), String::new());
+    let response = client.send_request(request("/topics/t/sse")).await.expect("a response");
+    assert_eq!((response.status(), response.version()), (StatusCode::OK, Version::HTTP_2));
+    let (mut stream, mut text) = (response.into_body(), String::new());
     while !text.contains("event: repl.ready") {
-        let frame = timeout(SOON, stream.frame()).await.expect("bytes soon").expect("no end").expect("no error");
+        let frame =
+            timeout(WAIT_TIMEOUT, stream.frame()).await.expect("bytes in time").expect("no end").expect("no error");
         text.push_str(&String::from_utf8_lossy(frame.data_ref().expect("bytes")));
     }
-    let answer = client.send_request(request("/livez")).await.expect("an answer on the same connection");
-    assert_eq!(answer.status(), StatusCode::OK);
-    secured.server.stop().await;
+    let response = client.send_request(request("/livez")).await.expect("a response on the same connection");
+    assert_eq!(response.status(), StatusCode::OK);
+    tls.server.stop().await;
 }
 
 #[tokio::test]
 async fn a_new_certificate_is_used_for_new_connections_and_open_streams_continue() {
-    let secured = TlsServer::start(Limits::default()).await;
-    secured.server.api.post("/topics", r#"{"name":"t"}"#).await;
-    let mut stream = secured.stream().await;
+    let tls = TlsServer::start(Limits::default()).await;
+    tls.server.api.post("/topics", r#"{"name":"t"}"#).await;
+    let mut stream = tls.stream().await;
     let other = TestCa::new();
-    assert!(secured.connect(&other, "http/1.1").await.is_err(), "not yet");
-    other.issue(secured.dir.path(), "node", &["localhost"]);
-    secured.acceptor.reload();
-    secured.connect(&other, "http/1.1").await.expect("the new certificate");
-    assert!(secured.connect(&secured.ca, "http/1.1").await.is_err(), "the old certificate");
-    secured.server.api.post("/topics/t", r#"{"value":"still here"}"#).await;
-    stream.until("still here").await;
-    secured.server.stop().await;
+    assert!(tls.connect(&other, "http/1.1").await.is_err(), "not yet");
+    other.issue(tls.dir.path(), "node", &["localhost"]);
+    tls.acceptor.reload();
+    tls.connect(&other, "http/1.1").await.expect("the new certificate");
+    assert!(tls.connect(&tls.ca, "http/1.1").await.is_err(), "the old certificate");
+    tls.server.api.post("/topics/t", r#"{"value":"still here"}"#).await;
+    stream.read_until("still here").await;
+    tls.server.stop().await;
 }
 
 #[tokio::test]
 async fn handshakes_have_a_timeout_and_a_limit() {
-    let limits = Limits { handshake_timeout: SHORT, handshakes_max: 1, ..Limits::default() };
-    let secured = TlsServer::start(limits).await;
-    let (mut silent, mut waiting) = (secured.server.connect().await, secured.server.connect().await);
-    assert_eq!((silent.rest().await, waiting.rest().await), (String::new(), String::new()));
-    secured.server.await_metric(r#"repl_http_connections_closed_total{reason="handshake"} 2"#).await;
-    secured.server.await_metric("repl_http_connections 0").await;
-    secured.server.stop().await;
+    let limits = Limits { handshake_timeout: TINY_TIMEOUT, handshakes_max: 1, ..Limits::default() };
+    let tls = TlsServer::start(limits).await;
+    let (mut silent, mut waiting) = (tls.server.connect().await, tls.server.connect().await);
+    assert_eq!((silent.read_until_closed().await, waiting.read_until_closed().await), (String::new(), String::new()));
+    tls.server.wait_for_metric(r#"repl_http_connections_closed_total{reason="handshake"} 2"#).await;
+    tls.server.wait_for_metric("repl_http_connections 0").await;
+    tls.server.stop().await;
 }
 
 #[tokio::test]
 async fn a_client_without_tls_gets_a_problem() {
-    let secured = TlsServer::start(Limits::default()).await;
-    let mut client = secured.server.connect().await;
+    let tls = TlsServer::start(Limits::default()).await;
+    let mut client = tls.server.connect().await;
     client.write("GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
-    let answer = client.rest().await;
-    assert!(answer.starts_with("HTTP/1.1 400 Bad Request\r\n") && answer.contains("tls-required"), "{answer}");
-    secured.server.stop().await;
+    let response = client.read_until_closed().await;
+    assert!(response.starts_with("HTTP/1.1 400 Bad Request\r\n") && response.contains("tls-required"), "{response}");
+    tls.server.stop().await;
 }
 
 #[tokio::test]
-async fn a_client_that_takes_no_data_over_tls_is_closed() {
+async fn a_client_that_stops_reading_over_tls_is_closed() {
     let limits = Limits { write_stall_timeout: SHORT_TIMEOUT, ..Limits::default() };
-    let secured = TlsServer::start(limits).await;
-    let server = &secured.server;
+    let tls = TlsServer::start(limits).await;
+    let server = &tls.server;
     server.api.post("/topics", r#"{"name":"t"}"#).await;
-    let (stalled, mut reading) = (secured.stream().await, secured.stream().await);
+    let (stalled, mut reading) = (tls.stream().await, tls.stream().await);
     // 14 MB: more than the kernel keeps for a connection on both sides.
     let publish = async {
         let batch = format!("{{\"value\":\"{}\"}}\n", "x".repeat(60_000)).repeat(4);
@@ -156,8 +157,8 @@ async fn a_client_that_takes_no_data_over_tls_is_closed() {
         }
         server.api.post("/topics/t", r#"{"value":"the end"}"#).await;
     };
-    tokio::join!(publish, reading.until("the end"));
-    server.await_metric(r#"repl_http_connections_closed_total{reason="stalled"} 1"#).await;
+    tokio::join!(publish, reading.read_until("the end"));
+    server.wait_for_metric(r#"repl_http_connections_closed_total{reason="stalled"} 1"#).await;
     drop(stalled);
-    secured.server.stop().await;
+    tls.server.stop().await;
 }

@@ -40,7 +40,7 @@ async fn a_topic_is_inspected_changed_and_deleted() {
 
     let deleted = api.delete("/topics/orders").await;
     assert_eq!((deleted.status, deleted.text()), (StatusCode::NO_CONTENT, ""));
-    for answer in [
+    for response in [
         api.get("/topics/orders").await,
         api.delete("/topics/orders").await,
         api.patch("/topics/orders", r#"{"retention":{}}"#).await,
@@ -48,7 +48,7 @@ async fn a_topic_is_inspected_changed_and_deleted() {
         api.get("/topics/orders/messages").await,
         api.get("/topics/orders/sse").await,
     ] {
-        assert_eq!(answer.code(), "topic-not-found");
+        assert_eq!(response.code(), "topic-not-found");
     }
 }
 
@@ -84,8 +84,8 @@ async fn many_topics_are_deleted_only_with_the_right_to_each() {
 #[tokio::test]
 async fn the_last_page_of_topics_has_no_next() {
     let api = Api::with_topics(&["a", "b:1", "b:2", "b:3", "c"]).await;
-    let names = |answer: &Answer| {
-        let topics = answer.at("/topics");
+    let names = |response: &TestResponse| {
+        let topics = response.at("/topics");
         topics
             .as_array()
             .expect("topics")
@@ -142,14 +142,14 @@ async fn an_invalid_name_is_a_problem_in_paths_queries_and_bodies() {
 #[tokio::test]
 async fn an_unknown_field_is_refused_by_name() {
     let api = Api::with_topics(&["t"]).await;
-    for answer in [
+    for response in [
         api.post("/topics", r#"{"name":"a","ttl":1}"#).await,
         api.post("/topics", r#"{"name":"a","retention":{"ttl":1}}"#).await,
         api.patch("/topics/t", r#"{"retention":{"ttl":1}}"#).await,
         api.post("/topics/t", r#"{"value":1,"ttl":1}"#).await,
     ] {
-        assert_eq!(answer.code(), "invalid-body");
-        assert!(answer.at("/detail").to_string().contains("`ttl`"), "{}", answer.text());
+        assert_eq!(response.code(), "invalid-body");
+        assert!(response.at("/detail").to_string().contains("`ttl`"), "{}", response.text());
     }
     for body in [
         r#"{}"#,
@@ -194,7 +194,7 @@ async fn operators_see_health_metrics_and_the_cluster() {
 #[tokio::test]
 async fn a_topic_with_slashes_is_found_if_a_proxy_has_decoded_them() {
     let api = Api::with_topics(&["a/b"]).await;
-    let send = async |request| api.answer(request).await.status();
+    let send = async |request| api.handle(request).await.status();
     assert_eq!(send(json(Method::POST, "/topics/a/b", r#"{"value":1}"#)).await, StatusCode::CREATED);
     assert_eq!(api.get("/topics/a%2Fb").await.at("/messages"), 1);
     for path in ["/topics/a/b", "/topics/a/b/messages?limit=1", "/topics/a/b/sse?after=earliest"] {
@@ -207,7 +207,7 @@ async fn a_topic_with_slashes_is_found_if_a_proxy_has_decoded_them() {
 #[tokio::test]
 async fn a_misspelt_path_does_not_create_a_topic_of_that_name() {
     let api = Api::with_topics(&["a/message"]).await;
-    let publish = async |path: &str| api.answer(json(Method::POST, path, r#"{"value":1}"#)).await;
+    let publish = async |path: &str| api.handle(json(Method::POST, path, r#"{"value":1}"#)).await;
     // A publish auto-creates a user's `inbox:` topic.
     for path in ["/topics/inbox:ada/publish", "/topics/inbox:ada/message"] {
         let refused = publish(path).await;

@@ -4,15 +4,15 @@ use axum::http::HeaderValue;
 
 use super::*;
 
-/// The trace id in the problem that answers a request with these `traceparent` headers.
+/// The trace id in the error response to a request with these `traceparent` headers.
 async fn trace(traceparents: &[&str]) -> String {
     let mut request = request(Method::GET, "/nowhere", "");
     request.headers_mut().remove("traceparent");
     for traceparent in traceparents {
         request.headers_mut().append("traceparent", HeaderValue::from_str(traceparent).expect("a value"));
     }
-    let answer = Api::start().await.send(request).await;
-    answer.at("/traceId").as_str().expect("a trace").to_owned()
+    let response = Api::start().await.send(request).await;
+    response.at("/traceId").as_str().expect("a trace").to_owned()
 }
 
 #[tokio::test]

@@ -14,7 +14,7 @@ use crate::http::limits::Remote;
 /// Enough for most request heads (request line and headers).
 const BUFFER_BYTES: usize = 1_024;
 
-/// Reads at least a whole head, or as much as shows that it isn't one: hyper then answers with an error.
+/// Reads at least a whole head, or as much as shows that it isn't one: hyper then responds with an error.
 ///
 /// # Errors
 /// The connection is to be closed.

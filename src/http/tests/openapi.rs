@@ -15,7 +15,7 @@ fn paths() -> impl Iterator<Item = (&'static String, &'static Value)> {
     DOCUMENT.pointer("/paths").and_then(Value::as_object).expect("paths").iter()
 }
 
-/// The description of the operation that answers a request.
+/// The description of the operation that handles a request.
 fn operation(method: &Method, path: &str) -> Option<&'static Value> {
     let matches = |template: &str| {
         let (wanted, found) = (template.split('/'), path.split('/'));
@@ -26,20 +26,20 @@ fn operation(method: &Method, path: &str) -> Option<&'static Value> {
     item.get(method.as_str().to_lowercase().replace("head", "get"))
 }
 
-/// Fails unless the document describes this answer.
-pub(super) fn check(method: &Method, path: &str, answer: &Answer) {
-    let what = format!("{method} {path}: {} {}", answer.status, String::from_utf8_lossy(&answer.body));
+/// Fails unless the document describes this response.
+pub(super) fn check(method: &Method, path: &str, response: &TestResponse) {
+    let what = format!("{method} {path}: {} {}", response.status, String::from_utf8_lossy(&response.body));
     if method == Method::OPTIONS {
         return;
     }
-    assert!(answer.header("cache-control").starts_with("no-store"), "a cache may give it to others: {what}");
-    let problem = answer.status.is_client_error() || answer.status.is_server_error();
+    assert!(response.header("cache-control").starts_with("no-store"), "a cache may give it to others: {what}");
+    let problem = response.status.is_client_error() || response.status.is_server_error();
     if problem {
-        assert_eq!(answer.header("content-type"), PROBLEM_JSON, "{what}");
-        let waits = answer.status == StatusCode::TOO_MANY_REQUESTS || answer.status.as_u16() > 500;
-        assert_eq!(answer.headers.contains_key("retry-after"), waits, "{what}");
+        assert_eq!(response.header("content-type"), PROBLEM_JSON, "{what}");
+        let waits = response.status == StatusCode::TOO_MANY_REQUESTS || response.status.as_u16() > 500;
+        assert_eq!(response.headers.contains_key("retry-after"), waits, "{what}");
     }
-    let code = if problem && method != Method::HEAD { answer.code() } else { String::new() };
+    let code = if problem && method != Method::HEAD { response.code() } else { String::new() };
     if code == Code::RouteNotFound.as_str() || code == Code::MethodNotAllowed.as_str() {
         assert!(operation(method, path).is_none(), "{what}");
         return;
@@ -48,12 +48,12 @@ pub(super) fn check(method: &Method, path: &str, answer: &Answer) {
         assert!(problem, "undocumented: {what}");
         return;
     };
-    let pointer = format!("/responses/{}", answer.status.as_u16());
-    let response = operation.pointer(&pointer).unwrap_or_else(|| panic!("undocumented status: {what}"));
+    let pointer = format!("/responses/{}", response.status.as_u16());
+    let documented = operation.pointer(&pointer).unwrap_or_else(|| panic!("undocumented status: {what}"));
     if problem && method != Method::HEAD {
-        let description = response.get("description").and_then(Value::as_str).expect("a description");
+        let description = documented.get("description").and_then(Value::as_str).expect("a description");
         assert!(description.contains(&format!("`{code}`")), "undocumented code: {what}");
-        assert_eq!(answer.at("/status"), answer.status.as_u16(), "{what}");
+        assert_eq!(response.at("/status"), response.status.as_u16(), "{what}");
     }
 }
 
@@ -72,15 +72,15 @@ async fn the_description_and_the_metrics_have_every_route() {
 
     for (path, item) in paths() {
         // No route has this method, so the router lists the ones it has.
-        let answer = api
+        let response = api
             .send(request(
                 Method::TRACE,
                 &path.replace("{topic}", "t").replace("{user}", "u").replace("{pattern}", "p"),
                 "",
             ))
             .await;
-        assert_eq!(answer.code(), "method-not-allowed", "{path}");
-        let allowed: BTreeSet<_> = answer.header("allow").split(',').filter(|method| *method != "HEAD").collect();
+        assert_eq!(response.code(), "method-not-allowed", "{path}");
+        let allowed: BTreeSet<_> = response.header("allow").split(',').filter(|method| *method != "HEAD").collect();
         let described: BTreeSet<_> = item.as_object().expect("operations").keys().map(|m| m.to_uppercase()).collect();
         assert_eq!(allowed, described.iter().map(String::as_str).collect(), "{path}");
     }
@@ -88,11 +88,11 @@ async fn the_description_and_the_metrics_have_every_route() {
 
 #[tokio::test]
 async fn the_description_is_openapi_3_1_without_dangling_references() {
-    let answer = Api::start().await.get("/openapi.json").await;
-    assert_eq!(answer.header("content-type"), "application/json");
-    assert_eq!(answer.json(), *DOCUMENT);
-    assert_eq!(answer.at("/openapi"), "3.1.0");
-    assert_eq!(answer.at("/info/version"), env!("CARGO_PKG_VERSION"));
+    let response = Api::start().await.get("/openapi.json").await;
+    assert_eq!(response.header("content-type"), "application/json");
+    assert_eq!(response.json(), *DOCUMENT);
+    assert_eq!(response.at("/openapi"), "3.1.0");
+    assert_eq!(response.at("/info/version"), env!("CARGO_PKG_VERSION"));
 
     let text = DOCUMENT.to_string();
     let references: BTreeSet<_> =
@@ -113,8 +113,8 @@ fn every_operation_has_a_unique_id_and_a_summary() {
 
 #[test]
 fn the_pattern_of_cursors_matches_the_parser() {
-    let is_read = |letter: &char| Cursor::parse(&format!("{}-0", letter.to_string().repeat(8))).is_ok();
-    let alphabet: String = ('\0'..='\x7f').filter(is_read).collect();
+    let parses = |letter: &char| Cursor::parse(&format!("{}-0", letter.to_string().repeat(8))).is_ok();
+    let alphabet: String = ('\0'..='\x7f').filter(parses).collect();
     let pattern = DOCUMENT.pointer("/components/schemas/Cursor/pattern").and_then(Value::as_str);
     assert_eq!(pattern, Some(&*format!("^[{alphabet}]{{8}}-(0|[1-9][0-9]{{0,19}})$")));
 }

@@ -1,4 +1,4 @@
-//! Random requests are answered with a success, or with an error that the OpenAPI document lists: [`Api::send`]
+//! Random requests get a success, or an error that the OpenAPI document lists: [`Api::send`]
 //! checks that.
 
 use axum::http::{HeaderName, HeaderValue, Uri};
@@ -12,9 +12,9 @@ fn check(cases: impl Strategy<Value = Request<Body>>) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let api = runtime.block_on(Api::with_topics(&["t"]));
     proptest!(|(request in cases)| {
-        let answer = runtime.block_on(async { timeout(SOON, api.send(request)).await });
-        let answer = answer.expect("an answer soon");
-        prop_assert_ne!(answer.status, StatusCode::INTERNAL_SERVER_ERROR);
+        let response = runtime.block_on(async { timeout(WAIT_TIMEOUT, api.send(request)).await });
+        let response = response.expect("a response in time");
+        prop_assert_ne!(response.status, StatusCode::INTERNAL_SERVER_ERROR);
     });
 }
 
@@ -74,7 +74,7 @@ fn with_path(method: Method, path: &str, headers: HeaderMap, body: Vec<u8>) -> O
 }
 
 #[test]
-fn any_request_is_answered() {
+fn any_request_gets_a_response() {
     let parts = (method(), path(), query(), headers(), body());
     check(parts.prop_filter_map("no URI", |(method, path, query, headers, body)| {
         with_path(method, &format!("{path}?{query}"), headers, body)
@@ -82,12 +82,12 @@ fn any_request_is_answered() {
 }
 
 #[tokio::test]
-async fn a_name_with_decoded_slashes_is_answered_as_its_route_describes() {
+async fn a_user_id_may_contain_slashes() {
     assert_eq!(Api::start().await.get("/users/a/b/presence").await.at("/id"), "a/b");
 }
 
 #[test]
-fn any_body_is_answered() {
+fn any_body_gets_a_response() {
     let routes = [(Method::POST, "/topics"), (Method::POST, "/topics/t"), (Method::PATCH, "/topics/t")];
     let kinds = ["application/json", "application/x-ndjson"];
     let parts = (proptest::sample::select(routes.to_vec()), proptest::sample::select(kinds.to_vec()), body());

@@ -23,7 +23,7 @@ const REQUESTED_MAX: usize = 1_000;
 
 /// Hashes (fingerprints) of the key ids to fetch, and of those that the last fetch didn't return.
 #[derive(Debug, Default)]
-pub(super) struct NewKeys {
+pub(super) struct JwksRefresh {
     state: Mutex<FetchState>,
     /// Notified when a fetch is requested.
     fetch_requested: Notify,
@@ -36,11 +36,11 @@ struct FetchState {
     fetched_at: Timestamp,
 }
 
-/// The keys that are looked for in one fetch.
+/// The key ids that one fetch looks for.
 #[derive(Debug, Default)]
-pub struct RequestedKeys(HashSet<Fingerprint>);
+pub struct UnknownKeyIds(HashSet<Fingerprint>);
 
-impl NewKeys {
+impl JwksRefresh {
     /// Requests a fetch for a key. Returns false instead if a recent fetch didn't find it.
     pub(super) fn request_fetch(&self, id: Fingerprint, now: Timestamp) -> bool {
         let should_fetch = self.with(|state| {
@@ -65,11 +65,11 @@ impl NewKeys {
         self.fetch_requested.notified().await;
     }
 
-    pub(super) fn begin_fetch(&self) -> RequestedKeys {
-        RequestedKeys(self.with(|state| mem::take(&mut state.requested)))
+    pub(super) fn begin_fetch(&self) -> UnknownKeyIds {
+        UnknownKeyIds(self.with(|state| mem::take(&mut state.requested)))
     }
 
-    pub(super) fn end_fetch(&self, RequestedKeys(requested): RequestedKeys, now: Timestamp) {
+    pub(super) fn end_fetch(&self, UnknownKeyIds(requested): UnknownKeyIds, now: Timestamp) {
         // This includes keys that were found, but those are never requested again.
         self.with(|state| (state.missing, state.fetched_at) = (requested, now));
     }
