@@ -3,7 +3,7 @@
 const TOKEN_KEY = 'repl.token'
 
 /** The URL of the node that served the page. It may have a path, if a proxy serves the node under a path prefix. */
-export const HOME = new URL('..', import.meta.url).href.slice(0, -1)
+export const PAGE_NODE_URL = new URL('..', import.meta.url).href.slice(0, -1)
 
 /**
  * Silence after which a stream counts as broken. Nodes send a keep-alive every 15 seconds, and a status sample
@@ -19,15 +19,15 @@ export class RefusedError extends Error {
   constructor(status, problem) {
     super(problem.detail || problem.title || `The node responded with status ${status}.`)
     this.status = status
-    /** The application can't check the browser's session now, but a token would work. */
-    this.isSessionUnverified = problem.session === true
+    /** The service that checks session cookies (forward auth) is unavailable, but a token would work. */
+    this.isAuthServiceDown = problem.session === true
   }
 }
 
 /** The node that the page talks to, and its token. */
 export const session = {
   /** The node that served the page, or another one while that is down. */
-  url: HOME,
+  url: PAGE_NODE_URL,
 
   get token() {
     return sessionStorage.getItem(TOKEN_KEY) ?? undefined
@@ -48,7 +48,7 @@ export async function request(method, path, {body, headers: more = {}} = {}) {
   const type = body === undefined ? {} : {'Content-Type': 'application/json'}
   const signal = AbortSignal.timeout(REQUEST_TIMEOUT_MS)
   const response = await fetch(session.url + path, {method, body, headers: headers({...type, ...more}), signal, cache: 'no-store'})
-    .catch((cause) => Promise.reject(new Error('The node did not answer. Check whether it has done this before you try again.', {cause})))
+    .catch((cause) => Promise.reject(new Error('The node did not respond. The request may have succeeded, so check before you retry.', {cause})))
   if (!response.ok) throw await errorOf(response)
   return response.status === 204 ? undefined : response.json()
 }

@@ -1,9 +1,9 @@
 // Charts of the last hour.
 
-import {h, set, svg, write} from './dom.js'
+import {toggleGroup, panel} from './components.js'
+import {h, setAttributes, setChildren, svg} from './dom.js'
 import {age, timeOfDay} from './format.js'
 import {STATUSES} from './health.js'
-import {toggleGroup, panel} from './parts.js'
 import {HOUR_MS} from './series.js'
 
 /**
@@ -23,7 +23,7 @@ const SPARK_POINTS = 60
 /** Intervals between the labels of an axis. */
 const AXIS_DIVISIONS = 4
 
-/** Coordinates are per cent of a picture's width and height. */
+/** Coordinates are percentages of a chart's width and height. */
 const CANVAS = {viewBox: '0 0 100 100', preserveAspectRatio: 'none', 'aria-hidden': 'true'}
 
 /** Shared by all views. */
@@ -55,7 +55,7 @@ export function chart(title, lines, format) {
   /** The time at the pointer. */
   let pointerTime
   const legend = h('p', {class: 'legend'})
-  const picture = svg('svg', CANVAS)
+  const canvas = svg('svg', CANVAS)
   const [values, times, cursor] = ['values', 'times', 'cursor'].map((name) => h('div', {class: name, 'aria-hidden': 'true'}))
   const plot = h('div', {
     class: 'plot', role: 'slider', tabindex: '0', 'aria-label': `Time in the chart: ${title}`, 'aria-valuenow': 100,
@@ -68,28 +68,28 @@ export function chart(title, lines, format) {
       event.preventDefault()
       point(Math.max(frame.start, Math.min(frame.end, (pointerTime ?? frame.end) + steps * frame.intervalMs)))
     },
-  }, values, picture, times, cursor)
+  }, values, canvas, times, cursor)
 
   function point(time) {
     if (!frame) return
     pointerTime = time
     const distance = ({at}) => Math.abs(at - time)
     const nearest = time && frame.points.toSorted((one, other) => distance(one) - distance(other))[0]
-    write(legend, ...lines.map(({metric, name = '', colour}) =>
+    setChildren(legend, ...lines.map(({metric, name = '', colour}) =>
       h('span', {class: colour}, `${name} `, h('strong', {}, format((nearest ?? frame.load)[metric])), ' ')))
     const x = nearest ? frame.x(nearest.at) : 100
-    set(cursor, {hidden: !nearest, '--x': `${x}%`})
-    write(cursor, nearest && h('span', {}, timeOfDay(nearest.at)))
-    set(plot, {'aria-valuenow': x, 'aria-valuetext': nearest ? `${timeOfDay(nearest.at)}: ${legend.textContent}` : 'now'})
+    setAttributes(cursor, {hidden: !nearest, '--x': `${x}%`})
+    setChildren(cursor, nearest && h('span', {}, timeOfDay(nearest.at)))
+    setAttributes(plot, {'aria-valuenow': x, 'aria-valuetext': nearest ? `${timeOfDay(nearest.at)}: ${legend.textContent}` : 'now'})
   }
 
   function draw(newest) {
     frame = newest
     const step = roundUp(highest(frame, lines) / AXIS_DIVISIONS)
-    write(values, ...Array.from({length: AXIS_DIVISIONS + 1}, (_, n) => h('span', {}, n ? format(n * step) : '0')))
+    setChildren(values, ...Array.from({length: AXIS_DIVISIONS + 1}, (_, n) => h('span', {}, n ? format(n * step) : '0')))
     if (frame.points.some((point) => lines.some(({metric}) => point[metric] > AXIS_DIVISIONS * step))) values.lastChild.prepend('≥ ')
-    write(times, ...ticks(frame))
-    write(picture, ...bands(frame), ...lines.map((line) => curve(frame, line, AXIS_DIVISIONS * step)))
+    setChildren(times, ...ticks(frame))
+    setChildren(canvas, ...bands(frame), ...lines.map((line) => curve(frame, line, AXIS_DIVISIONS * step)))
     point(pointerTime)
   }
 
@@ -101,22 +101,22 @@ export function sparkline(line) {
   const element = svg('svg', {class: 'spark', ...CANVAS})
   function draw(fullFrame) {
     const frame = averaged(fullFrame, line)
-    write(element, curve(frame, line, 1.1 * highest(frame, [line]) || 1))
+    setChildren(element, curve(frame, line, 1.1 * highest(frame, [line]) || 1))
   }
   return {element, draw}
 }
 
 /** The health over time, as a strip to put below a chart. */
 export function timeline() {
-  const [picture, legend] = [svg('svg', CANVAS), h('p', {class: 'legend'})]
+  const [canvas, legend] = [svg('svg', CANVAS), h('p', {class: 'legend'})]
   function draw(frame) {
-    write(picture, ...bands(frame))
-    write(legend, ...Object.entries(STATUSES).map(([status, {label}]) => {
+    setChildren(canvas, ...bands(frame))
+    setChildren(legend, ...Object.entries(STATUSES).map(([status, {label}]) => {
       const seconds = (frame.points.filter((point) => point.status === status).length * frame.intervalMs) / 1000
       return seconds && h('span', {class: status}, `${label} `, h('strong', {}, age(seconds)))
     }))
   }
-  return {element: h('div', {class: 'timeline'}, picture, legend), draw}
+  return {element: h('div', {class: 'timeline'}, canvas, legend), draw}
 }
 
 /** The points in the chosen range. A shorter history is stretched to the full width, which spans at least a minute. */

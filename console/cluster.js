@@ -1,12 +1,12 @@
 // The first view: cluster-wide metrics, the nodes, and recent events.
 
 import {chart, sparkline, timeRange, timeline} from './chart.js'
-import {Rows, h, write} from './dom.js'
+import {badge, heading, panel, withInlineCode, tile} from './components.js'
+import {Rows, h, setChildren} from './dom.js'
 import {age, bytes, count, duration, inLocalTime, dateTime, plural, rate} from './format.js'
 import {statusIcon} from './health.js'
-import {isUp, map, nodeLabel} from './map.js'
-import {badge, heading, panel, withInlineCode, tile} from './parts.js'
 import {table} from './table.js'
+import {isUp, nodeLabel, topologyDiagram} from './topology.js'
 
 /** Nodes exchange their applied offsets once a second. Messages published within this time don't count as lag. */
 const STATUS_DELAY_SECONDS = 2
@@ -22,14 +22,14 @@ const TILES = [
   ['Publish latency', {metric: 'medianMicros', colour: 'violet'}, duration, ({load}) => (load.p99Micros ? `p99 ${duration(load.p99Micros)}` : 'no publishes')],
 ]
 
-/** @type {import('./table.js').Column[]} Nodes that don't answer have no figures: they would be outdated. */
+/** @type {import('./table.js').Column[]} Unreachable nodes show no metrics: they would be outdated. */
 const COLUMNS = [
   {name: 'Node', kind: 'long', cell: ({id, clientUrl}) =>
     [h('a', {href: `${clientUrl}/console`}, `Node ${id}`), h('small', {}, clientUrl.replace(/^https?:\/\//, ''))]},
   {name: 'State', cell: (node) => [badge(...nodeLabel(node)), isUp(node) && node.finding && statusIcon(node.finding.status)]},
   {name: 'Log', cell: (node) => (isUp(node)
     ? [node.lag > node.lagTolerance ? `${count(node.lag)} behind` : 'up to date', h('small', {}, `at ${node.applied.toLocaleString('en')}`)]
-    : ['no answer', h('small', {}, `for ${age((node.silentMs ?? 0) / 1000)}`)])},
+    : ['no response', h('small', {}, `for ${age((node.silentMs ?? 0) / 1000)}`)])},
   {name: 'Streams', kind: 'number', cell: ({load}) => [count(load?.streams), load && h('small', {}, plural(load.connections, 'connection'))]},
   {name: 'Deliveries / s', kind: 'number', cell: ({load}) => rate(load?.deliveries)},
   {name: 'CPU', kind: 'number', cell: ({cpu, cores}) => (cpu === undefined ? '–' : [`${Math.round(cpu * 100)} %`, h('small', {}, `of ${plural(cores, 'core')}`)])},
@@ -44,11 +44,11 @@ export function clusterView() {
   const [throughput, health] = [chart('Throughput per second', [MESSAGES, DELIVERIES], rate), timeline()]
   throughput.element.append(health.element)
   const range = timeRange([...sparks, throughput, health])
-  const diagram = map()
+  const diagram = topologyDiagram()
   const nodes = table('Nodes', COLUMNS, ({id}) => id)
   const eventList = h('ol', {class: 'events', tabindex: '0', 'aria-label': 'Events, newest first', 'data-empty': 'Nothing has happened yet.'})
   const events = new Rows(eventList, () => ({element: h('li')}), ({element}, {at, status, text}) =>
-    write(element, statusIcon(status), h('p', {}, ...withInlineCode(inLocalTime(text))), h('time', {}, dateTime(at))))
+    setChildren(element, statusIcon(status), h('p', {}, ...withInlineCode(inLocalTime(text))), h('time', {}, dateTime(at))))
 
   return {
     title: 'Cluster',
@@ -68,7 +68,7 @@ export function clusterView() {
         lagTolerance: STATUS_DELAY_SECONDS * load.messages,
       }))
       const leaderText = members.some((node) => node.id === cluster.leader && isUp(node)) ? `node ${cluster.leader} leads` : 'no leader'
-      write(summary, `${members.filter(isUp).length} of ${plural(members.length, 'node')} up · ${leaderText} · term ${cluster.term}`)
+      setChildren(summary, `${members.filter(isUp).length} of ${plural(members.length, 'node')} up · ${leaderText} · term ${cluster.term}`)
       TILES.forEach(([, {metric}, format, more], n) => tiles[n].show(format(load[metric]), more(sample)))
       range.update(series, load)
       diagram.update(cluster, members, load.messages > 0)

@@ -1,19 +1,19 @@
 // The page: selects the view, and updates it with the node's status sample every second.
 
-import {HOME, request, session} from './api.js'
+import {PAGE_NODE_URL, request, session} from './api.js'
 import {clusterView} from './cluster.js'
-import {h, set, write} from './dom.js'
+import {heading, withInlineCode} from './components.js'
+import {h, setAttributes, setChildren} from './dom.js'
 import {watch} from './feed.js'
 import {field, form, input} from './form.js'
 import {showHealth, unreachable} from './health.js'
 import {loadView} from './load.js'
-import {heading, withInlineCode} from './parts.js'
 import {Series} from './series.js'
 import {streamsView} from './streams.js'
 import {topicView} from './topic.js'
 import {topicsView} from './topics.js'
 
-const SESSION_RETRY_MS = 2_000
+const AUTH_RETRY_MS = 2_000
 
 /** @typedef {{title: string, content: Node[], update?: (sample: object, series: Series) => void, close?: () => void}} View */
 
@@ -38,9 +38,9 @@ function route() {
   document.querySelector('dialog')?.close()
   view = authError ? signInView() : name ? topicView(name) : (VIEWS.get(page) ?? clusterView)()
   for (const link of document.querySelectorAll('.top nav a')) {
-    set(link, {'aria-current': link.hash === `#/${page}` && (name ? 'true' : 'page')})
+    setAttributes(link, {'aria-current': link.hash === `#/${page}` && (name ? 'true' : 'page')})
   }
-  set(document.body, {'data-view': page || 'cluster'})
+  setAttributes(document.body, {'data-view': page || 'cluster'})
   main.replaceChildren(...view.content)
   draw()
 }
@@ -58,19 +58,18 @@ function draw() {
   if (outage) showHealth(unreachable(cluster?.nodes ?? [], outage.since, outage.reason), view.title, Date.now())
   else showHealth(cluster?.health, view.title, sample?.now)
   const node = !outage && cluster?.node
-  set(main, {class: outage && 'stale'})
-  write(source, node && `Node ${node}`)
-  // `session.url` is the node in use, `HOME` the one that served the page.
-  set(notice, {hidden: !node || session.url === HOME})
-  write(notice, !notice.hidden && `Lost the connection to the node that served this page. Now connected to node ${node}.`)
-  // The manual of a node that answers.
-  set(document.querySelector('.top nav a:last-child'), {href: `${session.url}/docs`})
+  setAttributes(main, {class: outage && 'stale'})
+  setChildren(source, node && `Node ${node}`)
+  setAttributes(notice, {hidden: !node || session.url === PAGE_NODE_URL})
+  setChildren(notice, !notice.hidden && `Lost the connection to the node that served this page. Now connected to node ${node}.`)
+  // Link to the manual on a reachable node.
+  setAttributes(document.querySelector('.top nav a:last-child'), {href: `${session.url}/docs`})
   if (sample) view.update(sample, series)
 }
 
 function run() {
   authError = undefined
-  write(state, 'Connecting…')
+  setChildren(state, 'Connecting…')
   route()
   watch({
     async onSample(newest, isFirst) {
@@ -87,18 +86,18 @@ function run() {
     onUnauthorized(error) {
       authError = error
       sample = outage = undefined
-      write(state, 'Token required')
+      setChildren(state, 'Token required')
       route()
       main.querySelector('input').focus()
-      if (error.isSessionUnverified) awaitSession(error)
+      if (error.isAuthServiceDown) waitForAuthService(error)
     },
   })
 }
 
-/** Continues once the application can check sessions again, unless a token was entered. @param {Error} error */
-async function awaitSession(error) {
+/** Continues once session cookies can be checked again, unless a token was entered. @param {Error} error */
+async function waitForAuthService(error) {
   while (authError === error) {
-    await new Promise((resolve) => setTimeout(resolve, SESSION_RETRY_MS))
+    await new Promise((resolve) => setTimeout(resolve, AUTH_RETRY_MS))
     const isBack = await request('GET', '/cluster').then(() => true, () => false)
     if (isBack && authError === error) run()
   }
@@ -109,8 +108,8 @@ function signInView() {
   const token = input({type: 'password', required: true})
   const content = [
     heading('Sign in'),
-    h('p', {class: 'summary'}, ...withInlineCode('This node requires a token with the `admin` right, as `repl token create --admin --secret-file …` makes one. Other rights allow you to read, publish and manage topics.')),
-    h('p', {class: 'feedback critical', role: 'alert'}, ...withInlineCode(session.token || authError.isSessionUnverified ? authError.message : '')),
+    h('p', {class: 'summary'}, ...withInlineCode('This node requires a token with the `admin` right. Create one with `repl token create --admin --secret-file …`. Other rights allow you to read, publish and manage topics.')),
+    h('p', {class: 'feedback critical', role: 'alert'}, ...withInlineCode(session.token || authError.isAuthServiceDown ? authError.message : '')),
     field('Token', token, 'Kept in this tab, and only sent to this node.'),
   ]
   const signIn = () => {

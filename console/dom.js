@@ -13,13 +13,13 @@ export function svg(name, attributes, ...children) {
 }
 
 function populate(element, attributes = {}, children) {
-  set(element, attributes)
+  setAttributes(element, attributes)
   element.append(...children.filter(Boolean))
   return element
 }
 
 /** Sets attributes; `undefined` and `false` remove one. `on…` adds a listener, `--…` sets a CSS variable. */
-export function set(element, attributes) {
+export function setAttributes(element, attributes) {
   for (const [name, value] of Object.entries(attributes)) {
     if (name.startsWith('on')) element.addEventListener(name.slice(2), value)
     else if (name.startsWith('--')) element.style.setProperty(name, value)
@@ -28,8 +28,8 @@ export function set(element, attributes) {
   }
 }
 
-/** Sets the content of an element. Children that have not changed stay, and so do focus and selection in them. */
-export function write(element, ...children) {
+/** Unchanged children are kept, which preserves focus and selected text. */
+export function setChildren(element, ...children) {
   const nodes = children.filter(Boolean).map((child) => (child instanceof Node ? child : new Text(child)))
   nodes.forEach((node, n) => {
     const old = element.childNodes[n]

@@ -1,6 +1,6 @@
 // The page's data source: a stream of cluster status samples from this node or, when it is down, from another.
 
-import {HOME, RefusedError, events, session} from './api.js'
+import {PAGE_NODE_URL, RefusedError, events, session} from './api.js'
 
 /** Four missed samples: there is one each second. */
 const SILENCE_MS = 4_000
@@ -32,7 +32,7 @@ export async function watch(handlers) {
           hasReceived = true
         }
       } catch (error) {
-        if (error instanceof RefusedError && (error.status === 401 || error.status === 403 || error.isSessionUnverified)) return handlers.onUnauthorized(error)
+        if (error instanceof RefusedError && (error.status === 401 || error.status === 403 || error.isAuthServiceDown)) return handlers.onUnauthorized(error)
         if (error instanceof RefusedError) reason = error.message
       }
       // After losing a node, try the next one at once, in the last known order.
@@ -52,8 +52,8 @@ export async function watch(handlers) {
  * is also the only one that may get the token.
  */
 function byPreference(url, nodes) {
-  if (session.token) return [HOME]
+  if (session.token) return [PAGE_NODE_URL]
   const up = nodes.filter(({state}) => state === 'up').map(({clientUrl}) => clientUrl)
   const all = nodes.map(({clientUrl}) => clientUrl)
-  return [...new Set([url, ...up, HOME, ...all])]
+  return [...new Set([url, ...up, PAGE_NODE_URL, ...all])]
 }

@@ -1,7 +1,7 @@
 // Forms, on the page and in dialogs.
 
-import {h, set, write} from './dom.js'
-import {button, withInlineCode} from './parts.js'
+import {button, withInlineCode} from './components.js'
+import {h, setAttributes, setChildren} from './dom.js'
 
 /** @typedef {() => Promise<string | void> | void} Action Returns a message for the user, or throws an error to show. */
 
@@ -34,8 +34,8 @@ export function form(content, buttons, action) {
   }
 
   function showFeedback(tone, text) {
-    set(feedback, {class: `feedback ${tone}`})
-    write(feedback, ...withInlineCode(text))
+    setAttributes(feedback, {class: `feedback ${tone}`})
+    setChildren(feedback, ...withInlineCode(text))
   }
 
   return element
@@ -53,7 +53,7 @@ export function dialog({title, text, fields = [], verb, isDanger, action, done})
     form([h('p', {class: 'summary'}, text), ...fields], buttons, async () => {
       await action()
       if (!done) return element.close()
-      write(buttons[0], 'Close')
+      setChildren(buttons[0], 'Close')
       buttons[0].focus()
       return done
     }))

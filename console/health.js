@@ -1,9 +1,9 @@
 // The health of the cluster, above every view and in the browser's tab. The nodes compute it; this only shows it.
 
-import {HOME, session} from './api.js'
-import {Rows, h, set, svg, write} from './dom.js'
+import {PAGE_NODE_URL, session} from './api.js'
+import {withInlineCode} from './components.js'
+import {Rows, h, setAttributes, setChildren, svg} from './dom.js'
 import {age} from './format.js'
-import {withInlineCode} from './parts.js'
 
 /**
  * @typedef {'ok' | 'warning' | 'critical'} Status
@@ -12,17 +12,17 @@ import {withInlineCode} from './parts.js'
  * @typedef {{status: Status, writable?: boolean, summary: string, findings: Finding[]}} Health
  */
 
-/** The title has a mark of its own, since no icon can be loaded while the page's node (`HOME`) is down. */
+/** The tab's title gets an emoji, since no icon can be loaded while the node that served the page is down. */
 export const STATUSES = {
   ok: {label: 'Healthy', icon: 'icon', path: 'm7 12.5 3.5 3.5L17 9'},
-  warning: {label: 'Warning', icon: 'warning', mark: '🟠', path: 'M12 7v6m0 4v.01'},
-  critical: {label: 'Critical', icon: 'critical', mark: '🔴', path: 'm8 8 8 8m0-8-8 8'},
+  warning: {label: 'Warning', icon: 'warning', emoji: '🟠', path: 'M12 7v6m0 4v.01'},
+  critical: {label: 'Critical', icon: 'critical', emoji: '🔴', path: 'm8 8 8 8m0-8-8 8'},
 }
 
 const [banner, state, icon] = ['#health', '#state', '[rel=icon]'].map((selector) => document.querySelector(selector))
-const [mark, summary, list] = [h('span'), h('p', {role: 'alert'}), h('ul')]
-const findings = new Rows(list, () => ({element: h('li')}), ({element}, finding) => write(element, ...renderFinding(finding)))
-banner.append(h('div', {class: 'headline'}, mark, summary), list)
+const [bannerIcon, summary, list] = [h('span'), h('p', {role: 'alert'}), h('ul')]
+const findings = new Rows(list, () => ({element: h('li')}), ({element}, finding) => setChildren(element, ...renderFinding(finding)))
+banner.append(h('div', {class: 'headline'}, bannerIcon, summary), list)
 
 /** A status as a shape, so as not to rely on colour. @param {Status} status */
 export function statusIcon(status) {
@@ -33,15 +33,15 @@ export function statusIcon(status) {
 /** @param {Health | undefined} health @param {string} title View title. @param {number} now Same clock as `since`. */
 export function showHealth(health, title, now) {
   const style = STATUSES[health?.status ?? 'ok']
-  const href = `${HOME}/console/${style.icon}.svg`
+  const href = `${PAGE_NODE_URL}/console/${style.icon}.svg`
   if (icon.href !== href) icon.href = href
-  document.title = `${style.mark ? `${style.mark} ${health.writable ? health.findings[0].text : health.summary}` : title} · repl`
-  set(banner, {hidden: !health, class: health?.status})
-  set(state, {class: `badge ${health?.status ?? ''}`})
+  document.title = `${style.emoji ? `${style.emoji} ${health.writable ? health.findings[0].text : health.summary}` : title} · repl`
+  setAttributes(banner, {hidden: !health, class: health?.status})
+  setAttributes(state, {class: `badge ${health?.status ?? ''}`})
   if (!health) return
-  write(state, style.label)
-  write(mark, statusIcon(health.status))
-  write(summary, health.summary)
+  setChildren(state, style.label)
+  setChildren(bannerIcon, statusIcon(health.status))
+  setChildren(summary, health.summary)
   findings.show(health.findings.map((finding, n) => ({...finding, now, n})), ({n}) => n)
 }
 
@@ -53,7 +53,7 @@ export function showHealth(health, title, now) {
  * @returns {Health}
  */
 export function unreachable(nodes, since, cause) {
-  const others = nodes.filter(({clientUrl}) => clientUrl !== HOME)
+  const others = nodes.filter(({clientUrl}) => clientUrl !== PAGE_NODE_URL)
   return {
     status: 'critical',
     summary: session.token && others.length > 0 ? "This page's node can't be reached." : 'No node can be reached.',

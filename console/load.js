@@ -1,9 +1,9 @@
 // Throughput, latency and connections of the whole cluster over the last hour, and each node's share.
 
 import {chart, timeRange} from './chart.js'
+import {heading, panel} from './components.js'
 import {h} from './dom.js'
 import {bytes, count, duration, rate} from './format.js'
-import {heading, panel} from './parts.js'
 import {table} from './table.js'
 
 /** Title, format, and for each line its field, colour and name. */
@@ -33,7 +33,7 @@ export function loadView() {
   return {
     title: 'Load',
     content: [
-      heading('Load', h('p', {class: 'summary'}, 'The whole cluster. Times of trouble are shaded.'), range.element),
+      heading('Load', h('p', {class: 'summary'}, 'The whole cluster. Unhealthy periods are shaded.'), range.element),
       h('div', {class: 'halves'}, ...charts.map(({element}) => element)),
       panel('By node', '', nodes.element),
     ],

@@ -1,10 +1,10 @@
 // The messages of a topic: the newest ones live, or those found by text, time or id among all that it keeps.
 
-import {h, set, write} from './dom.js'
+import {badge, button, panel, withInlineCode} from './components.js'
+import {h, setAttributes, setChildren} from './dom.js'
 import {input} from './form.js'
 import {count, dateTime, plural} from './format.js'
 import {indented, members, tokens} from './json.js'
-import {badge, button, panel, withInlineCode} from './parts.js'
 import {follow} from './tail.js'
 
 /** Messages loaded at first, unless there is a search. */
@@ -19,7 +19,7 @@ const PREVIEW_CHARS = 200
 /** Rows are added in batches: drawing is the expensive part. */
 const DRAW_EVERY_MS = 200
 
-const GAPS = {
+const MISSED_MESSAGE_NOTICES = {
   retention: 'Earlier messages have expired.',
   overrun: 'Messages are missing here: they expired before this page received them.',
   epoch: 'This id is from another cluster. Messages are shown from the start.',
@@ -63,9 +63,9 @@ export function messagesPanel(name, copy) {
   }
 
   function showState(status, reason = '') {
-    write(state, status && badge(status, {live: 'ok', reconnecting: 'warning', refused: 'critical'}[status]))
-    write(feedback, ...withInlineCode(reason))
-    set(list, {'data-empty': status === 'live' ? 'No messages so far.' : status === 'reconnecting' && "Messages can't be read right now."})
+    setChildren(state, status && badge(status, {live: 'ok', reconnecting: 'warning', refused: 'critical'}[status]))
+    setChildren(feedback, ...withInlineCode(reason))
+    setAttributes(list, {'data-empty': status === 'live' ? 'No messages so far.' : status === 'reconnecting' && "Messages can't be read right now."})
   }
 
   function onEvent(event) {
@@ -93,8 +93,8 @@ export function messagesPanel(name, copy) {
     if (isForward) list.append(...rows)
     else list.prepend(...rows.reverse())
     while (!isForward && list.childElementCount > ROWS_MAX) list.lastChild.remove()
-    set(later, {hidden: !next || isPaused})
-    write(counter, [
+    setAttributes(later, {hidden: !next || isPaused})
+    setChildren(counter, [
       query ? `${count(found)} of ${plural(read, 'message')}` : plural(read, 'message'),
       isForward ? 'oldest first' : found > ROWS_MAX ? `the newest ${ROWS_MAX}` : 'newest first',
       waiting.length && `${waiting.length} waiting`,
@@ -103,8 +103,8 @@ export function messagesPanel(name, copy) {
 
   function setPaused(shouldPause) {
     isPaused = shouldPause
-    write(pause, isPaused ? 'Resume' : 'Pause')
-    set(pause, {class: isPaused && 'primary'})
+    setChildren(pause, isPaused ? 'Resume' : 'Pause')
+    setAttributes(pause, {class: isPaused && 'primary'})
     draw()
   }
 
@@ -114,7 +114,7 @@ export function messagesPanel(name, copy) {
     const parts = members(data)
     const createdAt = JSON.parse(parts.get('createdAt'))
     const expanded = h('div')
-    const ontoggle = () => write(expanded, h('pre', {}, ...coloured(indented(data))), button('Edit as new', () => copy(data)))
+    const ontoggle = () => setChildren(expanded, h('pre', {}, ...coloured(indented(data))), button('Edit as new', () => copy(data)))
     // New rows would push the selected one out of sight.
     const onfocus = () => search.isForward || setPaused(true)
     return h('li', {'data-id': id}, h('details', {ontoggle},
@@ -163,7 +163,7 @@ function contains(json, query) {
 }
 
 function noticeOf({event, data}) {
-  if (event === 'repl.gap') return GAPS[JSON.parse(data).reason] ?? 'Messages are missing here.'
+  if (event === 'repl.gap') return MISSED_MESSAGE_NOTICES[JSON.parse(data).reason] ?? 'Messages are missing here.'
   return event === 'repl.topic' && 'The topic was deleted here.'
 }
 

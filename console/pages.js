@@ -1,7 +1,7 @@
 // A long list, loaded page by page.
 
 import {RefusedError, request} from './api.js'
-import {h, set, write} from './dom.js'
+import {h, setAttributes, setChildren} from './dom.js'
 
 /**
  * @param {string} label What is listed.
@@ -27,7 +27,7 @@ export function pages(label, limit, getRequest, show) {
   function goTo(target) {
     starts = target
     // Disabled until the page has arrived.
-    for (const button of [back, forward]) set(button, {'aria-disabled': 'true'})
+    for (const button of [back, forward]) setAttributes(button, {'aria-disabled': 'true'})
     load()
   }
 
@@ -40,15 +40,15 @@ export function pages(label, limit, getRequest, show) {
     const response = await request('GET', `${path}?${all}`).catch((error) => error)
     if (requestId !== latestRequest) return
     isWaiting = false
-    write(feedback, response instanceof RefusedError && response.message)
+    setChildren(feedback, response instanceof RefusedError && response.message)
     if (response instanceof Error) return
     next = response.next
     const [isFirst, isLast] = [starts.length === 1, next === undefined]
     // Not `disabled`, so that keyboard focus stays on the button.
-    set(back, {'aria-disabled': String(isFirst)})
-    set(forward, {'aria-disabled': String(isLast)})
-    set(element, {hidden: isFirst && isLast})
-    write(pageLabel, `Page ${starts.length}`)
+    setAttributes(back, {'aria-disabled': String(isFirst)})
+    setAttributes(forward, {'aria-disabled': String(isLast)})
+    setAttributes(element, {hidden: isFirst && isLast})
+    setChildren(pageLabel, `Page ${starts.length}`)
     show(response, isFirst && isLast)
   }
 
@@ -61,8 +61,8 @@ export function pages(label, limit, getRequest, show) {
     hide() {
       latestRequest++
       isWaiting = false
-      set(element, {hidden: true})
-      write(feedback)
+      setAttributes(element, {hidden: true})
+      setChildren(feedback)
     },
   }
 }

@@ -1,9 +1,9 @@
 // Topic policies: default settings for new topics, by name pattern.
 
 import {request} from './api.js'
-import {h, write} from './dom.js'
+import {button, panel} from './components.js'
+import {h, setChildren} from './dom.js'
 import {dialog, field, input} from './form.js'
-import {button, panel} from './parts.js'
 import {describeSettings, settingsFields, settingsList} from './settings.js'
 import {table} from './table.js'
 
@@ -23,7 +23,7 @@ export function policiesPanel() {
   ], ({pattern}) => pattern)
   const refresh = loader((all) => {
     policies = all
-    list.show(all, 'No policies yet. New topics start as the nodes are configured.')
+    list.show(all, 'No policies yet. New topics use the server defaults.')
   })
   const top = h('header', {},
     h('p', {class: 'summary'}, 'A new topic starts with the settings of the most specific pattern that matches its name.'),
@@ -39,9 +39,9 @@ export function policyPanel(name) {
   const refresh = loader((all) => {
     policy = policyOf(name, all)
     change.hidden = false
-    write(change, policy ? 'Edit policy…' : 'New policy…')
-    if (!policy) return write(content, h('p', {class: 'empty'}, 'No policy matches this name.'))
-    write(content, h('p', {class: 'note'}, 'New topics that match ', h('code', {}, policy.pattern), ' start with:'), settingsList(policy))
+    setChildren(change, policy ? 'Edit policy…' : 'New policy…')
+    if (!policy) return setChildren(content, h('p', {class: 'empty'}, 'No policy matches this name.'))
+    setChildren(content, h('p', {class: 'note'}, 'New topics that match ', h('code', {}, policy.pattern), ' start with:'), settingsList(policy))
   })
   return {element: panel('Policy', change, content), refresh}
 }
@@ -58,7 +58,7 @@ function policyOf(name, policies) {
   return policies.filter(matches).sort((one, other) => rank(one).localeCompare(rank(other)))[0]
 }
 
-/** If a request fails, the last answer stays until the next one. @param {(policies: Policy[]) => void} show */
+/** If a request fails, the last response stays until the next one. @param {(policies: Policy[]) => void} show */
 function loader(show) {
   return () => request('GET', '/policies').then(({policies}) => show(policies), () => {})
 }

@@ -1,10 +1,10 @@
 // A form that publishes its value byte for byte.
 
 import {request, topicPath} from './api.js'
+import {button, panel} from './components.js'
 import {h} from './dom.js'
 import {field, form, input} from './form.js'
 import {indented, members} from './json.js'
-import {button, panel} from './parts.js'
 
 /** @param {string} name The topic. */
 export function publishPanel(name) {

@@ -1,8 +1,8 @@
 // Ends the streams of a user by revoking their tokens. Closing them is not enough: clients reconnect.
 
 import {request, session} from './api.js'
+import {button} from './components.js'
 import {dialog, field, input} from './form.js'
-import {button} from './parts.js'
 
 /** A button for this user, or for any. @param {string} [user] */
 export function revokeButton(user) {

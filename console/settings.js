@@ -11,12 +11,12 @@ import {SIZE, TIME, parseAmount, formatExact, plural} from './format.js'
 
 /** Settings without an example are booleans. */
 const SETTINGS = [
-  {key: 'maxMessages', label: 'Messages kept', example: '1000, or 0 for none'},
-  {key: 'maxBytes', label: 'Size kept', example: '16 MiB', units: SIZE},
-  {key: 'maxAgeSeconds', label: 'Kept for', example: '10 min or 7 d', units: TIME},
+  {key: 'maxMessages', label: 'Max messages', example: '1000, or 0 for none'},
+  {key: 'maxBytes', label: 'Max size', example: '16 MiB', units: SIZE},
+  {key: 'maxAgeSeconds', label: 'Max age', example: '10 min or 7 d', units: TIME},
   {key: 'expireAfterSeconds', label: 'Deleted when idle for', example: '90 d, or never', units: TIME},
   {key: 'presence', label: 'Presence'},
-  {key: 'autoCreate', label: 'Created by a publish'},
+  {key: 'autoCreate', label: 'Auto-create'},
 ]
 
 /** @param {Settings['retention']} retention */

@@ -1,9 +1,9 @@
 // The open streams of the node that the page is connected to.
 
-import {Rows, h, set, write} from './dom.js'
+import {badge, toggleGroup, heading, topicHref} from './components.js'
+import {Rows, h, setAttributes, setChildren} from './dom.js'
 import {age, bytes, count, plural} from './format.js'
 import {pages} from './pages.js'
-import {badge, toggleGroup, heading, topicHref} from './parts.js'
 import {revokeButton} from './revoke.js'
 import {table} from './table.js'
 
@@ -19,8 +19,8 @@ export function streamsView() {
   const summary = h('p', {class: 'summary'})
   const nodes = h('nav', {class: 'tabs', 'aria-label': 'Nodes'})
   const links = new Rows(nodes, () => ({element: h('a')}), ({element}, {id, clientUrl, streams}) => {
-    set(element, {href: `${id === node ? '' : `${clientUrl}/console`}#/streams`, 'aria-current': id === node && 'page'})
-    write(element, `Node ${id} `, badge(count(streams)))
+    setAttributes(element, {href: `${id === node ? '' : `${clientUrl}/console`}#/streams`, 'aria-current': id === node && 'page'})
+    setChildren(element, `Node ${id} `, badge(count(streams)))
   })
   const streams = table('Streams', [
     {name: 'Subscriber', kind: 'long', cell: ({id, user, address = ''}) => [user ?? 'Anonymous', h('small', {}, `#${id} · ${address}`)]},
@@ -48,7 +48,7 @@ export function streamsView() {
     update(sample) {
       const {cluster, load, nodeLoads} = sample
       now = sample.now
-      write(summary, `${plural(load.streams, 'stream')} in the cluster`)
+      setChildren(summary, `${plural(load.streams, 'stream')} in the cluster`)
       if (node === cluster.node) list.refresh()
       else list.restart()
       node = cluster.node

@@ -1,12 +1,12 @@
-// A table whose rows stay while their figures change. On a phone, each row is a card.
+// A table whose rows are updated in place. On a phone, each row is a card.
 
-import {Rows, h, set, write} from './dom.js'
-import {button} from './parts.js'
+import {button} from './components.js'
+import {Rows, h, setAttributes, setChildren} from './dom.js'
 
 /**
  * @typedef {object} Column
  * @property {string} name
- * @property {(item: any) => import('./parts.js').Child | import('./parts.js').Child[]} cell
+ * @property {(item: any) => import('./components.js').Child | import('./components.js').Child[]} cell
  * @property {'number' | 'long' | 'actions'} [kind]
  * @property {(one: any, other: any) => number} [order] Makes it sortable: numbers descending, texts ascending.
  */
@@ -17,17 +17,17 @@ export function table(label, columns, keyOf) {
   let sorted = columns.find(({order}) => order)
   const heads = columns.map((column) => h('th', {scope: 'col', class: column.kind}, column.order
     ? button(column.name, () => draw(column))
-    : h('span', {class: column.kind === 'actions' && 'unseen'}, column.name)))
+    : h('span', {class: column.kind === 'actions' && 'visually-hidden'}, column.name)))
   const body = h('tbody')
   const grid = h('table', {'aria-label': label, hidden: true}, h('thead', {}, h('tr', {}, ...heads)), body)
   const empty = h('p', {class: 'empty', hidden: true})
   const cellOf = ({name, kind}, n) => (n ? h('td', {class: kind, 'data-label': name}) : h('th', {class: kind, scope: 'row'}))
   const rows = new Rows(body, () => ({element: h('tr', {}, ...columns.map(cellOf))}), ({element}, item) =>
-    columns.forEach(({cell}, n) => write(element.cells[n], ...[cell(item)].flat())))
+    columns.forEach(({cell}, n) => setChildren(element.cells[n], ...[cell(item)].flat())))
 
   function draw(by) {
     sorted = by
-    columns.forEach((column, n) => set(heads[n], {'aria-sort': column === by && (by.kind === 'number' ? 'descending' : 'ascending')}))
+    columns.forEach((column, n) => setAttributes(heads[n], {'aria-sort': column === by && (by.kind === 'number' ? 'descending' : 'ascending')}))
     rows.show(by ? items.toSorted(by.order) : items, keyOf)
   }
 
@@ -36,9 +36,9 @@ export function table(label, columns, keyOf) {
     /** @param {any[]} newest @param {string} [none] What to say if there are none. */
     show(newest, none) {
       items = newest
-      set(grid, {hidden: items.length === 0})
-      set(empty, {hidden: items.length > 0})
-      write(empty, none)
+      setAttributes(grid, {hidden: items.length === 0})
+      setAttributes(empty, {hidden: items.length > 0})
+      setChildren(empty, none)
       draw(sorted)
     },
   }

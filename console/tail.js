@@ -8,8 +8,8 @@ const RETRY_MS = 1_000
  * Follows a topic until the signal aborts.
  *
  * @param {{after: string} | {tail: number}} start
- * @param {{event: Function, state: Function}} handlers Called with each event, and with the state of the stream as
- * a word, and the reason of a refusal.
+ * @param {{event: Function, state: Function}} handlers `event` is called with each event, and
+ * `state(name, errorMessage)` when the connection state changes.
  */
 export async function follow(name, start, signal, handlers) {
   // As a pattern where possible: a stream that names a topic would make the operator a presence member.

@@ -1,12 +1,12 @@
 // One topic: its metrics, messages, settings, policy (defaults by name pattern) and presence members.
 
 import {request, topicPath} from './api.js'
-import {h, set, write} from './dom.js'
+import {button, heading, panel, tabs, tile} from './components.js'
+import {h, setAttributes, setChildren} from './dom.js'
 import {dialog} from './form.js'
 import {bytes, count, dateTime, plural, rate} from './format.js'
 import {messagesPanel} from './messages.js'
 import {pages} from './pages.js'
-import {button, heading, panel, tabs, tile} from './parts.js'
 import {policyPanel} from './policies.js'
 import {publishPanel} from './publish.js'
 import {revokeButton} from './revoke.js'
@@ -24,27 +24,27 @@ export function topicView(name) {
   let readAt
   let isCounting = false
   const summary = h('p', {class: 'summary'})
-  const tiles = ['Messages / s', 'Kept', 'Size', 'Streams'].map((label) => tile(label))
-  const [speed, kept, size, streams] = tiles
-  const figures = h('dl', {class: 'tiles'}, ...tiles.map(({element}) => element))
+  const tiles = ['Messages / s', 'Retained', 'Size', 'Streams'].map((label) => tile(label))
+  const [rateTile, retainedTile, sizeTile, streamsTile] = tiles
+  const stats = h('dl', {class: 'tiles'}, ...tiles.map(({element}) => element))
   const publish = publishPanel(name)
   const messages = messagesPanel(name, publish.fill)
-  const [policy, members, facts] = [policyPanel(name), membersPanel(path), h('div')]
+  const [policy, members, currentSettings] = [policyPanel(name), membersPanel(path), h('div')]
   const create = button('Create…', () => createTopic(name), {class: 'primary', hidden: true})
   const remove = button('Delete…', () => deleteTopic(name), {hidden: true})
   const edit = button('Edit settings…', () => editTopic(topic, show), {hidden: true})
-  const settings = h('div', {class: 'halves'}, panel('Settings', edit, facts), policy.element)
+  const settings = h('div', {class: 'halves'}, panel('Settings', edit, currentSettings), policy.element)
 
   function show(newest) {
     topic = newest
-    for (const element of [figures, remove, edit]) set(element, {hidden: !topic})
-    set(create, {hidden: Boolean(topic)})
-    write(facts, topic && settingsList(topic))
+    for (const element of [stats, remove, edit]) setAttributes(element, {hidden: !topic})
+    setAttributes(create, {hidden: Boolean(topic)})
+    setChildren(currentSettings, topic && settingsList(topic))
     // A topic has `ended` once a final message has closed it.
-    write(summary, topic ? `Created ${dateTime(Date.parse(topic.createdAt))}${topic.ended ? ' · has ended' : ''}` : 'This topic does not exist.')
+    setChildren(summary, topic ? `Created ${dateTime(Date.parse(topic.createdAt))}${topic.ended ? ' · has ended' : ''}` : 'This topic does not exist.')
     if (!topic) return
-    kept.show(count(topic.messages), `of ${plural(topic.retention.maxMessages, 'message')}`)
-    size.show(bytes(topic.bytes), `of ${bytes(topic.retention.maxBytes)}`)
+    retainedTile.show(count(topic.messages), `of ${plural(topic.retention.maxMessages, 'message')}`)
+    sizeTile.show(bytes(topic.bytes), `of ${bytes(topic.retention.maxBytes)}`)
   }
 
   function refreshSection() {
@@ -58,14 +58,14 @@ export function topicView(name) {
     isCounting = true
     const all = await request('GET', `${path}/occupancy`).catch(() => undefined)
     isCounting = false
-    if (all) streams.show(count(all.streams), all.complete ? 'on all nodes' : 'on nodes that answer')
-    else streams.show(count(topic?.subscribers), 'on this node')
+    if (all) streamsTile.show(count(all.streams), all.complete ? 'on all nodes' : 'on reachable nodes')
+    else streamsTile.show(count(topic?.subscribers), 'on this node')
   }
 
   return {
     title: name,
     content: [
-      h('a', {class: 'back', href: '#/topics'}, 'All topics'), heading(name, summary, create, remove), figures,
+      h('a', {class: 'back', href: '#/topics'}, 'All topics'), heading(name, summary, create, remove), stats,
       ...tabs({Messages: h('div', {class: 'columns'}, messages.element, publish.element), Settings: settings, Members: members.element}, refreshSection),
     ],
     close: messages.close,
@@ -74,7 +74,7 @@ export function topicView(name) {
       // The node's status samples contain only some of the topics.
       if (!newest && topicCount > topics.length) newest = await request('GET', path).catch(({status}) => (status === 404 ? undefined : topic))
       if (newest) {
-        speed.show(rate(rates(topic ? [topic] : [], [newest], (timeMs - readAt) / 1000).get(name)), `${count(newest.nextSeq - 1)} in all`)
+        rateTile.show(rate(rates(topic ? [topic] : [], [newest], (timeMs - readAt) / 1000).get(name)), `${count(newest.nextSeq - 1)} in total`)
         countStreams()
       }
       readAt = timeMs
@@ -93,13 +93,13 @@ function membersPanel(path) {
     {name: 'Actions', kind: 'actions', cell: ({id}) => revokeButton(id)},
   ], ({id}) => id)
   const list = pages('members', MEMBERS_PAGE, () => [`${path}/presence`, {}], (page) => {
-    write(counter, plural(page.count, 'member'))
+    setChildren(counter, plural(page.count, 'member'))
     members.show(page.members, 'Nobody is here. Users are members while they have a stream that names this topic.')
   })
   function refresh(topic) {
     if (topic?.presence) return list.refresh()
     list.hide()
-    write(counter)
+    setChildren(counter)
     members.show([], 'Presence is off. Turn it on in the settings to see who is subscribed.')
   }
   return {element: panel('Members', counter, members.element, list.element), refresh}
@@ -109,7 +109,7 @@ function editTopic(topic, done) {
   const settings = settingsFields('topic', topic)
   dialog({
     title: 'Edit settings',
-    text: 'The topic keeps its newest messages within all of these limits. Lower limits delete messages, for good.',
+    text: 'The topic keeps its newest messages within all of these limits. Lower limits delete messages permanently.',
     fields: [settings.element],
     verb: 'Save',
     action: () => request('PATCH', topicPath(topic.name), {body: JSON.stringify(settings.read())}).then(done),
@@ -119,7 +119,7 @@ function editTopic(topic, done) {
 function deleteTopic(name) {
   dialog({
     title: `Delete ${name}?`,
-    text: 'Its messages will be deleted on all nodes, for good. Subscribers are notified.',
+    text: 'Its messages will be permanently deleted on all nodes. Subscribers are notified.',
     verb: 'Delete',
     isDanger: true,
     async action() {

@@ -1,11 +1,11 @@
-// The list of topics, and a form to create one.
+// The lists of topics and of policies (default settings by name pattern), and a form to create a topic.
 
 import {request} from './api.js'
-import {h, write} from './dom.js'
+import {badge, button, heading, meter, tabs, topicHref} from './components.js'
+import {h, setChildren} from './dom.js'
 import {dialog, field, input} from './form.js'
 import {bytes, count, plural, rate} from './format.js'
 import {pages} from './pages.js'
-import {badge, button, heading, meter, tabs, topicHref} from './parts.js'
 import {policiesPanel} from './policies.js'
 import {rates} from './series.js'
 import {retentionText, settingsFields} from './settings.js'
@@ -26,7 +26,7 @@ const COLUMNS = [
   {name: 'Topic', kind: 'long', order: (one, other) => (one.name < other.name ? -1 : 1), cell: ({name, presence, ended}) =>
     [h('a', {href: topicHref(name)}, name), presence && badge('presence'), ended && badge('ended')]},
   numberColumn('Messages / s', 'rate', (value, {share}) => [rate(value), meter(share)]),
-  numberColumn('Kept', 'messages', count),
+  numberColumn('Retained', 'messages', count),
   numberColumn('Size', 'bytes', bytes),
   numberColumn('Streams here', 'subscribers', count),
   {name: 'Retention', kind: 'long', cell: ({retention}) => h('small', {}, retentionText(retention))},
@@ -74,7 +74,7 @@ export function topicsView() {
 
   function showSample() {
     topics = sample.topics.filter(({name}) => name.includes(query))
-    write(summary, query ? `${count(topics.length)} of ${plural(sample.topicCount, 'topic')}` : plural(sample.topicCount, 'topic'))
+    setChildren(summary, query ? `${count(topics.length)} of ${plural(sample.topicCount, 'topic')}` : plural(sample.topicCount, 'topic'))
     draw()
   }
 
@@ -85,14 +85,14 @@ export function topicsView() {
     pagedAt = at
     topics = page.topics
     const all = plural(sample.topicCount, 'topic')
-    write(summary, !query ? `${all}, by name.` : isOnly ? `${count(topics.length)} of ${all} begin with ${query}` : `Topics that begin with ${query}, of ${all}`)
+    setChildren(summary, !query ? `${all}, by name.` : isOnly ? `${count(topics.length)} of ${all} begin with ${query}` : `Topics that begin with ${query}, of ${all}`)
     draw()
   }
 
   function draw() {
     const busiest = Math.max(...perSecond.values())
     const rated = topics.map((topic) => ({...topic, rate: perSecond.get(topic.name), share: perSecond.get(topic.name) / busiest}))
-    rows.show(rated, query ? 'No topic has such a name.' : 'No topics yet. Create one, and publish to it from here.')
+    rows.show(rated, query ? 'No topic matches.' : 'No topics yet. Create one, and publish to it from here.')
   }
 
   function update(newest, series) {
@@ -113,7 +113,7 @@ export function createTopic(suggested) {
   const settings = settingsFields('topic')
   dialog({
     title: 'New topic',
-    text: 'It keeps its newest messages within all of these limits. Defaults come from its policy, or from the node.',
+    text: 'It keeps its newest messages within all of these limits. Defaults come from the policy that matches its name, or from the node.',
     fields: [field('Name', name), settings.element],
     verb: 'Create',
     async action() {

@@ -21,7 +21,7 @@ export class Demo {
     this.#client = createClient({url: brokers})
   }
 
-  /** Creates the topic, with a page of history. */
+  /** Creates the topic, with a page of history. Idempotency keys make it safe to retry. */
   async prepare(options) {
     const path = `/topics/${TOPIC}`
     const lines = Array.from({length: PAGE_SIZE}, (_, n) => JSON.stringify({value: n, key: `${n}`}))

@@ -10,11 +10,11 @@ const TYPES = {
   '.js': 'text/javascript; charset=utf-8',
 }
 
-/** Files by path. `spread.js` finds the client where it is in this repository. */
+/** Files by URL path. The client is served at its path in this repository, where `sharding.js` imports it from. */
 const FILES = new Map([
   ...filesOf('/', 'page/'),
   ...filesOf('/clients/ts/dist/', '../../clients/ts/dist/'),
-  ['/spread.js', new URL('spread.js', import.meta.url)],
+  ['/sharding.js', new URL('sharding.js', import.meta.url)],
 ])
 
 /** Serves the page, the list of clusters, and the actions of the page's buttons. */
@@ -39,7 +39,7 @@ export function createApp(demo) {
     if (file) return createReadStream(file).pipe(response)
     if (method === 'POST' && actions[url]) await actions[url](await readJson(request))
     else if (url !== '/chat') response.statusCode = 404
-    response.end(JSON.stringify({list: demo.client.list, channels: CHANNELS}))
+    response.end(JSON.stringify({clusterList: demo.client.clusterList, channels: CHANNELS}))
   }
 
   return createServer((request, response) => {

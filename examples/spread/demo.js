@@ -3,7 +3,7 @@ import {once} from 'node:events'
 import {join} from 'node:path'
 
 import {Operator} from './operator.js'
-import {MultiClusterClient} from './spread.js'
+import {MultiClusterClient} from './sharding.js'
 
 /** Clusters on this machine, which join, leave, die and come back. Each is one node; real ones have three. */
 export class Demo {

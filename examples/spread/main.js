@@ -10,10 +10,10 @@ const {PORT = '8084', BROKER_PORT = '7375', PROGRAM} = process.env
 
 const TALK_EVERY_MS = 400
 
-/** Retention of each channel. Subscribers keep reading a leaving cluster for this long. */
+/** Retention of each channel. A cluster that is being removed stays readable for this long. */
 const RETENTION = {maxAgeSeconds: 120}
 
-const dir = mkdtempSync(join(tmpdir(), 'repl-spread-'))
+const dir = mkdtempSync(join(tmpdir(), 'repl-sharding-'))
 const demo = new Demo({program: PROGRAM, port: Number(BROKER_PORT), dir, retention: RETENTION})
 
 async function stop() {

@@ -1,7 +1,7 @@
 import {setTimeout as pause} from 'node:timers/promises'
 
 import {createPublisher, createTopic, getOccupancy, history, listTopics} from '../../clients/ts/dist/index.js'
-import {LIST_TOPIC} from './spread.js'
+import {LIST_TOPIC} from './sharding.js'
 
 /** How often to check whether a cluster may go on to its next step. */
 const POLL_INTERVAL_MS = 200
@@ -9,7 +9,7 @@ const POLL_INTERVAL_MS = 200
 /** How long a cluster may take to store the list. It is sent again when the cluster is back. */
 const TIMEOUT_MS = 10_000
 
-/** For requests that may skip a cluster that is down. */
+/** For requests that may skip a cluster that is down: `patienceMs` is the retry timeout. */
 const NO_RETRY = {patienceMs: 0}
 
 /** Keeps the list for ten years, in case nothing changes. */
@@ -70,7 +70,7 @@ export class Operator {
     await this.#queryAll(async (client) => {
       for await (const {value} of history(client, LIST_TOPIC, NO_RETRY)) this.#multiClient.updateList(value)
     })
-    const {version, clusters} = this.#multiClient.list
+    const {version, clusters} = this.#multiClient.clusterList
     this.#multiClient.updateList({version: version + 1, clusters: edit(clusters)})
     await Promise.any([...this.#multiClient.clients.values()].map((client) => this.#publishList(client)))
   }
@@ -81,10 +81,10 @@ export class Operator {
       // A cluster that was down gets the list when it is back.
       client.onState(({kind}) => kind === 'live' && this.#publishList(client).catch(() => {}))
     }
-    return this.#publishers.get(client).publish(this.#multiClient.list)
+    return this.#publishers.get(client).publish(this.#multiClient.clusterList)
   }
 
-  /** Whether a cluster has as many readers as any other. */
+  /** Whether a cluster has as many subscribers as any other. */
   async #isReadByAll(name) {
     const counts = new Map()
     await this.#queryAll(async (client, each) => {

@@ -42,7 +42,7 @@ async function read(page, state) {
   return page.textContent('#text')
 }
 
-test('a streamed LLM answer survives a reload, a killed node and a late reader', {skip}, async (t) => {
+test('a streamed LLM answer survives a reload, a killed node and a late subscriber', {skip}, async (t) => {
   const nodes = await startCluster(t)
   let written = ''
   // The model waits for these, so that they happen while it writes.

@@ -46,7 +46,7 @@ class Chat {
       server.closeAllConnections()
       server.close()
     })
-    await broker.makeRoom('lobby')
+    await broker.createRoom('lobby')
     chat.url = `http://localhost:${server.address().port}/`
     return chat
   }
@@ -273,10 +273,10 @@ test("several tabs share a stream, and no user can write in another's name", {sk
         headers: {'Content-Type': 'application/json', ...headers},
         body: JSON.stringify(body),
       })
-    const asBroker = {Authorization: `Bearer ${token}`}
+    const authHeaders = {Authorization: `Bearer ${token}`}
     const statuses = [
-      await post(`${broker}/topics/room:lobby`, {value: {from: 'Bob', text: 'I was it'}}, asBroker),
-      await post('/say', {room: 'lobby', text: 'no key'}),
+      await post(`${broker}/topics/room:lobby`, {value: {from: 'Bob', text: 'It was me'}}, authHeaders),
+      await post('/say', {room: 'lobby', text: 'no idempotency key'}),
       await post('/say', {to: 'Nobody', text: 'hello', key: '12345678'}),
       await post('/rooms', {room: 'a:b'}),
       await post('/sign-in', {name: 'Ada', password: 'wrong horse'}),

@@ -30,8 +30,8 @@ test('a killed follower is amber, a killed majority is red, and both stay in the
   await expectBanner(page, GREEN, HEALTHY)
   await first.kill()
   await expectBanner(page, AMBER, NO_REDUNDANCY, `${first.name} is down.`, `Start it again. If it is lost for good, run repl cluster remove ${first.id}.`)
-  await page.locator('.map .down', {hasText: `Node ${first.id}`}).waitFor()
-  await page.getByRole('row', {name: /down no answer for \d+ (s|min) – – –/}).waitFor()
+  await page.locator('.topology .down', {hasText: `Node ${first.id}`}).waitFor()
+  await page.getByRole('row', {name: /down no response for \d+ (s|min) – – –/}).waitFor()
   await checkAccessibility(page, 'a warning')
 
   await second.kill()
@@ -66,7 +66,7 @@ test('the page of a killed leader goes on with another node, and names the succe
   await page.locator(`[data-id="${id}"]`).waitFor()
   await page.getByRole('link', {name: 'Cluster'}).click()
   await expectEvent(page, `Leadership moved from node ${leader.id}`)
-  await until('the successor', async () => page.locator('.map .leader', {hasText: `Node ${(await other.get('/cluster')).leader}`}).count())
+  await until('the successor', async () => page.locator('.topology .leader', {hasText: `Node ${(await other.get('/cluster')).leader}`}).count())
 })
 
 test('a page whose only node dies is red until it has reconnected', {skip}, async (t) => {
@@ -126,7 +126,7 @@ test('a node at its connection limit is amber, also on a page that is opened the
   const node = await Broker.start(t, '--max-connections', '200')
   const stop = new AbortController()
   t.after(() => stop.abort())
-  const subscribe = () => fetch(`${node.url}/sse?topic=news`, stop).then((answer) => void answer.text().catch(() => {}), () => {})
+  const subscribe = () => fetch(`${node.url}/sse?topic=news`, stop).then((response) => void response.text().catch(() => {}), () => {})
   for (let n = 0; n < 200; n++) await subscribe()
   repeat(t, subscribe)
   await expectBanner(await open(t, node), AMBER, 'Node 1 is at its connection limit', 'Raise --max-connections')
@@ -143,7 +143,7 @@ test('an unavailable token issuer is amber, with its address', {skip}, async (t)
   await expectBanner(page, AMBER, "Node 1 can't fetch the keys of the token issuer", 'Check the issuer', url)
 })
 
-test("while the application can't check the browser's session, a token opens the console", {skip}, async (t) => {
+test('while the service that checks session cookies is down, a token opens the console', {skip}, async (t) => {
   const unavailable = createServer((_, response) => response.writeHead(503).end()).listen(0, '127.0.0.1')
   await once(unavailable, 'listening')
   t.after(() => unavailable.close())

@@ -17,7 +17,7 @@ test('topics are created, found and deleted', {skip}, async (t) => {
 
   await press(page, 'New topic…')
   await page.getByLabel('Name', {exact: true}).fill('a b/ü?')
-  await page.getByLabel('Messages kept').fill('7')
+  await page.getByLabel('Max messages').fill('7')
   await page.getByRole('button', {name: 'Create'}).click()
   await page.getByRole('heading', {name: 'a b/ü?'}).waitFor()
   await page.getByText('of 7 messages').waitFor()
@@ -36,13 +36,13 @@ test('only the settings that were edited are changed', {skip}, async (t) => {
   await press(page, 'Settings')
   await press(page, 'Edit settings…')
   await node.send('PATCH', '/topics/news', {retention: {maxMessages: 5}})
-  await page.getByLabel('Size kept').fill('1.5mib')
+  await page.getByLabel('Max size').fill('1.5mib')
   await page.getByLabel('Deleted when idle for').fill('never')
   await page.getByLabel('Presence').selectOption('on')
-  await page.getByLabel('Kept for').fill('2 months')
+  await page.getByLabel('Max age').fill('2 months')
   await press(page, 'Save')
-  await page.getByText('“Kept for” takes a value such as 10 min or 7 d.').waitFor()
-  await page.getByLabel('Kept for').fill('90m')
+  await page.getByText('“Max age” takes a value such as 10 min or 7 d.').waitFor()
+  await page.getByLabel('Max age').fill('90m')
   await press(page, 'Save')
   await page.getByText('90 min').waitFor()
   const {retention, presence, expireAfterSeconds} = await node.get('/topics/news')
@@ -56,12 +56,12 @@ test('topic policies (defaults by pattern) are created, changed and deleted', {s
   await press(page, 'New policy…')
   await page.getByLabel('Pattern').fill('orders:*')
   await page.getByLabel('Deleted when idle for').fill('90 d')
-  await page.getByLabel('Created by a publish').selectOption('on')
+  await page.getByLabel('Auto-create').selectOption('on')
   await press(page, 'Save')
   await press(page, 'Edit the policy for orders:*')
-  await page.getByLabel('Messages kept').fill('0')
+  await page.getByLabel('Max messages').fill('0')
   await press(page, 'Save')
-  await page.getByText('Messages kept: 0').waitFor()
+  await page.getByText('Max messages: 0').waitFor()
   assert.deepEqual(await node.get('/policies/orders:*'), {pattern: 'orders:*', retention: {maxMessages: 0}, autoCreate: true, expireAfterSeconds: 90 * 86_400})
   await press(page, 'Delete the policy for orders:*')
   await press(page, 'Delete')
@@ -99,7 +99,7 @@ test('thousands of topics are loaded page by page, and searched by the node', {s
   await page.getByText('Page 2').waitFor()
   await expectTopics(1100, 100)
   await node.publish('orders:1105', {value: 1})
-  await page.locator('tr', {hasText: 'orders:1105'}).locator('[data-label=Kept]:text-is("1")').waitFor()
+  await page.locator('tr', {hasText: 'orders:1105'}).locator('[data-label=Retained]:text-is("1")').waitFor()
   await previous.click()
   await expectTopics(1000, 100)
 
@@ -138,7 +138,7 @@ test('while the user types, the list keeps updating', {skip}, async (t) => {
   await page.clock.pauseAt(new Date(Date.now() + 60_000))
   await page.getByLabel('Filter by name').fill('orders:12')
   await node.publish('orders:1105', {value: 1})
-  await page.locator('tr', {hasText: 'orders:1105'}).locator('[data-label=Kept]:text-is("1")').waitFor()
+  await page.locator('tr', {hasText: 'orders:1105'}).locator('[data-label=Retained]:text-is("1")').waitFor()
   await page.getByText('300 topics, by name.').waitFor()
   await page.getByText('Page 2', {exact: true}).waitFor()
 
@@ -148,7 +148,7 @@ test('while the user types, the list keeps updating', {skip}, async (t) => {
   await page.getByText('100 of 300 topics begin with orders:12').waitFor()
 })
 
-test('new messages appear as text, and wait while one is open', {skip}, async (t) => {
+test('messages are escaped, and the live tail pauses while one is expanded', {skip}, async (t) => {
   const node = await Broker.start(t)
   await node.create('news')
   const old = await publishMany(node, 60)
@@ -168,7 +168,7 @@ test('new messages appear as text, and wait while one is open', {skip}, async (t
   await page.getByText('This topic does not exist.').waitFor()
 })
 
-test('messages are found by value, header, id and time among all that are kept', {skip}, async (t) => {
+test('messages are found by value, header, id and time among all that are retained', {skip}, async (t) => {
   const node = await Broker.start(t)
   await node.create('news')
   const escaped = {method: 'POST', headers: {'Content-Type': 'application/json'}, body: String.raw`{"value": "News from K\u00f6ln"}`}
@@ -225,8 +225,8 @@ test('messages published from the page are stored as written', {skip}, async (t)
   const repeated = page.waitForResponse((response) => response.request().method() === 'POST')
   await publish.click()
   assert.equal((await repeated).status(), 200)
-  const answer = await (await fetch(`${node.url}/topics/news/messages`)).text()
-  assert.ok(answer.includes('"price":12345678901234567890.10'), answer)
+  const response = await (await fetch(`${node.url}/topics/news/messages`)).text()
+  assert.ok(response.includes('"price":12345678901234567890.10'), response)
   assert.equal((await node.get('/topics/news')).messages, 1)
 
   await page.reload()
@@ -249,7 +249,7 @@ test('JSON is indented without being changed', {skip}, async (t) => {
     const {indented, members} = await import('/console/json.js')
     return texts.map((text) => [text, indented(text), [...(text.startsWith('{') ? members(text) : [])]])
   }, texts)
-  for (const [text, set] of shown) assert.equal(set.replaceAll(/\s/g, ''), text)
+  for (const [text, formatted] of shown) assert.equal(formatted.replaceAll(/\s/g, ''), text)
   assert.deepEqual(shown[0][1].split('\n').slice(0, 5), ['{', '  "a": [],', '  "b": {},', '  "c": [', '    1,'])
   assert.deepEqual(shown[4][2], [['a', '{"a":1e400}'], ['é', '-0']])
 })
@@ -266,6 +266,6 @@ function expectMessages(page, messages) {
 
 async function publishMany(node, length) {
   const body = Array.from({length}, (_, n) => JSON.stringify({value: {n}})).join('\n')
-  const answer = await fetch(`${node.url}/topics/news`, {method: 'POST', headers: {'Content-Type': 'application/x-ndjson'}, body})
-  return (await answer.json()).messages
+  const response = await fetch(`${node.url}/topics/news`, {method: 'POST', headers: {'Content-Type': 'application/x-ndjson'}, body})
+  return (await response.json()).messages
 }

@@ -7,7 +7,7 @@ import {gzipSync} from 'node:zlib'
 import {Broker, leaderOf, startCluster} from './support/broker.js'
 import {checkAccessibility, issuer, open, press, signIn, stall, useScheme} from './support/console.js'
 import {skip} from './support/page.js'
-import {Reader} from './support/reader.js'
+import {Subscriber} from './support/subscriber.js'
 import {keepBusy} from './support/traffic.js'
 import {until} from './support/until.js'
 
@@ -15,10 +15,10 @@ import {until} from './support/until.js'
 const GZIPPED_BYTES_MAX = 60_000
 
 /** Where `make pictures` saves the screenshots for the docs. Without it, they are taken and discarded. */
-const PICTURES = process.env.CONSOLE_PICTURES
+const SCREENSHOT_DIR = process.env.CONSOLE_PICTURES
 
 /** Largest file that may be committed: see tests/it/tidy.rs. */
-const PICTURE_BYTES_MAX = 200_000
+const SCREENSHOT_BYTES_MAX = 200_000
 
 test('the start page has commands that work, and leads to the manual and the console', {skip}, async (t) => {
   const node = await Broker.start(t)
@@ -29,8 +29,8 @@ test('the start page has commands that work, and leads to the manual and the con
   const [create, publish, subscribe] = await page.locator('pre').allTextContents()
   for (const command of [create, publish, subscribe]) assert.ok(command.includes(node.url), command)
   for (const command of [create, publish]) execFileSync('sh', ['-c', `${command} --fail --silent`])
-  const reader = new Reader(t, node, /\/sse[^']+/.exec(subscribe)[0])
-  await until('the message', () => reader.ids.length === 1)
+  const subscriber = new Subscriber(t, node, /\/sse[^']+/.exec(subscribe)[0])
+  await until('the message', () => subscriber.ids.length === 1)
   for (const href of await page.locator('a').evaluateAll((links) => links.map(({href}) => href))) assert.ok((await fetch(href)).ok, href)
 
   await press(page, 'Switch to dark colours')
@@ -64,10 +64,10 @@ test('streams are listed with their subscribers, and slow ones are marked', {ski
   await node.create('bulk')
   const page = await open(t, node, '#/streams')
   await page.getByText('No streams are open on this node.').waitFor()
-  const stalled = new Reader(t, node, '/sse?topic=bulk&as=ada')
+  const stalled = new Subscriber(t, node, '/sse?topic=bulk&as=ada')
   // Opened first, so that it is on the first page.
   await until('it to be ready', () => stalled.isReady)
-  const others = Array.from({length: 60}, () => new Reader(t, node, '/sse?topic=news&topic=prices&match=orders:*'))
+  const others = Array.from({length: 60}, () => new Subscriber(t, node, '/sse?topic=news&topic=prices&match=orders:*'))
   await until('the others to be ready', () => others.every(({isReady}) => isReady))
   await page.getByText('61 streams in the cluster').waitFor()
   const rows = page.locator('tbody tr')
@@ -104,9 +104,9 @@ test('where a token is required, the page asks for one, and shows an operator ev
   await signIn(page, token('ada', '--subscribe', '**'))
   await page.getByText('This is for operators').waitFor()
   await signIn(page, token('ada', '--admin', '--manage', '**', '--subscribe', '**', '--publish', 'news'))
-  await page.locator('.map .leader').waitFor()
+  await page.locator('.topology .leader').waitFor()
   await page.reload()
-  await page.locator('.map .leader').waitFor()
+  await page.locator('.topology .leader').waitFor()
   assert.equal(new URL(page.url()).search, '', 'no token in the address')
 
   await page.getByRole('link', {name: 'Topics'}).click()
@@ -128,7 +128,7 @@ test('presence members are listed without the operator, and revoking ends the st
   await signIn(page, operator)
   await page.getByText('live', {exact: true}).waitFor()
   const [, bobs] = ['ada', 'bob'].map((user) =>
-    fetch(`${node.url}/sse?topic=chat`, {headers: {Authorization: `Bearer ${token(user, '--subscribe', 'chat')}`}}).then((answer) => answer.text()).catch(String))
+    fetch(`${node.url}/sse?topic=chat`, {headers: {Authorization: `Bearer ${token(user, '--subscribe', 'chat')}`}}).then((response) => response.text()).catch(String))
   await press(page, 'Members')
   await until('both, and nobody else', async () => (await page.getByRole('rowheader').allTextContents()).join() === 'ada,bob')
 
@@ -156,7 +156,7 @@ test('the console works with the keyboard alone', {skip}, async (t) => {
   await tabTo('Topics', 'Enter')
   await tabTo('news')
   await node.publish('news', {value: 1})
-  await page.locator('[data-label=Kept]:text-is("1")').waitFor()
+  await page.locator('[data-label=Retained]:text-is("1")').waitFor()
   // The focus has survived the update of its row.
   await page.keyboard.press('Enter')
   await page.locator('h1:focus', {hasText: 'news'}).waitFor()
@@ -178,15 +178,15 @@ test('every view is accessible and has room for long names', {skip}, async (t) =
   await node.send('PUT', `/policies/${name}`, {presence: true})
   await node.create(name)
   await node.publish(name, {value: {[name]: name, n: 1}, type: word, headers: {[word]: name}})
-  new Reader(t, node, `/sse?topic=${name}&as=${word}`)
+  new Subscriber(t, node, `/sse?topic=${name}&as=${word}`)
   const page = await open(t, node)
   const follow = (name) => page.getByRole('link', {name, exact: true}).click()
   // Each step, and what shows that its data has arrived.
   for (const [step, ready] of [
-    [() => follow('Cluster'), '.map .leader'],
+    [() => follow('Cluster'), '.topology .leader'],
     [() => follow('Load'), '[data-label=Fsync]'],
     [() => follow('Streams'), '[data-label=Sent]'],
-    [() => follow('Topics'), '[data-label=Kept]'],
+    [() => follow('Topics'), '[data-label=Retained]'],
     [() => press(page, 'Policies'), '[data-label=Settings]'],
     [() => press(page, 'All topics').then(() => follow(name)).then(() => page.locator('summary').click()).then(() => press(page, 'Edit as new')), '.headers input'],
     [() => press(page, 'Members'), '[data-label=Joined]'],
@@ -203,7 +203,7 @@ test('the console loads only its own files, and they are small', {skip}, async (
   const node = await Broker.start(t)
   const urls = []
   const page = await open(t, node, '', (page) => page.on('request', (request) => urls.push(request.url())))
-  await page.locator('.map .leader').waitFor()
+  await page.locator('.topology .leader').waitFor()
   assert.deepEqual(urls.filter((url) => !url.startsWith(`${node.url}/console`)), [])
   // `feed` (live status) and `history` are data, not files.
   const files = await Promise.all(urls.filter((url) => !/\/(feed|history)$/.test(url)).map(async (url) => (await fetch(url)).text()))
@@ -216,16 +216,16 @@ test('the screenshots for the docs can be taken again', {skip}, async (t) => {
   await keepBusy(t, nodes)
   const leader = await until('a leader', () => leaderOf(nodes))
   const [node, other] = nodes.filter((each) => each !== leader)
-  /** Lets the charts grow by this many points, if the pictures are kept. */
+  /** Lets the charts grow by this many points, if the screenshots are saved. */
   const waitForPoints = async (points) => {
     const newest = async () => (await node.get('/console/history')).points.at(-1)?.at
-    for (let n = 0; PICTURES && n < points; n++) {
+    for (let n = 0; SCREENSHOT_DIR && n < points; n++) {
       const last = await newest()
       await until('another point', async () => (await newest()) !== last)
     }
   }
   await node.create('exports')
-  const stalled = new Reader(t, node, '/sse?topic=exports&as=hana')
+  const stalled = new Subscriber(t, node, '/sse?topic=exports&as=hana')
   await until('it to be ready', () => stalled.isReady)
   await waitForPoints(40)
   const page = await open(t, node)
@@ -235,8 +235,8 @@ test('the screenshots for the docs can be taken again', {skip}, async (t) => {
     await useScheme(page, scheme)
     await page.mouse.move(0, 0)
     await page.locator(ready).first().waitFor()
-    const picture = await page.screenshot({path: PICTURES && join(PICTURES, `${name}.png`), fullPage: !viewport})
-    assert.ok(!PICTURES || picture.length < PICTURE_BYTES_MAX, `${name}: ${picture.length} bytes`)
+    const png = await page.screenshot({path: SCREENSHOT_DIR && join(SCREENSHOT_DIR, `${name}.png`), fullPage: !viewport})
+    assert.ok(!SCREENSHOT_DIR || png.length < SCREENSHOT_BYTES_MAX, `${name}: ${png.length} bytes`)
   }
   await waitForPoints(1)
   await screenshot('cluster', 'light', '#health.ok')

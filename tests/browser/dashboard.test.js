@@ -81,7 +81,7 @@ test('the dashboard shows what the database has, whatever happens meanwhile', {s
   const shop = await Shop.start(t)
   await shop.work(60)
   const page = await browse(t, 'about:blank', {viewport: {width: 920, height: 560}})
-  // The database changes after the page has got the cursor, and again before it gets what the database had.
+  // The database changes after the page has got the cursor, and again before it receives the snapshot.
   await page.route('**/orders', async (route) => {
     await shop.work(20)
     const response = await route.fetch()

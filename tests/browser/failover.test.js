@@ -37,7 +37,7 @@ test('a page behind a plain balancer sees every message once and in order while 
   await stream.message(published.at(-1).id)
 
   assert.deepEqual((await stream.messages()).map(({data}) => data), published)
-  assert.deepEqual((await stream.events()).filter(({type}) => type === 'repl.gap'), [])
+  assert.deepEqual((await stream.events()).filter(({type}) => type === 'repl.gap'), [], 'no messages were missed')
   assert.equal(new Set(published.map(({value}) => value.key)).size, published.length)
   const {opened} = await stream.state()
   assert.ok(opened > killed.serving, `opened ${opened} times`)

@@ -10,9 +10,9 @@ import {startProxy, skipWithout} from './support/proxy.js'
 import {until} from './support/until.js'
 
 const ROOT = new URL('../../', import.meta.url)
-const PAGE = readFileSync(new URL('docs/reverse-proxy.md', ROOT), 'utf8')
+const GUIDE = readFileSync(new URL('docs/reverse-proxy.md', ROOT), 'utf8')
 
-/** The ports in the page's configurations: where each proxy listens, and where it finds the nodes. */
+/** The ports in the guide's configurations: where each proxy listens, and where it finds the nodes. */
 const PROXIES = {
   nginx: {
     language: 'nginx',
@@ -37,7 +37,7 @@ for (const [name, {language, port, wrap}] of Object.entries(PROXIES)) {
     const publish = async () => {
       const key = `key-${published.length}`
       const message = {value: published.length}
-      const answer = await until('a publish that is answered', async () => {
+      const stored = await until('an acknowledged publish', async () => {
         const response = await fetch(`${url}/topics/chat`, {
           method: 'POST',
           headers: {'Content-Type': 'application/json', 'Idempotency-Key': key},
@@ -45,8 +45,8 @@ for (const [name, {language, port, wrap}] of Object.entries(PROXIES)) {
         }).catch(() => undefined)
         return response?.ok && response.json()
       })
-      published.push(answer)
-      await stream.message(answer.id)
+      published.push(stored)
+      await stream.message(stored.id)
     }
     await publish()
     for (const node of nodes) {
@@ -72,7 +72,7 @@ for (const [name, {language, port, wrap}] of Object.entries(PROXIES)) {
     const url = await startProxy(t, name, wrap(withPorts(settings, nodes, {[port]: listen})), listen)
     const headers = {'Content-Type': 'application/json'}
     for (const value of [1, 2, 3]) {
-      // The answer is 502, or none: HAProxy closes a connection that has had one before.
+      // The response is a 502, except that HAProxy closes a reused connection without one.
       await fetch(`${url}/topics/chat`, {method: 'POST', headers, body: JSON.stringify({value})}).catch(() => {})
     }
     assert.deepEqual(published, ['{"value":1}', '{"value":2}', '{"value":3}'])
@@ -147,12 +147,12 @@ async function openStreams(node) {
   return Number(/^repl_http_streams (\d+)$/m.exec(text)[1])
 }
 
-/** The page's code blocks in this language. */
+/** The guide's code blocks in this language. */
 function examples(language) {
-  return [...PAGE.matchAll(new RegExp(`^\`\`\`${language}\n(.*?)^\`\`\`$`, 'gms'))].map(([, code]) => code)
+  return [...GUIDE.matchAll(new RegExp(`^\`\`\`${language}\n(.*?)^\`\`\`$`, 'gms'))].map(([, code]) => code)
 }
 
-/** A node that takes each publish, and dies before it answers. */
+/** A node that takes each publish, and dies before it responds. */
 async function startCrashingNode(t, published) {
   const server = createServer(async (request, response) => {
     if (request.method === 'GET') return response.end()

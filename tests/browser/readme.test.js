@@ -6,7 +6,7 @@ import {tmpdir} from 'node:os'
 import {delimiter, dirname, join} from 'node:path'
 import test from 'node:test'
 
-import {Broker, freePorts, LONG_TIMEOUT_ENV, PROGRAM, startCluster} from './support/broker.js'
+import {Broker, freePorts, LONG_TIMEOUT_ENV, REPL_BINARY, startCluster} from './support/broker.js'
 import {Document, substitute} from './support/document.js'
 import {browse, openPage, skip} from './support/page.js'
 import {skipWithout} from './support/proxy.js'
@@ -18,60 +18,60 @@ const ROOT = new URL('../../', import.meta.url)
 const README = Document.of('README.md')
 const CLIENT = Document.of('clients/ts/README.md')
 
-const LIVE_PAGE = README.take('A live page', 'sh', 'serve', 'publish')
-const DEV = README.take('Three nodes', 'sh', 'run')
-const CLIENT_SNIPPET = README.take('TypeScript client', 'js', 'program')
+const LIVE_PAGE = README.codeBlocks('A live page', 'sh', 'serve', 'publish')
+const DEV = README.codeBlocks('Three nodes', 'sh', 'run')
+const CLIENT_SNIPPET = README.codeBlocks('TypeScript client', 'js', 'program')
 
 const MESSAGES = Document.of('docs/messages.md')
 const TOUR = {
-  ...MESSAGES.take('With curl', 'sh', 'subscribe', 'create'),
-  ...MESSAGES.take('Repeat a publish safely', 'sh', 'repeat'),
-  ...MESSAGES.take('Batches and history', 'sh', 'batch'),
-  ...MESSAGES.take('From a shell', 'sh', 'program', 'context', 'copy'),
-  ...MESSAGES.take('Messages', 'json', 'message'),
-  ...MESSAGES.take('End a topic', 'sh', 'end'),
-  ...MESSAGES.take('Topics and patterns', 'sh', 'retention'),
+  ...MESSAGES.codeBlocks('With curl', 'sh', 'subscribe', 'create'),
+  ...MESSAGES.codeBlocks('Repeat a publish safely', 'sh', 'repeat'),
+  ...MESSAGES.codeBlocks('Batches and history', 'sh', 'batch'),
+  ...MESSAGES.codeBlocks('From a shell', 'sh', 'program', 'context', 'copy'),
+  ...MESSAGES.codeBlocks('Messages', 'json', 'message'),
+  ...MESSAGES.codeBlocks('End a topic', 'sh', 'end'), // A final message closes it.
+  ...MESSAGES.codeBlocks('Topics and patterns', 'sh', 'retention'),
   // A policy holds the defaults for topics that match a pattern.
-  ...MESSAGES.take('Policies and expiry', 'sh', 'policy'),
+  ...MESSAGES.codeBlocks('Policies and expiry', 'sh', 'policy'),
 }
-const PAGE = MESSAGES.take('In a browser', 'js', 'lines')
+const PAGE = MESSAGES.codeBlocks('In a browser', 'js', 'lines')
 const CLUSTER = Document.of('docs/cluster.md')
 const THREE_NODES = {
-  ...CLUSTER.take('Start three nodes', 'sh', 'start', 'look', 'subscribe', 'kill', 'again'),
-  ...CLUSTER.take('On several machines', 'sh', 'secret'),
-  ...CLUSTER.take('Look at it and change it', 'sh', 'admin'),
-  ...CLUSTER.take('Back up and restore', 'sh', 'backup'),
+  ...CLUSTER.codeBlocks('Start three nodes', 'sh', 'start', 'look', 'subscribe', 'kill', 'again'),
+  ...CLUSTER.codeBlocks('On several machines', 'sh', 'secret'),
+  ...CLUSTER.codeBlocks('Look at it and change it', 'sh', 'admin'),
+  ...CLUSTER.codeBlocks('Back up and restore', 'sh', 'backup'),
 }
 const ACCESS = Document.of('docs/access.md')
 const AUTH = {
-  ...ACCESS.take('Try it', 'sh', 'start', 'write'),
-  ...ACCESS.take('What a token says', 'json', 'claims'),
+  ...ACCESS.codeBlocks('Try it', 'sh', 'start', 'write'),
+  ...ACCESS.codeBlocks('What a token says', 'json', 'claims'),
   // A ticket is a short-lived read credential that may be put in a URL.
-  ...ACCESS.take('Tickets', 'sh', 'ticket'),
-  ...ACCESS.take('Revocations', 'sh', 'revoke'),
+  ...ACCESS.codeBlocks('Tickets', 'sh', 'ticket'),
+  ...ACCESS.codeBlocks('Revocations', 'sh', 'revoke'),
 }
-const SESSION = Document.of('docs/sessions.md').take('Try it', 'sh', 'start', 'publish')
-const TLS = Document.of('docs/security.md').take('TLS for clients', 'sh', 'serve', 'ask')
-const CONFIGURED = Document.of('docs/install.md').take('Configure', 'sh', 'commands')
-const TRIAGE = Document.of('docs/operations.md').take('Where to look first', 'sh', 'look')
-const PRESENCE = Document.of('docs/presence.md').take('', 'sh', 'commands')
+const SESSION = Document.of('docs/sessions.md').codeBlocks('Try it', 'sh', 'start', 'publish')
+const TLS = Document.of('docs/security.md').codeBlocks('TLS for clients', 'sh', 'serve', 'ask')
+const CONFIGURED = Document.of('docs/install.md').codeBlocks('Configure', 'sh', 'commands')
+const TRIAGE = Document.of('docs/operations.md').codeBlocks('Where to look first', 'sh', 'look')
+const PRESENCE = Document.of('docs/presence.md').codeBlocks('', 'sh', 'commands')
 const MERCURE = Document.of('docs/mercure.md')
 const HUB = {
-  ...MERCURE.take('Try it', 'sh', 'dev', 'subscribe', 'publish'),
-  ...MERCURE.take('Move from another hub', 'sh', 'serve'),
+  ...MERCURE.codeBlocks('Try it', 'sh', 'dev', 'subscribe', 'publish'),
+  ...MERCURE.codeBlocks('Move from another hub', 'sh', 'serve'),
 }
-const READER = Document.of('docs/protocol.md').take('A whole client', 'js', 'program')
+const READER = Document.of('docs/protocol.md').codeBlocks('A whole client', 'js', 'program')
 const LIVE = {
-  ...CLIENT.take('Five minutes to a live page', 'sh', 'start', 'project', 'publish'),
-  ...CLIENT.take('Five minutes to a live page', 'ts', 'main'),
+  ...CLIENT.codeBlocks('Five minutes to a live page', 'sh', 'start', 'project', 'publish'),
+  ...CLIENT.codeBlocks('Five minutes to a live page', 'ts', 'main'),
 }
-const SERVED = Document.of('examples/eventsource/README.md').take('', 'sh', 'serve')
+const SERVED = Document.of('examples/eventsource/README.md').codeBlocks('', 'sh', 'serve')
 const EXAMPLES = {
-  chat: Document.of('examples/chat/README.md').take('', 'sh', 'run'),
-  balance: Document.of('examples/balance/README.md').take('', 'sh', 'run'),
-  answers: Document.of('examples/answers/README.md').take('', 'sh', 'run'),
-  dashboard: Document.of('examples/dashboard/README.md').take('', 'sh', 'run'),
-  spread: {...Document.of('examples/spread/README.md').take('', 'sh', 'run'), readyText: 'the chat is at'},
+  chat: Document.of('examples/chat/README.md').codeBlocks('', 'sh', 'run'),
+  balance: Document.of('examples/balance/README.md').codeBlocks('', 'sh', 'run'),
+  answers: Document.of('examples/answers/README.md').codeBlocks('', 'sh', 'run'),
+  dashboard: Document.of('examples/dashboard/README.md').codeBlocks('', 'sh', 'run'),
+  spread: {...Document.of('examples/spread/README.md').codeBlocks('', 'sh', 'run'), readyText: 'the chat is at'},
 }
 
 /** Code blocks tested elsewhere or not run: page, section (`undefined` for all), language, and where or why. */
@@ -95,9 +95,9 @@ const ELSEWHERE = [
   ['examples/nginx/README.md', '', 'sh', 'proxies.test.js, with nodes of its own'],
 ]
 
-/** A shell that finds the program, and a node at its default ports. */
+/** A shell with `repl` on its PATH. */
 function shell(t, env = {}) {
-  return new Shell(t, {PATH: dirname(PROGRAM) + delimiter + process.env.PATH, ...LONG_TIMEOUT_ENV, ...env})
+  return new Shell(t, {PATH: dirname(REPL_BINARY) + delimiter + process.env.PATH, ...LONG_TIMEOUT_ENV, ...env})
 }
 
 test('the live page of the README shows what is published', {skip: skip || skipWithout('python3')}, async (t) => {
@@ -128,6 +128,7 @@ test("a page is signed in by its application's session, also after it is revalid
   const page = await browse(t, `http://127.0.0.1:${app}`)
   await terminal.run(adapt(SESSION.publish))
   await page.getByText('Only for Ada').waitFor()
+  // `repl.auth` ends a stream whose credentials have to be checked again.
   await page.evaluate(`new Promise((resolve) => stream.addEventListener('repl.auth', () => resolve()))`)
   await terminal.run(adapt(SESSION.publish))
   await page.getByText('Only for AdaOnly for Ada', {exact: true}).waitFor()
@@ -136,7 +137,7 @@ test("a page is signed in by its application's session, also after it is revalid
 
 test('the README starts three nodes in one terminal, and a keypress stops them', async (t) => {
   const port = await freePorts(3)
-  const command = substitute(DEV.run, {'target/release/repl dev': `exec '${PROGRAM}' dev --port ${port}`})
+  const command = substitute(DEV.run, {'target/release/repl dev': `exec '${REPL_BINARY}' dev --port ${port}`})
   const cluster = spawn('bash', ['-ec', command], {stdio: ['pipe', 'pipe', 'inherit']})
   t.after(() => cluster.kill())
   const closed = once(cluster, 'close')
@@ -150,7 +151,7 @@ test('the README starts three nodes in one terminal, and a keypress stops them',
 
 test('the development Mercure hub prints an .env, and its secret also works on a node', {skip: skipWithout('openssl')}, async (t) => {
   const [port, other] = [await freePorts(3), await freePorts()]
-  const command = substitute(HUB.dev, {'repl dev': `exec '${PROGRAM}' dev --port ${port}`})
+  const command = substitute(HUB.dev, {'repl dev': `exec '${REPL_BINARY}' dev --port ${port}`})
   const cluster = spawn('bash', ['-ec', command], {env: {...process.env, ...LONG_TIMEOUT_ENV}, stdio: ['pipe', 'pipe', 'inherit']})
   t.after(() => cluster.kill())
   let output = ''
@@ -240,8 +241,8 @@ test('the commands for a cluster do what their page says', async (t) => {
   const terminal = shell(t, {REPL_LISTEN: `127.0.0.1:${ports[0]}`})
   await terminal.run(adapt(THREE_NODES.start))
   const members = async (port, select) => {
-    const answer = await fetch(`http://127.0.0.1:${port}/cluster`).catch(() => undefined)
-    return answer?.ok && (await answer.json()).nodes.map(select).sort().join()
+    const response = await fetch(`http://127.0.0.1:${port}/cluster`).catch(() => undefined)
+    return response?.ok && (await response.json()).nodes.map(select).sort().join()
   }
   await until('three voters', async () => (await members(ports[2], ({role}) => role)) === 'follower,follower,leader')
   await terminal.run(adapt(THREE_NODES.look))
@@ -253,7 +254,7 @@ test('the commands for a cluster do what their page says', async (t) => {
   await until('both messages', () => /"value":"before".*"value":"after"/s.test(subscriber.output))
   assert.match(await terminal.run(adapt(THREE_NODES.again)), /"value":"before".*"value":"after"/s)
 
-  // What nodes know of one another is up to a second old.
+  // The status of peers can be up to a second stale.
   await until('the second to know that the first is back', async () => (await members(ports[1], ({state}) => state)) === 'up,up,up')
   assert.match(await terminal.run(THREE_NODES.admin), /3 of 3 voters are up.*node \d leads/s)
   await terminal.run(THREE_NODES.backup)
@@ -399,7 +400,7 @@ test('the EventSource example is served as its README says', {skip: skipWithout(
   await terminal.run(`cd '${ROOT.pathname}'`)
   terminal.start(substitute(SERVED.serve, {8000: port}))
   const file = readFileSync(new URL('examples/eventsource/index.html', ROOT), 'utf8')
-  await until('the page', async () => (await fetch(`http://localhost:${port}/`).then((answer) => answer.text(), () => '')) === file)
+  await until('the page', async () => (await fetch(`http://localhost:${port}/`).then((response) => response.text(), () => '')) === file)
 })
 
 for (const [name, {run, readyText = 'node 3 is a voter'}] of Object.entries(EXAMPLES)) {
@@ -407,7 +408,7 @@ for (const [name, {run, readyText = 'node 3 is a voter'}] of Object.entries(EXAM
     const dir = mkdtempSync(join(tmpdir(), 'repl-example-'))
     const port = await freePorts(3)
     const page = await freePorts()
-    const env = {...process.env, PROGRAM, BROKER_PORT: String(port), PORT: String(page), TMPDIR: dir}
+    const env = {...process.env, PROGRAM: REPL_BINARY, BROKER_PORT: String(port), PORT: String(page), TMPDIR: dir}
     const example = spawn('bash', ['-ec', run], {
       cwd: new URL(`examples/${name}`, ROOT),
       env,

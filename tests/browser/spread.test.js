@@ -10,8 +10,8 @@ import {createApp} from '../../examples/spread/app.js'
 import {Demo} from '../../examples/spread/demo.js'
 import {Operator} from '../../examples/spread/operator.js'
 import {CHANNELS, talk} from '../../examples/spread/people.js'
-import {MultiClusterClient, newId} from '../../examples/spread/spread.js'
-import {freePorts, PROGRAM} from './support/broker.js'
+import {MultiClusterClient, newId} from '../../examples/spread/sharding.js'
+import {freePorts, REPL_BINARY} from './support/broker.js'
 import {saveScreenshot} from './support/screenshot.js'
 import {browse, skip} from './support/page.js'
 import {until} from './support/until.js'
@@ -22,7 +22,7 @@ const RETENTION = {maxMessages: 1_000_000, maxAgeSeconds: 86_400}
 /** Starts the example, which shards channels over two clusters, and returns it with its address. */
 async function start(t) {
   const dir = mkdtempSync(join(tmpdir(), 'repl-spread-'))
-  const demo = new Demo({program: PROGRAM, port: await freePorts(4), dir, retention: RETENTION})
+  const demo = new Demo({program: REPL_BINARY, port: await freePorts(4), dir, retention: RETENTION})
   const server = createApp(demo)
   t.after(async () => {
     server.closeAllConnections()
@@ -37,15 +37,15 @@ async function start(t) {
   return {demo, url: `http://localhost:${server.address().port}/`}
 }
 
-/** A user who subscribes to every channel, and publishes continuously. `list` is the versioned list of clusters. */
+/** A user who subscribes to every channel, and publishes continuously. */
 class Person {
   /** How often each message was received, by its id. */
   received = new Map()
   sent = []
   #isStopped = false
 
-  constructor(t, list) {
-    this.client = new MultiClusterClient(list, {backoffMaxMs: 1_000})
+  constructor(t, clusterList) {
+    this.client = new MultiClusterClient(clusterList, {backoffMaxMs: 1_000})
     this.client.subscribe(CHANNELS, ({headers: {id}}) => this.received.set(id, (this.received.get(id) ?? 0) + 1))
     t.after(() => this.client.close())
   }
@@ -82,7 +82,7 @@ class Person {
 test('everybody gets each message once while clusters join, leave, die and come back', {skip}, async (t) => {
   const {demo, url} = await start(t)
   const page = await browse(t, url, {viewport: {width: 1000, height: 720}})
-  const people = [1, 2, 3].map(() => new Person(t, demo.client.list))
+  const people = [1, 2, 3].map(() => new Person(t, demo.client.clusterList))
   const lines = talk()
   const talks = people.map((person) => person.talk(lines))
   const sent = () => people.flatMap((person) => person.sent)
@@ -96,8 +96,8 @@ test('everybody gets each message once while clusters join, leave, die and come 
 
   await press(1, 'Remove')
   await cluster(1, 'read only')
-  const isKnown = ({client}) => client.list.version === demo.client.list.version
-  await until('everybody to know that it leaves', () => people.every(isKnown))
+  const isKnown = ({client}) => client.clusterList.version === demo.client.clusterList.version
+  await until('all clients to see that cluster 1 is draining', () => people.every(isKnown))
   await everybodySendsMore()
   const before = sent()
   await until('everybody to have read it', () => people.every((person) => person.hasReceived(before)))
@@ -114,7 +114,7 @@ test('everybody gets each message once while clusters join, leave, die and come 
 
   for (const person of people) person.stop()
   await Promise.all(talks)
-  // As if the first cluster had died before it answered.
+  // As if the first cluster had died before it responded.
   const twice = {id: newId(), topic: CHANNELS[0]}
   for (const client of demo.client.clients.values()) {
     await client.publish(twice.topic, {name: 'Ada', text: 'Twice'}, {headers: {id: twice.id}})
@@ -144,11 +144,11 @@ test('everybody gets each message once while clusters join, leave, die and come 
 // The operator is the program that changes the list of clusters.
 test('an operator that has just started continues with the newest list', async (t) => {
   const {demo} = await start(t)
-  const [first] = demo.client.list.clusters
+  const [first] = demo.client.clusterList.clusters
   const client = new MultiClusterClient({version: 0, clusters: [first]})
   t.after(() => client.close())
   await new Operator(client, 'room:*', RETENTION).remove('2')
-  const names = () => demo.client.list.clusters.map(({name}) => name)
+  const names = () => demo.client.clusterList.clusters.map(({name}) => name)
   await until('the others to learn it', () => names().length === 1)
   assert.deepEqual(names(), ['1'])
 })
@@ -201,7 +201,7 @@ function hasShown(messages) {
   })
 }
 
-/** Lets all messages of a cluster expire. It may be gone before it answers. */
+/** Lets all messages of a cluster expire. It may be gone before it responds. */
 function expire(client) {
   const headers = {'Content-Type': 'application/json'}
   const body = JSON.stringify({retention: {maxAgeSeconds: 1}})

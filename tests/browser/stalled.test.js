@@ -3,7 +3,7 @@ import {readFileSync, writeFileSync} from 'node:fs'
 import test from 'node:test'
 
 import {Broker} from './support/broker.js'
-import {Reader} from './support/reader.js'
+import {Subscriber} from './support/subscriber.js'
 import {until} from './support/until.js'
 
 /** All subscribers read `news`. One also reads `bulk`, which exceeds its socket's buffers when it stops reading. */
@@ -15,7 +15,7 @@ const NEWS = {messages: 40, valueBytes: 16 * 1024}
 /** No checkpoints, whose temporary memory would distort the measurement. */
 const NO_CHECKPOINT = ['--checkpoint-bytes', '1GiB', '--checkpoint-interval', '1h']
 
-/** How far the publisher may be ahead of the slowest reader, so that no other subscriber falls behind. */
+/** How far the publisher may be ahead of the slowest active subscriber, so that none of them falls behind. */
 const AHEAD = 4
 
 /** The first round of publishes fills the topics, and later ones replace their messages. The last one is compared. */
@@ -34,8 +34,8 @@ test('a stalled subscriber among a thousand delays no other, and costs the serve
   const node = await Broker.start(t, ...NO_CHECKPOINT)
   await node.create('news', {maxMessages: NEWS.messages})
   await node.create('bulk', {maxMessages: BULK.messages, maxBytes: 1024 ** 3})
-  const slow = new Reader(t, node, BOTH)
-  const others = Array.from({length: SUBSCRIBERS - 1}, () => new Reader(t, node, '/sse?topic=news'))
+  const slow = new Subscriber(t, node, BOTH)
+  const others = Array.from({length: SUBSCRIBERS - 1}, () => new Subscriber(t, node, '/sse?topic=news'))
   await until('all to be ready', () => [slow, ...others].every(({isReady}) => isReady))
 
   const consumed = []
@@ -58,8 +58,8 @@ test('a stalled subscriber among a thousand delays no other, and costs the serve
   await until('the stalled connection to be closed', async () => closed.test(await metrics(node)))
   assert.equal((await node.get('/topics/news')).subscribers, SUBSCRIBERS - 1)
 
-  // The subscriber reads again. It gets what its socket had buffered, and resumes from there with a gap and the
-  // retained messages.
+  // The subscriber reads again. It gets what its socket had buffered, and resumes from there with a report of
+  // the messages that it missed (a gap), then the retained ones.
   slow.socket.resume()
   await until('the end of its stream', () => slow.socket.destroyed)
   const buffered = slow.ids.slice(consumed.length)
@@ -67,7 +67,7 @@ test('a stalled subscriber among a thousand delays no other, and costs the serve
   t.diagnostic(`unread messages: ${missedKib} KiB`)
   assert.ok(missedKib > 10 * COST_MAX_KIB)
   assert.deepEqual(slow.ids, [...consumed, ...missed.slice(0, buffered.length)])
-  const resumed = new Reader(t, node, BOTH, slow.ids.at(-1))
+  const resumed = new Subscriber(t, node, BOTH, slow.ids.at(-1))
   await until('the rest', () => resumed.isReady)
   assert.deepEqual(resumed.gaps, [{reason: 'retention', topics: ['news', 'bulk']}])
   assert.deepEqual(resumed.ids, missed.slice(-BULK.messages - NEWS.messages))

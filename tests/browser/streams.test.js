@@ -3,7 +3,7 @@ import test from 'node:test'
 
 import {Balancer} from './support/balancer.js'
 import {Broker} from './support/broker.js'
-import {inOrder, position} from './support/history.js'
+import {globalPosition, inOrder} from './support/history.js'
 import {openPage, skip, subscribe} from './support/page.js'
 import {until} from './support/until.js'
 
@@ -128,7 +128,7 @@ test('a page without messages still receives cursors to resume from', {skip}, as
   await stream.next('repl.ready')
   for (let n = 0; n < 10; n++) await node.publish('busy', {value: n})
   const newest = await node.publish('busy', {value: 'newest'})
-  await until('a cursor beyond it', async () => position(await stream.next('repl.cursor')) >= position(newest))
+  await until('a cursor beyond it', async () => globalPosition(await stream.next('repl.cursor')) >= globalPosition(newest))
   assert.deepEqual((await stream.messages()), [])
 })
 
@@ -156,7 +156,7 @@ test('a node that is still starting does not close an EventSource for good', {sk
   // It can't become ready before it joins, and there is no node to join.
   const joining = await Broker.prepare(t, '--join', seed.peer)
   joining.spawn()
-  await until('a port that answers', () => fetch(`${joining.url}/livez`).then(({ok}) => ok, () => false))
+  await until('the port to respond', () => fetch(`${joining.url}/livez`).then(({ok}) => ok, () => false))
   assert.equal((await fetch(`${joining.url}/readyz`)).status, 503)
 
   const stream = await subscribe(await openPage(t), `${joining.url}/sse?topic=news`)

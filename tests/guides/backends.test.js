@@ -13,15 +13,15 @@ const skip = noBrowser || NO_PYTHON
 /** Each language, and the reason to skip it. */
 const LANGUAGES = {Python: NO_PYTHON, PHP: NO_PHP, Go: NO_GO, Java: NO_JAVA, Ruby: NO_RUBY, 'C#': NO_DOTNET, 'Node.js': false}
 
-/** Longer than the buffers of readers, with characters that a buffer's end can split. */
+/** Longer than a read buffer, with multi-byte characters that can straddle a buffer boundary. */
 const LONG = 'Grüße '.repeat(7_000)
 
 const GUIDE = Document.of('docs/backends.md')
-const SETUP = GUIDE.take('A broker and a page', 'sh', 'broker', 'page')
-const GENERATED = GUIDE.take('A generated client', 'sh', 'program')
+const SETUP = GUIDE.codeBlocks('A broker and a page', 'sh', 'broker', 'page')
+const GENERATED = GUIDE.codeBlocks('A generated client', 'sh', 'program')
 
 for (const [language, missing] of Object.entries(LANGUAGES)) {
-  const {program} = GUIDE.take(language, 'sh', 'program')
+  const {program} = GUIDE.codeBlocks(language, 'sh', 'program')
 
   test(`${language} signs a token, publishes idempotently, and reads live`, {skip: skip || missing, timeout}, async (t) => {
     const {workspace, page} = await setUp(t)

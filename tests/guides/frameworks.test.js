@@ -93,10 +93,10 @@ async function send(page, text) {
 function commandsOf(name, ...last) {
   const guide = Document.of(`docs/frameworks/${name.toLowerCase()}.md`)
   const commands = {
-    ...guide.take('Start a broker', 'sh', 'start'),
-    ...guide.take('Create the project', 'sh', 'create'),
-    ...guide.take('Write the page', 'sh', 'write'),
-    ...guide.take('Run it', 'sh', ...last),
+    ...guide.codeBlocks('Start a broker', 'sh', 'start'),
+    ...guide.codeBlocks('Create the project', 'sh', 'create'),
+    ...guide.codeBlocks('Write the page', 'sh', 'write'),
+    ...guide.codeBlocks('Run it', 'sh', ...last),
   }
   assert.deepEqual(guide.unusedBlocks(), [])
   return commands

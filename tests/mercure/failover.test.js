@@ -30,7 +30,7 @@ for (const protocol of PROTOCOL_VERSIONS) {
   test(`${protocol.name}: no update is lost or duplicated when the leader is killed`, {skip}, (t) =>
     check(t, protocol, {killsLeader: true}))
 
-  test(`${protocol.name}: no update is lost or duplicated when the node of the streams is killed`, {skip}, (t) =>
+  test(`${protocol.name}: no update is lost or duplicated when the node serving the streams is killed`, {skip}, (t) =>
     check(t, protocol, {killsLeader: false}))
 
   test(`${protocol.name}: streams resume on another node after an id that the publisher chose`, {skip}, (t) =>
@@ -136,7 +136,7 @@ class TitlePublisher {
     this.#hasOwnIds = hasOwnIds
   }
 
-  /** Publishes one title for Bob alone, then `count` that are public and for Ada alone in turn. */
+  /** Publishes one title for Bob alone, then `count` that alternate between public and private to Ada. */
   async write(count) {
     await this.#send(`${this.#name} for Bob`, BOB)
     for (let n = 0; n < count; n++) {

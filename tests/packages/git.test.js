@@ -3,13 +3,13 @@ import assert from 'node:assert/strict'
 import {basename, dirname, join} from 'node:path'
 import test from 'node:test'
 
-import {PROGRAM} from '../browser/support/broker.js'
+import {REPL_BINARY} from '../browser/support/broker.js'
 import {Document, substitute} from '../browser/support/document.js'
 import {ROOT, checkClient, checkProgram, newClone, newFolder, newProject, read, serve, sh} from './support.js'
 
-const PAGE = Document.of('docs/install.md')
-const {cargo} = PAGE.take('Install', 'sh', 'cargo')
-const {npm} = PAGE.take('Install the client', 'sh', 'npm')
+const GUIDE = Document.of('docs/install.md')
+const {cargo} = GUIDE.codeBlocks('Install', 'sh', 'cargo')
+const {npm} = GUIDE.codeBlocks('Install the client', 'sh', 'npm')
 
 const clone = newClone()
 
@@ -23,7 +23,7 @@ test("the manifest at the root agrees with the client's", () => {
 test('npm installs a client that receives a message', async (t) => {
   const project = newProject()
   sh(project, substitute(npm, {'/path/to/repl': clone}))
-  checkClient(project, await serve(t, PROGRAM))
+  checkClient(project, await serve(t, REPL_BINARY))
 })
 
 test('cargo installs a program that serves a message', {skip: process.env.NO_CARGO}, async (t) => {
@@ -43,6 +43,6 @@ function warmTarget() {
   const copy = `mkdir ${target}/debug
     find .fingerprint build deps -mindepth 1 -maxdepth 1 \\( -type d -o -name 'lib*' \\) ! -name 'librepl*' |
       xargs cp --archive --reflink=auto --parents --target-directory ${target}/debug`
-  sh(dirname(PROGRAM), copy)
+  sh(dirname(REPL_BINARY), copy)
   return target
 }

@@ -5,7 +5,7 @@ import {machine} from 'node:os'
 import {dirname, join} from 'node:path'
 import test from 'node:test'
 
-import {PROGRAM} from '../browser/support/broker.js'
+import {REPL_BINARY} from '../browser/support/broker.js'
 import {Document} from '../browser/support/document.js'
 import {ROOT, checkClient, checkProgram, newClone, newFolder, newProject, read, serve, sh} from './support.js'
 
@@ -26,7 +26,7 @@ test('every file has its checksum', () => {
 
 test('the commands of docs/install.md install a program that serves a message', async (t) => {
   const HOME = newFolder()
-  sh(release, Document.of('docs/install.md').take('Packages', 'sh', 'install').install, {HOME})
+  sh(release, Document.of('docs/install.md').codeBlocks('Packages', 'sh', 'install').install, {HOME})
   const program = join(HOME, '.local/bin/repl')
   checkProgram(program, await serve(t, program))
 })
@@ -89,7 +89,7 @@ test('the build context of the image has everything that its Dockerfile copies',
 test("the client's tarball installs offline, and receives a message", async (t) => {
   const project = newProject()
   sh(project, `npm install --offline --no-audit ${join(release, CLIENT)}`)
-  checkClient(project, await serve(t, PROGRAM))
+  checkClient(project, await serve(t, REPL_BINARY))
 })
 
 test("no link in the client's tarball leads to a missing file", () => {
@@ -121,7 +121,7 @@ test('every package names the repository of Cargo.toml', {skip: NO_DPKG}, () => 
  */
 function makePackages(checkout) {
   const folder = newFolder()
-  sh(checkout, `make packages PROGRAM="${PROGRAM}" PACKAGES=${folder}`, {DPKG_DEB_COMPRESSOR_LEVEL: '0'})
+  sh(checkout, `make packages PROGRAM="${REPL_BINARY}" PACKAGES=${folder}`, {DPKG_DEB_COMPRESSOR_LEVEL: '0'})
   return folder
 }
 

@@ -66,6 +66,7 @@ export async function serve(t, command) {
  * @param {string} url
  */
 export function checkProgram(program, url) {
+  // `--exit-at-ready` exits once the subscriber has caught up.
   const commands = `${program} pub news --text hello >&2; ${program} sub news --from earliest --exit-at-ready --output json`
   assert.equal(JSON.parse(sh(SCRATCH, commands, {REPL_SERVER: url})).value, 'hello')
 }

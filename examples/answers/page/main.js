@@ -29,7 +29,7 @@ function open() {
   show('writing')
   subscription = client.subscribe(`answers:${id}`, receive, {
     from: 'earliest',
-    onGap: () => byId('text').append(' […] '),
+    onGap: () => byId('text').append(' […] '), // Marks missed messages.
   })
   // Rejects if another answer is opened first.
   subscription.ready.then(
@@ -74,7 +74,7 @@ byId('ask').addEventListener('submit', async (event) => {
   event.preventDefault()
   const form = event.target
   const {id, error = ''} = await ask(form.question.value).catch(({message}) => ({error: message}))
-  byId('refusal').textContent = error
+  byId('error-message').textContent = error
   if (!id) return
   form.reset()
   location.hash = id

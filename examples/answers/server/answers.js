@@ -40,7 +40,7 @@ export class Answers {
     const topic = `answers:${id}`
     // `patienceMs` is how long to retry.
     await this.#client.publish(topic, {question}, {patienceMs: 10_000})
-    this.#write(topic, question).catch((error) => console.error(`${topic} remains without an end:`, error))
+    this.#write(topic, question).catch((error) => console.error(`can't finish ${topic}:`, error))
     return id
   }
 
@@ -58,7 +58,7 @@ export class Answers {
     // The stream concatenates the tokens that arrive while a publish is in flight.
     const pieces = Readable.from(tokens(), {objectMode: false, encoding: 'utf8', highWaterMark: BUFFER_MAX})
     for await (const text of pieces) await this.#client.publish(topic, {text})
-    await this.#client.publish(topic, {failed}, {end: true})
+    await this.#client.publish(topic, {failed}, {end: true}) // The final message: it closes the topic.
   }
 
   close() {

@@ -11,10 +11,10 @@ majority of the nodes has it on disk before the next piece follows. The page rea
 last message says that nothing more will come.
 
 So try to lose it. Reload the page: the answer is here again, and goes on. Open its address in a second window, now \
-or in an hour: it shows the same. Kill the node that the page is connected to, with its key in the terminal: the page \
-moves to another one, and continues where it was.
+or in an hour: it shows the same. Kill the node that the page is connected to, by pressing its number in the \
+terminal: the page moves to another one, and continues where it was.
 
-None of this takes code in the page. It adds each piece to the end of a paragraph.`
+The page needs no extra code for this. It adds each piece to the end of a paragraph.`
 
 /**
  * Answers a question: yields text as it comes. Replace this by your provider's client. With OpenAI's, for example:

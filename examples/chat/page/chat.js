@@ -28,7 +28,7 @@ export async function startChat(me, brokers) {
   client.onState(renderConnection)
   client.subscribe({match: `${ROOM}*`}, ({id, topic, value, createdAt}) => receive(topic, id, value, createdAt), {
     from: {last: HISTORY},
-    onGap: (gap) => addGap(`${ROOM}lobby`, gap),
+    onGap: (gap) => addMissedNotice(`${ROOM}lobby`, gap),
   })
   client.subscribe(
     `inbox:${me}`,
@@ -47,8 +47,8 @@ export async function startChat(me, brokers) {
     conversations.add(conversation, {id, from, text, at}, isNew)
   }
 
-  function addGap(conversation, {reason, requested}) {
-    conversations.add(conversation, {id: `gap ${requested}`, gap: `Some messages are missing here (${reason}).`})
+  function addMissedNotice(conversation, {reason, requested}) {
+    conversations.add(conversation, {id: `gap ${requested}`, missedNotice: `Some messages are missing here (${reason}).`})
   }
 
   /** Adds new users to the list, and watches their status. */
@@ -106,8 +106,8 @@ export async function startChat(me, brokers) {
     if (isAtEnd) list.scrollTop = list.scrollHeight
   }
 
-  function renderLine({id, from, text, at, gap}) {
-    if (gap) return element('li', {className: 'is-gap', textContent: gap, attributes: {'data-id': id}})
+  function renderLine({id, from, text, at, missedNotice}) {
+    if (missedNotice) return element('li', {className: 'is-gap', textContent: missedNotice, attributes: {'data-id': id}})
     const time = new Date(at).toLocaleTimeString([], {hour: '2-digit', minute: '2-digit'})
     const by = element('span', {className: 'by', textContent: `${from === me ? 'You' : from} · ${time}`})
     const className = from === me ? 'is-own' : ''

@@ -35,7 +35,7 @@ export class Conversations {
     return [...this.#lines.keys()]
   }
 
-  /** @param {{id: string, from?: string, text?: string, at?: string, gap?: string}} line */
+  /** @param {{id: string, from?: string, text?: string, at?: string, missedNotice?: string}} line */
   add(conversation, line, isUnread) {
     const lines = this.#lines.get(conversation) ?? new Map()
     this.#lines.set(conversation, lines)

@@ -9,7 +9,7 @@ export function element(name, properties = {}, ...children) {
   return created
 }
 
-/** Updates a list. Elements that haven't changed stay, and with them focus and button presses. */
+/** Updates a list. Unchanged elements are kept, which preserves focus and clicks in progress. */
 export function updateList(list, elements) {
   for (const [n, element] of elements.entries()) {
     const shown = list.children[n]

@@ -11,13 +11,13 @@ async function enter({user, brokers}) {
 
 form.addEventListener('submit', async (event) => {
   event.preventDefault()
-  const refusal = form.querySelector('.refusal')
+  const errorMessage = form.querySelector('.error-message')
   const {name, password} = Object.fromEntries(new FormData(form))
   try {
-    refusal.textContent = ''
+    errorMessage.textContent = ''
     await enter(await callApi('POST', `/${event.submitter?.value ?? 'sign-in'}`, {name, password}))
   } catch (error) {
-    refusal.textContent = error.message
+    errorMessage.textContent = error.message
   }
 })
 

@@ -59,7 +59,7 @@ export function createApp({accounts, tokens, broker, brokers, isSecure = false})
     'GET /token': async ({user}) => ({body: {token: tokens.sign(pageClaims(user), TOKEN_SECONDS)}}),
     'GET /people': async () => ({body: {people: accounts.names()}}),
     'POST /rooms': async ({body}) => {
-      await broker.makeRoom(validName(body.room))
+      await broker.createRoom(validName(body.room))
       return {status: 201}
     },
     'POST /say': async ({user, body}) => {

@@ -16,7 +16,7 @@ export class Broker {
   }
 
   /** Creates a room, and its topic for typing notices, which retains no messages. */
-  async makeRoom(room, retry = RETRY) {
+  async createRoom(room, retry = RETRY) {
     await createTopic(this.#client, `room:${room}`, {maxMessages: 10_000}, {...retry, presence: true})
     await createTopic(this.#client, `typing:${room}`, {maxMessages: 0}, retry)
   }

@@ -1,4 +1,4 @@
-import {MultiClusterClient} from '/spread.js'
+import {MultiClusterClient} from '/sharding.js'
 
 const RENDER_EVERY_MS = 250
 
@@ -80,7 +80,7 @@ function addCluster(name) {
 function render() {
   const placed = channels.map((topic) => [topic, client.clustersFor(topic)[0]])
   for (const [topic, cluster] of placed) setBadge(document.getElementById(topic).querySelector('.badge'), cluster)
-  const {clusters} = client.list
+  const {clusters} = client.clusterList
   for (const item of document.querySelectorAll('#clusters li')) {
     if (!clusters.some(({name}) => item.id === `cluster-${name}`)) item.remove()
   }
@@ -96,9 +96,9 @@ function render() {
   }
 }
 
-const {list, channels} = await callApi('/chat')
+const {clusterList, channels} = await callApi('/chat')
 // Checks once a second whether a cluster is back.
-const client = new MultiClusterClient(list, {backoffMaxMs: 1_000})
+const client = new MultiClusterClient(clusterList, {backoffMaxMs: 1_000})
 channels.forEach(addChannel)
 client.subscribe(channels, show)
 document.getElementById('add').addEventListener('click', () => attempt(() => callApi('/add', {})))

@@ -8,7 +8,7 @@ import {join} from 'node:path'
 
 import {until} from './until.js'
 
-export const PROGRAM = process.env.PROGRAM ?? new URL('../../../target/debug/repl', import.meta.url).pathname
+export const REPL_BINARY = process.env.PROGRAM ?? new URL('../../../target/debug/repl', import.meta.url).pathname
 
 /** Long enough for an election on a busy machine. */
 export const LONG_TIMEOUT_ENV = {REPL_PUBLISH_TIMEOUT: '1m'}
@@ -50,7 +50,7 @@ export class Broker {
   /** Starts the process without waiting. */
   spawn() {
     const log = openSync(join(this.#dir, 'log'), 'a')
-    this.#process = spawn(PROGRAM, this.#args, {env: {...process.env, ...LONG_TIMEOUT_ENV}, stdio: ['ignore', 'ignore', log]})
+    this.#process = spawn(REPL_BINARY, this.#args, {env: {...process.env, ...LONG_TIMEOUT_ENV}, stdio: ['ignore', 'ignore', log]})
   }
 
   /** Starts the process, and waits until the node is ready. */
@@ -84,7 +84,7 @@ export class Broker {
   /** Runs a `repl cluster` command on this node. */
   async clusterCommand(...command) {
     const args = ['cluster', ...command, '--data-dir', join(this.#dir, 'data')]
-    const child = spawn(PROGRAM, args, {stdio: ['ignore', 'ignore', 'pipe']})
+    const child = spawn(REPL_BINARY, args, {stdio: ['ignore', 'ignore', 'pipe']})
     let stderr = ''
     child.stderr.setEncoding('utf8').on('data', (text) => (stderr += text))
     const [code] = await once(child, 'close')

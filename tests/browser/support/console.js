@@ -8,7 +8,7 @@ import {createRequire} from 'node:module'
 import {tmpdir} from 'node:os'
 import {join} from 'node:path'
 
-import {PROGRAM} from './broker.js'
+import {REPL_BINARY} from './broker.js'
 import {browse} from './page.js'
 import {until} from './until.js'
 
@@ -51,7 +51,7 @@ export function issuer(t) {
   const secret = join(tempDir(t), 'secret')
   writeFileSync(secret, 'a-secret-of-more-than-32-bytes-without-spaces', {mode: 0o600})
   const token = (subject, ...rights) =>
-    execFileSync(PROGRAM, ['token', 'create', '--secret-file', secret, '--subject', subject, ...rights]).toString().trim()
+    execFileSync(REPL_BINARY, ['token', 'create', '--secret-file', secret, '--subject', subject, ...rights]).toString().trim()
   return {flags: ['--token-secret-file', secret], token}
 }
 
@@ -84,14 +84,14 @@ export async function useScheme(page, colorScheme) {
  * batches that a busy node can store in time, and no more than needed, since the node closes the stream after 25
  * seconds.
  */
-export async function stall(node, reader, topic) {
-  reader.socket.pause()
-  const line = () => JSON.stringify({value: 'x'.repeat(60_000), key: randomUUID()})
+export async function stall(node, subscriber, topic) {
+  subscriber.socket.pause()
+  const line = () => JSON.stringify({value: 'x'.repeat(60_000), key: randomUUID()}) // An idempotency key.
   await until('a stalled stream', async () => {
     const body = Array.from({length: 10}, line).join('\n')
     const response = await fetch(`${node.url}/topics/${topic}`, {method: 'POST', headers: {'Content-Type': 'application/x-ndjson'}, body})
     assert.equal(response.status, 201)
     const {streams} = await node.get('/streams?slow=true')
-    return streams.some(({address}) => address === `127.0.0.1:${reader.socket.localPort}`)
+    return streams.some(({address}) => address === `127.0.0.1:${subscriber.socket.localPort}`)
   })
 }

@@ -24,20 +24,20 @@ export class Document {
   }
 
   /**
-   * Takes all code blocks of a language in a section, and names them.
+   * Returns all code blocks of a language in a section under the given names, and marks them as used.
    *
    * @param {string} section The heading; empty for the text above the first one.
    */
-  take(section, language, ...names) {
+  codeBlocks(section, language, ...names) {
     const blocks = this.#blocks.filter((block) => block.section === section && block.language === language)
-    assert.equal(blocks.length, names.length, `${this.path}: ${language} in “${section}” is ${names.join(', ')}`)
-    for (const block of blocks) block.taken = true
+    assert.equal(blocks.length, names.length, `${this.path}: expected ${language} blocks ${names} in “${section}”`)
+    for (const block of blocks) block.isUsed = true
     return Object.fromEntries(blocks.map(({text}, n) => [names[n], text]))
   }
 
-  /** The blocks that no test has taken. Blocks of language `text` are for people only. */
+  /** The blocks that no test has used. Blocks of language `text` are for people only. */
   unusedBlocks() {
-    return this.#blocks.filter(({taken, language}) => !taken && language !== 'text')
+    return this.#blocks.filter(({isUsed, language}) => !isUsed && language !== 'text')
   }
 }
 

@@ -1,8 +1,8 @@
 /** The position of a message in the cluster's order. Cursors are opaque to clients; only these tests look into them. */
-export function position({id}) {
+export function globalPosition({id}) {
   return Number(id.split('-').at(-1))
 }
 
 export function inOrder(messages) {
-  return messages.toSorted((one, other) => position(one) - position(other))
+  return messages.toSorted((one, other) => globalPosition(one) - globalPosition(other))
 }

@@ -17,16 +17,16 @@ export async function keepBusy(t, nodes) {
   const publish = (topic, amount, message) => {
     const body = Array.from({length: amount}, (_, n) => JSON.stringify({...message(ticks + n), key: randomUUID()})).join('\n')
     pending++
-    // Like a client, goes on to the next node if one is down.
+    // Like a client, goes on to the next node if one is down. The idempotency keys prevent duplicates.
     const send = ([node, ...others]) => fetch(`${node.url}/topics/${topic}`, {method: 'POST', headers: {'Content-Type': 'application/x-ndjson'}, body})
-      .then((answer) => answer.text()).catch(() => others.length && send(others))
+      .then((response) => response.text()).catch(() => others.length && send(others))
     send([nodes[ticks % nodes.length], ...nodes]).then(() => pending--)
   }
   const stop = new AbortController()
   const subscribe = async (n) => {
     const path = `/sse?${SELECTIONS[n % SELECTIONS.length]}&as=${USERS[n % USERS.length]}`
     for (let turn = n; !stop.signal.aborted; turn += 1 + (n % 2)) {
-      await fetch(nodes[turn % nodes.length].url + path, {signal: AbortSignal.any([stop.signal])}).then((answer) => answer.text()).catch(() => {})
+      await fetch(nodes[turn % nodes.length].url + path, {signal: AbortSignal.any([stop.signal])}).then((response) => response.text()).catch(() => {})
       await pause(RECONNECT_MS)
     }
   }

@@ -18,7 +18,7 @@ export async function until(what, condition) {
   for (;;) {
     const result = await condition()
     if (result) return result
-    if (performance.now() > deadline) throw new Error(`not within ${WAIT_TIMEOUT_MS} ms: ${what}`)
+    if (performance.now() > deadline) throw new Error(`timed out after ${WAIT_TIMEOUT_MS} ms waiting for ${what}`)
     await pause(POLL_INTERVAL_MS)
   }
 }

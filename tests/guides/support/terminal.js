@@ -6,7 +6,7 @@ const WATCHDOG = '(read -r || kill -9 0) <&0 & exec </dev/null'
 
 /**
  * Runs commands until one fails. Unlike the `Shell` of tests/browser, it ends the children of its commands too, and
- * waits for an installation as long as the test's timeout allows.
+ * has no timeout of its own, since package installs are slow.
  */
 export class Terminal {
   /** All output so far. */

@@ -3,7 +3,7 @@ import {tmpdir} from 'node:os'
 import {delimiter, join, resolve} from 'node:path'
 import {fileURLToPath} from 'node:url'
 
-import {freePorts, LONG_TIMEOUT_ENV, PROGRAM} from '../../browser/support/broker.js'
+import {freePorts, LONG_TIMEOUT_ENV, REPL_BINARY} from '../../browser/support/broker.js'
 import {substitute} from '../../browser/support/document.js'
 import {until} from '../../browser/support/until.js'
 import {Terminal} from './terminal.js'
@@ -46,7 +46,7 @@ export class Workspace {
     workspace.#brokerPort = await freePorts()
     workspace.#pagePort = await freePorts()
     for (const name of ['bin', 'work']) mkdirSync(join(workspace.#root, name))
-    symlinkSync(resolve(PROGRAM), join(workspace.#root, 'bin/repl'))
+    symlinkSync(resolve(REPL_BINARY), join(workspace.#root, 'bin/repl'))
     return workspace
   }
 

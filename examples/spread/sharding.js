@@ -12,7 +12,7 @@ const SEEN_MAX = 100_000
 /** Shards topics over several clusters. Publishers choose one by hashing the topic; subscribers read them all. */
 export class MultiClusterClient {
   /** The newest known list of clusters. Publishers use only the clusters that are `writable`. */
-  list = {version: -1, clusters: []}
+  clusterList = {version: -1, clusters: []}
   /** A client for each cluster, by the cluster's name. */
   clients = new Map()
   #options
@@ -34,8 +34,8 @@ export class MultiClusterClient {
 
   /** Adopts a list of clusters if it is newer than the current one. */
   updateList(list) {
-    if (list.version <= this.list.version) return
-    this.list = list
+    if (list.version <= this.clusterList.version) return
+    this.clusterList = list
     for (const [name, client] of this.clients) {
       if (list.clusters.some((cluster) => cluster.name === name)) continue
       client.close()
@@ -77,8 +77,8 @@ export class MultiClusterClient {
   }
 
   /**
-   * Resolves when a cluster has stored the message. If one dies before it answers, another one gets the message too.
-   * Subscribers recognise the duplicate by its id.
+   * Resolves when a cluster has stored the message. If one dies before it responds, another one gets the message too.
+   * Subscribers recognise the duplicate by its id, which is also the idempotency key.
    */
   async publish(topic, value, id = newId()) {
     const failed = new Set()
@@ -99,7 +99,7 @@ export class MultiClusterClient {
 
   /** The names of the clusters that a topic's messages may go to, best first. Those that are down come last. */
   clustersFor(topic) {
-    const writable = this.list.clusters.filter((cluster) => cluster.writable)
+    const writable = this.clusterList.clusters.filter((cluster) => cluster.writable)
     const ranked = writable.map(({name}) => ({name, isUp: this.isUp(name), rank: hash(`${name} ${topic}`)}))
     return ranked.sort((one, other) => other.isUp - one.isUp || other.rank - one.rank).map(({name}) => name)
   }

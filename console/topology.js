@@ -1,6 +1,6 @@
 // The cluster as a diagram: the leader, and which nodes are reachable.
 
-import {Rows, set, svg, write} from './dom.js'
+import {Rows, setAttributes, setChildren, svg} from './dom.js'
 
 const RADIUS = 44
 
@@ -19,21 +19,21 @@ export function nodeLabel({state, role}) {
 }
 
 /** Nodes on a circle, ordered by id, so that they stay in place when the leader changes. */
-export function map() {
+export function topologyDiagram() {
   const [links, discs] = [svg('g'), svg('g')]
-  const element = svg('svg', {class: 'map', role: 'img'}, links, discs)
+  const element = svg('svg', {class: 'topology', role: 'img'}, links, discs)
   const rows = new Rows(discs, () => ({element: svg('g')}), drawNode)
 
   /** @param {object} cluster @param {object[]} members Each has its worst health `finding`. @param {boolean} isBusy */
   function update(cluster, members, isBusy) {
     const nodes = members.map((node, n) => ({...node, ...place(n, members.length)}))
     const [[left, width], [top, height]] = ['x', 'y'].map((axis) => extent(nodes.map((node) => node[axis])))
-    set(element, {
+    setAttributes(element, {
       viewBox: `${left} ${top} ${width} ${height}`,
       'aria-label': nodes.map((node) => `Node ${node.id}: ${nodeLabel(node)[0]}`).join('. '),
     })
     const leader = nodes.find((node) => node.id === cluster.leader && isUp(node))
-    write(links, ...nodes.filter((node) => leader && node !== leader).map((node) => {
+    setChildren(links, ...nodes.filter((node) => leader && node !== leader).map((node) => {
       const d = `M${leader.x} ${leader.y}L${node.x} ${node.y}`
       return svg('g', {class: `link to-${node.role} to-${node.state}`}, svg('path', {d}), isBusy && isUp(node) && svg('path', {class: 'flow', d}))
     }))
@@ -59,8 +59,8 @@ function extent(places) {
 function drawNode({element}, node) {
   const [label, tone] = nodeLabel(node)
   const ring = {r: RADIUS, pathLength: 100}
-  set(element, {class: `node ${label} ${(isUp(node) && node.finding?.status) || tone}`, transform: `translate(${node.x} ${node.y})`})
-  write(element,
+  setAttributes(element, {class: `node ${label} ${(isUp(node) && node.finding?.status) || tone}`, transform: `translate(${node.x} ${node.y})`})
+  setChildren(element,
     svg('circle', {class: 'halo', r: RADIUS + 8}),
     svg('circle', {class: 'track', ...ring}),
     svg('circle', {class: 'disc', r: RADIUS - 6}),

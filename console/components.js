@@ -1,10 +1,10 @@
 // Shared UI components: headings, panels, badges, metric tiles and toggle groups.
 
-import {h, set, write} from './dom.js'
+import {h, setAttributes, setChildren} from './dom.js'
 
 /** @typedef {Node | string | false | undefined} Child */
 
-/** Longer titles are set smaller. */
+/** Longer titles get a smaller font. */
 const TITLE_CHARS = 48
 
 /** The top of a view. @param {string} title @param {Child} summary @param {Child[]} actions */
@@ -32,14 +32,14 @@ export function meter(share) {
   return h('span', {class: 'meter', '--share': Math.min(1, share || 0).toFixed(2)})
 }
 
-/** A large figure with a label, and a line below it. @param {string} label @param {Child} [picture] */
-export function tile(label, picture) {
+/** A large figure with a label, and a line below it. @param {string} label @param {Child} [sparkline] */
+export function tile(label, sparkline) {
   const [value, hint] = [h('strong'), h('small')]
   return {
-    element: h('div', {class: 'panel tile'}, h('dt', {}, label), h('dd', {}, value, hint, picture)),
+    element: h('div', {class: 'panel tile'}, h('dt', {}, label), h('dd', {}, value, hint, sparkline)),
     show(figure, more) {
-      write(value, figure)
-      write(hint, more)
+      setChildren(value, figure)
+      setChildren(hint, more)
     },
   }
 }
@@ -52,7 +52,7 @@ export function tile(label, picture) {
  */
 export function toggleGroup(label, options, first, choose) {
   const buttons = Object.entries(options).map(([name, option]) => button(name, ({target}) => {
-    for (const each of buttons) set(each, {'aria-pressed': String(each === target)})
+    for (const each of buttons) setAttributes(each, {'aria-pressed': String(each === target)})
     choose(option)
   }, {'aria-pressed': String(option === first)}))
   return h('div', {class: 'choice', role: 'group', 'aria-label': label}, ...buttons)
@@ -61,12 +61,12 @@ export function toggleGroup(label, options, first, choose) {
 /** Shows one of several sections. @param {Record<string, HTMLElement>} sections @param {() => void} changed */
 export function tabs(sections, changed) {
   const all = Object.values(sections)
-  const show = (chosen) => all.forEach((section) => set(section, {hidden: section !== chosen}))
+  const show = (chosen) => all.forEach((section) => setAttributes(section, {hidden: section !== chosen}))
   const bar = toggleGroup('Sections', sections, all[0], (chosen) => {
     show(chosen)
     changed()
   })
-  set(bar, {class: 'tabs'})
+  setAttributes(bar, {class: 'tabs'})
   show(all[0])
   return [bar, ...all]
 }

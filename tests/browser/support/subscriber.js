@@ -4,12 +4,12 @@ import {connect} from 'node:net'
 const HEAD_BYTES = 1_000
 
 /** A minimal subscriber on a socket, so that a test can open a thousand. */
-export class Reader {
+export class Subscriber {
   /** Whether past messages have arrived. */
   isReady = false
   /** The ids of received messages, in order. */
   ids = []
-  /** Reported gaps. */
+  /** The broker's reports of missed messages. */
   gaps = []
   #head
   #rest = Buffer.alloc(0)
@@ -42,13 +42,13 @@ export class Reader {
       const head = this.#rest.latin1Slice(start, Math.min(end, start + HEAD_BYTES))
       if (!/^event: repl\./m.test(head)) this.ids.push(/^id: (.+)$/m.exec(head)[1])
       else if (/^event: repl\.ready$/m.test(head)) this.isReady = true
-      else if (/^event: repl\.gap$/m.test(head)) this.gaps.push(gap(this.#rest.latin1Slice(start, end)))
+      else if (/^event: repl\.gap$/m.test(head)) this.gaps.push(parseGap(this.#rest.latin1Slice(start, end)))
     }
     this.#rest = this.#rest.subarray(start)
   }
 }
 
-function gap(block) {
+function parseGap(block) {
   const {reason, topics} = JSON.parse(/^data: (.+)$/m.exec(block)[1])
   return {reason, topics}
 }
