@@ -38,7 +38,7 @@ struct Frame {
 /// Frames in order of their serial numbers. Never empty once it is in a ring buffer.
 #[derive(Debug, Default)]
 pub(super) struct Frames<B> {
-    blocks: B,
+    buffer: B,
     index: Vec<Frame>,
     /// The time of the oldest message.
     oldest: Option<Timestamp>,
@@ -86,7 +86,7 @@ impl<B: AsRef<[u8]>> Frames<B> {
         let fitting = rest.partition_point(|frame| frame.serial <= until && frame.end - start <= space);
         let frames = if out.is_empty() { fitting.max(1) } else { fitting };
         let last = rest.get(frames.checked_sub(1)?).filter(|frame| frame.serial <= until)?;
-        out.push(self.blocks.as_ref().get(start..last.end)?);
+        out.push(self.buffer.as_ref().get(start..last.end)?);
         Some(Copied { frames, oldest: self.oldest, serial: last.serial, position: last.position })
     }
 
@@ -113,26 +113,26 @@ pub(super) struct Copied {
 impl OpenBatch {
     pub(super) fn push(&mut self, at: FrameInfo, frame: &[u8]) {
         let FrameInfo { serial, position, published } = at;
-        self.blocks.push(frame);
-        self.index.push(Frame { serial, position, end: self.blocks.len() });
+        self.buffer.push(frame);
+        self.index.push(Frame { serial, position, end: self.buffer.len() });
         self.oldest = self.oldest.into_iter().chain(published).min();
     }
 
     pub(super) fn len_bytes(&self) -> usize {
-        self.blocks.len()
+        self.buffer.len()
     }
 
     pub(super) fn seal(mut self) -> Batch {
         // A batch may be kept for a while, and the spare capacity of a vector could double its size.
         self.index.shrink_to_fit();
-        Batch { blocks: self.blocks.freeze(), index: self.index, oldest: self.oldest }
+        Batch { buffer: self.buffer.freeze(), index: self.index, oldest: self.oldest }
     }
 }
 
 impl Batch {
     /// Memory use, including the index.
     pub(super) fn memory_bytes(&self) -> usize {
-        self.blocks.http_chunk().len() + self.index.len() * size_of::<Frame>() + size_of::<Self>()
+        self.buffer.http_chunk().len() + self.index.len() * size_of::<Frame>() + size_of::<Self>()
     }
 
     /// The frames after `after`. They are copied only if the subscriber has some of the batch already.
@@ -141,8 +141,8 @@ impl Batch {
         let frames = self.len() - skipped;
         let last = self.index.last().filter(|_| frames > 0)?;
         let chunk = match self.end_of(skipped) {
-            0 => self.blocks.clone(),
-            start => Chunk::from(self.blocks.as_ref().get(start..)?),
+            0 => self.buffer.clone(),
+            start => Chunk::from(self.buffer.as_ref().get(start..)?),
         };
         Some(BatchSlice { chunk, frames, oldest: self.oldest, serial: last.serial, position: last.position })
     }

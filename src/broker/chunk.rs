@@ -6,7 +6,7 @@ use bytes::Bytes;
 /// connections write the same bytes in one piece; others write only the blocks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Chunk {
-    framed: Bytes,
+    bytes: Bytes,
     /// The offset of the blocks.
     start: usize,
 }
@@ -17,18 +17,18 @@ const END: &[u8] = b"\r\n";
 impl Chunk {
     #[must_use]
     pub fn sse_bytes(&self) -> Bytes {
-        self.framed.slice(self.start..self.framed.len() - END.len())
+        self.bytes.slice(self.start..self.bytes.len() - END.len())
     }
 
     /// The blocks as a chunk of HTTP/1.1.
     #[must_use]
     pub fn http_chunk(&self) -> &[u8] {
-        &self.framed
+        &self.bytes
     }
 
     /// As [`Self::http_chunk`], for a writer that may have to keep them.
-    pub(crate) fn framed_bytes(&self) -> &Bytes {
-        &self.framed
+    pub(crate) fn http_chunk_bytes(&self) -> &Bytes {
+        &self.bytes
     }
 }
 
@@ -42,7 +42,7 @@ impl From<&[u8]> for Chunk {
 
 impl AsRef<[u8]> for Chunk {
     fn as_ref(&self) -> &[u8] {
-        self.framed.get(self.start..self.framed.len() - END.len()).expect("a chunk is never shorter than its frame")
+        self.bytes.get(self.start..self.bytes.len() - END.len()).expect("a chunk is never shorter than its framing")
     }
 }
 
@@ -92,7 +92,7 @@ impl ChunkBuffer {
         self.bytes.extend_from_slice(END);
         // A chunk may be kept for a while, and the spare capacity of a vector could double its size.
         self.bytes.shrink_to_fit();
-        Chunk { framed: Bytes::from(self.bytes).slice(start..), start: size.len() }
+        Chunk { bytes: Bytes::from(self.bytes).slice(start..), start: size.len() }
     }
 }
 

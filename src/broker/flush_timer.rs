@@ -1,4 +1,4 @@
-//! The broker's background task. A *round* is one flush cycle of an in-memory topic log.
+//! The broker's background task. A *round* is the time from one flush of an in-memory topic log to the next.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
-use super::Common;
+use super::BrokerShared;
 use super::registry::Registry;
 use super::topic_log::TopicLog;
 
@@ -31,7 +31,7 @@ pub(super) enum Job {
 
 /// Forces a flush when a round times out, wakes large numbers of subscribers, and enforces the memory budget.
 pub struct FlushTimer {
-    common: Arc<Common>,
+    shared: Arc<BrokerShared>,
     registry: Arc<Registry>,
     jobs: mpsc::UnboundedReceiver<Job>,
     /// Sorted by due time. The number distinguishes flushes that are due at the same time.
@@ -40,8 +40,8 @@ pub struct FlushTimer {
 }
 
 impl FlushTimer {
-    pub(super) fn new(common: Arc<Common>, registry: Arc<Registry>, jobs: mpsc::UnboundedReceiver<Job>) -> Self {
-        Self { common, registry, jobs, timers: BTreeMap::new(), number: 0 }
+    pub(super) fn new(shared: Arc<BrokerShared>, registry: Arc<Registry>, jobs: mpsc::UnboundedReceiver<Job>) -> Self {
+        Self { shared, registry, jobs, timers: BTreeMap::new(), number: 0 }
     }
 
     /// Runs until every handle to the broker is dropped. If it is dropped earlier, rounds never time out.
@@ -84,15 +84,16 @@ impl FlushTimer {
     /// Drops the batches of the logs that have been quiet the longest. Trims to three quarters of the budget, so that the
     /// walk over all logs is rare.
     fn trim(&self) {
-        if !self.common.is_over_budget() {
+        if !self.shared.is_over_budget() {
             return;
         }
-        let goal = self.common.options.budget_bytes_max / 4 * 3;
-        // `sealed` is the node-wide number of a log's last flushed event.
-        let mut logs: Vec<_> = self.registry.logs().into_iter().filter_map(|log| Some((log.sealed()?, log))).collect();
-        logs.sort_unstable_by_key(|(sealed, _)| *sealed);
+        let goal = self.shared.options.budget_bytes_max / 4 * 3;
+        // Serial numbers count the events of all logs, so the lowest is the oldest.
+        let mut logs: Vec<_> =
+            self.registry.logs().into_iter().filter_map(|log| Some((log.last_flushed_serial()?, log))).collect();
+        logs.sort_unstable_by_key(|(serial, _)| *serial);
         for (_, log) in logs {
-            if self.common.counters.kept_bytes() <= goal {
+            if self.shared.counters.buffered_bytes() <= goal {
                 break;
             }
             log.drop_batches();

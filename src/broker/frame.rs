@@ -49,7 +49,7 @@ pub enum Control<'a> {
     },
     /// `repl.end`: the final message of a topic has been published.
     End { topic: &'a TopicName },
-    /// `repl.cursor`: there is no message for this stream up to here.
+    /// `repl.cursor`: advances the client's cursor past messages of other topics.
     Cursor {
         /// Repeats the id of this event, for code that sees only its data.
         #[serde(serialize_with = "as_text")]

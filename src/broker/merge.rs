@@ -1,4 +1,5 @@
 //! A k-way merge of in-memory topic logs, for subscriptions to several topics. A *frame* is an encoded SSE event.
+//! Its *serial* number orders all events on this node; its *position* is the cluster-wide message offset.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -8,11 +9,11 @@ use std::task::Waker;
 use super::batch::{BatchSlice, Serial};
 use super::chunk::ChunkBuffer;
 use super::frame::PayloadFormat;
-use super::ready_list::{Input, ReadyList};
-use super::registry::{Registry, Start};
+use super::ready_list::{ReadyList, SubscribedLog};
+use super::registry::{Registry, StartPoint};
 use super::subscriber_set::ReaderId;
 use super::subscription_index::PatternsId;
-use super::topic_log::{Parked, Polled, TopicLog};
+use super::topic_log::{ParkResult, Polled, TopicLog};
 use crate::domain::Selection;
 
 /// Maximum size of what a merge copies at a time. A stalled connection holds on to the copy, so it is smaller than a shared
@@ -28,7 +29,7 @@ const MERGED_BYTES_MAX: usize = 16 * 1024;
 pub(super) struct Merge {
     format: PayloadFormat,
     ready_list: Arc<ReadyList>,
-    inputs: Vec<Input>,
+    subscribed: Vec<SubscribedLog>,
     patterns: Option<PatternsId>,
     /// The logs to poll.
     ready: Vec<(Arc<TopicLog>, ReaderId)>,
@@ -38,15 +39,15 @@ impl Merge {
     /// The capacity of [`Self::ready`] that an idle merge keeps.
     const IDLE_CAPACITY: usize = 8;
 
-    pub(super) fn new(registry: &Registry, selection: Selection, format: PayloadFormat) -> (Start, Self) {
+    pub(super) fn new(registry: &Registry, selection: Selection, format: PayloadFormat) -> (StartPoint, Self) {
         let ready_list = Arc::default();
-        let (start, inputs, patterns) = registry.add_merging(selection, format, &ready_list);
-        let ready = inputs.iter().map(|input| (Arc::clone(&input.log), input.id)).collect();
-        (start, Self { format, ready_list, inputs, patterns, ready })
+        let (start, subscribed, patterns) = registry.add_multi_topic_reader(selection, format, &ready_list);
+        let ready = subscribed.iter().map(|entry| (Arc::clone(&entry.log), entry.id)).collect();
+        (start, Self { format, ready_list, subscribed, patterns, ready })
     }
 
     pub(super) fn remove_from(&mut self, registry: &Registry, wake: &mut Vec<Waker>) {
-        registry.remove_merging(&mut self.inputs, self.format, self.patterns, &self.ready_list, wake);
+        registry.remove_multi_topic_reader(&mut self.subscribed, self.format, self.patterns, &self.ready_list, wake);
     }
 
     /// The next frames after `after`. If there are none, `waker` is woken when there are.
@@ -73,8 +74,8 @@ impl Merge {
         }
     }
 
-    pub(super) fn input_count(&self) -> usize {
-        self.inputs.len()
+    pub(super) fn log_count(&self) -> usize {
+        self.subscribed.len()
     }
 
     /// Whether there is anything after `after`.
@@ -119,20 +120,20 @@ impl Merge {
         }
     }
 
-    /// Parks at all logs: tells each that this reader waits for more. `false` if there is something new in one of them.
+    /// Registers as a waiter on every ready log. `false` if one of them has new frames.
     fn park(&mut self, after: Serial, wake: &mut Vec<Waker>) -> bool {
         let mut is_parked = true;
-        let Self { ready, inputs, .. } = self;
+        let Self { ready, subscribed, .. } = self;
         ready.retain(|(log, id)| match log.park(*id, after, wake) {
-            Parked::Idle => false,
-            Parked::Waiting => true,
-            Parked::NotYet => {
+            ParkResult::Idle => false,
+            ParkResult::AwaitingFlush => true,
+            ParkResult::HasData => {
                 is_parked = false;
                 true
             }
             // The topic is deleted, and its log has been read to the end.
-            Parked::Retired => {
-                inputs.retain(|input| !Arc::ptr_eq(&input.log, log));
+            ParkResult::Retired => {
+                subscribed.retain(|entry| !Arc::ptr_eq(&entry.log, log));
                 false
             }
         });
@@ -143,7 +144,7 @@ impl Merge {
 
     /// Takes over the logs of the ready list; returns the last serial number that was evicted.
     fn take_ready(&mut self) -> Serial {
-        self.ready_list.take(&mut self.ready, &mut self.inputs)
+        self.ready_list.take(&mut self.ready, &mut self.subscribed)
     }
 }
 
@@ -157,7 +158,7 @@ mod tests {
     fn a_log_that_becomes_ready_after_the_others_were_polled_still_gets_its_turn() {
         // Every publish forces a flush, so that `a` seals although no subscriber waits there.
         let mut fixture = Fixture::with(BrokerOptions { ring_bytes_max: 1, ..without_delays() });
-        let (Start { serial, .. }, mut merge) =
+        let (StartPoint { serial, .. }, mut merge) =
             Merge::new(&fixture.broker.inner.registry, select("a x:*"), PayloadFormat::Full);
         merge.take_ready();
         fixture.publish(&["x:1", "a"]);

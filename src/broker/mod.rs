@@ -4,7 +4,7 @@
 //! of writes, and the broker batches. Each topic with subscribers here has one shared in-memory log per payload
 //! [`frame::PayloadFormat`] in use. A message is encoded once, as an SSE *frame*, and added to the log's pending
 //! frames. A flush seals these into a batch that never changes, and every subscriber writes the same bytes. A
-//! subscription is a cursor into one or several logs. The topic of the Mercure hub has one log per *view* (topic
+//! subscription is a cursor into one or several logs. The topic of the Mercure hub has one log per stream filter (topic
 //! selectors plus read permissions) instead.
 //!
 //! Subscribers set the pace: a log flushes when all those that took the last batch are ready for more. The time from one
@@ -28,8 +28,8 @@
 //!
 //! Invariants:
 //!
-//! - A subscription gets each event of its topics after [`Subscription::from`] exactly once, in log order over all its
-//!   topics, or [`Delivery::Behind`].
+//! - A subscription gets each event of its topics after [`Subscription::start_position`] exactly once, in log order
+//!   over all its topics, or [`Delivery::Behind`].
 //! - Frames are appended in one order over all logs: if one is visible, so are all before it.
 //! - Locks are taken in the order registry, log, ready list. Each is private to its file and held for a few lines. Nothing
 //!   is woken, encoded or awaited under one.
@@ -80,8 +80,8 @@ use crate::mercure::StreamFilter;
 /// Limits of a broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BrokerOptions {
-    /// How long a message waits for subscribers that are still writing the last batch. A longer time makes larger batches
-    /// when thousands read one topic; but a connection that stalls adds as much latency for the others, once.
+    /// The flush timeout: how long a message waits for subscribers that are still writing the last batch. A longer one
+    /// makes larger batches for popular topics, but a connection that stalls delays the others by as much, once.
     pub round_max: Duration,
     /// The coalescing delay before a flush, as a multiple of how long the last round took. There is none if it would exceed
     /// [`Self::round_max`]. A write costs nearly the same for one frame as for a hundred, so with a hundred subscribers and
@@ -116,7 +116,7 @@ pub struct Broker {
 
 /// Shared by all handles of a broker.
 struct Inner {
-    common: Arc<Common>,
+    shared: Arc<BrokerShared>,
     registry: Arc<Registry>,
     /// The only strong sender: [`FlushTimer::run`] ends when it is dropped.
     jobs: mpsc::UnboundedSender<Job>,
@@ -124,7 +124,7 @@ struct Inner {
 
 /// State shared with the topic logs.
 #[derive(Debug)]
-struct Common {
+struct BrokerShared {
     /// Identifies the cluster's history; the first part of a cursor (SSE id).
     epoch: Epoch,
     options: BrokerOptions,
@@ -132,17 +132,17 @@ struct Common {
     jobs: mpsc::WeakUnboundedSender<Job>,
     /// Everything up to this cluster-wide message offset has been appended to the logs.
     position: AtomicU64,
-    /// The position of the newest message that ended its topic.
-    last_end: AtomicU64,
+    /// The position of the newest final message: one that closes its topic.
+    last_final_message: AtomicU64,
 }
 
-impl Common {
+impl BrokerShared {
     fn position(&self) -> Position {
         Position::new(self.position.load(Ordering::Acquire))
     }
 
     fn is_over_budget(&self) -> bool {
-        self.counters.kept_bytes() > self.options.budget_bytes_max
+        self.counters.buffered_bytes() > self.options.budget_bytes_max
     }
 }
 
@@ -151,43 +151,43 @@ impl Broker {
     #[must_use]
     pub fn new(epoch: Epoch, options: BrokerOptions) -> (Self, Producer, FlushTimer) {
         let (jobs, receiver) = mpsc::unbounded_channel();
-        let common = Arc::new(Common {
+        let shared = Arc::new(BrokerShared {
             epoch,
             options,
             counters: Counters::default(),
             jobs: jobs.downgrade(),
             position: AtomicU64::default(),
-            last_end: AtomicU64::default(),
+            last_final_message: AtomicU64::default(),
         });
-        let registry = Arc::new(Registry::new(&common));
-        let timer = FlushTimer::new(Arc::clone(&common), Arc::clone(&registry), receiver);
-        let inner = Arc::new(Inner { common, registry, jobs });
+        let registry = Arc::new(Registry::new(&shared));
+        let timer = FlushTimer::new(Arc::clone(&shared), Arc::clone(&registry), receiver);
+        let inner = Arc::new(Inner { shared, registry, jobs });
         (Self { inner: Arc::clone(&inner) }, Producer::new(inner), timer)
     }
 
-    /// Creates a subscription. It delivers what comes after [`Subscription::from`]; everything up to there is history.
+    /// Creates a subscription. It delivers what comes after [`Subscription::start_position`]; the rest is history.
     /// Topics need not exist. Those that match a pattern are added at their next event.
     #[must_use]
     pub fn subscribe(&self, selection: Selection, format: PayloadFormat) -> Subscription {
         Subscription::new(Arc::clone(&self.inner), selection, format)
     }
 
-    /// As [`Self::subscribe`], for the updates of the Mercure hub that a view includes. Equal views share one log and
+    /// As [`Self::subscribe`], for the Mercure updates that a filter includes. Equal filters share one log and
     /// the returned `Arc`.
-    pub(crate) fn subscribe_view(&self, view: StreamFilter) -> (Subscription, Arc<StreamFilter>) {
-        Subscription::for_view(Arc::clone(&self.inner), view)
+    pub(crate) fn subscribe_filtered(&self, filter: StreamFilter) -> (Subscription, Arc<StreamFilter>) {
+        Subscription::filtered(Arc::clone(&self.inner), filter)
     }
 
     /// Everything up to here is available to subscriptions.
     #[must_use]
     pub fn position(&self) -> Position {
-        self.inner.common.position()
+        self.inner.shared.position()
     }
 
-    /// Whether a delivery up to here may include the last message of its topic.
+    /// Whether a delivery up to here may include a message that closes its topic.
     #[must_use]
-    pub fn may_end_at(&self, position: Position) -> bool {
-        position.get() <= self.inner.common.last_end.load(Ordering::Acquire)
+    pub fn may_include_final_message(&self, position: Position) -> bool {
+        position.get() <= self.inner.shared.last_final_message.load(Ordering::Acquire)
     }
 
     /// The number of subscriptions to a topic. Those whose patterns match it count from its next event on.
@@ -199,13 +199,13 @@ impl Broker {
     /// Publish-to-delivery latency of the oldest message in each delivered batch. In milliseconds, by the
     /// clocks of this node and the leader.
     #[must_use]
-    pub fn deliveries(&self) -> DurationHistogram {
-        self.inner.common.counters.deliveries.clone()
+    pub fn delivery_latency(&self) -> DurationHistogram {
+        self.inner.shared.counters.delivery_latency.clone()
     }
 
     #[must_use]
     pub fn stats(&self) -> BrokerStats {
-        self.inner.common.counters.snapshot(self.inner.registry.log_count())
+        self.inner.shared.counters.snapshot(self.inner.registry.log_count())
     }
 }
 
@@ -232,7 +232,21 @@ pub type Feed = Producer;
 #[deprecated(note = "renamed to `PayloadFormat`")]
 pub type Format = PayloadFormat;
 
+impl Broker {
+    #[deprecated(note = "renamed to `delivery_latency`")]
+    #[must_use]
+    pub fn deliveries(&self) -> DurationHistogram {
+        self.delivery_latency()
+    }
+}
+
 impl Subscription {
+    #[deprecated(note = "renamed to `start_position`")]
+    #[must_use]
+    pub fn from(&self) -> Position {
+        self.start_position()
+    }
+
     #[deprecated(note = "renamed to `resume_position`")]
     pub fn quiet_position(&mut self) -> Option<Position> {
         self.resume_position()

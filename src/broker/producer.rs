@@ -47,7 +47,7 @@ impl Producer {
     /// Delivers the events of entries that were applied together, in log order. Call it once they are in the state: a
     /// subscriber that comes a moment later reads them from history.
     ///
-    /// An event without subscribers here costs a look-up, others an encoding per payload format in use. Never waits.
+    /// An event without subscribers here costs one lookup; any other is encoded once per format in use. Never waits.
     pub fn deliver(&mut self, events: &[Event]) {
         drop(self.stage(events));
     }
@@ -66,15 +66,16 @@ impl Producer {
         for Append { log, .. } in appends {
             // If a log has several of the events, the first flush covers them all.
             if let Some(round) = log.flush(&mut wake) {
-                // The flush has to wait for the current round (flush cycle), so give that a timeout.
-                self.send(Job::FlushAfter { log, round, within: self.inner.common.options.round_max });
+                // Deferred until all subscribers have written the last batch, which ends the `round`, or a timeout.
+                let flush_timeout = self.inner.shared.options.round_max;
+                self.send(Job::FlushAfter { log, round, within: flush_timeout });
             }
         }
         // Logs of deleted topics, which get no more events.
         for log in retired {
             log.retire(&mut wake);
         }
-        if self.inner.common.is_over_budget() {
+        if self.inner.shared.is_over_budget() {
             self.send(Job::Trim);
         }
         (!wake.is_empty()).then(|| DeferredWakeups { producer: self, wake })
@@ -99,13 +100,14 @@ impl Producer {
         let cache_key = (*serial, log.format());
         if self.encoded.replace(cache_key) != Some(cache_key) {
             self.frame.clear();
-            encode(event, self.inner.common.epoch, log.format(), &mut self.frame);
+            encode(event, self.inner.shared.epoch, log.format(), &mut self.frame);
         }
         let published = match event {
             Event::Published(message) => {
-                if message.end {
-                    log.set_end(*position);
-                    self.inner.common.last_end.fetch_max(position.get(), Ordering::Release);
+                let closes_topic = message.end;
+                if closes_topic {
+                    log.set_final_message(*position);
+                    self.inner.shared.last_final_message.fetch_max(position.get(), Ordering::Release);
                 }
                 Some(message.created_at)
             }
@@ -116,7 +118,7 @@ impl Producer {
 
     /// Call it after the frames up to here were appended, since an idle subscription assumes that it has seen them.
     fn advance(&self, position: Position) {
-        self.inner.common.position.store(position.get(), Ordering::Release);
+        self.inner.shared.position.store(position.get(), Ordering::Release);
     }
 
     fn wake(&self, wake: Vec<Waker>) {
@@ -154,6 +156,6 @@ fn encode(event: &Event, epoch: Epoch, format: PayloadFormat, out: &mut String) 
 
 impl fmt::Debug for Producer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Producer").field("position", &self.inner.common.position()).finish_non_exhaustive()
+        f.debug_struct("Producer").field("position", &self.inner.shared.position()).finish_non_exhaustive()
     }
 }

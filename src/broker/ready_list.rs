@@ -9,7 +9,7 @@ use super::topic_log::TopicLog;
 
 /// One of the logs that a subscription reads.
 #[derive(Clone, Debug)]
-pub(super) struct Input {
+pub(super) struct SubscribedLog {
     pub(super) log: Arc<TopicLog>,
     pub(super) id: ReaderId,
     /// Selected by name, not by a pattern.
@@ -28,7 +28,7 @@ pub(super) struct ReadyList {
 struct State {
     waker: Option<Waker>,
     ready: Vec<(Arc<TopicLog>, ReaderId)>,
-    new_inputs: Vec<Input>,
+    new_logs: Vec<SubscribedLog>,
     evicted: Serial,
 }
 
@@ -38,8 +38,8 @@ impl ReadyList {
     }
 
     /// Adds the log of one more topic that a pattern matches.
-    pub(super) fn add_input(&self, input: Input) {
-        self.lock().new_inputs.push(input);
+    pub(super) fn add_log(&self, entry: SubscribedLog) {
+        self.lock().new_logs.push(entry);
     }
 
     /// Records that unread events up to serial number `evicted` have been dropped.
@@ -48,10 +48,14 @@ impl ReadyList {
     }
 
     /// Moves the logs out; returns the last serial number that was evicted.
-    pub(super) fn take(&self, ready: &mut Vec<(Arc<TopicLog>, ReaderId)>, inputs: &mut Vec<Input>) -> Serial {
+    pub(super) fn take(
+        &self,
+        ready: &mut Vec<(Arc<TopicLog>, ReaderId)>,
+        subscribed: &mut Vec<SubscribedLog>,
+    ) -> Serial {
         let mut state = self.lock();
         ready.append(&mut state.ready);
-        inputs.append(&mut state.new_inputs);
+        subscribed.append(&mut state.new_logs);
         state.evicted
     }
 

@@ -4,10 +4,10 @@ use std::borrow::Cow;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::Waker;
 
-use super::Common;
+use super::BrokerShared;
 use super::batch::Serial;
 use super::frame::PayloadFormat;
-use super::ready_list::{Input, ReadyList};
+use super::ready_list::{ReadyList, SubscribedLog};
 use super::subscriber_set::ReaderId;
 use super::subscription_index::{PatternsId, SubscriptionIndex};
 use super::topic_log::TopicLog;
@@ -26,16 +26,16 @@ pub(super) struct Registry {
 #[derive(Debug)]
 struct State {
     /// The last event.
-    now: Start,
+    head: StartPoint,
     /// One index per payload format: whole messages, or values only.
     full: SubscriptionIndex,
     value: SubscriptionIndex,
-    views: FilterIndex<Arc<TopicLog>>,
+    filters: FilterIndex<Arc<TopicLog>>,
 }
 
 /// A subscription gets what comes after this point.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Start {
+pub(super) struct StartPoint {
     pub(super) serial: Serial,
     /// Cluster-wide message offset.
     pub(super) position: Position,
@@ -72,79 +72,83 @@ pub(super) struct Reset {
 }
 
 impl Registry {
-    pub(super) fn new(common: &Arc<Common>) -> Self {
+    pub(super) fn new(shared: &Arc<BrokerShared>) -> Self {
         let [full, value] = [PayloadFormat::Full, PayloadFormat::Value]
-            .map(|format| SubscriptionIndex::new(format, Arc::clone(common)));
-        let now = Start { serial: Serial::default(), position: Position::ZERO };
-        Self { state: Mutex::new(State { now, full, value, views: FilterIndex::default() }) }
+            .map(|format| SubscriptionIndex::new(format, Arc::clone(shared)));
+        let head = StartPoint { serial: Serial::default(), position: Position::ZERO };
+        Self { state: Mutex::new(State { head, full, value, filters: FilterIndex::default() }) }
     }
 
     /// Where a subscription made now starts.
-    pub(super) fn now(&self) -> Start {
-        self.lock().now
+    pub(super) fn head(&self) -> StartPoint {
+        self.lock().head
     }
 
     /// Adds a subscription to one topic by name.
-    pub(super) fn add_single(&self, topic: &TopicName, format: PayloadFormat) -> (Start, Arc<TopicLog>, ReaderId) {
+    pub(super) fn add_single_topic_reader(
+        &self,
+        topic: &TopicName,
+        format: PayloadFormat,
+    ) -> (StartPoint, Arc<TopicLog>, ReaderId) {
         let mut state = self.lock();
         let log = state.index(format).add_name(topic);
-        let id = log.add_single();
-        (state.now, log, id)
+        let id = log.add_single_topic_reader();
+        (state.head, log, id)
     }
 
-    /// Adds a subscription to the Mercure hub. A view is a stream's topic selectors plus its read permissions.
-    pub(super) fn add_view(
+    /// Adds a subscription to the Mercure hub. Streams with equal filters share a log.
+    pub(super) fn add_filtered_reader(
         &self,
-        view: StreamFilter,
-        common: &Arc<Common>,
-    ) -> (Start, Arc<StreamFilter>, Arc<TopicLog>, ReaderId) {
-        let State { now, views, .. } = &mut *self.lock();
-        let new_log = || Arc::new(TopicLog::new(TopicName::hub(), PayloadFormat::Value, Arc::clone(common)));
-        let (view, log) = views.acquire(view, new_log);
-        (*now, view, Arc::clone(log), log.add_single())
+        filter: StreamFilter,
+        shared: &Arc<BrokerShared>,
+    ) -> (StartPoint, Arc<StreamFilter>, Arc<TopicLog>, ReaderId) {
+        let State { head, filters, .. } = &mut *self.lock();
+        let new_log = || Arc::new(TopicLog::new(TopicName::hub(), PayloadFormat::Value, Arc::clone(shared)));
+        let (filter, log) = filters.acquire(filter, new_log);
+        (*head, filter, Arc::clone(log), log.add_single_topic_reader())
     }
 
     /// Adds a subscription to topic names and patterns. Returns the named logs; pattern matches go to the ready list.
-    pub(super) fn add_merging(
+    pub(super) fn add_multi_topic_reader(
         &self,
         mut selection: Selection,
         format: PayloadFormat,
         ready_list: &Arc<ReadyList>,
-    ) -> (Start, Vec<Input>, Option<PatternsId>) {
+    ) -> (StartPoint, Vec<SubscribedLog>, Option<PatternsId>) {
         let mut state = self.lock();
         let index = state.index(format);
-        let mut inputs = Vec::with_capacity(selection.topics.len());
+        let mut subscribed = Vec::with_capacity(selection.topics.len());
         for topic in &selection.topics {
             let log = index.add_name(topic);
-            let id = log.add_merging(Arc::clone(ready_list));
-            inputs.push(Input { log, id, named: true });
+            let id = log.add_multi_topic_reader(Arc::clone(ready_list));
+            subscribed.push(SubscribedLog { log, id, named: true });
         }
         let patterns = (!selection.patterns.is_empty()).then(|| {
             // Shares the names' memory with the logs.
-            selection.topics = inputs.iter().map(|input| input.log.name().clone()).collect();
+            selection.topics = subscribed.iter().map(|entry| entry.log.name().clone()).collect();
             index.add_patterns(selection, Arc::clone(ready_list))
         });
-        (state.now, inputs, patterns)
+        (state.head, subscribed, patterns)
     }
 
-    pub(super) fn remove_single(
+    pub(super) fn remove_single_topic_reader(
         &self,
         log: &Arc<TopicLog>,
         id: ReaderId,
-        view: Option<&StreamFilter>,
+        filter: Option<&StreamFilter>,
         wake: &mut Vec<Waker>,
     ) {
         let mut state = self.lock();
-        match view {
-            Some(view) => state.views.release(view),
+        match filter {
+            Some(filter) => state.filters.release(filter),
             None => state.index(log.format()).remove(log, true),
         }
         log.remove(id, wake);
     }
 
-    pub(super) fn remove_merging(
+    pub(super) fn remove_multi_topic_reader(
         &self,
-        inputs: &mut Vec<Input>,
+        subscribed: &mut Vec<SubscribedLog>,
         format: PayloadFormat,
         patterns: Option<PatternsId>,
         ready_list: &ReadyList,
@@ -155,9 +159,9 @@ impl Registry {
         if let Some(id) = patterns {
             index.remove_patterns(id);
         }
-        // Under this lock, since inputs are added under it.
-        ready_list.take(&mut Vec::new(), inputs);
-        for Input { log, id, named } in inputs.drain(..) {
+        // Under this lock, since matching logs are added under it.
+        ready_list.take(&mut Vec::new(), subscribed);
+        for SubscribedLog { log, id, named } in subscribed.drain(..) {
             index.remove(&log, named);
             log.remove(id, wake);
         }
@@ -166,24 +170,25 @@ impl Registry {
     /// Assigns serial numbers to a group of events, and finds the logs that they go to.
     pub(super) fn route<'a>(&self, events: &'a [Event]) -> Routed<'a> {
         let mut state = self.lock();
-        let State { now, full, value, views } = &mut *state;
+        let State { head, full, value, filters } = &mut *state;
         let mut appends = Vec::new();
         for event in events {
             let name = &match event {
                 Event::TopicCreated { name, .. } | Event::TopicDeleted { name, .. } => Cow::Borrowed(name),
                 Event::Published(message) => Cow::Borrowed(&message.topic),
                 Event::Presence { topic, .. } => Cow::Owned(topic.presence()),
+                // A user went online or offline. Like presence, this goes to an internal topic.
                 Event::Status { user, .. } => Cow::Owned(TopicName::status_of(user)),
             };
-            *now = Start { serial: now.serial.next(), position: event.position() };
-            let Start { serial, position } = *now;
+            *head = StartPoint { serial: head.serial.next(), position: event.position() };
+            let StartPoint { serial, position } = *head;
             if let Event::Published(message) = event
                 && name.is_hub()
             {
-                if !views.is_empty()
+                if !filters.is_empty()
                     && let Some(update) = Envelope::of(message)
                 {
-                    appends.extend(views.including(&update).cloned().map(|log| Append {
+                    appends.extend(filters.including(&update).cloned().map(|log| Append {
                         log,
                         serial,
                         position,
@@ -205,16 +210,16 @@ impl Registry {
                 appends.extend(log.map(|log| Append { log, serial, position, event }));
             }
         }
-        Routed { appends, retired: state.take_retired(), position: state.now.position }
+        Routed { appends, retired: state.take_retired(), position: state.head.position }
     }
 
     /// Jumps to a position: the state was replaced.
     pub(super) fn reset(&self, position: Position, wake: &mut Vec<Waker>) -> Reset {
         let mut state = self.lock();
-        let State { now, full, value, views } = &mut *state;
-        *now = Start { serial: now.serial.next(), position };
-        let evicted = now.serial;
-        let logs = full.logs().chain(value.logs()).chain(views.values()).cloned().collect();
+        let State { head, full, value, filters } = &mut *state;
+        *head = StartPoint { serial: head.serial.next(), position };
+        let evicted = head.serial;
+        let logs = full.logs().chain(value.logs()).chain(filters.values()).cloned().collect();
         for ready_list in full.reset().chain(value.reset()) {
             ready_list.set_evicted(evicted);
             wake.push(Waker::from(Arc::clone(ready_list)));
@@ -224,12 +229,12 @@ impl Registry {
 
     pub(super) fn logs(&self) -> Vec<Arc<TopicLog>> {
         let state = self.lock();
-        state.full.logs().chain(state.value.logs()).chain(state.views.values()).cloned().collect()
+        state.full.logs().chain(state.value.logs()).chain(state.filters.values()).cloned().collect()
     }
 
     pub(super) fn log_count(&self) -> usize {
         let state = self.lock();
-        state.full.logs().count() + state.value.logs().count() + state.views.values().len()
+        state.full.logs().count() + state.value.logs().count() + state.filters.values().len()
     }
 
     pub(super) fn subscribers(&self, topic: &TopicName) -> usize {

@@ -9,7 +9,7 @@ use super::chunk::ChunkBuffer;
 #[derive(Debug, Default)]
 pub(super) struct Ring {
     sealed: VecDeque<Batch>,
-    kept_bytes: usize,
+    buffered_bytes: usize,
     pending: Vec<OpenBatch>,
     pending_bytes: usize,
     appended: Serial,
@@ -44,7 +44,7 @@ impl Ring {
         let sealed = Sealed { batches: self.pending.len(), frames: self.pending_frames() };
         for batch in std::mem::take(&mut self.pending) {
             let batch = batch.seal();
-            self.kept_bytes += batch.memory_bytes();
+            self.buffered_bytes += batch.memory_bytes();
             self.sealed.push_back(batch);
         }
         self.pending_bytes = 0;
@@ -53,9 +53,9 @@ impl Ring {
 
     /// Drops the oldest batches until at most `keep_bytes_max` are kept. Subscribers that have not taken them are behind.
     pub(super) fn evict(&mut self, keep_bytes_max: usize) {
-        while self.kept_bytes > keep_bytes_max {
+        while self.buffered_bytes > keep_bytes_max {
             let Some(batch) = self.sealed.pop_front() else { break };
-            self.kept_bytes -= batch.memory_bytes();
+            self.buffered_bytes -= batch.memory_bytes();
             self.evicted = batch.last();
         }
     }
@@ -63,7 +63,7 @@ impl Ring {
     /// Drops every batch, once all subscribers have taken them.
     pub(super) fn clear(&mut self) {
         self.sealed = VecDeque::new();
-        self.kept_bytes = 0;
+        self.buffered_bytes = 0;
     }
 
     /// Drops all frames. Subscribers that have not taken everything up to `evicted` are behind.
@@ -71,8 +71,8 @@ impl Ring {
         *self = Self { appended: evicted, evicted, ..Self::default() };
     }
 
-    pub(super) fn kept_bytes(&self) -> usize {
-        self.kept_bytes
+    pub(super) fn buffered_bytes(&self) -> usize {
+        self.buffered_bytes
     }
 
     pub(super) fn pending_bytes(&self) -> usize {
@@ -97,14 +97,13 @@ impl Ring {
         self.evicted
     }
 
-    /// The last sealed frame.
-    pub(super) fn sealed(&self) -> Option<Serial> {
+    pub(super) fn last_flushed_serial(&self) -> Option<Serial> {
         self.sealed.back().map(Batch::last)
     }
 
     /// The last sealed frame, if it comes after `after`.
     pub(super) fn sealed_after(&self, after: Serial) -> Option<Serial> {
-        self.sealed().filter(|sealed| *sealed > after)
+        self.last_flushed_serial().filter(|sealed| *sealed > after)
     }
 
     /// The first frame after `after`, sealed or not.

@@ -13,13 +13,13 @@ pub struct BrokerStats {
     pub subscriptions: u64,
     /// Current in-memory logs: one per topic and payload format with subscribers.
     pub logs: u64,
-    /// Current size of the batches kept for subscriptions that have not taken them, with their indexes.
+    /// Current size of the batches buffered for subscriptions that have not taken them, with their indexes.
     pub kept_bytes: u64,
     /// Flushed batches.
     pub batches: u64,
     /// Flushed SSE frames: one for each message and format in use, however many subscriptions take it.
     pub frames: u64,
-    /// Flush cycles cut short while some subscribers were still writing.
+    /// Flushes forced by a timeout or the size limit while some subscribers were still writing.
     pub rounds_cut: u64,
     pub delivered_frames: u64,
     pub delivered_bytes: u64,
@@ -31,27 +31,27 @@ pub struct BrokerStats {
 #[derive(Debug, Default)]
 pub(super) struct Counters {
     pub(super) subscriptions: AtomicU64,
-    kept_bytes: AtomicUsize,
+    buffered_bytes: AtomicUsize,
     batches: AtomicU64,
     frames: AtomicU64,
-    rounds_cut: AtomicU64,
+    forced_flushes: AtomicU64,
     delivered_frames: AtomicU64,
     delivered_bytes: AtomicU64,
     behind: AtomicU64,
-    pub(super) deliveries: DurationHistogram,
+    pub(super) delivery_latency: DurationHistogram,
 }
 
 impl Counters {
-    pub(super) fn update_kept_bytes(&self, before: usize, after: usize) {
+    pub(super) fn update_buffered_bytes(&self, before: usize, after: usize) {
         if after >= before {
-            self.kept_bytes.fetch_add(after - before, Ordering::Relaxed);
+            self.buffered_bytes.fetch_add(after - before, Ordering::Relaxed);
         } else {
-            self.kept_bytes.fetch_sub(before - after, Ordering::Relaxed);
+            self.buffered_bytes.fetch_sub(before - after, Ordering::Relaxed);
         }
     }
 
-    pub(super) fn kept_bytes(&self) -> usize {
-        self.kept_bytes.load(Ordering::Relaxed)
+    pub(super) fn buffered_bytes(&self) -> usize {
+        self.buffered_bytes.load(Ordering::Relaxed)
     }
 
     pub(super) fn sealed(&self, batches: usize, frames: usize) {
@@ -60,12 +60,12 @@ impl Counters {
     }
 
     pub(super) fn forced_flush(&self) {
-        self.rounds_cut.fetch_add(1, Ordering::Relaxed);
+        self.forced_flushes.fetch_add(1, Ordering::Relaxed);
     }
 
     pub(super) fn delivered(&self, batch: &BatchSlice, subscribers: u64) {
         if let Some(oldest) = batch.oldest {
-            self.deliveries.record_many(Timestamp::now().since(oldest), subscribers);
+            self.delivery_latency.record_many(Timestamp::now().since(oldest), subscribers);
         }
         self.delivered_frames.fetch_add(batch.frames as u64 * subscribers, Ordering::Relaxed);
         self.delivered_bytes.fetch_add(batch.chunk.as_ref().len() as u64 * subscribers, Ordering::Relaxed);
@@ -80,10 +80,10 @@ impl Counters {
         BrokerStats {
             subscriptions: read(&self.subscriptions),
             logs: logs as u64,
-            kept_bytes: self.kept_bytes() as u64,
+            kept_bytes: self.buffered_bytes() as u64,
             batches: read(&self.batches),
             frames: read(&self.frames),
-            rounds_cut: read(&self.rounds_cut),
+            rounds_cut: read(&self.forced_flushes),
             delivered_frames: read(&self.delivered_frames),
             delivered_bytes: read(&self.delivered_bytes),
             behind: read(&self.behind),

@@ -18,24 +18,22 @@ pub(super) enum ReaderState {
     Writing,
     /// It reads at its own pace; no flush waits for it.
     CatchingUp,
-    /// A [write group](super::write_group) reads for it.
+    /// A [shared task](super::write_group) reads the log on its behalf, and writes to its socket.
     Suspended,
 }
 
 /// A subscription's key in the set of one log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ReaderId {
-    /// Reads this log only.
-    Single(u32),
-    /// Reads several logs.
-    Merging(u32),
+    SingleTopic(u32),
+    MultiTopic(u32),
 }
 
 /// The subscriptions that read one log. Those that read several are notified through a ready list.
 #[derive(Debug, Default)]
 pub(super) struct SubscriberSet {
-    single: Slab<Reader<Option<Waker>>>,
-    merging: Slab<Reader<Arc<ReadyList>>>,
+    single_topic: Slab<Reader<Option<Waker>>>,
+    multi_topic: Slab<Reader<Arc<ReadyList>>>,
     counts: StateCounts,
 }
 
@@ -75,20 +73,20 @@ impl StateCounts {
 
 impl SubscriberSet {
     /// It starts catching up, since it may have history to read first.
-    pub(super) fn add_single(&mut self) -> ReaderId {
+    pub(super) fn add_single_topic_reader(&mut self) -> ReaderId {
         self.counts.catching_up += 1;
-        ReaderId::Single(key(self.single.insert(Reader { notify: None, state: ReaderState::CatchingUp })))
+        ReaderId::SingleTopic(key(self.single_topic.insert(Reader { notify: None, state: ReaderState::CatchingUp })))
     }
 
-    pub(super) fn add_merging(&mut self, ready_list: Arc<ReadyList>, state: ReaderState) -> ReaderId {
+    pub(super) fn add_multi_topic_reader(&mut self, ready_list: Arc<ReadyList>, state: ReaderState) -> ReaderId {
         *self.counts.of(state) += 1;
-        ReaderId::Merging(key(self.merging.insert(Reader { notify: ready_list, state })))
+        ReaderId::MultiTopic(key(self.multi_topic.insert(Reader { notify: ready_list, state })))
     }
 
     pub(super) fn remove(&mut self, id: ReaderId) {
         let state = match id {
-            ReaderId::Single(key) => self.single.try_remove(key as usize).map(|reader| reader.state),
-            ReaderId::Merging(key) => self.merging.try_remove(key as usize).map(|reader| reader.state),
+            ReaderId::SingleTopic(key) => self.single_topic.try_remove(key as usize).map(|reader| reader.state),
+            ReaderId::MultiTopic(key) => self.multi_topic.try_remove(key as usize).map(|reader| reader.state),
         };
         if let Some(state) = state {
             *self.counts.of(state) -= 1;
@@ -97,16 +95,16 @@ impl SubscriberSet {
 
     pub(super) fn is_waiting(&self, id: ReaderId) -> bool {
         let state = match id {
-            ReaderId::Single(key) => self.single.get(key as usize).map(|reader| reader.state),
-            ReaderId::Merging(key) => self.merging.get(key as usize).map(|reader| reader.state),
+            ReaderId::SingleTopic(key) => self.single_topic.get(key as usize).map(|reader| reader.state),
+            ReaderId::MultiTopic(key) => self.multi_topic.get(key as usize).map(|reader| reader.state),
         };
         state == Some(ReaderState::Waiting)
     }
 
     pub(super) fn set_state(&mut self, id: ReaderId, to: ReaderState) {
         let state = match id {
-            ReaderId::Single(key) => self.single.get_mut(key as usize).map(|reader| &mut reader.state),
-            ReaderId::Merging(key) => self.merging.get_mut(key as usize).map(|reader| &mut reader.state),
+            ReaderId::SingleTopic(key) => self.single_topic.get_mut(key as usize).map(|reader| &mut reader.state),
+            ReaderId::MultiTopic(key) => self.multi_topic.get_mut(key as usize).map(|reader| &mut reader.state),
         };
         if let Some(state) = state {
             self.counts.change(state, to);
@@ -115,8 +113,8 @@ impl SubscriberSet {
 
     /// Sets what the next flush wakes. Subscriptions to several logs have it in their ready list.
     pub(super) fn set_waker(&mut self, id: ReaderId, waker: &Waker) {
-        if let ReaderId::Single(key) = id
-            && let Some(reader) = self.single.get_mut(key as usize)
+        if let ReaderId::SingleTopic(key) = id
+            && let Some(reader) = self.single_topic.get_mut(key as usize)
         {
             match &mut reader.notify {
                 Some(known) => known.clone_from(waker),
@@ -130,10 +128,10 @@ impl SubscriberSet {
         if self.counts.idle == 0 {
             return;
         }
-        for (at, reader) in &mut self.merging {
+        for (at, reader) in &mut self.multi_topic {
             if reader.state == ReaderState::Idle {
                 self.counts.change(&mut reader.state, ReaderState::Waiting);
-                notify(&reader.notify, ReaderId::Merging(key(at)));
+                notify(&reader.notify, ReaderId::MultiTopic(key(at)));
             }
         }
     }
@@ -144,13 +142,13 @@ impl SubscriberSet {
             return;
         }
         wake.reserve(self.counts.waiting);
-        for (_, reader) in &mut self.single {
+        for (_, reader) in &mut self.single_topic {
             if reader.state == ReaderState::Waiting {
                 self.counts.change(&mut reader.state, ReaderState::Writing);
                 wake.extend(reader.notify.take());
             }
         }
-        for (_, reader) in &mut self.merging {
+        for (_, reader) in &mut self.multi_topic {
             if reader.state == ReaderState::Waiting {
                 self.counts.change(&mut reader.state, ReaderState::Writing);
                 wake.push(Waker::from(Arc::clone(&reader.notify)));
@@ -160,21 +158,20 @@ impl SubscriberSet {
 
     /// Lets readers that are still writing catch up at their own pace.
     pub(super) fn stop_waiting_for_writers(&mut self) {
-        let single = self.single.iter_mut().map(|(_, reader)| &mut reader.state);
-        for state in single.chain(self.merging.iter_mut().map(|(_, reader)| &mut reader.state)) {
+        let single_topic = self.single_topic.iter_mut().map(|(_, reader)| &mut reader.state);
+        for state in single_topic.chain(self.multi_topic.iter_mut().map(|(_, reader)| &mut reader.state)) {
             if *state == ReaderState::Writing {
                 self.counts.change(state, ReaderState::CatchingUp);
             }
         }
     }
 
-    /// The number of readers of this log only.
-    pub(super) fn single_count(&self) -> usize {
-        self.single.len()
+    pub(super) fn single_topic_reader_count(&self) -> usize {
+        self.single_topic.len()
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.single.is_empty() && self.merging.is_empty()
+        self.single_topic.is_empty() && self.multi_topic.is_empty()
     }
 
     pub(super) fn has_waiting(&self) -> bool {

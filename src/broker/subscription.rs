@@ -1,5 +1,6 @@
 //! The broker's output: a subscriber's read handle. A *position* is a message's offset in the cluster-wide order.
 //! A *log* is the in-memory buffer of a topic's latest events, kept while the topic has subscribers.
+//! A *write group* is one task that writes to the sockets of several subscribers that have caught up.
 
 use std::fmt;
 use std::future::poll_fn;
@@ -14,10 +15,10 @@ use super::batch::Serial;
 use super::chunk::Chunk;
 use super::frame::PayloadFormat;
 use super::merge::Merge;
-use super::registry::Start;
+use super::registry::StartPoint;
 use super::subscriber_set::ReaderId;
 use super::topic_log::{Polled, TopicLog};
-use super::write_group::{Member, Membership, SUBSCRIBERS_MIN, Sent, Sink, is_small};
+use super::write_group::{GroupMember, GroupMembership, SUBSCRIBERS_MIN, Sent, Sink, is_small};
 use crate::domain::{Position, Selection};
 use crate::mercure::StreamFilter;
 
@@ -44,7 +45,7 @@ pub struct Subscription {
     /// Everything up to this node-local event number has been delivered, or was history.
     serial: Serial,
     position: Position,
-    from: Position,
+    start_position: Position,
     behind: bool,
     /// Whether `serial` is the end of a batch (a subscription may start in the middle of one), and that batch was small.
     may_join_group: bool,
@@ -56,7 +57,7 @@ enum Source {
         log: Arc<TopicLog>,
         id: ReaderId,
         /// Mercure hub only: the topic selectors and read permissions that filter this log.
-        view: Option<Arc<StreamFilter>>,
+        filter: Option<Arc<StreamFilter>>,
     },
     Merge(Box<Merge>),
 }
@@ -70,8 +71,8 @@ impl Subscription {
         };
         let (start, source) = match single {
             Some(topic) => {
-                let (start, log, id) = inner.registry.add_single(&topic, format);
-                (start, Source::Topic { log, id, view: None })
+                let (start, log, id) = inner.registry.add_single_topic_reader(&topic, format);
+                (start, Source::Topic { log, id, filter: None })
             }
             None => {
                 let (start, merge) = Merge::new(&inner.registry, selection, format);
@@ -81,20 +82,20 @@ impl Subscription {
         Self::starting(inner, start, source)
     }
 
-    pub(super) fn for_view(inner: Arc<Inner>, view: StreamFilter) -> (Self, Arc<StreamFilter>) {
-        let (start, view, log, id) = inner.registry.add_view(view, &inner.common);
-        (Self::starting(inner, start, Source::Topic { log, id, view: Some(Arc::clone(&view)) }), view)
+    pub(super) fn filtered(inner: Arc<Inner>, filter: StreamFilter) -> (Self, Arc<StreamFilter>) {
+        let (start, filter, log, id) = inner.registry.add_filtered_reader(filter, &inner.shared);
+        (Self::starting(inner, start, Source::Topic { log, id, filter: Some(Arc::clone(&filter)) }), filter)
     }
 
-    fn starting(inner: Arc<Inner>, Start { serial, position }: Start, source: Source) -> Self {
-        inner.common.counters.subscriptions.fetch_add(1, Ordering::Relaxed);
-        Self { inner, source, serial, position, from: position, behind: false, may_join_group: false }
+    fn starting(inner: Arc<Inner>, StartPoint { serial, position }: StartPoint, source: Source) -> Self {
+        inner.shared.counters.subscriptions.fetch_add(1, Ordering::Relaxed);
+        Self { inner, source, serial, position, start_position: position, behind: false, may_join_group: false }
     }
 
     /// What comes after this position is delivered; everything up to it is history.
     #[must_use]
-    pub fn from(&self) -> Position {
-        self.from
+    pub fn start_position(&self) -> Position {
+        self.start_position
     }
 
     /// The next frames. Cancel-safe: what a dropped call would have returned, the next one returns.
@@ -129,13 +130,13 @@ impl Subscription {
             Polled::Pending => Poll::Pending,
             Polled::Behind => {
                 self.behind = true;
-                self.inner.common.counters.fell_behind();
+                self.inner.shared.counters.fell_behind();
                 Poll::Ready(Delivery::Behind)
             }
             Polled::Ready(batch) => {
                 (self.serial, self.position) = (batch.serial, batch.position);
                 self.may_join_group = is_small(&batch);
-                self.inner.common.counters.delivered(&batch, 1);
+                self.inner.shared.counters.delivered(&batch, 1);
                 Poll::Ready(Delivery::Frames { chunk: batch.chunk, position: batch.position })
             }
         }
@@ -145,7 +146,7 @@ impl Subscription {
     /// while. `None` if there is something to deliver.
     pub fn resume_position(&mut self) -> Option<Position> {
         // Read first: a frame that arrives later only makes the result older than it could be.
-        let arrived = self.inner.common.position();
+        let arrived = self.inner.shared.position();
         let has_more = match &mut self.source {
             Source::Topic { log, .. } => log.has_after(self.serial),
             Source::Merge(merge) => merge.has_after(self.serial),
@@ -155,8 +156,8 @@ impl Subscription {
 
     /// After [`Delivery::Behind`]: continues after the returned position. Everything up to it is history.
     pub fn resubscribe(&mut self) -> Position {
-        let Start { serial, position } = self.inner.registry.now();
-        (self.serial, self.position, self.from, self.behind) = (serial, position, position, false);
+        let StartPoint { serial, position } = self.inner.registry.head();
+        (self.serial, self.position, self.start_position, self.behind) = (serial, position, position, false);
         self.may_join_group = false;
         position
     }
@@ -165,7 +166,7 @@ impl Subscription {
 /// A call of [`Subscription::next_or_send`].
 struct Waiting<'a> {
     subscription: &'a mut Subscription,
-    membership: Option<Membership>,
+    membership: Option<GroupMembership>,
     position: &'a mut Position,
     sent_at: &'a mut Instant,
 }
@@ -181,17 +182,18 @@ impl Waiting<'_> {
         if polled.is_pending()
             && *may_join_group
             && let Source::Topic { log, id, .. } = source
-            && log.single_count() >= SUBSCRIBERS_MIN
+            && log.single_topic_reader_count() >= SUBSCRIBERS_MIN
             && let sink @ Some(_) = sink()
         {
-            let member = Member { reader: *id, joined_after: *serial, sent: None, sink, task: context.waker().clone() };
-            self.membership = Membership::join(log, &inner.common, member);
+            let member =
+                GroupMember { reader: *id, joined_after: *serial, sent: None, sink, task: context.waker().clone() };
+            self.membership = GroupMembership::join(log, &inner.shared, member);
         }
         polled
     }
 
     fn leave(&mut self) {
-        if let Some(Sent { serial, position, at }) = self.membership.take().and_then(Membership::leave) {
+        if let Some(Sent { serial, position, at }) = self.membership.take().and_then(GroupMembership::leave) {
             (self.subscription.serial, self.subscription.position) = (serial, position);
             (*self.position, *self.sent_at) = (position.max(*self.position), at);
         }
@@ -208,11 +210,13 @@ impl Drop for Subscription {
     fn drop(&mut self) {
         let mut wake = Vec::new();
         match &mut self.source {
-            Source::Topic { log, id, view } => self.inner.registry.remove_single(log, *id, view.as_deref(), &mut wake),
+            Source::Topic { log, id, filter } => {
+                self.inner.registry.remove_single_topic_reader(log, *id, filter.as_deref(), &mut wake);
+            }
             Source::Merge(merge) => merge.remove_from(&self.inner.registry, &mut wake),
         }
         wake.into_iter().for_each(Waker::wake);
-        self.inner.common.counters.subscriptions.fetch_sub(1, Ordering::Relaxed);
+        self.inner.shared.counters.subscriptions.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -220,11 +224,11 @@ impl fmt::Debug for Subscription {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let topics = match &self.source {
             Source::Topic { .. } => 1,
-            Source::Merge(merge) => merge.input_count(),
+            Source::Merge(merge) => merge.log_count(),
         };
         f.debug_struct("Subscription")
             .field("topics", &topics)
-            .field("from", &self.from)
+            .field("start_position", &self.start_position)
             .field("position", &self.position)
             .finish_non_exhaustive()
     }

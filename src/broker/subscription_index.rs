@@ -3,21 +3,21 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use super::Common;
+use super::BrokerShared;
 use super::frame::PayloadFormat;
-use super::ready_list::{Input, ReadyList};
+use super::ready_list::{ReadyList, SubscribedLog};
 use super::topic_log::TopicLog;
 use crate::domain::{Selection, TopicName};
 
 /// The topics that have subscribers here in one payload format, each with its log.
 ///
 /// Names are found by hash. Patterns are matched lazily: an event's topic is matched only against the patterns that were
-/// added since the topic's last event. So adding patterns costs nothing, and a message costs one or two look-ups however
+/// added since the topic's last event. So adding patterns costs nothing, and a message costs one or two lookups however
 /// many patterns there are.
 #[derive(Debug)]
 pub(super) struct SubscriptionIndex {
     format: PayloadFormat,
-    common: Arc<Common>,
+    shared: Arc<BrokerShared>,
     topics: HashMap<TopicName, Topic>,
     patterns: BTreeMap<PatternsId, Patterns>,
     newest: PatternsId,
@@ -50,6 +50,7 @@ impl PatternsId {
 
 #[derive(Debug)]
 struct Patterns {
+    /// The subscription's topic names and patterns.
     selection: Selection,
     /// Tells the subscription which logs have events, as in epoll.
     ready_list: Arc<ReadyList>,
@@ -59,10 +60,10 @@ impl SubscriptionIndex {
     /// Topics remembered as matching no pattern, so that their next message isn't matched again. About 6 MiB.
     const UNMATCHED_MAX: usize = 65_536;
 
-    pub(super) fn new(format: PayloadFormat, common: Arc<Common>) -> Self {
+    pub(super) fn new(format: PayloadFormat, shared: Arc<BrokerShared>) -> Self {
         Self {
             format,
-            common,
+            shared,
             topics: HashMap::new(),
             patterns: BTreeMap::new(),
             newest: PatternsId::default(),
@@ -73,12 +74,12 @@ impl SubscriptionIndex {
 
     /// The log of a topic, for one more subscription to its name.
     pub(super) fn add_name(&mut self, name: &TopicName) -> Arc<TopicLog> {
-        let topic = get_or_insert_topic(&mut self.topics, &mut self.unmatched, name, self.format, &self.common);
+        let topic = get_or_insert_topic(&mut self.topics, &mut self.unmatched, name, self.format, &self.shared);
         topic.by_name += 1;
         Arc::clone(&topic.log)
     }
 
-    /// Adds the patterns of a subscription. Logs that they match, and its names don't, go to its ready list.
+    /// Adds the patterns of a subscription. Logs matched only by pattern are added to its ready list.
     pub(super) fn add_patterns(&mut self, selection: Selection, ready_list: Arc<ReadyList>) -> PatternsId {
         self.newest = self.newest.next();
         self.patterns.insert(self.newest, Patterns { selection, ready_list });
@@ -178,13 +179,13 @@ impl SubscriptionIndex {
             self.unmatched.insert(name.clone(), newest);
             return;
         }
-        let topic = get_or_insert_topic(&mut self.topics, &mut self.unmatched, name, self.format, &self.common);
+        let topic = get_or_insert_topic(&mut self.topics, &mut self.unmatched, name, self.format, &self.shared);
         topic.matched = newest;
         for Patterns { ready_list, .. } in matching {
             topic.by_pattern += 1;
             let log = Arc::clone(&topic.log);
-            let id = log.add_merging_idle(Arc::clone(ready_list));
-            ready_list.add_input(Input { log, id, named: false });
+            let id = log.add_idle_multi_topic_reader(Arc::clone(ready_list));
+            ready_list.add_log(SubscribedLog { log, id, named: false });
         }
     }
 }
@@ -202,10 +203,10 @@ fn get_or_insert_topic<'a>(
     unmatched: &mut HashMap<TopicName, PatternsId>,
     name: &TopicName,
     format: PayloadFormat,
-    common: &Arc<Common>,
+    shared: &Arc<BrokerShared>,
 ) -> &'a mut Topic {
     topics.entry(name.clone()).or_insert_with(|| Topic {
-        log: Arc::new(TopicLog::new(name.clone(), format, Arc::clone(common))),
+        log: Arc::new(TopicLog::new(name.clone(), format, Arc::clone(shared))),
         by_name: 0,
         by_pattern: 0,
         matched: unmatched.remove(name).unwrap_or_default(),

@@ -15,7 +15,7 @@ use super::ready_list::ReadyList;
 use super::ring::Ring;
 use super::subscriber_set::{ReaderId, ReaderState, SubscriberSet};
 use super::write_group::OpenGroup;
-use super::{BrokerOptions, Common};
+use super::{BrokerOptions, BrokerShared};
 use crate::domain::{Position, TopicName};
 
 /// Timers count whole milliseconds, so there is no shorter delay.
@@ -32,8 +32,8 @@ const DELAY_FRAMES_MIN: usize = 8;
 /// frame is flushed at once.
 ///
 /// When rounds run back to back, writes are most of the work, and a batch is no larger than what is published in one
-/// round. So a round in which much was published is followed by a [delay](super::BrokerOptions::rest_per_round), unless it
-/// took so long that batches are large anyway.
+/// round. So a round in which much was published is followed by a coalescing delay, unless it took so long that
+/// batches are large anyway.
 ///
 /// Two things that look harmless would undo this. If a subscriber could seal the pending frames while others are writing,
 /// it would get a batch of one, and so would the next (a convoy). And if a round had no bound, everyone would wait for one
@@ -43,7 +43,7 @@ const DELAY_FRAMES_MIN: usize = 8;
 pub(super) struct TopicLog {
     name: TopicName,
     format: PayloadFormat,
-    common: Arc<Common>,
+    shared: Arc<BrokerShared>,
     state: Mutex<State>,
     /// The write group (one task that writes for several subscribers) that takes new members.
     open_group: OpenGroup,
@@ -62,8 +62,8 @@ struct State {
     delay: Option<Duration>,
     /// The topic is deleted, and nothing more will be appended.
     retired: bool,
-    /// The cluster-wide offset of the final message, if the topic has had one.
-    end: Option<Position>,
+    /// The cluster-wide offset of the message that closed the topic, if any.
+    final_message: Option<Position>,
 }
 
 /// The result of polling a log.
@@ -76,22 +76,22 @@ pub(super) enum Polled<T> {
     Behind,
 }
 
-/// Whether a subscription to several logs needs to poll one of them again.
+/// The result of registering a multi-topic subscription as a waiter on one of its logs.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Parked {
-    /// Not before the log is on the ready list.
+pub(super) enum ParkResult {
+    /// Caught up. The next frame puts the log on the ready list.
     Idle,
-    /// When it is woken: some frames are pending.
-    Waiting,
-    /// At once: there is something new.
-    NotYet,
-    /// Never: it has everything, and the topic is deleted. The subscription has been removed from the log.
+    /// Frames are pending. The next flush wakes the subscription.
+    AwaitingFlush,
+    /// Not parked: poll again.
+    HasData,
+    /// Caught up, and the topic is deleted. The subscription has been removed from the log.
     Retired,
 }
 
 impl TopicLog {
-    pub(super) fn new(name: TopicName, format: PayloadFormat, common: Arc<Common>) -> Self {
-        Self { name, format, common, state: Mutex::default(), open_group: OpenGroup::default() }
+    pub(super) fn new(name: TopicName, format: PayloadFormat, shared: Arc<BrokerShared>) -> Self {
+        Self { name, format, shared, state: Mutex::default(), open_group: OpenGroup::default() }
     }
 
     pub(super) fn name(&self) -> &TopicName {
@@ -109,23 +109,23 @@ impl TopicLog {
         if state.readers.is_empty() {
             return;
         }
-        state.ring.push(info, frame, self.common.options.batch_bytes_max);
+        state.ring.push(info, frame, self.shared.options.batch_bytes_max);
         state.readers.notify_idle(|ready_list, id| ready_list.push(Arc::clone(self), id));
     }
 
     /// Flushes the pending frames unless they have to wait. In that case, returns the round to [end](Self::force_flush)
     /// after [`BrokerOptions::round_max`], once for each round.
     pub(super) fn flush(self: &Arc<Self>, wake: &mut Vec<Waker>) -> Option<u64> {
-        self.change(|state, common| {
+        self.change(|state, shared| {
             if !state.ring.has_pending() {
                 return None;
             }
-            if state.ring.pending_bytes() >= common.options.ring_bytes_max {
-                state.force_flush(common, wake);
+            if state.ring.pending_bytes() >= shared.options.ring_bytes_max {
+                state.force_flush(shared, wake);
                 return None;
             }
             if state.readers.has_waiting() && !state.readers.has_writing() && state.delay.is_none() {
-                state.start_round(common, wake);
+                state.start_round(shared, wake);
                 return None;
             }
             // If no subscriber is waiting, the next frames may as well join the batch.
@@ -135,41 +135,39 @@ impl TopicLog {
 
     /// Ends a round, if it is still the current one.
     pub(super) fn force_flush(self: &Arc<Self>, round: u64, wake: &mut Vec<Waker>) {
-        self.change(|state, common| {
+        self.change(|state, shared| {
             if state.round == round && state.ring.has_pending() {
-                state.force_flush(common, wake);
+                state.force_flush(shared, wake);
             }
         });
     }
 
-    /// Adds a subscription to this log only.
-    pub(super) fn add_single(&self) -> ReaderId {
-        self.lock().readers.add_single()
+    pub(super) fn add_single_topic_reader(&self) -> ReaderId {
+        self.lock().readers.add_single_topic_reader()
     }
 
     /// Adds a subscription to several logs, which polls this one once it has read its history.
-    pub(super) fn add_merging(&self, ready_list: Arc<ReadyList>) -> ReaderId {
-        self.lock().readers.add_merging(ready_list, ReaderState::CatchingUp)
+    pub(super) fn add_multi_topic_reader(&self, ready_list: Arc<ReadyList>) -> ReaderId {
+        self.lock().readers.add_multi_topic_reader(ready_list, ReaderState::CatchingUp)
     }
 
     /// Adds a subscription that learns of this log from its ready list.
-    pub(super) fn add_merging_idle(&self, ready_list: Arc<ReadyList>) -> ReaderId {
-        self.lock().readers.add_merging(ready_list, ReaderState::Idle)
+    pub(super) fn add_idle_multi_topic_reader(&self, ready_list: Arc<ReadyList>) -> ReaderId {
+        self.lock().readers.add_multi_topic_reader(ready_list, ReaderState::Idle)
     }
 
     /// Call it before the topic's final message is appended.
-    pub(super) fn set_end(&self, position: Position) {
-        self.lock().end = Some(position);
+    pub(super) fn set_final_message(&self, position: Position) {
+        self.lock().final_message = Some(position);
     }
 
-    /// Whether a batch up to here may include the topic's final message.
-    pub(super) fn may_end_at(&self, position: Position) -> bool {
-        self.lock().end >= Some(position)
+    /// `position` is that of a batch's last frame.
+    pub(super) fn may_include_final_message(&self, position: Position) -> bool {
+        self.lock().final_message >= Some(position)
     }
 
-    /// The number of readers of this log only.
-    pub(super) fn single_count(&self) -> usize {
-        self.lock().readers.single_count()
+    pub(super) fn single_topic_reader_count(&self) -> usize {
+        self.lock().readers.single_topic_reader_count()
     }
 
     pub(super) fn open_group(&self) -> &OpenGroup {
@@ -191,7 +189,7 @@ impl TopicLog {
     }
 
     pub(super) fn remove(self: &Arc<Self>, id: ReaderId, wake: &mut Vec<Waker>) {
-        self.change(|state, common| state.remove(id, common, wake));
+        self.change(|state, shared| state.remove(id, shared, wake));
     }
 
     /// The next batch after `after`, for a single-log subscription. If there is none, registers `waker`.
@@ -202,8 +200,8 @@ impl TopicLog {
         waker: &Waker,
         wake: &mut Vec<Waker>,
     ) -> Polled<BatchSlice> {
-        self.change(|state, common| {
-            let polled = state.poll(id, after, common, wake, |ring| ring.batch_after(after));
+        self.change(|state, shared| {
+            let polled = state.poll(id, after, shared, wake, |ring| ring.batch_after(after));
             if let Polled::Pending = polled {
                 state.readers.set_state(id, ReaderState::Waiting);
                 state.readers.set_waker(id, waker);
@@ -256,18 +254,18 @@ impl TopicLog {
     }
 
     /// Parks a subscription to several logs that has everything up to `after`, if there is nothing new.
-    pub(super) fn park(self: &Arc<Self>, id: ReaderId, after: Serial, wake: &mut Vec<Waker>) -> Parked {
-        self.change(|state, common| {
-            let Polled::Pending = state.poll(id, after, common, wake, |ring| ring.sealed_after(after)) else {
-                return Parked::NotYet;
+    pub(super) fn park(self: &Arc<Self>, id: ReaderId, after: Serial, wake: &mut Vec<Waker>) -> ParkResult {
+        self.change(|state, shared| {
+            let Polled::Pending = state.poll(id, after, shared, wake, |ring| ring.sealed_after(after)) else {
+                return ParkResult::HasData;
             };
             let (to, parked) = if state.ring.appended() > after {
-                (ReaderState::Waiting, Parked::Waiting)
+                (ReaderState::Waiting, ParkResult::AwaitingFlush)
             } else if state.retired {
-                state.remove(id, common, wake);
-                return Parked::Retired;
+                state.remove(id, shared, wake);
+                return ParkResult::Retired;
             } else {
-                (ReaderState::Idle, Parked::Idle)
+                (ReaderState::Idle, ParkResult::Idle)
             };
             state.readers.set_state(id, to);
             state.clear_if_taken();
@@ -299,8 +297,8 @@ impl TopicLog {
     }
 
     /// The last sealed frame, if any batch is kept.
-    pub(super) fn sealed(&self) -> Option<Serial> {
-        self.lock().ring.sealed()
+    pub(super) fn last_flushed_serial(&self) -> Option<Serial> {
+        self.lock().ring.last_flushed_serial()
     }
 
     /// Drops all batches, whether they have been taken or not.
@@ -309,13 +307,13 @@ impl TopicLog {
     }
 
     /// Changes the state, and counts the memory that it uses. Sets a timer if a delay began.
-    fn change<R>(self: &Arc<Self>, change: impl FnOnce(&mut State, &Common) -> R) -> R {
+    fn change<R>(self: &Arc<Self>, change: impl FnOnce(&mut State, &BrokerShared) -> R) -> R {
         let mut state = self.lock();
-        let (kept_bytes, was_delayed) = (state.ring.kept_bytes(), state.delay.is_some());
-        let result = change(&mut state, &self.common);
-        self.common.counters.update_kept_bytes(kept_bytes, state.ring.kept_bytes());
+        let (buffered_bytes, was_delayed) = (state.ring.buffered_bytes(), state.delay.is_some());
+        let result = change(&mut state, &self.shared);
+        self.shared.counters.update_buffered_bytes(buffered_bytes, state.ring.buffered_bytes());
         if let Some(within) = state.delay.filter(|_| !was_delayed)
-            && let Some(jobs) = self.common.jobs.upgrade()
+            && let Some(jobs) = self.shared.jobs.upgrade()
         {
             // Fails if the timer was dropped.
             let _ = jobs.send(Job::FlushAfter { log: Arc::clone(self), round: state.round, within });
@@ -340,13 +338,13 @@ impl State {
         &mut self,
         id: ReaderId,
         after: Serial,
-        common: &Common,
+        shared: &BrokerShared,
         wake: &mut Vec<Waker>,
         read: impl Fn(&Ring) -> Option<T>,
     ) -> Polled<T> {
         if self.ring.evicted() > after {
             self.readers.set_state(id, ReaderState::CatchingUp);
-            self.end_round_if_over(common, wake);
+            self.end_round_if_over(shared, wake);
             return Polled::Behind;
         }
         if let Some(found) = read(&self.ring) {
@@ -354,7 +352,7 @@ impl State {
         }
         if !self.readers.is_waiting(id) {
             self.readers.set_state(id, ReaderState::CatchingUp);
-            if self.end_round_if_over(common, wake) {
+            if self.end_round_if_over(shared, wake) {
                 // The others have been woken for the next round. This one takes part without being woken.
                 self.readers.set_state(id, ReaderState::Writing);
                 return read(&self.ring).map_or(Polled::Pending, Polled::Ready);
@@ -364,10 +362,10 @@ impl State {
     }
 
     /// Seals the pending frames and wakes all waiting subscribers.
-    fn start_round(&mut self, common: &Common, wake: &mut Vec<Waker>) {
-        let keep_bytes_max = if common.is_over_budget() { 0 } else { common.options.ring_bytes_max };
+    fn start_round(&mut self, shared: &BrokerShared, wake: &mut Vec<Waker>) {
+        let keep_bytes_max = if shared.is_over_budget() { 0 } else { shared.options.ring_bytes_max };
         let sealed = self.ring.seal(keep_bytes_max);
-        common.counters.sealed(sealed.batches, sealed.frames);
+        shared.counters.sealed(sealed.batches, sealed.frames);
         self.round += 1;
         self.has_timer = false;
         self.round_began = Some(Instant::now());
@@ -378,42 +376,43 @@ impl State {
 
     /// How long to wait for more frames after the round that just ended, if that is worthwhile.
     fn delay_after_round(&self, options: &BrokerOptions) -> Option<Duration> {
-        let delay = self.round_began?.elapsed() * options.rest_per_round;
+        let BrokerOptions { rest_per_round: delay_factor, round_max: flush_timeout, .. } = *options;
+        let delay = self.round_began?.elapsed() * delay_factor;
         let is_worthwhile =
-            self.ring.pending_frames() >= DELAY_FRAMES_MIN && (DELAY_MIN..=options.round_max).contains(&delay);
+            self.ring.pending_frames() >= DELAY_FRAMES_MIN && (DELAY_MIN..=flush_timeout).contains(&delay);
         is_worthwhile.then_some(delay)
     }
 
     /// Starts the next round although some subscribers are still writing.
-    fn force_flush(&mut self, common: &Common, wake: &mut Vec<Waker>) {
+    fn force_flush(&mut self, shared: &BrokerShared, wake: &mut Vec<Waker>) {
         if self.readers.has_writing() {
-            common.counters.forced_flush();
+            shared.counters.forced_flush();
         }
         self.readers.stop_waiting_for_writers();
-        self.start_round(common, wake);
+        self.start_round(shared, wake);
     }
 
     /// Starts the next round, or the delay before it, if no subscriber is writing and frames are pending. Returns whether a
     /// round has started.
-    fn end_round_if_over(&mut self, common: &Common, wake: &mut Vec<Waker>) -> bool {
+    fn end_round_if_over(&mut self, shared: &BrokerShared, wake: &mut Vec<Waker>) -> bool {
         if !self.ring.has_pending() || self.readers.has_writing() || self.delay.is_some() {
             return false;
         }
-        self.delay = self.delay_after_round(&common.options);
+        self.delay = self.delay_after_round(&shared.options);
         if self.delay.is_none() {
-            self.start_round(common, wake);
+            self.start_round(shared, wake);
         }
         self.delay.is_none()
     }
 
-    fn remove(&mut self, id: ReaderId, common: &Common, wake: &mut Vec<Waker>) {
+    fn remove(&mut self, id: ReaderId, shared: &BrokerShared, wake: &mut Vec<Waker>) {
         self.readers.remove(id);
         if self.readers.is_empty() {
             self.ring.reset(self.ring.appended());
             return;
         }
         if self.readers.has_waiting() {
-            self.end_round_if_over(common, wake);
+            self.end_round_if_over(shared, wake);
         }
         self.clear_if_taken();
     }

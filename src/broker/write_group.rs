@@ -20,7 +20,7 @@ use tokio::task::AbortHandle;
 use tokio::task::coop::consume_budget;
 use tokio::time::Instant;
 
-use super::Common;
+use super::BrokerShared;
 use super::batch::{BatchSlice, Serial};
 use super::chunk::Chunk;
 use super::subscriber_set::ReaderId;
@@ -45,7 +45,7 @@ pub(super) fn is_small(batch: &BatchSlice) -> bool {
 
 /// A subscriber's connection.
 pub(crate) trait Sink: Send + Sync {
-    /// Accepts a whole chunk, whose last event is at `position`, or nothing of it (`false`). Never waits.
+    /// Accepts a whole chunk, which ends at message offset `position`, or nothing of it (`false`). Never waits.
     fn try_send(&self, chunk: &Chunk, position: Position, now: Instant) -> bool;
 }
 
@@ -59,7 +59,7 @@ pub(super) struct Sent {
 }
 
 /// A subscription in a group.
-pub(super) struct Member {
+pub(super) struct GroupMember {
     pub(super) reader: ReaderId,
     /// The end of the last batch that it took before it joined. The group may not be there yet.
     pub(super) joined_after: Serial,
@@ -75,7 +75,7 @@ pub(super) struct OpenGroup(Mutex<Weak<WriteGroup>>);
 
 struct WriteGroup {
     log: Arc<TopicLog>,
-    common: Arc<Common>,
+    shared: Arc<BrokerShared>,
     reader: ReaderId,
     state: Mutex<State>,
 }
@@ -83,20 +83,20 @@ struct WriteGroup {
 struct State {
     /// Everything up to here was offered to the members.
     serial: Serial,
-    members: Slab<Member>,
+    members: Slab<GroupMember>,
     /// `None` once the group is closed.
     task: Option<AbortHandle>,
 }
 
 /// A member's handle, with which it must [leave](Self::leave).
-pub(super) struct Membership {
+pub(super) struct GroupMembership {
     group: Arc<WriteGroup>,
     key: usize,
 }
 
-impl Membership {
+impl GroupMembership {
     /// Joins the open group of a log, or starts one. `None` if a flush has woken the member in the meantime.
-    pub(super) fn join(log: &Arc<TopicLog>, common: &Arc<Common>, member: Member) -> Option<Self> {
+    pub(super) fn join(log: &Arc<TopicLog>, shared: &Arc<BrokerShared>, member: GroupMember) -> Option<Self> {
         let mut open = log.open_group().0.lock().expect(LOCK);
         if let Some(group) = open.upgrade() {
             let mut state = group.lock();
@@ -105,8 +105,12 @@ impl Membership {
             }
         }
         let state = Mutex::new(State { serial: member.joined_after, members: Slab::new(), task: None });
-        let group =
-            Arc::new(WriteGroup { log: Arc::clone(log), common: Arc::clone(common), reader: log.add_single(), state });
+        let group = Arc::new(WriteGroup {
+            log: Arc::clone(log),
+            shared: Arc::clone(shared),
+            reader: log.add_single_topic_reader(),
+            state,
+        });
         *open = Arc::downgrade(&group);
         let mut state = group.lock();
         state.task = Some(tokio::spawn(Arc::clone(&group).run()).abort_handle());
@@ -138,9 +142,9 @@ impl Membership {
 }
 
 impl WriteGroup {
-    fn admit(self: &Arc<Self>, state: &mut State, member: Member) -> Option<Membership> {
+    fn admit(self: &Arc<Self>, state: &mut State, member: GroupMember) -> Option<GroupMembership> {
         if self.log.suspend(member.reader) {
-            return Some(Membership { group: Arc::clone(self), key: state.members.insert(member) });
+            return Some(GroupMembership { group: Arc::clone(self), key: state.members.insert(member) });
         }
         if state.members.is_empty() {
             self.close(state);
@@ -179,7 +183,7 @@ impl WriteGroup {
     fn may_write(&self, batch: &BatchSlice) -> bool {
         is_small(batch)
             && matches!(self.log.peek(batch.serial), Polled::Pending)
-            && !self.log.may_end_at(batch.position)
+            && !self.log.may_include_final_message(batch.position)
     }
 
     fn write(&self, state: &mut State, batch: &BatchSlice, wake: &mut Vec<Waker>) {
@@ -196,7 +200,7 @@ impl WriteGroup {
             }
         }
         state.serial = sent.serial;
-        self.common.counters.delivered(batch, accepted);
+        self.shared.counters.delivered(batch, accepted);
     }
 
     /// Resumes all members, and then removes the group's reader.
@@ -217,7 +221,7 @@ impl WriteGroup {
     }
 }
 
-impl Member {
+impl GroupMember {
     fn resume(&mut self, log: &TopicLog) {
         if self.sink.take().is_some() {
             log.resume(self.reader);

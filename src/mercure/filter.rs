@@ -1,4 +1,4 @@
-//! A view is the filter of a Mercure stream: the topic selectors that decide which updates it gets.
+//! The filter of a Mercure stream: the topic selectors that decide which updates it gets.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use super::selector::Literal;
 use super::selector_index::{FilterIds, SelectorIndex};
 use super::{Envelope, Selector, Topic};
 
-/// What a stream subscribes to, and what its token may read. Streams with equal views get the same bytes.
+/// What a stream subscribes to, and what its token may read. Streams with equal filters get the same bytes.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct StreamFilter {
     subscribed: Box<[Selector]>,
@@ -26,7 +26,7 @@ impl StreamFilter {
         Self { subscribed, readable }
     }
 
-    /// Whether the view subscribes to one of the update's topics and, for a private update, may read one. The two may
+    /// Whether the filter subscribes to one of the update's topics and, for a private update, may read one. The two may
     /// differ: applications address a user by adding a topic that only this user may read.
     pub(crate) fn includes(&self, update: &Envelope) -> bool {
         let any = |selectors: &[Selector]| update.topics().any(|topic| selectors.iter().any(|one| one.matches(&topic)));
@@ -36,11 +36,11 @@ impl StreamFilter {
     /// The topics that it subscribes to, unless it has a pattern.
     pub(crate) fn exact_topics(&self) -> Option<Vec<&str>> {
         let literals = self.subscribed.iter().map(Selector::literal);
-        literals.map(|literal| if let Literal::Whole(topic) = literal { Some(topic) } else { None }).collect()
+        literals.map(|literal| if let Literal::Exact(topic) = literal { Some(topic) } else { None }).collect()
     }
 }
 
-/// Maps each view in use to a value, and finds the views that include an update.
+/// Maps each filter in use to a value, and finds the filters that include an update.
 #[derive(Debug)]
 pub(crate) struct FilterIndex<T> {
     ids: BTreeMap<Arc<StreamFilter>, usize>,
@@ -51,7 +51,7 @@ pub(crate) struct FilterIndex<T> {
 
 #[derive(Debug)]
 struct Entry<T> {
-    view: Arc<StreamFilter>,
+    filter: Arc<StreamFilter>,
     value: T,
     ref_count: usize,
 }
@@ -64,33 +64,33 @@ impl<T> Default for FilterIndex<T> {
 }
 
 impl<T> FilterIndex<T> {
-    /// Increments a view's reference count. Returns the shared copy of the view, and its value.
-    pub(crate) fn acquire(&mut self, view: StreamFilter, value: impl FnOnce() -> T) -> (Arc<StreamFilter>, &T) {
-        let id = *self.ids.entry(Arc::new(view)).or_insert_with_key(|view| {
-            let id = self.entries.insert(Entry { view: Arc::clone(view), value: value(), ref_count: 0 });
-            view.subscribed.iter().for_each(|selector| self.subscribed.insert(selector, id));
-            view.readable.iter().for_each(|selector| self.readable.insert(selector, id));
+    /// Increments a filter's reference count. Returns the shared copy of the filter, and its value.
+    pub(crate) fn acquire(&mut self, filter: StreamFilter, value: impl FnOnce() -> T) -> (Arc<StreamFilter>, &T) {
+        let id = *self.ids.entry(Arc::new(filter)).or_insert_with_key(|filter| {
+            let id = self.entries.insert(Entry { filter: Arc::clone(filter), value: value(), ref_count: 0 });
+            filter.subscribed.iter().for_each(|selector| self.subscribed.insert(selector, id));
+            filter.readable.iter().for_each(|selector| self.readable.insert(selector, id));
             id
         });
-        let entry = self.entries.get_mut(id).expect("each view has an entry");
+        let entry = self.entries.get_mut(id).expect("each filter has an entry");
         entry.ref_count += 1;
-        (Arc::clone(&entry.view), &entry.value)
+        (Arc::clone(&entry.filter), &entry.value)
     }
 
-    /// Decrements the reference count, and removes the view at zero.
-    pub(crate) fn release(&mut self, view: &StreamFilter) {
-        let Some(&id) = self.ids.get(view) else { return };
-        let entry = self.entries.get_mut(id).expect("each view has an entry");
+    /// Decrements the reference count, and removes the filter at zero.
+    pub(crate) fn release(&mut self, filter: &StreamFilter) {
+        let Some(&id) = self.ids.get(filter) else { return };
+        let entry = self.entries.get_mut(id).expect("each filter has an entry");
         entry.ref_count -= 1;
         if entry.ref_count == 0 {
             self.entries.remove(id);
-            self.ids.remove(view);
-            view.subscribed.iter().for_each(|selector| self.subscribed.remove(selector, id));
-            view.readable.iter().for_each(|selector| self.readable.remove(selector, id));
+            self.ids.remove(filter);
+            filter.subscribed.iter().for_each(|selector| self.subscribed.remove(selector, id));
+            filter.readable.iter().for_each(|selector| self.readable.remove(selector, id));
         }
     }
 
-    /// The values of the views that [include](StreamFilter::includes) an update, each once.
+    /// The values of the filters that [include](StreamFilter::includes) an update, each once.
     pub(crate) fn including(&self, update: &Envelope) -> impl Iterator<Item = &T> {
         let topics: Vec<Topic<'_>> = update.topics().collect();
         let subscribed = self.subscribed.matching(&topics);
@@ -111,8 +111,8 @@ impl<T> FilterIndex<T> {
     }
 }
 
-/// The view ids in both unions. Iterates over the smaller one: all users may subscribe to a topic that only one of them
-/// may read.
+/// The filter ids in both unions. Iterates over the smaller one: all users may subscribe to a topic that only one of
+/// them may read.
 fn intersection(mut unions: [Vec<&FilterIds>; 2]) -> FilterIds {
     unions.sort_by_key(|sets| sets.iter().map(|set| set.len()).sum::<usize>());
     let [smaller, larger] = unions;

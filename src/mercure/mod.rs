@@ -4,7 +4,7 @@
 //! is one message in it, so ordering, durability and retention work as for any topic. What Mercure calls a topic is
 //! only a string in that message, and is never created.
 //!
-//! A stream has a filter, its [`StreamFilter`]: the topic [`Selector`]s it subscribes to, and those that its token may read.
+//! A stream has a [`StreamFilter`]: the topic [`Selector`]s it subscribes to, and those that its token may read.
 //!
 //! Invariants:
 //!

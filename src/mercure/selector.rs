@@ -85,7 +85,7 @@ enum Matcher {
 /// The literal text that all topics of a selector share. Selectors are indexed by it, to avoid trying every one.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Literal<'a> {
-    Whole(&'a str),
+    Exact(&'a str),
     Prefix(&'a str),
     PathPrefix(&'a str),
 }
@@ -132,7 +132,7 @@ impl Selector {
     pub(super) fn literal(&self) -> Literal<'_> {
         match &*self.matcher {
             Matcher::Any => Literal::Prefix(""),
-            Matcher::Exact => Literal::Whole(&self.text),
+            Matcher::Exact => Literal::Exact(&self.text),
             Matcher::Template { prefix, .. } => Literal::Prefix(prefix),
             Matcher::UrlPattern { pattern, .. } => Literal::PathPrefix(path_prefix(pattern)),
         }

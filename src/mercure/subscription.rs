@@ -80,7 +80,7 @@ impl ActiveSubscription {
     }
 
     /// The protocol version that its subscriber uses.
-    pub(super) fn dialect(&self) -> ProtocolVersion {
+    pub(super) fn version(&self) -> ProtocolVersion {
         if self.syntax == Syntax::Template { ProtocolVersion::V0 } else { ProtocolVersion::V1 }
     }
 
@@ -104,7 +104,7 @@ impl ActiveSubscription {
 
     fn document<'a>(&'a self, active: bool, last_event_id: Option<&'a str>) -> Document<'a, Single<'a>> {
         let Self { subscriber, syntax, selector, payload } = self;
-        let (context, kind, content) = match self.dialect() {
+        let (context, kind, content) = match self.version() {
             ProtocolVersion::V0 => {
                 (Some(CONTEXT), "Subscription", Single::V0 { subscriber, topic: selector, active, last_event_id })
             }
@@ -136,7 +136,7 @@ impl SubscriptionsPath {
         &self,
         all: impl Iterator<Item = ActiveSubscription>,
         last_event_id: &str,
-        dialect: ProtocolVersion,
+        version: ProtocolVersion,
     ) -> Option<String> {
         let (is_single, required) = match self.0.as_slice() {
             [] => (false, None),
@@ -146,13 +146,13 @@ impl SubscriptionsPath {
             _ => (true, Some(ProtocolVersion::V1)),
         };
         let is_under_path = |one: &ActiveSubscription| {
-            required.is_none_or(|required| required == one.dialect()) && one.segments().take(self.0.len()).eq(&self.0)
+            required.is_none_or(|required| required == one.version()) && one.segments().take(self.0.len()).eq(&self.0)
         };
         let found: Vec<_> = all.filter(is_under_path).collect();
         if is_single {
             return Some(found.first()?.to_document(true, Some(last_event_id)));
         }
-        let (context, kind, last_event_id) = match dialect {
+        let (context, kind, last_event_id) = match version {
             ProtocolVersion::V0 => (Some(CONTEXT), "Subscriptions", Some(last_event_id)),
             ProtocolVersion::V1 => (None, "subscriptions", None),
         };
@@ -169,5 +169,5 @@ fn path_of<'a>(segments: impl Iterator<Item = &'a str>) -> String {
 }
 
 fn to_json(value: &impl Serialize) -> String {
-    serde_json::to_string(value).expect("all keys are texts")
+    serde_json::to_string(value).expect("all keys are strings")
 }

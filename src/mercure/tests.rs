@@ -26,9 +26,10 @@ fn cursor(position: u64) -> Cursor {
 }
 
 fn stored(update: &Update) -> Message {
-    let NewMessage { value, headers, kind, end, .. } = update.to_message(IdempotencyKey::parse("k").expect("a key"));
+    let NewMessage { value, headers, kind, end: closes_topic, .. } =
+        update.to_message(IdempotencyKey::parse("k").expect("a key"));
     let (position, topic, seq, created_at) = (Position::new(1), TopicName::hub(), Seq::new(1), Timestamp::default());
-    Message { position, topic, seq, created_at, value, headers, kind, end }
+    Message { position, topic, seq, created_at, value, headers, kind, end: closes_topic }
 }
 
 /// Mercure topic selectors, each with topics that it matches and topics that it doesn't.
@@ -84,11 +85,14 @@ fn patterns_that_backtrack_or_are_too_large_are_refused() {
 #[test]
 fn a_private_update_needs_one_topic_that_is_subscribed_and_one_that_is_readable() {
     let exact = |texts: &[&str]| texts.iter().map(|text| parse(Syntax::Exact, text).expect("a selector")).collect();
-    // A view is a stream's filter: what it subscribes to, and what its token may read.
-    let views = [("a", &["a"][..]), ("a", &["b"]), ("b", &["a"]), ("a", &[]), ("c", &["*"])];
-    let views = views.map(|(subscribed, readable)| StreamFilter::new(exact(&[subscribed]), exact(readable)));
-    assert_eq!(views.each_ref().map(|view| view.includes(&private(&["a"]))), [true, false, false, false, false]);
-    assert_eq!(views.each_ref().map(|view| view.includes(&private(&["a", "b"]))), [true, true, true, false, false]);
+    // What each stream subscribes to, and what its token may read.
+    let filters = [("a", &["a"][..]), ("a", &["b"]), ("b", &["a"]), ("a", &[]), ("c", &["*"])];
+    let filters = filters.map(|(subscribed, readable)| StreamFilter::new(exact(&[subscribed]), exact(readable)));
+    assert_eq!(filters.each_ref().map(|filter| filter.includes(&private(&["a"]))), [true, false, false, false, false]);
+    assert_eq!(
+        filters.each_ref().map(|filter| filter.includes(&private(&["a", "b"]))),
+        [true, true, true, false, false]
+    );
 }
 
 #[test]
@@ -138,6 +142,7 @@ fn fuzz_forms() {
     let form = b"topic=https%3A%2F%2Fa.example%2Fb&topic=c&data=a%0D%0Ab+%C3%A9&private=on&id=x&type=t&retry=5";
     // Compiles the expression for invisible characters.
     Update::parse(form).expect("an update");
+    // May allocate 1 MiB, plus 64 bytes per input byte.
     Target { allocated_max: (1024 * 1024, 64), ..Target::new("updates", vec![form.to_vec()]) }.run(|input| {
         let Ok(update) = Update::parse(input) else { return };
         assert_eq!(Update::of(&stored(&update)).as_ref(), Some(&update));
@@ -151,6 +156,7 @@ fn fuzz_forms() {
 #[test]
 fn fuzz_selectors() {
     let corpus = CASES.iter().map(|(_, text, ..)| text.as_bytes().to_vec()).collect();
+    // Compiling a selector is slow, so this runs a tenth of the usual number of inputs.
     Target { allocated_max: (8 * 1024 * 1024, 32 * 1024), cost: 10, ..Target::new("selectors", corpus) }.run(|input| {
         let text = String::from_utf8_lossy(input);
         let topic = Topic::new(&text);
@@ -166,16 +172,16 @@ fn selectors() -> impl Strategy<Value = Vec<Selector>> {
 
 proptest! {
     #[test]
-    fn the_index_finds_exactly_the_views_that_include_an_update(
+    fn the_index_finds_exactly_the_filters_that_include_an_update(
         streams in prop::collection::vec((selectors(), selectors(), any::<bool>()), 0..20),
         topics in prop::sample::subsequence(CASES.iter().flat_map(|case| case.2).copied().collect::<Vec<_>>(), 1..3),
     ) {
         let (mut index, mut expected, update) = (FilterIndex::default(), BTreeSet::new(), private(&topics));
         for (number, (subscribed, readable, has_ended)) in streams.into_iter().enumerate() {
-            let (view, &first) = index.acquire(StreamFilter::new(subscribed, readable), || number);
+            let (filter, &first) = index.acquire(StreamFilter::new(subscribed, readable), || number);
             if has_ended {
-                index.release(&view);
-            } else if view.includes(&update) {
+                index.release(&filter);
+            } else if filter.includes(&update) {
                 expected.insert(first);
             }
         }

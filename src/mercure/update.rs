@@ -124,8 +124,9 @@ impl Update {
 
     /// The message to store. Its value is the data, as a JSON string.
     pub(crate) fn to_message(&self, key: IdempotencyKey) -> NewMessage {
-        let value = JsonText::from_raw(&to_raw_value(&self.data).expect("a text")).expect("a text is not nested");
-        let headers = Headers::from_raw(&to_raw_value(&self.envelope).expect("texts")).expect("all values are texts");
+        let value = JsonText::from_raw(&to_raw_value(&self.data).expect("a string")).expect("a string is not nested");
+        let headers =
+            Headers::from_raw(&to_raw_value(&self.envelope).expect("only strings")).expect("all values are strings");
         NewMessage::new(value, headers, self.kind.clone(), Some(key))
     }
 
@@ -141,7 +142,7 @@ impl Update {
     fn for_subscription(subscription: &ActiveSubscription, active: bool) -> Self {
         Self {
             envelope: Envelope { topics: subscription.id().into(), private: Some(Private::On), id: None, retry: None },
-            kind: EventType::parse(HUB_TYPE).ok().filter(|_| subscription.dialect() == ProtocolVersion::V1),
+            kind: EventType::parse(HUB_TYPE).ok().filter(|_| subscription.version() == ProtocolVersion::V1),
             data: subscription.to_document(active, None),
         }
     }

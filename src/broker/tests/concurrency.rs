@@ -20,7 +20,7 @@ async fn read(broker: Broker, selection: Selection, reads_max: usize) -> usize {
     let mut count = 0;
     loop {
         let mut subscription = broker.subscribe(selection.clone(), PayloadFormat::Full);
-        let mut at = subscription.from().get();
+        let mut at = subscription.start_position().get();
         for _ in 0..reads_max {
             if at >= last {
                 return count;
@@ -69,9 +69,9 @@ async fn no_subscription_misses_or_repeats_a_message_however_it_races_with_deliv
         let count = tokio::time::timeout(Duration::from_secs(60), reader).await.expect("in time").expect("no panic");
         assert!(count > 0);
     }
-    let _fixture = publisher.join().expect("no panic");
+    let fixture = publisher.join().expect("no panic");
     let stats = broker.stats();
-    assert_eq!((stats.subscriptions, stats.logs, stats.kept_bytes), (0, 0, 0));
+    assert_eq!((stats.subscriptions, stats.logs, fixture.buffered_bytes()), (0, 0, 0));
 }
 
 #[test]

@@ -10,14 +10,14 @@ fn an_idle_topic_flushes_at_once() {
     let mut fixture = Fixture::new();
     let wakes = Arc::new(WakeCounter::default());
     let mut single = fixture.subscribe("a");
-    let mut several = fixture.subscribe("a b");
-    for subscription in [&mut single, &mut several] {
+    let mut multi_topic = fixture.subscribe("a b");
+    for subscription in [&mut single, &mut multi_topic] {
         wakes.wait(subscription);
     }
     fixture.publish(&["a"]);
     assert_eq!(wakes.count(), 2);
     assert_eq!(drain(&mut single), ["1"]);
-    assert_eq!(drain(&mut several), ["1"]);
+    assert_eq!(drain(&mut multi_topic), ["1"]);
 }
 
 #[test]
@@ -48,8 +48,8 @@ fn a_subscriber_that_is_ready_for_more_gets_nothing_until_the_others_are() {
     let mut fixture = Fixture::new();
     let mut quick = fixture.subscribe("a");
     let mut slow = fixture.subscribe("a");
-    let mut several = fixture.subscribe("a b");
-    for subscription in [&mut quick, &mut slow, &mut several] {
+    let mut multi_topic = fixture.subscribe("a b");
+    for subscription in [&mut quick, &mut slow, &mut multi_topic] {
         drain(subscription);
     }
     fixture.publish(&["a"]);
@@ -59,12 +59,12 @@ fn a_subscriber_that_is_ready_for_more_gets_nothing_until_the_others_are() {
         assert_eq!(drain(&mut quick), Vec::<String>::new());
     }
     assert!(poll(&mut slow).is_ready());
-    assert!(poll(&mut several).is_ready(), "taken, but not yet passed on");
+    assert!(poll(&mut multi_topic).is_ready(), "taken, but not yet passed on");
     assert_eq!(drain(&mut quick), Vec::<String>::new());
     assert_eq!(poll(&mut slow), Poll::Pending);
     assert_eq!(drain(&mut quick), Vec::<String>::new());
     // Once the last one is ready, all of them get the next batch.
-    assert_eq!(drain(&mut several), ["2", "3", "4"]);
+    assert_eq!(drain(&mut multi_topic), ["2", "3", "4"]);
     assert_eq!(drain(&mut quick), ["2", "3", "4"]);
     assert_eq!(drain(&mut slow), ["2", "3", "4"]);
     assert_eq!(fixture.broker.stats().batches, 2);
@@ -85,10 +85,10 @@ async fn a_stalled_subscriber_delays_one_round_up_to_its_bound_and_no_later_roun
         fixture.publish(&["a"]);
         let begun = tokio::time::Instant::now();
         assert_eq!(event_ids(&other.next().await), ["2"]);
-        let round_max = BrokerOptions::default().round_max;
+        let timeout = flush_timeout();
         // The timer counts whole milliseconds.
-        assert!((round_max..=round_max + Duration::from_millis(1)).contains(&begun.elapsed()), "{:?}", begun.elapsed());
-        assert_eq!(fixture.broker.stats().rounds_cut, 1);
+        assert!((timeout..=timeout + Duration::from_millis(1)).contains(&begun.elapsed()), "{:?}", begun.elapsed());
+        assert_eq!(fixture.forced_flushes(), 1);
 
         assert_eq!(drain(&mut other), Vec::<String>::new());
         fixture.publish(&["a"]);
@@ -104,17 +104,16 @@ async fn messages_published_while_all_subscribers_write_are_flushed_within_the_b
     let mut subscription = fixture.subscribe("a");
     fixture.publish(&["a"]);
     fixture.publish(&["a"]);
-    tokio::time::sleep(BrokerOptions::default().round_max * 2).await;
+    tokio::time::sleep(flush_timeout() * 2).await;
     assert_eq!(fixture.broker.stats().batches, 1);
     assert_eq!(event_ids(&subscription.next().await), ["1", "2"]);
 }
 
-/// A topic in the middle of a round: one subscriber has taken the first message; the other, which selects `several`, has
-/// not.
-fn in_a_round(options: BrokerOptions, several: &str) -> (Fixture, Subscription, Subscription) {
+/// A topic in the middle of a round: one subscriber has taken the first message; the slow one has not.
+fn in_a_round(options: BrokerOptions, slow_topics: &str) -> (Fixture, Subscription, Subscription) {
     let mut fixture = Fixture::with(options);
     fixture.run_timer();
-    let (mut quick, mut slow) = (fixture.subscribe("a"), fixture.subscribe(several));
+    let (mut quick, mut slow) = (fixture.subscribe("a"), fixture.subscribe(slow_topics));
     assert_eq!((drain(&mut quick), drain(&mut slow)), (Vec::new(), Vec::new()));
     fixture.publish(&["a"]);
     assert_eq!(drain(&mut quick), ["1"], "an idle topic flushes at once");
@@ -122,9 +121,8 @@ fn in_a_round(options: BrokerOptions, several: &str) -> (Fixture, Subscription, 
 }
 
 /// The same at the end of a round of 2 ms: `count` more messages were published, and the second subscriber took the first.
-async fn after_a_round_of_2_ms(count: usize, several: &str) -> (Fixture, Subscription, Subscription) {
-    let options = BrokerOptions { rest_per_round: 2, ..BrokerOptions::default() };
-    let (mut fixture, quick, mut slow) = in_a_round(options, several);
+async fn after_a_round_of_2_ms(count: usize, slow_topics: &str) -> (Fixture, Subscription, Subscription) {
+    let (mut fixture, quick, mut slow) = in_a_round(with_coalescing_delay(2), slow_topics);
     tokio::time::advance(Duration::from_millis(2)).await;
     fixture.publish(&vec!["a"; count]);
     assert_eq!(drain(&mut slow)[0], "1");
@@ -133,15 +131,15 @@ async fn after_a_round_of_2_ms(count: usize, several: &str) -> (Fixture, Subscri
 
 #[tokio::test(start_paused = true)]
 async fn a_round_with_many_messages_is_followed_by_a_delay() {
-    for several in ["a", "a b"] {
-        let (mut fixture, mut quick, mut slow) = after_a_round_of_2_ms(8, several).await;
+    for slow_topics in ["a", "a b"] {
+        let (mut fixture, mut quick, mut slow) = after_a_round_of_2_ms(8, slow_topics).await;
         let begun = tokio::time::Instant::now();
         assert_eq!((drain(&mut quick), drain(&mut slow)), (Vec::new(), Vec::new()));
         fixture.publish(&["a"]);
         assert_eq!(event_ids(&quick.next().await).len(), 9);
         assert!((4..=5).contains(&begun.elapsed().as_millis()), "{:?}", begun.elapsed());
         assert_eq!(drain(&mut slow).len(), 9);
-        assert_eq!((fixture.broker.stats().batches, fixture.broker.stats().rounds_cut), (2, 0));
+        assert_eq!((fixture.broker.stats().batches, fixture.forced_flushes()), (2, 0));
         // The next one takes no time.
         assert_eq!(drain(&mut quick), Vec::<String>::new());
         fixture.publish(&["a"; 8]);
@@ -151,8 +149,8 @@ async fn a_round_with_many_messages_is_followed_by_a_delay() {
 
 #[tokio::test(start_paused = true)]
 async fn a_round_with_few_messages_is_followed_by_no_delay() {
-    for several in ["a", "a b"] {
-        let (_fixture, mut quick, mut slow) = after_a_round_of_2_ms(7, several).await;
+    for slow_topics in ["a", "a b"] {
+        let (_fixture, mut quick, mut slow) = after_a_round_of_2_ms(7, slow_topics).await;
         assert_eq!(drain(&mut quick).len(), 7);
         assert_eq!(drain(&mut slow), Vec::<String>::new());
     }
@@ -161,7 +159,7 @@ async fn a_round_with_few_messages_is_followed_by_no_delay() {
 #[tokio::test(start_paused = true)]
 async fn a_long_round_is_followed_by_no_delay() {
     let (mut fixture, _quick, mut slow) = in_a_round(BrokerOptions::default(), "a");
-    tokio::time::advance(BrokerOptions::default().round_max / 2).await;
+    tokio::time::advance(flush_timeout() / 2).await;
     fixture.publish(&["a"; 8]);
     assert_eq!(drain(&mut slow).len(), 9);
 }
@@ -174,8 +172,8 @@ async fn a_delay_ends_when_the_round_times_out() {
     tokio::time::sleep(Duration::from_millis(2)).await;
     assert_eq!(drain(&mut slow), ["1"]);
     assert_eq!(event_ids(&quick.next().await).len(), 8);
-    let round_max = BrokerOptions::default().round_max;
-    assert!((round_max..=round_max + Duration::from_millis(1)).contains(&begun.elapsed()), "{:?}", begun.elapsed());
+    let timeout = flush_timeout();
+    assert!((timeout..=timeout + Duration::from_millis(1)).contains(&begun.elapsed()), "{:?}", begun.elapsed());
 }
 
 #[test]
@@ -231,7 +229,7 @@ fn too_many_pending_bytes_force_a_flush() {
     for _ in 0..10 {
         fixture.publish_bytes(&["a"], 1_000);
     }
-    assert!(!drain(&mut waits).is_empty(), "the round was cut by size");
+    assert!(!drain(&mut waits).is_empty(), "the size limit forced a flush");
 }
 
 #[tokio::test(start_paused = true)]

@@ -10,6 +10,7 @@ mod write_groups;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
+use std::time::Duration;
 
 use super::{Broker, BrokerOptions, Delivery, FlushTimer, PayloadFormat, Producer, Subscription};
 use crate::domain::{Epoch, Headers, JsonText, Message, Pattern, Position, Selection, Seq, Timestamp, TopicName};
@@ -26,7 +27,16 @@ pub(super) struct Fixture {
 
 /// Disables the coalescing delay, for tests on the real clock, where the length of a flush cycle varies.
 pub(super) fn without_delays() -> BrokerOptions {
-    BrokerOptions { rest_per_round: 0, ..BrokerOptions::default() }
+    with_coalescing_delay(0)
+}
+
+/// The delay before a flush is `factor` times as long as subscribers took to write the last batch.
+fn with_coalescing_delay(factor: u32) -> BrokerOptions {
+    BrokerOptions { rest_per_round: factor, ..BrokerOptions::default() }
+}
+
+fn flush_timeout() -> Duration {
+    BrokerOptions::default().round_max
 }
 
 impl Fixture {
@@ -35,7 +45,8 @@ impl Fixture {
     }
 
     pub(super) fn with(options: BrokerOptions) -> Self {
-        let (broker, producer, timer) = Broker::new(Epoch::from_seed([1; 16]), options);
+        let cursor_prefix = Epoch::from_seed([1; 16]);
+        let (broker, producer, timer) = Broker::new(cursor_prefix, options);
         Self { broker, producer, timer: Some(timer), last: 0 }
     }
 
@@ -46,6 +57,14 @@ impl Fixture {
 
     fn subscribe(&self, selection: &str) -> Subscription {
         self.broker.subscribe(select(selection), PayloadFormat::Full)
+    }
+
+    fn buffered_bytes(&self) -> u64 {
+        self.broker.stats().kept_bytes
+    }
+
+    fn forced_flushes(&self) -> u64 {
+        self.broker.stats().rounds_cut
     }
 
     /// Delivers one message for each topic, as one group.

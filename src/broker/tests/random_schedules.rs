@@ -1,5 +1,5 @@
 //! A subscription sees exactly what it selected, in whatever order things happen.
-//! A *log* is the in-memory buffer of a topic's latest events, kept while the topic has subscribers.
+//! A *position* is a message's offset over all topics; `logs` counts the in-memory topic buffers.
 
 use std::time::Duration;
 
@@ -75,7 +75,7 @@ impl Reader {
 }
 
 async fn pause() {
-    tokio::time::sleep(BrokerOptions::default().round_max * 2).await;
+    tokio::time::sleep(flush_timeout() * 2).await;
 }
 
 async fn run(steps: Vec<Step>) {
@@ -87,7 +87,7 @@ async fn run(steps: Vec<Step>) {
             Step::Subscribe(selection, format) => {
                 let selection = select(selection);
                 let subscription = fixture.broker.subscribe(selection.clone(), format);
-                assert_eq!(subscription.from(), Position::new(fixture.last));
+                assert_eq!(subscription.start_position(), Position::new(fixture.last));
                 readers.push(Reader { subscription, selection, expected: Vec::new(), got: Vec::new(), lost: false });
             }
             Step::Deliver(group) => {
@@ -141,7 +141,7 @@ async fn run(steps: Vec<Step>) {
         assert_eq!(reader.got, reader.expected, "{:?}", reader.selection);
         assert_eq!(reader.subscription.resume_position(), Some(Position::new(fixture.last)));
     }
-    assert_eq!(fixture.broker.stats().kept_bytes, 0);
+    assert_eq!(fixture.buffered_bytes(), 0);
     drop(readers);
     // Logs that were removed are dropped at the next event.
     fixture.producer.deliver(&[fixture.created("a")]);

@@ -140,7 +140,7 @@ fn a_subscription_that_is_dropped_leaves_nothing_behind() {
         assert_eq!(fixture.broker.stats().subscriptions, 5);
         drop(subscriptions);
         let stats = fixture.broker.stats();
-        assert_eq!((stats.subscriptions, stats.logs, stats.kept_bytes), (0, 0, 0));
+        assert_eq!((stats.subscriptions, stats.logs, fixture.buffered_bytes()), (0, 0, 0));
         assert_eq!(fixture.broker.subscribers(&name("a")), 0);
     }
 }

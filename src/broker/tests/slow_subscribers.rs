@@ -1,5 +1,5 @@
 //! Subscribers that don't keep up, and the batches buffered for them. A frame (encoded SSE event) is *pending*
-//! until a flush *seals* it into a batch.
+//! until a flush *seals* it into a batch. A *position* is a message's offset over all topics.
 
 use super::*;
 
@@ -22,8 +22,8 @@ async fn a_stalled_subscriber_falls_behind_and_the_others_get_everything() {
             fixture.publish_bytes(&["a"], 500);
             got.extend(event_ids(&active.next().await));
             // The last batch is kept whatever its size.
-            let kept = fixture.broker.stats().kept_bytes;
-            assert!(kept <= 10_000 + 2_000, "{kept}");
+            let buffered = fixture.buffered_bytes();
+            assert!(buffered <= 10_000 + 2_000, "{buffered}");
         }
         assert_eq!(got, (1..=100).map(|id| id.to_string()).collect::<Vec<_>>());
 
@@ -33,13 +33,13 @@ async fn a_stalled_subscriber_falls_behind_and_the_others_get_everything() {
         assert_eq!(stalled.resume_position(), None);
 
         assert_eq!(stalled.resubscribe(), Position::new(100));
-        assert_eq!(stalled.from(), Position::new(100));
+        assert_eq!(stalled.start_position(), Position::new(100));
         assert_eq!(drain(&mut stalled), Vec::<String>::new());
         assert_eq!(drain(&mut active), Vec::<String>::new());
         fixture.publish(&["a"]);
         assert_eq!(drain(&mut stalled), ["101"]);
         assert_eq!(drain(&mut active), ["101"]);
-        assert_eq!(fixture.broker.stats().kept_bytes, 0);
+        assert_eq!(fixture.buffered_bytes(), 0);
     }
 }
 
@@ -54,8 +54,7 @@ fn nothing_is_kept_once_all_subscribers_have_taken_everything() {
                 drain(subscription);
             });
         }
-        let stats = fixture.broker.stats();
-        assert_eq!(stats.kept_bytes, 0, "round {round}");
+        assert_eq!(fixture.buffered_bytes(), 0, "round {round}");
     }
 }
 
@@ -63,19 +62,19 @@ fn nothing_is_kept_once_all_subscribers_have_taken_everything() {
 async fn frames_that_were_all_read_while_pending_are_not_kept() {
     let mut fixture = Fixture::new();
     fixture.run_timer();
-    let mut several = fixture.subscribe("a b");
+    let mut multi_topic = fixture.subscribe("a b");
     let mut leaves = fixture.subscribe("a");
-    assert_eq!(drain(&mut several), Vec::<String>::new());
+    assert_eq!(drain(&mut multi_topic), Vec::<String>::new());
     assert_eq!(drain(&mut leaves), Vec::<String>::new());
     fixture.publish(&["a"]);
-    assert_eq!(drain(&mut several), ["1"]);
+    assert_eq!(drain(&mut multi_topic), ["1"]);
     fixture.publish(&["a"]);
     fixture.publish(&["b"]);
-    assert_eq!(drain(&mut several), ["2", "3"], "2 is still pending, but it is its turn");
+    assert_eq!(drain(&mut multi_topic), ["2", "3"], "2 is still pending, but must be delivered before 3");
     drop(leaves);
-    tokio::time::sleep(BrokerOptions::default().round_max * 2).await;
+    tokio::time::sleep(flush_timeout() * 2).await;
     let stats = fixture.broker.stats();
-    assert_eq!((stats.batches, stats.kept_bytes), (3, 0));
+    assert_eq!((stats.batches, fixture.buffered_bytes()), (3, 0));
 }
 
 #[test]
@@ -88,9 +87,9 @@ fn a_subscriber_that_only_missed_a_flush_catches_up_without_history() {
         fixture.publish(&["a", "a"]);
         drain(&mut active);
     }
-    assert!(fixture.broker.stats().kept_bytes > 0);
+    assert!(fixture.buffered_bytes() > 0);
     assert_eq!(drain(&mut late), ["1", "2", "3", "4", "5", "6"]);
-    assert_eq!(fixture.broker.stats().kept_bytes, 0);
+    assert_eq!(fixture.buffered_bytes(), 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -112,8 +111,8 @@ async fn many_topics_with_one_stalled_subscriber_each_stay_within_the_budget() {
             let Delivery::Frames { .. } = active.next().await else { panic!("an active subscriber is not behind") };
             got += 1;
             tokio::task::yield_now().await;
-            let kept = fixture.broker.stats().kept_bytes;
-            assert!(kept <= budget as u64 + 2_000, "{kept}");
+            let buffered = fixture.buffered_bytes();
+            assert!(buffered <= budget as u64 + 2_000, "{buffered}");
         }
     }
     assert_eq!(got, 500);
@@ -130,7 +129,7 @@ fn a_reset_makes_every_subscription_fall_behind() {
         drain(subscription);
     });
     fixture.publish(&["a"]);
-    // Some have taken the message, some have not; one waits.
+    // Three take the message, and one doesn't match it: these four wait. The fifth leaves it unread.
     for subscription in &mut subscriptions[..3] {
         assert_eq!(drain(subscription), ["1"]);
         wakes.wait(subscription);
@@ -157,7 +156,7 @@ fn a_subscription_made_after_a_reset_begins_there() {
     fixture.producer.reset(Position::new(7));
     fixture.last = 7;
     let mut subscription = fixture.subscribe("a");
-    assert_eq!(subscription.from(), Position::new(7));
+    assert_eq!(subscription.start_position(), Position::new(7));
     drain(&mut subscription);
     fixture.publish(&["a"]);
     assert_eq!(drain(&mut subscription), ["8"]);
@@ -179,7 +178,7 @@ fn an_idle_subscription_has_a_resume_position_only_when_it_is_caught_up() {
         drain(&mut subscription);
         fixture.publish(&[topic]);
         if topic == "a" {
-            assert!(poll(&mut subscription).is_pending(), "the other one is writing");
+            assert!(poll(&mut subscription).is_pending(), "the flush waits for the busy subscriber");
             assert_eq!(subscription.resume_position(), None, "{selection}: pending");
         }
         drain(&mut busy);
@@ -189,7 +188,7 @@ fn an_idle_subscription_has_a_resume_position_only_when_it_is_caught_up() {
 }
 
 #[test]
-fn a_call_that_is_dropped_loses_nothing() {
+fn next_is_cancel_safe() {
     for selection in ["a", "a b"] {
         let mut fixture = Fixture::new();
         let mut subscription = fixture.subscribe(selection);

@@ -1,6 +1,6 @@
 //! Subscribers get each message once and in order, whether their own task or a write group sends it.
 //! A *write group* is one task that writes for several subscribers that have caught up.
-//! A *log* is the in-memory buffer of a topic's latest events, kept while the topic has subscribers.
+//! A *position* is a message's offset over all topics; `logs` counts the in-memory topic buffers.
 
 use std::sync::Mutex;
 use std::sync::atomic::AtomicBool;
@@ -51,7 +51,7 @@ struct Subscriber {
 impl Subscriber {
     fn start(fixture: &Fixture) -> Self {
         let (mut subscription, shared) = (fixture.subscribe("a"), Arc::<Connection>::default());
-        let (from, connection) = (subscription.from(), Arc::clone(&shared));
+        let (from, connection) = (subscription.start_position(), Arc::clone(&shared));
         let task = tokio::spawn(async move {
             let sink = || -> Option<Box<dyn Sink>> { Some(Box::new(Arc::clone(&shared))) };
             let (mut sent, mut sent_at) = (from, Instant::now());
@@ -167,6 +167,6 @@ async fn no_message_is_missed_or_repeated_while_members_join_leave_and_refuse() 
         }
         assert!(sent_by_groups > 2 * count, "groups have also sent after the first three messages");
         let stats = fixture.broker.stats();
-        assert_eq!((stats.subscriptions, stats.logs, stats.kept_bytes), (0, 0, 0));
+        assert_eq!((stats.subscriptions, stats.logs, fixture.buffered_bytes()), (0, 0, 0));
     }
 }
