@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::builder::ValueParser;
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 
-use crate::load::message::Values;
+use crate::load::message::PayloadCodec;
 use crate::modes::delivery::{self, LoadLimit};
 use crate::modes::{failover, idle, publish, replay, resume, scale, slowloris, targets, topics};
 use crate::report::Output;
@@ -35,16 +35,16 @@ pub(crate) enum Mode {
     /// Serves as the axum system under test.
     ServeAxum(SocketAddr),
     /// Serves as `floor`, the minimal baseline server.
-    ServeFloor(SocketAddr),
+    ServeBaseline(SocketAddr),
 }
 
 /// Parses the arguments of this process, or exits with an error.
 pub(crate) fn parse() -> Invocation {
     let matches = command().get_matches();
     let (name, matches) = matches.subcommand().expect("a mode is required");
-    if matches!(name, SERVE_AXUM | SERVE_FLOOR) {
+    if matches!(name, SERVE_AXUM | SERVE_BASELINE) {
         let address = *matches.get_one("address").expect("the address is required");
-        let mode = if name == SERVE_AXUM { Mode::ServeAxum(address) } else { Mode::ServeFloor(address) };
+        let mode = if name == SERVE_AXUM { Mode::ServeAxum(address) } else { Mode::ServeBaseline(address) };
         return Invocation { mode, output: Output { json: false, page: None } };
     }
     let delivery = |limit, batch| delivery::Options {
@@ -61,11 +61,11 @@ pub(crate) fn parse() -> Invocation {
         "publish" => Mode::Publish(publish::Options {
             under_test: under_test(matches, |system| {
                 // axum stores nothing: it shows what the HTTP request alone costs.
-                (system.is_durable() || system == System::Axum) && system.takes_batches_of(one(matches, "batch"))
+                (system.stores_messages() || system == System::Axum) && system.takes_batches_of(one(matches, "batch"))
             }),
             publishers: many(matches, "publishers"),
             batch: one(matches, "batch"),
-            keys: matches.get_flag("keys"),
+            idempotency_keys: matches.get_flag("keys"),
             topics: one(matches, "topics"),
             value_bytes: one(matches, "value-bytes"),
             leader_only: matches.get_flag("leader-only"),
@@ -89,7 +89,7 @@ pub(crate) fn parse() -> Invocation {
         }),
         "slowloris" => Mode::Slowloris(slowloris::Options {
             under_test: under_test(matches, System::uses_repl_api),
-            heads: one(matches, "heads"),
+            slow_requests: one(matches, "slow-requests"),
             streams: one(matches, "streams"),
             publishers: one(matches, "publishers"),
             rate: one(matches, "rate"),
@@ -131,7 +131,7 @@ pub(crate) fn parse() -> Invocation {
             seconds: one(matches, "seconds"),
             repeat: one(matches, "repeat"),
             rounds: one(matches, "rounds"),
-            divide: one(matches, "divide"),
+            scale_divisor: one(matches, "scale-down"),
         }),
     };
     let output = Output { json: matches.get_flag("json"), page: matches.get_one("report").cloned() };
@@ -139,7 +139,7 @@ pub(crate) fn parse() -> Invocation {
 }
 
 const SERVE_AXUM: &str = "serve-axum";
-const SERVE_FLOOR: &str = "serve-floor";
+const SERVE_BASELINE: &str = "serve-floor";
 
 fn command() -> Command {
     let warm_up = || seconds("warm-up", "1", "Seconds of load before measuring");
@@ -194,7 +194,8 @@ fn command() -> Command {
             .about("Publish latency during a slowloris attack, and how soon the attackers are disconnected")
             .args([
                 systems_argument("repl"),
-                count("heads", "5000", "Connections that send request headers one byte at a time"),
+                count("slow-requests", "5000", "Connections that send request headers one byte at a time")
+                    .alias("heads"),
                 count("streams", "1000", "Streams that are never read"),
                 count("publishers", "8", "Connections that take turns publishing"),
                 rate("rate", "100", "Messages per second, regardless of responses"),
@@ -231,9 +232,11 @@ fn command() -> Command {
             systems_argument("all"),
             seconds("seconds", "2", "Seconds to measure each load"),
             count("repeat", "3", "Runs of each load; the table shows the median"),
-            seconds("battery-seconds", "10", "Ignored").hide(true),
+            seconds("battery-seconds", "10", "Obsolete and ignored: the duration of a load that is no longer run")
+                .hide(true),
             count("rounds", "10", "Number of leaders to kill"),
-            count("divide", "1", "Divide all counts of publishers, subscribers, topics and messages, for a quick test"),
+            count("scale-down", "1", "Divide the numbers of clients, topics and messages by N, for a quick test")
+                .alias("divide"),
         ]),
     ];
     Command::new("repl-bench")
@@ -242,7 +245,7 @@ fn command() -> Command {
         .subcommand_required(true)
         .max_term_width(120)
         .subcommands(modes.map(|mode| mode.args(common())))
-        .subcommands([SERVE_AXUM, SERVE_FLOOR].map(|name| {
+        .subcommands([SERVE_AXUM, SERVE_BASELINE].map(|name| {
             Command::new(name)
                 .hide(true)
                 .arg(Arg::new("address").required(true).value_parser(value_parser!(SocketAddr)))
@@ -253,7 +256,8 @@ fn common() -> [Arg; 7] {
     [
         file("repl", "The repl program [default: `repl` beside this one]"),
         file("dir", "Where to create data directories, on the disk to measure [default: the temporary directory]"),
-        file("peers", "Where bench/peers/install put other systems [default: `peers` in cargo's target directory]"),
+        file("competitors", "Where the other systems are installed [default: `peers` in cargo's target directory]")
+            .alias("peers"),
         file("report", "Also write an HTML page with plots; `targets` updates a Markdown page instead"),
         Arg::new("pin")
             .long("pin")
@@ -271,8 +275,8 @@ fn setup(matches: &ArgMatches) -> Setup {
     Setup {
         repl: path("repl").unwrap_or(defaults.repl),
         dir: path("dir").unwrap_or(defaults.dir),
-        peers: path("peers").unwrap_or(defaults.peers),
-        pin: matches.get_one("pin").copied(),
+        competitors_dir: path("competitors").unwrap_or(defaults.competitors_dir),
+        pinned_core: matches.get_one("pin").copied(),
         announce: matches.get_flag("announce"),
         ..defaults
     }
@@ -340,8 +344,8 @@ fn rate(name: &'static str, default: &'static str, help: &'static str) -> Arg {
 fn value_bytes(default: &'static str) -> Arg {
     let parse = |text: &str| {
         let bytes = positive(text)?;
-        let enough = (bytes >= Values::LEN_BYTES_MIN).then_some(bytes);
-        enough.ok_or_else(|| format!("at least {}: a value contains its send time", Values::LEN_BYTES_MIN))
+        let enough = (bytes >= PayloadCodec::LEN_BYTES_MIN).then_some(bytes);
+        enough.ok_or_else(|| format!("at least {}: a value contains its send time", PayloadCodec::LEN_BYTES_MIN))
     };
     argument("value-bytes", default, "Bytes of a message's value", parse).value_name("N")
 }
@@ -371,7 +375,7 @@ mod tests {
     fn each_system_is_found_by_its_name() {
         for system in System::ALL {
             assert_eq!(System::parse(system.name()), Some(system));
-            assert!(system.fans_out() || system.is_durable(), "{system:?}");
+            assert!(system.fans_out() || system.stores_messages(), "{system:?}");
         }
     }
 }

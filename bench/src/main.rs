@@ -66,8 +66,8 @@ async fn run(Invocation { mode, output }: &Invocation) -> Result<()> {
         Mode::Failover(options) => failover::run(options).await?.finish(output),
         // Runs the other modes, and compares the results with the performance targets.
         Mode::Targets(options) => targets::run(options, output).await,
-        // Servers to compare with. The floor is a minimal one: a lower bound for the cost of a delivery.
-        Mode::ServeFloor(address) => systems::serve_floor(*address).await,
+        // Servers to compare with. The baseline is a minimal one: a lower bound for the cost of a delivery.
+        Mode::ServeBaseline(address) => systems::serve_baseline(*address).await,
         Mode::ServeAxum(address) => systems::serve_axum(*address).await,
     }
 }

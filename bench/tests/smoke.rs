@@ -53,8 +53,8 @@ fn assert_complete(row: &Value) {
     for fault in ["missing", "repeated", "out_of_order", "damaged"] {
         assert_eq!(count(&row["faults"], fault), 0, "{row}");
     }
-    // All streams saw the same order, and none ended with an error.
-    assert_eq!((count(row, "orders"), count(row, "broken")), (1, 0), "{row}");
+    let (distinct_orderings, failed_streams) = (count(row, "orders"), count(row, "broken"));
+    assert_eq!((distinct_orderings, failed_streams), (1, 0), "{row}");
 }
 
 #[test]
@@ -116,8 +116,9 @@ fn a_reconnected_subscriber_reads_all_missed_messages() {
     for row in &rows {
         assert_eq!(row["faults"], json!({"missing": 0, "repeated": 0, "out_of_order": 0, "damaged": 0}), "{row}");
         assert_positive(row, &["caught_up_seconds", "messages_per_second"]);
-        assert_positive(&row["calm_ack"], &["p50_us"]);
-        assert_eq!(count(&row["each"], "samples"), 40, "{row}");
+        let (baseline_ack_latency, catch_up_latency) = (&row["calm_ack"], &row["each"]);
+        assert_positive(baseline_ack_latency, &["p50_us"]);
+        assert_eq!(count(catch_up_latency, "samples"), 40, "{row}");
     }
 }
 
@@ -127,8 +128,8 @@ fn the_cost_of_publishes_and_deliveries_is_measured() {
         "topics --topics 1,30 --history 700 --keys 600 --publishers 4 --subscribers 5 --in-flight 8 --seconds 0.2 \
          --warm-up 0.1",
     );
-    let growing: Vec<_> = rows.iter().map(|row| (row["growing"].as_str(), count(row, "count"))).collect();
-    assert_eq!(growing, [(Some("topics"), 1), (Some("topics"), 30), (Some("history"), 700), (Some("keys"), 600)]);
+    let dimensions: Vec<_> = rows.iter().map(|row| (row["growing"].as_str(), count(row, "count"))).collect();
+    assert_eq!(dimensions, [(Some("topics"), 1), (Some("topics"), 30), (Some("history"), 700), (Some("keys"), 600)]);
     for row in &rows {
         assert_positive(row, &["server_us_per_publish"]);
         assert_eq!((count(row, "refused"), count(row, "unknown")), (0, 0), "{row}");
@@ -154,12 +155,13 @@ fn a_mercure_subscriber_gets_only_the_updates_it_missed() {
 fn a_failure_does_not_lose_the_results_of_other_systems() {
     // `targets` checks all performance targets. `floor` is a minimal baseline server, run at a fixed rate (`paced`).
     let Output { status, stdout, .. } =
-        bench("targets --systems repl,floor --repl /bin/false --divide 100 --seconds 0.1 --repeat 1 --json");
+        bench("targets --systems repl,floor --repl /bin/false --scale-down 100 --seconds 0.1 --repeat 1 --json");
     assert_eq!(status.code(), Some(1));
     let report: Value = serde_json::from_slice(&stdout).expect("JSON");
     assert!(report["failures"].to_string().contains("scale: repl"), "the last part was tried: {report}");
-    let paced = &report["findings"]["paced"];
-    assert!(paced["pin"].is_number(), "{paced}");
+    let results = &report["findings"];
+    let paced = &results["paced"];
+    assert!(paced["pin"].is_number(), "the servers are pinned to a core: {paced}");
     assert_eq!(paced["rows"][0]["system"], "floor");
     assert_positive(&paced["rows"][0], &["deliveries_per_second"]);
     assert_complete(&paced["rows"][0]);
@@ -238,15 +240,16 @@ fn all_targets_are_evaluated_and_written_into_a_page() {
     let dir = tempfile::tempdir().expect("a directory");
     let page = dir.path().join("performance.md");
     let template = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/performance.md");
-    fs::copy(template, &page).expect("a page with marks");
+    fs::copy(template, &page).expect("the report template");
     let Output { status, stdout, stderr } = bench(&format!(
-        "targets --systems repl,repl-3,repl-hub --divide 20000 --seconds 0.1 --repeat 2 --rounds 1 --json --report {}",
+        "targets --systems repl,repl-3,repl-hub --scale-down 20000 --seconds 0.1 --repeat 2 --rounds 1 --json \
+         --report {}",
         page.display()
     ));
     assert!(status.success(), "{}", String::from_utf8_lossy(&stderr));
     let report: Value = serde_json::from_slice(&stdout).expect("JSON");
     let targets = report["targets"].as_array().expect("targets");
-    let text = |target: &Value, field: &str| target[field].as_str().expect("a text").to_owned();
+    let text = |target: &Value, field: &str| target[field].as_str().expect("a string").to_owned();
     // Only `repl` was measured, so targets that need another system are undecided.
     let (undecided, own): (Vec<_>, Vec<_>) = targets.iter().partition(|target| {
         ["nchan", "node", "etcd", "jetstream", "redis-streams", "mercure"]
@@ -269,12 +272,12 @@ fn a_server_that_does_not_start_says_why() {
     assert!(String::from_utf8_lossy(&stderr).contains("no server at /nowhere/repl"));
     let Output { status, stderr, .. } = bench("publish --repl /bin/false");
     assert_eq!(status.code(), Some(1));
-    assert!(String::from_utf8_lossy(&stderr).contains("false ended"));
+    assert!(String::from_utf8_lossy(&stderr).contains("false exited"));
 }
 
 #[test]
 fn systems_that_are_not_installed_are_skipped_with_a_reason() {
-    let arguments = "fanout --systems nats --peers /nowhere --subscribers 1 --json";
+    let arguments = "fanout --systems nats --competitors /nowhere --subscribers 1 --json";
     let bench = Command::new(env!("CARGO_BIN_EXE_repl-bench")).args(arguments.split(' ')).env("PATH", "").output();
     let Output { status, stdout, stderr } = bench.expect("it starts");
     assert!(status.success());

@@ -68,8 +68,8 @@ async fn open(server: SocketAddr, count: usize, prefix: &str) -> Result<Vec<TcpS
         openers.spawn(async move {
             let mut sockets = Vec::new();
             for number in (opener..count).step_by(CONCURRENT_OPENS) {
-                let socket = TcpSocket::new_v4().context("no socket")?;
-                socket.set_recv_buffer_size(RECEIVE_BUFFER).context("no small socket")?;
+                let socket = TcpSocket::new_v4().context("can't create a socket")?;
+                socket.set_recv_buffer_size(RECEIVE_BUFFER).context("can't set the receive buffer size")?;
                 socket.set_zero_linger()?;
                 socket.bind(SocketAddr::new(source_address(number)?, 0))?;
                 let mut socket = socket.connect(server).await.context("an attacker can't connect")?;
@@ -81,7 +81,7 @@ async fn open(server: SocketAddr, count: usize, prefix: &str) -> Result<Vec<TcpS
     }
     let mut sockets = Vec::with_capacity(count);
     while let Some(opened) = openers.join_next().await {
-        sockets.extend(opened.context("an opener panicked")??);
+        sockets.extend(opened.context("a connecting task panicked")??);
     }
     Ok(sockets)
 }

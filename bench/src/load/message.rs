@@ -32,9 +32,9 @@ pub(crate) struct Tag {
     pub(crate) number: u64,
 }
 
-/// Values of one length: `{"w":<publisher>,"n":<number>,"t":<microseconds>,"p":"<text>"}`.
+/// Writes and parses values of one length: `{"w":<publisher>,"n":<number>,"t":<microseconds>,"p":"<text>"}`.
 #[derive(Clone, Debug)]
-pub(crate) struct Values {
+pub(crate) struct PayloadCodec {
     len_bytes: usize,
     filler: String,
     begin: Finder<'static>,
@@ -46,11 +46,11 @@ const TIME: &str = r#","t":"#;
 const TEXT: &str = r#","p":""#;
 const END: &str = r#""}"#;
 
-impl Values {
+impl PayloadCodec {
     /// Fits the longest numbers and some text.
     pub(crate) const LEN_BYTES_MIN: usize = 80;
 
-    /// Values of this length, or of [`Self::LEN_BYTES_MIN`] if that is more.
+    /// For values of this length, or of [`Self::LEN_BYTES_MIN`] if that is more.
     pub(crate) fn new(len_bytes: usize) -> Self {
         let len_bytes = len_bytes.max(Self::LEN_BYTES_MIN);
         let filler = std::iter::repeat_with(fastrand::alphanumeric).take(len_bytes).collect();
@@ -112,41 +112,41 @@ mod tests {
 
     const TAG: Tag = Tag { publisher: 31, number: 42 };
 
-    fn event(values: &Values, sent_us: u64) -> String {
+    fn event(codec: &PayloadCodec, sent_us: u64) -> String {
         let mut event = r#"data: {"id":"k-1","topic":"bench","seq":7,"value":"#.to_owned();
-        values.write(TAG, sent_us, &mut event);
+        codec.write(TAG, sent_us, &mut event);
         event + r#","headers":{}}"#
     }
 
     #[test]
     fn a_value_has_the_given_length_and_contains_its_publisher_and_its_time() {
         for len in [80, 150, 5_000] {
-            let values = Values::new(len);
+            let codec = PayloadCodec::new(len);
             for sent_us in [0, 7, 1_234_567, u64::MAX / 10] {
                 let mut value = String::new();
-                values.write(TAG, sent_us, &mut value);
+                codec.write(TAG, sent_us, &mut value);
                 assert_eq!(value.len(), len);
                 assert!(serde_json::from_str::<serde_json::Value>(&value).is_ok());
-                let event = event(&values, sent_us);
-                assert_eq!(values.sent_us(event.as_bytes()), Some(sent_us));
-                assert_eq!(values.tag(event.as_bytes()), Some(TAG));
+                let event = event(&codec, sent_us);
+                assert_eq!(codec.sent_us(event.as_bytes()), Some(sent_us));
+                assert_eq!(codec.tag(event.as_bytes()), Some(TAG));
             }
         }
     }
 
     #[test]
     fn a_damaged_value_is_noticed() {
-        let values = Values::new(80);
-        let good = event(&values, 1_000);
+        let codec = PayloadCodec::new(80);
+        let good = event(&codec, 1_000);
         let start = good.find(BEGIN).expect("a value");
         let end = good.find(",\"headers\"").expect("its end");
         for at in start..end {
             let mut damaged = good.clone().into_bytes();
             damaged[at] = b'~';
-            assert_eq!(values.sent_us(&damaged), None, "byte {at}");
+            assert_eq!(codec.sent_us(&damaged), None, "byte {at}");
         }
         for empty in [&b""[..], br#"{"w":"#, br#"{"w":1,"#, br#"{"w":1,"n":}"#] {
-            assert_eq!(values.tag(empty), None);
+            assert_eq!(codec.tag(empty), None);
         }
     }
 }

@@ -14,7 +14,8 @@ use super::window::Window;
 /// What a publisher waits for before its next message, besides the last response.
 #[derive(Clone, Debug)]
 pub(crate) enum Pace {
-    Responses,
+    /// Nothing else.
+    ClosedLoop,
     /// A free slot in the window of undelivered messages.
     Window(Arc<Window>),
     /// A fixed rate in messages per second, over all publishers.
@@ -45,6 +46,6 @@ pub(crate) fn start(
             }
         }
     };
-    thread::Builder::new().name("pace".to_owned()).spawn(send_times).context("no thread for the pace")?;
+    thread::Builder::new().name("pace".to_owned()).spawn(send_times).context("can't spawn the pacing thread")?;
     Ok(from)
 }

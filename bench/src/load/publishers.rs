@@ -10,7 +10,7 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::message::{Clock, Tag, Values};
+use super::message::{Clock, PayloadCodec, Tag};
 use super::pace::{self, Pace};
 use super::threads::LoadRuntime;
 use crate::meter::histogram::Latencies;
@@ -38,7 +38,7 @@ pub(crate) struct Load {
     pub(crate) batch: usize,
     /// Prefix of idempotency keys, if messages have them.
     pub(crate) keys: Option<String>,
-    pub(crate) values: Values,
+    pub(crate) codec: PayloadCodec,
     pub(crate) clock: Clock,
     pub(crate) pace: Pace,
 }
@@ -82,7 +82,7 @@ impl Publishers {
         let stopping = Arc::new(AtomicBool::new(false));
         let mut times = match load.pace {
             Pace::Rate(rate) => pace::start(rate, load.publishers, load.clock, Arc::clone(&stopping))?,
-            Pace::Responses | Pace::Window(_) => Vec::new(),
+            Pace::ClosedLoop | Pace::Window(_) => Vec::new(),
         };
         let publishers = load.publishers;
         let shared = Shared { load, acknowledged: AtomicU64::new(0), measuring: AtomicBool::new(false) };
@@ -234,7 +234,7 @@ async fn send(load: &Load, number: usize, request: &PublishRequest, connection: 
 impl Load {
     /// Single messages without idempotency keys, to one topic.
     pub(crate) fn new(publish_endpoint: PublishEndpoint, publishers: usize, value_bytes: usize, pace: Pace) -> Self {
-        let (values, clock) = (Values::new(value_bytes), Clock::start());
+        let (codec, clock) = (PayloadCodec::new(value_bytes), Clock::start());
         Self {
             publish_endpoint,
             publishers,
@@ -242,7 +242,7 @@ impl Load {
             requests: 0..usize::MAX,
             batch: 1,
             keys: None,
-            values,
+            codec,
             clock,
             pace,
         }
@@ -254,7 +254,7 @@ impl Load {
         request.keys.clear();
         for (number, value) in (sent + 1..).zip(&mut request.values) {
             value.clear();
-            self.values.write(Tag { publisher, number }, sent_us, value);
+            self.codec.write(Tag { publisher, number }, sent_us, value);
             request.keys.extend(self.keys.as_ref().map(|keys| format!("{keys}-{publisher}-{number}")));
         }
     }

@@ -11,33 +11,33 @@ const MIX: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// Checks all messages of a stream, and each publisher's separately.
 #[derive(Clone, Debug)]
-pub(crate) struct Sequences {
+pub(crate) struct SequenceChecker {
     publishers: Vec<Sequence>,
     count: u64,
     /// Hash of all messages in order. Streams that received the same have the same hash.
     order: u64,
     /// Messages that can't be attributed to a publisher.
-    damaged: u64,
+    corrupt: u64,
 }
 
-impl Sequences {
+impl SequenceChecker {
     /// For a stream with this many publishers.
     pub(crate) fn new(publishers: usize) -> Self {
-        Self { publishers: vec![Sequence::default(); publishers], count: 0, order: 0, damaged: 0 }
+        Self { publishers: vec![Sequence::default(); publishers], count: 0, order: 0, corrupt: 0 }
     }
 
     /// Records the next message of the stream.
     #[inline]
     pub(crate) fn record(&mut self, Tag { publisher, number }: Tag) {
-        let Some(sequence) = self.publishers.get_mut(publisher) else { return self.damaged() };
+        let Some(sequence) = self.publishers.get_mut(publisher) else { return self.record_corrupt() };
         sequence.record(number);
         self.count += 1;
         self.order = (self.order ^ number ^ ((publisher as u64) << 48)).wrapping_mul(MIX).rotate_left(29);
     }
 
     /// Records an unreadable or altered message.
-    pub(crate) fn damaged(&mut self) {
-        self.damaged += 1;
+    pub(crate) fn record_corrupt(&mut self) {
+        self.corrupt += 1;
     }
 
     pub(crate) fn count(&self) -> u64 {
@@ -54,11 +54,11 @@ impl Sequences {
         self.publishers.iter().zip(published).all(|(sequence, published)| sequence.last >= *published)
     }
 
-    /// All faults, given the number of messages that each publisher published.
-    pub(crate) fn faults(&self, published: &[u64]) -> Faults {
-        let mut sum = Faults { damaged: self.damaged, ..Faults::default() };
+    /// All errors, given the number of messages that each publisher published.
+    pub(crate) fn errors(&self, published: &[u64]) -> DeliveryErrors {
+        let mut sum = DeliveryErrors { corrupt: self.corrupt, ..DeliveryErrors::default() };
         for (sequence, published) in self.publishers.iter().zip(published) {
-            sum += sequence.faults(*published);
+            sum += sequence.errors(*published);
         }
         sum
     }
@@ -70,17 +70,19 @@ struct Sequence {
     last: u64,
     /// Ranges of missing numbers up to `last`, inclusive.
     gaps: Vec<(u64, u64)>,
-    faults: Faults,
+    errors: DeliveryErrors,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
-pub(crate) struct Faults {
+pub(crate) struct DeliveryErrors {
     pub(crate) missing: u64,
-    pub(crate) repeated: u64,
+    #[serde(rename = "repeated")]
+    pub(crate) duplicates: u64,
     /// Arrived after a later message.
     pub(crate) out_of_order: u64,
     /// Altered values, found in a sample.
-    pub(crate) damaged: u64,
+    #[serde(rename = "damaged")]
+    pub(crate) corrupt: u64,
 }
 
 impl Sequence {
@@ -100,26 +102,26 @@ impl Sequence {
             return;
         }
         let Some(at) = self.gaps.iter().position(|(first, last)| (*first..=*last).contains(&seq)) else {
-            self.faults.repeated += 1;
+            self.errors.duplicates += 1;
             return;
         };
-        self.faults.out_of_order += 1;
+        self.errors.out_of_order += 1;
         let (first, last) = self.gaps.swap_remove(at);
         self.gaps.extend([(first, seq - 1), (seq + 1, last)].into_iter().filter(|(first, last)| first <= last));
     }
 
-    fn faults(&self, published: u64) -> Faults {
+    fn errors(&self, published: u64) -> DeliveryErrors {
         let gaps: u64 = self.gaps.iter().map(|(first, last)| last + 1 - first).sum();
-        Faults { missing: gaps + published.saturating_sub(self.last), ..self.faults }
+        DeliveryErrors { missing: gaps + published.saturating_sub(self.last), ..self.errors }
     }
 }
 
-impl AddAssign for Faults {
+impl AddAssign for DeliveryErrors {
     fn add_assign(&mut self, other: Self) {
         self.missing += other.missing;
-        self.repeated += other.repeated;
+        self.duplicates += other.duplicates;
         self.out_of_order += other.out_of_order;
-        self.damaged += other.damaged;
+        self.corrupt += other.corrupt;
     }
 }
 
@@ -127,32 +129,34 @@ impl AddAssign for Faults {
 mod tests {
     use super::*;
 
-    fn check(seen: &[u64], published: u64, missing: u64, repeated: u64, out_of_order: u64) {
+    fn check(seen: &[u64], published: u64, missing: u64, duplicates: u64, out_of_order: u64) {
         let mut sequence = Sequence::default();
         seen.iter().for_each(|seq| sequence.record(*seq));
-        let expected = Faults { missing, repeated, out_of_order, damaged: 0 };
-        assert_eq!(sequence.faults(published), expected, "{seen:?} of {published}");
+        let expected = DeliveryErrors { missing, duplicates, out_of_order, corrupt: 0 };
+        assert_eq!(sequence.errors(published), expected, "{seen:?} of {published}");
     }
 
     #[test]
     fn streams_agree_only_if_all_messages_came_in_the_same_order() {
         let stream = |tags: &[(usize, u64)]| {
-            let mut sequences = Sequences::new(2);
-            tags.iter()
-                .for_each(|(publisher, number)| sequences.record(Tag { publisher: *publisher, number: *number }));
-            sequences
+            let mut checker = SequenceChecker::new(2);
+            tags.iter().for_each(|(publisher, number)| checker.record(Tag { publisher: *publisher, number: *number }));
+            checker
         };
         let (one, other) = (stream(&[(0, 1), (1, 1), (0, 2)]), stream(&[(1, 1), (0, 1), (0, 2)]));
         assert_eq!(one.order(), stream(&[(0, 1), (1, 1), (0, 2)]).order());
         assert_ne!(one.order(), other.order());
-        assert_eq!((one.faults(&[2, 1]), other.faults(&[2, 1])), (Faults::default(), Faults::default()));
+        assert_eq!(
+            (one.errors(&[2, 1]), other.errors(&[2, 1])),
+            (DeliveryErrors::default(), DeliveryErrors::default())
+        );
         assert!(one.has_all(&[2, 1]) && !one.has_all(&[2, 2]));
-        assert_eq!(one.faults(&[2, 3]).missing, 2);
-        assert_eq!(stream(&[(2, 1)]).faults(&[0, 0]).damaged, 1);
+        assert_eq!(one.errors(&[2, 3]).missing, 2);
+        assert_eq!(stream(&[(2, 1)]).errors(&[0, 0]).corrupt, 1);
     }
 
     #[test]
-    fn each_kind_of_fault_is_counted_separately() {
+    fn each_kind_of_error_is_counted_separately() {
         check(&[], 0, 0, 0, 0);
         check(&[1, 2, 3], 3, 0, 0, 0);
         check(&[], 3, 3, 0, 0);

@@ -10,8 +10,8 @@ use anyhow::{Context, Result, ensure};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::message::{Clock, Values};
-use super::sequence::{Faults, Sequences};
+use super::message::{Clock, PayloadCodec};
+use super::sequence::{DeliveryErrors, SequenceChecker};
 use super::window::Window;
 use crate::meter::histogram::{Latencies, Summary};
 use crate::meter::process;
@@ -40,13 +40,13 @@ const POLL_EVERY: Duration = Duration::from_millis(10);
 #[derive(Debug)]
 pub(crate) struct Subscribers {
     tasks: JoinSet<Result<()>>,
-    sequences: Vec<Arc<Mutex<Sequences>>>,
+    checkers: Vec<Arc<Mutex<SequenceChecker>>>,
     shared: Arc<Shared>,
 }
 
 #[derive(Debug)]
 struct Shared {
-    values: Values,
+    codec: PayloadCodec,
     clock: Clock,
     /// Limits the messages that are sent but not yet delivered.
     window: Arc<Window>,
@@ -60,10 +60,10 @@ struct Shared {
 /// Results of all streams.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct StreamChecks {
-    pub(crate) faults: Faults,
-    /// Number of different message orders. There should be one.
-    pub(crate) orders: usize,
-    pub(crate) broken: usize,
+    pub(crate) errors: DeliveryErrors,
+    /// There should be one.
+    pub(crate) distinct_orderings: usize,
+    pub(crate) failed_streams: usize,
 }
 
 /// Opens streams, and waits until each is live.
@@ -79,7 +79,7 @@ pub(crate) async fn open(subscribe_endpoint: &SubscribeEndpoint, count: usize) -
             let mut streams = Vec::new();
             for number in (opener..count).step_by(CONCURRENT_OPENS) {
                 let mut stream = subscribe_endpoint.open(source_address(number)?, number).await?;
-                stream.until_live(|_| ()).await?;
+                stream.wait_until_subscribed(|_| ()).await?;
                 streams.push(stream);
             }
             anyhow::Ok(streams)
@@ -87,7 +87,7 @@ pub(crate) async fn open(subscribe_endpoint: &SubscribeEndpoint, count: usize) -
     }
     let mut streams = Vec::with_capacity(count);
     while let Some(opened) = openers.join_next().await {
-        streams.extend(opened.context("an opener panicked")??);
+        streams.extend(opened.context("a connecting task panicked")??);
     }
     Ok(streams)
 }
@@ -111,13 +111,13 @@ impl Subscribers {
     pub(crate) fn start(
         streams: Vec<Stream>,
         publishers: usize,
-        values: Values,
+        codec: PayloadCodec,
         clock: Clock,
         window: Arc<Window>,
     ) -> Self {
         let sample = streams.len().clamp(1, SAMPLE_MAX);
         let shared = Arc::new(Shared {
-            values,
+            codec,
             clock,
             window,
             sample: u64::try_from(sample).unwrap_or(1),
@@ -125,11 +125,11 @@ impl Subscribers {
             reads: AtomicU64::new(0),
             latencies: Mutex::new(Latencies::new()),
         });
-        let sequences: Vec<_> = streams.iter().map(|_| Arc::new(Mutex::new(Sequences::new(publishers)))).collect();
-        let numbered = (0..).zip(streams).zip(&sequences);
+        let checkers: Vec<_> = streams.iter().map(|_| Arc::new(Mutex::new(SequenceChecker::new(publishers)))).collect();
+        let numbered = (0..).zip(streams).zip(&checkers);
         let tasks = numbered
-            .map(|((number, stream), sequences)| consume(number, stream, Arc::clone(sequences), Arc::clone(&shared)));
-        Self { tasks: tasks.collect(), sequences, shared }
+            .map(|((number, stream), checker)| consume(number, stream, Arc::clone(checker), Arc::clone(&shared)));
+        Self { tasks: tasks.collect(), checkers, shared }
     }
 
     /// Starts or stops recording latencies.
@@ -147,16 +147,16 @@ impl Subscribers {
         lock(&self.shared.latencies).summary()
     }
 
-    /// Waits until all messages have arrived on all streams, or a timeout, and returns the faults. `published` has the
+    /// Waits until all messages have arrived on all streams, or a timeout, and returns the errors. `published` has the
     /// number of each publisher's last message.
     pub(crate) async fn finish(mut self, published: &[u64]) -> Result<StreamChecks> {
         let deadline = Instant::now() + DRAIN_TIMEOUT;
-        let mut broken = 0;
-        while !self.sequences.iter().all(|sequences| lock(sequences).has_all(published)) && Instant::now() < deadline {
+        let mut failed_streams = 0;
+        while !self.checkers.iter().all(|checker| lock(checker).has_all(published)) && Instant::now() < deadline {
             while let Some(ended) = self.tasks.try_join_next() {
-                if let Err(error) = ended.context("a reader panicked")? {
-                    print_progress(format_args!("a stream: {error:#}"));
-                    broken += 1;
+                if let Err(error) = ended.context("a subscriber panicked")? {
+                    print_progress(format_args!("a stream failed: {error:#}"));
+                    failed_streams += 1;
                 }
             }
             if self.tasks.is_empty() {
@@ -164,35 +164,40 @@ impl Subscribers {
             }
             sleep(POLL_EVERY).await;
         }
-        let mut faults = Faults::default();
-        let mut orders = BTreeSet::new();
-        for sequences in &self.sequences {
-            let sequences = lock(sequences);
-            faults += sequences.faults(published);
-            orders.insert(sequences.order());
+        let mut errors = DeliveryErrors::default();
+        let mut orderings = BTreeSet::new();
+        for checker in &self.checkers {
+            let checker = lock(checker);
+            errors += checker.errors(published);
+            orderings.insert(checker.order());
         }
-        Ok(StreamChecks { faults, orders: orders.len(), broken })
+        Ok(StreamChecks { errors, distinct_orderings: orderings.len(), failed_streams })
     }
 }
 
 /// Reads a stream until it breaks.
-async fn consume(number: u64, mut stream: Stream, sequences: Arc<Mutex<Sequences>>, shared: Arc<Shared>) -> Result<()> {
-    let Shared { values, clock, window, sample, .. } = &*shared;
+async fn consume(
+    number: u64,
+    mut stream: Stream,
+    checker: Arc<Mutex<SequenceChecker>>,
+    shared: Arc<Shared>,
+) -> Result<()> {
+    let Shared { codec, clock, window, sample, .. } = &*shared;
     loop {
         let mut count = 0;
         let mut latencies = Vec::new();
         stream
             .read(|event| {
                 let Event::Message(lines) = event else { return };
-                let mut sequences = lock(&sequences);
+                let mut checker = lock(&checker);
                 // The message's publisher, and its number among that publisher's.
-                let Some(tag) = values.tag(lines) else { return sequences.damaged() };
+                let Some(tag) = codec.tag(lines) else { return checker.record_corrupt() };
                 count += 1;
-                sequences.record(tag);
-                if (sequences.count() + number).is_multiple_of(*sample) {
-                    match values.sent_us(lines) {
+                checker.record(tag);
+                if (checker.count() + number).is_multiple_of(*sample) {
+                    match codec.sent_us(lines) {
                         Some(sent_us) => latencies.push(clock.now_us().saturating_sub(sent_us)),
-                        None => sequences.damaged(),
+                        None => checker.record_corrupt(),
                     }
                 }
             })

@@ -14,7 +14,7 @@ pub(crate) struct LoadRuntime {
 impl LoadRuntime {
     pub(crate) fn start(name: &str) -> Result<Self> {
         let runtime = Builder::new_multi_thread().thread_name(name).enable_all().build();
-        let runtime = runtime.with_context(|| format!("no threads for {name}"))?;
+        let runtime = runtime.with_context(|| format!("can't spawn the threads for {name}"))?;
         Ok(Self { handle: runtime.handle().clone(), runtime: Some(runtime) })
     }
 

@@ -4,9 +4,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::sync::{AcquireError, Semaphore};
 
-/// Limits the messages that are sent but not delivered. A message counts as delivered when the total number of
-/// deliveries covers it and all earlier ones for every subscriber, so on average over subscribers. This costs only one
-/// addition per socket read.
+/// Limits the messages that are sent but not delivered. One permit is freed per `subscribers` deliveries, so the limit
+/// holds on average over the subscribers. This costs only one addition per socket read.
 #[derive(Debug)]
 pub(crate) struct Window {
     free: Semaphore,

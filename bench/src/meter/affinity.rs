@@ -23,7 +23,7 @@ pub(crate) fn avoid_core(core: usize) -> Result<AffinityGuard> {
 /// The last core that this process may run on.
 pub(crate) fn last_core() -> Result<usize> {
     let cores = allowed()?;
-    (0..CpuSet::MAX_CPU).rfind(|core| cores.is_set(*core)).context("this process has no core")
+    (0..CpuSet::MAX_CPU).rfind(|core| cores.is_set(*core)).context("the CPU affinity mask is empty")
 }
 
 impl Drop for AffinityGuard {
@@ -33,7 +33,7 @@ impl Drop for AffinityGuard {
 }
 
 fn allowed() -> Result<CpuSet> {
-    sched_getaffinity(None).context("can't read the cores of this process")
+    sched_getaffinity(None).context("can't read the CPU affinity")
 }
 
 /// Affinity is set per thread, and new threads inherit it.

@@ -38,7 +38,7 @@ pub(crate) fn tree(pid: u32) -> Vec<u32> {
 pub(crate) fn cpu_time(pid: u32) -> Result<Duration> {
     let path = format!("/proc/{pid}/stat");
     let text = fs::read_to_string(&path).with_context(|| format!("can't read {path}"))?;
-    parse_cpu_time(&text).with_context(|| format!("can't make sense of {path}"))
+    parse_cpu_time(&text).with_context(|| format!("can't parse {path}"))
 }
 
 fn parse_cpu_time(stat: &str) -> Option<Duration> {
@@ -55,7 +55,7 @@ pub(crate) fn memory(pid: u32) -> Result<Memory> {
     let field = |name: &str| {
         let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
         let kib = line.and_then(|line| line.trim().strip_suffix(" kB")?.parse().ok());
-        kib.with_context(|| format!("{path} says nothing of {name}"))
+        kib.with_context(|| format!("{path} has no field {name}"))
     };
     Ok(Memory { rss_kib: field("Rss")?, pss_kib: field("Pss_Anon")? + field("Pss_Shmem")? })
 }

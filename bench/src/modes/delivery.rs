@@ -5,10 +5,10 @@ use std::sync::Arc;
 use anyhow::Result;
 use serde::Serialize;
 
-use super::{measure_each, sleep_seconds, sleep_until_measured};
+use super::{measure_each, sleep_seconds, wait_until};
 use crate::load::pace::Pace;
 use crate::load::publishers::{Load, Publishers};
-use crate::load::sequence::Faults;
+use crate::load::sequence::DeliveryErrors;
 use crate::load::subscribers::{self, StreamChecks, Subscribers};
 use crate::load::window::Window;
 use crate::meter::counts::{ratio, to_f64};
@@ -20,7 +20,7 @@ use crate::systems::{RunningSystem, System, SystemsUnderTest};
 pub(crate) struct Options {
     #[serde(skip)]
     pub(crate) under_test: SystemsUnderTest,
-    /// One row per number and system, each with freshly started servers.
+    /// One row per subscriber count and system, each with freshly started servers.
     pub(crate) subscribers: Vec<usize>,
     pub(crate) publishers: usize,
     #[serde(flatten)]
@@ -73,11 +73,12 @@ pub(crate) struct Measurement {
     pub(crate) unknown: u64,
     /// Number of messages stored, if the system reports it.
     pub(crate) stored: Option<u64>,
-    pub(crate) faults: Faults,
-    /// Number of different message orders among subscribers.
-    pub(crate) orders: usize,
-    /// Streams that ended with an error.
-    pub(crate) broken: usize,
+    #[serde(rename = "faults")]
+    pub(crate) errors: DeliveryErrors,
+    #[serde(rename = "orders")]
+    pub(crate) distinct_orderings: usize,
+    #[serde(rename = "broken")]
+    pub(crate) failed_streams: usize,
 }
 
 pub(crate) async fn run<R: Row + From<Measurement>>(
@@ -107,14 +108,15 @@ pub(crate) async fn measure(running: &RunningSystem, subscribers: usize, options
     };
     let load = Load::new(running.publish_endpoint.clone(), publishers, options.value_bytes, pace);
     let streams = subscribers::open(running.subscribe_endpoint()?, subscribers).await?;
-    let readers = Subscribers::start(streams, publishers, load.values.clone(), load.clock, Arc::clone(&window));
+    let readers = Subscribers::start(streams, publishers, load.codec.clone(), load.clock, Arc::clone(&window));
     let load = Publishers::start(Load { batch: options.batch, ..load })?;
     sleep_seconds(options.warm_up_seconds).await;
     let progress = || (load.acknowledged(), window.deliveries(), readers.reads());
     let (before, (published, delivered, reads)) = (running.begin().await?, progress());
     readers.measure(true);
     load.measure(true);
-    sleep_until_measured(options.seconds, || load.acknowledged() > published && window.deliveries() > delivered).await;
+    sleep_seconds(options.seconds).await;
+    wait_until(|| load.acknowledged() > published && window.deliveries() > delivered).await;
     readers.measure(false);
     load.measure(false);
     let (published_after, delivered_after, reads_after) = progress();
@@ -123,7 +125,7 @@ pub(crate) async fn measure(running: &RunningSystem, subscribers: usize, options
 
     let totals = load.stop().await?;
     let delivery = readers.latencies();
-    let StreamChecks { faults, orders, broken } = readers.finish(&totals.last).await?;
+    let StreamChecks { errors, distinct_orderings, failed_streams } = readers.finish(&totals.last).await?;
     Ok(Measurement {
         system: running.system,
         subscribers,
@@ -147,41 +149,42 @@ pub(crate) async fn measure(running: &RunningSystem, subscribers: usize, options
         refused: totals.refused,
         unknown: totals.unknown,
         stored: running.stored(1).await?,
-        faults,
-        orders,
-        broken,
+        errors,
+        distinct_orderings,
+        failed_streams,
     })
 }
 
 impl Measurement {
-    /// The faults, for a table.
-    pub(crate) fn errors(&self) -> String {
-        let Faults { missing, repeated, out_of_order, damaged } = self.faults;
+    pub(crate) fn error_summary(&self) -> String {
+        let DeliveryErrors { missing, duplicates, out_of_order, corrupt } = self.errors;
         let counts = [
             (missing, "missing"),
-            (repeated, "repeated"),
+            (duplicates, "duplicates"),
             (out_of_order, "out of order"),
-            (damaged, "damaged"),
+            (corrupt, "corrupt"),
             (self.refused, "refused"),
             (self.unknown, "unknown"),
-            (self.broken as u64, "broken"),
+            (self.failed_streams as u64, "failed streams"),
         ];
         let errors: Vec<String> =
             counts.iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("{count} {what}")).collect();
         if errors.is_empty() { "–".to_owned() } else { errors.join(", ") }
     }
 
-    /// Violations of `repl`'s guarantees. Other systems promise less; their faults are only shown in the table.
+    /// Violations of `repl`'s guarantees. Other systems promise less; their errors are only shown in the table.
     pub(crate) fn violation(&self) -> Option<String> {
-        let Self { system, subscribers, acknowledged, stored, orders, .. } = self;
+        let Self { system, subscribers, acknowledged, stored, distinct_orderings, .. } = self;
         system.repl_nodes()?;
         // A Mercure hub reports no count.
         let stored = stored.unwrap_or(*acknowledged);
-        let is_valid = self.faults == Faults::default() && self.refused + self.unknown + self.broken as u64 == 0;
-        (!is_valid || *orders != 1 || stored != *acknowledged).then(|| {
+        let is_valid =
+            self.errors == DeliveryErrors::default() && self.refused + self.unknown + self.failed_streams as u64 == 0;
+        (!is_valid || *distinct_orderings != 1 || stored != *acknowledged).then(|| {
             format!(
-                "{subscribers} subscribers of {acknowledged} messages, {stored} stored: {}; {orders} orders",
-                self.errors()
+                "{subscribers} subscribers of {acknowledged} messages, {stored} stored: {}; \
+                 {distinct_orderings} orderings",
+                self.error_summary()
             )
         })
     }

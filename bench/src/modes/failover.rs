@@ -7,7 +7,7 @@ use serde::Serialize;
 use tokio::task::JoinSet;
 use tokio::time::{interval, timeout};
 
-use crate::load::message::{Tag, Values};
+use crate::load::message::{PayloadCodec, Tag};
 use crate::meter::counts::to_f64;
 use crate::meter::histogram::{Latencies, Summary};
 use crate::print_progress;
@@ -51,15 +51,15 @@ pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement
     let mut running = System::Repl3.start(&options.setup, CONNECTIONS_MAX).await?;
     report.version(&running);
     let cluster = running.cluster.as_mut().context("repl is a cluster")?;
-    let values = Values::new(options.value_bytes);
+    let codec = PayloadCodec::new(options.value_bytes);
     let (mut down, mut rounds_us, mut sent) = (Latencies::new(), Vec::new(), 0);
     for round in 0..options.rounds {
         let leader = cluster.leader().await?;
         cluster.kill(leader);
         let killed = Instant::now();
         let publish_endpoint = cluster.publish_endpoint("bench");
-        let tried = publish_until_acknowledged(&publish_endpoint, round, &values);
-        let (tries, at) = timeout(TIMEOUT, tried).await.context("no publish is acknowledged")??;
+        let tried = publish_until_acknowledged(&publish_endpoint, round, &codec);
+        let (tries, at) = timeout(TIMEOUT, tried).await.context("no publish was acknowledged")??;
         let us = u64::try_from((at - killed).as_micros())?;
         print_progress(format_args!("failover: round {} of {}, {} ms", round + 1, options.rounds, us / 1_000));
         down.record(us);
@@ -78,7 +78,7 @@ pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement
 async fn publish_until_acknowledged(
     publish_endpoint: &PublishEndpoint,
     round: usize,
-    values: &Values,
+    codec: &PayloadCodec,
 ) -> Result<(u64, Instant)> {
     let (mut tries, mut next_try) = (JoinSet::new(), interval(TRY_EVERY));
     let mut number = 0;
@@ -87,7 +87,7 @@ async fn publish_until_acknowledged(
             _ = next_try.tick() => {
                 number += 1;
                 let mut value = String::new();
-                values.write(Tag { publisher: round, number }, 0, &mut value);
+                codec.write(Tag { publisher: round, number }, 0, &mut value);
                 tries.spawn(publish(publish_endpoint.clone(), number, PublishRequest {
                     topic: 0,
                     values: vec![value],

@@ -56,11 +56,11 @@ impl Row for Measurement {
         let start = start.into_iter().chain(figures.map(number)).chain(repl_figures).chain(latency(&row.delivery));
         let end = [
             ms(row.ack.p50_us),
-            report::count(row.orders),
+            report::count(row.distinct_orderings),
             repl_only(row.system, row.elections),
             number(row.load_cores),
         ];
-        start.chain(end).chain([row.errors()]).collect()
+        start.chain(end).chain([row.error_summary()]).collect()
     }
 
     fn violation(&self) -> Option<String> {

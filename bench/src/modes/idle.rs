@@ -14,7 +14,7 @@ use crate::systems::{RunningSystem, System, SystemsUnderTest};
 pub(crate) struct Options {
     #[serde(skip)]
     pub(crate) under_test: SystemsUnderTest,
-    /// One row per number and system, each with freshly started servers, since used memory is not always returned.
+    /// One row per subscriber count and system, each with freshly started servers, since they may not release memory.
     pub(crate) subscribers: Vec<usize>,
     /// How long the streams are held open. CPU time is measured during that time, memory at the end.
     pub(crate) seconds: f64,

@@ -41,7 +41,7 @@ impl Row for Measurement {
         let start = [row.system.name().to_owned(), report::count(row.subscribers)];
         let figures = [number(row.publishes_per_second), number(row.server_us_per_delivery)];
         let latencies = [p50, ms(row.delivery.p90_us), p99, max, ms(row.ack.p50_us), ms(row.ack.p99_us)];
-        let end = [number(row.server_cores), number(row.load_cores), row.errors()];
+        let end = [number(row.server_cores), number(row.load_cores), row.error_summary()];
         start.into_iter().chain(figures).chain(latencies).chain(end).collect()
     }
 

@@ -34,7 +34,7 @@ async fn measure_each<P: Serialize, R: Row>(
     load: &str,
     measure: impl AsyncFn(&mut RunningSystem) -> Result<R>,
 ) -> Result<()> {
-    let _affinity = under_test.setup.pin.map(affinity::avoid_core).transpose()?;
+    let _affinity = under_test.setup.pinned_core.map(affinity::avoid_core).transpose()?;
     for system in report.installed_systems(under_test) {
         let what = format!("{}: {}, {load}", report.mode, system.name());
         print_progress(format_args!("{what}"));
@@ -43,8 +43,7 @@ async fn measure_each<P: Serialize, R: Row>(
             report.version(&running);
             measure(&mut running).await
         };
-        let result =
-            timeout(under_test.setup.timeout, measured).await.context("it takes too long").and_then(|result| result);
+        let result = timeout(under_test.setup.timeout, measured).await.context("timed out").and_then(|result| result);
         report.add(system, result.context(what));
     }
     Ok(())
@@ -54,13 +53,12 @@ async fn sleep_seconds(seconds: f64) {
     sleep(Duration::from_secs_f64(seconds)).await;
 }
 
-/// Waits for the given time, and until something was measured, up to a limit.
-async fn sleep_until_measured(seconds: f64, is_measured: impl Fn() -> bool) {
+/// Gives up silently after about ten seconds.
+async fn wait_until(condition: impl Fn() -> bool) {
     const POLL_SECONDS: f64 = 0.01;
     const POLLS_MAX: usize = 1_000;
-    sleep_seconds(seconds).await;
     for _ in 0..POLLS_MAX {
-        if is_measured() {
+        if condition() {
             return;
         }
         sleep_seconds(POLL_SECONDS).await;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::Result;
 use serde::Serialize;
 
-use super::{measure_each, sleep_seconds, sleep_until_measured};
+use super::{measure_each, sleep_seconds, wait_until};
 use crate::load::pace::Pace;
 use crate::load::publishers::{Load, Publishers};
 use crate::meter::counts::{ratio, to_f64};
@@ -19,12 +19,12 @@ use crate::systems::{RunningSystem, System, SystemsUnderTest};
 pub(crate) struct Options {
     #[serde(skip)]
     pub(crate) under_test: SystemsUnderTest,
-    /// One row per number and system, each with freshly started servers.
+    /// One row per publisher count and system, each with freshly started servers.
     pub(crate) publishers: Vec<usize>,
     /// Messages per request.
     pub(crate) batch: usize,
-    /// Whether messages have idempotency keys.
-    pub(crate) keys: bool,
+    #[serde(rename = "keys")]
+    pub(crate) idempotency_keys: bool,
     pub(crate) topics: usize,
     pub(crate) value_bytes: usize,
     /// Publish only to the leader, instead of all nodes in turn.
@@ -91,14 +91,15 @@ async fn measure(options: &Options, running: &RunningSystem, publishers: usize) 
     let load = Publishers::start(Load {
         topics: options.topics,
         batch: options.batch,
-        keys: options.keys.then(|| "key".to_owned()),
-        ..Load::new(publish_endpoint, publishers, options.value_bytes, Pace::Responses)
+        keys: options.idempotency_keys.then(|| "key".to_owned()),
+        ..Load::new(publish_endpoint, publishers, options.value_bytes, Pace::ClosedLoop)
     })?;
     sleep_seconds(options.warm_up_seconds).await;
     let (before, acknowledged_before) = (running.begin().await?, load.acknowledged());
     let follower_before = follower_time()?;
     load.measure(true);
-    sleep_until_measured(options.seconds, || load.acknowledged() > acknowledged_before).await;
+    sleep_seconds(options.seconds).await;
+    wait_until(|| load.acknowledged() > acknowledged_before).await;
     load.measure(false);
     let acknowledged = load.acknowledged() - acknowledged_before;
     let follower_us = follower_time()?.saturating_sub(follower_before).as_secs_f64() * 1e6;
@@ -136,7 +137,7 @@ async fn measure(options: &Options, running: &RunningSystem, publishers: usize) 
 impl Measurement {
     /// Checks that all acknowledged messages are stored, and none that was not sent. Skipped for systems that don't
     /// report a count.
-    fn errors(&self) -> Option<String> {
+    fn error_summary(&self) -> Option<String> {
         let Self { acknowledged, unknown, refused, stored, .. } = *self;
         let stored = stored.unwrap_or(acknowledged);
         let exact = (acknowledged..=acknowledged + unknown).contains(&stored);
@@ -174,13 +175,13 @@ impl Row for Measurement {
         let repl_figures = [self.messages_per_fsync, self.entries_per_fsync, self.fsync_ms, self.elections];
         let repl_figures = repl_figures.map(|figure| repl_only(self.system, figure));
         let follower = report::optional(self.follower_us_per_entry);
-        let errors = self.errors().unwrap_or_else(|| "–".to_owned());
+        let errors = self.error_summary().unwrap_or_else(|| "–".to_owned());
         start.chain(figures).chain(repl_figures).chain([follower, number(self.load_cores), errors]).collect()
     }
 
     fn violation(&self) -> Option<String> {
         self.system.repl_nodes()?;
-        self.errors().map(|errors| format!("{}, {} publishers: {errors}", self.system.name(), self.publishers))
+        self.error_summary().map(|errors| format!("{}, {} publishers: {errors}", self.system.name(), self.publishers))
     }
 
     fn plots(rows: &[&Self]) -> Vec<Plot> {

@@ -8,10 +8,10 @@ use serde::Serialize;
 use tokio::time::timeout;
 
 use super::measure_each;
-use crate::load::message::{Tag, Values};
+use crate::load::message::{PayloadCodec, Tag};
 use crate::load::pace::Pace;
 use crate::load::publishers::{Load, Publishers};
-use crate::load::sequence::{Faults, Sequences};
+use crate::load::sequence::{DeliveryErrors, SequenceChecker};
 use crate::load::subscribers::source_address;
 use crate::report::{self, Report, Row, number};
 use crate::systems::{RunningSystem, System, SystemsUnderTest};
@@ -40,7 +40,8 @@ pub(crate) struct Measurement {
     others: usize,
     replayed: u64,
     pub(crate) caught_up_seconds: f64,
-    faults: Faults,
+    #[serde(rename = "faults")]
+    errors: DeliveryErrors,
 }
 
 pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement>> {
@@ -55,10 +56,10 @@ pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement
 
 async fn measure(options: &Options, running: &mut RunningSystem) -> Result<Measurement> {
     let Options { others, behind, .. } = *options;
-    let load = Load::new(running.publish_endpoint.clone(), PUBLISHERS, options.value_bytes, Pace::Responses);
-    let mut reader = Reader { values: load.values.clone(), sequences: Sequences::new(1), last_id: String::new() };
+    let load = Load::new(running.publish_endpoint.clone(), PUBLISHERS, options.value_bytes, Pace::ClosedLoop);
+    let mut reader = Reader { codec: load.codec.clone(), checker: SequenceChecker::new(1), last_id: String::new() };
     let mut stream = running.subscribe_endpoint()?.open(source_address(0)?, 0).await?;
-    stream.until_live(|_| ()).await?;
+    stream.wait_until_subscribed(|_| ()).await?;
     let mut published = 1;
     publish_to_subscriber(&load, published).await?;
     reader.read_until(&mut stream, published).await?;
@@ -78,36 +79,36 @@ async fn measure(options: &Options, running: &mut RunningSystem) -> Result<Measu
     let mut stream =
         running.subscribe_endpoint()?.with("lastEventID", &reader.last_id).open(source_address(0)?, 0).await?;
     reader.read_until(&mut stream, published).await?;
-    let (caught_up_seconds, replayed) = (began.elapsed().as_secs_f64(), reader.sequences.count() - 1);
+    let (caught_up_seconds, replayed) = (began.elapsed().as_secs_f64(), reader.checker.count() - 1);
     // Anything that is sent twice comes before this one.
     published += 1;
     publish_to_subscriber(&load, published).await?;
     reader.read_until(&mut stream, published).await?;
-    let faults = reader.sequences.faults(&[published]);
-    Ok(Measurement { system: running.system, others, replayed, caught_up_seconds, faults })
+    let errors = reader.checker.errors(&[published]);
+    Ok(Measurement { system: running.system, others, replayed, caught_up_seconds, errors })
 }
 
 async fn publish_to_subscriber(load: &Load, number: u64) -> Result<()> {
     let mut value = String::new();
-    load.values.write(Tag { publisher: 0, number }, 0, &mut value);
+    load.codec.write(Tag { publisher: 0, number }, 0, &mut value);
     let request = PublishRequest { values: vec![value], ..PublishRequest::default() };
     load.publish_endpoint.open(0).await?.publish(&request).await.into_result()
 }
 
 /// What the subscriber has seen, over both its streams.
 struct Reader {
-    values: Values,
-    sequences: Sequences,
+    codec: PayloadCodec,
+    checker: SequenceChecker,
     last_id: String,
 }
 
 impl Reader {
     async fn read_until(&mut self, stream: &mut Stream, number: u64) -> Result<()> {
-        while !self.sequences.has_all(&[number]) {
+        while !self.checker.has_all(&[number]) {
             let read = stream.read(|event| {
                 let Event::Message(lines) = event else { return };
-                let Some(tag) = self.values.tag(lines) else { return self.sequences.damaged() };
-                self.sequences.record(tag);
+                let Some(tag) = self.codec.tag(lines) else { return self.checker.record_corrupt() };
+                self.checker.record(tag);
                 event.id().unwrap_or_default().clone_into(&mut self.last_id);
             });
             timeout(TIMEOUT, read).await.with_context(|| format!("update {number} did not arrive"))??;
@@ -125,6 +126,7 @@ impl Row for Measurement {
     }
 
     fn violation(&self) -> Option<String> {
-        (self.faults != Faults::default()).then(|| format!("after {} other updates: {:?}", self.others, self.faults))
+        (self.errors != DeliveryErrors::default())
+            .then(|| format!("after {} other updates: {:?}", self.others, self.errors))
     }
 }

@@ -8,10 +8,10 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::{measure_each, sleep_seconds};
-use crate::load::message::{Tag, Values};
+use crate::load::message::{PayloadCodec, Tag};
 use crate::load::pace::Pace;
 use crate::load::publishers::{Load, Publishers};
-use crate::load::sequence::{Faults, Sequences};
+use crate::load::sequence::{DeliveryErrors, SequenceChecker};
 use crate::load::subscribers::{ensure_descriptors, source_address};
 use crate::meter::counts::to_f64;
 use crate::meter::histogram::{Latencies, Summary};
@@ -53,17 +53,20 @@ pub(crate) struct Measurement {
     /// From the first connection until all streams are live.
     pub(crate) caught_up_seconds: f64,
     /// From each stream's connection until it is live.
-    each: Summary,
+    #[serde(rename = "each")]
+    catch_up_latency: Summary,
     messages_per_second: f64,
     server_us_per_message: f64,
     server_cores: f64,
     /// Cores used by the load generator.
     load_cores: f64,
     /// Publish latency before the storm, from when a message should have been sent.
-    pub(crate) calm_ack: Summary,
+    #[serde(rename = "calm_ack")]
+    pub(crate) baseline_ack: Summary,
     /// Publish latency during the storm.
     pub(crate) ack: Summary,
-    faults: Faults,
+    #[serde(rename = "faults")]
+    errors: DeliveryErrors,
     /// Streams that were closed before they were live, and reopened.
     reconnects: u64,
     refused: u64,
@@ -85,7 +88,7 @@ pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement
 async fn measure(options: &Options, running: &RunningSystem, count: usize) -> Result<Measurement> {
     let cluster = running.cluster.as_ref().context("only repl has cursors")?;
     cluster.create_topic_with_retention("missed:0", options.behind + 1).await?;
-    let values = Values::new(options.value_bytes);
+    let codec = PayloadCodec::new(options.value_bytes);
     let mut history = cluster.publish_endpoint("missed").open(0).await?;
     // The last message that subscribers have seen, and its cursor.
     history
@@ -97,7 +100,7 @@ async fn measure(options: &Options, running: &RunningSystem, count: usize) -> Re
         let mut request = PublishRequest::default();
         for number in first..(first + BATCH).min(options.behind) {
             let (mut value, number) = (String::new(), number as u64 + 1);
-            values.write(Tag { publisher: 0, number }, 0, &mut value);
+            codec.write(Tag { publisher: 0, number }, 0, &mut value);
             request.values.push(value);
         }
         history.publish(&request).await.into_result()?;
@@ -113,16 +116,16 @@ async fn measure(options: &Options, running: &RunningSystem, count: usize) -> Re
     let subscribe_endpoint = cluster.subscribe_endpoint("missed");
     let mut streams = JoinSet::new();
     for number in 0..count {
-        streams.spawn(reconnect(subscribe_endpoint.clone(), number, cursor.clone(), values.clone(), options.behind));
+        streams.spawn(reconnect(subscribe_endpoint.clone(), number, cursor.clone(), codec.clone(), options.behind));
     }
-    let (mut each, mut faults, mut reconnects) = (Latencies::new(), Faults::default(), 0);
+    let (mut catch_up_latency, mut errors, mut reconnects) = (Latencies::new(), DeliveryErrors::default(), 0);
     // Streams stay open, as in practice.
     let mut open = Vec::with_capacity(count);
     let all = async {
         while let Some(stream) = streams.join_next().await {
-            let result = stream.context("a reader panicked")??;
-            each.record(u64::try_from(result.took.as_micros())?);
-            faults += result.faults;
+            let result = stream.context("a subscriber panicked")??;
+            catch_up_latency.record(u64::try_from(result.took.as_micros())?);
+            errors += result.errors;
             reconnects += result.reconnects;
             open.push(result.stream);
         }
@@ -139,14 +142,14 @@ async fn measure(options: &Options, running: &RunningSystem, count: usize) -> Re
         system: running.system,
         subscribers: count,
         caught_up_seconds: took.as_secs_f64(),
-        each: each.summary(),
+        catch_up_latency: catch_up_latency.summary(),
         messages_per_second: to_f64(messages) / took.as_secs_f64(),
         server_us_per_message: interval.server_us_per(messages),
         server_cores: interval.server_cores(),
         load_cores: interval.load_cores(),
-        calm_ack: baseline.latencies.summary(),
+        baseline_ack: baseline.latencies.summary(),
         ack: storm.latencies.summary(),
-        faults,
+        errors,
         reconnects,
         refused: baseline.refused + storm.refused,
         unknown: baseline.unknown + storm.unknown,
@@ -168,7 +171,7 @@ async fn publish(options: &Options, running: &RunningSystem) -> Result<Publisher
 struct Reconnected {
     stream: Stream,
     took: Duration,
-    faults: Faults,
+    errors: DeliveryErrors,
     /// An `EventSource` reconnects automatically in the same way.
     reconnects: u64,
 }
@@ -178,18 +181,18 @@ async fn reconnect(
     subscribe_endpoint: SubscribeEndpoint,
     number: usize,
     cursor: String,
-    values: Values,
+    codec: PayloadCodec,
     behind: usize,
 ) -> Result<Reconnected> {
     let began = Instant::now();
-    let (mut sequences, mut last, mut reconnects) = (Sequences::new(1), cursor, 0);
+    let (mut checker, mut last, mut reconnects) = (SequenceChecker::new(1), cursor, 0);
     loop {
         let mut stream = subscribe_endpoint.with("after", &last).open(source_address(number)?, number).await?;
-        let read = stream.until_live(|event| {
+        let read = stream.wait_until_subscribed(|event| {
             let Event::Message(lines) = event else { return };
-            match values.tag(lines) {
-                Some(tag) => sequences.record(tag),
-                None => sequences.damaged(),
+            match codec.tag(lines) {
+                Some(tag) => checker.record(tag),
+                None => checker.record_corrupt(),
             }
             if let Some(id) = event.id() {
                 id.clone_into(&mut last);
@@ -200,7 +203,7 @@ async fn reconnect(
                 return Ok(Reconnected {
                     stream,
                     took: began.elapsed(),
-                    faults: sequences.faults(&[behind as u64]),
+                    errors: checker.errors(&[behind as u64]),
                     reconnects,
                 });
             }
@@ -219,6 +222,7 @@ impl Row for Measurement {
         "p50 s",
         "messages/s",
         "CPU µs/message",
+        // The baseline, before the storm.
         "calm ack p50 ms",
         "calm ack p99 ms",
         "ack p50 ms",
@@ -232,22 +236,22 @@ impl Row for Measurement {
         let start = [self.system.name().to_owned(), report::count(self.subscribers)];
         let figures = [
             self.caught_up_seconds,
-            to_f64(self.each.p50_us) / 1e6,
+            to_f64(self.catch_up_latency.p50_us) / 1e6,
             self.messages_per_second,
             self.server_us_per_message,
         ];
-        let latencies = [self.calm_ack.p50_us, self.calm_ack.p99_us, self.ack.p50_us, self.ack.p99_us];
+        let latencies = [self.baseline_ack.p50_us, self.baseline_ack.p99_us, self.ack.p50_us, self.ack.p99_us];
         let end = [self.reconnects.to_string(), number(self.server_cores), number(self.load_cores)];
         start.into_iter().chain(figures.map(number)).chain(latencies.map(ms)).chain(end).collect()
     }
 
     fn violation(&self) -> Option<String> {
-        let is_valid = self.faults == Faults::default() && self.refused + self.unknown == 0;
+        let is_valid = self.errors == DeliveryErrors::default() && self.refused + self.unknown == 0;
         (!is_valid).then(|| {
-            let Faults { missing, repeated, out_of_order, damaged } = self.faults;
+            let DeliveryErrors { missing, duplicates, out_of_order, corrupt } = self.errors;
             format!(
-                "{} subscribers: {missing} missing, {repeated} repeated, {out_of_order} out of order, {damaged} damaged; \
-                 {} publishes refused, {} unknown",
+                "{} subscribers: {missing} missing, {duplicates} duplicates, {out_of_order} out of order, \
+                 {corrupt} corrupt; {} publishes refused, {} unknown",
                 self.subscribers, self.refused, self.unknown
             )
         })

@@ -5,7 +5,7 @@ use std::time::Instant;
 use anyhow::{Context, Result, ensure};
 use serde::Serialize;
 
-use super::{measure_each, sleep_seconds, sleep_until_measured};
+use super::{measure_each, sleep_seconds, wait_until};
 use crate::load::pace::Pace;
 use crate::load::publishers::{Load, Publishers};
 use crate::meter::counts::to_f64;
@@ -64,7 +64,7 @@ pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement
 
 async fn measure(options: &Options, running: &mut RunningSystem, topics: usize) -> Result<Measurement> {
     let cluster = running.cluster.as_ref().context("only repl supports this mode")?;
-    let load = Load::new(running.publish_endpoint.clone(), PUBLISHERS, options.value_bytes, Pace::Responses);
+    let load = Load::new(running.publish_endpoint.clone(), PUBLISHERS, options.value_bytes, Pace::ClosedLoop);
     let load = Load { topics, ..load };
     let began = Instant::now();
     Publishers::complete(Load { publishers: FILLERS, batch: options.history, requests: 0..topics, ..load.clone() })
@@ -74,12 +74,12 @@ async fn measure(options: &Options, running: &mut RunningSystem, topics: usize) 
     // The checkpoint under way and the next one still write the initial data.
     let checkpoints = || cluster.checkpoints_ms().len();
     let (filled, load) = (checkpoints() + 2, Publishers::start(load)?);
-    sleep_until_measured(0.0, || checkpoints() >= filled).await;
+    wait_until(|| checkpoints() >= filled).await;
     let (before, acknowledged, earlier) = (running.begin().await?, load.acknowledged(), checkpoints());
     // From the end of one checkpoint to the end of another, so that their cost is counted in full.
     sleep_seconds(options.seconds).await;
     let ended = checkpoints();
-    sleep_until_measured(0.0, || checkpoints() > ended).await;
+    wait_until(|| checkpoints() > ended).await;
     let published = load.acknowledged() - acknowledged;
     let interval = running.end(before, "publish", published).await?;
     let took_ms = cluster.checkpoints_ms().split_off(earlier);

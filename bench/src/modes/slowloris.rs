@@ -28,7 +28,8 @@ pub(crate) struct Options {
     #[serde(skip)]
     pub(crate) under_test: SystemsUnderTest,
     /// Connections that send request headers one byte at a time.
-    pub(crate) heads: usize,
+    #[serde(rename = "heads")]
+    pub(crate) slow_requests: usize,
     /// Streams that are never read.
     pub(crate) streams: usize,
     pub(crate) publishers: usize,
@@ -42,13 +43,16 @@ pub(crate) struct Options {
 pub(crate) struct Measurement {
     pub(crate) system: System,
     /// Publish latency before the attack.
-    calm: Summary,
+    #[serde(rename = "calm")]
+    baseline: Summary,
     attacked: Summary,
     memory_kib_before: u64,
     memory_kib_max: u64,
     /// Time until all slow-header connections were closed, from when all attackers were connected.
-    heads_gone_seconds: f64,
-    all_gone_seconds: f64,
+    #[serde(rename = "heads_gone_seconds")]
+    slow_requests_closed_seconds: f64,
+    #[serde(rename = "all_gone_seconds")]
+    all_closed_seconds: f64,
     server_cores: f64,
     /// Cores used by the load generator.
     load_cores: f64,
@@ -57,10 +61,10 @@ pub(crate) struct Measurement {
 
 pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement>> {
     let mut report = Report::begin("slowloris", &options.under_test.setup, options.clone())?;
-    let Options { heads, streams, publishers, .. } = options;
-    let load = format!("{heads} heads, {streams} streams");
+    let Options { slow_requests, streams, publishers, .. } = options;
+    let load = format!("{slow_requests} slow requests, {streams} streams");
     let measure = async |running: &mut RunningSystem| measure(running, options).await;
-    measure_each(&mut report, &options.under_test, heads + streams + publishers, &load, measure).await?;
+    measure_each(&mut report, &options.under_test, slow_requests + streams + publishers, &load, measure).await?;
     Ok(report)
 }
 
@@ -69,11 +73,11 @@ async fn measure(running: &RunningSystem, options: &Options) -> Result<Measureme
         let pace = Pace::Rate(options.rate);
         Publishers::start(Load::new(running.publish_endpoint.clone(), options.publishers, options.value_bytes, pace))
     };
-    let calm = publishers()?;
+    let baseline = publishers()?;
     sleep_seconds(1.0).await;
-    calm.measure(true);
+    baseline.measure(true);
     sleep_seconds(options.seconds).await;
-    let calm = calm.stop().await?;
+    let baseline = baseline.stop().await?;
     let SubscribeEndpoint::Sse { servers, path, .. } = running.subscribe_endpoint()? else {
         unreachable!("repl speaks SSE")
     };
@@ -81,17 +85,17 @@ async fn measure(running: &RunningSystem, options: &Options) -> Result<Measureme
     let memory_kib_before = running.memory()?.rss_kib;
 
     let load = publishers()?;
-    let attackers = Attackers::start(server, options.heads, options.streams, path).await?;
+    let attackers = Attackers::start(server, options.slow_requests, options.streams, path).await?;
     let connected = Instant::now();
     let begin = running.snapshot().await?;
     load.measure(true);
-    let (mut memory_kib_max, mut heads_gone, mut end) = (0, None, None);
-    let (all_gone, end) = loop {
+    let (mut memory_kib_max, mut slow_requests_closed, mut end) = (0, None, None);
+    let (all_closed, end) = loop {
         sleep(POLL_EVERY).await;
         memory_kib_max = memory_kib_max.max(running.memory()?.rss_kib);
         let elapsed = connected.elapsed();
         if attackers.trickling() == 0 {
-            heads_gone.get_or_insert(elapsed);
+            slow_requests_closed.get_or_insert(elapsed);
         }
         if end.is_none() && elapsed.as_secs_f64() >= options.seconds {
             load.measure(false);
@@ -99,35 +103,37 @@ async fn measure(running: &RunningSystem, options: &Options) -> Result<Measureme
         }
         let streams = running.counters().await?.get("http_streams");
         match end.take() {
-            Some(end) if heads_gone.is_some() && streams < 1.0 => break (elapsed, end),
+            Some(end) if slow_requests_closed.is_some() && streams < 1.0 => break (elapsed, end),
             unfinished => end = unfinished,
         }
-        ensure!(elapsed < GIVE_UP_AFTER, "attackers are still there after {} s", GIVE_UP_AFTER.as_secs());
+        ensure!(elapsed < GIVE_UP_AFTER, "attackers are still connected after {} s", GIVE_UP_AFTER.as_secs());
     };
     let interval = begin.until(end);
     let totals = load.stop().await?;
     Ok(Measurement {
         system: running.system,
-        calm: calm.latencies.summary(),
+        baseline: baseline.latencies.summary(),
         attacked: totals.latencies.summary(),
         memory_kib_before,
         memory_kib_max,
-        heads_gone_seconds: heads_gone.unwrap_or(all_gone).as_secs_f64(),
-        all_gone_seconds: all_gone.as_secs_f64(),
+        slow_requests_closed_seconds: slow_requests_closed.unwrap_or(all_closed).as_secs_f64(),
+        all_closed_seconds: all_closed.as_secs_f64(),
         server_cores: interval.server_cores(),
         load_cores: interval.load_cores(),
-        failed: calm.refused + calm.unknown + totals.refused + totals.unknown,
+        failed: baseline.refused + baseline.unknown + totals.refused + totals.unknown,
     })
 }
 
 impl Row for Measurement {
     const COLUMNS: &'static [&'static str] = &[
         "system",
+        // The baseline, before the attack.
         "calm p50 ms",
         "calm p99 ms",
         "attacked p50 ms",
         "attacked p99 ms",
         "memory + MiB",
+        // Until the connections with slow request headers were closed.
         "heads gone after s",
         "all gone after s",
         "server cores",
@@ -136,12 +142,17 @@ impl Row for Measurement {
     ];
 
     fn cells(&self) -> Vec<String> {
-        let Self { calm, attacked, .. } = self;
+        let Self { baseline, attacked, .. } = self;
         let start = [self.system.name().to_owned()];
-        let latencies = [calm.p50_us, calm.p99_us, attacked.p50_us, attacked.p99_us].map(ms);
+        let latencies = [baseline.p50_us, baseline.p99_us, attacked.p50_us, attacked.p99_us].map(ms);
         let increase = to_f64(self.memory_kib_max) - to_f64(self.memory_kib_before);
-        let figures =
-            [increase / 1024.0, self.heads_gone_seconds, self.all_gone_seconds, self.server_cores, self.load_cores];
+        let figures = [
+            increase / 1024.0,
+            self.slow_requests_closed_seconds,
+            self.all_closed_seconds,
+            self.server_cores,
+            self.load_cores,
+        ];
         let end = [report::count(usize::try_from(self.failed).unwrap_or(usize::MAX))];
         start.into_iter().chain(latencies).chain(figures.map(number)).chain(end).collect()
     }

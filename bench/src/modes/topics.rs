@@ -48,7 +48,8 @@ pub(crate) enum Dimension {
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Measurement {
     system: System,
-    pub(crate) growing: Dimension,
+    #[serde(rename = "growing")]
+    pub(crate) dimension: Dimension,
     pub(crate) count: usize,
     publishes_per_second: f64,
     pub(crate) server_us_per_publish: f64,
@@ -59,39 +60,46 @@ pub(crate) struct Measurement {
     /// Messages whose publish has an unknown outcome.
     unknown: u64,
     /// A violated delivery guarantee, if any.
-    wrong: Option<String>,
+    #[serde(rename = "wrong")]
+    violation: Option<String>,
 }
 
 pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement>> {
     let mut report = Report::begin("topics", &options.under_test.setup, options.clone())?;
-    let each = |growing: Dimension, counts: &[usize]| counts.iter().map(|count| (growing, *count)).collect::<Vec<_>>();
+    let each =
+        |dimension: Dimension, counts: &[usize]| counts.iter().map(|count| (dimension, *count)).collect::<Vec<_>>();
     let cases = [
         each(Dimension::Topics, &options.topics),
         each(Dimension::History, &options.history),
         each(Dimension::Keys, &options.keys),
     ];
-    for (growing, count) in cases.concat() {
+    for (dimension, count) in cases.concat() {
         let connections = options.publishers + options.subscribers;
-        let load = format!("{count} {}", growing.name());
-        let measure = async |running: &mut RunningSystem| measure(options, running, growing, count).await;
+        let load = format!("{count} {}", dimension.name());
+        let measure = async |running: &mut RunningSystem| measure(options, running, dimension, count).await;
         measure_each(&mut report, &options.under_test, connections, &load, measure).await?;
     }
     Ok(report)
 }
 
-async fn measure(options: &Options, running: &RunningSystem, growing: Dimension, count: usize) -> Result<Measurement> {
+async fn measure(
+    options: &Options,
+    running: &RunningSystem,
+    dimension: Dimension,
+    count: usize,
+) -> Result<Measurement> {
     let cluster = running.cluster.as_ref().context("only repl supports this mode")?;
-    match growing {
+    match dimension {
         Dimension::Topics => cluster.create_topics("many", count).await?,
         Dimension::History => cluster.create_topic_with_retention("many:0", count).await?,
         Dimension::Keys => cluster.create_topics("many", 1).await?,
     }
     let load = Load {
-        topics: if growing == Dimension::Topics { count } else { 1 },
-        keys: (growing == Dimension::Keys).then(|| "key".to_owned()),
-        ..Load::new(cluster.publish_endpoint("many"), options.publishers, options.value_bytes, Pace::Responses)
+        topics: if dimension == Dimension::Topics { count } else { 1 },
+        keys: (dimension == Dimension::Keys).then(|| "key".to_owned()),
+        ..Load::new(cluster.publish_endpoint("many"), options.publishers, options.value_bytes, Pace::ClosedLoop)
     };
-    if growing != Dimension::Topics {
+    if dimension != Dimension::Topics {
         fill(&load, count).await?;
     }
     let load = Publishers::start(load)?;
@@ -112,13 +120,13 @@ async fn measure(options: &Options, running: &RunningSystem, growing: Dimension,
         seconds: options.seconds,
         warm_up_seconds: options.warm_up_seconds,
     };
-    let delivery = match growing {
+    let delivery = match dimension {
         Dimension::Topics => Some(delivery::measure(running, options.subscribers, &delivery).await?),
         Dimension::History | Dimension::Keys => None,
     };
     Ok(Measurement {
         system: running.system,
-        growing,
+        dimension,
         count,
         publishes_per_second: interval.per_second(published),
         server_us_per_publish: interval.server_us_per(published),
@@ -126,7 +134,7 @@ async fn measure(options: &Options, running: &RunningSystem, growing: Dimension,
         pss_mib: to_f64(running.memory()?.pss_kib) / 1024.0,
         refused: totals.refused,
         unknown: totals.unknown,
-        wrong: delivery.and_then(|delivery| delivery.violation()),
+        violation: delivery.and_then(|delivery| delivery.violation()),
     })
 }
 
@@ -151,6 +159,7 @@ impl Dimension {
 }
 
 impl Row for Measurement {
+    // "with" is the count, and "of" the dimension.
     const COLUMNS: &'static [&'static str] =
         &["system", "with", "of", "publishes/s", "CPU µs/publish", "CPU µs/delivery", "PSS MiB"];
 
@@ -159,7 +168,7 @@ impl Row for Measurement {
         vec![
             self.system.name().to_owned(),
             report::count(self.count),
-            self.growing.name().to_owned(),
+            self.dimension.name().to_owned(),
             number(self.publishes_per_second),
             number(self.server_us_per_publish),
             delivery,
@@ -169,13 +178,14 @@ impl Row for Measurement {
 
     fn violation(&self) -> Option<String> {
         let failed = self.refused + self.unknown;
-        let refused = (failed > 0).then(|| format!("{failed} publishes with {} {}", self.count, self.growing.name()));
-        refused.or_else(|| self.wrong.clone())
+        let refused =
+            (failed > 0).then(|| format!("{failed} publishes failed with {} {}", self.count, self.dimension.name()));
+        refused.or_else(|| self.violation.clone())
     }
 
     fn plots(rows: &[&Self]) -> Vec<Plot> {
-        let points = lines(rows.iter().map(|row| (row.growing.name(), row.count as f64, row.server_us_per_publish)));
-        let axes = ("how many there are", "µs / publish");
-        vec![Plot::lines("growth", "Server CPU of one publish, as there is more of everything", axes, points)]
+        let points = lines(rows.iter().map(|row| (row.dimension.name(), row.count as f64, row.server_us_per_publish)));
+        let axes = ("count", "µs / publish");
+        vec![Plot::lines("growth", "Server CPU per publish by number of topics, messages or keys", axes, points)]
     }
 }

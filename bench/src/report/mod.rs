@@ -47,7 +47,8 @@ pub(crate) struct Report<P, R> {
     pub(crate) versions: BTreeMap<&'static str, String>,
     pub(crate) machine: Machine,
     /// The core that all servers were pinned to.
-    pin: Option<usize>,
+    #[serde(rename = "pin")]
+    pinned_core: Option<usize>,
     parameters: P,
     pub(crate) rows: Vec<R>,
     /// Systems that are not installed or failed, with the reason.
@@ -72,7 +73,7 @@ impl<P: Serialize, R: Row> Report<P, R> {
             bench: env!("CARGO_PKG_VERSION"),
             versions: BTreeMap::new(),
             machine: Machine::inspect(&setup.dir)?,
-            pin: setup.pin,
+            pinned_core: setup.pinned_core,
             parameters,
             rows: Vec::new(),
             skipped: BTreeMap::new(),
@@ -146,7 +147,7 @@ impl<P: Serialize, R: Row> Report<P, R> {
     /// Date, machine, versions and parameters.
     fn header(&self) -> String {
         let mut text = format!("{}, {}\n{}\n", self.mode, self.date, self.machine);
-        if let Some(core) = self.pin {
+        if let Some(core) = self.pinned_core {
             let _ = writeln!(text, "servers pinned to core {core}");
         }
         for (system, version) in &self.versions {

@@ -22,7 +22,7 @@ pub(crate) fn fill(file: &Path, parts: &[(&str, String)], plots: &[Plot]) -> Res
         }
     }
     let folder = file.with_extension("");
-    fs::create_dir_all(&folder).with_context(|| format!("can't make {}", folder.display()))?;
+    fs::create_dir_all(&folder).with_context(|| format!("can't create {}", folder.display()))?;
     for plot in plots {
         let file = folder.join(plot.name).with_extension("svg");
         fs::write(&file, plot.svg()).with_context(|| format!("can't write {}", file.display()))?;
@@ -44,7 +44,7 @@ mod tests {
     #[test]
     fn only_text_between_markers_is_replaced() {
         let page = "a\n<!-- x -->\nold\n<!-- /x -->\nb\n";
-        let filled = replace(page, "x", "new\n").expect("marks");
+        let filled = replace(page, "x", "new\n").expect("the markers exist");
         assert_eq!(filled, "a\n<!-- x -->\nnew\n<!-- /x -->\nb\n");
         assert_eq!(replace(&filled, "x", "new\n").as_deref(), Some(&*filled));
         assert_eq!(replace(page, "y", "new"), None);

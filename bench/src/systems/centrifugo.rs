@@ -7,7 +7,7 @@ use anyhow::Result;
 use super::server::{Server, configure, free_address};
 use super::{Setup, Started};
 use crate::wire::http::{self, Body};
-use crate::wire::{LiveSignal, PublishEndpoint, SubscribeEndpoint};
+use crate::wire::{PublishEndpoint, SubscribeEndpoint, SubscribedWhen};
 
 pub(super) const REQUIRED_FILES: &[&str] = &["centrifugo"];
 
@@ -24,8 +24,11 @@ pub(super) async fn start(setup: &Setup, dir: &Path) -> Result<Started> {
     server.wait_for_port(address).await?;
     let body = Body::Wrapped { before: r#"{"channel":"bench","data":"#, after: "}" };
     let publish = http::PublishEndpoint { servers: vec![address], path: "/api/publish".to_owned(), body };
-    let subscribe =
-        SubscribeEndpoint::Sse { servers: vec![address], path: SUBSCRIBE.to_owned(), live: LiveSignal::FirstMessage };
+    let subscribe = SubscribeEndpoint::Sse {
+        servers: vec![address],
+        path: SUBSCRIBE.to_owned(),
+        subscribed_when: SubscribedWhen::FirstMessageReceived,
+    };
     Ok(Started {
         version: setup.version("centrifugo", "version")?,
         publish_endpoint: PublishEndpoint::Http(publish),

@@ -62,7 +62,7 @@ async fn leader(clients: &[SocketAddr]) -> Result<SocketAddr> {
                 return Ok(*client);
             }
         }
-        ensure!(Instant::now() < deadline, "the members do not elect a leader");
+        ensure!(Instant::now() < deadline, "the members did not elect a leader");
         sleep(Duration::from_millis(50)).await;
     }
 }

@@ -10,7 +10,7 @@ use anyhow::{Context, Result};
 use super::server::{Server, configure, free_address};
 use super::{Cluster, Setup, Started};
 use crate::wire::http::{self, Body};
-use crate::wire::{LiveSignal, PublishEndpoint, SubscribeEndpoint};
+use crate::wire::{PublishEndpoint, SubscribeEndpoint, SubscribedWhen};
 
 pub(super) const REQUIRED_FILES: &[&str] = &["mercure"];
 
@@ -64,7 +64,11 @@ fn started(version: String, servers: Vec<SocketAddr>) -> Started {
     Started {
         version,
         publish_endpoint: PublishEndpoint::Http(publish_endpoint),
-        subscribe_endpoint: Some(SubscribeEndpoint::Sse { servers, path, live: LiveSignal::Response }),
+        subscribe_endpoint: Some(SubscribeEndpoint::Sse {
+            servers,
+            path,
+            subscribed_when: SubscribedWhen::HeadersReceived,
+        }),
         cluster: None,
         servers: Vec::new(),
     }

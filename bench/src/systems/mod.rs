@@ -6,9 +6,9 @@
 //! configuration in `bench/peers`.
 
 mod axum;
+mod baseline;
 mod centrifugo;
 mod etcd;
-mod floor;
 mod mercure;
 mod nats;
 mod nchan;
@@ -29,14 +29,14 @@ use serde::{Serialize, Serializer};
 use tempfile::TempDir;
 
 pub(crate) use self::axum::serve as serve_axum;
-pub(crate) use self::floor::serve as serve_floor;
+pub(crate) use self::baseline::serve as serve_baseline;
 pub(crate) use self::repl::Cluster;
 use self::server::{Server, free_address};
 use crate::meter::counts::{Counters, Interval, Snapshot};
 use crate::meter::process::{self, Memory};
 use crate::print_progress;
 use crate::wire::http::{self, Body};
-use crate::wire::{LiveSignal, PublishEndpoint, SubscribeEndpoint};
+use crate::wire::{PublishEndpoint, SubscribeEndpoint, SubscribedWhen};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum System {
@@ -51,8 +51,8 @@ pub(crate) enum System {
     NodeRedis,
     NodeRepl,
     Axum,
-    /// A minimal baseline server.
-    Floor,
+    /// A minimal server: a lower bound for the cost of a delivery.
+    Baseline,
     Nats,
     JetstreamSync,
     Jetstream,
@@ -68,9 +68,9 @@ pub(crate) struct Setup {
     /// Where data directories are created. Determines the disk that is measured.
     pub(crate) dir: PathBuf,
     /// Where `bench/peers/install` puts systems that are not Debian packages.
-    pub(crate) peers: PathBuf,
+    pub(crate) competitors_dir: PathBuf,
     /// The core that all servers are pinned to.
-    pub(crate) pin: Option<usize>,
+    pub(crate) pinned_core: Option<usize>,
     /// Whether to say when each measurement begins and ends, for `bench/profile`.
     pub(crate) announce: bool,
     /// Further flags of `repl`.
@@ -114,7 +114,7 @@ impl System {
         Self::NodeRedis,
         Self::NodeRepl,
         Self::Axum,
-        Self::Floor,
+        Self::Baseline,
         Self::Nats,
         Self::JetstreamSync,
         Self::Jetstream,
@@ -136,7 +136,7 @@ impl System {
             Self::NodeRedis => "node-redis",
             Self::NodeRepl => "node-repl",
             Self::Axum => "axum",
-            Self::Floor => "floor",
+            Self::Baseline => "floor",
             Self::Nats => "nats",
             Self::JetstreamSync => "jetstream-sync",
             Self::Jetstream => "jetstream",
@@ -158,7 +158,7 @@ impl System {
             Self::NodeRedis => "Node.js with Redis Pub/Sub, SSE by hand",
             Self::NodeRepl => "Node.js publishes to one node of repl, which its subscribers read",
             Self::Axum => "axum `Sse` over a tokio broadcast channel, TCP_NODELAY",
-            Self::Floor => "answers, then only writes the same bytes to each socket",
+            Self::Baseline => "responds, then only writes the same bytes to each socket",
             Self::Nats => "NATS core, one server, its own protocol; acknowledged by PONG",
             Self::JetstreamSync => "three servers, R3, files, `sync_interval: always`",
             Self::Jetstream => "three servers, R3, files, default `sync_interval` (2 min: not durable)",
@@ -177,7 +177,7 @@ impl System {
     }
 
     /// Whether it stores acknowledged messages.
-    pub(crate) fn is_durable(self) -> bool {
+    pub(crate) fn stores_messages(self) -> bool {
         matches!(self, Self::Repl | Self::Repl3) || self.is_hub() || !self.fans_out()
     }
 
@@ -208,7 +208,7 @@ impl System {
     /// Why it can't be measured, if something is missing.
     pub(crate) fn skip_reason(self, setup: &Setup) -> Option<String> {
         let needs: &[&str] = match self {
-            Self::Repl | Self::Repl3 | Self::ReplHub | Self::ReplHub3 | Self::Axum | Self::Floor => &[],
+            Self::Repl | Self::Repl3 | Self::ReplHub | Self::ReplHub3 | Self::Axum | Self::Baseline => &[],
             Self::Centrifugo => centrifugo::REQUIRED_FILES,
             Self::Mercure => mercure::REQUIRED_FILES,
             Self::Nchan => nchan::REQUIRED_FILES,
@@ -228,7 +228,7 @@ impl System {
     /// # Errors
     /// It doesn't start.
     pub(crate) async fn start(self, setup: &Setup, connections: usize) -> Result<RunningSystem> {
-        let context = || format!("can't make a directory in {}", setup.dir.display());
+        let context = || format!("can't create a directory in {}", setup.dir.display());
         let dir = tempfile::Builder::new().prefix("repl-bench-").tempdir_in(&setup.dir).with_context(context)?;
         let flags = ["--max-connections", &(connections + 100).to_string()];
         let nodes = self.repl_nodes().unwrap_or(1);
@@ -247,7 +247,7 @@ impl System {
             Self::Node => node::start(setup, dir.path()).await,
             Self::NodeRedis => node::start_with_redis(setup, dir.path()).await,
             Self::Axum => Started::built_in(setup, dir.path(), "serve-axum", "0.8").await,
-            Self::Floor => Started::built_in(setup, dir.path(), "serve-floor", env!("CARGO_PKG_VERSION")).await,
+            Self::Baseline => Started::built_in(setup, dir.path(), "serve-floor", env!("CARGO_PKG_VERSION")).await,
             Self::Centrifugo => centrifugo::start(setup, dir.path()).await,
             Self::Nats => nats::start_core(setup, dir.path()).await,
             Self::JetstreamSync => nats::start_jetstream(setup, dir.path(), true).await,
@@ -256,7 +256,7 @@ impl System {
             Self::Etcd => etcd::start(setup, dir.path()).await,
         };
         let Started { version, publish_endpoint, subscribe_endpoint, cluster, servers } =
-            started.with_context(|| format!("{} does not start", self.name()))?;
+            started.with_context(|| format!("{} failed to start", self.name()))?;
         Ok(RunningSystem {
             system: self,
             version,
@@ -300,7 +300,7 @@ impl Started {
             subscribe_endpoint: Some(SubscribeEndpoint::Sse {
                 servers: at,
                 path: subscribe.to_owned(),
-                live: LiveSignal::Response,
+                subscribed_when: SubscribedWhen::HeadersReceived,
             }),
             cluster: None,
             servers,
@@ -434,8 +434,8 @@ impl Setup {
         Self {
             repl: program.with_file_name("repl"),
             dir: env::temp_dir(),
-            peers: target.join("peers"),
-            pin: None,
+            competitors_dir: target.join("peers"),
+            pinned_core: None,
             announce: false,
             flags: Vec::new(),
             timeout: Duration::MAX,
@@ -444,10 +444,10 @@ impl Setup {
 
     /// Finds a program or file of another system, installed by `bench/peers/install` or Debian.
     fn find(&self, name: &str) -> Option<PathBuf> {
-        let installed = [self.peers.join("bin")];
+        let installed = [self.competitors_dir.join("bin")];
         let path = env::var_os("PATH").unwrap_or_default();
         let debian = ["/usr/sbin", "/usr/lib/nginx/modules"].map(PathBuf::from);
-        let modules = [peers_path("node/node_modules")];
+        let modules = [competitor_file("node/node_modules")];
         let folders = installed.into_iter().chain(env::split_paths(&path)).chain(debian).chain(modules);
         folders.map(|folder| folder.join(name)).find(|file| file.exists())
     }
@@ -458,7 +458,7 @@ impl Setup {
 
     /// Pins a program before it starts, so that its runtime sizes its thread pool for one core.
     fn command(&self, program: &Path) -> Command {
-        let Some(core) = self.pin else { return Command::new(program) };
+        let Some(core) = self.pinned_core else { return Command::new(program) };
         let mut command = Command::new("taskset");
         command.arg("-c").arg(core.to_string()).arg(program);
         command
@@ -476,6 +476,6 @@ impl Setup {
 }
 
 /// The path of a file in `bench/peers`.
-fn peers_path(path: &str) -> PathBuf {
+fn competitor_file(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("peers").join(path)
 }

@@ -25,7 +25,7 @@ pub(super) async fn start_core(setup: &Setup, dir: &Path) -> Result<Started> {
     let server = run(setup, dir, "nats", include_str!("../../peers/nats/core.conf"), &values, listen).await?;
     Ok(Started {
         version: setup.version("nats-server", "--version")?,
-        publish_endpoint: PublishEndpoint::Nats { server: listen, ack: Ack::Read },
+        publish_endpoint: PublishEndpoint::Nats { server: listen, ack: Ack::Received },
         subscribe_endpoint: Some(SubscribeEndpoint::Nats { server: listen }),
         cluster: None,
         servers: vec![server],
@@ -54,8 +54,8 @@ pub(super) async fn start_jetstream(setup: &Setup, dir: &Path, sync: bool) -> Re
     }
     let any = addresses.first().context("no server")?.0;
     let leader = create_stream(any).await?;
-    let number: usize = leader.trim_start_matches("server-").parse().context("an unknown leader")?;
-    let server = addresses.get(number).context("an unknown leader")?.0;
+    let number: usize = leader.trim_start_matches("server-").parse().context("unknown leader")?;
+    let server = addresses.get(number).context("unknown leader")?.0;
     Ok(Started {
         version: setup.version("nats-server", "--version")?,
         publish_endpoint: PublishEndpoint::Nats { server, ack: Ack::Stored },
@@ -90,11 +90,11 @@ async fn create_stream(server: SocketAddr) -> Result<String> {
     });
     let deadline = Instant::now() + START_TIMEOUT;
     loop {
-        ensure!(Instant::now() < deadline, "the servers do not become a cluster");
+        ensure!(Instant::now() < deadline, "the servers did not form a cluster");
         let subject = format!("$JS.API.STREAM.CREATE.{SUBJECT}");
         let result = timeout(RESPONSE_TIMEOUT, nats_request(server, &subject, &stream.to_string())).await;
         if let Ok(Ok(response)) = result {
-            let response: Value = serde_json::from_str(&response).context("not a response of the API")?;
+            let response: Value = serde_json::from_str(&response).context("invalid JetStream API response")?;
             if let Some(leader) = response.pointer("/cluster/leader").and_then(Value::as_str) {
                 return Ok(leader.to_owned());
             }
@@ -106,7 +106,7 @@ async fn create_stream(server: SocketAddr) -> Result<String> {
 /// Number of messages in the stream.
 pub(super) async fn stored(server: SocketAddr) -> Result<u64> {
     let response = nats_request(server, &format!("$JS.API.STREAM.INFO.{SUBJECT}"), "").await?;
-    let response: Value = serde_json::from_str(&response).context("not a response of the API")?;
+    let response: Value = serde_json::from_str(&response).context("invalid JetStream API response")?;
     let Some(messages) = response.pointer("/state/messages").and_then(Value::as_u64) else {
         bail!("no count in {response}");
     };

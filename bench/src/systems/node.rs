@@ -8,7 +8,7 @@ use anyhow::Result;
 
 use super::repl::Cluster;
 use super::server::{Server, free_address};
-use super::{Setup, Started, peers_path, redis};
+use super::{Setup, Started, competitor_file, redis};
 
 pub(super) const REQUIRED_FILES: &[&str] = &["node"];
 pub(super) const REQUIRED_FILES_WITH_REDIS: &[&str] = &["node", "redis-server", "@redis/client"];
@@ -36,7 +36,7 @@ async fn run(setup: &Setup, dir: &Path, application: &str, broker_url: &str) -> 
     let address = free_address()?;
     let mut command = setup.program("node")?;
     // `bench/peers` has the files of the systems that `repl` is compared with.
-    command.arg(peers_path("node").join(application)).arg(address.port().to_string()).arg(broker_url);
+    command.arg(competitor_file("node").join(application)).arg(address.port().to_string()).arg(broker_url);
     let mut server = Server::start(command, &dir.join("node.log"))?;
     server.wait_for_port(address).await?;
     Ok((server, address))

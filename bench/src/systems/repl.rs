@@ -16,7 +16,7 @@ use super::Setup;
 use super::server::{START_TIMEOUT, Server, free_address};
 use crate::meter::counts::Counters;
 use crate::wire::http::{self, Body, Connection};
-use crate::wire::{LiveSignal, PublishEndpoint, SubscribeEndpoint};
+use crate::wire::{PublishEndpoint, SubscribeEndpoint, SubscribedWhen};
 
 /// Polling interval.
 const POLL_EVERY: Duration = Duration::from_millis(10);
@@ -70,7 +70,7 @@ struct Topic {
 impl Cluster {
     /// Starts nodes, and waits until all are ready and voters. `flags` apply to each node.
     pub(super) async fn start(setup: &Setup, dir: &Path, nodes: usize, flags: &[&str]) -> Result<Self> {
-        ensure!(setup.repl.is_file(), "there is no server at {}: build it, or say --repl", setup.repl.display());
+        ensure!(setup.repl.is_file(), "there is no server at {}: build it, or pass --repl", setup.repl.display());
         let mut cluster = Self { nodes: Vec::new() };
         for number in 1..=nodes {
             let role = match cluster.nodes.first() {
@@ -97,7 +97,7 @@ impl Cluster {
                 if status.leader.is_some() && voting == self.nodes.len() {
                     break;
                 }
-                ensure!(Instant::now() < deadline, "only {voting} of {} nodes vote", self.nodes.len());
+                ensure!(Instant::now() < deadline, "only {voting} of {} nodes are voters", self.nodes.len());
                 sleep(POLL_EVERY).await;
             }
         }
@@ -183,7 +183,7 @@ impl Cluster {
         SubscribeEndpoint::Sse {
             servers: self.addresses(),
             path: format!("/topics/{name}:0/sse"),
-            live: LiveSignal::Ready,
+            subscribed_when: SubscribedWhen::ServerConfirms,
         }
     }
 
@@ -265,13 +265,13 @@ impl Cluster {
 
     /// Any running node.
     fn running(&self) -> Result<&Node> {
-        self.nodes.iter().find(|node| node.server.is_some()).context("no node runs")
+        self.nodes.iter().find(|node| node.server.is_some()).context("no node is running")
     }
 }
 
 impl Node {
     async fn start(setup: &Setup, dir: &Path, flags: &[&str]) -> Result<Self> {
-        fs::create_dir(dir).with_context(|| format!("can't make {}", dir.display()))?;
+        fs::create_dir(dir).with_context(|| format!("can't create {}", dir.display()))?;
         let [listen, peer_listen] = [free_address()?, free_address()?].map(|address| address.to_string());
         let listen = ["--listen", &listen, "--peer-listen", &peer_listen];
         let flags: Vec<String> = flags.iter().chain(&listen).map(|flag| (*flag).to_owned()).collect();
@@ -307,5 +307,5 @@ async fn run(setup: &Setup, dir: &Path, flags: &[String]) -> Result<(Server, Rea
     command.args(["--max-topics", "10000000"]);
     let mut server = Server::start(command, &dir.join("log"))?;
     let ready = server.wait_for("ready file", async || fs::read(&ready_file).ok()).await?;
-    Ok((server, serde_json::from_slice(&ready).context("a ready file that can't be read")?))
+    Ok((server, serde_json::from_slice(&ready).context("can't parse the ready file")?))
 }

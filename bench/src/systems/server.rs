@@ -35,7 +35,7 @@ impl Server {
     pub(super) fn start(mut command: Command, log: &Path) -> Result<Self> {
         let name = Path::new(command.get_program()).file_name().unwrap_or_default().to_string_lossy().into_owned();
         let file = File::create(log).with_context(|| format!("can't write {}", log.display()))?;
-        let same = file.try_clone().context("no second handle of a file")?;
+        let same = file.try_clone().context("can't duplicate the log file handle")?;
         let child = command.stdin(Stdio::null()).stdout(same).stderr(file).spawn();
         let child = child.with_context(|| format!("can't start {name}"))?;
         Ok(Self { name, child, log: log.to_owned() })
@@ -56,8 +56,8 @@ impl Server {
                 return Ok(found);
             }
             let Self { name, child, log } = self;
-            if let Some(status) = child.try_wait().with_context(|| format!("can't tell whether {name} runs"))? {
-                bail!("{name} ended, {status}: {}", log_tail(log));
+            if let Some(status) = child.try_wait().with_context(|| format!("can't tell whether {name} is running"))? {
+                bail!("{name} exited, {status}: {}", log_tail(log));
             }
             ensure!(Instant::now() < deadline, "{name}: no {what}: {}", log_tail(log));
             sleep(POLL_EVERY).await;

@@ -230,7 +230,7 @@ impl Response<'_> {
     /// Parses the body, if the status is one of the expected ones.
     pub(crate) fn json<T: DeserializeOwned>(&self, expected: &[u16]) -> Result<T> {
         ensure!(expected.contains(&self.status), "{}: {}", self.status, String::from_utf8_lossy(self.body));
-        serde_json::from_slice(self.body).context("an unexpected response")
+        serde_json::from_slice(self.body).context("unexpected response")
     }
 }
 
@@ -238,7 +238,7 @@ impl Response<'_> {
 pub(crate) fn parse_head(bytes: &[u8]) -> Result<Option<Head>> {
     let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
     let mut response = httparse::Response::new(&mut headers);
-    let httparse::Status::Complete(len_bytes) = response.parse(bytes).context("a response that is not HTTP")? else {
+    let httparse::Status::Complete(len_bytes) = response.parse(bytes).context("invalid HTTP response")? else {
         return Ok(None);
     };
     let value = |name: &str| {

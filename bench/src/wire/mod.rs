@@ -14,7 +14,7 @@ use anyhow::{Error, Result};
 pub(crate) use self::nats::{Ack, SUBJECT, request as nats_request};
 pub(crate) use self::redis::command as redis_command;
 pub(crate) use self::sse::Event;
-pub(crate) use self::stream::{LiveSignal, Stream, SubscribeEndpoint};
+pub(crate) use self::stream::{Stream, SubscribeEndpoint, SubscribedWhen};
 
 /// Where and how to publish.
 #[derive(Clone, Debug)]

@@ -20,7 +20,7 @@ pub(crate) const SUBSCRIBE: &str = "CONNECT {\"verbose\":false,\"pedantic\":fals
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Ack {
     /// The server has read the message.
-    Read,
+    Received,
     /// A stream has stored the message.
     Stored,
 }
@@ -41,7 +41,7 @@ impl Publisher {
     pub(crate) async fn publish(&mut self, request: &PublishRequest) -> PublishResult {
         let value = request.values.first().map_or("", String::as_str);
         match self.ack {
-            Ack::Read => {
+            Ack::Received => {
                 self.connection.send(SUBJECT, "", value, "PING\r\n").await?;
                 self.connection.response().await?;
                 Ok(Ok(()))
@@ -142,7 +142,7 @@ fn frames(bytes: &[u8], mut each: impl FnMut(Event<'_>)) -> Result<usize> {
             each(Event::Message(body.trim_ascii_end()));
             length += body.len();
         } else if line == b"PONG" {
-            each(Event::LIVE);
+            each(Event::READY);
         } else if line.starts_with(b"-ERR") {
             bail!("the server reported {}", String::from_utf8_lossy(line));
         }
@@ -164,7 +164,7 @@ mod tests {
                 let each = |event: Event<'_>| seen.push(format!("{event:?}"));
                 frames.feed(piece, each).expect("frames");
             }
-            let expected = [Event::LIVE, Event::Message(b"{\"x\":1}"), Event::Message(b"{}")];
+            let expected = [Event::READY, Event::Message(b"{\"x\":1}"), Event::Message(b"{}")];
             assert_eq!(seen, expected.map(|event| format!("{event:?}")), "in pieces of {size}");
         }
         assert!(Frames::default().feed(b"-ERR 'Slow Consumer'\r\n", |_| ()).is_err());

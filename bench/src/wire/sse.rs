@@ -21,7 +21,7 @@ pub(crate) enum Event<'a> {
 
 impl Event<'_> {
     /// The stream is live from here on.
-    pub(crate) const LIVE: Self = Self::Control(b"ready");
+    pub(crate) const READY: Self = Self::Control(b"ready");
 
     /// The id of a message.
     pub(crate) fn id(&self) -> Option<&str> {
@@ -99,7 +99,7 @@ impl Chunks {
                 Self::Length(so_far * 16 + usize::try_from(digit)?)
             }
             (Self::Length(length), None, b'\r') => {
-                ensure!(*length > 0, "a stream came to an end");
+                ensure!(*length > 0, "the server ended a stream");
                 Self::LengthEnd(*length)
             }
             (Self::LengthEnd(length), None, b'\n') => Self::Data(*length),

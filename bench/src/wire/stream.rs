@@ -29,7 +29,7 @@ pub(crate) enum SubscribeEndpoint {
         /// Streams are distributed over these.
         servers: Vec<SocketAddr>,
         path: String,
-        live: LiveSignal,
+        subscribed_when: SubscribedWhen,
     },
     Nats {
         server: SocketAddr,
@@ -38,20 +38,19 @@ pub(crate) enum SubscribeEndpoint {
 
 /// When a stream starts to receive new messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum LiveSignal {
-    /// With the response.
-    Response,
-    /// With a `repl.ready` event.
-    Ready,
-    /// With the first message, which confirms the connection.
-    FirstMessage,
+pub(crate) enum SubscribedWhen {
+    HeadersReceived,
+    /// With `repl.ready`, or PONG in NATS.
+    ServerConfirms,
+    /// The first message only confirms the connection.
+    FirstMessageReceived,
 }
 
 #[derive(Debug)]
 pub(crate) struct Stream {
     socket: TcpStream,
     frames: Frames,
-    live: LiveSignal,
+    subscribed_when: SubscribedWhen,
 }
 
 #[derive(Debug)]
@@ -65,27 +64,30 @@ enum Frames {
 }
 
 impl SubscribeEndpoint {
-    /// Sends the request for a stream, without waiting for the response. The source address is given because one has
-    /// too few ports for all streams.
+    /// Sends the request for a stream, without waiting for the response. Takes a source address, since a single IP has
+    /// too few ephemeral ports for all streams.
     pub(crate) async fn open(&self, from: IpAddr, number: usize) -> Result<Stream> {
-        let (server, hello, frames, live) = match self {
-            Self::Sse { servers, path, live } => {
+        let (server, hello, frames, subscribed_when) = match self {
+            Self::Sse { servers, path, subscribed_when } => {
                 let server = *servers.get(number % servers.len().max(1)).context("no server to read from")?;
                 let hello = format!("GET {path} HTTP/1.1\r\nhost: {server}\r\naccept: text/event-stream\r\n\r\n");
-                (server, hello, Frames::Head { partial: Vec::new() }, *live)
+                (server, hello, Frames::Head { partial: Vec::new() }, *subscribed_when)
             }
-            Self::Nats { server } => {
-                (*server, nats::SUBSCRIBE.to_owned(), Frames::Nats(nats::Frames::default()), LiveSignal::Ready)
-            }
+            Self::Nats { server } => (
+                *server,
+                nats::SUBSCRIBE.to_owned(),
+                Frames::Nats(nats::Frames::default()),
+                SubscribedWhen::ServerConfirms,
+            ),
         };
-        let socket = TcpSocket::new_v4().context("no socket for a stream")?;
+        let socket = TcpSocket::new_v4().context("can't create a socket")?;
         // Otherwise tens of thousands of closed streams would hold their ports for a minute.
         socket.set_zero_linger()?;
         socket.bind(SocketAddr::new(from, 0)).with_context(|| format!("can't connect from {from}"))?;
         let mut socket =
             socket.connect(server).await.with_context(|| format!("can't connect from {from} to {server}"))?;
         socket.write_all(hello.as_bytes()).await.context("the request for a stream was not sent")?;
-        Ok(Stream { socket, frames, live })
+        Ok(Stream { socket, frames, subscribed_when })
     }
 
     /// The same, with one more query parameter.
@@ -101,15 +103,15 @@ impl SubscribeEndpoint {
 
 impl Stream {
     /// Reads until the stream is live, and passes the events before that to `each`.
-    pub(crate) async fn until_live(&mut self, mut each: impl FnMut(Event<'_>)) -> Result<()> {
-        let (mut live, with_message) = (false, self.live == LiveSignal::FirstMessage);
+    pub(crate) async fn wait_until_subscribed(&mut self, mut each: impl FnMut(Event<'_>)) -> Result<()> {
+        let (mut live, with_message) = (false, self.subscribed_when == SubscribedWhen::FirstMessageReceived);
         while !live {
             self.read(|event| {
-                live |= event == Event::LIVE || (with_message && matches!(event, Event::Message(_)));
+                live |= event == Event::READY || (with_message && matches!(event, Event::Message(_)));
                 each(event);
             })
             .await?;
-            live |= self.live == LiveSignal::Response && matches!(self.frames, Frames::Sse(_));
+            live |= self.subscribed_when == SubscribedWhen::HeadersReceived && matches!(self.frames, Frames::Sse(_));
         }
         Ok(())
     }
@@ -121,7 +123,7 @@ impl Stream {
             READ.with_borrow_mut(|buffer| {
                 let mut buffer = ReadBuf::new(buffer);
                 let read = ready!(Pin::new(&mut *socket).poll_read(context, &mut buffer));
-                Poll::Ready(read.context("a stream broke").and_then(|()| {
+                Poll::Ready(read.context("can't read from a stream").and_then(|()| {
                     ensure!(!buffer.filled().is_empty(), "a stream was closed");
                     frames.feed(buffer.filled(), &mut each)
                 }))

@@ -1,4 +1,4 @@
-//! Compares measurements with the performance targets. Labels show the unscaled load, even with `--divide`.
+//! Compares measurements with the performance targets. Labels show the unscaled load, even with `--scale-down`.
 
 use serde::Serialize;
 
@@ -54,23 +54,32 @@ fn paced(Measurements { paced, .. }: &Measurements) -> Vec<Target> {
     ]
 }
 
-/// Fan-out at full load. `narrow` has few messages in flight; `wide` varies the number of subscribers.
-fn saturated(Measurements { saturated, narrow, wide, .. }: &Measurements, options: &Options) -> Vec<Target> {
+/// Fan-out at full load.
+fn saturated(
+    Measurements { saturated, low_in_flight, by_subscribers, .. }: &Measurements,
+    options: &Options,
+) -> Vec<Target> {
     let what = |subscribers| format!("fan-out to {}: deliveries/CPU-s", count(subscribers));
-    let wide = |size| {
-        wide.median(|row| row.0.subscribers == options.scaled(size), |row| row.0.deliveries_per_server_cpu_second)
+    let by_subscribers = |size| {
+        by_subscribers
+            .median(|row| row.0.subscribers == options.scaled(size), |row| row.0.deliveries_per_server_cpu_second)
     };
-    let (saturated, narrow) = (|system| saturated.per_cpu_second(system), |system| narrow.per_cpu_second(system));
+    let (saturated, low_in_flight) =
+        (|system| saturated.per_cpu_second(system), |system| low_in_flight.per_cpu_second(system));
     vec![
-        Target::new(&what(100), wide(100), AtLeast(2.5e6), ""),
+        Target::new(&what(100), by_subscribers(100), AtLeast(2.5e6), ""),
         Target::new(&what(1_000), saturated(Repl), AtLeast(6e6), ""),
-        Target::new(&what(2_000), wide(2_000), AtLeast(6e6), ""),
+        Target::new(&what(2_000), by_subscribers(2_000), AtLeast(6e6), ""),
         Target::against(&what(1_000), saturated, [Repl, Nchan], AtLeast(50.0)),
         Target::against(&what(1_000), saturated, [Repl, Node], AtLeast(60.0)),
         Target::against(&what(1_000), saturated, [Repl, NodeRedis], AtLeast(13.0)),
         Target::against(&what(1_000), saturated, [Repl, Nats], AtLeast(10.0)),
-        Target::against("fan-out with 16 in flight: deliveries/CPU-s", narrow, [Repl, Nchan], AtLeast(4.0)),
-        Target::ratio("fan-out to 19,000: CPU of a delivery, against 100", [100, 19_000].map(wide), AtMost(1.25)),
+        Target::against("fan-out with 16 in flight: deliveries/CPU-s", low_in_flight, [Repl, Nchan], AtLeast(4.0)),
+        Target::ratio(
+            "fan-out to 19,000: CPU of a delivery, against 100 subscribers",
+            [100, 19_000].map(by_subscribers),
+            AtMost(1.25),
+        ),
     ]
 }
 
@@ -110,7 +119,7 @@ fn growth(Measurements { topics, scale, .. }: &Measurements, options: &Options) 
     };
     let linear = |what: &str, figure: fn(&scale::Measurement) -> Option<f64>| {
         let figures = [1_000_000, 100_000].map(|count| scale.median(|row| row.topics == options.scaled(count), figure));
-        Target::ratio(&format!("a million topics: {what}, against a tenth"), figures, AtMost(10.0))
+        Target::ratio(&format!("a million topics: {what}, against 100,000 topics"), figures, AtMost(10.0))
     };
     let memory = topics.median(|row| row.count == options.scaled(100_000), |row| row.pss_mib);
     vec![
@@ -127,11 +136,11 @@ fn growth(Measurements { topics, scale, .. }: &Measurements, options: &Options) 
 fn recovery(Measurements { resume, failover, .. }: &Measurements) -> Vec<Target> {
     let caught_up = resume.median(|_| true, |row| row.caught_up_seconds);
     let storm = resume.median(|_| true, |row| ms(row.ack.p99_us));
-    let baseline = resume.median(|_| true, |row| ms(row.calm_ack.p99_us));
+    let baseline = resume.median(|_| true, |row| ms(row.baseline_ack.p99_us));
     let down = failover.median(|_| true, |row| ms(row.down.p90_us));
     vec![
         Target::new("10,000 reconnect: all caught up", caught_up, AtMost(5.0), " s"),
-        Target::ratio("10,000 reconnect: ack p99, against calm", [storm, baseline], AtMost(3.0)),
+        Target::ratio("10,000 reconnect: ack p99, against the p99 before", [storm, baseline], AtMost(3.0)),
         Target::new("leader killed: next ack, p90", down, AtMost(1_000.0), " ms"),
     ]
 }
@@ -145,7 +154,7 @@ fn mercure_hub(results: &Measurements, options: &Options) -> Vec<Target> {
         Target::against("hub, paced: CPU of a delivery", cpu, [ReplHub, Mercure], AtMost(0.6)),
         Target::against("hub, fan-out to 1,000: deliveries/CPU-s", deliveries, [ReplHub, Mercure], AtLeast(25.0)),
         Target::against("hub, 3 nodes, 16 publishers: acks/s", acks, [ReplHub3, Mercure], AtLeast(20.0)),
-        Target::new("hub: caught up after 100,000 updates to others", caught_up, AtMost(1.0), " s"),
+        Target::new("hub: caught up after 100,000 updates to other topics", caught_up, AtMost(1.0), " s"),
     ]
 }
 

@@ -33,7 +33,7 @@ pub(super) fn tables(results: &Measurements) -> Vec<(&'static str, Table)> {
         |row| vec![count(row.subscribers)],
         &[
             ("All caught up, s", |row| Some(row.caught_up_seconds)),
-            ("Ack p99 before, ms", |row| Some(ms(row.calm_ack.p99_us))),
+            ("Ack p99 before, ms", |row| Some(ms(row.baseline_ack.p99_us))),
             ("Ack p99 during, ms", |row| Some(ms(row.ack.p99_us))),
         ],
     );
@@ -56,8 +56,7 @@ pub(super) fn tables(results: &Measurements) -> Vec<(&'static str, Table)> {
     );
     vec![
         ("latency", paced),
-        // Fan-out by number of subscribers.
-        ("wide", fanouts(&results.wide)),
+        ("wide", fanouts(&results.by_subscribers)),
         ("publish", publishes(&results.publish)),
         ("batches", publishes(&results.batches)),
         // These two use the Mercure protocol.
@@ -75,7 +74,9 @@ pub(super) fn plots(results: &Measurements, options: &Options) -> Vec<Plot> {
     let deliveries = bars(|system| saturated.per_cpu_second(system));
     let memory = bars(|system| idle.median(|row| row.system == system, |row| row.pss_kib_per_subscriber));
     let acks = bars(|system| {
-        publish.at(system, options.scaled(64), |row| row.acks_per_server_cpu_second).filter(|_| system.is_durable())
+        publish
+            .at(system, options.scaled(64), |row| row.acks_per_server_cpu_second)
+            .filter(|_| system.stores_messages())
     });
     vec![
         Plot::bars("paced-cpu", "Server CPU of one delivery (less is better)", "µs", cpu),

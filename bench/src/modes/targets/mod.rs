@@ -15,7 +15,7 @@ use serde_json::json;
 
 use self::evaluate::Target;
 use self::plan::Measurements;
-use self::runs::Overview;
+use self::runs::Runner;
 use crate::report::{Output, page};
 use crate::systems::SystemsUnderTest;
 
@@ -29,31 +29,31 @@ pub(crate) struct Options {
     /// Number of leaders to kill.
     pub(crate) rounds: usize,
     /// Divisor of all other counts, for quick tests. Counts that become equal are measured once.
-    pub(crate) divide: usize,
+    pub(crate) scale_divisor: usize,
 }
 
 /// Measures everything, prints the targets, and updates the page.
 pub(crate) async fn run(options: &Options, output: &Output) -> Result<()> {
-    let mut overview = Overview::begin(&options.under_test.setup)?;
-    let results = Measurements::measure(options, &mut overview).await?;
+    let mut runner = Runner::begin(&options.under_test.setup)?;
+    let results = Measurements::measure(options, &mut runner).await?;
     let targets = evaluate::targets(&results, options);
     let table = Target::table(&targets);
     let text = if output.json {
-        format!("{:#}\n", json!({ "targets": targets, "findings": results, "failures": overview.failures }))
+        format!("{:#}\n", json!({ "targets": targets, "findings": results, "failures": runner.failures }))
     } else {
-        format!("{overview}\n{}", table.text())
+        format!("{runner}\n{}", table.text())
     };
     io::stdout().write_all(text.as_bytes()).context("can't print the targets")?;
     if let Some(file) = &output.page {
-        let mut parts = vec![("machine", format!("```text\n{overview}```")), ("targets", table.markdown())];
+        let mut parts = vec![("machine", format!("```text\n{runner}```")), ("targets", table.markdown())];
         parts.extend(figures::tables(&results).into_iter().map(|(name, table)| (name, table.markdown())));
         page::fill(file, &parts, &figures::plots(&results, options))?;
     }
-    overview.check()
+    runner.check()
 }
 
 impl Options {
     fn scaled(&self, count: usize) -> usize {
-        (count / self.divide).max(1)
+        (count / self.scale_divisor).max(1)
     }
 }

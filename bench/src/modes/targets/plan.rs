@@ -6,13 +6,13 @@ use anyhow::Result;
 use serde::Serialize;
 
 use super::Options;
-use super::runs::{Overview, Runs};
+use super::runs::{Runner, Runs};
 use crate::meter::affinity;
 use crate::modes::delivery::{self, LoadLimit};
 use crate::modes::{failover, fanout, idle, latency, publish, replay, resume, scale, topics};
 use crate::systems::System::{
-    self, Axum, Centrifugo, Etcd, Floor, Jetstream, JetstreamSync, Mercure, Nats, Nchan, Node, NodeRedis, RedisStreams,
-    Repl, Repl3, ReplHub, ReplHub3,
+    self, Axum, Baseline, Centrifugo, Etcd, Jetstream, JetstreamSync, Mercure, Nats, Nchan, Node, NodeRedis,
+    RedisStreams, Repl, Repl3, ReplHub, ReplHub3,
 };
 use crate::systems::{Setup, SystemsUnderTest};
 
@@ -37,10 +37,10 @@ pub(super) struct Measurements {
     /// At a low, fixed publish rate.
     pub(super) paced: Runs<delivery::Options, latency::Measurement>,
     pub(super) saturated: FanoutRuns,
-    /// With few messages in flight.
-    pub(super) narrow: FanoutRuns,
-    /// With fewer and more subscribers.
-    pub(super) wide: FanoutRuns,
+    #[serde(rename = "narrow")]
+    pub(super) low_in_flight: FanoutRuns,
+    #[serde(rename = "wide")]
+    pub(super) by_subscribers: FanoutRuns,
     pub(super) idle: Runs<idle::Options, idle::Measurement>,
     pub(super) publish: PublishRuns,
     pub(super) batches: PublishRuns,
@@ -56,27 +56,27 @@ pub(super) struct Measurements {
 
 struct Plan<'a> {
     options: &'a Options,
-    overview: &'a mut Overview,
+    runner: &'a mut Runner,
 }
 
 impl Measurements {
-    pub(super) async fn measure(options: &Options, overview: &mut Overview) -> Result<Self> {
+    pub(super) async fn measure(options: &Options, runner: &mut Runner) -> Result<Self> {
         let core = affinity::last_core()?;
         let unpinned = |systems: &[System]| options.selected(systems);
         let pinned = |systems: &[System]| {
             let mut under_test = options.selected(systems);
-            under_test.setup.pin.get_or_insert(core);
+            under_test.setup.pinned_core.get_or_insert(core);
             under_test
         };
-        let mut plan = Plan { options, overview };
+        let mut plan = Plan { options, runner };
         Ok(Self {
-            // `Floor` is a minimal baseline server; `ReplHub` is `repl` as a Mercure hub; a `3` means three nodes.
-            paced: plan.paced(pinned(&[Repl, ReplHub, Mercure, Centrifugo, Nchan, Floor])).await,
+            // `ReplHub` is `repl` as a Mercure hub; a `3` means three nodes.
+            paced: plan.paced(pinned(&[Repl, ReplHub, Mercure, Centrifugo, Nchan, Baseline])).await,
             saturated: plan
                 .fanout(unpinned(&[Repl, Centrifugo, Nchan, Node, NodeRedis, Nats]), &[1_000], IN_FLIGHT)
                 .await,
-            narrow: plan.fanout(unpinned(&[Repl, Nchan]), &[1_000], 16).await,
-            wide: plan.fanout(unpinned(&[Repl]), &[100, 2_000, 19_000], IN_FLIGHT).await,
+            low_in_flight: plan.fanout(unpinned(&[Repl, Nchan]), &[1_000], 16).await,
+            by_subscribers: plan.fanout(unpinned(&[Repl]), &[100, 2_000, 19_000], IN_FLIGHT).await,
             idle: Runs::merge(
                 plan.idle(unpinned(&[Repl, ReplHub]), options.repeat).await,
                 plan.idle(unpinned(&[Mercure, Centrifugo, Nchan, Node]), 1).await,
@@ -111,7 +111,7 @@ impl Plan<'_> {
             seconds: 1.5 * self.options.seconds,
             warm_up_seconds: self.options.seconds.min(0.5),
         };
-        self.overview.measure(self.options.repeat, async || delivery::run("latency", &load).await).await
+        self.runner.measure(self.options.repeat, async || delivery::run("latency", &load).await).await
     }
 
     async fn fanout(&mut self, under_test: SystemsUnderTest, subscribers: &[usize], in_flight: usize) -> FanoutRuns {
@@ -125,7 +125,7 @@ impl Plan<'_> {
             seconds: self.options.seconds,
             warm_up_seconds: self.options.seconds.min(1.0),
         };
-        self.overview.measure(self.options.repeat, async || delivery::run("fanout", &load).await).await
+        self.runner.measure(self.options.repeat, async || delivery::run("fanout", &load).await).await
     }
 
     async fn idle(&mut self, under_test: SystemsUnderTest, runs: usize) -> Runs<idle::Options, idle::Measurement> {
@@ -134,7 +134,7 @@ impl Plan<'_> {
             subscribers: self.options.scaled_counts(&[10_000]),
             seconds: self.options.seconds.min(1.0),
         };
-        self.overview.measure(runs, async || idle::run(&load).await).await
+        self.runner.measure(runs, async || idle::run(&load).await).await
     }
 
     async fn publish(&mut self, under_test: SystemsUnderTest, publishers: &[usize], batch: usize) -> PublishRuns {
@@ -142,21 +142,21 @@ impl Plan<'_> {
             under_test,
             publishers: self.options.scaled_counts(publishers),
             batch,
-            keys: false,
+            idempotency_keys: false,
             topics: 1,
             value_bytes: DURABLE_VALUE_BYTES,
             leader_only: true,
             seconds: self.options.seconds,
             warm_up_seconds: self.options.seconds.min(0.5),
         };
-        self.overview.measure(self.options.repeat, async || publish::run(&load).await).await
+        self.runner.measure(self.options.repeat, async || publish::run(&load).await).await
     }
 
     async fn replay(&mut self, under_test: SystemsUnderTest) -> Runs<replay::Options, replay::Measurement> {
         // Updates to other topics, and updates that the subscriber has missed.
         let [others, behind] = [100_000, 100].map(|count| self.options.scaled(count));
         let load = replay::Options { under_test, others, behind, value_bytes: DURABLE_VALUE_BYTES };
-        self.overview.measure(self.options.repeat, async || replay::run(&load).await).await
+        self.runner.measure(self.options.repeat, async || replay::run(&load).await).await
     }
 
     async fn topics(&mut self, under_test: SystemsUnderTest) -> Runs<topics::Options, topics::Measurement> {
@@ -164,6 +164,7 @@ impl Plan<'_> {
             under_test,
             topics: self.options.scaled_counts(&[1, 100_000]),
             history: Vec::new(),
+            // No runs that vary the number of idempotency keys.
             keys: Vec::new(),
             publishers: 64,
             subscribers: self.options.scaled(100),
@@ -172,7 +173,7 @@ impl Plan<'_> {
             seconds: self.options.seconds,
             warm_up_seconds: self.options.seconds.min(1.0),
         };
-        self.overview.measure(self.options.repeat, async || topics::run(&load).await).await
+        self.runner.measure(self.options.repeat, async || topics::run(&load).await).await
     }
 
     async fn resume(&mut self, under_test: SystemsUnderTest) -> Runs<resume::Options, resume::Measurement> {
@@ -184,13 +185,13 @@ impl Plan<'_> {
             value_bytes: VALUE_BYTES,
             seconds: self.options.seconds,
         };
-        self.overview.measure(self.options.repeat, async || resume::run(&load).await).await
+        self.runner.measure(self.options.repeat, async || resume::run(&load).await).await
     }
 
     async fn failover(&mut self) -> Runs<failover::Options, failover::Measurement> {
         let SystemsUnderTest { systems, setup } = self.options.selected(&[Repl3]);
         let load = failover::Options { setup, rounds: self.options.rounds, value_bytes: VALUE_BYTES };
-        self.overview.measure(usize::from(!systems.is_empty()), async || failover::run(&load).await).await
+        self.runner.measure(usize::from(!systems.is_empty()), async || failover::run(&load).await).await
     }
 
     async fn scale(&mut self, mut under_test: SystemsUnderTest) -> Runs<scale::Options, scale::Measurement> {
@@ -202,7 +203,7 @@ impl Plan<'_> {
             value_bytes: 80,
             seconds: 2.0 * self.options.seconds,
         };
-        self.overview.measure(1, async || scale::run(&load).await).await
+        self.runner.measure(1, async || scale::run(&load).await).await
     }
 }
 

@@ -17,9 +17,9 @@ use crate::systems::{Setup, System};
 #[derive(Debug, Serialize)]
 pub(super) struct Runs<P, R>(Option<Report<P, R>>);
 
-/// When, where and what was measured, and what could not be.
+/// Runs the benchmarks, and records the date, machine, versions and failures, which it displays.
 #[derive(Debug)]
-pub(super) struct Overview {
+pub(super) struct Runner {
     began: Instant,
     date: Timestamp,
     machine: Machine,
@@ -34,7 +34,7 @@ impl<P, R: Row> Runs<P, R> {
         self.0.iter().flat_map(|report| &report.rows).filter(|row| row.violation().is_none())
     }
 
-    /// The median of a figure over the rows of one load.
+    /// The median of a metric over the runs of one workload.
     pub(super) fn median<F: Into<Option<f64>>>(
         &self,
         include: impl Fn(&R) -> bool,
@@ -49,7 +49,7 @@ impl<P, R: Row> Runs<P, R> {
     }
 }
 
-impl Overview {
+impl Runner {
     pub(super) fn begin(setup: &Setup) -> Result<Self> {
         Ok(Self {
             began: Instant::now(),
@@ -96,7 +96,7 @@ impl Overview {
     }
 }
 
-impl fmt::Display for Overview {
+impl fmt::Display for Runner {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(out, "{:.0}\n{}", self.date, self.machine)?;
         for (system, version) in &self.versions {

@@ -1,5 +1,6 @@
-//! A lower bound for the cost of a delivery: a server that answers the publisher, and then only writes the same bytes
+//! A lower bound for the cost of a delivery: a server that responds to the publisher, then only writes the same bytes
 //! to each socket. One thread, no storage, and no handling of slow subscribers. Runs as a subprocess of this program.
+//! `--systems` and reports call it `floor`.
 
 use std::cell::RefCell;
 use std::io::Write;
