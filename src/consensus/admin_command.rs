@@ -1,6 +1,6 @@
 //! Admin commands: promote a learner, remove a node, transfer leadership.
 //!
-//! The leader carries them out. They are idempotent: a command that is already done succeeds. One that would leave the
+//! The leader executes them. They are idempotent: a command that is already done succeeds. One that would leave the
 //! cluster without a majority is refused.
 
 use std::time::Duration;
@@ -27,7 +27,8 @@ pub enum AdminCommand {
     /// Removes a node permanently, whether or not it is running.
     Remove {
         node: NodeId,
-        /// Even if fewer than a majority of the remaining voters answer. Then nothing can be written until enough of them do.
+        /// Even if fewer than a majority of the remaining voters respond. Then nothing can be written until enough of
+        /// them do.
         force: bool,
     },
     /// Makes another voter the leader; without `to`, the one with the most entries.
@@ -38,27 +39,28 @@ pub enum AdminCommand {
     Rebalance { node: NodeId },
 }
 
-/// Why a command was refused. Nothing has changed.
+/// Why a command was refused. Nothing has changed, except that the outcome may be unknown after `Busy`, and the command
+/// itself may have moved the leadership before `NotLeader`.
 #[derive(Clone, Debug, Error, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AdminCommandRefused {
-    #[error("this node doesn't lead")]
+    #[error("this node is not the leader")]
     NotLeader,
     #[error("no member of the cluster has the id {node}")]
     UnknownNode { node: NodeId },
     #[error("node {node} is the only voter")]
     LastVoter { node: NodeId },
-    /// `voters` would be left, and fewer than a majority of them answers the leader.
-    #[error("without node {node}, only {answering} of {voters} voters would answer")]
+    /// `voters` would be left, and fewer than a majority of them respond to the leader.
+    #[error("without node {node}, only {answering} of {voters} voters would be reachable")]
     QuorumAtRisk { node: NodeId, voters: usize, answering: usize },
-    #[error("{VOTERS_MAX} nodes vote already")]
+    #[error("the cluster already has {VOTERS_MAX} voters")]
     VotersFull,
-    /// It lacks entries, or doesn't answer.
+    /// It lacks entries, or doesn't respond.
     #[error("node {node} has not caught up with the leader")]
     NotCaughtUp { node: NodeId },
-    /// Only voters lead.
+    /// Only a voter can be the leader.
     #[error("node {node} is a learner")]
     NotVoter { node: NodeId },
-    #[error("no other voter answers")]
+    #[error("no other voter is reachable")]
     NoSuccessor,
     /// Another change is in progress, or the outcome of this one is unknown.
     #[error("the membership is being changed")]
@@ -69,7 +71,7 @@ pub enum AdminCommandRefused {
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Consensus {
-    /// Executes a command, if this node leads. Draining and rebalancing are up to the node that they name.
+    /// Executes a command, if this node is the leader. Draining and rebalancing are up to the node that they name.
     ///
     /// # Errors
     /// See [`AdminCommandRefused`].
@@ -119,10 +121,11 @@ impl Consensus {
                 return Err(AdminCommandRefused::LastVoter { node });
             }
             let started = RaftInstant::now();
-            let answers = |metrics: &Metrics, voter: &NodeId| self.responded_within(metrics, *voter, started.elapsed());
-            let answering = |metrics: &Metrics| rest.iter().filter(|voter| answers(metrics, voter)).count();
-            // Only answers from now on count: a voter may have died since its last one. Without a majority of the rest the
-            // change would never end, and nothing else could be written meanwhile.
+            let responded =
+                |metrics: &Metrics, voter: &NodeId| self.responded_within(metrics, *voter, started.elapsed());
+            let answering = |metrics: &Metrics| rest.iter().filter(|voter| responded(metrics, voter)).count();
+            // Only responses from now on count: a voter may have died since its last one. Without a majority of the
+            // rest the change would never end, and nothing else could be written meanwhile.
             let has_quorum = self.wait_for(|metrics| answering(metrics) > rest.len() / 2).await;
             if has_quorum.is_err() && !force {
                 let answering = answering(&self.inner.raft.metrics().borrow_watched());
@@ -161,7 +164,7 @@ impl Consensus {
         }
     }
 
-    /// The voter that would lead next. Waits briefly, since a new leader has no heartbeat responses yet.
+    /// The voter that would be the next leader. Waits briefly, since a new leader has no heartbeat responses yet.
     async fn find_successor(&self) -> Result<NodeId, AdminCommandRefused> {
         let found =
             TypeConfig::timeout(self.contact_timeout(), self.wait_for_metrics(|metrics| self.successor(metrics))).await;

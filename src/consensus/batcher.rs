@@ -104,7 +104,7 @@ async fn run<T, F>(
         tokio::spawn(async move {
             let result = sending.await;
             drop(permit);
-            callers.answer(result);
+            callers.respond(result);
         });
     }
 }
@@ -128,7 +128,7 @@ fn gather<T>(first: Request<T>, queue: &mut mpsc::Receiver<Request<T>>) -> (Vec<
 struct Callers(Vec<(usize, Reply)>);
 
 impl Callers {
-    fn answer(&mut self, result: Result<Proposed, ProposeError>) {
+    fn respond(&mut self, result: Result<Proposed, ProposeError>) {
         let (index, outcomes) = match result {
             Ok(Proposed { index, outcomes }) => (Ok(index), outcomes),
             Err(error) => (Err(error), Vec::new()),
@@ -144,7 +144,7 @@ impl Callers {
 impl Drop for Callers {
     /// Raft may have stopped with the batch in flight.
     fn drop(&mut self) {
-        self.answer(Err(ProposeError::Unknown));
+        self.respond(Err(ProposeError::Unknown));
     }
 }
 
@@ -180,30 +180,30 @@ mod tests {
     async fn commands_whose_caller_has_given_up_are_not_sent() {
         let (sent, mut batches) = mpsc::unbounded_channel();
         let send = move |_, contexts: Vec<u8>| {
-            let (answer, answered) = oneshot::channel();
-            sent.send((contexts, answer)).expect("the test waits");
-            async { answered.await.expect("the test answers") }
+            let (respond, response) = oneshot::channel();
+            sent.send((contexts, respond)).expect("the test waits");
+            async { response.await.expect("the test answers") }
         };
         let (batcher, batching) = Batcher::new(1, send);
         tokio::spawn(batching);
         let propose = |context| {
-            // Any command will do: a tick only advances the log's time.
+            // Any command will do: a tick only expires old data.
             let (batcher, command) = (batcher.clone(), Command::Tick.encode());
             async move { batcher.propose(vec![command], context).await }
         };
 
         let first = tokio::spawn(propose(1));
-        let (contexts, answer) = batches.recv().await.expect("a batch");
+        let (contexts, respond) = batches.recv().await.expect("a batch");
         assert_eq!(contexts, [1]);
         assert_eq!(propose(2).now_or_never(), None);
         let third = tokio::spawn(propose(3));
         let proposed = Proposed { index: LogIndex::new(7), outcomes: vec![Ok(Reply::Ticked)] };
-        answer.send(Ok(proposed.clone())).expect("in flight");
+        respond.send(Ok(proposed.clone())).expect("in flight");
         assert_eq!(first.await.expect("no panic"), Ok(proposed));
 
-        let (contexts, answer) = batches.recv().await.expect("a batch");
+        let (contexts, respond) = batches.recv().await.expect("a batch");
         assert_eq!(contexts, [3]);
-        answer.send(Err(ProposeError::NotLeader)).expect("in flight");
+        respond.send(Err(ProposeError::NotLeader)).expect("in flight");
         assert_eq!(third.await.expect("no panic"), Err(ProposeError::NotLeader));
     }
 

@@ -1,7 +1,7 @@
 //! Checkpoints move the retained messages from memory into the on-disk store (sled).
 //!
-//! A checkpoint is one atomic write of the rows that changed since the last one. Applying continues meanwhile: the
-//! state machine quickly freezes these rows and starts a new generation.
+//! A checkpoint is one atomic write of the rows (key-value records) that changed since the last one. Applying continues
+//! meanwhile: the state machine quickly freezes these rows and starts a new generation.
 
 use std::time::Duration;
 
@@ -52,34 +52,34 @@ pub(super) async fn take(replica: &Replica) -> Result<(), CheckpointError> {
 }
 
 async fn write(replica: &Replica) -> Result<(), StoreError> {
-    // If the space can't even be reserved, the checkpoint fails with the reason.
+    // Wait only for a full disk. After any other error, go on: the commit will fail if the store is broken.
     let has_space = || replica.store().reserve(replica.read(written_bytes)).unwrap_or(true);
     replica.disk_space().wait_until(has_space).await;
     let _lock = replica.lock_store().await;
     let taken = replica.write_state(|state| {
-        let stored = state.stored();
-        (stored != replica.stored()).then(|| (state.machine.begin_checkpoint(), stored))
+        let metadata = state.metadata();
+        (metadata != replica.last_checkpoint()).then(|| (state.machine.begin_checkpoint(), metadata))
     });
-    let Some((checkpoint, stored)) = taken else { return Ok(()) };
+    let Some((checkpoint, metadata)) = taken else { return Ok(()) };
     let checkpoint = checkpoint.expect("one at a time, within lock_store");
     let started = Instant::now();
-    let metadata_row = Change::Put { key: vec![rows::RESERVED_CONSENSUS], value: codec::encode(&stored).to_vec() };
+    let metadata_row = Change::Put { key: vec![rows::RESERVED_CONSENSUS], value: codec::encode(&metadata).to_vec() };
     let store = replica.store();
     let commit = move || store.commit(checkpoint.changes().map(change).chain([metadata_row])).map(|()| checkpoint);
     let checkpoint = tokio::task::spawn_blocking(commit).await.expect("a commit never panics")?;
     replica.write_state(|state| state.machine.end_checkpoint(&checkpoint));
     debug!(
-        entry = stored.applied.map(|applied| applied.index),
+        entry = metadata.applied.map(|applied| applied.index),
         elapsed_ms = started.elapsed().as_millis(),
         "checkpoint"
     );
-    replica.set_stored(stored);
+    replica.set_last_checkpoint(metadata);
     Ok(())
 }
 
-/// Upper bound on the bytes that sled writes for a checkpoint. Besides the rows it fills segments of 512 KiB and writes
-/// its index of the file. It writes the whole page for each row, and moves pages to free segments: measured with rows
-/// of 30 to 16,000 bytes, half of them deleted again, up to 4.1 bytes per message byte, and 1 KiB per row.
+/// Estimate of the bytes that sled writes for a checkpoint. Besides the rows it fills segments of 512 KiB and
+/// writes its index of the file. It writes the whole page for each row, and moves pages to free segments: measured with
+/// rows of 30 to 16,000 bytes, half of them deleted again, up to 4.1 bytes per message byte, and 1 KiB per row.
 fn written_bytes(machine: &Machine) -> u64 {
     4 * 1024 * 1024 + 4 * machine.changed_bytes() + 1024 * machine.changed_rows() as u64
 }

@@ -24,7 +24,7 @@ use super::types::{LogId, Proposal, RaftEntry};
 
 /// The bytes can't be decoded.
 #[derive(Debug, Error)]
-#[error("the bytes are of another version, or damaged")]
+#[error("the data is corrupt, or was encoded by an incompatible version")]
 pub struct CodecError(#[source] pub(super) Option<postcard::Error>);
 
 pub(crate) fn encode<T: Serialize>(message: &T) -> Bytes {

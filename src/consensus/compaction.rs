@@ -47,13 +47,15 @@ pub(super) async fn run(
             }
         }
         let grown = log.metrics().bytes - logged;
-        let rows = replica.read(Machine::changed_rows);
-        let due = grown >= options.bytes || rows >= options.rows || (grown > 0 && last.elapsed() >= options.interval);
-        let stored = replica.stored().applied;
-        if due && replica.read_state(|state| state.applied) > stored {
+        let changed_records = replica.read(Machine::changed_rows);
+        let due = grown >= options.bytes
+            || changed_records >= options.rows
+            || (grown > 0 && last.elapsed() >= options.interval);
+        let checkpointed = replica.last_checkpoint().applied;
+        if due && replica.read_state(|state| state.applied) > checkpointed {
             (last, logged) = (Instant::now(), logged + grown);
             raft.trigger().snapshot().await.map_err(|_| CompactionError::Stopped)?;
-            let newer = raft.wait(None).metrics(|metrics| metrics.snapshot > stored, "a newer snapshot").await;
+            let newer = raft.wait(None).metrics(|metrics| metrics.snapshot > checkpointed, "a newer snapshot").await;
             newer.map_err(|_| CompactionError::Stopped)?;
             if let Some(upto) = purgeable(log, replica, options) {
                 exports.delete_before(upto);
@@ -67,5 +69,5 @@ pub(super) async fn run(
 /// Last entry that the log no longer needs: the store has it, and it is older than the segments kept for followers.
 fn purgeable(log: &Log, replica: &Replica, options: CheckpointOptions) -> Option<u64> {
     let upto = log.last_before(options.log_keep_segments)?.get();
-    Some(upto.min(replica.stored().applied?.index))
+    Some(upto.min(replica.last_checkpoint().applied?.index))
 }

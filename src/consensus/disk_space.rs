@@ -2,9 +2,9 @@
 //!
 //! The log keeps what it could not write and retries, so to openraft the disk is just slow. sled can't do that: after a
 //! commit that fails halfway the node must restart, so space is reserved before each checkpoint. Left at that, this
-//! node would be a leader that flushes nothing, or a voter that never answers. So it transfers leadership if it has it,
-//! stops its heartbeats in case that failed, and starts no elections. openraft itself may be blocked: it flushes each
-//! vote before it does anything else.
+//! node would be a leader that flushes nothing, or a voter that never responds. So it transfers leadership if it has
+//! it, stops its heartbeats in case that failed, and starts no elections. openraft itself may be blocked: it flushes
+//! each vote before it does anything else.
 
 use std::time::Duration;
 
@@ -44,7 +44,7 @@ impl Consensus {
         self.inner.log.full().borrow().is_some() || *self.inner.replica.disk_space().is_full.borrow()
     }
 
-    /// Keeps this node from leading while the disk is full, until `stop`.
+    /// Keeps this node from being the leader while the disk is full, until `stop`.
     pub(super) async fn watch_disk_space(self, stop: CancellationToken) {
         let disk_space = self.inner.replica.disk_space();
         let (mut log, mut checkpoints) = (self.inner.log.full(), disk_space.is_full.subscribe());

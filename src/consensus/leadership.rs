@@ -14,8 +14,8 @@ use super::Consensus;
 use super::types::{ClusterNode, Metrics, TypeConfig};
 use crate::domain::NodeId;
 
-/// Timeout for one round trip to a majority and the flush of a vote, by [Raft's clock](super::runtime). If it takes longer, the
-/// cluster isn't healthy.
+/// Timeout for one round trip to a majority and the flush of a vote, [scaled up on a slow network](super::runtime). If
+/// it takes longer, the cluster isn't healthy.
 pub(super) const MAJORITY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Timeout for a successor to receive the backlog: a few entries of several megabytes, over a saturated link.
@@ -62,7 +62,7 @@ impl Consensus {
         Some((leader, member.clone()))
     }
 
-    /// Whether this node leads, as far as it knows.
+    /// Whether this node is the leader, as far as it knows.
     #[must_use]
     pub fn is_leader(&self) -> bool {
         self.inner.raft.metrics().borrow_watched().current_leader == Some(self.inner.node)
@@ -76,7 +76,7 @@ impl Consensus {
     }
 
     /// Whether this node is in contact with a leader: within the last [`Self::contact_timeout`] the leader has sent an append, or,
-    /// if this node leads, a majority has answered.
+    /// if this node is the leader, a majority has responded.
     #[must_use]
     pub fn has_leader_contact(&self) -> bool {
         self.leader_in_contact(&self.inner.raft.metrics().borrow_watched()).is_some()
@@ -94,13 +94,13 @@ impl Consensus {
         in_contact.then_some(leader)
     }
 
-    /// Whether a member has answered this node, which leads, within the last `age`.
+    /// Whether a member has responded to this node, the leader, within the last `age`.
     pub(super) fn responded_within(&self, metrics: &Metrics, member: NodeId, age: Duration) -> bool {
-        let answered = metrics.heartbeat.as_ref().and_then(|heard| *heard.get(&member)?);
-        member == self.inner.node || answered.is_some_and(|at| at.into_inner().elapsed() < age)
+        let last_ack = metrics.heartbeat.as_ref().and_then(|acks| *acks.get(&member)?);
+        member == self.inner.node || last_ack.is_some_and(|at| at.into_inner().elapsed() < age)
     }
 
-    /// How long a node may be silent before it counts as unreachable, by [Raft's clock](super::runtime).
+    /// How long a node may be silent before it counts as unreachable; [scaled up on a slow network](super::runtime).
     pub(super) fn contact_timeout(&self) -> Duration {
         self.inner.timing.election_max * 2
     }
@@ -147,8 +147,9 @@ impl Consensus {
         }
     }
 
-    /// Transfers leadership to the voter with the most entries, if this node leads others, and waits until that one leads.
-    /// Does nothing without a majority, since then no other node could become the leader.
+    /// Transfers leadership to the voter with the most entries, if this node is the leader and there are other voters,
+    /// and waits until it has taken over. Does nothing without a majority, since then no other node could become the
+    /// leader.
     pub async fn transfer_leadership(&self) {
         if self.has_leader_contact() && !is_only_voter(&self.inner.raft.metrics().borrow_watched()) {
             self.step_down().await;
@@ -185,8 +186,8 @@ impl Consensus {
         timeout(CATCH_UP_TIMEOUT, caught_up).await.ok()?
     }
 
-    /// Transfers leadership, and waits until another node leads. From now on this node proposes nothing, so if `successor`
-    /// fails to take over, the others hold an election as if this node were dead.
+    /// Transfers leadership, and waits until another node is the leader. From now on this node proposes nothing, so if
+    /// `successor` fails to take over, the others hold an election as if this node were dead.
     pub(super) async fn transfer_to(&self, successor: NodeId, reason: &str) {
         info!("handing leadership to node {successor}, because {reason}");
         self.record_transfer(self.leadership().term);
@@ -205,7 +206,7 @@ impl Consensus {
         self.inner.transferred_term.load(Ordering::Relaxed) == term
     }
 
-    /// The responsive voter with the longest log, if this node leads others.
+    /// The responsive voter with the longest log, other than this node. `None` unless this node is the leader.
     pub(super) fn successor(&self, metrics: &Metrics) -> Option<NodeId> {
         let replication = metrics.replication.as_ref()?;
         let voters = metrics.membership_config.membership().voter_ids();

@@ -8,7 +8,7 @@
 //! - A leader whose clock is [far](ClockOffset::TOLERANCE) from the median of all nodes' clocks uses the median.
 //! - If the log is ahead anyway, its time advances [a tenth slower](slowed) until the clocks have caught up.
 //!
-//! Followers have the same clock, since they may lead next.
+//! Followers have the same clock, since they may be the next leader.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -57,7 +57,7 @@ struct Readings {
     /// This machine's clock.
     wall: Timestamp,
     /// The time according to the clocks of all nodes.
-    clock: Timestamp,
+    cluster: Timestamp,
     /// The same, unless the log is ahead.
     log: Timestamp,
 }
@@ -83,13 +83,13 @@ impl LogClock {
         self.readings().to_wall_time(time)
     }
 
-    /// Whether the time of the log is far ahead of the clocks.
+    /// Whether log time is far ahead of the clocks.
     pub(crate) fn is_ahead(&self) -> bool {
-        let Readings { clock, log, .. } = self.readings();
-        ClockOffset::between(clock, log).is_large()
+        let Readings { cluster, log, .. } = self.readings();
+        ClockOffset::between(cluster, log).is_large()
     }
 
-    /// How far this machine's clock is from the time of the log.
+    /// How far this machine's clock is from log time.
     pub(crate) fn offset(&self) -> ClockOffset {
         self.readings().offset()
     }
@@ -101,13 +101,17 @@ impl LogClock {
         Some(ClockOffset::between(started.plus(monotonic()), log))
     }
 
-    /// Decodes another node's answer, and notes the time that [`with_time`] may have added.
-    pub(crate) fn decode<T: DeserializeOwned>(&self, node: NodeId, answer: &[u8]) -> Result<T, CodecError> {
-        let (answer, rest) = decode_first(answer)?;
+    /// Decodes another node's response, and notes the time that [`with_time`] may have added.
+    pub(crate) fn decode_and_record_time<T: DeserializeOwned>(
+        &self,
+        node: NodeId,
+        response: &[u8],
+    ) -> Result<T, CodecError> {
+        let (response, rest) = decode_first(response)?;
         if let Ok(time) = decode::<Timestamp>(rest) {
             self.clocks.lock().expect(LOCK).others.insert(node, time.minus(monotonic()));
         }
-        Ok(answer)
+        Ok(response)
     }
 
     /// Forgets the clocks of nodes that have left.
@@ -123,8 +127,8 @@ impl LogClock {
         let had_warned = std::mem::replace(&mut clocks.has_warned, offset.is_large());
         drop(clocks);
         match (had_warned, offset.is_large()) {
-            (false, true) => warn!("this machine's clock is {offset}, by which messages are dated and expire"),
-            (true, false) => info!("this machine's clock agrees with the time of the log again"),
+            (false, true) => warn!("this machine's clock is {offset}, which is used for message timestamps and expiry"),
+            (true, false) => info!("this machine's clock is back in sync with the cluster"),
             (false, false) | (true, true) => {}
         }
         readings
@@ -133,9 +137,9 @@ impl LogClock {
 
 const LOCK: &str = "nothing panics under this lock";
 
-/// Encodes an answer to another node, with the time of this machine's clock. Older versions ignore that.
-pub(crate) fn with_time(answer: &impl Serialize) -> Bytes {
-    encode(&(answer, Timestamp::now()))
+/// Encodes a response to another node, with the time of this machine's clock. Older versions ignore that.
+pub(crate) fn with_time(response: &impl Serialize) -> Bytes {
+    encode(&(response, Timestamp::now()))
 }
 
 /// The monotonic clock: the time since this machine was started, including sleep.
@@ -157,21 +161,21 @@ impl Clocks {
             self.own = boot_time;
             self.jumped = None;
         }
-        let clock = self.trusted().plus(now);
-        let log = if clock < log { self.slewed_time(log, now) } else { clock };
-        Readings { wall, clock, log }
+        let cluster = self.trusted().plus(now);
+        let log = if cluster < log { self.slewed_time(log, now) } else { cluster };
+        Readings { wall, cluster, log }
     }
 
     /// This machine's clock, unless it is far from the median.
     fn trusted(&self) -> Timestamp {
         let mut all: Vec<Timestamp> = self.others.values().copied().chain([self.own]).collect();
         all.sort_unstable();
-        // The earlier one of two, since the log's time can't go back.
+        // The earlier one of two, since log time can't go back.
         let median = all.get((all.len() - 1) / 2).copied().unwrap_or(self.own);
         if distance(self.own, median) > ClockOffset::TOLERANCE { median } else { self.own }
     }
 
-    /// The time of a log that is ahead.
+    /// Log time while it is ahead of the clocks, and so advances more slowly.
     fn slewed_time(&mut self, log: Timestamp, now: Duration) -> Timestamp {
         let time = self.ahead.map(|(time, then)| time.plus(slowed(now.saturating_sub(then))));
         time.filter(|time| *time >= log).unwrap_or_else(|| {
@@ -188,16 +192,16 @@ impl Readings {
 
     fn to_log_time(self, time: Timestamp) -> Timestamp {
         let left = time.since(self.wall);
-        self.log.plus(slowed(left)).max(self.clock.plus(left))
+        self.log.plus(slowed(left)).max(self.cluster.plus(left))
     }
 
     fn to_wall_time(self, time: Timestamp) -> Timestamp {
-        let left = (time.since(self.log) * 10 / 9).min(time.since(self.clock));
+        let left = (time.since(self.log) * 10 / 9).min(time.since(self.cluster));
         self.wall.plus(left)
     }
 }
 
-/// How far the time of a log that is ahead advances in this time.
+/// Scales elapsed time to the slewed rate, 90%.
 fn slowed(time: Duration) -> Duration {
     time * 9 / 10
 }
@@ -336,8 +340,8 @@ mod tests {
     }
 
     #[test]
-    fn an_older_version_ignores_the_time_after_an_answer() {
-        let answer = (7_u64, "an answer".to_owned());
-        assert_eq!(decode::<(u64, String)>(&with_time(&answer)).expect("an answer"), answer);
+    fn an_older_version_ignores_the_time_after_a_response() {
+        let response = (7_u64, "a response".to_owned());
+        assert_eq!(decode::<(u64, String)>(&with_time(&response)).expect("a response"), response);
     }
 }

@@ -21,7 +21,7 @@ use crate::domain::NodeId;
 use crate::rpc::Channel;
 use crate::state::{Command, Reply};
 
-/// More voters make every publish wait for more disks; readers scale with learners.
+/// More voters make every publish wait for more disks; add learners to scale reads.
 pub const VOTERS_MAX: usize = 5;
 
 /// Maximum lag, in entries, at which a learner is promoted to voter. It closes such a gap quickly.
@@ -30,7 +30,7 @@ pub(super) const CAUGHT_UP_ENTRIES: u64 = 64;
 /// How often the leader checks whether a learner has caught up.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Timeout for a node to answer at its former address. Connecting takes several round trips.
+/// Timeout for a node to respond at its former address. Connecting takes several round trips.
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The outcome of a change of the membership.
@@ -51,7 +51,8 @@ impl Consensus {
 
     /// Allocates a never-used id for an empty node that wants to join.
     pub(crate) async fn join(&self) -> JoinReply {
-        match self.propose(vec![Command::AllotNode.encode()]).await {
+        let allocate_id = Command::AllotNode.encode();
+        match self.propose(vec![allocate_id]).await {
             Ok(proposed) => match proposed.outcomes.first() {
                 Some(Ok(Reply::NodeAllotted(node))) => {
                     info!(node = node.get(), "allocated a node id");
@@ -72,8 +73,8 @@ impl Consensus {
         (node != self.inner.node).then(|| self.inner.peers.address(node).unwrap_or(member.peer))
     }
 
-    /// Records the addresses of a node; one that isn't a member yet becomes a learner. A former member is told that it
-    /// was removed.
+    /// Records the addresses of a node; one that isn't a member yet becomes a learner. A former member is told to stop
+    /// ([`Expelled`]).
     ///
     /// Only the leader changes the membership. Without one, each node records the new address locally: all of them may
     /// have moved, and a leader needs their votes.
@@ -82,20 +83,20 @@ impl Consensus {
         if self.was_removed(node) {
             return AnnounceReply::Expelled(Expelled::Removed);
         }
-        let leads = self.is_leader();
-        if !leads && self.has_leader_contact() {
+        let is_leader = self.is_leader();
+        if !is_leader && self.has_leader_contact() {
             return AnnounceReply::NotLeader { leader: self.other_leader() };
         }
         let (members, peers) = (self.members(), &self.inner.peers);
         let known = members.get_node(&node);
         if let Some(known) = known {
             let before = peers.address(node).unwrap_or_else(|| known.peer.clone());
-            if let Some(expelled) = find_duplicate(peers, node, &before, &member.peer).await {
-                return AnnounceReply::Expelled(expelled);
+            if let Some(duplicate) = find_duplicate(peers, node, &before, &member.peer).await {
+                return AnnounceReply::Expelled(duplicate);
             }
             peers.moved(node, &member.peer);
         }
-        if !leads {
+        if !is_leader {
             return AnnounceReply::NotLeader { leader: None };
         }
         let change = match known {
@@ -117,8 +118,8 @@ impl Consensus {
         }
     }
 
-    /// Keeps the addresses of the members up to date. While this node leads, it also makes learners that have caught up
-    /// voters, and completes a change that the previous leader began.
+    /// Keeps the addresses of the members up to date. While this node is the leader, it also makes learners that have
+    /// caught up voters, and completes a change that the previous leader began.
     pub(super) async fn manage_membership(self) {
         let metrics = self.inner.raft.metrics();
         let mut checks = interval(CHECK_INTERVAL);
@@ -179,15 +180,15 @@ pub(super) fn members(raft: &Raft) -> Membership {
     raft.metrics().borrow_watched().membership_config.membership().clone()
 }
 
-/// Probes a node's former address. Returns [`Expelled::Doubled`] if a duplicate process still runs there under its id.
+/// Probes a node's former address. If another process still runs there, returns the error for a duplicate node id.
 pub(super) async fn find_duplicate(peers: &Peers, node: NodeId, before: &str, now: &str) -> Option<Expelled> {
     if before == now {
         return None;
     }
     let before = peers.connect(before, Some(node), Channel::Status);
-    let answer = before.call(kind::IDENTIFY, Bytes::new(), IDENTIFY_TIMEOUT).await.ok()?;
+    let response = before.call(kind::IDENTIFY, Bytes::new(), IDENTIFY_TIMEOUT).await.ok()?;
     // It is the same process if both addresses lead to it.
-    let peer: String = super::wire::decode(&answer).ok()?;
+    let peer: String = super::wire::decode(&response).ok()?;
     (peer != now).then_some(Expelled::Doubled { address: peer })
 }
 
@@ -198,7 +199,7 @@ fn seems_to_replace(members: &Membership, node: NodeId, now: &ClusterNode) -> bo
         && members.nodes().any(|(other, member)| *other != node && member.peer == now.peer)
 }
 
-/// The next change to make, if this node leads and no other change is in progress.
+/// The next change to make, if this node is the leader and no other change is in progress.
 pub(super) fn next_change(metrics: &Metrics) -> Option<(String, ChangeMembers<NodeId, ClusterNode>)> {
     let replication = metrics.replication.as_ref()?;
     let last = metrics.last_log_index?;
@@ -267,8 +268,8 @@ mod tests {
         voters: [BTreeSet<NodeId>; C],
         nodes: [(u64, &str, u64); N],
     ) -> Option<ChangeMembers<NodeId, ClusterNode>> {
-        // The address "reader" stands for a permanent learner, which only an operator promotes.
-        let member = |peer: &str| ClusterNode::new(peer.to_owned(), String::new(), peer == "reader");
+        // The address "permanent" stands for a permanent learner, which only an operator promotes.
+        let member = |peer: &str| ClusterNode::new(peer.to_owned(), String::new(), peer == "permanent");
         let members = nodes.map(|(node, peer, _)| (NodeId::new(node), member(peer)));
         let membership = Membership::new(voters.into(), BTreeMap::from(members)).expect("valid");
         let stored = Arc::new(StoredMembership::new(Some(log_id(1)), membership));
@@ -291,7 +292,7 @@ mod tests {
 
     #[test]
     fn a_node_that_joined_as_a_learner_waits_for_an_operator() {
-        assert_eq!(next([ids([1])], [(1, "a", 1_000), (2, "reader", 1_000)]), None);
+        assert_eq!(next([ids([1])], [(1, "a", 1_000), (2, "permanent", 1_000)]), None);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Consensus: one order of entries, on the disks of a majority before any client sees them.
+//! Consensus: totally orders log entries, and persists them on a majority before any client sees them.
 //!
 //! The only module that uses openraft. It connects the log and the store ([`storage`](crate::storage)), the state machine
 //! ([`state`](crate::state)) and the broker, and gives the layer above a small API: propose commands, read the
@@ -72,7 +72,9 @@ pub(crate) use self::log_clock::LogClock;
 use self::log_storage::LogStorage;
 pub use self::membership::VOTERS_MAX;
 use self::network::Network;
-pub use self::new_cluster::{BackupSummary, NewCluster, NewClusterError, force_new_cluster, inspect_backup, restore};
+pub use self::new_cluster::{
+    BackupSummary, NewClusterError, RecoveryPoint, force_new_cluster, inspect_backup, restore,
+};
 pub use self::options::{Options, Timing};
 pub use self::peers::Peers;
 use self::piggyback::Piggyback;
@@ -99,9 +101,9 @@ use crate::storage::{Log, LogFailure, LogMetrics};
 pub enum StartError {
     #[error("the directory for snapshots could not be prepared")]
     Exports(#[source] std::io::Error),
-    #[error("the timing of elections: {0}")]
+    #[error("invalid election timing: {0}")]
     Timing(String),
-    /// Another process runs as this node.
+    /// This node must stop: another process is running with its id.
     #[error(transparent)]
     Expelled(Expelled),
     #[error("consensus could not be started from what is on disk: {0}")]
@@ -157,7 +159,7 @@ struct Inner {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
     Leader,
-    /// A voter that doesn't lead.
+    /// A voter that is not the leader.
     Follower,
     /// Has all the data, but no vote.
     Learner,
@@ -192,8 +194,8 @@ impl Consensus {
             incoming_dir,
         } = options;
         let config = options::config(cluster, timing).map_err(|error| StartError::Timing(error.to_string()))?;
-        let Recovered { log, store, machine, stored } = recovered;
-        let replica = Replica::new(machine, stored, store);
+        let Recovered { log, store, machine, checkpoint_meta } = recovered;
+        let replica = Replica::new(machine, checkpoint_meta, store);
         let exports = SnapshotExports::open(export_dir).map_err(StartError::Exports)?;
         let clock = LogClock::new(replica.clone());
         let piggyback = Piggyback::default();
@@ -212,10 +214,10 @@ impl Consensus {
             .map_err(|error| StartError::Storage(error.to_string()))?;
         let before = membership::members(&raft).get_node(&node).cloned();
         if let Some(before) = before
-            && let Some(expelled) = membership::find_duplicate(&peers, node, &before.peer, &own_address).await
+            && let Some(duplicate) = membership::find_duplicate(&peers, node, &before.peer, &own_address).await
         {
             let _ = raft.shutdown().await;
-            return Err(StartError::Expelled(expelled));
+            return Err(StartError::Expelled(duplicate));
         }
         raft.runtime_config().elect(true);
         let now = clock.clone();
@@ -283,7 +285,7 @@ impl Consensus {
         &self.inner.replica
     }
 
-    /// The clock that timestamps log entries while this node leads.
+    /// The clock that timestamps log entries while this node is the leader.
     #[must_use]
     pub(crate) fn clock(&self) -> &LogClock {
         &self.inner.clock
@@ -322,7 +324,7 @@ impl Consensus {
         &self.inner.peers
     }
 
-    /// Every member with its role. No member is the leader while this node [hears from no leader](Self::has_leader_contact).
+    /// Every member with its role. None is the leader unless this node is [in contact with it](Self::has_leader_contact).
     #[must_use]
     pub fn members_with_roles(&self) -> Vec<(NodeId, ClusterNode, Role)> {
         let metrics = self.inner.raft.metrics();
@@ -345,7 +347,7 @@ impl Consensus {
         self.wait(|now| now.stopped || (now.committed.is_some() && now.committed >= on_disk.min(now.last))).await;
     }
 
-    /// The applied index for a linearizable read, if a majority confirms that this node leads.
+    /// The applied index for a linearizable read, if a majority confirms that this node is the leader.
     pub async fn read_index(&self) -> Option<Progress> {
         let confirmed = self.inner.raft.ensure_linearizable(openraft::ReadPolicy::ReadIndex);
         TypeConfig::timeout(MAJORITY_TIMEOUT, confirmed).await.ok()?.ok()?;
@@ -381,7 +383,7 @@ impl Consensus {
     /// the node stops if its store can't be written.
     async fn checkpoint(&self, min_id: Option<LogId>) {
         let Inner { raft, replica, .. } = &*self.inner;
-        if replica.stored().applied < min_id {
+        if replica.last_checkpoint().applied < min_id {
             let _ = raft.trigger().snapshot().await;
             let _ = raft.wait(Some(CHECKPOINT_TIMEOUT)).metrics(|now| now.snapshot >= min_id, "a checkpoint").await;
         }
@@ -410,11 +412,11 @@ pub type Member = ClusterNode;
 pub type Order = AdminCommand;
 #[deprecated(note = "renamed to `AdminCommandRefused`")]
 pub type OrderRefused = AdminCommandRefused;
-#[deprecated(note = "renamed to `NewCluster`")]
-pub type Refounded = NewCluster;
+#[deprecated(note = "renamed to `RecoveryPoint`")]
+pub type Refounded = RecoveryPoint;
 #[deprecated(note = "renamed to `NewClusterError`")]
 pub type RefoundError = NewClusterError;
-#[deprecated(note = "a detail of batching")]
+#[deprecated(note = "an internal detail of batching: waits for more requests to coalesce")]
 pub use self::batcher::coalesce as until_no_more_come;
 #[deprecated(note = "renamed to `force_new_cluster`")]
 pub use self::new_cluster::force_new_cluster as force_alone;

@@ -1,7 +1,7 @@
-//! openraft's network, implemented by [`rpc`](crate::rpc): appends, heartbeats with votes, and snapshots have their own
-//! connections, so that none delays another.
+//! openraft's network, implemented by [`rpc`](crate::rpc): one connection each for appends, control traffic (heartbeats
+//! and votes) and snapshots, so that none delays another.
 //!
-//! openraft's timeouts use [its own scaled clock](super::runtime); those of this module use real time.
+//! openraft's timeouts are [scaled up on a slow network](super::runtime); those of this module use real time.
 
 use std::future::Future;
 use std::time::Duration;
@@ -24,7 +24,7 @@ use super::log_clock::LogClock;
 use super::peers::Peers;
 use super::piggyback::Piggyback;
 use super::replica::Replica;
-use super::runtime::real_time;
+use super::runtime::scale_timeout;
 use super::snapshot::{SnapshotError, SnapshotExports};
 use super::state_machine::{Snapshot, SnapshotData};
 use super::types::{ClusterNode, LogId, TypeConfig, Vote};
@@ -32,8 +32,8 @@ use super::wire::{self, AppendReply, InstallSnapshot, kind};
 use crate::domain::NodeId;
 use crate::rpc::{CallError, Channel, Peer, Unanswered};
 
-/// Append requests to one follower that wait for an answer. The follower's disk is the bottleneck; a few hide the latency of
-/// the network.
+/// Append requests to one follower that wait for a response. The follower's disk is the bottleneck; a few hide the
+/// latency of the network.
 const APPENDS_IN_FLIGHT: usize = 16;
 
 /// Timeout of one append, which the follower flushes. Any healthy disk is much faster: a slower follower counts as
@@ -53,8 +53,9 @@ type RpcError = RPCError<TypeConfig>;
 #[derive(Clone, Debug)]
 pub(super) struct Network {
     pub(super) peers: Peers,
+    /// This node's state machine and store, from which snapshots are exported.
     pub(super) replica: Replica,
-    /// Timestamps log entries. It learns the other nodes' time from their answers.
+    /// Timestamps log entries. It learns the other nodes' time from their responses.
     pub(super) clock: LogClock,
     /// Lets the commit index travel with the next entry.
     pub(super) piggyback: Piggyback,
@@ -68,8 +69,8 @@ pub(super) struct Network {
 pub(super) struct Connection {
     network: Network,
     target: NodeId,
-    /// The node's address when openraft made this connection. openraft keeps the connection while this node leads, even if
-    /// the address changes.
+    /// The node's address when openraft made this connection. openraft keeps the connection while this node is the
+    /// leader, even if the address changes.
     address: String,
     channel: Channel,
 }
@@ -118,7 +119,7 @@ impl Connection {
     ) -> Result<T, RpcError> {
         let reply =
             self.peer().call(kind, request, timeout).await.map_err(|error| self.error(&error, action, timeout))?;
-        self.network.clock.decode(self.target, &reply).map_err(|error| NetworkError::new(&error).into())
+        self.network.clock.decode_and_record_time(self.target, &reply).map_err(|error| NetworkError::new(&error).into())
     }
 
     fn error(&self, error: &CallError, action: RPCTypes, timeout: Duration) -> RpcError {
@@ -199,7 +200,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
         let request = wire::encode_append(self.network.peers.next_session(), &request);
         let reply: AppendReply =
-            self.call(kind::APPEND, request, real_time(option.soft_ttl()), RPCTypes::AppendEntries).await?;
+            self.call(kind::APPEND, request, scale_timeout(option.soft_ttl()), RPCTypes::AppendEntries).await?;
         Ok(match reply {
             Ok(matching) if matching == last => AppendEntriesResponse::Success,
             Ok(matching) => AppendEntriesResponse::PartialSuccess(matching),
@@ -219,7 +220,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         let session = self.network.peers.next_session();
         let (this, peer) = (&*self, self.peer());
         let replies = this.network.piggyback.filter(input, |request| request.entries.is_empty())
-            // Queued one after another, so that they arrive in order; the answers are awaited concurrently.
+            // Queued one after another, so that they arrive in order; the responses are awaited concurrently.
             .then(move |request| {
                 let peer = peer.clone();
                 async move { peer.send(kind::APPEND, this.encode_missing(session, request).await, APPEND_TIMEOUT).await }
@@ -238,7 +239,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        self.control().call(kind::VOTE, wire::encode(&request), real_time(option.soft_ttl()), RPCTypes::Vote).await
+        self.control().call(kind::VOTE, wire::encode(&request), scale_timeout(option.soft_ttl()), RPCTypes::Vote).await
     }
 
     async fn pre_vote(
@@ -246,7 +247,9 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        self.control().call(kind::PRE_VOTE, wire::encode(&request), real_time(option.soft_ttl()), RPCTypes::Vote).await
+        self.control()
+            .call(kind::PRE_VOTE, wire::encode(&request), scale_timeout(option.soft_ttl()), RPCTypes::Vote)
+            .await
     }
 
     async fn full_snapshot(
@@ -268,7 +271,12 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RpcError> {
         self.control()
-            .call(kind::TRANSFER_LEADER, wire::encode(&request), real_time(option.soft_ttl()), RPCTypes::TransferLeader)
+            .call(
+                kind::TRANSFER_LEADER,
+                wire::encode(&request),
+                scale_timeout(option.soft_ttl()),
+                RPCTypes::TransferLeader,
+            )
             .await
     }
 }
@@ -309,8 +317,8 @@ mod tests {
         let request = VoteRequest::new(Vote::new(1, NodeId::new(1)), None);
         tokio::spawn(async move { client.vote(request, RPCOption::new(Duration::from_secs(10))).await });
         let (stream, _) = listener.accept().await.expect("a caller");
-        let mut called = rpc::Connection::accept(&other, stream, |_| None).await.expect("a node");
-        assert_eq!(called.next_request().await.map(|request| request.kind), Some(kind::VOTE));
-        assert_eq!(called.hello().channel(), Channel::Control);
+        let mut accepted = rpc::Connection::accept(&other, stream, |_| None).await.expect("a node");
+        assert_eq!(accepted.next_request().await.map(|request| request.kind), Some(kind::VOTE));
+        assert_eq!(accepted.hello().channel(), Channel::Control);
     }
 }

@@ -3,7 +3,7 @@
 //! Either way, an entry is appended to a node's log that makes it the only member, in a later term than any before. The
 //! node then starts as usual, elects itself, and commits everything in its log, including entries that may not have
 //! reached a majority: they may have been acknowledged. The caller gives the new cluster another id, so that nodes of
-//! the old one are refused and its cursors (SSE event ids) have a different epoch.
+//! the old one are refused and its cursors (SSE event ids) are recognized as belonging to another history.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -25,10 +25,10 @@ use crate::storage::{Log, LogError, Store, StoreError, exported_rows};
 /// No new cluster could be made.
 #[derive(Debug, Error)]
 pub enum NewClusterError {
-    /// The backup or the checkpoint can't be read.
+    /// The key-value records of the backup or the checkpoint can't be read.
     #[error(transparent)]
     Rows(#[from] SnapshotError),
-    #[error("nothing was ever applied to it")]
+    #[error("it contains no applied entries")]
     Empty,
     #[error("the checkpoint is lost or older than the log, which reaches back only to entry {first}")]
     Hole { first: LogIndex },
@@ -38,7 +38,7 @@ pub enum NewClusterError {
     #[error(transparent)]
     Log(#[from] LogError),
     /// The log could not be written, or is of another version.
-    #[error("the log")]
+    #[error("can't read or write the log")]
     Io(#[from] io::Error),
 }
 
@@ -53,7 +53,7 @@ impl From<StoreError> for NewClusterError {
 pub struct BackupSummary {
     /// The last applied entry.
     pub entry: LogIndex,
-    /// The cluster-wide position of the newest message.
+    /// The cluster-wide sequence number of the newest message.
     pub position: Position,
     /// The timestamp of the last applied entry.
     pub time: Timestamp,
@@ -77,7 +77,7 @@ impl BackupSummary {
 
 /// The point in the old cluster's log from which a new cluster continues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct NewCluster {
+pub struct RecoveryPoint {
     /// The last entry.
     pub entry: LogIndex,
     /// The timestamp of that entry.
@@ -93,9 +93,9 @@ pub fn inspect_backup(backup: &Path) -> Result<BackupSummary, NewClusterError> {
 }
 
 fn read(backup: &Path) -> Result<(Machine, StoreMetadata, LogId), NewClusterError> {
-    let (machine, stored) = snapshot::read(exported_rows(backup)?)?;
-    let applied = stored.applied.ok_or(NewClusterError::Empty)?;
-    Ok((machine, stored, applied))
+    let (machine, checkpoint_meta) = snapshot::read(exported_rows(backup)?)?;
+    let applied = checkpoint_meta.applied.ok_or(NewClusterError::Empty)?;
+    Ok((machine, checkpoint_meta, applied))
 }
 
 /// Writes a backup to an empty log and an empty store. Returns its summary and the id of the only member, a former voter.
@@ -104,8 +104,8 @@ fn read(backup: &Path) -> Result<(Machine, StoreMetadata, LogId), NewClusterErro
 /// # Errors
 /// As [`inspect_backup`]: then nothing was written. Or the disk can't be written.
 pub fn restore(backup: &Path, log: &Log, state_dir: &Path) -> Result<(BackupSummary, NodeId), NewClusterError> {
-    let (machine, stored, applied) = read(backup)?;
-    let membership = stored.membership.membership();
+    let (machine, checkpoint_meta, applied) = read(backup)?;
+    let membership = checkpoint_meta.membership.membership();
     let node = membership.voter_ids().min().ok_or(NewClusterError::Empty)?;
     Store::open(state_dir)?.import(backup)?;
     write_and_flush(|done| log.purge(LogIndex::new(applied.index), codec::encode(&applied), done))?;
@@ -123,15 +123,15 @@ pub fn force_new_cluster(
     state_dir: &Path,
     node: NodeId,
     before_write: impl FnOnce() -> io::Result<()>,
-) -> Result<Option<NewCluster>, NewClusterError> {
-    let (machine, stored) = snapshot::load(&Store::open(state_dir)?)?;
+) -> Result<Option<RecoveryPoint>, NewClusterError> {
+    let (machine, checkpoint_meta) = snapshot::load(&Store::open(state_dir)?)?;
     let purged: Option<LogId> =
         log.state().purged.map(|(_, bytes)| codec::decode(&bytes)).transpose().map_err(io_error)?;
-    if stored.applied < purged {
+    if checkpoint_meta.applied < purged {
         return Err(NewClusterError::Hole { first: log.state().first });
     }
-    let mut last = stored.applied.max(purged);
-    let mut membership = stored.membership.membership().clone();
+    let mut last = checkpoint_meta.applied.max(purged);
+    let mut membership = checkpoint_meta.membership.membership().clone();
     let mut time = machine.time();
     let mut next = log.state().first;
     while let Some((index, bytes)) = log.read(next, next.next(), None)?.into_iter().next() {
@@ -155,7 +155,7 @@ pub fn force_new_cluster(
     }
     before_write()?;
     append_sole_member(log, last, &membership, node)?;
-    Ok(Some(NewCluster { entry: LogIndex::new(last.index), time }))
+    Ok(Some(RecoveryPoint { entry: LogIndex::new(last.index), time }))
 }
 
 /// Appends an entry that makes `node` the only member to a log that ends with `last`.

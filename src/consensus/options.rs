@@ -45,9 +45,9 @@ pub struct Options {
     pub member: ClusterNode,
     pub peers: Peers,
     pub timing: Timing,
-    /// How long idempotency keys are remembered, if this node leads.
+    /// The deduplication window: how long idempotency keys are remembered, if this node is the leader.
     pub key_window: DedupWindow,
-    /// Size limits of the replicated state, if this node leads.
+    /// Size limits of the replicated state, if this node is the leader.
     pub quotas: Quotas,
     pub checkpoint: CheckpointOptions,
     /// Directory of the snapshots that other nodes fetch. Emptied at startup.

@@ -81,7 +81,7 @@ mod tests {
     const ENTRY: &str = "entry";
     const COMMIT: &str = "commit";
 
-    /// What is sent of appends that arise at these milliseconds, and when.
+    /// Feeds in appends at the given times, in milliseconds. Returns those that are sent, and when.
     async fn sent(piggyback: &Piggyback, appends: &[(u64, &'static str)]) -> Vec<(u64, &'static str)> {
         let start = Instant::now();
         let appends = stream::iter(appends).then(|(ms, append)| async move {

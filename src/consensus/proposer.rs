@@ -39,11 +39,14 @@ impl Proposer {
         let gate = Arc::<RwLock<()>>::default();
         let task_gate = gate.clone();
         let propose = move |commands: Vec<EncodedCommand>, _| {
-            let proposal = Proposal(Entry::join(clock(), dedup_window, quotas, &commands));
+            let encoded_entry = Entry::join(clock(), dedup_window, quotas, &commands);
             let (raft, gate) = (raft.clone(), task_gate.clone());
             async move {
                 let _guard = gate.read().await;
-                raft.client_write(proposal).await.map(|written| written.data).map_err(|error| classify(&error))
+                raft.client_write(Proposal(encoded_entry))
+                    .await
+                    .map(|written| written.data)
+                    .map_err(|error| classify(&error))
             }
         };
         let (batcher, batching) = Batcher::new(ENTRIES_IN_FLIGHT, propose);

@@ -24,8 +24,8 @@ use crate::rpc::{Channel, Replier, Request};
 const SESSION_QUEUE: usize = 64;
 
 impl Consensus {
-    /// Answers one of Raft's requests. `None` if the kind isn't Raft's or the body can't be decoded.
-    pub(crate) async fn answer(&self, kind: u8, body: &Bytes) -> Option<Bytes> {
+    /// Handles one of Raft's requests. `None` if the kind isn't Raft's or the body can't be decoded.
+    pub(crate) async fn handle_request(&self, kind: u8, body: &Bytes) -> Option<Bytes> {
         let raft = &self.inner.raft;
         match kind {
             kind::APPEND => {
@@ -73,7 +73,7 @@ impl Consensus {
         let _guard = self.inner.installing.lock().await;
         let replica = &self.inner.replica;
         let snapshot = if replica.read_state(|state| state.applied) >= offer.meta.last_log_id {
-            // The answer to a successful attempt was lost. openraft won't read this snapshot.
+            // The response to a successful attempt was lost. openraft won't read this snapshot.
             SnapshotData::Store(replica.store())
         } else {
             let source = self.inner.peers.connect(&source, None, Channel::Snapshot);
@@ -129,7 +129,7 @@ impl Appends {
         let session = self.session.as_ref()?;
         session.repliers.lock().expect(LOCK).push_back(request.replier);
         if session.requests.send(append).await.is_err() {
-            // The session has ended: its pending appends get no answer.
+            // The session has ended: its pending appends get no response.
             session.repliers.lock().expect(LOCK).clear();
         }
         Some(())
@@ -181,7 +181,7 @@ mod tests {
     /// Far longer than anything here takes.
     const TEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-    /// A cluster of one node, which leads.
+    /// A cluster of one node, once it is the leader.
     async fn single_node(dir: &Path) -> Consensus {
         let peers = Peers::new(Endpoint::default());
         let incoming_dir = dir.join("incoming");
@@ -206,12 +206,12 @@ mod tests {
         let consensus = Consensus::start(options, recovered, producer, Some(initial_members), &tasks, stop)
             .await
             .expect("it starts");
-        let leads = consensus.wait(|now| now.leader == Some(NodeId::new(1)));
-        assert!(tokio::time::timeout(TEST_TIMEOUT, leads).await.expect("within 10 s"));
+        let elected = consensus.wait(|now| now.leader == Some(NodeId::new(1)));
+        assert!(tokio::time::timeout(TEST_TIMEOUT, elected).await.expect("within 10 s"));
         consensus
     }
 
-    /// The vote of another node that leads in this term.
+    /// The vote of another node that is the leader in this term.
     fn vote(term: u64) -> Vote {
         Vote::new_committed(term, NodeId::new(2))
     }
@@ -225,8 +225,9 @@ mod tests {
         let offer = SnapshotOffer { meta, bytes: 1_000_000, digest: [7; 32] };
         // No node listens there.
         let request = InstallSnapshot { vote: vote(9), offer, source: "127.0.0.1:1".to_owned() };
-        let answer = consensus.answer(kind::INSTALL_SNAPSHOT, &wire::encode(&request)).await.expect("an answer");
-        assert_eq!(wire::decode::<Result<Vote, String>>(&answer).expect("readable"), Ok(vote(9)));
+        let response =
+            consensus.handle_request(kind::INSTALL_SNAPSHOT, &wire::encode(&request)).await.expect("a response");
+        assert_eq!(wire::decode::<Result<Vote, String>>(&response).expect("readable"), Ok(vote(9)));
     }
 
     #[tokio::test]
@@ -236,8 +237,9 @@ mod tests {
         let append = async |term: u64| {
             let (entries, prev_log_id, leader_commit) = (Vec::new(), None, None);
             let request = AppendEntriesRequest { vote: vote(term), prev_log_id, entries, leader_commit };
-            let answer = consensus.answer(kind::APPEND, &wire::encode_append(1, &request)).await.expect("an answer");
-            wire::decode::<AppendReply>(&answer).expect("readable").is_ok()
+            let response =
+                consensus.handle_request(kind::APPEND, &wire::encode_append(1, &request)).await.expect("a response");
+            wire::decode::<AppendReply>(&response).expect("readable").is_ok()
         };
         let last_append = || *consensus.inner.last_append.lock().expect(LOCK);
         let before = last_append();
@@ -251,13 +253,13 @@ mod tests {
     async fn proposals_wait_while_a_successor_catches_up() {
         let dir = tempfile::tempdir().expect("a directory");
         let consensus = single_node(dir.path()).await;
-        // A tick only advances the log's time.
+        // Any command will do: a tick only expires old data.
         let mut propose = Box::pin(consensus.propose(vec![Command::Tick.encode()]));
         let paused = consensus.inner.proposer.pause().await;
         let applied = consensus.leadership().last;
         assert!(poll!(&mut propose).is_pending());
         drop(paused);
-        tokio::time::timeout(TEST_TIMEOUT, propose).await.expect("within 10 s").expect("it leads");
+        tokio::time::timeout(TEST_TIMEOUT, propose).await.expect("within 10 s").expect("it is the leader");
         assert!(consensus.leadership().last > applied);
     }
 }

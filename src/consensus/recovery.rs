@@ -27,7 +27,7 @@ pub struct Recovered {
     pub(super) log: Log,
     pub(super) store: Store,
     pub(super) machine: Machine,
-    pub(super) stored: StoreMetadata,
+    pub(super) checkpoint_meta: StoreMetadata,
 }
 
 /// The state could not be recovered. No acknowledged data was discarded.
@@ -41,7 +41,7 @@ pub enum RecoveryError {
     Lost { dir: PathBuf, why: String, first: LogIndex },
     /// The log is lost, and with it the node's vote: it could vote twice.
     #[error(
-        "the log is empty, but {} holds a checkpoint of what was in it: restore the log from a copy of the same moment, \
+        "the log is empty, but {} holds a checkpoint: restore the log from the matching backup, \
          or start the node with an empty data directory, so that it joins under a new id", dir.display()
     )]
     LogMissing { dir: PathBuf },
@@ -79,14 +79,14 @@ pub async fn recover(
         None => None,
     };
     let dir = state_dir.to_owned();
-    // It reads every row.
+    // It reads every row (key-value record) of the store.
     let opened = tokio::task::spawn_blocking(move || open(&dir)).await.expect("opening never panics");
     let (store, why) = match opened {
         Ok((_, _, StoreMetadata { applied: Some(_), .. })) if log.state().is_blank() => {
             return Err(RecoveryError::LogMissing { dir: state_dir.to_owned() });
         }
-        Ok((store, machine, stored)) if stored.applied >= purged => {
-            return Ok(Recovered { log, store, machine, stored });
+        Ok((store, machine, checkpoint_meta)) if checkpoint_meta.applied >= purged => {
+            return Ok(Recovered { log, store, machine, checkpoint_meta });
         }
         Ok((store, _, StoreMetadata { applied: None, .. })) => (store, "it is missing".to_owned()),
         Ok((store, ..)) => (store, "it is older than the log".to_owned()),
@@ -100,15 +100,15 @@ pub async fn recover(
     };
     if purged.is_none() {
         warn!(error = why, "the checkpoint is lost; replaying the whole log");
-        return Ok(Recovered { log, store, machine: Machine::new(), stored: StoreMetadata::default() });
+        return Ok(Recovered { log, store, machine: Machine::new(), checkpoint_meta: StoreMetadata::default() });
     }
     warn!(error = why, "the checkpoint is lost; asking the other nodes for a snapshot");
     for _ in 0..REPAIR_ROUNDS {
         for address in addresses {
             match repair_from_peer(&store, peers, address, incoming_dir, purged).await {
-                Ok((store, machine, stored)) => {
+                Ok((store, machine, checkpoint_meta)) => {
                     info!(peer = address, "restored the checkpoint from another node's snapshot");
-                    return Ok(Recovered { log, store, machine, stored });
+                    return Ok(Recovered { log, store, machine, checkpoint_meta });
                 }
                 Err(error) => warn!(
                     peer = address,
@@ -123,8 +123,8 @@ pub async fn recover(
 
 fn open(dir: &Path) -> Result<(Store, Machine, StoreMetadata), SnapshotError> {
     let store = Store::open(dir)?;
-    let (machine, stored) = snapshot::load(&store)?;
-    Ok((store, machine, stored))
+    let (machine, checkpoint_meta) = snapshot::load(&store)?;
+    Ok((store, machine, checkpoint_meta))
 }
 
 /// Moves a damaged store aside, where an operator can examine it.

@@ -43,7 +43,7 @@ struct Inner {
     state: RwLock<State>,
     /// Replaced when a snapshot is installed.
     store: RwLock<Store>,
-    stored: RwLock<StoreMetadata>,
+    last_checkpoint: RwLock<StoreMetadata>,
     /// Why the store can't be written, if it can't.
     failure: OnceLock<CheckpointError>,
     disk_space: DiskSpace,
@@ -70,23 +70,23 @@ pub(super) struct StoreMetadata {
     /// The last entry that the store holds.
     pub(super) applied: Option<LogId>,
     pub(super) membership: StoredMembership,
-    /// The former members. They can never rejoin: what they acknowledged no longer counts, and together with an outdated list
-    /// of members they could form an old majority.
+    /// The former members. They can never rejoin: what they acknowledged no longer counts, and they could form a quorum
+    /// under a stale membership.
     pub(super) departed: BTreeSet<NodeId>,
 }
 
 impl Replica {
-    pub(super) fn new(machine: Machine, stored: StoreMetadata, store: Store) -> Self {
+    pub(super) fn new(machine: Machine, checkpoint_meta: StoreMetadata, store: Store) -> Self {
         let progress = watch::Sender::new(Progress {
-            index: stored.applied.map(|applied| LogIndex::new(applied.index)),
+            index: checkpoint_meta.applied.map(|applied| LogIndex::new(applied.index)),
             position: machine.position(),
         });
         let revocations = watch::Sender::new(machine.revocations());
-        let state = State::new(machine, &stored);
+        let state = State::new(machine, &checkpoint_meta);
         let inner = Inner {
             state: RwLock::new(state),
             store: RwLock::new(store),
-            stored: RwLock::new(stored),
+            last_checkpoint: RwLock::new(checkpoint_meta),
             failure: OnceLock::new(),
             disk_space: DiskSpace::default(),
             store_lock: Mutex::new(()),
@@ -133,12 +133,12 @@ impl Replica {
         write(&mut self.inner.state.write().expect(LOCK))
     }
 
-    pub(super) fn stored(&self) -> StoreMetadata {
-        self.inner.stored.read().expect(LOCK).clone()
+    pub(super) fn last_checkpoint(&self) -> StoreMetadata {
+        self.inner.last_checkpoint.read().expect(LOCK).clone()
     }
 
-    pub(super) fn set_stored(&self, stored: StoreMetadata) {
-        *self.inner.stored.write().expect(LOCK) = stored;
+    pub(super) fn set_last_checkpoint(&self, checkpoint_meta: StoreMetadata) {
+        *self.inner.last_checkpoint.write().expect(LOCK) = checkpoint_meta;
     }
 
     /// Why the store can't be written, if it can't.
@@ -200,12 +200,12 @@ impl Replica {
     }
 
     /// Switches to the content of an installed snapshot, within [`Self::lock_store`]. Call [`Self::publish_progress`] afterwards.
-    pub(super) fn replace(&self, machine: Machine, stored: StoreMetadata, store: Store) {
+    pub(super) fn replace(&self, machine: Machine, checkpoint_meta: StoreMetadata, store: Store) {
         self.write_state(|state| {
             *self.inner.store.write().expect(LOCK) = store;
-            *state = State::new(machine, &stored);
+            *state = State::new(machine, &checkpoint_meta);
         });
-        self.set_stored(stored);
+        self.set_last_checkpoint(checkpoint_meta);
         // The snapshot replaces all revocations; they are not diffed.
         self.announce_revocations(self.read(Machine::revocations));
     }
@@ -225,13 +225,13 @@ enum Change {
 }
 
 impl State {
-    fn new(machine: Machine, stored: &StoreMetadata) -> Self {
-        let StoreMetadata { applied, membership, departed } = stored.clone();
+    fn new(machine: Machine, checkpoint_meta: &StoreMetadata) -> Self {
+        let StoreMetadata { applied, membership, departed } = checkpoint_meta.clone();
         Self { machine, applied, membership, departed }
     }
 
     /// The metadata of a store that holds this state.
-    pub(super) fn stored(&self) -> StoreMetadata {
+    pub(super) fn metadata(&self) -> StoreMetadata {
         StoreMetadata { applied: self.applied, membership: self.membership.clone(), departed: self.departed.clone() }
     }
 

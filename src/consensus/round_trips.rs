@@ -1,4 +1,4 @@
-//! Adapts Raft's timing to the network: [its clock](super::runtime) runs slower if the other voters are far away.
+//! Adapts Raft's timing to the network: its timeouts are [scaled up](super::runtime) if the other voters are far away.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -33,9 +33,9 @@ impl RoundTrips {
     }
 }
 
-/// How many times slower the clock has to run, so that the answer to a heartbeat may take one and a half round trips before the
-/// next one is due. `current` is kept as long as it is about right.
-pub(super) fn slowdown(current: u32, round_trip: Duration, heartbeat: Duration) -> u32 {
+/// The factor by which timeouts must be scaled, so that the response to a heartbeat may take one and a half round trips
+/// before the next one is due. `current` is kept as long as it is about right.
+pub(super) fn timeout_scale_for(current: u32, round_trip: Duration, heartbeat: Duration) -> u32 {
     let needed = |round_trip: Duration| {
         let heartbeats = (round_trip * 3 / 2).as_micros().div_ceil(heartbeat.as_micros().max(1));
         u32::try_from(heartbeats).unwrap_or(u32::MAX).max(1)
@@ -44,7 +44,7 @@ pub(super) fn slowdown(current: u32, round_trip: Duration, heartbeat: Duration) 
 }
 
 impl Consensus {
-    /// Records how long another node took to answer a small request.
+    /// Records how long another node took to respond to a small request.
     pub fn record_round_trip(&self, node: NodeId, round_trip: Duration) {
         let membership = self.members();
         let (voters, timing) = (membership.voter_ids().count(), self.inner.timing);
@@ -57,16 +57,16 @@ impl Consensus {
         let mut round_trips = self.inner.round_trips.lock().expect("nothing panics under this lock");
         round_trips.record(node, round_trip);
         let Some((farthest, peer)) = round_trips.farthest(votes) else { return };
-        let before = runtime::slowdown();
-        let now = slowdown(before, farthest, timing.heartbeat);
+        let before = runtime::timeout_scale();
+        let now = timeout_scale_for(before, farthest, timing.heartbeat);
         if now != before {
-            runtime::set_slowdown(now);
+            runtime::set_timeout_scale(now);
             info!(
                 peer = peer.get(),
                 elapsed_ms = u64::try_from(farthest.as_millis()).unwrap_or(u64::MAX),
-                "the farthest voter sets the pace: a heartbeat every {} ms, and a dead leader is replaced within {} ms",
-                runtime::real_time(timing.heartbeat).as_millis(),
-                runtime::real_time(timing.election_max * 2).as_millis(),
+                "adjusted timeouts to the farthest voter: a heartbeat every {} ms, failover within {} ms",
+                runtime::scale_timeout(timing.heartbeat).as_millis(),
+                runtime::scale_timeout(timing.election_max * 2).as_millis(),
             );
         }
     }
@@ -81,16 +81,16 @@ mod tests {
     }
 
     #[test]
-    fn heartbeats_get_one_and_a_half_round_trips_for_their_answers() {
-        let slowdowns = |now, round_trips: [u64; 6]| round_trips.map(|trip| slowdown(now, ms(trip), ms(60)));
+    fn heartbeats_get_one_and_a_half_round_trips_for_their_responses() {
+        let scales = |now, round_trips: [u64; 6]| round_trips.map(|trip| timeout_scale_for(now, ms(trip), ms(60)));
         // On a local network nothing changes.
-        assert_eq!(slowdowns(1, [0, 1, 40, 41, 100, 250]), [1, 1, 1, 2, 3, 7]);
-        // Hysteresis: the clock speeds up only if somewhat longer round trips would still fit.
-        assert_eq!(slowdowns(7, [1, 32, 33, 190, 230, 300]), [1, 1, 2, 6, 7, 8]);
+        assert_eq!(scales(1, [0, 1, 40, 41, 100, 250]), [1, 1, 1, 2, 3, 7]);
+        // Hysteresis: timeouts shrink only if somewhat longer round trips would still fit.
+        assert_eq!(scales(7, [1, 32, 33, 190, 230, 300]), [1, 1, 2, 6, 7, 8]);
     }
 
     #[test]
-    fn the_farthest_node_counts_by_its_shortest_recent_answer() {
+    fn the_farthest_node_is_chosen_by_its_shortest_recent_round_trip() {
         let [near, far, learner] = [1, 2, 3].map(NodeId::new);
         let mut trips = RoundTrips::default();
         let farthest = |trips: &RoundTrips| trips.farthest(|node| node != learner);

@@ -1,6 +1,6 @@
 //! The clock by which openraft measures time. It runs slower on a slow network.
 //!
-//! openraft takes its timeouts at the start and never changes them, and none fits every network: 60 ms for the answer
+//! openraft takes its timeouts at the start and never changes them, and none fits every network: 60 ms for the response
 //! to a heartbeat are plenty between machines of one site, and never enough between two continents. So the timeouts
 //! stay, and the clock changes. While it runs seven times slower, openraft waits seven times as long for everything,
 //! and the ratios between heartbeat, response and election timeouts, which keep a leader stable, don't change.
@@ -17,14 +17,14 @@ use openraft::{AsyncRuntime, OptionalSend};
 use tokio::time::{self, Instant};
 
 /// openraft's runtime has no state of its own, so there is one clock for the whole process.
-static CLOCK: RwLock<Clock> = RwLock::new(Clock { slowdown: 1, changed: None });
+static CLOCK: RwLock<Clock> = RwLock::new(Clock { timeout_scale: 1, changed: None });
 
 const LOCK: &str = "nothing panics under this lock";
 
 #[derive(Clone, Copy, Debug)]
 struct Clock {
     /// The factor by which this clock runs slower than real time.
-    slowdown: u32,
+    timeout_scale: u32,
     /// When that changed last, and what this clock showed then.
     changed: Option<(Instant, Instant)>,
 }
@@ -32,28 +32,28 @@ struct Clock {
 impl Clock {
     /// This clock's reading at a given real time.
     fn at(&self, time: Instant) -> Instant {
-        self.changed.map_or(time, |(then, shown)| shown + time.saturating_duration_since(then) / self.slowdown)
+        self.changed.map_or(time, |(then, shown)| shown + time.saturating_duration_since(then) / self.timeout_scale)
     }
 
     /// Runs at another rate from now on.
-    fn change(&mut self, now: Instant, slowdown: u32) {
-        *self = Self { slowdown, changed: Some((now, self.at(now))) };
+    fn change(&mut self, now: Instant, timeout_scale: u32) {
+        *self = Self { timeout_scale, changed: Some((now, self.at(now))) };
     }
 }
 
 /// The factor by which this clock runs slower than real time.
-pub(super) fn slowdown() -> u32 {
-    CLOCK.read().expect(LOCK).slowdown
+pub(super) fn timeout_scale() -> u32 {
+    CLOCK.read().expect(LOCK).timeout_scale
 }
 
-/// See [`slowdown`]. At least 1.
-pub(super) fn set_slowdown(slowdown: u32) {
-    CLOCK.write().expect(LOCK).change(Instant::now(), slowdown.max(1));
+/// See [`timeout_scale`]. At least 1.
+pub(super) fn set_timeout_scale(timeout_scale: u32) {
+    CLOCK.write().expect(LOCK).change(Instant::now(), timeout_scale.max(1));
 }
 
 /// Converts a duration on this clock to real time.
-pub(super) fn real_time(duration: Duration) -> Duration {
-    duration.saturating_mul(slowdown())
+pub(super) fn scale_timeout(duration: Duration) -> Duration {
+    duration.saturating_mul(timeout_scale())
 }
 
 /// An instant on this clock.
@@ -128,7 +128,7 @@ impl AsyncRuntime for RaftRuntime {
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {
-        time::sleep(real_time(duration))
+        time::sleep(scale_timeout(duration))
     }
 
     fn sleep_until(deadline: RaftInstant) -> Self::Sleep {
@@ -136,7 +136,7 @@ impl AsyncRuntime for RaftRuntime {
     }
 
     fn timeout<R, F: Future<Output = R> + OptionalSend>(duration: Duration, future: F) -> Self::Timeout<R, F> {
-        time::timeout(real_time(duration), future)
+        time::timeout(scale_timeout(duration), future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(deadline: RaftInstant, future: F) -> Self::Timeout<R, F> {
@@ -175,7 +175,7 @@ mod tests {
     fn a_slower_clock_continues_from_where_it_was() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
-        let mut clock = Clock { slowdown: 1, changed: None };
+        let mut clock = Clock { timeout_scale: 1, changed: None };
         assert_eq!(clock.at(at(100)), at(100));
         clock.change(at(100), 5);
         assert_eq!([100, 200, 600].map(|ms| clock.at(at(ms))), [100, 120, 200].map(at));

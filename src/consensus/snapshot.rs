@@ -1,8 +1,8 @@
 //! Snapshots for nodes that need entries which are purged from the log.
 //!
-//! A snapshot is the store's rows at one checkpoint, exported to a file that never changes. The receiver reads it in chunks,
-//! at its own pace, and can resume after an interruption. The leader tells a follower to fetch it and [`install`] it; a node
-//! that has lost its store asks for one at startup.
+//! A snapshot is the store's rows (key-value records) at one checkpoint, exported to a file that never changes. The
+//! receiver reads it in chunks, at its own pace, and can resume after an interruption. The leader tells a follower to
+//! fetch it and [`install`] it; a node that has lost its store asks for one at startup.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -33,9 +33,9 @@ const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 /// A snapshot could not be fetched or installed. Retrying is safe.
 #[derive(Debug, Error)]
 pub enum SnapshotError {
-    #[error("the snapshot's source doesn't answer")]
+    #[error("the snapshot's source doesn't respond")]
     Source(#[from] CallError),
-    #[error("the snapshot's source answers in another version")]
+    #[error("the snapshot's source uses an incompatible protocol version")]
     Wire(#[from] CodecError),
     /// The source has replaced it by a newer one.
     #[error("the snapshot is gone at its source")]
@@ -49,7 +49,7 @@ pub enum SnapshotError {
     Store(#[from] StoreError),
     #[error("the snapshot was written by another version of this program")]
     Version(#[source] state::CodecError),
-    #[error("the snapshot's rows can't be read: {0}")]
+    #[error("the snapshot's records can't be read: {0}")]
     Rows(String),
     #[error("the source offers no snapshot")]
     NoOffer,
@@ -101,7 +101,7 @@ impl SnapshotExports {
         }
         // No checkpoint may change the rows between reading the metadata and the export.
         let _lock = replica.lock_store().await;
-        let meta: SnapshotMeta = replica.stored().into();
+        let meta: SnapshotMeta = replica.last_checkpoint().into();
         let last = meta.last_log_id.ok_or(SnapshotError::NoOffer)?;
         let file = self.dir.join(format!("{}.snapshot", last.index));
         let (store, path) = (replica.store(), file.clone());
@@ -189,12 +189,12 @@ pub(super) async fn install(replica: &Replica, file: PathBuf, meta: &SnapshotMet
     let _lock = replica.lock_store().await;
     let old = replica.store();
     let imported = tokio::task::spawn_blocking(move || import(&old, &file)).await.expect("an import never panics");
-    let (store, machine, stored) = imported.map_err(io::Error::other)?;
-    if SnapshotMeta::from(stored.clone()) != *meta {
-        return Err(io::Error::other("the snapshot holds another state than was offered"));
+    let (store, machine, checkpoint_meta) = imported.map_err(io::Error::other)?;
+    if SnapshotMeta::from(checkpoint_meta.clone()) != *meta {
+        return Err(io::Error::other("the snapshot does not match the offered metadata"));
     }
     info!(entry = meta.last_log_id.map(|last| last.index), "installed a snapshot");
-    replica.replace(machine, stored, store);
+    replica.replace(machine, checkpoint_meta, store);
     Ok(())
 }
 
@@ -204,8 +204,8 @@ pub(super) fn import(store: &Store, file: &Path) -> Result<(Store, Machine, Stor
     // Delete the file either way: if it is damaged, the next attempt must not resume it.
     std::fs::remove_file(file)?;
     let store = store?;
-    let (machine, stored) = load(&store)?;
-    Ok((store, machine, stored))
+    let (machine, checkpoint_meta) = load(&store)?;
+    Ok((store, machine, checkpoint_meta))
 }
 
 /// Reads the state machine and Raft's metadata from a store.
@@ -230,8 +230,8 @@ pub(super) fn read(
         RestoreError::Row { source: source @ state::CodecError::Version { .. }, .. } => SnapshotError::Version(source),
         error => SnapshotError::Rows(error.to_string()),
     })?;
-    let stored = metadata_row.map(|row| codec::decode(&row)).transpose()?.unwrap_or_default();
-    Ok((machine, stored))
+    let checkpoint_meta = metadata_row.map(|row| codec::decode(&row)).transpose()?.unwrap_or_default();
+    Ok((machine, checkpoint_meta))
 }
 
 #[cfg(test)]
@@ -268,11 +268,11 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let store = Store::open(&dir.path().join("state")).expect("an empty store");
         let applied = Some(LogId { leader_id: 1.into(), index: 7 });
-        let stored = StoreMetadata { applied, ..StoreMetadata::default() };
+        let checkpoint_meta = StoreMetadata { applied, ..StoreMetadata::default() };
         let rows = (0..100_u8).map(|number| Change::Put { key: vec![number], value: vec![number; 60_000] });
         store.commit(rows).expect("written");
         let exports = SnapshotExports::open(dir.path().join("export")).expect("an empty directory");
-        let replica = Replica::new(Machine::new(), stored, store);
+        let replica = Replica::new(Machine::new(), checkpoint_meta, store);
         let offer = exports.offer(&replica, applied).await.expect("exported");
         assert!(offer.bytes > 5 * CHUNK_BYTES as u64);
         let source = source(exports).await;

@@ -1,4 +1,4 @@
-//! openraft's state machine, implemented by [`Replica`].
+//! openraft's state machine, implemented by [`Replica`]: this node's applied state and its checkpoint store.
 
 use std::io;
 use std::path::PathBuf;
@@ -128,7 +128,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
         // openraft asks for it when a follower needs one, and then counts the entries up to this metadata as replicated.
-        let meta = self.exports.current().unwrap_or_else(|| self.replica.stored().into());
+        let meta = self.exports.current().unwrap_or_else(|| self.replica.last_checkpoint().into());
         Ok(Some(snapshot(meta, &self.replica)).filter(|snapshot| snapshot.meta.last_log_id.is_some()))
     }
 }
@@ -140,7 +140,7 @@ impl RaftSnapshotBuilder<TypeConfig> for CheckpointBuilder {
         let Self(replica) = self;
         checkpoint::take(replica).await.map_err(io::Error::other)?;
         // The last checkpoint *is* the snapshot.
-        Ok(snapshot(replica.stored().into(), replica))
+        Ok(snapshot(replica.last_checkpoint().into(), replica))
     }
 }
 
@@ -149,8 +149,8 @@ fn snapshot(meta: SnapshotMeta, replica: &Replica) -> Snapshot {
 }
 
 impl From<StoreMetadata> for SnapshotMeta {
-    fn from(stored: StoreMetadata) -> Self {
-        Self { last_log_id: stored.applied, last_membership: stored.membership }
+    fn from(checkpoint_meta: StoreMetadata) -> Self {
+        Self { last_log_id: checkpoint_meta.applied, last_membership: checkpoint_meta.membership }
     }
 }
 
@@ -223,8 +223,8 @@ mod tests {
             let topic = TopicName::parse("orders").expect("a name");
             let publish = Command::Publish { topic, messages: vec![message], create: Some(TopicSettings::default()) };
             let time = Timestamp::from_millis(self.next);
-            let entry = Entry::join(time, DedupWindow::default(), Quotas::default(), &[publish.encode()]);
-            let entry = RaftEntry::new(log_id, EntryPayload::Normal(Proposal(entry)));
+            let encoded = Entry::join(time, DedupWindow::default(), Quotas::default(), &[publish.encode()]);
+            let entry = RaftEntry::new(log_id, EntryPayload::Normal(Proposal(encoded)));
             let applied = self.machine.apply(stream::iter([Ok((entry, None))]));
             tokio::time::timeout(Duration::from_secs(10), applied).await.expect("within 10 s").expect("applied");
             log_id
@@ -238,7 +238,7 @@ mod tests {
             fixture.apply().await;
         }
         assert!(fixture.machine.replica.read(Machine::changed_bytes) <= 5 * 1_100);
-        assert!(fixture.machine.replica.stored().applied.is_some_and(|stored| stored.index > 10));
+        assert!(fixture.machine.replica.last_checkpoint().applied.is_some_and(|applied| applied.index > 10));
     }
 
     #[tokio::test]

@@ -39,7 +39,7 @@ impl fmt::Display for Proposal {
     }
 }
 
-/// The outcomes of commands that the leader has applied.
+/// The result of a proposal: the outcomes of commands that the leader has applied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Proposed {
     /// The entry that holds the commands. A node that forwarded them must apply it before it answers its own client.
@@ -52,7 +52,7 @@ pub struct Proposed {
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ProposeError {
     /// Nothing was proposed.
-    #[error("this node doesn't lead, or has lost its quorum")]
+    #[error("this node is not the leader, or has lost its quorum")]
     NotLeader,
     /// The entry was appended. It may be committed, now or later.
     #[error("leadership changed after the entry was appended")]

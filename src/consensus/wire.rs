@@ -24,11 +24,11 @@ pub(crate) mod kind {
     pub(crate) const JOIN: u8 = 9;
     pub(crate) const ANNOUNCE: u8 = 10;
     pub(crate) const STATUS: u8 = 11;
-    pub(crate) const COMMITTED: u8 = 12;
+    pub(crate) const READ_INDEX: u8 = 12;
     pub(crate) const IDENTIFY: u8 = 13;
     pub(crate) const ADMIN_COMMAND: u8 = 14;
-    pub(crate) const INSPECT: u8 = 15; // For `repl cluster verify`.
-    pub(crate) const OCCUPANCY: u8 = 16; // Counts a topic's subscribers.
+    pub(crate) const STATE_DIGEST: u8 = 15; // For `repl cluster verify`.
+    pub(crate) const SUBSCRIBER_COUNT: u8 = 16;
     pub(crate) const DISCOVER: u8 = 17;
     pub(crate) const FAILED: u8 = 18; // Reports the sender's fatal error.
 }
@@ -88,12 +88,12 @@ fn get_framed(bytes: &mut Bytes) -> Result<Bytes, CodecError> {
 /// The last flushed log id, or why the session has ended.
 pub(super) type AppendReply = StreamAppendResult<TypeConfig>;
 
-/// The answer to an empty node that wants to join.
+/// The response to an empty node that wants to join.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum JoinReply {
     /// The identity, which the node saves before anything else.
     Accepted { cluster: [u8; 16], node: NodeId },
-    /// This node doesn't lead. Contains the leader's peer address, if known.
+    /// This node is not the leader. Contains the leader's peer address, if known.
     NotLeader { leader: Option<String> },
 }
 
@@ -108,14 +108,14 @@ pub(crate) struct Announce {
 pub(crate) enum AnnounceReply {
     /// The membership has these addresses.
     Done,
-    /// This node doesn't lead. Contains the leader's peer address, if known.
+    /// This node is not the leader. Contains the leader's peer address, if known.
     NotLeader {
         leader: Option<String>,
     },
     Expelled(Expelled),
 }
 
-/// Why a node must stop.
+/// Why the cluster rejects a node, which must then stop.
 #[derive(Clone, Debug, Error, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Expelled {
     /// An operator has removed it, or another node has replaced it. Its id is never reused.

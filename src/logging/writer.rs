@@ -64,7 +64,7 @@ impl LogWriter {
                 let lost = self.lost.get();
                 if lost > reported {
                     let lines = lost - mem::replace(&mut reported, lost);
-                    warn!(lines, "lines of the log are lost, because they could not be written");
+                    warn!(lines, "dropped log lines that could not be written");
                 }
             }
         }

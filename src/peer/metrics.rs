@@ -29,7 +29,7 @@ pub(super) enum Rejection {
 impl Metrics {
     pub fn register(registry: &mut Registry) -> Self {
         let metrics = Self { rejected: Family::default() };
-        let help = "Callers at the nodes' port that were not served, by reason";
+        let help = "Rejected peer connections, by reason";
         registry.sub_registry_with_prefix("peer").register("callers_turned_away", help, metrics.rejected.clone());
         metrics
     }

@@ -1,4 +1,4 @@
-//! The peer port: answers the requests of other nodes.
+//! The peer port: handles the requests of other nodes.
 //!
 //! Dispatches the requests that [`rpc`](crate::rpc) receives: Raft's go to consensus, writes and queries to the node. It
 //! makes no decisions itself, and serves no clients: those have their own port.
@@ -38,9 +38,10 @@ const ACCEPT_RETRY_AFTER: Duration = Duration::from_millis(100);
 /// Refused callers are logged at most this often: anyone can try a thousand times a second.
 const REFUSED_LOG_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Answers other nodes while this one belongs to no cluster: they can't join it, but may bootstrap a cluster with it. Never
-/// returns.
+/// Serves other nodes while this one belongs to no cluster: they can't join it, but may bootstrap a cluster with it.
+/// Never returns.
 pub async fn serve_bootstrap(listener: &TcpListener, bootstrap: &Bootstrap, endpoint: &Endpoint) -> Infallible {
+    // Bootstrapping opens once this node is known to have no cluster.
     bootstrap.wait_until_open().await;
     let unauthenticated = Arc::new(UnauthenticatedPeers::default());
     loop {
@@ -55,7 +56,7 @@ pub async fn serve_bootstrap(listener: &TcpListener, bootstrap: &Bootstrap, endp
         let (pending, bootstrap, local) = (unauthenticated.add(), bootstrap.clone(), endpoint.clone());
         endpoint.tasks.spawn(async move {
             match pending.authenticate(Connection::accept(&local, stream, |_| None)).await {
-                Some(Ok(connection)) => answer_bootstrap_peers(connection, &bootstrap).await,
+                Some(Ok(connection)) => serve_bootstrap_peer(connection, &bootstrap).await,
                 Some(Err(error)) => {
                     debug!(peer = %address, error = &error as &dyn std::error::Error, "refused a peer connection");
                 }
@@ -65,24 +66,24 @@ pub async fn serve_bootstrap(listener: &TcpListener, bootstrap: &Bootstrap, endp
     }
 }
 
-/// Answers a caller, which may belong to no cluster either, until the connection ends.
-async fn answer_bootstrap_peers(mut connection: Connection, bootstrap: &Bootstrap) {
+/// Serves a caller, which may belong to no cluster either, until the connection ends.
+async fn serve_bootstrap_peer(mut connection: Connection, bootstrap: &Bootstrap) {
     while let Some(request) = connection.next_request().await {
-        let answer = match request.kind {
+        let response = match request.kind {
             kind::JOIN => Some(wire::encode(&JoinReply::NotLeader { leader: None })),
             kind::DISCOVER if is_authorized(&connection, &request) => wire::decode(&request.payload)
                 .ok()
-                .and_then(|ask| bootstrap.answer(&ask))
+                .and_then(|discover| bootstrap.answer(&discover))
                 .map(|found| wire::encode(&found)),
             _ => None,
         };
-        if let Some(answer) = answer {
-            let _ = request.replier.answer(answer);
+        if let Some(response) = response {
+            let _ = request.replier.answer(response);
         }
     }
 }
 
-/// Answers the requests of peers.
+/// Handles the requests of peers.
 #[derive(Clone, Debug)]
 struct Service {
     node: Node,
@@ -92,7 +93,7 @@ struct Service {
 /// Serves peers until the endpoint's `stop` is cancelled.
 pub async fn serve(listener: TcpListener, node: Node, endpoint: Endpoint, metrics: Metrics) {
     let service = Service { consensus: node.consensus().clone(), node };
-    let (unauthenticated, slots) =
+    let (unauthenticated, permits) =
         (Arc::new(UnauthenticatedPeers::default()), Arc::new(Semaphore::new(CONNECTIONS_MAX)));
     let mut last_logged: Option<Instant> = None;
     let (refused, mut refusals) = tokio::sync::mpsc::channel::<(std::net::SocketAddr, HandshakeError)>(16);
@@ -101,16 +102,16 @@ pub async fn serve(listener: TcpListener, node: Node, endpoint: Endpoint, metric
             accepted = listener.accept() => match accepted {
                 Ok((stream, address)) => {
                     let (service, endpoint, refused) = (service.clone(), endpoint.clone(), refused.clone());
-                    let (pending, slots, metrics) = (unauthenticated.add(), Arc::clone(&slots), metrics.clone());
+                    let (pending, permits, metrics) = (unauthenticated.add(), Arc::clone(&permits), metrics.clone());
                     let tasks = endpoint.tasks.clone();
                     tasks.spawn(async move {
                         let member_address = |id| service.consensus.member_address(id);
                         match pending.authenticate(Connection::accept(&endpoint, stream, member_address)).await {
-                            Some(Ok(connection)) => match slots.try_acquire_owned() {
-                                Ok(_slot) => service.serve(connection, &endpoint).await,
+                            Some(Ok(connection)) => match permits.try_acquire_owned() {
+                                Ok(_permit) => service.serve(connection, &endpoint).await,
                                 Err(_) => {
                                     metrics.rejected(Rejection::Full);
-                                    warn!(peer = %address, "too many connections of peers");
+                                    warn!(peer = %address, "too many peer connections");
                                 }
                             },
                             Some(Err(error)) => {
@@ -141,7 +142,7 @@ pub async fn serve(listener: TcpListener, node: Node, endpoint: Endpoint, metric
 }
 
 impl Service {
-    /// Answers a peer until the connection ends.
+    /// Serves a peer until the connection ends.
     async fn serve(&self, mut connection: Connection, endpoint: &Endpoint) {
         let channel = connection.hello().channel();
         debug!(peer = %connection.address(), ?channel, "peer connected");
@@ -167,16 +168,16 @@ impl Service {
             endpoint.tasks.spawn(async move {
                 let _worker = worker;
                 let Request { kind, payload, deadline, replier } = request;
-                if let Some(answer) = service.answer(channel, kind, &payload, deadline).await {
-                    // If it is too large, the caller learns that there is no answer.
-                    let _ = replier.answer(answer);
+                if let Some(response) = service.handle_request(channel, kind, &payload, deadline).await {
+                    // If it is too large, the caller learns that there is no response.
+                    let _ = replier.answer(response);
                 }
             });
         }
     }
 
     /// `None` if there is no such request on this channel, or it can't be decoded.
-    async fn answer(&self, channel: Channel, kind: u8, payload: &Bytes, deadline: Instant) -> Option<Bytes> {
+    async fn handle_request(&self, channel: Channel, kind: u8, payload: &Bytes, deadline: Instant) -> Option<Bytes> {
         match (channel, kind) {
             (Channel::Join, kind::JOIN) => Some(wire::encode(&self.consensus.join().await)),
             (Channel::Join, kind::DISCOVER) => {
@@ -185,7 +186,7 @@ impl Service {
             }
             (Channel::Join, _) => None,
             (_, kind::PROPOSE) => Some(wire::encode(&self.propose(Propose::decode(payload).ok()?, deadline).await)),
-            // A node reports its addresses.
+            // A node reports its addresses. If it is no longer a member, `Expelled` tells it to stop.
             (_, kind::ANNOUNCE) => {
                 let announce: Announce = wire::decode(payload).ok()?;
                 let (node, url) = (announce.node, announce.member.client.clone());
@@ -198,19 +199,20 @@ impl Service {
             (_, kind::ADMIN_COMMAND) => {
                 Some(wire::encode(&self.node.execute_locally(wire::decode(payload).ok()?).await))
             }
-            // Checksums of the state, for comparing replicas.
-            (_, kind::INSPECT) => {
-                let inspected = timeout_at(deadline, self.node.inspect(wire::decode(payload).ok()?)).await.ok()?;
-                Some(wire::encode(&inspected))
+            (_, kind::STATE_DIGEST) => {
+                let digests = timeout_at(deadline, self.node.inspect(wire::decode(payload).ok()?)).await.ok()?;
+                Some(wire::encode(&digests))
             }
-            (_, kind::COMMITTED) => Some(wire::encode(&self.consensus.read_index().await)),
-            (_, kind::OCCUPANCY) => Some(wire::encode(&self.node.local_stream_count(&wire::decode(payload).ok()?))),
+            (_, kind::READ_INDEX) => Some(wire::encode(&self.consensus.read_index().await)),
+            (_, kind::SUBSCRIBER_COUNT) => {
+                Some(wire::encode(&self.node.local_stream_count(&wire::decode(payload).ok()?)))
+            }
             (_, kind::STATUS) => Some(self.node.status_reply()),
             (_, kind::FAILED) => {
                 self.node.record_fault(wire::decode(payload).ok()?);
                 Some(Bytes::new())
             }
-            (_, kind) => self.consensus.answer(kind, payload).await,
+            (_, kind) => self.consensus.handle_request(kind, payload).await,
         }
     }
 

@@ -21,10 +21,10 @@ pub enum CallError {
     #[error("the peer refuses this node")]
     Refused(#[source] Refusal),
     /// The call may or may not have been executed.
-    #[error("the call was not answered; it may have been carried out")]
+    #[error("the call got no response; it may have been executed")]
     Unanswered(#[source] Unanswered),
     /// The payload is larger than [`PAYLOAD_BYTES_MAX`]. The call was not sent.
-    #[error("a payload of {bytes} bytes, the limit is {PAYLOAD_BYTES_MAX}")]
+    #[error("a payload of {bytes} bytes exceeds the limit of {PAYLOAD_BYTES_MAX}")]
     TooLarge { bytes: usize },
 }
 
@@ -47,7 +47,7 @@ pub enum NotSent {
 pub enum Unanswered {
     #[error("the connection was lost")]
     Lost(#[source] Arc<LinkError>),
-    #[error("no answer within {} ms", waited.as_millis())]
+    #[error("no response within {} ms", waited.as_millis())]
     Expired { waited: Duration },
     /// The peer received the call and dropped it.
     #[error("the peer dropped the call")]

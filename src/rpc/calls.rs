@@ -13,20 +13,20 @@ use super::call_error::CallError;
 use super::frame::Frame;
 use super::link::{Outbox, Permit};
 
-/// The outcome of a call, and the time from sending it to the answer.
-pub(super) type Answer = Result<(Bytes, Duration), CallError>;
+/// The outcome of a call, and the time from sending it to the response.
+pub(super) type CallResult = Result<(Bytes, Duration), CallError>;
 
 /// A call that is about to be queued.
 pub(super) struct Call {
     pub(super) kind: u8,
     pub(super) payload: Bytes,
     pub(super) deadline: Instant,
-    pub(super) answer: oneshot::Sender<Answer>,
+    pub(super) response: oneshot::Sender<CallResult>,
     /// Its share of the connection's limit on bytes in flight.
     pub(super) permit: Permit,
 }
 
-/// The calls of one connection: those that are queued, and those that are sent and wait for their answer.
+/// The calls of one connection: those that are queued, and those that are sent and wait for their response.
 ///
 /// A call is in exactly one of the two, or done. It leaves the queue only by being sent or by being withdrawn, under
 /// one lock, so no byte of a withdrawn call was sent.
@@ -51,7 +51,7 @@ struct Sent {
     at: Instant,
     /// Frames received before it was sent.
     received: u64,
-    answer: oneshot::Sender<Answer>,
+    response: oneshot::Sender<CallResult>,
     _permit: Permit,
 }
 
@@ -88,13 +88,13 @@ impl Calls {
         self.lock().received += 1;
     }
 
-    /// An answer was received.
-    pub(super) fn answer(&self, id: u64, answer: Result<Bytes, CallError>) {
+    /// A response was received.
+    pub(super) fn complete(&self, id: u64, response: Result<Bytes, CallError>) {
         let mut state = self.lock();
         state.received += 1;
         if let Some(sent) = state.sent.remove(&id) {
             // Fails if the caller has given up.
-            let _ = sent.answer.send(answer.map(|payload| (payload, sent.at.elapsed())));
+            let _ = sent.response.send(response.map(|payload| (payload, sent.at.elapsed())));
         }
     }
 
@@ -122,10 +122,10 @@ impl Calls {
         let mut state = self.lock();
         state.ended = true;
         for (_, call) in state.queue.drain(..) {
-            let _ = call.answer.send(Err(not_sent.clone()));
+            let _ = call.response.send(Err(not_sent.clone()));
         }
         for (_, sent) in state.sent.drain() {
-            let _ = sent.answer.send(Err(unanswered.clone()));
+            let _ = sent.response.send(Err(unanswered.clone()));
         }
     }
 
@@ -136,16 +136,16 @@ impl Calls {
         while bytes < bytes_max
             && let Some((id, call)) = state.queue.pop_front()
         {
-            if call.answer.is_closed() {
+            if call.response.is_closed() {
                 continue;
             }
-            let left_ms = call.deadline.saturating_duration_since(now).as_millis();
-            let left_ms = u32::try_from(left_ms).unwrap_or(u32::MAX);
-            let frame = Frame::Request { id, kind: call.kind, left_ms, payload: call.payload };
+            let timeout_ms = call.deadline.saturating_duration_since(now).as_millis();
+            let timeout_ms = u32::try_from(timeout_ms).unwrap_or(u32::MAX);
+            let frame = Frame::Request { id, kind: call.kind, timeout_ms, payload: call.payload };
             bytes += frame.len_bytes();
             frames.push(frame);
             let received = state.received;
-            state.sent.insert(id, Sent { at: now, received, answer: call.answer, _permit: call.permit });
+            state.sent.insert(id, Sent { at: now, received, response: call.response, _permit: call.permit });
         }
     }
 

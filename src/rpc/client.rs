@@ -15,7 +15,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::debug;
 
 use super::call_error::{CallError, ConnectError, NotSent, Unanswered};
-use super::calls::{Answer, Call, Calls, Expired};
+use super::calls::{Call, CallResult, Calls, Expired};
 use super::endpoint::{Endpoint, Target, host};
 use super::frame::{Frame, PAYLOAD_BYTES_MAX};
 use super::handshake::{self, FrameMacs, HANDSHAKE_TIMEOUT, HandshakeError};
@@ -65,16 +65,16 @@ impl Peer {
         &self.0.route.target
     }
 
-    /// Calls and waits for the answer; the same as [`Peer::send`] and [`Pending::answer`].
+    /// Calls and waits for the response; the same as [`Peer::send`] and [`Pending::answer`].
     ///
     /// # Errors
-    /// There is no answer.
+    /// There is no response.
     pub async fn call(&self, kind: u8, payload: Bytes, time_limit: Duration) -> Result<Bytes, CallError> {
         self.send(kind, payload, time_limit).await?.answer().await
     }
 
     /// Queues a call and returns as soon as [`IN_FLIGHT_BYTES_MAX`](super::IN_FLIGHT_BYTES_MAX) allows it, without waiting
-    /// for the answer.
+    /// for the response.
     ///
     /// Calls arrive in the order in which they were queued, as long as the connection holds. If it breaks, its calls
     /// fail, and later ones, on the next connection, may overtake one whose outcome is unknown.
@@ -93,8 +93,8 @@ impl Peer {
         let permit = timeout_at(deadline, self.0.in_flight.acquire(payload.len()))
             .await
             .map_err(|_| CallError::NotSent(NotSent::Expired { waited: time_limit }))?;
-        let (answer, receiver) = oneshot::channel();
-        let (calls, id) = self.0.enqueue(Call { kind, payload, deadline, answer, permit });
+        let (response, receiver) = oneshot::channel();
+        let (calls, id) = self.0.enqueue(Call { kind, payload, deadline, response, permit });
         Ok(Pending { calls, id, receiver, deadline, time_limit })
     }
 }
@@ -125,36 +125,36 @@ impl Inner {
 }
 
 /// A call that is queued or sent. The peer may execute it even after this is dropped.
-#[must_use = "a call may never be sent if its answer isn't awaited"]
+#[must_use = "a call may never be sent if its response isn't awaited"]
 pub struct Pending {
     calls: Arc<Calls>,
     id: u64,
-    receiver: oneshot::Receiver<Answer>,
+    receiver: oneshot::Receiver<CallResult>,
     deadline: Instant,
     time_limit: Duration,
 }
 
 impl Pending {
-    /// Waits for the answer.
+    /// Waits for the response.
     ///
     /// # Errors
-    /// There is no answer.
+    /// There is no response.
     pub async fn answer(self) -> Result<Bytes, CallError> {
         self.timed_answer().await.map(|(payload, _)| payload)
     }
 
-    /// As [`Self::answer`], with the time from sending the call to its answer. The time to connect doesn't count.
+    /// As [`Self::answer`], with the time from sending the call to its response. The time to connect doesn't count.
     ///
     /// # Errors
-    /// There is no answer.
+    /// There is no response.
     pub async fn timed_answer(mut self) -> Result<(Bytes, Duration), CallError> {
-        if let Ok(answer) = timeout_at(self.deadline, &mut self.receiver).await {
-            return answer.expect("a call is answered before it is dropped");
+        if let Ok(response) = timeout_at(self.deadline, &mut self.receiver).await {
+            return response.expect("a call is answered before it is dropped");
         }
         let waited = self.time_limit;
         match self.calls.expire(self.id) {
             Expired::InQueue => Err(CallError::NotSent(NotSent::Expired { waited })),
-            // The answer may have come just after the timeout.
+            // The response may have come just after the timeout.
             Expired::Sent => {
                 self.receiver.try_recv().unwrap_or(Err(CallError::Unanswered(Unanswered::Expired { waited })))
             }
@@ -172,7 +172,7 @@ impl fmt::Debug for Pending {
 async fn run(route: Arc<Route>, calls: Arc<Calls>, close: CancellationToken) {
     let (peer, channel) = (&route.target.address, route.target.channel());
     let error = match close.run_until_cancelled(connect(&route.local, &route.target)).await {
-        None => LinkError::Released,
+        None => LinkError::Released, // Closed by this side.
         Some(Ok((socket, macs))) => {
             debug!(peer, ?channel, "connected");
             let last_contact = route.local.last_contact.recorder(route.target.node);
@@ -214,17 +214,17 @@ async fn connect(local: &Endpoint, target: &Target) -> Result<(Socket, FrameMacs
     // The writer already batches frames.
     stream.set_nodelay(true).map_err(ConnectError::Socket)?;
     let Some(tls) = &local.tls else {
-        let macs = handshake::call(&mut stream, local, target.channel(), target.node).await?;
+        let macs = handshake::initiate(&mut stream, local, target.channel(), target.node).await?;
         return Ok((Socket::Plain(stream), macs));
     };
     let connecting = timeout(HANDSHAKE_TIMEOUT, Box::pin(tls.connect(stream, host(&target.address)))).await;
     let connected = connecting.unwrap_or(Err(io::ErrorKind::TimedOut.into()));
     let mut stream = Box::new(connected.map_err(HandshakeError::Tls)?);
-    let macs = handshake::call(&mut stream, local, target.channel(), target.node).await?;
+    let macs = handshake::initiate(&mut stream, local, target.channel(), target.node).await?;
     Ok((Socket::Tls(stream), macs))
 }
 
-/// Sends calls and receives answers until the connection ends.
+/// Sends calls and receives responses until the connection ends.
 pub(super) async fn exchange<R, W>(
     read: R,
     write: W,
@@ -249,8 +249,8 @@ where
 async fn receive<R: AsyncRead + Unpin>(mut reader: FrameReader<R>, calls: &Calls) -> LinkError {
     loop {
         match reader.next().await {
-            Ok(Frame::Answer { id, payload }) => calls.answer(id, Ok(payload)),
-            Ok(Frame::NoAnswer { id }) => calls.answer(id, Err(CallError::Unanswered(Unanswered::GivenUp))),
+            Ok(Frame::Response { id, payload }) => calls.complete(id, Ok(payload)),
+            Ok(Frame::Dropped { id }) => calls.complete(id, Err(CallError::Unanswered(Unanswered::GivenUp))),
             Ok(Frame::Heartbeat) => calls.received(),
             Ok(Frame::Request { .. }) => return LinkError::Unexpected,
             Err(error) => return error,

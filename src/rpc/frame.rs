@@ -1,7 +1,7 @@
 //! Frames: the format of everything on a connection after the handshake.
 //!
 //! ```text
-//! magic u8 | type u8 | kind u8 | id u64 | time left in ms u32 | payload length u32 | payload | tag, 16 bytes
+//! magic u8 | type u8 | kind u8 | id u64 | timeout in ms u32 | payload length u32 | payload | tag, 16 bytes
 //! ```
 //!
 //! Numbers are big-endian. The tag (an HMAC) is present if the nodes share a secret.
@@ -11,7 +11,7 @@ use thiserror::Error;
 
 use super::mac::FrameMac;
 
-/// The largest payload of a call or an answer, in bytes. An append holds about 4 MiB; the rest leaves space for one
+/// The largest payload of a call or a response, in bytes. An append holds about 4 MiB; the rest leaves space for one
 /// oversized entry.
 pub const PAYLOAD_BYTES_MAX: usize = 16 * 1024 * 1024;
 
@@ -29,15 +29,15 @@ pub(super) enum Frame {
     Request {
         id: u64,
         kind: u8,
-        left_ms: u32,
+        timeout_ms: u32,
         payload: Bytes,
     },
-    Answer {
+    Response {
         id: u64,
         payload: Bytes,
     },
-    /// The called node received the request of this id and will never answer it.
-    NoAnswer {
+    /// The callee received the request of this id and will never answer it.
+    Dropped {
         id: u64,
     },
     Heartbeat,
@@ -47,9 +47,9 @@ pub(super) enum Frame {
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum FrameError {
     /// The magic byte is wrong.
-    #[error("a frame starts with {MAGIC:#04x}, these bytes with {0:#04x}")]
+    #[error("bad magic byte in a frame: expected {MAGIC:#04x}, got {0:#04x}")]
     Mark(u8),
-    #[error("frames of type {0} are unknown")]
+    #[error("unknown frame type {0}")]
     Type(u8),
     #[error("a frame announces a payload of {bytes} bytes, the limit is {PAYLOAD_BYTES_MAX}")]
     TooLarge { bytes: u32 },
@@ -60,10 +60,10 @@ pub enum FrameError {
 impl Frame {
     /// Appends the frame to `out`. The payload is at most [`PAYLOAD_BYTES_MAX`].
     pub(super) fn encode(&self, mac: Option<&mut FrameMac>, out: &mut BytesMut) {
-        let (code, kind, id, left_ms, payload) = match self {
-            Self::Request { id, kind, left_ms, payload } => (1, *kind, *id, *left_ms, payload.as_ref()),
-            Self::Answer { id, payload } => (2, 0, *id, 0, payload.as_ref()),
-            Self::NoAnswer { id } => (3, 0, *id, 0, [].as_slice()),
+        let (code, kind, id, timeout_ms, payload) = match self {
+            Self::Request { id, kind, timeout_ms, payload } => (1, *kind, *id, *timeout_ms, payload.as_ref()),
+            Self::Response { id, payload } => (2, 0, *id, 0, payload.as_ref()),
+            Self::Dropped { id } => (3, 0, *id, 0, [].as_slice()),
             Self::Heartbeat => (4, 0, 0, 0, [].as_slice()),
         };
         let start = out.len();
@@ -72,7 +72,7 @@ impl Frame {
         out.put_u8(code);
         out.put_u8(kind);
         out.put_u64(id);
-        out.put_u32(left_ms);
+        out.put_u32(timeout_ms);
         out.put_u32(u32::try_from(payload.len()).expect("a payload is at most 16 MiB"));
         out.put_slice(payload);
         if let Some(mac) = mac {
@@ -85,8 +85,8 @@ impl Frame {
     pub(super) fn len_bytes(&self) -> usize {
         HEADER_BYTES
             + match self {
-                Self::Request { payload, .. } | Self::Answer { payload, .. } => payload.len(),
-                Self::NoAnswer { .. } | Self::Heartbeat => 0,
+                Self::Request { payload, .. } | Self::Response { payload, .. } => payload.len(),
+                Self::Dropped { .. } | Self::Heartbeat => 0,
             }
     }
 }
@@ -131,7 +131,7 @@ impl Decoder {
         if magic != MAGIC {
             return Err(FrameError::Mark(magic));
         }
-        let (code, kind, id, left_ms) = (header.get_u8(), header.get_u8(), header.get_u64(), header.get_u32());
+        let (code, kind, id, timeout_ms) = (header.get_u8(), header.get_u8(), header.get_u64(), header.get_u32());
         let bytes = header.get_u32();
         let Some(payload_bytes) = usize::try_from(bytes).ok().filter(|bytes| *bytes <= PAYLOAD_BYTES_MAX) else {
             return Err(FrameError::TooLarge { bytes });
@@ -153,9 +153,9 @@ impl Decoder {
         frame.advance(HEADER_BYTES);
         let payload = frame.freeze();
         Ok(Some(match code {
-            1 => Frame::Request { id, kind, left_ms, payload },
-            2 => Frame::Answer { id, payload },
-            3 => Frame::NoAnswer { id },
+            1 => Frame::Request { id, kind, timeout_ms, payload },
+            2 => Frame::Response { id, payload },
+            3 => Frame::Dropped { id },
             4 => Frame::Heartbeat,
             _ => return Err(FrameError::Type(code)),
         }))
@@ -212,9 +212,9 @@ mod tests {
     fn any_frame() -> impl Strategy<Value = Frame> {
         prop_oneof![
             (any::<u64>(), any::<u8>(), any::<u32>(), any_payload())
-                .prop_map(|(id, kind, left_ms, payload)| Frame::Request { id, kind, left_ms, payload }),
-            (any::<u64>(), any_payload()).prop_map(|(id, payload)| Frame::Answer { id, payload }),
-            any::<u64>().prop_map(|id| Frame::NoAnswer { id }),
+                .prop_map(|(id, kind, timeout_ms, payload)| Frame::Request { id, kind, timeout_ms, payload }),
+            (any::<u64>(), any_payload()).prop_map(|(id, payload)| Frame::Response { id, payload }),
+            any::<u64>().prop_map(|id| Frame::Dropped { id }),
             Just(Frame::Heartbeat),
         ]
     }
@@ -264,7 +264,7 @@ mod tests {
             let at = at.index(bytes.len());
             bytes[at] ^= flip;
             let (frames, error) = decode([bytes.as_ref()], true);
-            // A length that grew is noticed with the next bytes, or by the silence after them.
+            // A corrupted, larger length is detected only once more bytes arrive, or by the idle timeout.
             let waits = error.is_none() && frames.len() < 2;
             prop_assert!(error.is_some() || waits);
         }
@@ -272,7 +272,7 @@ mod tests {
 
     #[test]
     fn authenticated_frames_can_not_be_replayed_dropped_or_reordered() {
-        let frames = [Frame::NoAnswer { id: 1 }, Frame::NoAnswer { id: 2 }, Frame::NoAnswer { id: 3 }];
+        let frames = [Frame::Dropped { id: 1 }, Frame::Dropped { id: 2 }, Frame::Dropped { id: 3 }];
         let bytes = encode(&frames, true);
         let [first, second, third] = [0, 1, 2].map(|n| &bytes[n * bytes.len() / 3..(n + 1) * bytes.len() / 3]);
         assert_eq!(decode([first, second, third], true), (frames.to_vec(), None));
@@ -298,7 +298,7 @@ mod tests {
 
     #[test]
     fn the_largest_frame_round_trips() {
-        let frame = Frame::Answer { id: 7, payload: vec![7; PAYLOAD_BYTES_MAX].into() };
+        let frame = Frame::Response { id: 7, payload: vec![7; PAYLOAD_BYTES_MAX].into() };
         let bytes = encode(std::slice::from_ref(&frame), true);
         assert_eq!(decode(bytes.chunks(1 << 20), true), (vec![frame], None));
     }

@@ -1,16 +1,16 @@
 //! The handshake: both sides say who they are, and prove that they know the cluster secret.
 //!
 //! ```text
-//! caller                                         called node
+//! caller                                         callee
 //!   hello: channel, cluster, from, to, nonce  →
 //!                                             ←  challenge: nonce, or a refusal
 //!   proof                                     →
-//!                                             ←  welcome: verdict, proof
+//!                                             ←  decision: verdict, proof
 //! ```
 //!
 //! A proof is the HMAC of a label, the hello and the challenge, so it is valid only for this connection, this direction
 //! and exactly these claims. The secret itself is never sent. The caller proves first, so an unauthenticated caller
-//! learns only whether there is a secret, not even the cluster's id. The called node's proof covers what it says *after*
+//! learns only whether there is a secret, not even the cluster's id. The callee's proof covers what it says *after*
 //! the caller's proof (another cluster, another node). A man in the middle could forge earlier refusals, but could just as
 //! well cut the connection.
 //!
@@ -25,7 +25,7 @@ use tokio::time::timeout;
 use uuid::Uuid;
 
 use super::endpoint::{Channel, Endpoint};
-use super::hello::{Challenge, Hello, MAGIC, PREFIX_BYTES, VERSION, Verdict, Welcome, encode_verdict};
+use super::hello::{Challenge, Decision, Hello, MAGIC, PREFIX_BYTES, VERSION, Verdict, encode_verdict};
 use super::mac::{FrameMac, MacKey};
 use super::refusal::Refusal;
 use crate::domain::NodeId;
@@ -41,14 +41,14 @@ pub enum HandshakeError {
     Refused(#[source] Refusal),
     #[error("the other side does not speak the peer protocol: is this the peer address of a node?")]
     Foreign,
-    /// The called node accepted the caller without knowing the secret: it only pretends to be a node.
+    /// The callee accepted the caller without knowing the secret: it only pretends to be a node.
     #[error("the called node could not prove that it knows the cluster secret")]
     Impostor,
     /// Only one of the two speaks TLS.
     #[error("the other side speaks TLS, and this node does not: give every node --peer-tls-cert, or none")]
     TlsExpected,
     /// One side doesn't trust the other's certificate, or doesn't use TLS.
-    #[error("no TLS connection with the other side: both need a certificate of the same authority (--peer-tls-ca)")]
+    #[error("no TLS connection with the other side: both need a certificate from the same CA (--peer-tls-ca)")]
     Tls(#[source] io::Error),
     #[error("the other side did not finish the handshake within {} s", HANDSHAKE_TIMEOUT.as_secs())]
     Timeout,
@@ -112,7 +112,7 @@ pub(super) struct FrameMacs {
 }
 
 /// The caller's side.
-pub(super) async fn call<S>(
+pub(super) async fn initiate<S>(
     stream: &mut S,
     local: &Endpoint,
     channel: Channel,
@@ -121,13 +121,13 @@ pub(super) async fn call<S>(
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    timeout(HANDSHAKE_TIMEOUT, call_without_timeout(stream, local, channel, to))
+    timeout(HANDSHAKE_TIMEOUT, initiate_without_timeout(stream, local, channel, to))
         .await
         .unwrap_or(Err(HandshakeError::Timeout))
 }
 
-/// The called node's side. `certificate_matches` checks the caller's certificate against a node's address.
-pub(super) async fn answer<S>(
+/// The callee's side. `certificate_matches` checks the caller's certificate against a node's address.
+pub(super) async fn accept<S>(
     stream: &mut S,
     local: &Endpoint,
     certificate_matches: impl Fn(NodeId) -> bool,
@@ -135,12 +135,12 @@ pub(super) async fn answer<S>(
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    timeout(HANDSHAKE_TIMEOUT, answer_without_timeout(stream, local, certificate_matches))
+    timeout(HANDSHAKE_TIMEOUT, accept_without_timeout(stream, local, certificate_matches))
         .await
         .unwrap_or(Err(HandshakeError::Timeout))
 }
 
-async fn call_without_timeout<S>(
+async fn initiate_without_timeout<S>(
     stream: &mut S,
     local: &Endpoint,
     channel: Channel,
@@ -163,16 +163,16 @@ where
     let transcript = Transcript::new(local, &hello, &challenge);
     stream.write_all(&transcript.caller_proof()).await?;
 
-    let welcome = Welcome::decode(&read(stream).await?).ok_or(HandshakeError::Foreign)?;
+    let decision = Decision::decode(&read(stream).await?).ok_or(HandshakeError::Foreign)?;
     // A node that says that the secrets differ can't send a proof that this one could check.
-    if welcome.verdict != Err(Refusal::SecretMismatch) && !transcript.verify_callee(&welcome) {
+    if decision.verdict != Err(Refusal::SecretMismatch) && !transcript.verify_callee(&decision) {
         return Err(HandshakeError::Impostor);
     }
-    welcome.verdict.map_err(HandshakeError::Refused)?;
+    decision.verdict.map_err(HandshakeError::Refused)?;
     Ok(transcript.frame_macs(local, Transcript::CALLER_FRAMES, Transcript::CALLEE_FRAMES))
 }
 
-async fn answer_without_timeout<S>(
+async fn accept_without_timeout<S>(
     stream: &mut S,
     local: &Endpoint,
     certificate_matches: impl Fn(NodeId) -> bool,
@@ -197,16 +197,16 @@ where
     let certificate_matches = hello.from.is_none_or(certificate_matches);
     let transcript = Transcript::new(local, &[prefix.as_slice(), &rest].concat(), &challenge);
     let proof: [u8; 32] = read(stream).await?;
-    let welcome = if transcript.verify_caller(&proof) {
-        transcript.welcome(check_caller(local, channel, &hello, certificate_matches))
+    let decision = if transcript.verify_caller(&proof) {
+        transcript.decision(check_caller(local, channel, &hello, certificate_matches))
     } else {
         // Send no proof: the caller could use it to brute-force the secret offline.
-        Welcome { verdict: Err(Refusal::SecretMismatch), proof: [0; 32] }
+        Decision { verdict: Err(Refusal::SecretMismatch), proof: [0; 32] }
     };
-    if let Err(refusal) = welcome.verdict {
-        return Err(refuse(stream, &welcome.encode(), refusal).await);
+    if let Err(refusal) = decision.verdict {
+        return Err(refuse(stream, &decision.encode(), refusal).await);
     }
-    stream.write_all(&welcome.encode()).await?;
+    stream.write_all(&decision.encode()).await?;
     let macs = transcript.frame_macs(local, Transcript::CALLEE_FRAMES, Transcript::CALLER_FRAMES);
     Ok((PeerHello::new(channel, hello.cluster, hello.from, certificate_matches), macs))
 }
@@ -311,12 +311,12 @@ impl Transcript {
         self.key.verifies(&[Self::CALLER_PROOF, &self.messages], proof)
     }
 
-    fn welcome(&self, verdict: Verdict) -> Welcome {
-        Welcome { verdict, proof: self.key.tag(&[Self::CALLEE_PROOF, &self.messages, &encode_verdict(verdict)]) }
+    fn decision(&self, verdict: Verdict) -> Decision {
+        Decision { verdict, proof: self.key.tag(&[Self::CALLEE_PROOF, &self.messages, &encode_verdict(verdict)]) }
     }
 
-    fn verify_callee(&self, welcome: &Welcome) -> bool {
-        self.key.verifies(&[Self::CALLEE_PROOF, &self.messages, &encode_verdict(welcome.verdict)], &welcome.proof)
+    fn verify_callee(&self, decision: &Decision) -> bool {
+        self.key.verifies(&[Self::CALLEE_PROOF, &self.messages, &encode_verdict(decision.verdict)], &decision.proof)
     }
 
     fn frame_macs(&self, local: &Endpoint, sending: &[u8], receiving: &[u8]) -> FrameMacs {

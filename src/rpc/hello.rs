@@ -25,7 +25,7 @@ pub(super) type Nonce = [u8; 32];
 pub(super) struct Hello {
     /// Whether the caller has a cluster secret.
     pub(super) secret: bool,
-    /// The raw code of the [`Channel`] (traffic class), since the called node may know fewer channels.
+    /// The raw code of the [`Channel`] (traffic class), since the callee may know fewer channels.
     pub(super) channel: u8,
     pub(super) cluster: Option<Uuid>,
     pub(super) from: Option<NodeId>,
@@ -90,7 +90,7 @@ impl Hello {
     }
 }
 
-/// Whether the called node accepts the caller, and if not, why.
+/// Whether the callee accepts the caller, and if not, why.
 pub(super) type Verdict = Result<(), Refusal>;
 
 const VERDICT_BYTES: usize = 1 + 16;
@@ -113,7 +113,7 @@ fn decode_verdict(bytes: &[u8; VERDICT_BYTES]) -> Option<Verdict> {
     (encode_verdict(verdict) == *bytes).then_some(verdict)
 }
 
-/// The called node's first message.
+/// The callee's first message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Challenge {
     pub(super) verdict: Verdict,
@@ -144,14 +144,14 @@ impl Challenge {
     }
 }
 
-/// The called node's last message: its verdict, and the proof that the sender knows the secret.
+/// The callee's last message: its verdict, and the proof that the sender knows the secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Welcome {
+pub(super) struct Decision {
     pub(super) verdict: Verdict,
     pub(super) proof: [u8; 32],
 }
 
-impl Welcome {
+impl Decision {
     pub(super) const BYTES: usize = VERDICT_BYTES + 32;
 
     pub(super) fn encode(&self) -> Vec<u8> {

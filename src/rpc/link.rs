@@ -48,10 +48,10 @@ pub enum LinkError {
     Stalled,
     #[error("a call timed out, and nothing was received since it was sent")]
     Unresponsive,
-    #[error("the connection carries something else than the frames of this peer")]
+    #[error("invalid or unauthenticated frame")]
     Frame(#[from] FrameError),
-    /// A request from the called node, or an answer from the caller.
-    #[error("a frame that this side of a connection never receives")]
+    /// A request from the callee, or a response from the caller.
+    #[error("unexpected frame type")]
     Unexpected,
     #[error("the connection failed")]
     Io(#[from] io::Error),
@@ -167,7 +167,7 @@ pub const IN_FLIGHT_BYTES_MAX: usize = 64 * 1024 * 1024;
 pub const IN_FLIGHT_BYTES_MIN: usize = 64 * 1024;
 
 /// Limits what is in flight on one connection. Both sides count alike: the caller sends no more than is allowed, so the
-/// called node never stops reading, and misses no heartbeat. If a caller sends more, the called node stops reading for a
+/// callee never stops reading, and misses no heartbeat. If a caller sends more, the callee stops reading for a
 /// while.
 pub(super) struct InFlightBytes(Arc<Semaphore>);
 

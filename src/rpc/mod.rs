@@ -9,7 +9,7 @@
 //!   noticed when the first call times out, and on an idle connection within [`IDLE_TIMEOUT`].
 //! - A failed call says whether it was certainly not sent or may have been executed ([`CallError`]). Nothing is
 //!   retried here.
-//! - Calls arrive in the order in which they were sent. Answers come in any order.
+//! - Calls arrive in the order in which they were sent. Responses come in any order.
 //! - Both sides know how much may be in flight ([`IN_FLIGHT_BYTES_MAX`]), so every queue is bounded.
 //! - With a [`Secret`], both sides prove that they know it before anything else happens, and a frame that is forged,
 //!   changed, replayed, dropped or reordered is detected. The secret does *not* encrypt frames: anyone who can read the

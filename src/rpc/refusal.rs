@@ -12,7 +12,7 @@ pub enum Refusal {
     #[error("the called node speaks version {called} of the peer protocol, the caller another: upgrade the older one")]
     Version { called: u8 },
     /// The called node doesn't know the channel (traffic class).
-    #[error("the called node does not know what the connection is for: upgrade it")]
+    #[error("the called node does not support the requested channel: upgrade it")]
     Lane,
     #[error("the called node has a cluster secret, the caller has none: give every node the same secret file")]
     SecretMissing,
@@ -20,14 +20,15 @@ pub enum Refusal {
     SecretUnexpected,
     #[error("the caller's cluster secret is not the called node's: compare the secret files of both")]
     SecretMismatch,
-    #[error("the called node belongs to {}, the caller to another one: compare their addresses and data directories",
+    #[error("cluster id mismatch: the called node belongs to {}, the caller to another one: compare their \
+        addresses and data directories",
         cluster_name(*actual))]
     ForeignCluster { actual: Option<Uuid> },
-    #[error("the caller belongs to no cluster: all it may do is join")]
+    #[error("the caller belongs to no cluster, so it may only join")]
     NotMember,
     #[error(
-        "the caller's certificate is not for the address of the node that it says it is: if its address has changed, it has \
-         to announce itself first"
+        "the caller's certificate does not match the address of the node it claims to be: if its address has \
+         changed, it has to announce itself first"
     )]
     Certificate,
     /// The address was reused, or is wrong.

@@ -21,9 +21,9 @@ pub struct Secret(MacKey);
 pub enum SecretError {
     #[error("the secret file {} can't be read", path.display())]
     Unreadable { path: PathBuf, source: io::Error },
-    #[error("a cluster secret has at least {} bytes, this one has {len_bytes}", Secret::LEN_BYTES_MIN)]
+    #[error("a cluster secret must be at least {} bytes, but this one is {len_bytes}", Secret::LEN_BYTES_MIN)]
     TooShort { len_bytes: usize },
-    #[error("a cluster secret has at most {} bytes: is this the right file?", Secret::LEN_BYTES_MAX)]
+    #[error("a cluster secret must be at most {} bytes: is this the right file?", Secret::LEN_BYTES_MAX)]
     TooLong,
 }
 

@@ -53,7 +53,7 @@ impl Connection {
         stream.set_nodelay(true)?;
         let address = stream.peer_addr()?;
         let Some(tls) = &local.tls else {
-            let (hello, macs) = handshake::answer(&mut stream, local, |_| true).await?;
+            let (hello, macs) = handshake::accept(&mut stream, local, |_| true).await?;
             let (read, write) = stream.into_split();
             return Ok(Self::open(local, Caller { hello, address, certificate: None }, macs, read, write));
         };
@@ -77,7 +77,7 @@ impl Connection {
             Err(_) => return Err(HandshakeError::Timeout),
         };
         let certificate_matches = |node| member_address(node).is_none_or(|address| certificate.is_for(host(&address)));
-        let (hello, macs) = handshake::answer(&mut stream, local, certificate_matches).await?;
+        let (hello, macs) = handshake::accept(&mut stream, local, certificate_matches).await?;
         let (read, write) = tokio::io::split(stream);
         Ok(Self::open(local, Caller { hello, address, certificate: Some(certificate) }, macs, read, write))
     }
@@ -139,27 +139,27 @@ pub struct Request {
     pub replier: Replier,
 }
 
-/// Answers one request, from any task and in any order. If it is dropped without an answer, the caller learns at once that
-/// there will be none.
+/// Answers one request, from any task and in any order. If it is dropped without a response, the caller learns at once
+/// that there will be none.
 #[derive(Debug)]
 pub struct Replier {
     id: u64,
     /// `None` once it is answered.
     permit: Option<Permit>,
-    /// Bounded by the requests in flight: each has one answer.
-    answers: mpsc::UnboundedSender<Answer>,
+    /// Bounded by the requests in flight: each has one response.
+    responses: mpsc::UnboundedSender<Response>,
 }
 
 #[derive(Debug)]
-struct Answer {
+struct Response {
     frame: Frame,
-    /// Held until the answer is written, so that answers can't pile up if the caller doesn't read them.
+    /// Held until the writer takes the response, so that responses can't pile up if the caller doesn't read them.
     permit: Permit,
 }
 
-/// The answer is larger than [`PAYLOAD_BYTES_MAX`]. The caller was told that there is none.
+/// The response is larger than [`PAYLOAD_BYTES_MAX`]. The caller was told that there is none.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
-#[error("an answer of {bytes} bytes, the limit is {PAYLOAD_BYTES_MAX}")]
+#[error("a response of {bytes} bytes exceeds the limit of {PAYLOAD_BYTES_MAX}")]
 pub struct AnswerTooLarge {
     pub bytes: usize,
 }
@@ -168,31 +168,31 @@ impl Replier {
     /// Does nothing if the connection has ended.
     ///
     /// # Errors
-    /// The answer is too large.
+    /// The response is too large.
     pub fn answer(mut self, payload: Bytes) -> Result<(), AnswerTooLarge> {
         if payload.len() > PAYLOAD_BYTES_MAX {
             return Err(AnswerTooLarge { bytes: payload.len() });
         }
         let id = self.id;
-        self.send(Frame::Answer { id, payload });
+        self.send(Frame::Response { id, payload });
         Ok(())
     }
 
     fn send(&mut self, frame: Frame) {
         if let Some(permit) = self.permit.take() {
             // Fails if the connection has ended, which the caller knows.
-            let _ = self.answers.send(Answer { frame, permit });
+            let _ = self.responses.send(Response { frame, permit });
         }
     }
 }
 
 impl Drop for Replier {
     fn drop(&mut self) {
-        self.send(Frame::NoAnswer { id: self.id });
+        self.send(Frame::Dropped { id: self.id });
     }
 }
 
-/// Receives requests and sends answers until the connection ends.
+/// Receives requests and sends responses until the connection ends.
 async fn exchange<R, W>(
     read: R,
     write: W,
@@ -204,9 +204,9 @@ where
     R: AsyncRead + Unpin,
     W: AsyncWrite + Unpin,
 {
-    let (sender, answers) = mpsc::unbounded_channel();
+    let (sender, responses) = mpsc::unbounded_channel();
     let receiving = receive(FrameReader::new(read, macs.receiving, last_contact), requests, sender);
-    let mut sending = std::pin::pin!(FrameWriter::new(write, macs.sending).run(Answers(answers)));
+    let mut sending = std::pin::pin!(FrameWriter::new(write, macs.sending).run(Responses(responses)));
     tokio::select! {
         received = receiving => received?,
         ended = &mut sending => return ended,
@@ -218,7 +218,7 @@ where
 async fn receive<R: AsyncRead + Unpin>(
     mut reader: FrameReader<R>,
     requests: mpsc::UnboundedSender<Request>,
-    answers: mpsc::UnboundedSender<Answer>,
+    responses: mpsc::UnboundedSender<Response>,
 ) -> Result<(), LinkError> {
     let in_flight = InFlightBytes::new();
     loop {
@@ -227,38 +227,38 @@ async fn receive<R: AsyncRead + Unpin>(
             () = requests.closed() => return Ok(()),
         };
         match frame {
-            Frame::Request { id, kind, left_ms, payload } => {
-                let deadline = Instant::now() + Duration::from_millis(left_ms.into());
+            Frame::Request { id, kind, timeout_ms, payload } => {
+                let deadline = Instant::now() + Duration::from_millis(timeout_ms.into());
                 let permit = Some(in_flight.acquire(payload.len()).await);
                 reader.restart_timeout();
-                let replier = Replier { id, permit, answers: answers.clone() };
+                let replier = Replier { id, permit, responses: responses.clone() };
                 if requests.send(Request { kind, payload, deadline, replier }).is_err() {
                     return Ok(());
                 }
             }
             Frame::Heartbeat => {}
-            Frame::Answer { .. } | Frame::NoAnswer { .. } => return Err(LinkError::Unexpected),
+            Frame::Response { .. } | Frame::Dropped { .. } => return Err(LinkError::Unexpected),
         }
     }
 }
 
-struct Answers(mpsc::UnboundedReceiver<Answer>);
+struct Responses(mpsc::UnboundedReceiver<Response>);
 
-impl Outbox for Answers {
+impl Outbox for Responses {
     async fn take(&mut self, frames: &mut Vec<Frame>, bytes_max: usize) -> bool {
-        let Some(mut answer) = self.0.recv().await else {
+        let Some(mut response) = self.0.recv().await else {
             return false;
         };
         let mut bytes = 0;
         loop {
-            bytes += answer.frame.len_bytes();
-            frames.push(answer.frame);
-            drop(answer.permit);
+            bytes += response.frame.len_bytes();
+            frames.push(response.frame);
+            drop(response.permit);
             if bytes >= bytes_max {
                 return true;
             }
             match self.0.try_recv() {
-                Ok(next) => answer = next,
+                Ok(next) => response = next,
                 Err(_) => return true,
             }
         }

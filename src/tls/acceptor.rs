@@ -12,7 +12,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use super::pem::{Identity, Pem, to_tls_error};
-use super::reloaded::Reloadable;
+use super::reloadable::Reloadable;
 use super::{TlsError, provider};
 
 /// ALPN protocols, in order of preference.

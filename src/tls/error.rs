@@ -31,7 +31,7 @@ pub enum TlsError {
     NotYetValid { path: PathBuf, from: Timestamp },
     /// The node's own certificate is not trusted.
     #[error(
-        "other nodes would not accept the certificate in {}: it must be signed by the authority in {}, be valid for {host}, \
+        "other nodes would not accept the certificate in {}: it must be signed by the CA in {}, be valid for {host}, \
          the address that this node advertises, and allow client and server authentication",
         path.display(),
         authority.display()

@@ -13,7 +13,7 @@ mod acceptor;
 mod error;
 mod mutual;
 mod pem;
-mod reloaded;
+mod reloadable;
 #[cfg(test)]
 pub(crate) mod tests;
 

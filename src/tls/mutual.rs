@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
 use super::pem::{Identity, Pem, to_tls_error};
-use super::reloaded::Reloadable;
+use super::reloadable::Reloadable;
 use super::{TlsError, provider};
 
 /// The files for mutual TLS.
@@ -52,9 +52,9 @@ impl MutualTls {
     /// # Errors
     /// The files can't be used, or other nodes would not accept the certificate.
     pub fn new(files: MutualTlsFiles, host: String) -> Result<Self, TlsError> {
-        let MutualTlsFiles { certificate, key, authority } = files;
+        let MutualTlsFiles { certificate, key, authority: ca } = files;
         let make = move |files: &[Pem; 3]| configs(files, &host);
-        Ok(Self(Arc::new(Reloadable::new([certificate, key, authority], Box::new(make))?)))
+        Ok(Self(Arc::new(Reloadable::new([certificate, key, ca], Box::new(make))?)))
     }
 
     /// Connects to the node at `host`, which must have a certificate for it.
@@ -115,18 +115,17 @@ pub fn is_tls_error(error: &io::Error) -> bool {
 }
 
 fn configs(files: &[Pem; 3], host: &str) -> Result<Configs, TlsError> {
-    let [certificate, key, authority] = files;
+    let [certificate, key, ca] = files;
     let Identity { chain, key: private, expires } = Identity::read(certificate, key)?;
     let mut roots = RootCertStore::empty();
-    for root in authority.certificates()? {
-        roots.add(root).map_err(|source| TlsError::Unusable { path: authority.path.clone(), source })?;
+    for root in ca.certificates()? {
+        roots.add(root).map_err(|source| TlsError::Unusable { path: ca.path.clone(), source })?;
     }
     let roots = Arc::new(roots);
-    let no_authority = |_| TlsError::NoCertificate { path: authority.path.clone() };
+    let no_ca = |_| TlsError::NoCertificate { path: ca.path.clone() };
     let server_verifier = WebPkiServerVerifier::builder_with_provider(Arc::clone(&roots), provider());
-    let server_verifier = server_verifier.build().map_err(no_authority)?;
-    let client_verifier =
-        WebPkiClientVerifier::builder_with_provider(roots, provider()).build().map_err(no_authority)?;
+    let server_verifier = server_verifier.build().map_err(no_ca)?;
+    let client_verifier = WebPkiClientVerifier::builder_with_provider(roots, provider()).build().map_err(no_ca)?;
 
     // Run the checks that other nodes will, so that an untrusted certificate (`NotBelieved`) fails here instead.
     let (own, rest) = chain.split_first().expect("there is at least one");
@@ -136,7 +135,7 @@ fn configs(files: &[Pem; 3], host: &str) -> Result<Configs, TlsError> {
         .and_then(|_| client_verifier.verify_client_cert(own, rest, UnixTime::now()))
         .map_err(|source| TlsError::NotBelieved {
             path: certificate.path.clone(),
-            authority: authority.path.clone(),
+            authority: ca.path.clone(),
             host: host.to_owned(),
             source: Box::new(source),
         })?;

@@ -1,4 +1,4 @@
-//! Publishers and subscribers, which record every answer.
+//! Publishers and subscribers, which record every response.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::history::{Attempt, Clock, Message, Outcome, Seen, Subscriber};
 use super::net::SimNetwork;
-use super::world::{Answer, Process};
+use super::world::{Process, WriteResult};
 use crate::broker::{Delivery, PayloadFormat};
 use crate::domain::{
     Expiry, Headers, IdempotencyKey, JsonText, NewMessage, NodeId, Pattern, Position, Retention, Selection, TopicName,
@@ -49,8 +49,8 @@ impl Publisher {
             }
             let topic = self.rng.choice(&self.topics).expect("a topic").clone();
             let key = format!("{}-{number}", self.name);
-            let gives_up = self.rng.u32(..8) == 0;
-            if self.publish(&topic, &key, gives_up).await {
+            let stop_if_unknown = self.rng.u32(..8) == 0;
+            if self.publish(&topic, &key, stop_if_unknown).await {
                 acknowledged.push((topic, key));
             }
             if self.rng.u32(..20) == 0
@@ -62,19 +62,19 @@ impl Publisher {
         }
     }
 
-    /// Retries a publish until it is acknowledged (`true`) or, with `gives_up`, its outcome is unknown.
-    pub(super) async fn publish(&mut self, topic: &str, key: &str, gives_up: bool) -> bool {
+    /// Retries a publish until it is acknowledged (`true`) or, with `stop_if_unknown`, its outcome is unknown.
+    pub(super) async fn publish(&mut self, topic: &str, key: &str, stop_if_unknown: bool) -> bool {
         loop {
             match self.attempt(topic, key).await {
                 Outcome::Acknowledged(_) => return true,
-                Outcome::Unknown if gives_up => return false,
+                Outcome::Unknown if stop_if_unknown => return false,
                 Outcome::Unknown | Outcome::Refused => sleep(Duration::from_millis(self.rng.u64(..50))).await,
             }
         }
     }
 
     async fn attempt(&mut self, topic: &str, key: &str) -> Outcome {
-        let node = self.rng.choice(self.net.desired()).expect("a node");
+        let node = self.rng.choice(self.net.desired_members()).expect("a node");
         let value = JsonText::parse(&format!("\"{key}\"")).expect("JSON");
         let idempotency_key = IdempotencyKey::parse(key).expect("a key");
         let message = NewMessage::new(value, Headers::default(), None, Some(idempotency_key));
@@ -83,13 +83,13 @@ impl Publisher {
         let command = Command::Publish { topic: name, messages: vec![message], create: Some(retention.into()) };
         let begun = self.record.clock.now();
         let outcome = match self.net.write(node, &command).await {
-            Answer::Done(Reply::Published(published)) => {
+            WriteResult::Done(Reply::Published(published)) => {
                 let Published { position, seq, .. } = published.first().expect("one for each message");
                 Outcome::Acknowledged(message_of(topic, *position, seq.get(), key))
             }
-            Answer::Done(reply) => panic!("{reply:?}"),
-            Answer::Refused => Outcome::Refused,
-            Answer::Unknown => Outcome::Unknown,
+            WriteResult::Done(reply) => panic!("{reply:?}"),
+            WriteResult::Refused => Outcome::Refused,
+            WriteResult::Unknown => Outcome::Unknown,
         };
         let (node, ended) = (node.to_string(), self.record.clock.now());
         let attempt = Attempt { key: key.to_owned(), node, begun, ended, outcome: outcome.clone() };
@@ -98,7 +98,8 @@ impl Publisher {
     }
 }
 
-/// Publishes to topics that end and expire, and changes their expiry policy. The nodes' state checksums cover this.
+/// Publishes to topics that expire or are closed by a final message, and changes their policy (the settings for a name
+/// pattern). The nodes' state checksums cover this.
 pub(super) async fn churn_topics(net: SimNetwork, mut rng: fastrand::Rng, stop: CancellationToken) {
     let pattern = Pattern::parse("answers:*").expect("a pattern");
     while !stop.is_cancelled() {
@@ -115,7 +116,7 @@ pub(super) async fn churn_topics(net: SimNetwork, mut rng: fastrand::Rng, stop: 
             2 => publish(message.closing_topic()),
             _ => publish(message),
         };
-        let node = rng.choice(net.desired()).expect("a node");
+        let node = rng.choice(net.desired_members()).expect("a node");
         net.write(node, &command).await;
         sleep(Duration::from_millis(rng.u64(..200))).await;
     }
@@ -127,7 +128,7 @@ pub(super) fn message_of(topic: &str, position: Position, seq: u64, key: &str) -
     Message { topic: topic.to_owned(), id: position.to_string(), position, seq, key: key.to_owned() }
 }
 
-/// The messages of some topics after a position. All are in memory: there are no checkpoints.
+/// The messages of the selected topics after a position. All are in memory: there are no checkpoints.
 pub(super) fn retained(process: &Process, selection: &Selection, after: Position, up_to: Position) -> Vec<Message> {
     let limit = PageLimit { messages: usize::MAX, bytes: u64::MAX };
     let page = process.replica.read(|machine| machine.read(selection, after, up_to, limit));
@@ -135,8 +136,10 @@ pub(super) fn retained(process: &Process, selection: &Selection, after: Position
         MessageSource::Memory(message) => message,
         MessageSource::Stored { .. } => unreachable!("there are no checkpoints"),
     };
-    let messages = page.slots.into_iter().map(in_memory);
-    messages
+    let sources = page.slots;
+    sources
+        .into_iter()
+        .map(in_memory)
         .map(|message| {
             let key = message.value.as_str().trim_matches('"').to_owned();
             message_of(message.topic.as_str(), message.position, message.seq.get(), &key)
@@ -146,7 +149,7 @@ pub(super) fn retained(process: &Process, selection: &Selection, after: Position
 
 /// A subscriber that reads topics from their first message on, at one node after another, like a stream of the node layer: it
 /// registers, reads the history up to there, and then live messages.
-pub(super) struct Reader {
+pub(super) struct SimSubscriber {
     pub(super) net: SimNetwork,
     pub(super) rng: fastrand::Rng,
     pub(super) topics: BTreeSet<String>,
@@ -154,14 +157,14 @@ pub(super) struct Reader {
     pub(super) final_messages: usize,
 }
 
-impl Reader {
+impl SimSubscriber {
     pub(super) async fn run(mut self, name: String) -> Subscriber {
         let topics = self.topics.iter().map(|topic| TopicName::parse(topic).expect("a name")).collect();
         let selection = Selection { topics, patterns: BTreeSet::new() };
         let (mut cursor, mut seen) = (Position::ZERO, Vec::new());
         let is_last = |seen: &&Message| seen.key.starts_with("last-");
         while seen.iter().filter(is_last).count() < self.final_messages {
-            let node = self.rng.choice(self.net.desired()).expect("a node");
+            let node = self.rng.choice(self.net.desired_members()).expect("a node");
             match self.net.process(node) {
                 Some(process) => self.stream(node, &process, &selection, &mut cursor, &mut seen).await,
                 None => sleep(POLL_INTERVAL).await,
@@ -193,12 +196,12 @@ impl Reader {
         }
         let begun = seen.len();
         while seen.len() < begun + MESSAGES_PER_STREAM {
-            let is_alive = self.net.process(node).is_some_and(|now| now.boot == process.boot);
+            let is_alive = self.net.process(node).is_some_and(|now| now.incarnation == process.incarnation);
             match timeout(POLL_INTERVAL, subscription.next()).await {
                 _ if !is_alive => return,
                 Ok(Delivery::Frames { chunk, position }) => {
-                    let blocks = chunk.sse_bytes();
-                    let text = str::from_utf8(&blocks).expect("UTF-8");
+                    let bytes = chunk.sse_bytes();
+                    let text = str::from_utf8(&bytes).expect("UTF-8");
                     let data = text.lines().filter_map(|line| line.strip_prefix("data: "));
                     // The subscriber itself must skip messages already received from another node.
                     seen.extend(data.map(read).filter(|message| message.position > cursor.get()));

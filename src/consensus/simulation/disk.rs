@@ -34,7 +34,7 @@ struct DiskState {
     /// Written, but not durable yet.
     in_flight: VecDeque<Change>,
     /// Number of power failures. Processes from before the last one can't write any more.
-    boots: u64,
+    incarnation: u64,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -73,7 +73,7 @@ impl Content {
 impl Disk {
     pub(super) fn new(seed: u64, lies: bool) -> Self {
         let (rng, durable) = (fastrand::Rng::with_seed(seed), Content::default());
-        Self(Arc::new(Mutex::new(DiskState { rng, lies, durable, in_flight: VecDeque::new(), boots: 0 })))
+        Self(Arc::new(Mutex::new(DiskState { rng, lies, durable, in_flight: VecDeque::new(), incarnation: 0 })))
     }
 
     fn lock(&self) -> MutexGuard<'_, DiskState> {
@@ -82,7 +82,7 @@ impl Disk {
 
     pub(super) fn cut_power(&self) {
         let disk_state = &mut *self.lock();
-        disk_state.boots += 1;
+        disk_state.incarnation += 1;
         let written = disk_state.rng.usize(..=disk_state.in_flight.len());
         let changes: Vec<Change> = disk_state.in_flight.drain(..).take(written).collect();
         changes.into_iter().for_each(|change| disk_state.durable.apply(change));
@@ -91,21 +91,21 @@ impl Disk {
     /// The log as a starting process finds it.
     pub(super) fn open(&self) -> Log {
         let (writer, work) = mpsc::unbounded_channel();
-        let (boot, cached) = {
+        let (incarnation, cached) = {
             let disk_state = self.lock();
-            (disk_state.boots, disk_state.durable.clone())
+            (disk_state.incarnation, disk_state.durable.clone())
         };
-        tokio::spawn(self.clone().write(boot, work));
+        tokio::spawn(self.clone().write(incarnation, work));
         Log { cached: Arc::new(Mutex::new(cached)), writer }
     }
 
     /// Like the real writer: what is queued during a flush is written by the next one.
-    async fn write(self, boot: u64, mut work: mpsc::UnboundedReceiver<Work>) {
+    async fn write(self, incarnation: u64, mut work: mpsc::UnboundedReceiver<Work>) {
         let mut group = Vec::new();
         while work.recv_many(&mut group, usize::MAX).await > 0 {
             let (latency, lied) = {
                 let disk_state = &mut *self.lock();
-                if disk_state.boots != boot {
+                if disk_state.incarnation != incarnation {
                     return;
                 }
                 disk_state.in_flight.extend(group.iter().flat_map(|(changes, _)| changes.iter().cloned()));
@@ -119,7 +119,7 @@ impl Disk {
             sleep(latency).await;
             {
                 let disk_state = &mut *self.lock();
-                if disk_state.boots != boot {
+                if disk_state.incarnation != incarnation {
                     return;
                 }
                 let changes: Vec<Change> = disk_state.in_flight.drain(..).collect();

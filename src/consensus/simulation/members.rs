@@ -16,25 +16,25 @@ use crate::domain::NodeId;
 /// How often a leader compares the members with the desired ones.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// A node with an address of its own: with the address of another, it would replace that one.
+/// A node with a unique address: a node that reuses a member's address replaces that member.
 pub(super) fn member(node: NodeId) -> ClusterNode {
     ClusterNode { peer: node.to_string(), ..ClusterNode::default() }
 }
 
-/// Changes the membership to the desired one, while the node leads. The real code handles learners and the unfinished
-/// changes of a previous leader.
+/// Changes the membership to the desired one, while the node is the leader. The real code handles learners and the
+/// unfinished changes of a previous leader.
 pub(super) async fn manage_membership(node: NodeId, raft: Raft, net: SimNetwork) {
     loop {
         sleep(POLL_INTERVAL).await;
         let next = {
             let metrics = raft.metrics();
             let metrics = metrics.borrow_watched();
-            next_change(&metrics).map(|(_, change)| change).or_else(|| next_step(&net.desired(), &metrics))
+            next_change(&metrics).map(|(_, change)| change).or_else(|| next_step(&net.desired_members(), &metrics))
         };
         match next {
             Some(ChangeMembers::RemoveVoters(gone)) if gone.contains(&node) => {
                 // The next leader removes it.
-                if let Some(successor) = net.desired().into_iter().find(|other| *other != node) {
+                if let Some(successor) = net.desired_members().into_iter().find(|other| *other != node) {
                     let _ = raft.trigger().transfer_leader(successor).await;
                 }
             }
@@ -45,7 +45,7 @@ pub(super) async fn manage_membership(node: NodeId, raft: Raft, net: SimNetwork)
     }
 }
 
-/// The next step towards the desired members, if this node leads and no other change is in progress.
+/// The next step towards the desired members, if this node is the leader and no other change is in progress.
 fn next_step(desired: &BTreeSet<NodeId>, metrics: &Metrics) -> Option<ChangeMembers<NodeId, ClusterNode>> {
     metrics.replication.as_ref()?;
     if metrics.membership_config != metrics.committed_membership_config {
@@ -69,7 +69,7 @@ impl SimNetwork {
         newest.is_some_and(|stored| {
             let membership = stored.membership();
             let is_voter = |node: &NodeId| membership.voter_ids().any(|voter| voter == *node);
-            let desired = self.desired();
+            let desired = self.desired_members();
             membership.get_joint_config().len() == 1
                 && membership.nodes().map(|(node, _)| *node).eq(desired.iter().copied())
                 && desired.iter().all(is_voter)

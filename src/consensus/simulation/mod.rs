@@ -2,12 +2,12 @@
 //! simulate` runs a hundred seeds.
 //!
 //! Three to five nodes run in one thread with paused time. Consensus, proposer, state machine and broker are the real code.
-//! Simulated are the network ([`net`]), which delays and loses messages and is partitioned, and the [`disk`], which is slow
-//! and loses what was not flushed. Nodes crash and restart, join as new [`members`], and leave for good. At the end, the
+//! The simulated network ([`net`]) delays and drops messages and gets partitioned; the simulated [`disk`] is slow and
+//! loses what was not flushed. Nodes crash and restart, join as new [`members`], and leave for good. At the end, the
 //! [checker](checker) that also checks real processes verifies the history.
 //!
-//! Not simulated are checkpoints, snapshots, sockets and HTTP, which need threads and files: `tests/it/chaos` tests them with
-//! real processes.
+//! Checkpoints, snapshots, sockets and HTTP need threads and files, and are not simulated: `tests/it/chaos` tests them
+//! with real processes.
 //!
 //! The seed determines everything. Each seed runs in a child process, where `random.c` replaces libc's functions for the
 //! kernel's random numbers and the time.
@@ -16,7 +16,7 @@
 mod checker;
 mod clients;
 mod disk;
-#[allow(dead_code, reason = "nobody is behind retention here")]
+#[allow(dead_code, reason = "no message is evicted in the simulation")]
 #[path = "../../../tests/it/chaos/history.rs"]
 mod history;
 mod members;
@@ -35,24 +35,24 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use self::checker::check;
-use self::clients::{Publisher, Reader, Recorder, churn_topics, retained};
+use self::clients::{Publisher, Recorder, SimSubscriber, churn_topics, retained};
 use self::history::{History, Isolation, StoredState};
-use self::world::{Answer, World};
+use self::world::{World, WriteResult};
 use super::options::Timing;
-use super::round_trips::slowdown;
-use super::runtime::set_slowdown;
+use super::round_trips::timeout_scale_for;
+use super::runtime::set_timeout_scale;
 use crate::domain::{LogIndex, NodeId, Position, Selection, TopicName};
 use crate::state::{self, Reply};
 
 const PUBLISHERS: usize = 4;
 
-const READERS: usize = 4;
+const SUBSCRIBERS: usize = 4;
 
 /// The smallest cluster in which one node may fail, and the largest.
 const MEMBERS_MIN: usize = 3;
 const MEMBERS_MAX: usize = 5;
 
-/// Round-trip time between nodes that are [far apart](FAR_APART).
+/// Round-trip time between nodes with [`HIGH_LATENCY`].
 const ROUND_TRIP: Duration = Duration::from_millis(250);
 
 /// Timeout for the cluster to recover after the last fault.
@@ -66,7 +66,7 @@ const CHILD: &str = "consensus::simulation::one_seed";
 const SEED: &str = "SIMULATION_SEED";
 const SECONDS: &str = "SIMULATION_SECONDS";
 const DISKS_LIE: &str = "SIMULATION_DISKS_LIE";
-const FAR_APART: &str = "SIMULATION_FAR_APART";
+const HIGH_LATENCY: &str = "SIMULATION_HIGH_LATENCY";
 
 /// An empty directory for a child process. If it made its own, processes with the same seed would choose the same name, and
 /// draw another random number if that exists.
@@ -79,11 +79,11 @@ fn setting(name: &str) -> Option<u64> {
 /// Runs the simulation. Returns the recorded history, and how many nodes have joined or left.
 async fn simulate(seed: u64, seconds: u64, dir: PathBuf) -> (History, usize) {
     let mut rng = fastrand::Rng::with_seed(seed);
-    let [disks_lie, far_apart] = [DISKS_LIE, FAR_APART].map(|name| setting(name).is_some());
-    let mut world = World::new(rng.u64(..), disks_lie, far_apart, dir);
-    if far_apart {
+    let [disks_lie, high_latency] = [DISKS_LIE, HIGH_LATENCY].map(|name| setting(name).is_some());
+    let mut world = World::new(rng.u64(..), disks_lie, high_latency, dir);
+    if high_latency {
         // As real nodes do once they have measured it.
-        set_slowdown(slowdown(1, ROUND_TRIP, Timing::default().heartbeat));
+        set_timeout_scale(timeout_scale_for(1, ROUND_TRIP, Timing::default().heartbeat));
     }
     world.bootstrap().await;
     let topics = ["a", "b", "c"].map(str::to_owned);
@@ -95,11 +95,13 @@ async fn simulate(seed: u64, seconds: u64, dir: PathBuf) -> (History, usize) {
         .map(|number| tokio::spawn(publisher(number.to_string(), rng.fork()).run(stop.clone())))
         .collect();
     let churn = tokio::spawn(churn_topics(world.net.clone(), rng.fork(), stop.clone()));
-    let readers: Vec<_> = (0..READERS)
+    let subscribers: Vec<_> = (0..SUBSCRIBERS)
         .map(|number| {
             let topics: BTreeSet<String> = topics[..1 + number % topics.len()].iter().cloned().collect();
             let (net, final_messages) = (world.net.clone(), topics.len());
-            tokio::spawn(Reader { net, rng: rng.fork(), topics, final_messages }.run(format!("reader {number}")))
+            tokio::spawn(
+                SimSubscriber { net, rng: rng.fork(), topics, final_messages }.run(format!("subscriber {number}")),
+            )
         })
         .collect();
 
@@ -113,7 +115,7 @@ async fn simulate(seed: u64, seconds: u64, dir: PathBuf) -> (History, usize) {
             change_members(&mut world, &mut rng).await;
         }
         let nodes = shuffled(&world, &mut rng);
-        let [one, two, ..] = nodes[..] else { unreachable!("there are three at least") };
+        let [one, two, ..] = nodes[..] else { unreachable!("there are at least three") };
         let duration = Duration::from_millis(rng.u64(50..3_000));
         match rng.u32(..7) {
             0 => crash_and_restart(&mut world, &[one], duration).await,
@@ -158,24 +160,24 @@ async fn simulate(seed: u64, seconds: u64, dir: PathBuf) -> (History, usize) {
         sleep(Duration::from_millis(100)).await;
     }
     world.stop_removed();
-    let nodes = world.net.desired();
+    let nodes = world.net.desired_members();
     let mut last = publisher("last".to_owned(), rng.fork());
     for topic in &topics {
         last.publish(topic, &format!("last-{topic}"), false).await;
     }
     let mut history = History { isolations, ..History::default() };
-    for reader in readers {
-        history.subscribers.push(reader.await.expect("no panic"));
+    for subscriber in subscribers {
+        history.subscribers.push(subscriber.await.expect("no panic"));
     }
     // `Mark` makes each node record a checksum of its state at that log entry.
-    let mark = loop {
-        let any = *nodes.first().expect("there are three at least");
-        if let Answer::Done(Reply::Marked { entry }) = world.net.write(any, &state::Command::Mark).await {
+    let checksum_entry = loop {
+        let any = *nodes.first().expect("there are at least three");
+        if let WriteResult::Done(Reply::Marked { entry }) = world.net.write(any, &state::Command::Mark).await {
             break entry;
         }
     };
     for node in nodes {
-        history.nodes.insert(node.to_string(), stored_state(&world, node, &topics, mark).await);
+        history.nodes.insert(node.to_string(), stored_state(&world, node, &topics, checksum_entry).await);
     }
     history.attempts = std::mem::take(&mut *record.attempts.lock().expect("nobody panicked"));
     (history, world.changes())
@@ -183,11 +185,11 @@ async fn simulate(seed: u64, seconds: u64, dir: PathBuf) -> (History, usize) {
 
 /// Adds a new node, or removes a member for good.
 async fn change_members(world: &mut World, rng: &mut fastrand::Rng) {
-    let members = world.net.desired();
+    let members = world.net.desired_members();
     if members.len() == MEMBERS_MIN || members.len() < MEMBERS_MAX && rng.bool() {
         world.add().await;
     } else if let Some(node) = rng.choice(members) {
-        world.net.remove_desired(node);
+        world.net.remove_desired_member(node);
     }
 }
 
@@ -200,22 +202,23 @@ async fn crash_and_restart(world: &mut World, nodes: &[NodeId], duration: Durati
 }
 
 fn shuffled(world: &World, rng: &mut fastrand::Rng) -> Vec<NodeId> {
-    let mut nodes: Vec<NodeId> = world.net.desired().into_iter().collect();
+    let mut nodes: Vec<NodeId> = world.net.desired_members().into_iter().collect();
     rng.shuffle(&mut nodes);
     nodes
 }
 
-/// A node's messages, and the checksum of its state at log entry `mark`.
-async fn stored_state(world: &World, node: NodeId, topics: &[String], mark: LogIndex) -> StoredState {
+/// A node's messages, and the checksum of its state at `checksum_entry`.
+async fn stored_state(world: &World, node: NodeId, topics: &[String], checksum_entry: LogIndex) -> StoredState {
     let process = world.net.process(node).expect("it runs");
     let mut progress = process.replica.progress();
-    progress.wait_for(|progress| progress.index >= Some(mark)).await.expect("it runs");
+    progress.wait_for(|progress| progress.index >= Some(checksum_entry)).await.expect("it runs");
     let messages_of = |topic: &String| {
         let selection = Selection::topic(TopicName::parse(topic).expect("a name"));
         (topic.clone(), retained(&process, &selection, Position::ZERO, Position::new(u64::MAX)))
     };
-    let digest =
-        process.replica.read(|machine| machine.digest_checkpoint(mark).map(|mark| format!("{:?}", mark.digest)));
+    let digest = process
+        .replica
+        .read(|machine| machine.digest_checkpoint(checksum_entry).map(|recorded| format!("{:?}", recorded.digest)));
     StoredState { topics: topics.iter().map(messages_of).collect(), digest: digest.expect("it is remembered") }
 }
 
@@ -229,12 +232,12 @@ fn one_seed() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     let simulation = async { timeout(Duration::from_secs(seconds) + RECOVERY_TIMEOUT, simulation).await };
     let (history, changes) = runtime.expect("a runtime").block_on(simulation).expect("the cluster is not stuck");
-    let faults = check(&history);
+    let violations = check(&history);
     assert!(
-        faults.is_empty(),
-        "seed {seed}: {} faults, among them {:#?}",
-        faults.len(),
-        &faults[..faults.len().min(5)]
+        violations.is_empty(),
+        "seed {seed}: {} violations, including {:#?}",
+        violations.len(),
+        &violations[..violations.len().min(5)]
     );
     let mut hasher = DefaultHasher::new();
     format!("{history:?}").hash(&mut hasher);
@@ -290,7 +293,7 @@ fn build_preload_library(dir: &Path) -> Option<PathBuf> {
     if made.is_ok_and(|output| output.status.success()) {
         return Some(library);
     }
-    let _ = writeln!(std::io::stderr(), "skipped, as cc makes no library to load before libc");
+    let _ = writeln!(std::io::stderr(), "skipped: can't compile the LD_PRELOAD library with cc");
     None
 }
 
@@ -318,7 +321,7 @@ fn simulated_clusters_keep_the_guarantees_and_are_reproducible() {
     let _ = writeln!(
         std::io::stderr(),
         "{seeds} seeds from {first} on, {seconds} simulated seconds each: {acknowledged} of {attempts} attempts were \
-         acknowledged, {changes} nodes came or went, no promise was broken"
+         acknowledged, {changes} membership changes, no violations"
     );
 }
 
@@ -326,7 +329,7 @@ fn simulated_clusters_keep_the_guarantees_and_are_reproducible() {
 fn nodes_on_different_continents_elect_leaders_and_keep_the_guarantees() {
     let dir = tempfile::tempdir().expect("a directory");
     let Some(library) = build_preload_library(dir.path()) else { return };
-    let result = run(&library, 1, RUN_SECS, &[FAR_APART]).unwrap_or_else(|error| panic!("{error}"));
+    let result = run(&library, 1, RUN_SECS, &[HIGH_LATENCY]).unwrap_or_else(|error| panic!("{error}"));
     assert!(result.acknowledged > 0, "{result:?}");
 }
 
@@ -335,6 +338,6 @@ fn a_lying_disk_is_detected() {
     let dir = tempfile::tempdir().expect("a directory");
     let Some(library) = build_preload_library(dir.path()) else { return };
     let broken =
-        |seed| run(&library, seed, RUN_SECS, &[DISKS_LIE]).is_err_and(|error| error.contains(" faults, among them"));
+        |seed| run(&library, seed, RUN_SECS, &[DISKS_LIE]).is_err_and(|error| error.contains(" violations, including"));
     assert!((1..=5).any(broken), "disks that forget what they have acknowledged go unnoticed");
 }

@@ -16,7 +16,7 @@ use openraft::raft::{
 };
 use tokio::time::{sleep, timeout};
 
-use super::super::runtime::real_time;
+use super::super::runtime::scale_timeout;
 use super::super::state_machine::{Snapshot, SnapshotData};
 use super::super::types::{ClusterNode, TypeConfig, Vote};
 use super::world::Process;
@@ -43,11 +43,11 @@ struct Inner {
 }
 
 impl SimNetwork {
-    pub(super) fn new(seed: u64, far_apart: bool) -> Self {
+    pub(super) fn new(seed: u64, high_latency: bool) -> Self {
         let rng = fastrand::Rng::with_seed(seed);
         Self(Arc::new(Mutex::new(Inner {
             rng,
-            latency_micros: if far_apart { FAR_MICROS } else { NEAR_MICROS },
+            latency_micros: if high_latency { FAR_MICROS } else { NEAR_MICROS },
             cut: BTreeSet::new(),
             processes: BTreeMap::new(),
             desired: BTreeSet::new(),
@@ -74,15 +74,15 @@ impl SimNetwork {
         self.lock().processes.values().cloned().collect()
     }
 
-    pub(super) fn add_desired(&self, node: NodeId) {
+    pub(super) fn add_desired_member(&self, node: NodeId) {
         self.lock().desired.insert(node);
     }
 
-    pub(super) fn remove_desired(&self, node: NodeId) {
+    pub(super) fn remove_desired_member(&self, node: NodeId) {
         self.lock().desired.remove(&node);
     }
 
-    pub(super) fn desired(&self) -> BTreeSet<NodeId> {
+    pub(super) fn desired_members(&self) -> BTreeSet<NodeId> {
         self.lock().desired.clone()
     }
 
@@ -111,7 +111,7 @@ impl SimNetwork {
         !lost && !self.lock().cut.contains(&(from, to))
     }
 
-    /// Calls another node. Never completes if the request or the answer is lost; `None` if that node doesn't run.
+    /// Calls another node. Never completes if the request or the response is lost; `None` if that node doesn't run.
     pub(super) async fn call<T, A: Future<Output = T>>(
         &self,
         from: NodeId,
@@ -122,12 +122,11 @@ impl SimNetwork {
             return pending().await;
         }
         let callee = self.process(to)?;
-        // `boot` identifies one run of a node.
-        let boot = callee.boot;
-        let answer = handler(callee).await;
-        // If it has crashed in the meantime, there is no answer.
-        let is_alive = self.process(to).is_some_and(|process| process.boot == boot);
-        if is_alive && self.transmit(to, from).await { Some(answer) } else { pending().await }
+        let incarnation = callee.incarnation;
+        let response = handler(callee).await;
+        // If it has crashed in the meantime, there is no response.
+        let is_alive = self.process(to).is_some_and(|process| process.incarnation == incarnation);
+        if is_alive && self.transmit(to, from).await { Some(response) } else { pending().await }
     }
 }
 
@@ -162,9 +161,10 @@ impl Connection {
         handler: impl FnOnce(Process) -> A + Send,
     ) -> Result<T, RpcError> {
         let Network { net, own } = &self.network;
-        let limit = real_time(option.soft_ttl());
+        // openraft's timeouts are scaled up on a slow network.
+        let limit = scale_timeout(option.soft_ttl());
         match timeout(limit, net.call(*own, self.target, handler)).await {
-            Ok(Some(answer)) => answer.map_err(|error| NetworkError::new(&error).into()),
+            Ok(Some(response)) => response.map_err(|error| NetworkError::new(&error).into()),
             Ok(None) => Err(Unreachable::from_string("no such node").into()),
             Err(_) => Err(Timeout { action, id: *own, target: self.target, timeout: limit }.into()),
         }

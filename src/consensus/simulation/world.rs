@@ -43,7 +43,7 @@ const PUBLISH_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Clone)]
 pub(super) struct Process {
     /// Identifies this run of the node.
-    pub(super) boot: u64,
+    pub(super) incarnation: u64,
     pub(super) raft: Raft,
     pub(super) replica: Replica,
     pub(super) broker: Broker,
@@ -53,9 +53,9 @@ pub(super) struct Process {
 }
 
 /// The outcome of a command.
-pub(super) enum Answer {
+pub(super) enum WriteResult {
     Done(Reply),
-    /// Nothing was proposed.
+    /// The command had no effect.
     Refused,
     Unknown,
 }
@@ -69,18 +69,18 @@ pub(super) struct World {
     disks: BTreeMap<NodeId, Disk>,
     /// Directory of the checkpoint stores, which stay empty.
     dir: PathBuf,
-    boots: u64,
+    incarnations: u64,
 }
 
 impl World {
     /// Needs an empty directory.
-    pub(super) fn new(seed: u64, disks_lie: bool, far_apart: bool, dir: PathBuf) -> Self {
-        Self { net: SimNetwork::new(seed, far_apart), seed, disks_lie, disks: BTreeMap::new(), dir, boots: 0 }
+    pub(super) fn new(seed: u64, disks_lie: bool, high_latency: bool, dir: PathBuf) -> Self {
+        Self { net: SimNetwork::new(seed, high_latency), seed, disks_lie, disks: BTreeMap::new(), dir, incarnations: 0 }
     }
 
     pub(super) async fn bootstrap(&mut self) {
         for node in INITIAL_MEMBERS {
-            self.net.add_desired(node);
+            self.net.add_desired_member(node);
             self.start(node).await;
         }
         let members = INITIAL_MEMBERS.map(|node| (node, member(node)));
@@ -90,9 +90,9 @@ impl World {
 
     /// Starts a node with the content of its disk.
     pub(super) async fn start(&mut self, node: NodeId) {
-        self.boots += 1;
-        let boot = self.boots;
-        let dir = self.dir.join(boot.to_string());
+        self.incarnations += 1;
+        let incarnation = self.incarnations;
+        let dir = self.dir.join(incarnation.to_string());
         let store = Store::open(&dir.join("state")).expect("an empty store");
         let exports = SnapshotExports::open(dir.join("export")).expect("an empty directory");
         // The epoch identifies the cluster's history in SSE event ids.
@@ -111,7 +111,7 @@ impl World {
         tokio::spawn(stop.clone().run_until_cancelled_owned(proposing));
         tokio::spawn(stop.clone().run_until_cancelled_owned(timer.run()));
         tokio::spawn(stop.clone().run_until_cancelled_owned(manage_membership(node, raft.clone(), self.net.clone())));
-        let process = Process { boot, raft, replica, broker, proposer, _alive: Arc::new(stop.drop_guard()) };
+        let process = Process { incarnation, raft, replica, broker, proposer, _alive: Arc::new(stop.drop_guard()) };
         self.net.connect(node, process);
     }
 
@@ -119,7 +119,7 @@ impl World {
     pub(super) async fn add(&mut self) {
         let newest = self.disks.keys().next_back().expect("there are initial members").get();
         let node = NodeId::new(newest + 1);
-        self.net.add_desired(node);
+        self.net.add_desired_member(node);
         self.start(node).await;
     }
 
@@ -136,7 +136,7 @@ impl World {
     }
 
     fn removed(&self) -> impl Iterator<Item = NodeId> {
-        let desired = self.net.desired();
+        let desired = self.net.desired_members();
         self.disks.keys().copied().filter(move |node| !desired.contains(node))
     }
 
@@ -155,16 +155,17 @@ impl World {
 }
 
 impl SimNetwork {
-    /// Sends a command to a node, which proposes it if it leads, and else forwards it to the leader that it knows.
-    pub(super) async fn write(&self, node: NodeId, command: &Command) -> Answer {
-        let Some(process) = self.process(node) else { return Answer::Refused };
-        let written = timeout(PUBLISH_TIMEOUT, self.write_through(node, &process, command.encode())).await;
-        // A crashed node doesn't answer.
-        let is_alive = self.process(node).is_some_and(|now| now.boot == process.boot);
-        written.ok().filter(|_| is_alive).unwrap_or(Answer::Unknown)
+    /// Sends a command to a node, which proposes it if it is the leader, and otherwise forwards it to the leader that
+    /// it knows.
+    pub(super) async fn write(&self, node: NodeId, command: &Command) -> WriteResult {
+        let Some(process) = self.process(node) else { return WriteResult::Refused };
+        let written = timeout(PUBLISH_TIMEOUT, self.write_via(node, &process, command.encode())).await;
+        // A crashed node doesn't respond.
+        let is_alive = self.process(node).is_some_and(|now| now.incarnation == process.incarnation);
+        written.ok().filter(|_| is_alive).unwrap_or(WriteResult::Unknown)
     }
 
-    async fn write_through(&self, node: NodeId, process: &Process, command: EncodedCommand) -> Answer {
+    async fn write_via(&self, node: NodeId, process: &Process, command: EncodedCommand) -> WriteResult {
         let leader = process.raft.metrics().borrow_watched().current_leader;
         let proposed = match leader {
             None => Err(ProposeError::NotLeader),
@@ -181,14 +182,14 @@ impl SimNetwork {
                 let applied = progress.wait_for(|progress| progress.index >= Some(index)).await.is_ok();
                 let outcome: Option<Outcome> = outcomes.into_iter().next();
                 match outcome {
-                    Some(Ok(reply)) if applied => Answer::Done(reply),
-                    // No such topic policy to delete, or a final message has closed the topic.
-                    Some(Err(Refusal::PolicyNotFound | Refusal::TopicEnded)) => Answer::Refused,
+                    Some(Ok(reply)) if applied => WriteResult::Done(reply),
+                    // No policy (topic settings for a name pattern) to delete, or a final message has closed the topic.
+                    Some(Err(Refusal::PolicyNotFound | Refusal::TopicEnded)) => WriteResult::Refused,
                     outcome => panic!("{outcome:?}"),
                 }
             }
-            Err(ProposeError::NotLeader | ProposeError::Stopping) => Answer::Refused,
-            Err(ProposeError::Unknown) => Answer::Unknown,
+            Err(ProposeError::NotLeader | ProposeError::Stopping) => WriteResult::Refused,
+            Err(ProposeError::Unknown) => WriteResult::Unknown,
         }
     }
 }

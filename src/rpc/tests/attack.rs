@@ -8,12 +8,12 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::super::frame::{Decoder, Frame};
-use super::super::handshake::{answer, call};
-use super::super::hello::{Challenge, Hello, PREFIX_BYTES, Welcome};
+use super::super::handshake::{accept, initiate};
+use super::super::hello::{Challenge, Decision, Hello, PREFIX_BYTES};
 use super::*;
 
 const TO_CALLEE_BYTES: usize = PREFIX_BYTES + Hello::REST_BYTES + 32;
-const TO_CALLER_BYTES: usize = PREFIX_BYTES + Challenge::REST_BYTES + Welcome::BYTES;
+const TO_CALLER_BYTES: usize = PREFIX_BYTES + Challenge::REST_BYTES + Decision::BYTES;
 const TEXT: &str = "the text";
 const FRAME_BYTES: usize = 19 + TEXT.len() + 16;
 
@@ -112,8 +112,8 @@ async fn call_thrice(change: Change) -> (usize, usize) {
     let mut answered = 0;
     for pending in pending {
         match with_timeout(pending.answer()).await {
-            Ok(answer) => {
-                assert_eq!(answer, payload(TEXT), "no tampered answer is accepted");
+            Ok(response) => {
+                assert_eq!(response, payload(TEXT), "no tampered response is accepted");
                 answered += 1;
             }
             Err(CallError::Unanswered(_)) => {}
@@ -145,20 +145,20 @@ async fn a_handshake_with_one_changed_byte_leads_to_no_call() {
 }
 
 #[tokio::test]
-async fn a_request_with_one_changed_byte_is_not_carried_out() {
+async fn a_request_with_one_changed_byte_is_not_executed() {
     let outcomes = join_all((0..FRAME_BYTES).map(|at| call_thrice(Change::flip(true, TO_CALLEE_BYTES + at)))).await;
     assert_eq!(outcomes, [(0, 0); FRAME_BYTES]);
 }
 
 #[tokio::test]
-async fn an_answer_with_one_changed_byte_is_refused() {
+async fn a_response_with_one_changed_byte_is_refused() {
     let outcomes = join_all((0..FRAME_BYTES).map(|at| call_thrice(Change::flip(false, TO_CALLER_BYTES + at)))).await;
     // The calls were executed, so the error is `Unanswered`, not `NotSent`.
     assert_eq!(outcomes, [(3, 0); FRAME_BYTES]);
 }
 
 #[tokio::test]
-async fn frames_that_are_replayed_dropped_or_reordered_are_not_carried_out() {
+async fn frames_that_are_replayed_dropped_or_reordered_are_not_executed() {
     let executed = async |change| call_thrice(Change::frames(3, change)).await.0;
     assert_eq!(executed(|frames| [frames[0], frames[0], frames[1], frames[2]].concat()).await, 1);
     assert_eq!(executed(|frames| [frames[1], frames[2]].concat()).await, 0);
@@ -171,9 +171,9 @@ async fn a_frame_is_invalid_in_the_other_direction_and_on_another_connection() {
     let macs = async || {
         let (mut client, mut server) = tokio::io::duplex(1024);
         let (caller, callee) = (node(1, Some(SECRET)), node(2, Some(SECRET)));
-        let (calling, answering) =
-            tokio::join!(call(&mut client, &caller, Channel::Append, None), answer(&mut server, &callee, |_| true));
-        (calling.expect("admitted"), answering.expect("admitted").1)
+        let (initiating, accepting) =
+            tokio::join!(initiate(&mut client, &caller, Channel::Append, None), accept(&mut server, &callee, |_| true));
+        (initiating.expect("admitted"), accepting.expect("admitted").1)
     };
     let check = |sent: &bytes::BytesMut, mac, expected| {
         let mut decoder = Decoder::new(mac);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use proptest::prelude::*;
 
-use super::super::handshake::answer;
+use super::super::handshake;
 use super::*;
 
 fn assert_lost(result: Result<Bytes, CallError>, expected: fn(&LinkError) -> bool) {
@@ -15,17 +15,17 @@ fn assert_lost(result: Result<Bytes, CallError>, expected: fn(&LinkError) -> boo
 }
 
 #[tokio::test]
-async fn many_calls_at_once_each_get_their_own_answer() {
+async fn many_calls_at_once_each_get_their_own_response() {
     for secret in [None, Some(SECRET)] {
         let peer = peer(&echo(node(2, secret)).await, secret);
         // More than may be in flight at once.
         let calls = (0..3000).map(|n| {
             let peer = peer.clone();
-            async move { peer.call(0, payload(&n.to_string()), TEST_TIMEOUT).await.map(|answer| (n, answer)) }
+            async move { peer.call(0, payload(&n.to_string()), TEST_TIMEOUT).await.map(|response| (n, response)) }
         });
         for answered in with_timeout(join_all(calls)).await {
-            let (n, answer) = answered.expect("answered");
-            assert_eq!(answer, payload(&n.to_string()));
+            let (n, response) = answered.expect("answered");
+            assert_eq!(response, payload(&n.to_string()));
         }
     }
 }
@@ -53,8 +53,8 @@ async fn both_sides_of_a_connection_record_the_last_contact() {
     let peer = Peer::new(own.clone(), target(&echo(other.clone()).await));
     assert_eq!(own.last_contact.last(NodeId::new(2)), None);
     with_timeout(peer.call(0, payload("hello"), TEST_TIMEOUT)).await.expect("answered");
-    for (endpoint, heard) in [(&own, 2), (&other, 1)] {
-        assert!(endpoint.last_contact.last(NodeId::new(heard)).is_some_and(|at| at >= before));
+    for (endpoint, remote) in [(&own, 2), (&other, 1)] {
+        assert!(endpoint.last_contact.last(NodeId::new(remote)).is_some_and(|at| at >= before));
     }
     other.last_contact.retain(|_| false);
     assert_eq!(other.last_contact.last(NodeId::new(1)), None);
@@ -102,19 +102,20 @@ async fn the_largest_payload_passes_both_ways_and_a_larger_one_is_not_sent() {
     let sent = peer.send(0, payload("small"), TEST_TIMEOUT).await.expect("queued");
     let request = with_timeout(connection.next_request()).await.expect("a request");
     assert_eq!(request.replier.answer(larger.clone()), Err(AnswerTooLarge { bytes: larger.len() }));
-    let answer = with_timeout(sent.answer()).await;
-    assert!(matches!(answer, Err(CallError::Unanswered(Unanswered::GivenUp))), "{answer:?}");
+    // `GivenUp`: the callee dropped the request.
+    let response = with_timeout(sent.answer()).await;
+    assert!(matches!(response, Err(CallError::Unanswered(Unanswered::GivenUp))), "{response:?}");
 }
 
 #[tokio::test]
-async fn many_large_answers_all_arrive() {
+async fn many_large_responses_all_arrive() {
     let peer = peer(&echo(node(2, Some(SECRET))).await, Some(SECRET));
     let calls = (0..60_u8).map(|n| {
         let peer = peer.clone();
         async move { (n, peer.call(0, vec![n; 150_000].into(), TEST_TIMEOUT).await) }
     });
-    for (n, answer) in with_timeout(join_all(calls)).await {
-        assert!(answer.expect("answered") == vec![n; 150_000]);
+    for (n, response) in with_timeout(join_all(calls)).await {
+        assert!(response.expect("answered") == vec![n; 150_000]);
     }
 }
 
@@ -180,7 +181,7 @@ async fn a_call_to_a_silent_peer_times_out_and_fails_the_others_and_the_next_one
     // Does the handshake and then sends nothing, not even heartbeats.
     let callee = node(2, Some(SECRET));
     let (mut stream, _) = listener.accept().await.expect("a caller");
-    let (hello, macs) = with_timeout(answer(&mut stream, &callee, |_| true)).await.expect("admitted");
+    let (hello, macs) = with_timeout(handshake::accept(&mut stream, &callee, |_| true)).await.expect("admitted");
     let expired = with_timeout(peer.call(0, payload("x"), SHORT_TIMEOUT)).await;
     assert!(matches!(expired, Err(CallError::Unanswered(Unanswered::Expired { .. }))), "{expired:?}");
     assert_lost(with_timeout(other.answer()).await, |error| matches!(error, LinkError::Unresponsive));
@@ -201,7 +202,7 @@ async fn a_call_to_a_silent_peer_times_out_and_fails_the_others_and_the_next_one
 }
 
 #[tokio::test]
-async fn one_slow_answer_does_not_close_the_connection() {
+async fn one_slow_response_does_not_close_the_connection() {
     let (address, mut connections) = listen(node(2, None)).await;
     let peer = peer(&address, None);
     let slow = peer.send(0, payload("slow"), SHORT_TIMEOUT).await.expect("queued");
@@ -225,8 +226,8 @@ async fn a_request_that_is_dropped_unanswered_fails_its_call_at_once() {
     let peer = peer(&address, None);
     let sent = peer.send(0, payload("x"), Duration::from_secs(3600)).await.expect("queued");
     drop(request(&mut accepted(&mut connections).await).await);
-    let answer = with_timeout(sent.answer()).await;
-    assert!(matches!(answer, Err(CallError::Unanswered(Unanswered::GivenUp))), "{answer:?}");
+    let response = with_timeout(sent.answer()).await;
+    assert!(matches!(response, Err(CallError::Unanswered(Unanswered::GivenUp))), "{response:?}");
 }
 
 #[tokio::test]
@@ -244,8 +245,9 @@ async fn dropping_the_last_clone_of_a_peer_closes_its_connection_and_ends_its_ta
 
     drop(clone);
     assert!(with_timeout(connection.next_request()).await.is_none());
-    assert_lost(with_timeout(sent.answer()).await, |error| matches!(error, LinkError::Released));
-    assert_lost(with_timeout(more.answer()).await, |error| matches!(error, LinkError::Released));
+    let closed_locally = |error: &LinkError| matches!(error, LinkError::Released);
+    assert_lost(with_timeout(sent.answer()).await, closed_locally);
+    assert_lost(with_timeout(more.answer()).await, closed_locally);
     local.tasks.close();
     with_timeout(local.tasks.wait()).await;
     kept.replier.answer(payload("to nobody")).expect("small");
@@ -292,13 +294,13 @@ async fn requests_of_a_dropped_connection_can_still_be_answered_and_the_next_cal
     };
     let call = async {
         loop {
-            if let Ok(answer) = peer.call(0, payload("y"), TEST_TIMEOUT).await {
-                return answer;
+            if let Ok(response) = peer.call(0, payload("y"), TEST_TIMEOUT).await {
+                return response;
             }
         }
     };
-    let (answer, _connection) = with_timeout(async { tokio::join!(call, serve) }).await;
-    assert_eq!(answer, payload("second"));
+    let (response, _connection) = with_timeout(async { tokio::join!(call, serve) }).await;
+    assert_eq!(response, payload("second"));
 }
 
 #[tokio::test]
@@ -330,8 +332,8 @@ async fn connections_are_logged_for_debugging_and_never_with_the_secret() {
         request(&mut connection).await.replier.answer(payload("y")).expect("small");
         connection
     };
-    let (answer, _connection) = with_timeout(async { tokio::join!(calling, accepting) }).await;
-    answer.expect("answered");
+    let (response, _connection) = with_timeout(async { tokio::join!(calling, accepting) }).await;
+    response.expect("answered");
 
     let mut text = String::new();
     log.read_to_string(&mut text).expect("text");

@@ -6,16 +6,16 @@ use tokio::runtime::Builder;
 
 use super::super::frame::{Decoder, Frame};
 use super::super::handshake;
-use super::super::hello::{Challenge, Hello, Welcome};
+use super::super::hello::{Challenge, Decision, Hello};
 use super::*;
 use crate::fuzz::Target;
 
 #[test]
 fn fuzz_frames() {
     let frames = [
-        Frame::Request { id: 1, kind: 2, left_ms: 500, payload: payload("a request") },
-        Frame::Answer { id: 1, payload: payload("an answer") },
-        Frame::NoAnswer { id: 7 },
+        Frame::Request { id: 1, kind: 2, timeout_ms: 500, payload: payload("a request") },
+        Frame::Response { id: 1, payload: payload("a response") },
+        Frame::Dropped { id: 7 },
         Frame::Heartbeat,
     ];
     let encoded = |frames: &[Frame]| {
@@ -51,9 +51,9 @@ fn fuzz_handshakes() {
     let join = Hello::new(true, Channel::Join, None, None, None);
     let proof = [7; 32];
     let from_caller = [hello(true), hello(false), join].map(|hello| [hello.encode().as_slice(), &proof].concat());
-    let welcome = Welcome { verdict: Ok(()), proof };
+    let decision = Decision { verdict: Ok(()), proof };
     let from_callee = [Ok(()), Err(Refusal::SecretMismatch)]
-        .map(|verdict| [Challenge::new(verdict).encode(), welcome.encode()].concat());
+        .map(|verdict| [Challenge::new(verdict).encode(), decision.encode()].concat());
     let corpus = from_caller.into_iter().chain(from_callee).collect();
     let runtime = Builder::new_current_thread().enable_time().build().expect("a runtime");
     let (with_secret, without_secret) = (node(2, Some(SECRET)), node(2, None));
@@ -61,8 +61,8 @@ fn fuzz_handshakes() {
     Target { cost: 4, ..Target::new("handshakes of nodes", corpus) }.run(|input| {
         runtime.block_on(async {
             for local in [&with_secret, &without_secret] {
-                let _ = handshake::answer(&mut stream_of(input), local, |_| true).await;
-                let _ = handshake::call(&mut stream_of(input), local, Channel::Append, Some(NodeId::new(1))).await;
+                let _ = handshake::accept(&mut stream_of(input), local, |_| true).await;
+                let _ = handshake::initiate(&mut stream_of(input), local, Channel::Append, Some(NodeId::new(1))).await;
             }
         });
     });

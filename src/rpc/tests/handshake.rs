@@ -7,8 +7,8 @@ use proptest::prelude::*;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, ReadBuf, duplex};
 use tokio::time::Instant;
 
-use super::super::handshake::{answer, call};
-use super::super::hello::{Challenge, Hello, MAGIC, PREFIX_BYTES, VERSION, Welcome};
+use super::super::handshake::{accept, initiate};
+use super::super::hello::{Challenge, Decision, Hello, MAGIC, PREFIX_BYTES, VERSION};
 use super::*;
 
 type CallerResult = Result<(), HandshakeError>;
@@ -16,21 +16,21 @@ type CalleeResult = Result<PeerHello, HandshakeError>;
 
 async fn run_handshake(
     caller: &Endpoint,
-    called: &Endpoint,
+    callee: &Endpoint,
     channel: Channel,
     to: Option<NodeId>,
 ) -> (CallerResult, CalleeResult) {
     let (mut client, mut server) = duplex(1024);
-    let calling = async move { call(&mut client, caller, channel, to).await.map(drop) };
-    let answering = async move { answer(&mut server, called, |_| true).await.map(|(hello, _)| hello) };
-    with_timeout(async { tokio::join!(calling, answering) }).await
+    let initiating = async move { initiate(&mut client, caller, channel, to).await.map(drop) };
+    let accepting = async move { accept(&mut server, callee, |_| true).await.map(|(hello, _)| hello) };
+    with_timeout(async { tokio::join!(initiating, accepting) }).await
 }
 
 /// Checks that both sides report the same refusal.
-async fn check_refused(caller: &Endpoint, called: &Endpoint, channel: Channel, to: Option<NodeId>, expected: Refusal) {
-    let (called, answered) = run_handshake(caller, called, channel, to).await;
-    assert!(matches!(called, Err(HandshakeError::Refused(refusal)) if refusal == expected), "{called:?}");
-    assert!(matches!(answered, Err(HandshakeError::Refused(refusal)) if refusal == expected), "{answered:?}");
+async fn check_refused(caller: &Endpoint, callee: &Endpoint, channel: Channel, to: Option<NodeId>, expected: Refusal) {
+    let (caller_result, callee_result) = run_handshake(caller, callee, channel, to).await;
+    assert!(matches!(caller_result, Err(HandshakeError::Refused(refusal)) if refusal == expected), "{caller_result:?}");
+    assert!(matches!(callee_result, Err(HandshakeError::Refused(refusal)) if refusal == expected), "{callee_result:?}");
 }
 
 #[tokio::test]
@@ -40,10 +40,10 @@ async fn a_caller_is_accepted_if_both_sides_have_the_same_secret_or_none() {
             [Channel::Append, Channel::Control, Channel::Snapshot, Channel::Forward, Channel::Status, Channel::Join]
         {
             let to = Some(NodeId::new(2));
-            let (called, answered) = run_handshake(&node(1, secret), &node(2, secret), channel, to).await;
-            called.expect("admitted");
+            let (caller_result, callee_result) = run_handshake(&node(1, secret), &node(2, secret), channel, to).await;
+            caller_result.expect("admitted");
             let expected = PeerHello::new(channel, Some(CLUSTER), Some(NodeId::new(1)), true);
-            assert_eq!(answered.expect("admitted"), expected);
+            assert_eq!(callee_result.expect("admitted"), expected);
         }
     }
 }
@@ -51,13 +51,13 @@ async fn a_caller_is_accepted_if_both_sides_have_the_same_secret_or_none() {
 #[tokio::test]
 async fn both_sides_report_different_secrets_alike() {
     let other = Some("incorrect horse battery staple");
-    for (caller, called, expected) in [
+    for (caller, callee, expected) in [
         (None, Some(SECRET), Refusal::SecretMissing),
         (Some(SECRET), None, Refusal::SecretUnexpected),
         (other, Some(SECRET), Refusal::SecretMismatch),
         (Some(SECRET), other, Refusal::SecretMismatch),
     ] {
-        check_refused(&node(1, caller), &node(2, called), Channel::Append, None, expected).await;
+        check_refused(&node(1, caller), &node(2, callee), Channel::Append, None, expected).await;
         assert!(expected.to_string().contains("secret file"), "{expected} tells what to check");
     }
 }
@@ -81,9 +81,9 @@ async fn another_cluster_is_refused_with_the_cluster_id() {
 async fn a_caller_without_a_cluster_may_only_join() {
     for secret in [None, Some(SECRET)] {
         let fresh = Endpoint { cluster: None, node: None, ..node(1, secret) };
-        let (called, answered) = run_handshake(&fresh, &node(2, secret), Channel::Join, None).await;
-        called.expect("admitted");
-        assert_eq!(answered.expect("admitted"), PeerHello::new(Channel::Join, None, None, true));
+        let (caller_result, callee_result) = run_handshake(&fresh, &node(2, secret), Channel::Join, None).await;
+        caller_result.expect("admitted");
+        assert_eq!(callee_result.expect("admitted"), PeerHello::new(Channel::Join, None, None, true));
         for channel in [Channel::Append, Channel::Control, Channel::Snapshot, Channel::Forward, Channel::Status] {
             check_refused(&fresh, &node(2, secret), channel, None, Refusal::NotMember).await;
         }
@@ -109,9 +109,9 @@ async fn an_unknown_channel_and_another_version_are_refused_with_the_reason() {
         let (mut client, mut server) = duplex(1024);
         let mut hello = Hello::new(false, Channel::Append, Some(CLUSTER), None, None).encode();
         hello[at] = value;
-        let called = node(2, None);
-        let (answered, challenge) = with_timeout(async {
-            tokio::join!(answer(&mut server, &called, |_| true), async {
+        let callee = node(2, None);
+        let (callee_result, challenge) = with_timeout(async {
+            tokio::join!(accept(&mut server, &callee, |_| true), async {
                 client.write_all(&hello).await.expect("sent");
                 let mut challenge = [0; PREFIX_BYTES + Challenge::REST_BYTES];
                 client.read_exact(&mut challenge).await.expect("a refusal");
@@ -120,28 +120,28 @@ async fn an_unknown_channel_and_another_version_are_refused_with_the_reason() {
             })
         })
         .await;
-        assert!(matches!(answered, Err(HandshakeError::Refused(refusal)) if refusal == expected));
+        assert!(matches!(callee_result, Err(HandshakeError::Refused(refusal)) if refusal == expected));
         let challenge = Challenge::decode(challenge.last_chunk().expect("longer")).expect("a challenge");
         assert_eq!(challenge.verdict, Err(expected));
     }
 
     let (mut client, mut server) = duplex(1024);
     server.write_all(&[MAGIC.as_slice(), &[7]].concat()).await.expect("sent");
-    let called = with_timeout(call(&mut client, &node(1, None), Channel::Append, None)).await.map(drop);
-    assert!(matches!(called, Err(HandshakeError::Refused(Refusal::Version { called: 7 }))), "{called:?}");
+    let caller_result = with_timeout(initiate(&mut client, &node(1, None), Channel::Append, None)).await.map(drop);
+    assert!(matches!(caller_result, Err(HandshakeError::Refused(Refusal::Version { called: 7 }))), "{caller_result:?}");
 }
 
 #[tokio::test]
 async fn http_is_recognized_as_another_protocol() {
     let (mut client, mut server) = duplex(1024);
     client.write_all(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n").await.expect("sent");
-    let answered = with_timeout(answer(&mut server, &node(2, None), |_| true)).await.map(|(hello, _)| hello);
-    assert!(matches!(answered, Err(HandshakeError::Foreign)), "{answered:?}");
+    let callee_result = with_timeout(accept(&mut server, &node(2, None), |_| true)).await.map(|(hello, _)| hello);
+    assert!(matches!(callee_result, Err(HandshakeError::Foreign)), "{callee_result:?}");
 
     let (mut client, mut server) = duplex(1024);
     server.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").await.expect("sent");
-    let called = with_timeout(call(&mut client, &node(1, None), Channel::Append, None)).await.map(drop);
-    assert!(matches!(called, Err(HandshakeError::Foreign)), "{called:?}");
+    let caller_result = with_timeout(initiate(&mut client, &node(1, None), Channel::Append, None)).await.map(drop);
+    assert!(matches!(caller_result, Err(HandshakeError::Foreign)), "{caller_result:?}");
 }
 
 #[tokio::test]
@@ -152,57 +152,58 @@ async fn a_called_node_that_does_not_know_the_secret_is_detected() {
         server.read_exact(&mut unread).await.expect("a hello");
         server.write_all(&Challenge::new(Ok(())).encode()).await.expect("sent");
         server.read_exact(&mut [0; 32]).await.expect("a proof");
-        server.write_all(&Welcome { verdict: Ok(()), proof: [7; 32] }.encode()).await.expect("sent");
+        server.write_all(&Decision { verdict: Ok(()), proof: [7; 32] }.encode()).await.expect("sent");
     };
     let caller = node(1, Some(SECRET));
-    let (called, ()) = tokio::join!(with_timeout(call(&mut client, &caller, Channel::Append, None)), impostor);
-    assert!(matches!(called.map(drop), Err(HandshakeError::Impostor)));
+    let (caller_result, ()) =
+        tokio::join!(with_timeout(initiate(&mut client, &caller, Channel::Append, None)), impostor);
+    assert!(matches!(caller_result.map(drop), Err(HandshakeError::Impostor)));
 }
 
-/// Sends `hello` and `proof`. Returns the called node's verdict.
-async fn replay(hello: &[u8], proof: &[u8]) -> (CalleeResult, Welcome) {
+/// Sends `hello` and `proof`. Returns the callee's verdict.
+async fn replay(hello: &[u8], proof: &[u8]) -> (CalleeResult, Decision) {
     let (mut client, mut server) = duplex(1024);
-    let called = node(2, Some(SECRET));
-    let calling = async {
+    let callee = node(2, Some(SECRET));
+    let initiating = async {
         client.write_all(hello).await.expect("sent");
         client.read_exact(&mut [0; PREFIX_BYTES + Challenge::REST_BYTES]).await.expect("a challenge");
         client.write_all(proof).await.expect("sent");
-        let mut welcome = [0; Welcome::BYTES];
-        client.read_exact(&mut welcome).await.expect("a verdict");
+        let mut decision = [0; Decision::BYTES];
+        client.read_exact(&mut decision).await.expect("a verdict");
         drop(client);
-        Welcome::decode(&welcome).expect("a verdict")
+        Decision::decode(&decision).expect("a verdict")
     };
-    let (answered, welcome) =
-        with_timeout(async { tokio::join!(answer(&mut server, &called, |_| true), calling) }).await;
-    (answered.map(|(hello, _)| hello), welcome)
+    let (callee_result, decision) =
+        with_timeout(async { tokio::join!(accept(&mut server, &callee, |_| true), initiating) }).await;
+    (callee_result.map(|(hello, _)| hello), decision)
 }
 
 #[tokio::test]
 async fn a_recorded_handshake_can_not_be_replayed() {
     let (client, mut server) = duplex(1024);
     let (mut client, sent) = RecordingStream::new(client);
-    let (caller, called) = (node(1, Some(SECRET)), node(2, Some(SECRET)));
+    let (caller, callee) = (node(1, Some(SECRET)), node(2, Some(SECRET)));
     let (admitted, _) =
-        tokio::join!(call(&mut client, &caller, Channel::Append, None), answer(&mut server, &called, |_| true));
+        tokio::join!(initiate(&mut client, &caller, Channel::Append, None), accept(&mut server, &callee, |_| true));
     admitted.map(drop).expect("admitted");
 
     let sent = sent.lock().expect("not poisoned").clone();
     let (hello, proof) = sent.split_at(PREFIX_BYTES + Hello::REST_BYTES);
-    let (answered, welcome) = replay(hello, proof).await;
-    assert!(matches!(answered, Err(HandshakeError::Refused(Refusal::SecretMismatch))), "{answered:?}");
-    assert_eq!(welcome.proof, [0; 32], "the caller gets nothing to test guesses against");
+    let (callee_result, decision) = replay(hello, proof).await;
+    assert!(matches!(callee_result, Err(HandshakeError::Refused(Refusal::SecretMismatch))), "{callee_result:?}");
+    assert_eq!(decision.proof, [0; 32], "the caller gets nothing to test guesses against");
 }
 
 #[tokio::test]
 async fn the_secret_is_never_sent() {
     let (client, server) = duplex(1024);
-    let ((client, sent), (server, answered)) = (RecordingStream::new(client), RecordingStream::new(server));
+    let ((client, sent), (server, received)) = (RecordingStream::new(client), RecordingStream::new(server));
     let (mut client, mut server) = (client, server);
-    let (caller, called) = (node(1, Some(SECRET)), node(2, Some(SECRET)));
+    let (caller, callee) = (node(1, Some(SECRET)), node(2, Some(SECRET)));
     let (admitted, _) =
-        tokio::join!(call(&mut client, &caller, Channel::Append, None), answer(&mut server, &called, |_| true));
+        tokio::join!(initiate(&mut client, &caller, Channel::Append, None), accept(&mut server, &callee, |_| true));
     admitted.map(drop).expect("admitted");
-    for bytes in [sent, answered] {
+    for bytes in [sent, received] {
         let bytes = bytes.lock().expect("not poisoned");
         assert!(bytes.len() > 64, "recorded");
         for part in SECRET.as_bytes().windows(4) {
@@ -218,13 +219,13 @@ async fn a_handshake_times_out_if_either_side_falls_silent() {
         let started = Instant::now();
         let (mut client, mut server) = duplex(1024);
         client.write_all(sent).await.expect("sent");
-        assert!(matches!(answer(&mut server, &node(2, None), |_| true).await.map(drop), Err(HandshakeError::Timeout)));
+        assert!(matches!(accept(&mut server, &node(2, None), |_| true).await.map(drop), Err(HandshakeError::Timeout)));
         assert_eq!(started.elapsed(), HANDSHAKE_TIMEOUT);
     }
     let started = Instant::now();
     let (mut client, _server) = duplex(1024);
     assert!(matches!(
-        call(&mut client, &node(1, None), Channel::Append, None).await.map(drop),
+        initiate(&mut client, &node(1, None), Channel::Append, None).await.map(drop),
         Err(HandshakeError::Timeout)
     ));
     assert_eq!(started.elapsed(), HANDSHAKE_TIMEOUT);
@@ -243,14 +244,14 @@ proptest! {
     ) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build();
         runtime.expect("a runtime").block_on(async {
-            let called = node(2, secret.then_some(SECRET));
+            let callee = node(2, secret.then_some(SECRET));
             let (mut client, mut server) = duplex(4096);
             client.write_all(&hello).await.expect("sent");
             client.write_all(&later).await.expect("sent");
             let started = Instant::now();
-            let answered = answer(&mut server, &called, |_| true).await;
+            let callee_result = accept(&mut server, &callee, |_| true).await;
             assert!(started.elapsed() <= HANDSHAKE_TIMEOUT);
-            assert!(answered.is_err(), "nobody guesses a proof");
+            assert!(callee_result.is_err(), "nobody guesses a proof");
         });
     }
 
@@ -272,15 +273,15 @@ proptest! {
     }
 }
 
-/// Does a handshake over a pipe. Returns the called node's connection.
+/// Does a handshake over a pipe. Returns the callee's connection.
 async fn connect(client: &mut DuplexStream, mut server: DuplexStream, secret: Option<&str>) -> Connection {
-    let (caller, called) = (node(1, secret), node(2, secret));
-    let (called_ok, answered) =
-        tokio::join!(call(client, &caller, Channel::Append, None), answer(&mut server, &called, |_| true));
-    called_ok.map(drop).expect("admitted");
-    let (hello, macs) = answered.expect("admitted");
+    let (caller, callee) = (node(1, secret), node(2, secret));
+    let (caller_result, callee_result) =
+        tokio::join!(initiate(client, &caller, Channel::Append, None), accept(&mut server, &callee, |_| true));
+    caller_result.map(drop).expect("admitted");
+    let (hello, macs) = callee_result.expect("admitted");
     let (read, write) = tokio::io::split(server);
-    Connection::open(&called, Caller::of(hello), macs, read, write)
+    Connection::open(&callee, Caller::of(hello), macs, read, write)
 }
 
 /// Remembers what was written to a stream.

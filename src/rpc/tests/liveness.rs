@@ -4,7 +4,7 @@ use tokio::io::{AsyncWriteExt, DuplexStream, duplex, split};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
-use super::super::calls::{Answer, Call, Calls};
+use super::super::calls::{Call, CallResult, Calls};
 use super::super::client::exchange;
 use super::super::frame::Frame;
 use super::super::handshake::FrameMacs;
@@ -16,18 +16,18 @@ fn no_macs() -> FrameMacs {
     FrameMacs { sending: None, receiving: None }
 }
 
-/// The called node's end of a pipe.
+/// The callee's end of a pipe.
 fn open(server: DuplexStream) -> Connection {
     let hello = PeerHello::new(Channel::Append, Some(CLUSTER), Some(NodeId::new(1)), true);
     let (read, write) = split(server);
     Connection::open(&node(2, None), Caller::of(hello), no_macs(), read, write)
 }
 
-/// Makes a call over the caller's end of a pipe. Returns its answer, and why the connection ended.
-async fn call(client: DuplexStream) -> (oneshot::Receiver<Answer>, oneshot::Receiver<LinkError>) {
-    let (answer, answered) = oneshot::channel();
+/// Makes a call over the caller's end of a pipe. Returns its response, and why the connection ended.
+async fn call(client: DuplexStream) -> (oneshot::Receiver<CallResult>, oneshot::Receiver<LinkError>) {
+    let (response, answered) = oneshot::channel();
     let permit = InFlightBytes::new().acquire(1).await;
-    let call = Call { kind: 0, payload: payload("x"), deadline: Instant::now() + TEST_TIMEOUT, answer, permit };
+    let call = Call { kind: 0, payload: payload("x"), deadline: Instant::now() + TEST_TIMEOUT, response, permit };
     let (calls, _) = Calls::starting_with(call);
     let (end, ended) = oneshot::channel();
     tokio::spawn(async move {
@@ -90,12 +90,12 @@ async fn bytes_that_never_complete_a_frame_count_as_silence() {
 
 #[tokio::test(start_paused = true)]
 async fn the_connection_to_a_peer_that_does_not_read_is_closed() {
-    // Heartbeats in, nothing out: the pipe fills, and the answer never fits.
+    // Heartbeats in, nothing out: the pipe fills, and the response never fits.
     let (client, server) = duplex(64);
     let (_reader, mut writer) = split(client);
     let mut connection = open(server);
     let mut bytes = bytes::BytesMut::new();
-    Frame::Request { id: 0, kind: 0, left_ms: 1, payload: payload("x") }.encode(None, &mut bytes);
+    Frame::Request { id: 0, kind: 0, timeout_ms: 1, payload: payload("x") }.encode(None, &mut bytes);
     writer.write_all(&bytes).await.expect("open");
     let request = connection.next_request().await.expect("a request");
     request.replier.answer(vec![7; 1000].into()).expect("small");
@@ -124,14 +124,15 @@ async fn a_caller_that_has_too_much_in_flight_is_not_read_until_it_is_answered()
     let (_client, mut writer) = split(client);
     let mut connection = open(server);
     let mut bytes = bytes::BytesMut::new();
-    Frame::Request { id: 0, kind: 0, left_ms: 1, payload: Bytes::new() }.encode(None, &mut bytes);
+    Frame::Request { id: 0, kind: 0, timeout_ms: 1, payload: Bytes::new() }.encode(None, &mut bytes);
+    // Even an empty request is charged the minimum.
     let requests_max = IN_FLIGHT_BYTES_MAX / IN_FLIGHT_BYTES_MIN;
     for _ in 0..=requests_max {
         writer.write_all(&bytes).await.expect("open");
     }
     let mut requests = Vec::new();
     while let Ok(request) = timeout(IDLE_TIMEOUT * 2, connection.next_request()).await {
-        requests.push(request.expect("this side's own delay is not the caller's silence"));
+        requests.push(request.expect("backpressure must not trigger the idle timeout"));
     }
     assert_eq!(requests.len(), requests_max);
 
@@ -145,14 +146,14 @@ async fn a_caller_that_has_too_much_in_flight_is_not_read_until_it_is_answered()
 #[tokio::test(start_paused = true)]
 async fn a_frame_in_the_wrong_direction_ends_the_connection() {
     let mut bytes = bytes::BytesMut::new();
-    Frame::NoAnswer { id: 0 }.encode(None, &mut bytes);
+    Frame::Dropped { id: 0 }.encode(None, &mut bytes);
     let (mut client, server) = duplex(4096);
     client.write_all(&bytes).await.expect("open");
     let started = Instant::now();
     assert!(open(server).next_request().await.is_none());
 
     bytes.clear();
-    Frame::Request { id: 0, kind: 0, left_ms: 1, payload: Bytes::new() }.encode(None, &mut bytes);
+    Frame::Request { id: 0, kind: 0, timeout_ms: 1, payload: Bytes::new() }.encode(None, &mut bytes);
     let (client, mut server) = duplex(4096);
     server.write_all(&bytes).await.expect("open");
     let (_answered, ended) = call(client).await;

@@ -36,7 +36,7 @@ async fn call(caller: Endpoint, callee: Endpoint, channel: Channel) -> Result<Pe
         Ok(mut connection) => {
             let request = request(&mut connection).await;
             request.replier.answer(payload("!")).expect("small");
-            assert_eq!(outcome.await.expect("no panic").expect("an answer"), payload("!"));
+            assert_eq!(outcome.await.expect("no panic").expect("a response"), payload("!"));
             Ok(*connection.hello())
         }
         Err(error) => {
@@ -68,8 +68,8 @@ async fn a_certificate_of_another_authority_is_refused_by_either_side() {
     let refused = call(theirs.node(1, "127.0.0.1"), ours.node(2, "127.0.0.1"), Channel::Join).await;
     // The caller is the first to see the other's certificate.
     let [caller, callee] = refused.expect_err("different authorities");
-    assert!(caller.contains("of the same authority") && caller.contains("invalid peer certificate"), "{caller}");
-    assert!(callee.contains("of the same authority"), "{callee}");
+    assert!(caller.contains("from the same CA") && caller.contains("invalid peer certificate"), "{caller}");
+    assert!(callee.contains("from the same CA"), "{callee}");
 
     // A caller that trusts our authority, with a certificate of another.
     let [ca, foreign] = [ours.dir.path(), theirs.dir.path()];
@@ -80,8 +80,8 @@ async fn a_certificate_of_another_authority_is_refused_by_either_side() {
     let mutual_tls = MutualTls::new(MutualTlsFiles { certificate, key, authority: both }, "127.0.0.1".to_owned());
     let caller = Endpoint { tls: Some(mutual_tls.expect("valid files")), ..node(1, None) };
     let [caller, callee] = call(caller, ours.node(2, "127.0.0.1"), Channel::Join).await.expect_err("another authority");
-    assert!(caller.contains("of the same authority") && caller.contains("fatal alert"), "{caller}");
-    assert!(callee.contains("of the same authority") && callee.contains("invalid peer certificate"), "{callee}");
+    assert!(caller.contains("from the same CA") && caller.contains("fatal alert"), "{caller}");
+    assert!(callee.contains("from the same CA") && callee.contains("invalid peer certificate"), "{callee}");
 }
 
 #[tokio::test]

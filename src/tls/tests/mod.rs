@@ -66,7 +66,7 @@ fn a_certificate_that_other_nodes_would_refuse_is_an_error() {
         assert!(matches!(untrusted, Err(TlsError::NotBelieved { .. })), "{host}: {untrusted:?}");
     }
     assert!(matches!(mutual_tls(&ca, "node_1!"), Err(TlsError::Host { .. })));
-    let error = mutual_tls(&files.key, "10.0.0.1").expect_err("a key is not an authority");
+    let error = mutual_tls(&files.key, "10.0.0.1").expect_err("a key is not a CA certificate");
     assert!(matches!(error, TlsError::NoCertificate { path } if path == files.key));
 }
 

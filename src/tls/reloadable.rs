@@ -58,7 +58,7 @@ impl<T, const N: usize> Reloadable<T, N> {
 
 impl<T, const N: usize> fmt::Debug for Reloadable<T, N> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Reloaded").field(&self.paths).finish()
+        f.debug_tuple("Reloadable").field(&self.paths).finish()
     }
 }
 
