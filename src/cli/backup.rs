@@ -13,16 +13,17 @@ use serde_json::json;
 use super::admin::Admin;
 use super::arguments::switch;
 use super::exit::UsageError;
-use super::output::{self, CommandOutput, counted};
+use super::output::{self, CommandOutput, pluralize};
 use super::progress::Progress;
 use super::{command, exit};
 use crate::config;
 use crate::server::{self, BackupSummary};
 
 const AFTER_HELP: &str = "\
-A backup contains the topics, messages and keys that a node has at one moment. The node keeps serving meanwhile, and needs \
-as much free disk space as the backup. Restoring it creates a new cluster, with a new id and a single node that others can \
-join. Clients that resume with a cursor of the old cluster are told that messages may be missing (repl.gap).";
+A backup contains the topics, messages and idempotency keys that a node has at one moment. The node keeps serving \
+meanwhile, and needs as much free disk space as the backup. Restoring it creates a new cluster, with a new id and a \
+single node that others can join. Clients that resume with a cursor of the old cluster are told that \
+messages may be missing (repl.gap).";
 
 pub(super) fn command() -> Command {
     let file = |help: &'static str| {
@@ -136,6 +137,6 @@ fn save(admin: &Admin, file: &Path) -> anyhow::Result<BackupSummary> {
 }
 
 fn describe(BackupSummary { entry, position, time, topics, messages }: &BackupSummary) -> String {
-    let (topics, messages) = (counted(*topics, "topic"), counted(*messages, "message"));
+    let (topics, messages) = (pluralize(*topics, "topic"), pluralize(*messages, "message"));
     format!("{topics} with {messages}, up to position {position} (entry {entry}, {time})")
 }

@@ -6,7 +6,9 @@ use crate::server::StartupReport;
 /// Shows the addresses of a node, and what to try next.
 #[must_use]
 pub fn banner(started: &StartupReport) -> String {
-    let StartupReport { version, cluster, node, url, peer, data_dir, serves_tls, asks_for_tokens, .. } = started;
+    let StartupReport {
+        version, cluster, node, url, peer, data_dir, serves_tls, asks_for_tokens: requires_auth, ..
+    } = started;
     let data_dir = data_dir.display();
     let scheme = if *serves_tls { "https" } else { "http" };
     let local = format!("{scheme}://{}", reachable(started.listen));
@@ -21,7 +23,7 @@ pub fn banner(started: &StartupReport) -> String {
     } else {
         String::new()
     };
-    let (auth, header) = if *asks_for_tokens {
+    let (auth, header) = if *requires_auth {
         (
             "tokens, except for what clients may do without one (repl token --help)".to_owned(),
             " -H \"Authorization: Bearer $TOKEN\"",

@@ -29,7 +29,8 @@ const GLOBAL: [&str; 3] = ["admin_socket", "config", "data_dir"];
 
 const ONLY_CLIENT: Option<&str> = Some("it connects to a server as a client (--server)");
 
-/// Commands that don't use the global settings, so that their help doesn't list them. With a reason, they also refuse them.
+/// Commands that don't use the global settings, so that their help doesn't list them. Those listed with a reason also
+/// reject these settings.
 const WITHOUT_GLOBAL: [(&str, Option<&str>); 12] = [
     ("completion", None),
     ("version", None),
@@ -159,7 +160,7 @@ pub(super) fn arguments(fields: &[&str]) -> impl Iterator<Item = Arg> {
 }
 
 /// The arguments of all other settings, hidden since the help of a node lists them.
-pub(super) fn all_hidden() -> impl Iterator<Item = Arg> {
+pub(super) fn hidden_setting_args() -> impl Iterator<Item = Arg> {
     not_global().map(|setting| argument(setting).hide(true))
 }
 

@@ -32,13 +32,13 @@ pub(super) fn command() -> Command {
                 .about("Show the value of each setting")
                 .arg(switch("origin", "Show where each value comes from: flag, variable, file, or default"))
                 .arg(output::argument())
-                .args(command::all_hidden()),
+                .args(command::hidden_setting_args()),
         )
         .subcommand(
             Command::new("check")
                 .about("Check whether a node can start with these settings, and show all errors")
                 .arg(output::argument())
-                .args(command::all_hidden()),
+                .args(command::hidden_setting_args()),
         )
         .subcommand(
             Command::new("defaults").about("Print a configuration file that explains every setting, with its default"),
@@ -54,7 +54,8 @@ pub(super) fn run(
         return Ok(config::template().into());
     }
     if name == "show" {
-        return Ok(show(matches, &config::load(command::flags(matches), environment)?.given).into());
+        let sources = config::load(command::flags(matches), environment)?.given;
+        return Ok(show(matches, &sources).into());
     }
     let loaded = config::load_reporting_all_errors(command::flags(matches), environment);
     let warnings = loaded.as_ref().map(|loaded| loaded.settings.warnings()).unwrap_or_default();

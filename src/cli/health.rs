@@ -4,11 +4,11 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::domain::{ClockOffset, NodeId};
-use crate::health::{DownReason, Facts, Finding, Health, NodeFacts};
+use crate::health::{DownReason, Finding, Health, Observations, ObservedNode};
 
 /// The health that the node reports. Older versions report none, so it is computed here from the node list.
 pub(super) fn of(cluster: &Value) -> Health {
-    Health::deserialize(&cluster["health"]).unwrap_or_else(|_| Health::of(&facts(cluster)))
+    Health::deserialize(&cluster["health"]).unwrap_or_else(|_| Health::of(&observations(cluster)))
 }
 
 /// The cluster in one line.
@@ -37,18 +37,21 @@ pub(super) fn responds(node: &Value) -> bool {
 }
 
 /// The input of the health checks.
-fn facts(cluster: &Value) -> Facts {
+fn observations(cluster: &Value) -> Observations {
     let id = |id: &Value| id.as_u64().map(NodeId::new);
-    let node = |node: &Value| NodeFacts {
+    let node = |node: &Value| ObservedNode {
         is_voter: node["role"] != "learner",
         is_draining: node["state"] == "draining",
         down_reason: (!responds(node)).then_some(DownReason::Down),
         clock_offset: node["clockOffsetMs"].as_i64().map(ClockOffset::from_millis),
-        ..NodeFacts::healthy(id(&node["id"]).unwrap_or_default(), node["clientUrl"].as_str().unwrap_or("-").to_owned())
+        ..ObservedNode::healthy(
+            id(&node["id"]).unwrap_or_default(),
+            node["clientUrl"].as_str().unwrap_or("-").to_owned(),
+        )
     };
     let leader = id(&cluster["leader"]);
     let has_majority = 2 * voters(cluster).filter(|node| responds(node)).count() > voters(cluster).count();
-    Facts {
+    Observations {
         node: id(&cluster["node"]).unwrap_or_default(),
         leader,
         writable: leader.is_some() && has_majority,

@@ -38,7 +38,7 @@ pub(super) fn argument() -> Arg {
 }
 
 /// A number and a noun, which gets an s unless the number is 1.
-pub(super) fn counted(number: impl Copy + Display + From<u8> + PartialEq, name: &str) -> String {
+pub(super) fn pluralize(number: impl Copy + Display + From<u8> + PartialEq, name: &str) -> String {
     format!("{number} {name}{}", if number == 1.into() { "" } else { "s" })
 }
 

@@ -37,6 +37,7 @@ pub(super) fn run(
 ) -> anyhow::Result<CommandOutput> {
     let settings = config::load(command::flags(matches), environment)?.settings;
     let data_dir = settings.data_dir.display();
+    // `founded`: whether a new cluster was created.
     let (document, text) = match server::force_new_cluster(&settings.data_dir)? {
         None => (
             json!({ "founded": false }),

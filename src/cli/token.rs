@@ -93,15 +93,16 @@ fn create(matches: &ArgMatches) -> anyhow::Result<String> {
     let key = key.with_context(|| format!("can't use {}", path.display()))?;
     let now = Timestamp::now();
     let ttl: Duration = matches.get_one("expires-in").copied().context("there is a default")?;
-    let life_max = TokenPolicy::default().life_max;
-    if ttl > life_max {
-        let why = ClaimError::TooLong { max: life_max };
+    let max_lifetime = TokenPolicy::default().life_max;
+    if ttl > max_lifetime {
+        let why = ClaimError::TooLong { max: max_lifetime };
         report::notice("token", &format!("{why}: nodes refuse it, unless their --token-life-max is longer"));
     }
+    let token_id = text("id").or_else(|| Some(uuid::Uuid::new_v4().to_string()));
     let token = key.sign(&NewToken {
         key_id: text("key-id"),
         subject: text("subject"),
-        token: text("id").or_else(|| Some(uuid::Uuid::new_v4().to_string())),
+        token: token_id,
         audience: text("audience"),
         issuer: text("issuer"),
         issued_at: now,
@@ -138,14 +139,14 @@ fn verify(
 
 fn document(principal: &Principal) -> Value {
     // `ticket` is only set for a stream ticket, a short-lived stand-in for a token.
-    let Principal { bearer: TokenIdentity { subject, token, issued_at, ticket: _ }, expires_at, rights, data } =
-        principal;
+    let Principal { bearer: identity, expires_at, rights, data } = principal;
+    let TokenIdentity { subject, token: token_id, issued_at, ticket: _ } = identity;
     let patterns = |patterns: &[Pattern]| patterns.iter().map(Pattern::as_str).collect::<Value>();
     let time = |time: &Option<Timestamp>| time.map(|time| time.to_string());
     json!({
         "accepted": true,
         "subject": subject,
-        "id": token,
+        "id": token_id,
         "issued": time(issued_at),
         "expires": time(expires_at),
         "publish": patterns(&rights.publish),
@@ -158,8 +159,8 @@ fn document(principal: &Principal) -> Value {
 }
 
 fn describe(principal: &Principal) -> String {
-    let Principal { bearer: TokenIdentity { subject, token, issued_at, ticket: _ }, expires_at, rights, data } =
-        principal;
+    let Principal { bearer: identity, expires_at, rights, data } = principal;
+    let TokenIdentity { subject, token: token_id, issued_at, ticket: _ } = identity;
     let mut text = "accepted\n".to_owned();
     let mut line = |name: &str, value: Option<String>| {
         if let Some(value) = value.filter(|value| !value.is_empty()) {
@@ -168,7 +169,7 @@ fn describe(principal: &Principal) -> String {
     };
     let patterns = |patterns: &[Pattern]| Some(patterns.iter().map(Pattern::as_str).collect::<Vec<_>>().join(" "));
     line("subject", subject.clone());
-    line("id", token.clone());
+    line("id", token_id.clone());
     line("issued", issued_at.map(|at| at.to_string()));
     line("expires", expires_at.map(|at| at.to_string()));
     line("publish", patterns(&rights.publish));

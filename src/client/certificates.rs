@@ -30,12 +30,12 @@ impl Client {
             let route = if include_peer { "/metrics" } else { "/livez" };
             let response = self.request(Method::GET, route, |request| request).await?;
             let presented = response.extensions().get().and_then(TlsInfo::peer_certificate);
-            let of_clients = presented.and_then(tls::expires);
+            let client_port_expiry = presented.and_then(tls::expires);
             let body = read_body(&server, response).await?;
             let seconds =
                 String::from_utf8_lossy(&body).lines().find_map(|line| line.strip_prefix(PEER_METRIC)?.parse().ok());
-            let of_peers = seconds.and_then(|seconds| Timestamp::from_second(seconds).ok());
-            Ok(Certificates { of_clients, of_peers })
+            let peer_port_expiry = seconds.and_then(|seconds| Timestamp::from_second(seconds).ok());
+            Ok(Certificates { of_clients: client_port_expiry, of_peers: peer_port_expiry })
         };
         self.with_deadline(certificates).await
     }

@@ -15,7 +15,7 @@ pub enum ClientError {
     /// The options can't be used, such as an invalid certificate.
     #[error("can't set up the client")]
     Setup(#[source] reqwest::Error),
-    /// There is no connection, or it broke.
+    /// A transport error: there is no connection, or it broke.
     #[error("no response from {server}")]
     Unanswered {
         server: Server,

@@ -36,7 +36,7 @@ impl Backoff {
 /// The retry state of a stream, for the first connection and for reconnects.
 #[derive(Debug)]
 pub(super) struct Failover {
-    /// The time limit. By default one attempt per server at the start, later none.
+    /// If unset, each server is tried once for the first connection, and reconnecting has no time limit.
     retry_timeout: Option<Duration>,
     /// When the current series of attempts began.
     since: Option<Instant>,

@@ -6,9 +6,9 @@
 mod certificates;
 mod error;
 mod failover;
-mod feed;
 mod server;
 mod sse;
+mod status_stream;
 mod stream;
 mod subscription;
 
@@ -27,8 +27,8 @@ pub use reqwest::{Method, header};
 pub use self::certificates::Certificates;
 pub use self::error::ClientError;
 use self::failover::Backoff;
-pub use self::feed::{StatusEvent, StatusStream};
 pub use self::server::{Server, ServerError};
+pub use self::status_stream::{StatusEvent, StatusStream};
 pub use self::subscription::{Event, Message, Subscription};
 use crate::proxy;
 pub use crate::tls::TlsFault;
@@ -92,13 +92,13 @@ impl Client {
     /// # Errors
     /// [`ClientError::Setup`]: the certificates can't be used.
     pub fn new(options: Options) -> Result<Self, ClientError> {
-        let Options { servers, token, authorities, patience: retry_timeout } = options;
-        let authorities = Certificate::from_pem_bundle(&authorities).map_err(ClientError::Setup)?;
+        let Options { servers, token, authorities: ca_pem, patience: retry_timeout } = options;
+        let ca_certificates = Certificate::from_pem_bundle(&ca_pem).map_err(ClientError::Setup)?;
         // A redirect could turn a POST into a GET, whose success would be mistaken for that of the POST.
         let builder = || proxy::client().connect_timeout(CONNECT_TIMEOUT).redirect(Policy::none()).tls_info(true);
-        let http = builder().tls_certs_merge(authorities.clone()).build();
+        let http = builder().tls_certs_merge(ca_certificates.clone()).build();
         // That fails on a machine without CA certificates, which plain HTTP doesn't need.
-        let http = http.or_else(|_| builder().tls_certs_only(authorities).build()).map_err(ClientError::Setup)?;
+        let http = http.or_else(|_| builder().tls_certs_only(ca_certificates).build()).map_err(ClientError::Setup)?;
         Ok(Self {
             http,
             token,
@@ -248,8 +248,8 @@ async fn read(server: Server, response: Response) -> Result<Value, ClientError> 
 
 async fn read_body(server: &Server, mut response: Response) -> Result<Vec<u8>, ClientError> {
     let mut body = Vec::new();
-    let unanswered = |source| ClientError::Unanswered { server: server.clone(), source };
-    while let Some(bytes) = response.chunk().await.map_err(unanswered)? {
+    let transport_error = |source| ClientError::Unanswered { server: server.clone(), source };
+    while let Some(bytes) = response.chunk().await.map_err(transport_error)? {
         body.extend_from_slice(&bytes);
         if body.len() > RESPONSE_BYTES_MAX {
             return Err(ClientError::Garbled(server.clone()));
@@ -263,6 +263,9 @@ pub type Twice = Idempotent;
 
 #[deprecated(note = "renamed to `StatusEvent`")]
 pub type Told = StatusEvent;
+
+#[deprecated(note = "renamed to `StatusStream`")]
+pub type Feed<'a> = StatusStream<'a>;
 
 impl Client {
     #[deprecated(note = "renamed to `with_retry_callback`")]

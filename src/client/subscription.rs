@@ -25,6 +25,7 @@ pub struct Message {
     /// Also the cursor to resume after this message.
     pub id: String,
     pub topic: String,
+    /// Its sequence number within the topic.
     pub seq: u64,
     pub value: Box<serde_json::value::RawValue>,
     pub headers: Value,
@@ -50,7 +51,7 @@ pub enum Event {
     Gap(String, Value),
     /// This topic was deleted.
     Deleted(String),
-    /// This topic has ended: no more messages follow. Repeated after the subscription has reconnected.
+    /// A publisher has closed this topic: no more messages follow. Repeated after the subscription has reconnected.
     Ended(String),
     /// The users in a topic, or a change, as the server sent it.
     Presence(Value),

@@ -7,7 +7,7 @@ use url::Url;
 
 use super::error::SIMILARITY_MIN;
 use super::settings::is_loopback;
-use super::value::Text;
+use super::value::ParseValue;
 
 /// A node's peer address: a host, and a port if it is not the default.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd)]
@@ -37,8 +37,7 @@ impl PeerAddress {
     }
 }
 
-// `Text`: a value that is parsed from the text of a setting.
-impl Text for PeerAddress {
+impl ParseValue for PeerAddress {
     const NAME: &str = "HOST[:PORT]";
     const EXPECTED: &str = "a host and a port, such as 10.0.0.5:7376, node2.example or [::1]:7376";
 
@@ -86,7 +85,7 @@ impl fmt::Display for JoinTarget {
     }
 }
 
-impl Text for JoinTarget {
+impl ParseValue for JoinTarget {
     const NAME: &str = "HOST[:PORT]";
     const EXPECTED: &str = "a host and a port, such as 10.0.0.5:7376, node2.example or [::1]:7376, or the name of SRV records, such \
                             as srv:_repl._tcp.example";
@@ -124,7 +123,7 @@ impl Advertised {
     }
 }
 
-impl Text for Advertised {
+impl ParseValue for Advertised {
     const NAME: &str = "URL";
     const EXPECTED: &str = "a URL or a host, such as https://events.example, http://10.0.0.5:7375 or 10.0.0.5";
 
@@ -148,7 +147,7 @@ impl CollectorUrl {
     }
 }
 
-impl Text for CollectorUrl {
+impl ParseValue for CollectorUrl {
     const NAME: &str = "URL";
     const EXPECTED: &str = "the http or https URL of a collector, such as http://127.0.0.1:4318";
 
@@ -169,7 +168,7 @@ impl JwksUrl {
     }
 }
 
-impl Text for JwksUrl {
+impl ParseValue for JwksUrl {
     const NAME: &str = "URL";
     const EXPECTED: &str =
         "an https URL, such as https://id.example/.well-known/jwks.json; http is allowed for this machine only";
@@ -199,7 +198,7 @@ impl AuthUrl {
     }
 }
 
-impl Text for AuthUrl {
+impl ParseValue for AuthUrl {
     const NAME: &str = "URL";
     const EXPECTED: &str = "an http or https URL, such as http://127.0.0.1:8000/repl/auth";
 
@@ -219,7 +218,7 @@ impl HeaderName {
     }
 }
 
-impl Text for HeaderName {
+impl ParseValue for HeaderName {
     const NAME: &str = "NAME";
     const EXPECTED: &str = "the name of a header that carries credentials, such as X-Api-Key";
 
@@ -243,7 +242,7 @@ impl AudienceUrl {
     }
 }
 
-impl Text for AudienceUrl {
+impl ParseValue for AudienceUrl {
     const NAME: &str = "URL";
     const EXPECTED: &str = "an http or https URL, such as https://hub.example/.well-known/mercure";
 
@@ -265,7 +264,7 @@ impl CorsOrigin {
     }
 }
 
-impl Text for CorsOrigin {
+impl ParseValue for CorsOrigin {
     const NAME: &str = "ORIGIN";
     const EXPECTED: &str = "an origin, such as https://app.example, http://localhost:3000 or capacitor://localhost, without a \
                             path, or `*`";

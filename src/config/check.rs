@@ -23,9 +23,11 @@ pub(super) fn check(settings: &Settings, sources: &Sources) -> Result<(), Config
     if settings.bootstrap_expect.is_some() {
         let expect = || name("bootstrap_expect");
         if settings.join.is_empty() {
+            // `Alone`: a setting lacks another one that it requires.
             return Err(ConfigError::Alone { name: expect(), missing: setting("join").flag() });
         }
         if settings.learner {
+            // The nodes that bootstrap a cluster are all voters.
             return Err(ConfigError::ExpectedLearner { expect: expect(), learner: name("learner") });
         }
     }

@@ -32,7 +32,7 @@ fn parse(path: &Path, text: &str, errors: &mut Vec<ConfigError>) -> Result<Vec<E
         let line = line_of(key.span().start);
         let name = key.get_ref();
         let setting = SETTINGS.iter().find(|setting| setting.name() == *name);
-        match (setting, texts(value.get_ref())) {
+        match (setting, raw_values(value.get_ref())) {
             (None, _) => errors.push(ConfigError::unknown_key(path, line, name)),
             (Some(setting), None) => errors.push(ConfigError::ValueKind {
                 path: path.to_owned(),
@@ -40,14 +40,14 @@ fn parse(path: &Path, text: &str, errors: &mut Vec<ConfigError>) -> Result<Vec<E
                 name: setting.name(),
                 kind: value.get_ref().type_str(),
             }),
-            (Some(setting), Some(texts)) => entries.push((setting, line, texts)),
+            (Some(setting), Some(raw_values)) => entries.push((setting, line, raw_values)),
         }
     }
     Ok(entries)
 }
 
 /// The value as strings. `None` for types that no setting has.
-fn texts(value: &DeValue<'_>) -> Option<Vec<String>> {
+fn raw_values(value: &DeValue<'_>) -> Option<Vec<String>> {
     match value {
         DeValue::Array(items) => items.iter().map(|item| scalar(item.get_ref())).collect(),
         DeValue::String(_)
@@ -84,7 +84,7 @@ mod tests {
         let text = "# comment\nlisten = '127.0.0.1:1'\n\nmax-bytes = 0x400\nmax-messages = 1_000\nauto-create = true\ntrace-ratio = 1e-2\njoin = [\n 'a',\n 'b:1'\n]\n";
         let entries = parse(Path::new("repl.toml"), text, &mut Vec::new()).expect("valid");
         let mut lines: Vec<_> =
-            entries.iter().map(|(setting, line, texts)| (*line, setting.field, texts.join(" "))).collect();
+            entries.iter().map(|(setting, line, raw_values)| (*line, setting.field, raw_values.join(" "))).collect();
         lines.sort();
         let expected = [
             (2, "listen", "127.0.0.1:1"),

@@ -65,8 +65,8 @@ pub fn load_reporting_all_errors(
 ) -> Result<Loaded, Vec<ConfigError>> {
     let mut errors = Vec::new();
     let mut sources = Sources::default();
-    for (setting, texts) in flags {
-        sources.add(setting, Origin::Flag, texts);
+    for (setting, raw_values) in flags {
+        sources.add(setting, Origin::Flag, raw_values);
     }
     for (setting, text) in environment::read(environment, &mut errors) {
         sources.add(setting, Origin::Environment, vec![text]);
@@ -75,8 +75,8 @@ pub fn load_reporting_all_errors(
     if let Some(path) = file.as_deref().map(Path::new) {
         match file::read(path, &mut errors) {
             Ok(entries) => {
-                for (setting, line, texts) in entries {
-                    sources.add(setting, Origin::File { path: path.to_owned(), line }, texts);
+                for (setting, line, raw_values) in entries {
+                    sources.add(setting, Origin::File { path: path.to_owned(), line }, raw_values);
                 }
             }
             Err(error) => errors.push(error),
@@ -103,6 +103,12 @@ impl Settings {
     pub fn peers_prove_themselves(&self) -> bool {
         self.authenticates_peers()
     }
+
+    #[deprecated(note = "renamed to `requires_auth`")]
+    #[must_use]
+    pub fn asks_for_tokens(&self) -> bool {
+        self.requires_auth()
+    }
 }
 
 impl Sources {
@@ -115,11 +121,3 @@ impl Sources {
 
 #[deprecated(note = "renamed to `load_reporting_all_errors`")]
 pub use self::load_reporting_all_errors as examine;
-
-impl Settings {
-    #[deprecated(note = "renamed to `requires_auth`")]
-    #[must_use]
-    pub fn asks_for_tokens(&self) -> bool {
-        self.requires_auth()
-    }
-}

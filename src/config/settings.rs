@@ -53,7 +53,8 @@ settings! {
         token_secret_file: Vec<PathBuf> = Unset("none");
         /// URL at which a token issuer publishes its keys (JWKS). Fetched every minute.
         token_jwks_url: Option<JwksUrl> = Unset("none");
-        /// URL of your application that says who a request without a token is from. It gets the request's Cookie and Authorization, and answers with the claims of a token.
+        /// URL of your application that says who a request without a token is from. It gets the request's Cookie and
+        /// Authorization, and responds with the claims of a token.
         auth_url: Option<AuthUrl> = Unset("none");
         /// Additional request header to send to --auth-url.
         auth_header: Vec<HeaderName> = Unset("none");
@@ -186,7 +187,7 @@ settings! {
         /// Unix socket through which `repl cluster` controls this node. Only its owner can open it.
         admin_socket: Option<PathBuf> = Unset("admin.sock in the data directory");
         /// How long a node takes to move streams to other nodes, when it stops or balances the load. A node without streams or
-        /// without other nodes stops at once.
+        /// without other nodes skips this window when it stops; open connections still get up to 5 s to finish.
         drain_window: Duration = Value("10s");
         /// File to write once the node is ready: JSON with its addresses and ids.
         ready_file: Option<PathBuf> = Unset("none");
@@ -204,7 +205,7 @@ settings! {
         heartbeat: Duration = Value("60ms"), from "10ms";
         /// How often files that may change, such as certificates, are checked.
         reload_interval: Duration = Value("10s"), from "10ms";
-        /// A node calls an election when it has heard from no leader for about two to three times as long.
+        /// A node calls an election when it has had no contact with a leader for about two to three times as long.
         election_timeout: Duration = Value("200ms"), from "30ms";
     }
 }

@@ -46,7 +46,7 @@ impl Sources {
     #[must_use]
     pub fn texts(&self, setting: &Setting) -> Vec<String> {
         match (self.0.get(setting.field), setting.fallback) {
-            (Some((_, texts)), _) => texts.clone(),
+            (Some((_, raw_values)), _) => raw_values.clone(),
             (None, Fallback::Value(text)) => vec![text.to_owned()],
             (None, Fallback::Unset(_)) => Vec::new(),
         }
@@ -55,16 +55,16 @@ impl Sources {
     /// Like [`Self::texts`], with lists split into their items.
     #[must_use]
     pub fn values(&self, setting: &Setting) -> Vec<String> {
-        let texts = self.texts(setting);
+        let raw_values = self.texts(setting);
         match setting.kind {
-            Kind::Many(_) => value::items(&texts).map(str::to_owned).collect(),
-            Kind::Switch | Kind::One(_) => texts,
+            Kind::Many(_) => value::items(&raw_values).map(str::to_owned).collect(),
+            Kind::Switch | Kind::One(_) => raw_values,
         }
     }
 
     /// Adds a value unless there is one already: sources are read in order of precedence.
-    pub(super) fn add(&mut self, setting: &Setting, origin: Origin, texts: Vec<String>) {
-        self.0.entry(setting.field).or_insert((origin, texts));
+    pub(super) fn add(&mut self, setting: &Setting, origin: Origin, raw_values: Vec<String>) {
+        self.0.entry(setting.field).or_insert((origin, raw_values));
     }
 
     pub(super) fn read<V: Value>(&self, setting: &Setting) -> Result<V, ConfigError> {

@@ -56,8 +56,9 @@ fn a_flag_beats_a_variable_which_beats_the_file_which_beats_the_default() {
 
 #[test]
 fn the_origin_of_a_value_is_known() {
-    let given = try_load("max-age = '1h'\nmax-bytes = 1\n", "REPL_MAX_BYTES=2 --max-messages=3").expect("valid").given;
-    let origin = |field: &str| given.origin(SETTINGS.iter().find(|setting| setting.field == field).expect(field));
+    let sources =
+        try_load("max-age = '1h'\nmax-bytes = 1\n", "REPL_MAX_BYTES=2 --max-messages=3").expect("valid").given;
+    let origin = |field: &str| sources.origin(SETTINGS.iter().find(|setting| setting.field == field).expect(field));
     assert_eq!(origin("max_messages"), Origin::Flag);
     assert_eq!(origin("max_bytes"), Origin::Environment);
     assert!(matches!(origin("max_age"), Origin::File { line: 1, .. }));
@@ -324,11 +325,11 @@ fn an_election_waits_for_more_than_one_late_heartbeat() {
 proptest! {
     #[test]
     fn any_input_is_settings_or_an_error(
-        texts in prop::collection::vec((0..SETTINGS.len(), "\\PC{0,12}|[0-9]{1,25}(ms|d|GiB)?|\\[?[0-9a-f:.]{1,9}\\]?:?[0-9]{0,6}"), 0..4),
+        raw_values in prop::collection::vec((0..SETTINGS.len(), "\\PC{0,12}|[0-9]{1,25}(ms|d|GiB)?|\\[?[0-9a-f:.]{1,9}\\]?:?[0-9]{0,6}"), 0..4),
         name in "(REPL_)?[A-Z_]{0,12}",
     ) {
-        let flags = texts.iter().map(|(row, text)| (&SETTINGS[*row], vec![text.clone()]));
-        let environment = texts.iter().map(|(row, text)| (SETTINGS[*row].variable().into(), text.into()));
+        let flags = raw_values.iter().map(|(row, text)| (&SETTINGS[*row], vec![text.clone()]));
+        let environment = raw_values.iter().map(|(row, text)| (SETTINGS[*row].variable().into(), text.into()));
         let _ = load(flags, []);
         let _ = load([], environment.chain([(name.into(), "x".into())]));
     }

@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::value::Text;
+use super::value::ParseValue;
 use crate::domain::Pattern;
 
-impl Text for u64 {
+impl ParseValue for u64 {
     const NAME: &str = "COUNT";
     const EXPECTED: &str = "a whole number, 0 or more";
 
@@ -16,7 +16,7 @@ impl Text for u64 {
     }
 }
 
-impl Text for f64 {
+impl ParseValue for f64 {
     const NAME: &str = "NUMBER";
     const EXPECTED: &str = "a number, such as 0.01";
 
@@ -25,16 +25,16 @@ impl Text for f64 {
     }
 }
 
-impl Text for String {
+impl ParseValue for String {
     const NAME: &str = "TEXT";
-    const EXPECTED: &str = "a text";
+    const EXPECTED: &str = "a non-empty string";
 
     fn parse(text: &str) -> Option<Self> {
         (!text.is_empty()).then(|| text.to_owned())
     }
 }
 
-impl Text for PathBuf {
+impl ParseValue for PathBuf {
     const NAME: &str = "PATH";
     const EXPECTED: &str = "a path";
 
@@ -43,7 +43,7 @@ impl Text for PathBuf {
     }
 }
 
-impl Text for SocketAddr {
+impl ParseValue for SocketAddr {
     const NAME: &str = "IP:PORT";
     const EXPECTED: &str = "an IP address and a port, such as 127.0.0.1:7375, 0.0.0.0:7375 or [::1]:7375";
 
@@ -62,7 +62,7 @@ pub fn duration(text: &str) -> Option<Duration> {
     Duration::parse(text)
 }
 
-impl Text for Duration {
+impl ParseValue for Duration {
     const NAME: &str = "TIME";
     const EXPECTED: &str = "a duration with its unit, such as 500ms, 15s, 10m, 24h, 7d or 1h30m";
 
@@ -111,7 +111,7 @@ pub fn size(text: &str) -> Option<Size> {
     Size::parse(text)
 }
 
-impl Text for Size {
+impl ParseValue for Size {
     const NAME: &str = "SIZE";
     const EXPECTED: &str = "a number of bytes, such as 65536, 64KiB, 16MiB or 1GB";
 
@@ -144,7 +144,7 @@ pub enum LogFormat {
     Json,
 }
 
-impl Text for LogFormat {
+impl ParseValue for LogFormat {
     const NAME: &str = "FORMAT";
     const EXPECTED: &str = "one of auto, text and json";
 
@@ -158,7 +158,7 @@ impl Text for LogFormat {
     }
 }
 
-impl Text for Pattern {
+impl ParseValue for Pattern {
     const NAME: &str = "PATTERN";
     const EXPECTED: &str = "a pattern for topic names, such as news, news:* or public:**";
 

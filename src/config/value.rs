@@ -3,7 +3,7 @@
 use super::{Kind, Setting};
 
 /// A single value that can be parsed from text.
-pub(super) trait Text: Sized + PartialOrd {
+pub(super) trait ParseValue: Sized + PartialOrd {
     /// The placeholder in the help.
     const NAME: &str;
 
@@ -19,7 +19,7 @@ pub(super) trait Value: Sized {
 
     /// # Errors
     /// The first invalid text.
-    fn read(setting: &Setting, texts: &[String]) -> Result<Self, InvalidText>;
+    fn read(setting: &Setting, raw_values: &[String]) -> Result<Self, InvalidText>;
 }
 
 /// An invalid text, and what is wrong with it.
@@ -35,7 +35,7 @@ impl InvalidText {
 }
 
 /// Parses one text, and checks it against the bounds of its setting.
-fn parse<T: Text>(setting: &Setting, text: &str) -> Result<T, InvalidText> {
+fn parse<T: ParseValue>(setting: &Setting, text: &str) -> Result<T, InvalidText> {
     let value = T::parse(text).ok_or_else(|| InvalidText::new(text, format!("is not {}", T::EXPECTED)))?;
     let bound = |bound: Option<&str>| bound.map(|text| T::parse(text).expect("the bounds in the table are valid"));
     if let (Some(text_of_min), Some(min)) = (setting.min, bound(setting.min))
@@ -52,48 +52,48 @@ fn parse<T: Text>(setting: &Setting, text: &str) -> Result<T, InvalidText> {
 }
 
 /// The text of a setting that takes one value.
-fn at_most_one(texts: &[String]) -> Result<Option<&str>, InvalidText> {
-    match texts {
+fn at_most_one(raw_values: &[String]) -> Result<Option<&str>, InvalidText> {
+    match raw_values {
         [] => Ok(None),
         [text] => Ok(Some(text)),
         [.., last] => Err(InvalidText::new(last, "is one value too many: only one is allowed")),
     }
 }
 
-impl<T: Text> Value for T {
+impl<T: ParseValue> Value for T {
     const KIND: Kind = Kind::One(T::NAME);
 
-    fn read(setting: &Setting, texts: &[String]) -> Result<Self, InvalidText> {
-        parse(setting, at_most_one(texts)?.unwrap_or_default())
+    fn read(setting: &Setting, raw_values: &[String]) -> Result<Self, InvalidText> {
+        parse(setting, at_most_one(raw_values)?.unwrap_or_default())
     }
 }
 
-impl<T: Text> Value for Option<T> {
+impl<T: ParseValue> Value for Option<T> {
     const KIND: Kind = Kind::One(T::NAME);
 
-    fn read(setting: &Setting, texts: &[String]) -> Result<Self, InvalidText> {
-        at_most_one(texts)?.map(|text| parse(setting, text)).transpose()
+    fn read(setting: &Setting, raw_values: &[String]) -> Result<Self, InvalidText> {
+        at_most_one(raw_values)?.map(|text| parse(setting, text)).transpose()
     }
 }
 
-impl<T: Text> Value for Vec<T> {
+impl<T: ParseValue> Value for Vec<T> {
     const KIND: Kind = Kind::Many(T::NAME);
 
-    fn read(setting: &Setting, texts: &[String]) -> Result<Self, InvalidText> {
-        items(texts).map(|text| parse(setting, text)).collect()
+    fn read(setting: &Setting, raw_values: &[String]) -> Result<Self, InvalidText> {
+        items(raw_values).map(|text| parse(setting, text)).collect()
     }
 }
 
 /// The items of a list, which commas may separate.
-pub(super) fn items(texts: &[String]) -> impl Iterator<Item = &str> {
-    texts.iter().flat_map(|text| text.split(',')).map(str::trim)
+pub(super) fn items(raw_values: &[String]) -> impl Iterator<Item = &str> {
+    raw_values.iter().flat_map(|text| text.split(',')).map(str::trim)
 }
 
 impl Value for bool {
     const KIND: Kind = Kind::Switch;
 
-    fn read(_: &Setting, texts: &[String]) -> Result<Self, InvalidText> {
-        match at_most_one(texts)? {
+    fn read(_: &Setting, raw_values: &[String]) -> Result<Self, InvalidText> {
+        match at_most_one(raw_values)? {
             Some("true" | "1") => Ok(true),
             None | Some("false" | "0") => Ok(false),
             Some(text) => Err(InvalidText::new(text, "is neither true nor false")),

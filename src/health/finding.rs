@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{DownReason, Facts, NodeFacts, Severity};
+use super::{DownReason, Observations, ObservedNode, Severity};
 use crate::domain::{ClockOffset, NodeId, Timestamp};
 
 /// Certificates that are renewed automatically never get this close to their expiry.
@@ -74,7 +74,7 @@ pub(crate) struct Finding {
     /// The underlying error. Only for operators.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) cause: Option<String>,
-    /// When the answering node noticed it, in milliseconds since 1970. Absent in the first second.
+    /// When the responding node noticed it, in milliseconds since 1970. Absent in the first second.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) since: Option<u64>,
     /// The section of the manual, relative to `/docs/`.
@@ -85,13 +85,16 @@ pub(crate) struct Finding {
 pub(super) type Key = (FindingCode, Option<u64>);
 
 impl Finding {
-    pub(super) fn no_quorum(facts: &Facts, missing: &[&NodeFacts]) -> Self {
-        let (voters, majority) = (facts.voters().count(), facts.majority());
+    pub(super) fn no_quorum(observations: &Observations, missing: &[&ObservedNode]) -> Self {
+        let (voters, majority) = (observations.voters().count(), observations.majority());
         let names: Vec<String> = missing.iter().map(|node| format!("node {}", node.id)).collect();
         let (up, names) = (voters - missing.len(), names.join(" and "));
         let text = format!("{up} of {voters} voters are up, but writes need {majority}.");
         let advice = if missing.iter().all(|node| matches!(node.down_reason, Some(DownReason::Unreachable(_)))) {
-            format!("Check the network: node {} is cut off from {names}, unless those machines are down.", facts.node)
+            format!(
+                "Check the network: node {} is cut off from {names}, unless those machines are down.",
+                observations.node
+            )
         } else if missing.iter().all(|node| node.down_reason.is_none()) {
             format!("Free disk space on {names}.")
         } else {
@@ -100,20 +103,20 @@ impl Finding {
         Self::new(FindingCode::NoQuorum, None, text, &advice)
     }
 
-    pub(super) fn no_leader(facts: &Facts) -> Self {
-        let text = match facts.leader {
-            Some(leader) => format!("Node {leader} leads, but no majority stores its writes."),
-            None => format!("Node {} hears from no leader.", facts.node),
+    pub(super) fn no_leader(observations: &Observations) -> Self {
+        let text = match observations.leader {
+            Some(leader) => format!("Node {leader} is the leader, but no majority stores its writes."),
+            None => format!("Node {} has no contact with a leader.", observations.node),
         };
         let advice =
             "If this lasts more than a few seconds, check the network between the nodes, and their disks and CPUs.";
         Self::new(FindingCode::NoLeader, None, text, advice)
     }
 
-    pub(super) fn node_down(node: &NodeFacts, down_reason: &DownReason, writable: bool) -> Self {
+    pub(super) fn node_down(node: &ObservedNode, down_reason: &DownReason, writable: bool) -> Self {
         let (state, advice, cause) = match down_reason {
             DownReason::Down => ("is down", "Start it again.", None),
-            DownReason::Slow => ("is slow to answer", "If this lasts, check its CPU and its network.", None),
+            DownReason::Slow => ("is slow to respond", "If this lasts, check its CPU and its network.", None),
             DownReason::Failed(cause) => {
                 ("has stopped after a storage error", "Repair or replace its disk, and start it again.", Some(cause))
             }
@@ -131,7 +134,7 @@ impl Finding {
         Self { cause: cause.cloned(), ..Self::new(FindingCode::NodeDown, Some(node.id), text, &advice) }
     }
 
-    pub(super) fn node_cut_off(node: &NodeFacts) -> Self {
+    pub(super) fn node_cut_off(node: &ObservedNode) -> Self {
         let text = format!("Node {node} is running, but takes no entries from the leader.");
         Self::new(FindingCode::NodeCutOff, Some(node.id), text, "Check the network between the two, and its disk.")
     }
@@ -176,7 +179,7 @@ impl Finding {
     }
 
     pub(crate) fn auth_unreachable(node: NodeId, cause: String) -> Self {
-        let text = format!("Node {node} gets no valid answer from the auth URL, so users can't sign in.");
+        let text = format!("Node {node} gets no valid response from the auth URL, so users can't sign in.");
         let advice = "Check your application, and `--auth-url`. This clears with the next sign-in, or after a minute.";
         Self { cause: Some(cause), ..Self::new(FindingCode::AuthUnreachable, Some(node), text, advice) }
     }
@@ -188,11 +191,11 @@ impl Finding {
     }
 
     /// The message for when the problem is resolved, if it needs one.
-    pub(super) fn resolution(&self, node: &NodeFacts) -> Option<String> {
+    pub(super) fn resolution(&self, node: &ObservedNode) -> Option<String> {
         let id = node.id;
         Some(match self.code {
             FindingCode::NodeDown => format!("Node {node} is back"),
-            FindingCode::NodeCutOff => format!("Node {id} hears the leader again"),
+            FindingCode::NodeCutOff => format!("Node {id} is in contact with the leader again"),
             FindingCode::DiskFull => format!("Node {id} has disk space again"),
             FindingCode::NodeLags => format!("Node {id} has caught up"),
             FindingCode::CertificateExpired | FindingCode::CertificateExpires => {

@@ -7,7 +7,7 @@ use jiff::SignedDuration;
 use serde::Serialize;
 
 use super::finding::{Key, to_the_second};
-use super::{Facts, Finding, FindingCode, Health, NodeFacts, Severity};
+use super::{Finding, FindingCode, Health, Observations, ObservedNode, Severity};
 use crate::domain::Timestamp;
 
 const EVENTS_MAX: usize = 200;
@@ -39,7 +39,7 @@ pub(crate) struct Journal {
     open: BTreeMap<Key, OpenFinding>,
     outage: Option<Outage>,
     /// The cluster's nodes at the last update.
-    members: Vec<NodeFacts>,
+    members: Vec<ObservedNode>,
 }
 
 #[derive(Debug)]
@@ -58,9 +58,9 @@ struct Outage {
 }
 
 impl Journal {
-    /// Takes this node's observations (`facts`) and their evaluation. Returns the new events.
-    pub(crate) fn update(&mut self, facts: &Facts, health: &Health, now: Timestamp) -> Vec<Event> {
-        let notices = [self.update_members(facts), self.close(facts, health, now)].concat();
+    /// Takes this node's observations and their evaluation. Returns the new events.
+    pub(crate) fn update(&mut self, observations: &Observations, health: &Health, now: Timestamp) -> Vec<Event> {
+        let notices = [self.update_members(observations), self.close(observations, health, now)].concat();
         let mut events: Vec<Event> = notices.into_iter().map(|text| self.record(text, None, now)).collect();
         // Causes before their effect.
         let (outages, others): (Vec<_>, Vec<_>) = health.findings.iter().partition(|finding| finding.code.is_outage());
@@ -96,21 +96,21 @@ impl Journal {
         outage.map(|outage| outage.since).or_else(|| Some(self.open.get(&finding.key())?.since))
     }
 
-    fn update_members(&mut self, facts: &Facts) -> Vec<String> {
-        let before = mem::replace(&mut self.members, facts.nodes.clone());
-        let lacks = |nodes: &[NodeFacts], node: &NodeFacts| nodes.iter().all(|other| other.id != node.id);
-        let joined = facts.nodes.iter().filter(|node| !before.is_empty() && lacks(&before, node));
-        let removed = before.iter().filter(|node| lacks(&facts.nodes, node));
+    fn update_members(&mut self, observations: &Observations) -> Vec<String> {
+        let before = mem::replace(&mut self.members, observations.nodes.clone());
+        let lacks = |nodes: &[ObservedNode], node: &ObservedNode| nodes.iter().all(|other| other.id != node.id);
+        let joined = observations.nodes.iter().filter(|node| !before.is_empty() && lacks(&before, node));
+        let removed = before.iter().filter(|node| lacks(&observations.nodes, node));
         let joined = joined.map(|node| format!("Node {node} has joined the cluster."));
         joined.chain(removed.map(|node| format!("Node {node} was removed from the cluster."))).collect()
     }
 
     /// Removes resolved findings, and returns the texts of their events.
-    fn close(&mut self, facts: &Facts, health: &Health, now: Timestamp) -> Vec<String> {
+    fn close(&mut self, observations: &Observations, health: &Health, now: Timestamp) -> Vec<String> {
         let mut texts = Vec::new();
         let has = |key: Key| health.findings.iter().any(|finding| finding.key() == key);
         self.open.retain(|&(code, id), open| {
-            let node = facts.nodes.iter().find(|node| Some(node.id.get()) == id);
+            let node = observations.nodes.iter().find(|node| Some(node.id.get()) == id);
             if code == FindingCode::CertificateExpires && has((FindingCode::CertificateExpired, id)) {
                 return false;
             }

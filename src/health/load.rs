@@ -44,7 +44,7 @@ pub(crate) struct Counters {
     pub(crate) fsync_micros: u64,
 }
 
-/// The counters of the nodes that answer.
+/// The counters of the nodes that respond.
 type Sample = BTreeMap<NodeId, Counters>;
 
 /// The combined load of one or more nodes. The `f64` fields are rates per second.

@@ -1,17 +1,17 @@
 //! The health of a cluster: whether it can write, how many more nodes may fail, what is wrong, and what to do.
 //!
 //! Only this module evaluates health and describes problems ([`Finding`]s). The log, `/cluster`, the web console, the
-//! metrics and the CLI show its result. It is pure: the node supplies its observations ([`Facts`]) and the time.
+//! metrics and the CLI show its result. It is pure: the node supplies its [`Observations`] and the time.
 //!
 //! ```text
-//! Facts → Health ─→ Journal: what has changed, for the log and the console
+//! Observations → Health ─→ Journal: what has changed, for the log and the console
 //! Counters of all nodes → Load → LoadHistory: the last hour
 //! ```
 
-mod facts;
 mod finding;
 mod journal;
 mod load;
+mod observations;
 #[cfg(test)]
 mod tests;
 
@@ -20,10 +20,10 @@ use std::cmp::Reverse;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-pub(crate) use self::facts::{DownReason, Facts, NodeFacts};
 pub(crate) use self::finding::{CERTIFICATE_WARNING_DAYS, Finding, FindingCode};
 pub(crate) use self::journal::{Event, Journal};
 pub(crate) use self::load::{Counters, Load, LoadHistory, POINT_INTERVAL, Point, SAMPLE_INTERVAL};
+pub(crate) use self::observations::{DownReason, Observations, ObservedNode};
 
 /// `warning`: writes work, but something needs attention. `critical`: writes fail, or a certificate has expired.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
@@ -52,22 +52,22 @@ pub(crate) struct Health {
 }
 
 impl Health {
-    pub(crate) fn of(facts: &Facts) -> Self {
-        let writable = facts.writable;
-        let outage = (!writable).then(|| outage(facts));
-        let per_node = facts.nodes.iter().flat_map(|node| findings_of(node, writable));
+    pub(crate) fn of(observations: &Observations) -> Self {
+        let writable = observations.writable;
+        let outage = (!writable).then(|| outage(observations));
+        let per_node = observations.nodes.iter().flat_map(|node| findings_of(node, writable));
         let mut findings: Vec<Finding> = outage.into_iter().chain(per_node).collect();
         findings.sort_by_key(|finding| (Reverse(finding.status), finding.key()));
         // Several nodes may report the same problem.
         findings.dedup_by_key(|finding| finding.key());
 
-        let in_sync = facts.voters().filter(|node| node.is_in_sync());
-        let failure_tolerance = if writable { in_sync.count().saturating_sub(facts.majority()) } else { 0 };
+        let in_sync = observations.voters().filter(|node| node.is_in_sync());
+        let failure_tolerance = if writable { in_sync.count().saturating_sub(observations.majority()) } else { 0 };
         let status = findings.first().map_or(Severity::Ok, |finding| finding.status);
         let state = if status == Severity::Ok { "Healthy." } else { "Writes work." };
         let summary = match failure_tolerance {
             _ if !writable => "Nothing can be written.".to_owned(),
-            0 if facts.voters().all(NodeFacts::is_available) => format!("{state} No redundancy."),
+            0 if observations.voters().all(ObservedNode::is_available) => format!("{state} No redundancy."),
             0 => format!("{state} Can't lose another node."),
             1 => format!("{state} Can lose 1 more node."),
             nodes => format!("{state} Can lose {nodes} more nodes."),
@@ -81,24 +81,24 @@ impl Health {
 }
 
 /// Why nothing can be written.
-fn outage(facts: &Facts) -> Finding {
-    let missing: Vec<&NodeFacts> = facts.voters().filter(|node| !node.is_available()).collect();
-    if !missing.is_empty() && facts.voters().count() - missing.len() < facts.majority() {
-        Finding::no_quorum(facts, &missing)
+fn outage(observations: &Observations) -> Finding {
+    let missing: Vec<&ObservedNode> = observations.voters().filter(|node| !node.is_available()).collect();
+    if !missing.is_empty() && observations.voters().count() - missing.len() < observations.majority() {
+        Finding::no_quorum(observations, &missing)
     } else {
-        Finding::no_leader(facts)
+        Finding::no_leader(observations)
     }
 }
 
-fn findings_of(node: &NodeFacts, writable: bool) -> Vec<Finding> {
+fn findings_of(node: &ObservedNode, writable: bool) -> Vec<Finding> {
     if let Some(down_reason) = &node.down_reason {
         return vec![Finding::node_down(node, down_reason, writable)];
     }
     // Report only the root cause: a node with a full disk also loses the leader, and lags.
     let should_keep_up = writable && node.is_available();
-    let cut_off = (!node.has_leader_contact).then(|| Finding::node_cut_off(node));
+    let partitioned = (!node.has_leader_contact).then(|| Finding::node_cut_off(node));
     let lags = node.lag.map(|lag| Finding::node_lags(node.id, lag));
-    let replication = cut_off.into_iter().chain(lags).filter(|_| should_keep_up);
+    let replication = partitioned.into_iter().chain(lags).filter(|_| should_keep_up);
     let clock = node.clock_offset.filter(|offset| offset.is_large()).map(|offset| Finding::clock_skew(node.id, offset));
     node.findings.iter().cloned().chain(replication).chain(clock).collect()
 }

@@ -6,26 +6,31 @@ use super::*;
 use crate::domain::{NodeId, Timestamp};
 
 /// A cluster with a letter for each node: up, down, slow (w), full disk, behind, cut off, stopping, or a learner that is down.
-fn facts(nodes: &str, writable: bool) -> Facts {
-    let node = |(id, state): (u64, char)| NodeFacts {
+fn observations(nodes: &str, writable: bool) -> Observations {
+    let node = |(id, state): (u64, char)| ObservedNode {
         is_voter: state != 'l',
         is_draining: state == 's',
         down_reason: "dl".contains(state).then_some(DownReason::Down).or((state == 'w').then_some(DownReason::Slow)),
         has_leader_contact: !"cf".contains(state),
         lag: "bcf".contains(state).then_some(7),
         findings: (state == 'f').then(|| Finding::disk_full(NodeId::new(id))).into_iter().collect(),
-        ..NodeFacts::healthy(NodeId::new(id), format!("n{id}"))
+        ..ObservedNode::healthy(NodeId::new(id), format!("n{id}"))
     };
     let own = NodeId::new(1);
-    Facts { node: own, leader: writable.then_some(own), writable, nodes: (1..).zip(nodes.chars()).map(node).collect() }
+    Observations {
+        node: own,
+        leader: writable.then_some(own),
+        writable,
+        nodes: (1..).zip(nodes.chars()).map(node).collect(),
+    }
 }
 
 /// The events of a cluster that is in each state for some seconds.
 fn events(states: &[(&str, bool, usize)]) -> Vec<String> {
     let mut journal = Journal::default();
-    let seconds = states.iter().flat_map(|(nodes, writable, seconds)| vec![facts(nodes, *writable); *seconds]);
-    for (second, facts) in (0..).zip(seconds) {
-        journal.update(&facts, &Health::of(&facts), Timestamp::from_millis(second * 1_000));
+    let seconds = states.iter().flat_map(|(nodes, writable, seconds)| vec![observations(nodes, *writable); *seconds]);
+    for (second, observations) in (0..).zip(seconds) {
+        journal.update(&observations, &Health::of(&observations), Timestamp::from_millis(second * 1_000));
     }
     journal.events(Timestamp::default()).into_iter().map(|event| event.text).collect()
 }
@@ -45,7 +50,7 @@ fn health_names_the_causes_and_how_many_nodes_may_fail() {
         ("ccd", false, "Nothing can be written.", "no_leader node_down"),
         ("", false, "Nothing can be written.", "no_leader"),
     ] {
-        let health = Health::of(&facts(nodes, writable));
+        let health = Health::of(&observations(nodes, writable));
         let found: Vec<String> = health.findings.iter().map(|finding| finding.code.name()).collect();
         assert_eq!((&*health.summary, &*found.join(" ")), (summary, codes), "{nodes}");
     }

@@ -19,8 +19,8 @@ pub enum AdminCommandError {
     /// No leader was found in time. Retrying is safe.
     #[error("the cluster has no leader")]
     NoLeader,
-    /// The node that has to carry it out doesn't answer. Retrying is safe.
-    #[error("node {node} does not answer")]
+    /// The node that has to carry it out doesn't respond. Retrying is safe.
+    #[error("node {node} does not respond")]
     Unreachable { node: NodeId },
 }
 
@@ -88,7 +88,7 @@ impl Node {
 
     async fn try_once(&self, command: AdminCommand) -> Result<(), AdminCommandError> {
         let consensus = &self.inner.consensus;
-        let (node, member, unanswered) = match command {
+        let (node, member, no_response) = match command {
             AdminCommand::Drain { node } | AdminCommand::Rebalance { node } => {
                 let member = consensus.members_with_roles().into_iter().find(|(member, ..)| *member == node);
                 let (node, member, _) =
@@ -107,7 +107,7 @@ impl Node {
         let peer = consensus.peers().connect(&member.peer, Some(node), Channel::Status);
         let reply = peer.call(kind::ADMIN_COMMAND, wire::encode(&command), ATTEMPT_TIMEOUT).await;
         let done = reply.ok().and_then(|reply| wire::decode::<Result<(), AdminCommandRefused>>(&reply).ok());
-        done.ok_or(unanswered)?.map_err(AdminCommandError::Refused)
+        done.ok_or(no_response)?.map_err(AdminCommandError::Refused)
     }
 
     /// Whether the effect of a command is visible on this node.

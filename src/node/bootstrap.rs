@@ -38,10 +38,10 @@ use crate::consensus::{ClusterNode, Peers};
 use crate::rpc::Channel;
 use crate::storage::{BootstrapPlanFile, DataDirError, Identity};
 
-/// Timeout for the answer of a node that will be asked again.
+/// Timeout for the response of a node that will be asked again.
 const RETRIED_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Timeout for the answer of a node that is asked only once.
+/// Timeout for the response of a node that is asked only once.
 const SINGLE_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A node's side of the bootstrap protocol. Cheap to clone.
@@ -53,11 +53,11 @@ pub struct Bootstrap {
 #[derive(Debug)]
 struct Inner {
     member: ClusterNode,
-    /// Random for each process, so that this node recognizes its own answers.
+    /// Random for each process, so that this node recognizes its own responses.
     instance: [u8; 16],
     /// The number of nodes that bootstrap a cluster; `None` if this node only joins one.
     expected: Option<usize>,
-    /// Whether to answer other nodes.
+    /// Whether to respond to other nodes.
     open: watch::Sender<bool>,
     state: Mutex<State>,
 }
@@ -67,7 +67,7 @@ struct Inner {
 struct State {
     /// Where promises are kept. `None` while this node gives none.
     file: Option<BootstrapPlanFile>,
-    /// The other new nodes that answered when all were last asked.
+    /// The other new nodes that responded when all were last asked.
     seen: BTreeSet<String>,
     /// The plan that this node has promised to take part in, and when. `None` if that was before a restart.
     promise: Option<(Plan, Option<Instant>)>,
@@ -77,15 +77,15 @@ struct State {
     cluster: Option<[u8; 16]>,
 }
 
-/// What the other nodes have answered.
+/// The responses of the other nodes.
 #[derive(Debug, Default)]
-struct Answers {
-    candidates: BTreeMap<String, BootstrapPeer>,
+struct Responses {
+    new_nodes: BTreeMap<String, BootstrapPeer>,
     clusters: BTreeSet<[u8; 16]>,
 }
 
 impl Bootstrap {
-    /// Doesn't answer other nodes yet.
+    /// Doesn't respond to other nodes yet.
     #[must_use]
     pub fn new(settings: &Settings) -> Self {
         let inner = Inner {
@@ -98,7 +98,7 @@ impl Bootstrap {
         Self { inner: Arc::new(inner) }
     }
 
-    /// Waits until it is known that this node belongs to no cluster, so that others can be answered.
+    /// Waits until it is known that this node belongs to no cluster, so that it can respond to others.
     pub async fn wait_until_open(&self) {
         // The sender lives as long as `self`.
         let _ = self.inner.open.subscribe().wait_for(|open| *open).await;
@@ -108,29 +108,30 @@ impl Bootstrap {
         self.inner.open.send_replace(true);
     }
 
-    /// From now on, answers other nodes that this one belongs to a cluster.
+    /// From now on, tells other nodes that this one belongs to a cluster.
     pub(super) fn joined(&self, cluster: Uuid) {
         self.state().cluster = Some(*cluster.as_bytes());
     }
 
-    /// Answers another new node, and gives it a promise if it asks for one. `None` if this node bootstraps no cluster.
-    pub(crate) fn answer(&self, request: &Discover) -> Option<Discovered> {
+    /// Responds to another new node, and gives it a promise if it asks for one. `None` if this node bootstraps no
+    /// cluster.
+    pub(crate) fn respond(&self, request: &Discover) -> Option<Discovered> {
         let mut state = self.state();
         if let Some(cluster) = state.cluster {
             return Some(Discovered::Member { cluster });
         }
         if let Some(plan) = &request.offer
-            && self.may_promise(&state, plan, &request.candidate)
+            && self.may_promise(&state, plan, &request.sender)
             && let Some(file) = &state.file
         {
             match write_plan(file, plan) {
                 Ok(()) => state.promise = Some((plan.clone(), Some(Instant::now()))),
                 Err(error) => {
-                    warn!(error = &error as &dyn std::error::Error, "can't save a promise to found a cluster");
+                    warn!(error = &error as &dyn std::error::Error, "can't save a promise to bootstrap a cluster");
                 }
             }
         }
-        self.inner.expected.map(|_| Discovered::BootstrapPeer(self.candidate(&state)))
+        self.inner.expected.map(|_| Discovered::BootstrapPeer(self.describe_self(&state)))
     }
 
     /// Bootstraps a cluster with the other new nodes, and returns its plan. `None` if there is a cluster to join.
@@ -152,21 +153,21 @@ impl Bootstrap {
         let mut logged = None;
         loop {
             let asked = Instant::now();
-            let answers = self.ask_all(seeds, peers).await;
-            if let Some(plan) = self.evaluate(&answers, asked) {
+            let responses = self.ask_all(seeds, peers).await;
+            if let Some(plan) = self.evaluate(&responses, asked) {
                 return Ok(Some(plan));
             }
-            if !answers.clusters.is_empty() {
+            if !responses.clusters.is_empty() {
                 // No more promises: this node joins.
                 self.state().file = None;
                 return Ok(None);
             }
-            let candidates: BTreeSet<_> = answers.candidates.keys().cloned().collect();
-            if logged.as_ref() != Some(&candidates) {
-                info!("waiting to found a cluster: {} of {expected} nodes are here", candidates.len() + 1);
-                logged = Some(candidates);
+            let new_nodes: BTreeSet<_> = responses.new_nodes.keys().cloned().collect();
+            if logged.as_ref() != Some(&new_nodes) {
+                info!("waiting to bootstrap a cluster: {} of {expected} nodes discovered", new_nodes.len() + 1);
+                logged = Some(new_nodes);
             }
-            if let Some(plan) = self.make_plan(&answers, expected)
+            if let Some(plan) = self.make_plan(&responses, expected)
                 && self.collect_promises(&plan, peers).await
                 && self.decide(&plan)
             {
@@ -178,15 +179,15 @@ impl Bootstrap {
         }
     }
 
-    /// The cluster to which the seeds belong, if it is not `own`, and the seed that said so. `None` if no seed answers,
-    /// since all nodes may be starting; and if any belongs to `own`.
+    /// The cluster to which the seeds belong, if it is not `own`, and the seed that said so. `None` if no seed
+    /// responds, since all nodes may be starting; and if any belongs to `own`.
     pub(super) async fn other_cluster(&self, seeds: &[Seed], peers: &Peers, own: Uuid) -> Option<(String, Uuid)> {
         let addresses = resolve(seeds).await.into_iter().filter(|address| *address != self.inner.member.peer);
         let ask = async |address: String| (self.ask(peers, &address, None, SINGLE_ATTEMPT_TIMEOUT).await, address);
-        let mut answers: FuturesUnordered<_> = addresses.map(ask).collect();
+        let mut responses: FuturesUnordered<_> = addresses.map(ask).collect();
         let mut other = None;
-        while let Some((answer, address)) = answers.next().await {
-            match answer {
+        while let Some((response, address)) = responses.next().await {
+            match response {
                 Some(Discovered::Member { cluster }) if cluster == *own.as_bytes() => return None,
                 Some(Discovered::Member { cluster }) => other = Some((address, Uuid::from_bytes(cluster))),
                 Some(Discovered::BootstrapPeer(_)) | None => {}
@@ -196,31 +197,31 @@ impl Bootstrap {
     }
 
     /// Asks the seeds, and the voters of a plan that this node has promised to take part in.
-    async fn ask_all(&self, seeds: &[Seed], peers: &Peers) -> Answers {
+    async fn ask_all(&self, seeds: &[Seed], peers: &Peers) -> Responses {
         let mut addresses = resolve(seeds).await;
         if let Some((plan, _)) = &self.state().promise {
             addresses.extend(plan.voters.iter().map(|voter| voter.peer.clone()));
         }
         let replies = join_all(addresses.iter().map(|address| self.ask(peers, address, None, RETRIED_TIMEOUT))).await;
-        let mut answers = Answers::default();
+        let mut responses = Responses::default();
         for reply in replies.into_iter().flatten() {
             match reply {
-                Discovered::Member { cluster } => drop(answers.clusters.insert(cluster)),
-                Discovered::BootstrapPeer(candidate) if candidate.instance == self.inner.instance => {}
-                Discovered::BootstrapPeer(candidate) => {
-                    answers.candidates.insert(candidate.member.peer.clone(), candidate);
+                Discovered::Member { cluster } => drop(responses.clusters.insert(cluster)),
+                Discovered::BootstrapPeer(new_node) if new_node.instance == self.inner.instance => {}
+                Discovered::BootstrapPeer(new_node) => {
+                    responses.new_nodes.insert(new_node.member.peer.clone(), new_node);
                 }
             }
         }
-        answers
+        responses
     }
 
     /// Returns the promised plan if its cluster exists. Drops the promise if the coordinator has given the plan up.
-    fn evaluate(&self, answers: &Answers, asked: Instant) -> Option<Plan> {
+    fn evaluate(&self, responses: &Responses, asked: Instant) -> Option<Plan> {
         let mut state = self.state();
-        state.seen = answers.candidates.keys().cloned().collect();
+        state.seen = responses.new_nodes.keys().cloned().collect();
         let (plan, promised) = state.promise.as_ref()?;
-        if answers.clusters.contains(&plan.cluster) {
+        if responses.clusters.contains(&plan.cluster) {
             let plan = plan.clone();
             state.file = None;
             return Some(plan);
@@ -229,11 +230,11 @@ impl Bootstrap {
         let given_up = if coordinator == self.inner.member.peer {
             // This node is the coordinator. It stopped before its identity was on disk, so no other node considers the
             // plan decided.
-            answers.clusters.is_empty()
+            responses.clusters.is_empty()
         } else {
             let asked_after = promised.is_none_or(|promised| promised < asked);
-            let answer = answers.candidates.get(coordinator);
-            asked_after && answer.is_some_and(|answer| answer.plan.as_ref() != Some(plan))
+            let response = responses.new_nodes.get(coordinator);
+            asked_after && response.is_some_and(|response| response.plan.as_ref() != Some(plan))
         };
         if given_up {
             state.promise = None;
@@ -242,21 +243,24 @@ impl Bootstrap {
     }
 
     /// The plan of this node, if it is the coordinator.
-    fn make_plan(&self, answers: &Answers, expected: usize) -> Option<Plan> {
+    fn make_plan(&self, responses: &Responses, expected: usize) -> Option<Plan> {
         let Inner { member, instance, .. } = &*self.inner;
-        let others = answers.candidates.values();
+        let others = responses.new_nodes.values();
         if let Some(other) = others.clone().find(|other| usize::try_from(other.expected) != Ok(expected)) {
             let (peer, theirs) = (&other.member.peer, other.expected);
             warn!(
                 peer,
-                "can't found a cluster: that node expects {theirs} nodes, and this one {expected}; give all nodes the same \
+                "can't bootstrap a cluster: that node expects {theirs} nodes, and this one {expected}; give all nodes the same \
                  --bootstrap-expect"
             );
             return None;
         }
-        if let Some(duplicate) = answers.candidates.get(&member.peer).filter(|other| other.instance != *instance) {
+        if let Some(duplicate) = responses.new_nodes.get(&member.peer).filter(|other| other.instance != *instance) {
             let peer = &duplicate.member.peer;
-            warn!(peer, "can't found a cluster: another node has the same address as this one; see --advertise-peer");
+            warn!(
+                peer,
+                "can't bootstrap a cluster: another node has the same address as this one; see --advertise-peer"
+            );
             return None;
         }
         let voters: BTreeMap<&str, &ClusterNode> =
@@ -275,9 +279,9 @@ impl Bootstrap {
     /// Asks the other voters for their promises. Returns whether all have given it.
     async fn collect_promises(&self, plan: &Plan, peers: &Peers) -> bool {
         let others = plan.voters.iter().filter(|voter| **voter != self.inner.member);
-        let answers = join_all(others.map(|voter| self.ask(peers, &voter.peer, Some(plan), RETRIED_TIMEOUT))).await;
-        let promises = |answer: &Option<Discovered>| matches!(answer, Some(Discovered::BootstrapPeer(candidate)) if candidate.plan.as_ref() == Some(plan));
-        answers.iter().all(promises)
+        let responses = join_all(others.map(|voter| self.ask(peers, &voter.peer, Some(plan), RETRIED_TIMEOUT))).await;
+        let promises = |response: &Option<Discovered>| matches!(response, Some(Discovered::BootstrapPeer(new_node)) if new_node.plan.as_ref() == Some(plan));
+        responses.iter().all(promises)
     }
 
     /// Decides on a plan, unless this node has given a promise in the meantime.
@@ -285,7 +289,7 @@ impl Bootstrap {
         let mut state = self.state();
         let is_free = state.promise.is_none();
         if is_free {
-            info!(cluster = %Uuid::from_bytes(plan.cluster), "founding a cluster of {} nodes", plan.voters.len());
+            info!(cluster = %Uuid::from_bytes(plan.cluster), "bootstrapping a cluster of {} nodes", plan.voters.len());
             state.file = None;
         }
         is_free
@@ -308,7 +312,7 @@ impl Bootstrap {
     }
 
     /// How this node describes itself. It expects 0 nodes if it bootstraps no cluster.
-    fn candidate(&self, state: &State) -> BootstrapPeer {
+    fn describe_self(&self, state: &State) -> BootstrapPeer {
         let Inner { member, instance, expected, .. } = &*self.inner;
         let promise = state.promise.as_ref().map(|(plan, _)| plan);
         BootstrapPeer {
@@ -319,9 +323,9 @@ impl Bootstrap {
         }
     }
 
-    /// `None` if no node answers, or one that neither bootstraps a cluster nor belongs to one.
+    /// `None` if no node responds, or one that neither bootstraps a cluster nor belongs to one.
     async fn ask(&self, peers: &Peers, address: &str, offer: Option<&Plan>, timeout: Duration) -> Option<Discovered> {
-        let request = Discover { candidate: self.candidate(&self.state()), offer: offer.cloned() };
+        let request = Discover { sender: self.describe_self(&self.state()), offer: offer.cloned() };
         ask(peers, address, Channel::Join, kind::DISCOVER, &request, timeout).await.ok()
     }
 
@@ -362,7 +366,7 @@ mod tests {
         Plan { cluster: [cluster; 16], voters: voters.map(member).into() }
     }
 
-    fn candidate(peer: &str, plan: Option<&Plan>) -> BootstrapPeer {
+    fn new_node(peer: &str, plan: Option<&Plan>) -> BootstrapPeer {
         BootstrapPeer { member: member(peer), instance: [9; 16], expected: 3, plan: plan.cloned() }
     }
 
@@ -381,16 +385,16 @@ mod tests {
         bootstrap
     }
 
-    fn answers<const N: usize>(candidates: [BootstrapPeer; N]) -> Answers {
-        let candidates = candidates.map(|candidate| (candidate.member.peer.clone(), candidate)).into();
-        Answers { candidates, ..Answers::default() }
+    fn responses<const N: usize>(new_nodes: [BootstrapPeer; N]) -> Responses {
+        let new_nodes = new_nodes.map(|new_node| (new_node.member.peer.clone(), new_node)).into();
+        Responses { new_nodes, ..Responses::default() }
     }
 
     /// Whether it promises to take part in the plan of a coordinator.
     fn promises(bootstrap: &Bootstrap, coordinator: &str, offer: &Plan) -> bool {
-        let request = Discover { candidate: candidate(coordinator, Some(offer)), offer: Some(offer.clone()) };
-        match bootstrap.answer(&request) {
-            Some(Discovered::BootstrapPeer(answer)) => answer.plan.as_ref() == Some(offer),
+        let request = Discover { sender: new_node(coordinator, Some(offer)), offer: Some(offer.clone()) };
+        match bootstrap.respond(&request) {
+            Some(Discovered::BootstrapPeer(response)) => response.plan.as_ref() == Some(offer),
             Some(Discovered::Member { .. }) | None => false,
         }
     }
@@ -402,8 +406,8 @@ mod tests {
         let bootstrap = node(&dir);
         let (first, second) = (plan(1, ["a", "b", "c"]), plan(2, ["aa", "b", "c"]));
         assert!(!promises(&bootstrap, "a", &first), "it has not seen the other voters");
-        let here = ["a", "aa", "c", "d"].map(|peer| candidate(peer, None));
-        bootstrap.evaluate(&answers(here), Instant::now());
+        let here = ["a", "aa", "c", "d"].map(|peer| new_node(peer, None));
+        bootstrap.evaluate(&responses(here), Instant::now());
         assert!(!promises(&bootstrap, "c", &first), "the coordinator has to ask");
         assert!(!promises(&bootstrap, "a", &plan(1, ["a", "c", "d"])), "it is not a voter");
         assert!(!promises(&bootstrap, "a", &plan(1, ["a", "b"])), "it expects three nodes");
@@ -416,7 +420,7 @@ mod tests {
         drop(bootstrap);
         let bootstrap = node(&dir);
         bootstrap.evaluate(
-            &answers(["a", "aa", "c"].map(|peer| candidate(peer, None))),
+            &responses(["a", "aa", "c"].map(|peer| new_node(peer, None))),
             Instant::now() - JOIN_RETRY_INTERVAL,
         );
         assert_eq!(read_plan(&dir.plan_file()).expect("readable"), Some(renewed));
@@ -428,26 +432,26 @@ mod tests {
         let dir = DataDir::open(temporary.path()).expect("ours");
         let bootstrap = node(&dir);
         let (first, second) = (plan(1, ["a", "b", "c"]), plan(2, ["aa", "b", "c"]));
-        let here = || ["a", "aa", "c"].map(|peer| candidate(peer, None));
+        let here = || ["a", "aa", "c"].map(|peer| new_node(peer, None));
         let before = Instant::now();
-        bootstrap.evaluate(&answers(here()), before);
+        bootstrap.evaluate(&responses(here()), before);
         assert!(promises(&bootstrap, "a", &first));
 
-        bootstrap.evaluate(&answers(here()), before);
+        bootstrap.evaluate(&responses(here()), before);
         assert!(!promises(&bootstrap, "aa", &second), "its coordinator was asked before the promise");
         let mut collects = here();
         collects[0].plan = Some(first.clone());
-        bootstrap.evaluate(&answers(collects), Instant::now() + JOIN_RETRY_INTERVAL);
+        bootstrap.evaluate(&responses(collects), Instant::now() + JOIN_RETRY_INTERVAL);
         assert!(!promises(&bootstrap, "aa", &second), "its coordinator is still collecting");
         bootstrap
-            .evaluate(&answers([candidate("aa", None), candidate("c", None)]), Instant::now() + JOIN_RETRY_INTERVAL);
+            .evaluate(&responses([new_node("aa", None), new_node("c", None)]), Instant::now() + JOIN_RETRY_INTERVAL);
         assert!(!promises(&bootstrap, "aa", &second), "its coordinator is silent");
-        let existing = Answers { clusters: [first.cluster].into(), ..Answers::default() };
-        bootstrap.evaluate(&answers(here()), Instant::now() + JOIN_RETRY_INTERVAL);
+        let existing = Responses { clusters: [first.cluster].into(), ..Responses::default() };
+        bootstrap.evaluate(&responses(here()), Instant::now() + JOIN_RETRY_INTERVAL);
         assert!(promises(&bootstrap, "aa", &second));
 
         assert_eq!(bootstrap.evaluate(&existing, Instant::now()), None, "another cluster");
-        let existing = Answers { clusters: [second.cluster].into(), ..Answers::default() };
+        let existing = Responses { clusters: [second.cluster].into(), ..Responses::default() };
         assert_eq!(bootstrap.evaluate(&existing, Instant::now()), Some(second.clone()));
         assert_eq!(identity(&second, &member("b")).map(|identity| identity.node), Some(NodeId::new(2)));
         assert!(!promises(&bootstrap, "a", &first), "it takes its place in the cluster");
@@ -458,9 +462,9 @@ mod tests {
         let temporary = tempfile::tempdir().expect("a directory");
         let dir = DataDir::open(temporary.path()).expect("ours");
         let bootstrap = node(&dir);
-        let here = |peers: [&str; 2]| answers(peers.map(|peer| candidate(peer, None)));
+        let here = |peers: [&str; 2]| responses(peers.map(|peer| new_node(peer, None)));
         assert_eq!(bootstrap.make_plan(&here(["a", "c"]), 3), None);
-        assert_eq!(bootstrap.make_plan(&answers([candidate("c", None)]), 3), None);
+        assert_eq!(bootstrap.make_plan(&responses([new_node("c", None)]), 3), None);
         let own = bootstrap.make_plan(&here(["d", "c"]), 3).expect("it has the lowest address");
         let peers: Vec<_> = own.voters.iter().map(|voter| voter.peer.as_str()).collect();
         assert_eq!(peers, ["b", "c", "d"]);

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 #[derive(Debug, Default)]
 pub(super) struct CpuMeter {
     last: Option<(Instant, Duration)>,
-    pub(super) share: Option<f64>,
+    pub(super) utilization: Option<f64>,
 }
 
 impl CpuMeter {
@@ -17,7 +17,7 @@ impl CpuMeter {
         let now = Instant::now();
         if let Some((then, before)) = self.last.replace((now, used)) {
             let available = now.duration_since(then).as_secs_f64() * f64::from(cores());
-            self.share = Some((used.saturating_sub(before).as_secs_f64() / available).clamp(0.0, 1.0));
+            self.utilization = Some((used.saturating_sub(before).as_secs_f64() / available).clamp(0.0, 1.0));
         }
     }
 }

@@ -21,7 +21,7 @@ pub enum DisasterRecoveryError {
     NoNode { path: PathBuf },
     #[error(transparent)]
     DataDir(#[from] DataDirError),
-    /// Forcing a new cluster has failed.
+    /// Restoring a backup or forcing a new cluster has failed.
     #[error(transparent)]
     Refound(#[from] NewClusterError),
 }
@@ -72,7 +72,7 @@ pub fn force_new_cluster(data_dir: &Path) -> Result<Option<NewCluster>, Disaster
     }
     let log = Log::open(&dir.log_dir(), LogOptions::default()).map_err(NewClusterError::from)?;
     let new = consensus::force_new_cluster(&log, &dir.state_dir(), node, || {
-        // Written first, since a node that leads alone must not be mistaken for the old cluster.
+        // Written first, since a node that is its own leader must not be mistaken for the old cluster.
         let identity = Identity { cluster: Uuid::new_v4(), node };
         dir.write_identity(&identity).and_then(|()| dir.save_peers(&[])).map_err(io::Error::other)
     })?;

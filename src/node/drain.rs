@@ -32,7 +32,7 @@ impl Node {
     }
 
     /// Transfers leadership, and sends the streams to other nodes. Returns once all of them are closed, at the latest
-    /// after [`Settings::move_window`](super::Settings::move_window); at once if there is no other node.
+    /// after the [drain window](super::Settings::move_window); at once if there is no other node.
     pub async fn drain(&self) {
         self.inner.drain.begun.cancel();
         self.inner.consensus.transfer_leadership().await;

@@ -16,8 +16,8 @@ use crate::trace::{self, Kind, Span};
 /// Maximum concurrent calls to the leader. Commands that arrive in the meantime are batched into the next one.
 const CALLS_IN_FLIGHT: usize = 4;
 
-/// How long to wait for a former leader to answer for its pending proposals, which its successor commits first. If the
-/// former leader is dead, callers see an election take this much longer.
+/// How long to wait for a former leader to report the outcome of its pending proposals, which its successor commits
+/// first. If the former leader is dead, callers see an election take this much longer.
 const FORMER_LEADER_TIMEOUT: Duration = Duration::from_millis(400);
 
 /// A command's deadline, and its trace context if the trace is sampled.
@@ -62,12 +62,13 @@ async fn forward(
     let propose = Propose { commands, traces };
     tokio::select! {
         result = send(&peer, &propose, deadline) => result,
-        () = leader_replaced(&consensus, leader) => Err(ProposeError::Unknown),
+        () = wait_until_leader_replaced(&consensus, leader) => Err(ProposeError::Unknown),
     }
 }
 
-/// Waits until another node has led for a while. A former leader still answers pending proposals, unless partitioned.
-async fn leader_replaced(consensus: &Consensus, leader: NodeId) {
+/// Waits until another node has been the leader for a while. A former leader still responds to pending proposals,
+/// unless partitioned.
+async fn wait_until_leader_replaced(consensus: &Consensus, leader: NodeId) {
     consensus.wait(|now| now.stopped || now.leader.is_some_and(|other| other != leader)).await;
     sleep(FORMER_LEADER_TIMEOUT).await;
 }

@@ -53,7 +53,7 @@ impl Node {
             }
             let own = members.iter().find(|(id, ..)| *id == consensus.node());
             let announced = own.is_some_and(|(_, member, _)| member.has_same_addresses(consensus.member()));
-            // A node that hears from no leader may have been removed.
+            // A node that has no contact with a leader may have been removed.
             if !announced || !consensus.has_leader_contact() {
                 let throttle = (!announced).then_some(&mut throttle);
                 self.announce_once(&known, throttle).await;
@@ -65,7 +65,7 @@ impl Node {
         }
     }
 
-    /// Tries the other nodes until one of them gives an authoritative answer.
+    /// Tries the other nodes until one of them gives an authoritative response.
     async fn announce_once(&self, others: &[String], mut throttle: Option<&mut LogThrottle>) {
         let consensus = &self.inner.consensus;
         let announce = Announce { node: consensus.node(), member: consensus.member().clone() };
@@ -95,6 +95,7 @@ impl Node {
         }
     }
 
+    /// Stops this node if it was removed from the cluster, or another process runs under its id.
     fn stop_if_expelled(&self, reply: AnnounceReply) {
         match reply {
             AnnounceReply::Expelled(reason) => {

@@ -21,7 +21,7 @@ use super::monitor::Monitor;
 use super::presence::LocalPresence;
 use super::seeds::resolve;
 use super::status::PeerHealth;
-use super::stream::BlockCache;
+use super::stream::FrameCache;
 use super::{Inner, Node, Role, Settings};
 use crate::broker::{Broker, BrokerOptions};
 use crate::consensus::{
@@ -33,7 +33,7 @@ use crate::rpc::Endpoint;
 use crate::state::{Command, Machine};
 use crate::storage::{BootstrapPlanFile, DataDir, DataDirError, Identity, Log, LogError, LogOptions};
 
-/// The node can't start. Nothing on disk has changed.
+/// The node can't start.
 #[derive(Debug, Error)]
 pub enum NodeError {
     #[error(transparent)]
@@ -55,7 +55,7 @@ pub enum NodeError {
     /// The node belongs to one cluster, but is configured to join another.
     #[error(
         "{} belongs to cluster {own}, but --join leads to cluster {other} ({seed}): to join that one, choose another \
-         --data-dir; to start the node as what it is, leave out --join", dir.display()
+         --data-dir; to keep the node in its current cluster, leave out --join", dir.display()
     )]
     OtherCluster {
         dir: PathBuf,
@@ -80,16 +80,16 @@ pub enum NotReady {
     Starting,
     #[error("the node is {behind} log entries behind the leader")]
     CatchingUp { behind: u64 },
-    /// It continues by itself once there is free space.
+    /// The disk is full. The node continues by itself once there is free space.
     #[error("the disk has no room for the node's log")]
     NoRoom,
     /// There is no leader, and none can be elected.
     #[error(
-        "{} of {voters} voters answer, and {} are needed; no answer from {}",
+        "{} of {voters} voters respond, and {} are needed; no response from {}",
         voters - missing.len(), voters / 2 + 1, names(missing)
     )]
     NoMajority { voters: usize, missing: Vec<NodeId> },
-    #[error("the node hears from no leader")]
+    #[error("the node has no contact with a leader")]
     NoLeader,
     #[error("the node is stopping")]
     Stopping,
@@ -108,8 +108,8 @@ impl Node {
     /// Starts a node from its data directory. If the directory is empty, the node bootstraps or joins a cluster.
     /// Returns as soon as the node takes part in Raft; [`Self::readiness`] reports when it serves clients.
     ///
-    /// The peer listener must already answer at `settings.member.peer`, with the answers of `bootstrap` until this returns.
-    /// Tasks run in `tasks` until `stop` is cancelled, which the node also does after a fatal error.
+    /// The peer listener must already accept calls at `settings.member.peer`, and pass them to `bootstrap` until this
+    /// returns. Tasks run in `tasks` until `stop` is cancelled, which the node also does after a fatal error.
     ///
     /// # Errors
     /// See [`NodeError`].
@@ -181,6 +181,7 @@ impl Node {
             member: settings.member.clone(),
             peers,
             timing: settings.timing,
+            // For idempotency keys.
             key_window: settings.key_window,
             quotas: settings.quotas,
             checkpoint: settings.checkpoint,
@@ -199,7 +200,7 @@ impl Node {
         let serving = CancellationToken::new();
         let inner = Inner {
             streams: Arc::default(),
-            blocks: BlockCache::default(),
+            frame_cache: FrameCache::default(),
             settings,
             epoch,
             consensus,
@@ -209,7 +210,7 @@ impl Node {
             monitor: Monitor::default(),
             presence: LocalPresence::default(),
             presence_reports: Default::default(),
-            updates: Default::default(),
+            mercure_index: Default::default(),
             dir,
             serving,
             drain: Drain::default(),
@@ -224,12 +225,12 @@ impl Node {
         node.inner.tasks.spawn(node.clone().announce());
         node.inner.tasks.spawn(node.clone().tick());
         node.inner.tasks.spawn(node.clone().report_presence());
-        node.inner.tasks.spawn(node.clone().clear_lost_nodes());
+        node.inner.tasks.spawn(node.clone().clear_presence_of_lost_nodes());
         node.inner.tasks.spawn(node.clone().watch_leadership());
         Ok(node)
     }
 
-    /// Whether this node serves requests: it has caught up, and hears from a leader that can commit.
+    /// Whether this node serves requests: it has caught up, and is in contact with a leader that can commit.
     ///
     /// # Errors
     /// The reason why it is not ready.
@@ -242,7 +243,7 @@ impl Node {
         if !is_writable && let Some((voters, missing)) = self.cluster().lost_majority() {
             return Err(NotReady::NoMajority { voters, missing });
         }
-        if !self.inner.serving.is_cancelled() {
+        if !self.has_started_serving() {
             return Err(NotReady::Starting);
         }
         if self.inner.consensus.is_disk_full() {
@@ -262,12 +263,17 @@ impl Node {
         self.inner.consensus.leadership().committed.unwrap_or(0).saturating_sub(applied)
     }
 
+    pub(super) fn has_started_serving(&self) -> bool {
+        // The token is a latch: cancelling it sets the flag.
+        self.inner.serving.is_cancelled()
+    }
+
     /// Whether the node is stopping, or draining before that.
     pub(super) fn is_stopping(&self) -> bool {
         self.inner.stop.is_cancelled() || self.inner.drain.has_begun()
     }
 
-    /// Why the cluster has expelled this node, if it has.
+    /// Why the cluster no longer accepts this node, if so: it was removed, or its id is in use twice.
     #[must_use]
     pub fn expelled(&self) -> Option<&Expelled> {
         self.inner.expelled.get()
@@ -309,7 +315,8 @@ impl Node {
         }
     }
 
-    /// While this node leads, proposes a tick, which advances the log's clock, whenever something has expired.
+    /// While this node is the leader, proposes a tick, which advances the state machine's time, whenever something has
+    /// expired.
     async fn tick(self) {
         let consensus = &self.inner.consensus;
         let mut ticks = interval(TICK_INTERVAL);
@@ -339,7 +346,7 @@ impl Node {
         match () {
             () if consensus.was_transferred(term) => Some("handed it over"),
             () if leader == consensus.node() => Some("lost contact with the majority"),
-            () => is_voter.then_some("was no longer heard"),
+            () => is_voter.then_some("stopped responding"),
         }
     }
 
@@ -365,7 +372,7 @@ impl Node {
                 if let Some(leader) = now.leader
                     && let Some((from, term)) = former.replace((leader, term))
                     && from != leader
-                    && self.inner.serving.is_cancelled()
+                    && self.has_started_serving()
                 {
                     let reason = self.why_replaced(from, term).map(|reason| format!(": node {from} {reason}"));
                     self.record_event(format!(

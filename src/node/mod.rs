@@ -20,9 +20,9 @@
 //! | `disaster_recovery` | backups, and recovery of a cluster that lost its majority |
 //!
 //! Invariants:
-//! - A write is answered only after this node has applied it.
+//! - A write is acknowledged only after this node has applied it.
 //! - A write that may have happened is never reported as failed.
-//! - A stream has every message of its topics after its cursor, in order and once, or reports a gap.
+//! - A stream has every message of its topics after its cursor, in order and once, or reports what it missed (a gap).
 
 mod admin_command;
 mod balance;
@@ -72,7 +72,7 @@ pub use self::settings::{Connections, Settings, TopicDefaults};
 use self::status::PeerHealth;
 pub use self::status::{ClusterView, NodeState, NodeView};
 pub(crate) use self::stream::HubStreamRequest;
-use self::stream::{BlockCache, StreamRegistry};
+use self::stream::{FrameCache, StreamRegistry};
 pub use self::stream::{
     NotServing, Start, Stream, StreamAuth, StreamMetadata, StreamPhase, StreamRequest, StreamStats, StreamView,
 };
@@ -100,6 +100,7 @@ pub struct Node {
 #[derive(Debug)]
 struct Inner {
     settings: Settings,
+    /// Identifies this cluster's history in cursors.
     epoch: Epoch,
     consensus: Consensus,
     forwarder: Forwarder,
@@ -107,21 +108,20 @@ struct Inner {
     broker: Broker,
     streams: Arc<StreamRegistry>,
     /// Messages that were recently encoded as SSE events.
-    blocks: BlockCache,
+    frame_cache: FrameCache,
     peer_health: PeerHealth,
     monitor: Monitor,
     presence: LocalPresence,
     /// Notified whenever this node has replicated presence changes.
     presence_reports: watch::Sender<()>,
-    /// Indexes the history of the Mercure hub.
-    updates: Mutex<UpdateIndex>,
+    mercure_index: Mutex<UpdateIndex>,
     /// Holds the lock of the data directory.
     dir: DataDir,
     /// Cancelled when the node begins to serve streams: used as a flag that tasks can await.
     serving: CancellationToken,
     drain: Drain,
     migrations: StreamMigrations,
-    /// Why the cluster has expelled this node.
+    /// Why the cluster no longer accepts this node: it was removed, or its id is in use twice.
     expelled: OnceLock<Expelled>,
     tasks: TaskTracker,
     stop: CancellationToken,
@@ -132,7 +132,7 @@ struct Inner {
 pub struct NodeMetrics {
     pub broker: BrokerStats,
     pub streams: StreamStats,
-    /// Latencies from a command's arrival until it was applied, while this node led.
+    /// Latencies from a command's arrival until it was applied, while this node was the leader.
     pub commits: DurationHistogram,
     /// Publish-to-delivery latencies. See [`Broker::deliveries`].
     pub deliveries: DurationHistogram,
@@ -141,6 +141,7 @@ pub struct NodeMetrics {
     pub log: LogMetrics,
     pub leadership: Leadership,
     pub is_leader: bool,
+    /// Whether this node is in contact with a leader.
     pub hears_leader: bool,
     /// The cluster-wide offset of the last message applied.
     pub position: Position,
@@ -220,6 +221,8 @@ impl Node {
 
 #[deprecated(note = "renamed to `Bootstrap`")]
 pub type Meeting = Bootstrap;
+// Now `BackupSummary`, `ClusterNode`, `AdminCommand`, `AdminCommandRefused`, `NewClusterError`, `NewCluster` and
+// `inspect_backup`.
 #[allow(deprecated, reason = "the old names keep working")]
 pub use crate::consensus::{
     Contents, Member, Order, OrderRefused, RefoundError, Refounded, contents as backup_contents,

@@ -16,7 +16,8 @@ use crate::consensus::Peers;
 use crate::consensus::wire::{self, kind};
 use crate::domain::{NodeId, Timestamp};
 use crate::health::{
-    Counters, DownReason, Event, Facts, Finding, Health, Journal, LoadHistory, NodeFacts, SAMPLE_INTERVAL, Severity,
+    Counters, DownReason, Event, Finding, Health, Journal, LoadHistory, Observations, ObservedNode, SAMPLE_INTERVAL,
+    Severity,
 };
 use crate::rpc::{Channel, Endpoint};
 use crate::text::with_causes;
@@ -43,7 +44,7 @@ const REPORT_FAULT_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) struct HealthReport {
     /// It is not in contact with a leader.
     leaderless: bool,
-    /// The term in which it leads without being able to commit.
+    /// The term in which it is the leader without being able to commit.
     pub(super) stalled_term: Option<u64>,
     findings: Vec<Finding>,
     /// `None` while it replays its log.
@@ -56,8 +57,8 @@ pub(super) struct Monitor(Mutex<State>);
 #[derive(Debug, Default)]
 struct State {
     counters: Option<Counters>,
-    /// Problems detected by the server's probe.
-    probed: Vec<Finding>,
+    /// Problems detected by the server's health checks.
+    server_findings: Vec<Finding>,
     leaderless_samples: u32,
     stalled_samples: u32,
     /// The commit index at the last sample.
@@ -79,7 +80,7 @@ impl Monitor {
 impl Node {
     /// The health of the cluster, computed from a fresh `view`.
     pub(crate) fn health(&self, view: &ClusterView) -> Health {
-        let mut health = Health::of(&self.facts(view.clone()));
+        let mut health = Health::of(&self.observations(view.clone()));
         let state = self.inner.monitor.lock();
         for finding in &mut health.findings {
             finding.since = state.journal.since(finding).map(Timestamp::as_millis);
@@ -93,12 +94,12 @@ impl Node {
         read(&state.history, &state.journal)
     }
 
-    /// Takes a sample every second, until the node begins to stop. `probe` adds what only the server knows.
-    pub(crate) async fn monitor(self, mut probe: impl FnMut() -> (Counters, Vec<Finding>)) {
+    /// Takes a sample every second, until the node begins to stop. `check_server` adds what only the server knows.
+    pub(crate) async fn monitor(self, mut check_server: impl FnMut() -> (Counters, Vec<Finding>)) {
         let (started, mut ticks) = (Instant::now(), interval(SAMPLE_INTERVAL));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while self.inner.stop.run_until_cancelled(ticks.tick()).await.is_some() && !self.is_stopping() {
-            let (counters, findings) = probe();
+            let (counters, findings) = check_server();
             let uptime_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
             self.sample_node(Counters { uptime_ms, ..counters }, findings);
             self.sample_cluster().iter().for_each(log);
@@ -130,7 +131,7 @@ impl Node {
         HealthReport {
             leaderless: !has_leader_contact && state.leaderless_samples >= LEADERLESS_SAMPLES,
             stalled_term,
-            findings: state.probed.iter().chain(returned).cloned().chain(disk_full).collect(),
+            findings: state.server_findings.iter().chain(returned).cloned().chain(disk_full).collect(),
             counters: state.counters.clone(),
         }
     }
@@ -185,49 +186,49 @@ impl Node {
         is_stalled.then_some(leadership.term)
     }
 
-    fn sample_node(&self, counters: Counters, probed: Vec<Finding>) {
+    fn sample_node(&self, counters: Counters, server_findings: Vec<Finding>) {
         let consensus = &self.inner.consensus;
-        let (leadership, has_leader_contact, leads) =
+        let (leadership, has_leader_contact, is_leader) =
             (consensus.leadership(), consensus.has_leader_contact(), consensus.is_leader());
         let in_a_row = |holds: bool, samples: u32| if holds { samples.saturating_add(1) } else { 0 };
         let mut state = self.inner.monitor.lock();
-        let is_stalled = leads && leadership.last > leadership.committed && state.committed == leadership.committed;
+        let is_stalled = is_leader && leadership.last > leadership.committed && state.committed == leadership.committed;
         state.stalled_samples = in_a_row(is_stalled, state.stalled_samples);
         state.leaderless_samples = in_a_row(!has_leader_contact, state.leaderless_samples);
         state.committed = leadership.committed;
-        state.counters = self.inner.serving.is_cancelled().then_some(counters);
-        state.probed = probed;
+        state.counters = self.has_started_serving().then_some(counters);
+        state.server_findings = server_findings;
         state.returned.retain(|_, (at, _)| at.elapsed() < REMOVED_NODE_WARNING_TTL);
     }
 
     /// Returns the events since the last sample.
     fn sample_cluster(&self) -> Vec<Event> {
-        let facts = self.facts(self.cluster());
+        let observations = self.observations(self.cluster());
         // A node that joins knows nothing yet.
-        if facts.nodes.iter().all(|node| node.id != facts.node) {
+        if observations.nodes.iter().all(|node| node.id != observations.node) {
             return Vec::new();
         }
-        let (health, now) = (Health::of(&facts), Timestamp::now());
-        let answering = || facts.nodes.iter().filter(|node| node.down_reason.is_none()).map(|node| node.id);
-        let counters = answering().filter_map(|node| Some((node, self.report_of(node).counters.clone()?))).collect();
+        let (health, now) = (Health::of(&observations), Timestamp::now());
+        let responding = || observations.nodes.iter().filter(|node| node.down_reason.is_none()).map(|node| node.id);
+        let counters = responding().filter_map(|node| Some((node, self.report_of(node).counters.clone()?))).collect();
         let mut state = self.inner.monitor.lock();
-        state.running.extend(answering().map(|node| (node, Instant::now())));
+        state.running.extend(responding().map(|node| (node, Instant::now())));
         state.running.retain(|node, at| {
-            let is_down = facts.nodes.iter().any(|member| member.id == *node && member.down_reason.is_some());
+            let is_down = observations.nodes.iter().any(|member| member.id == *node && member.down_reason.is_some());
             !is_down && at.elapsed() < REMOVAL_GRACE
         });
-        let events = state.journal.update(&facts, &health, now);
+        let events = state.journal.update(&observations, &health, now);
         let status = state.journal.status();
         state.history.add(counters, status, now);
         events
     }
 
-    fn facts(&self, view: ClusterView) -> Facts {
+    fn observations(&self, view: ClusterView) -> Observations {
         // The offset of the newest message a few seconds ago.
         let overdue = self.inner.monitor.lock().history.overdue_position();
-        let facts = |node: NodeView| {
+        let observe = |node: NodeView| {
             let report = self.report_of(node.id);
-            NodeFacts {
+            ObservedNode {
                 id: node.id,
                 url: node.client_url,
                 is_voter: node.role != Role::Learner,
@@ -239,8 +240,8 @@ impl Node {
                 findings: report.findings.clone(),
             }
         };
-        let nodes = view.nodes.into_iter().map(facts).collect();
-        Facts { node: view.node, leader: view.leader, writable: self.is_writable(), nodes }
+        let nodes = view.nodes.into_iter().map(observe).collect();
+        Observations { node: view.node, leader: view.leader, writable: self.is_writable(), nodes }
     }
 
     fn report_of(&self, node: NodeId) -> Arc<HealthReport> {

@@ -26,7 +26,7 @@ impl Node {
     ) -> Result<bool, WriteError> {
         match self.write(&Command::SetPolicy { pattern, policy }, false, deadline).await? {
             Reply::PolicySet { is_new } => Ok(is_new),
-            reply => unreachable!("a policy is not answered {reply:?}"),
+            reply => unreachable!("unexpected reply to a policy change: {reply:?}"),
         }
     }
 

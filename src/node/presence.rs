@@ -60,8 +60,8 @@ impl PresenceTargets {
         self.topics.is_empty() && self.users.is_empty()
     }
 
-    /// The names under which the broker delivers changes.
-    pub(super) fn channels(&self) -> impl Iterator<Item = TopicName> {
+    /// The internal topics on which the broker delivers presence changes.
+    pub(super) fn internal_topics(&self) -> impl Iterator<Item = TopicName> {
         self.topics.iter().map(TopicName::presence).chain(self.users.iter().map(TopicName::status_of))
     }
 }
@@ -260,12 +260,12 @@ impl Node {
         match self.write(&command, true, Instant::now() + WRITE_TIMEOUT).await? {
             // The node's presence was updated.
             Reply::Attended { passed_over: skipped } => Ok(skipped),
-            reply => unreachable!("a presence report is not answered {reply:?}"),
+            reply => unreachable!("unexpected reply to a presence report: {reply:?}"),
         }
     }
 
-    /// While this node leads, removes the members of nodes that are lost.
-    pub(super) async fn clear_lost_nodes(self) {
+    /// While this node is the leader, removes the members of nodes that are lost.
+    pub(super) async fn clear_presence_of_lost_nodes(self) {
         let consensus = &self.inner.consensus;
         let lost_after = self.inner.settings.presence_grace.max(DOWN_AFTER);
         // Nodes removed from the cluster aren't polled, so their timeout starts when this task first notices them.
@@ -291,6 +291,7 @@ impl Node {
                 // Not retried, since the node may be back by then. If it fails, the next tick checks again.
                 let cleared =
                     self.write(&Command::clear_node_presence(node), false, Instant::now() + WRITE_TIMEOUT).await;
+                // `Dismissed`: the node's presence was cleared.
                 if let Ok(Reply::Dismissed { members: removed_count }) = cleared {
                     info!(peer = node.get(), members = removed_count, "removed the members of a lost node");
                 }

@@ -44,7 +44,7 @@ pub struct Settings {
     pub presence_grace: Duration,
     /// A stream that is idle for this long is sent an SSE comment.
     pub keep_alive: Duration,
-    /// How long streams have to move to another node.
+    /// The drain window: how long streams have to move to another node.
     pub move_window: Duration,
     /// Counts client connections, for load balancing between nodes.
     pub connections: Connections,

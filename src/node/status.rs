@@ -30,10 +30,10 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// attempt would be closed before its first reply.
 const POLL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Poll interval for nodes that have never answered, and for a leader that can't commit.
+/// Poll interval for nodes that have never responded, and for a leader that can't commit.
 const FAST_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// After this time without an answer a node is suspect: it has missed two requests.
+/// After this time without a response a node is suspect: it has missed two requests.
 const SUSPECT_AFTER: Duration = Duration::from_millis(2_200);
 
 /// A node that has sent nothing for this long counts as down.
@@ -54,15 +54,15 @@ pub(crate) struct Status {
     format: u8,
 }
 
-/// Whether a node answers.
+/// Whether a node responds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodeState {
     Up,
-    /// It has missed two requests, or has not answered yet.
+    /// It has missed two requests, or has not responded yet.
     Suspect,
     /// Nothing was heard from it for three seconds; or it was draining, and has missed two requests.
     Down,
-    /// It answers, and is about to stop.
+    /// It responds, and is about to stop.
     Draining,
 }
 
@@ -87,21 +87,21 @@ pub struct NodeView {
     /// `host:port` at which other nodes reach it.
     pub peer_addr: String,
     pub state: NodeState,
-    /// The last message that it has applied, as of its last answer.
+    /// The cluster-wide offset of the last message that it has applied, as of its last response.
     pub applied: Position,
-    /// The time since its last answer, or since this node was started. `None` if it answers.
+    /// The time since its last response, or since this node was started. `None` if it responds.
     pub silence: Option<Duration>,
-    /// How many messages it lags behind the most advanced node. `None` if it doesn't answer.
+    /// How many messages it lags behind the most advanced node. `None` if it doesn't respond.
     pub lag: Option<u64>,
-    /// CPU usage over all cores, from 0 to 1. `None` if unknown, or if it doesn't answer.
+    /// CPU usage over all cores, from 0 to 1. `None` if unknown, or if it doesn't respond.
     pub cpu: Option<f64>,
-    /// 0 if it has never answered.
+    /// 0 if it has never responded.
     pub cores: u32,
-    /// Open client connections; 0 if it doesn't answer.
+    /// Open client connections; 0 if it doesn't respond.
     pub connections: u64,
-    /// The version of the program. Empty if it has never answered.
+    /// The version of the program. Empty if it has never responded.
     pub version: String,
-    /// `None` if it doesn't answer, or runs a version that doesn't report its clock.
+    /// `None` if it doesn't respond, or runs a version that doesn't report its clock.
     pub clock_offset: Option<ClockOffset>,
 }
 
@@ -111,7 +111,7 @@ pub struct ClusterView {
     pub cluster: Uuid,
     /// This node.
     pub node: NodeId,
-    /// The leader, if this node hears from one.
+    /// The leader, if this node is in contact with one.
     pub leader: Option<NodeId>,
     pub term: u64,
     pub nodes: Vec<NodeView>,
@@ -122,7 +122,7 @@ impl ClusterView {
         self.nodes.iter().filter(|node| node.role != Role::Learner)
     }
 
-    /// If a majority of the voters can't answer: the number of voters, and those that don't answer.
+    /// If a majority of the voters can't respond: the number of voters, and those that don't respond.
     pub(super) fn lost_majority(&self) -> Option<(usize, Vec<NodeId>)> {
         let voters = self.voters().count();
         let missing: Vec<NodeId> =
@@ -160,14 +160,14 @@ impl PeerReplies {
     }
 
     /// Subtracts the time for which this node was suspended since the last tick from the silence of all others, and
-    /// records when each was last `heard` from.
-    fn tick(&mut self, heard: impl Fn(NodeId) -> Option<Instant>) {
+    /// records when each was last heard from.
+    fn tick(&mut self, last_contact: impl Fn(NodeId) -> Option<Instant>) {
         let now = Instant::now();
         let suspended = now - self.now();
         self.ticked = Some(now);
         for (node, reply) in &mut self.nodes {
             reply.at = now.min(reply.at + suspended);
-            reply.heard = now.min(reply.heard + suspended).max(heard(*node).unwrap_or(reply.at));
+            reply.last_contact = now.min(reply.last_contact + suspended).max(last_contact(*node).unwrap_or(reply.at));
         }
     }
 }
@@ -176,20 +176,20 @@ impl PeerReplies {
 #[derive(Clone, Debug)]
 struct LastReply {
     at: Instant,
-    /// When it last sent any traffic. A busy node may fail to answer in time, and still take part in Raft.
-    heard: Instant,
+    /// When it last sent any traffic. A busy node may fail to respond in time, and still take part in Raft.
+    last_contact: Instant,
     status: Option<Status>,
     /// `None` if its version sends none.
     report: Option<Arc<HealthReport>>,
     /// The newest position in the cluster at the time of the poll. Lag is measured against it, since the reply ages.
     newest: Position,
-    /// Why it has failed to answer since.
+    /// Why it has failed to respond since.
     down_reason: Option<DownReason>,
 }
 
 impl LastReply {
     fn new(at: Instant, status: Option<Status>) -> Self {
-        Self { at, heard: at, status, report: Some(Arc::default()), newest: Position::ZERO, down_reason: None }
+        Self { at, last_contact: at, status, report: Some(Arc::default()), newest: Position::ZERO, down_reason: None }
     }
 }
 
@@ -204,7 +204,7 @@ impl PeerHealth {
             .map_or_else(|| Some(Arc::default()), |reply| reply.report.clone())
     }
 
-    /// Why a node doesn't answer.
+    /// Why a node doesn't respond.
     pub(super) fn down_reason(&self, node: NodeId) -> DownReason {
         let known = self.peers.lock().expect(LOCK).nodes.get(&node).and_then(|reply| reply.down_reason.clone());
         match known.unwrap_or(DownReason::Unreachable(None)) {
@@ -215,7 +215,7 @@ impl PeerHealth {
         }
     }
 
-    /// A fatal error is kept until the node answers again.
+    /// A fatal error is kept until the node responds again.
     pub(super) fn record_down_reason(&self, node: NodeId, down_reason: DownReason) {
         if let Some(reply) = self.peers.lock().expect(LOCK).nodes.get_mut(&node)
             && !matches!(reply.down_reason, Some(DownReason::Failed(_)))
@@ -227,7 +227,7 @@ impl PeerHealth {
     /// The time since a node last sent any traffic. `None` for nodes outside the cluster.
     pub(super) fn silence(&self, node: NodeId) -> Option<Duration> {
         let peers = self.peers.lock().expect(LOCK);
-        peers.nodes.get(&node).map(|reply| peers.now().duration_since(reply.heard))
+        peers.nodes.get(&node).map(|reply| peers.now().duration_since(reply.last_contact))
     }
 }
 
@@ -250,7 +250,7 @@ impl Node {
             };
             let applied = status.as_ref().map(|status| status.position).unwrap_or_default();
             let newest = replies.get(&id).map_or_else(|| peers.newest(), |reply| reply.newest);
-            // For values that hold only while it answers.
+            // For values that hold only while it responds.
             let current = status.as_ref().filter(|_| state.is_reachable());
             let silence = replies.get(&id).filter(|_| !state.is_reachable()).map(|reply| now.duration_since(reply.at));
             NodeView {
@@ -294,7 +294,7 @@ impl Node {
     pub(crate) fn status(&self) -> Status {
         Status {
             position: self.inner.consensus.progress().borrow().position,
-            cpu: self.inner.peer_health.own_cpu.lock().expect(LOCK).share,
+            cpu: self.inner.peer_health.own_cpu.lock().expect(LOCK).utilization,
             cores: cores(),
             connections: self.inner.settings.connections.count(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -306,7 +306,7 @@ impl Node {
     /// The encoded reply to a status request. The first release sent and read only its first element.
     pub(crate) fn status_reply(&self) -> Bytes {
         let status = self.status();
-        let report = serde_json::to_string(&self.own_report()).expect("text and numbers under text keys");
+        let report = serde_json::to_string(&self.own_report()).expect("the report serializes to JSON");
         wire::encode(&(&status, Timestamp::now(), status.format, report))
     }
 
@@ -351,12 +351,12 @@ impl Node {
                 health.own_cpu.lock().expect(LOCK).measure();
             }
             let members = consensus.members_with_roles();
-            let (heard, mut peers) = (&consensus.peers().local().last_contact, health.peers.lock().expect(LOCK));
-            peers.tick(|node| heard.last(node));
+            let (last_contact, mut peers) = (&consensus.peers().local().last_contact, health.peers.lock().expect(LOCK));
+            peers.tick(|node| last_contact.last(node));
             let is_member = |id| members.iter().any(|(member, ..)| *member == id);
             peers.nodes.retain(|id, _| is_member(*id));
             consensus.clock().retain(is_member);
-            heard.retain(is_member);
+            last_contact.retain(is_member);
             for (id, member, _) in members.into_iter().filter(|(id, ..)| *id != consensus.node()) {
                 let reply = peers.nodes.entry(id).or_insert_with(|| LastReply::new(now, None));
                 let is_stalled = reply.down_reason.is_none()
@@ -374,9 +374,9 @@ impl Node {
         let peer = consensus.peers().connect(&member.peer, Some(id), Channel::Control);
         let (health, own) = (&self.inner.peer_health, self.cursor().position);
         let newest = health.peers.lock().expect(LOCK).newest().max(own);
-        let answer = async { peer.send(kind::STATUS, Bytes::new(), POLL_TIMEOUT).await?.timed_answer().await };
-        let (reply, round_trip) = match answer.await {
-            Ok(answer) => answer,
+        let response = async { peer.send(kind::STATUS, Bytes::new(), POLL_TIMEOUT).await?.timed_answer().await };
+        let (reply, round_trip) = match response.await {
+            Ok(response) => response,
             Err(error) => return health.record_down_reason(id, down_reason(&error)),
         };
         let Ok(status) = consensus.clock().decode::<Status>(id, &reply) else { return };
@@ -394,9 +394,9 @@ impl Node {
 const LOCK: &str = "nothing in here panics while it is held";
 
 fn state(reply: Option<&LastReply>, now: Instant) -> NodeState {
-    let Some(LastReply { at, heard, status, .. }) = reply else { return NodeState::Suspect };
+    let Some(LastReply { at, last_contact, status, .. }) = reply else { return NodeState::Suspect };
     match (now.duration_since(*at), status) {
-        _ if now.duration_since(*heard) >= DOWN_AFTER => NodeState::Down,
+        _ if now.duration_since(*last_contact) >= DOWN_AFTER => NodeState::Down,
         (age, Some(status)) if age >= SUSPECT_AFTER && status.draining => NodeState::Down,
         (age, _) if age >= SUSPECT_AFTER => NodeState::Suspect,
         (_, None) => NodeState::Suspect,
@@ -405,7 +405,7 @@ fn state(reply: Option<&LastReply>, now: Instant) -> NodeState {
     }
 }
 
-/// Infers from a failed call why a node doesn't answer.
+/// Infers from a failed call why a node doesn't respond.
 fn down_reason(error: &CallError) -> DownReason {
     let cause = with_causes(error);
     match error {
@@ -506,8 +506,8 @@ mod tests {
         assert_eq!((after(0, None), after(3_000, None)), (NodeState::Suspect, NodeState::Down));
         assert_eq!(state(None, at), NodeState::Suspect);
 
-        let heard = at + Duration::from_secs(60);
-        let busy = LastReply { heard, ..LastReply::new(at, Some(status(false))) };
-        assert_eq!(state(Some(&busy), heard), NodeState::Suspect, "it can't answer in time, but isn't gone");
+        let last_contact = at + Duration::from_secs(60);
+        let busy = LastReply { last_contact, ..LastReply::new(at, Some(status(false))) };
+        assert_eq!(state(Some(&busy), last_contact), NodeState::Suspect, "it can't respond in time, but isn't gone");
     }
 }

@@ -33,14 +33,14 @@ impl Node {
     /// Refused if there are too many; see [`WriteError`] for the rest.
     pub async fn revoke(
         &self,
-        revoked: RevocationTarget,
+        target: RevocationTarget,
         until: Timestamp,
         deadline: Instant,
     ) -> Result<(), WriteError> {
         // A retry for a JWT subject would also revoke the tokens issued between the two attempts.
-        let idempotent = !matches!(revoked, RevocationTarget::Subject(_));
+        let idempotent = !matches!(target, RevocationTarget::Subject(_));
         let until = self.inner.consensus.clock().to_log_time(until);
-        self.write(&Command::Revoke { whom: revoked, until }, idempotent, deadline).await.map(|_| ())
+        self.write(&Command::Revoke { whom: target, until }, idempotent, deadline).await.map(|_| ())
     }
 
     /// A ticket, and when it expires. `Some(None)` if there is none, `None` if that can't be determined now. A ticket that
@@ -54,8 +54,8 @@ impl Node {
         if let Some(found) = look_up() {
             return Some(Some(found));
         }
-        let committed = self.committed().await?;
-        timeout(LEADER_TIMEOUT, self.applied(committed.index)).await.ok()?;
+        let committed = self.fetch_commit_progress().await?;
+        timeout(LEADER_TIMEOUT, self.wait_until_applied(committed.index)).await.ok()?;
         Some(look_up())
     }
 
@@ -71,8 +71,9 @@ impl Node {
         replica.read(|machine| machine.is_revoked(&identity))
     }
 
-    /// While the log's clock is ahead, revocations are dated in the future, and would lock out users who sign in after
-    /// them. So a token issued after the last revocation gets the log's current time as its issue time.
+    /// While log time (the leader's timestamps on entries) is ahead, revocations are dated in the future, and would
+    /// lock out users who sign in after them. So a token issued after the last revocation gets the current log time as
+    /// its issue time.
     fn with_log_time(&self, identity: &TokenIdentity) -> TokenIdentity {
         let (consensus, now) = (&self.inner.consensus, Timestamp::now());
         let last_revocation = now.minus(consensus.replica().last_revocation().elapsed());

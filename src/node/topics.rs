@@ -31,7 +31,7 @@ pub struct TopicView {
 pub struct SubscriberCount {
     /// Streams that select the topic by name or pattern.
     pub streams: u64,
-    /// Whether all nodes have answered.
+    /// Whether all nodes have responded.
     pub complete: bool,
 }
 
@@ -75,8 +75,8 @@ impl Node {
     /// Whether a topic exists. Catches up with the leader if this node doesn't know it. `None` if that isn't possible now.
     pub async fn has_topic(&self, name: &TopicName) -> Option<bool> {
         if self.topic(name).is_none() {
-            let committed = self.committed().await?;
-            timeout(LEADER_TIMEOUT, self.applied(committed.index)).await.ok()?;
+            let committed = self.fetch_commit_progress().await?;
+            timeout(LEADER_TIMEOUT, self.wait_until_applied(committed.index)).await.ok()?;
         }
         Some(self.topic(name).is_some())
     }

@@ -7,7 +7,7 @@
 use futures_util::future::join_all;
 use tokio::time::{Duration, Instant, timeout};
 
-use super::wire::{DigestRequest, InspectReply, Part};
+use super::wire::{DigestReply, DigestRequest, DigestScope};
 use super::{Node, WriteError};
 use crate::consensus::ClusterNode;
 use crate::consensus::wire::{self, kind};
@@ -15,14 +15,14 @@ use crate::domain::{LogIndex, NodeId, Position, TopicName};
 use crate::rpc::Channel;
 use crate::state::{Command, Digest, Reply, TopicDigest, TopicId};
 
-/// Timeout for a node to apply the marker and answer. A node that is further behind is reported as not compared.
-const INSPECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout for a node to apply the marker and respond. A node that is further behind is reported as not compared.
+const DIGEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The digests of all nodes at one entry of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verification {
     pub entry: LogIndex,
-    /// Each node's digest, or `None` if it didn't answer in time, or has restarted since.
+    /// Each node's digest, or `None` if it didn't respond in time, or has restarted since.
     pub nodes: Vec<(NodeId, Option<Digest>)>,
     /// The first difference, if there is any.
     pub difference: Option<Difference>,
@@ -35,8 +35,8 @@ pub struct Difference {
     pub nodes: [NodeId; 2],
     /// The oldest topic that differs. `None` if it has been deleted since, or if the difference is in something else.
     pub topic: Option<TopicName>,
-    /// The first message of the topic that is missing or different on one of them. `None` if the difference is in the
-    /// topic's settings or idempotency keys, or if the message has been evicted since.
+    /// The cluster-wide offset of the topic's first message that is missing or different on one of them. `None` if the
+    /// difference is in the topic's settings or idempotency keys, or if the message has been evicted since.
     pub position: Option<Position>,
 }
 
@@ -48,12 +48,12 @@ impl Node {
     pub async fn verify(&self, deadline: Instant) -> Result<Verification, WriteError> {
         let entry = match self.write(&Command::Mark, true, deadline).await? {
             Reply::Marked { entry } => entry,
-            reply => unreachable!("a mark is not answered {reply:?}"),
+            reply => unreachable!("unexpected reply to a digest marker: {reply:?}"),
         };
         let members: Vec<_> =
             self.inner.consensus.members_with_roles().into_iter().map(|(node, member, _)| (node, member)).collect();
-        let digests = members.iter().map(async |member| match self.query(member, entry, Part::Whole).await {
-            Some(InspectReply::Whole(digest)) => Some(digest),
+        let digests = members.iter().map(async |member| match self.query(member, entry, DigestScope::Whole).await {
+            Some(DigestReply::Whole(digest)) => Some(digest),
             _ => None,
         });
         let digests = join_all(digests).await;
@@ -78,14 +78,14 @@ impl Node {
         entry: LogIndex,
     ) -> Difference {
         let mut difference = Difference { nodes: [one.0, other.0], topic: None, position: None };
-        let topics = async |member| match self.query(member, entry, Part::Topics).await {
-            Some(InspectReply::Topics(topics)) => topics,
+        let topics = async |member| match self.query(member, entry, DigestScope::Topics).await {
+            Some(DigestReply::Topics(topics)) => topics,
             _ => Vec::new(),
         };
         let Some(topic) = first_difference(&topics(one).await, &topics(other).await) else { return difference };
         difference.topic = self.inner.consensus.replica().read(|machine| machine.topic_name(topic).cloned());
-        let messages = async |member| match self.query(member, entry, Part::Messages { topic }).await {
-            Some(InspectReply::Messages(digests)) => Some(digests),
+        let messages = async |member| match self.query(member, entry, DigestScope::Messages { topic }).await {
+            Some(DigestReply::Messages(digests)) => Some(digests),
             _ => None,
         };
         if let (Some(one), Some(other)) = (messages(one).await, messages(other).await) {
@@ -94,25 +94,33 @@ impl Node {
         difference
     }
 
-    async fn query(&self, (node, member): &(NodeId, ClusterNode), entry: LogIndex, part: Part) -> Option<InspectReply> {
-        let request = DigestRequest { entry, part };
+    async fn query(
+        &self,
+        (node, member): &(NodeId, ClusterNode),
+        entry: LogIndex,
+        scope: DigestScope,
+    ) -> Option<DigestReply> {
+        let request = DigestRequest { entry, scope };
         if *node == self.inner.consensus.node() {
-            return timeout(INSPECT_TIMEOUT, self.inspect(request)).await.ok()?;
+            return timeout(DIGEST_TIMEOUT, self.inspect(request)).await.ok()?;
         }
+        // Sent in the same traffic class as forwarded writes.
         let peer = self.inner.consensus.peers().connect(&member.peer, Some(*node), Channel::Forward);
-        let reply = peer.call(kind::INSPECT, wire::encode(&request), INSPECT_TIMEOUT).await.ok()?;
+        let reply = peer.call(kind::INSPECT, wire::encode(&request), DIGEST_TIMEOUT).await.ok()?;
         wire::decode(&reply).ok()?
     }
 
     /// The requested digests of this node's state, as of the marker.
-    pub(crate) async fn inspect(&self, DigestRequest { entry, part }: DigestRequest) -> Option<InspectReply> {
-        self.applied(Some(entry)).await;
+    pub(crate) async fn inspect(&self, DigestRequest { entry, scope }: DigestRequest) -> Option<DigestReply> {
+        self.wait_until_applied(Some(entry)).await;
         self.inner.consensus.replica().read(|machine| {
-            let mark = machine.digest_checkpoint(entry)?;
-            Some(match part {
-                Part::Whole => InspectReply::Whole(mark.digest),
-                Part::Topics => InspectReply::Topics(mark.topics.clone()),
-                Part::Messages { topic } => InspectReply::Messages(machine.messages_up_to(topic, mark.position)),
+            let checkpoint = machine.digest_checkpoint(entry)?;
+            Some(match scope {
+                DigestScope::Whole => DigestReply::Whole(checkpoint.digest),
+                DigestScope::Topics => DigestReply::Topics(checkpoint.topics.clone()),
+                DigestScope::Messages { topic } => {
+                    DigestReply::Messages(machine.messages_up_to(topic, checkpoint.position))
+                }
             })
         })
     }

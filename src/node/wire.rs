@@ -31,7 +31,7 @@ impl Propose {
     }
 }
 
-/// The leader's answer to [`Propose`].
+/// The leader's response to [`Propose`].
 pub(crate) type ProposeReply = Result<Proposed, ProposeError>;
 
 /// Asks a node for a checksum (*digest*) of its state at a marker entry, a
@@ -40,11 +40,11 @@ pub(crate) type ProposeReply = Result<Proposed, ProposeError>;
 pub(crate) struct DigestRequest {
     /// The log index of the marker.
     pub(crate) entry: LogIndex,
-    pub(crate) part: Part,
+    pub(crate) scope: DigestScope,
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) enum Part {
+pub(crate) enum DigestScope {
     /// The digest of everything.
     Whole,
     /// The digest of each topic.
@@ -53,9 +53,9 @@ pub(crate) enum Part {
     Messages { topic: TopicId },
 }
 
-/// The answer to [`DigestRequest`]; there is none if the node no longer has the digests for that marker.
+/// The response to [`DigestRequest`]; there is none if the node no longer has the digests for that marker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum InspectReply {
+pub(crate) enum DigestReply {
     Whole(Digest),
     Topics(Vec<(TopicId, Digest)>),
     Messages(TopicDigest),
@@ -77,12 +77,12 @@ pub(crate) struct Join {
 /// Sent by a new node to find the nodes to bootstrap a cluster with.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Discover {
-    pub(crate) candidate: BootstrapPeer,
+    pub(crate) sender: BootstrapPeer,
     /// Asks the receiver for a promise to take part in this bootstrap plan and no other.
     pub(crate) offer: Option<Plan>,
 }
 
-/// The answer to [`Discover`].
+/// The response to [`Discover`].
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Discovered {
     BootstrapPeer(BootstrapPeer),
@@ -92,7 +92,7 @@ pub(crate) enum Discovered {
     },
 }
 
-/// An empty node that waits to bootstrap a cluster with others. Not a Raft candidate.
+/// An empty node that waits to bootstrap a cluster with others.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct BootstrapPeer {
     pub(crate) member: ClusterNode,
@@ -163,14 +163,13 @@ mod tests {
     fn fuzz_requests_between_nodes() {
         let member = ClusterNode::new("a:7376".to_owned(), "http://a:7375".to_owned(), false);
         let plan = Plan { cluster: [7; 16], voters: vec![member.clone(); 3] };
-        let candidate =
-            BootstrapPeer { member: member.clone(), instance: [8; 16], expected: 3, plan: Some(plan.clone()) };
+        let sender = BootstrapPeer { member: member.clone(), instance: [8; 16], expected: 3, plan: Some(plan.clone()) };
         let command = crate::state::Command::Tick.encode().as_bytes().clone();
         let corpus = [
             Propose { commands: vec![command.clone(), command], traces: vec![trace()] }.encode(),
-            encode(&DigestRequest { entry: LogIndex::new(7), part: Part::Topics }),
+            encode(&DigestRequest { entry: LogIndex::new(7), scope: DigestScope::Topics }),
             encode(&Join { member }),
-            encode(&Discover { candidate, offer: Some(plan) }),
+            encode(&Discover { sender, offer: Some(plan) }),
             encode(&ProposeReply::Ok(Proposed { index: LogIndex::new(7), outcomes: Vec::new() })),
         ];
         let corpus = corpus.into_iter().map(|bytes| bytes.to_vec()).collect();

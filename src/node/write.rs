@@ -1,4 +1,4 @@
-//! Writes: one command each, answered once *this* node has applied it, so that clients read their own writes.
+//! Writes: one command each, acknowledged once *this* node has applied it, so that clients read their own writes.
 
 use std::time::Duration;
 
@@ -22,14 +22,14 @@ pub enum WriteError {
     /// Nothing was written: no leader was found in time.
     #[error("the cluster has no leader")]
     NoLeader,
-    /// It may have been written, or may be written later. Only the creation of a topic and a publish with the same
-    /// idempotency key are safe to retry.
+    /// It may have been written, or may be written later. Only idempotent commands are safe to retry, such as
+    /// creating a topic, or publishing with the same idempotency key.
     #[error("not known to be written within {} ms", waited.as_millis())]
     Unknown { waited: Duration },
     /// Nothing was written: this node is stopping.
     #[error("this node is stopping")]
     Stopping,
-    /// Nothing was written: these nodes run an older version, which can't read the command, or don't answer.
+    /// Nothing was written: these nodes run an older version, which can't read the command, or don't respond.
     #[error("not all nodes run this version")]
     NotUpgraded { nodes: Vec<NodeId> },
 }
@@ -46,7 +46,7 @@ pub enum Created {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stored {
     pub message: Message,
-    /// Whether it was already published with the same idempotency key.
+    /// Whether it is a duplicate: already published with the same idempotency key.
     pub repeated: bool,
 }
 
@@ -84,7 +84,7 @@ impl Node {
         match self.write(&command, true, deadline).await? {
             Reply::TopicCreated(info) => Ok(Created::New(info)),
             Reply::TopicExists(info) => Ok(Created::Existing(info)),
-            reply => unreachable!("a creation is not answered {reply:?}"),
+            reply => unreachable!("unexpected reply to a topic creation: {reply:?}"),
         }
     }
 
@@ -118,7 +118,7 @@ impl Node {
         };
         match self.write(&command, false, deadline).await? {
             Reply::TopicChanged(info) => Ok(info),
-            reply => unreachable!("a change of a topic is not answered {reply:?}"),
+            reply => unreachable!("unexpected reply to a topic change: {reply:?}"),
         }
     }
 
@@ -178,7 +178,7 @@ impl Node {
                 let stored = messages.into_iter().zip(published);
                 Ok(stored.map(|(message, published)| stored_message(&topic, message, published)).collect())
             }
-            (reply, _) => unreachable!("a publish is not answered {reply:?}"),
+            (reply, _) => unreachable!("unexpected reply to a publish: {reply:?}"),
         }
     }
 
@@ -223,8 +223,8 @@ impl Node {
     pub(super) async fn read_barrier(&self, deadline: Instant) -> Result<(), WriteError> {
         let caught_up = async {
             loop {
-                if let Some(committed) = self.committed().await {
-                    return self.applied(committed.index).await;
+                if let Some(committed) = self.fetch_commit_progress().await {
+                    return self.wait_until_applied(committed.index).await;
                 }
                 self.wait_for_leader().await;
             }
@@ -279,7 +279,7 @@ impl Node {
             let attempt = timeout_at(deadline, self.propose(encoded.clone(), deadline)).await;
             match attempt {
                 Ok(Ok(proposed)) => {
-                    let applied = timeout_at(deadline, self.applied(Some(proposed.index))).await;
+                    let applied = timeout_at(deadline, self.wait_until_applied(Some(proposed.index))).await;
                     applied.map_err(|_| unknown())?;
                     let outcome: Outcome = proposed.outcomes.into_iter().next().expect("each command has an outcome");
                     return outcome.map_err(WriteError::Refused);
@@ -340,7 +340,7 @@ impl Node {
     }
 
     /// Waits until this node has applied an entry.
-    pub(super) async fn applied(&self, index: Option<LogIndex>) {
+    pub(super) async fn wait_until_applied(&self, index: Option<LogIndex>) {
         let mut progress = self.inner.consensus.progress();
         // The sender lives as long as the replica, which this node holds.
         let _ = progress.wait_for(|progress| progress.index >= index).await;

@@ -1,16 +1,16 @@
 //! Runs a node: creates its parts, and starts and stops them in order.
 //!
-//! The port for clients opens first, and answers that the node is starting, so that an `EventSource` that reconnects too
-//! early tries again. On shutdown, the node transfers leadership and moves its streams to other nodes while it still serves.
-//! Then the remaining streams end between two events, consensus stops, and the state is saved.
+//! The port for clients opens first, and responds that the node is starting, so that an `EventSource` that reconnects
+//! too early tries again. On shutdown, the node transfers leadership and moves its streams to other nodes while it
+//! still serves. Then the remaining streams end between two events, consensus stops, and the state is saved.
 
 mod admin;
 mod descriptors;
+mod health_checks;
 mod hub;
 mod keys;
 mod options;
 mod otlp;
-mod probe;
 mod prometheus;
 mod startup_report;
 mod tls;
@@ -33,9 +33,9 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{info, warn};
 
+use self::health_checks::HealthChecks;
 pub use self::keys::{KeysError, token_verifier};
 use self::options::{connection_limits, http_options, node_settings};
-use self::probe::Probe;
 use self::prometheus::{CertificateCollector, NodeCollector, TokenCollector};
 pub use self::startup_report::{ServerEvent, StartupReport};
 use crate::config::{ClusterSecret, Settings};
@@ -92,6 +92,7 @@ pub enum ServerError {
     Tell(#[source] io::Error),
     #[error("can't set up the export of traces (--otlp-endpoint)")]
     Traces(#[source] reqwest::Error),
+    /// The node was removed from its cluster, or another process runs under its id.
     #[error(transparent)]
     Expelled(Expelled),
     /// A disk or consensus failed. Nothing acknowledged is lost.
@@ -192,7 +193,7 @@ pub async fn run(
     let (tracer, exporter) = otlp::prepare(&settings, &mut registry).map_err(ServerError::Traces)?;
     registry.register_collector(Box::new(CertificateCollector::new(tls.clone(), peer_tls.clone())));
     registry.register_collector(Box::new(TokenCollector::new(auth.clone())));
-    let probe = Probe {
+    let health_checks = HealthChecks {
         metrics: metrics.clone(),
         client_tls: tls.clone(),
         peer_tls: peer_tls.clone(),
@@ -221,11 +222,11 @@ pub async fn run(
     let bootstrap = Bootstrap::new(&node_settings);
     // Nodes that connected during the bootstrap have to reconnect once it is done.
     let bootstrapped = stopping.child_token();
-    let unidentified_endpoint = node_settings.unidentified_endpoint(tasks.clone(), bootstrapped.clone());
+    let bootstrap_endpoint = node_settings.unidentified_endpoint(tasks.clone(), bootstrapped.clone());
     let starting = Node::start(node_settings, bootstrap.clone(), tasks.clone(), stopping.clone());
     let node = tokio::select! {
         node = starting => node,
-        never = peer::serve_bootstrap(&peers, &bootstrap, &unidentified_endpoint) => match never {},
+        never = peer::serve_bootstrap(&peers, &bootstrap, &bootstrap_endpoint) => match never {},
         () = &mut stop => Err(NodeError::Stopped),
     };
     bootstrapped.cancel();
@@ -234,7 +235,7 @@ pub async fn run(
     let (node, outcome) = match node {
         Ok(node) => {
             registry.register_collector(Box::new(NodeCollector::new(node.clone())));
-            tasks.spawn(probe.run(node.clone()));
+            tasks.spawn(health_checks.run(node.clone()));
             exporting = exporter.map(|exporter| exporter.start(&node.cluster()));
             let app = App { node: node.clone(), options, metrics, registry, stop: stopping.clone() };
             tasks.spawn(peer::serve(peers, node.clone(), node.endpoint().clone(), peer_metrics));
@@ -249,15 +250,15 @@ pub async fn run(
                 let listening = admin::listen(&path).map_err(|source| ServerError::Admin { path, source });
                 let (admin_listener, _file) = listening?;
                 tasks.spawn(http::serve_admin(admin_listener, api, stopping.clone()));
-                let (serves_tls, asks_for_tokens) = (settings.tls_cert.is_some(), auth.is_some());
-                let reporter = Reporter { listen, peer_listen, member, data_dir, serves_tls, asks_for_tokens };
+                let (serves_tls, requires_auth) = (settings.tls_cert.is_some(), auth.is_some());
+                let reporter = Reporter { listen, peer_listen, member, data_dir, serves_tls, requires_auth };
                 reporter.run(&node, report, stop, &stopping).await?;
-                waiting_for("clients to move to other nodes", node.drain()).await;
+                wait_for("clients to move to other nodes", node.drain()).await;
                 Ok(())
             }
             .await;
             stopping.cancel();
-            waiting_for("consensus to stop", node.shut_down()).await;
+            wait_for("consensus to stop", node.shut_down()).await;
             (Some(node), outcome)
         }
         Err(error) => (None, Err(error.into())),
@@ -265,12 +266,12 @@ pub async fn run(
     stopping.cancel();
     tasks.close();
     let tasks_end = timeout(STOP_TIMEOUT, tasks.wait());
-    if waiting_for("the state to be saved", tasks_end).await.is_err() {
+    if wait_for("the state to be saved", tasks_end).await.is_err() {
         warn!("shutdown timed out, exiting with tasks still running");
     }
-    let _ = waiting_for("requests in flight", serving).await;
+    let _ = wait_for("requests in flight", serving).await;
     if let Some(exporting) = exporting {
-        waiting_for("the last traces to be sent", exporting.finish()).await;
+        wait_for("the last traces to be sent", exporting.finish()).await;
     }
     // A node that never started has reported its error instead.
     if node.is_some() {
@@ -294,7 +295,7 @@ pub fn check(settings: &Settings, secret: Option<&ClusterSecret>) -> Result<(), 
 }
 
 /// Waits for a step of the shutdown, and logs `what` it is if that takes a while.
-async fn waiting_for<T>(what: &str, end: impl Future<Output = T>) -> T {
+async fn wait_for<T>(what: &str, end: impl Future<Output = T>) -> T {
     let mut end = pin!(end);
     match timeout(SLOW_STOP_LOG_AFTER, &mut end).await {
         Ok(ended) => ended,
@@ -339,7 +340,7 @@ struct Reporter {
     member: ClusterNode,
     data_dir: PathBuf,
     serves_tls: bool,
-    asks_for_tokens: bool,
+    requires_auth: bool,
 }
 
 impl Reporter {
@@ -351,12 +352,12 @@ impl Reporter {
         mut stop: Pin<&mut impl Future<Output = ()>>,
         stopping: &CancellationToken,
     ) -> Result<(), ServerError> {
-        let (mut status, mut serves) = (interval(STATUS_INTERVAL), false);
+        let (mut status, mut reported_ready) = (interval(STATUS_INTERVAL), false);
         loop {
             let reported = tokio::select! {
-                served = node.wait_until_serving(), if !serves => {
-                    serves = served;
-                    if served { report(ServerEvent::Serves(&self.startup_report(node))) } else { Ok(()) }
+                is_ready = node.wait_until_serving(), if !reported_ready => {
+                    reported_ready = is_ready;
+                    if is_ready { report(ServerEvent::Serves(&self.startup_report(node))) } else { Ok(()) }
                 }
                 _ = status.tick() => report(ServerEvent::Condition(status_line(node))),
                 () = &mut stop => break,
@@ -384,7 +385,7 @@ impl Reporter {
             peer: self.member.peer.clone(),
             data_dir: self.data_dir.clone(),
             serves_tls: self.serves_tls,
-            asks_for_tokens: self.asks_for_tokens,
+            asks_for_tokens: self.requires_auth,
         }
     }
 }
@@ -406,6 +407,7 @@ fn failure(node: &Node) -> ServerError {
     node.expelled().cloned().map_or_else(|| ServerError::Fault(node.fault()), ServerError::Expelled)
 }
 
+// Now `BackupSummary`, `DisasterRecoveryError`, `NewClusterError`, `NewCluster` and `inspect_backup`.
 #[allow(deprecated, reason = "the old names keep working")]
 pub use crate::node::{Contents, DisasterError, RefoundError, Refounded, backup_contents};
 

@@ -73,8 +73,8 @@ pub(super) fn node_settings(
         tls,
         timing: Timing {
             heartbeat: settings.heartbeat,
-            // A node waits for the maximum, and then for a random time between the two. They are far apart, so that two nodes
-            // rarely become candidates at the same time.
+            // The effective timeout is `election_max` plus a random time between these two. They are far apart, so that
+            // two nodes rarely become candidates at the same time.
             election_min: settings.election_timeout * 3 / 5,
             election_max: settings.election_timeout * 8 / 5,
         },

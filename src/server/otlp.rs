@@ -128,7 +128,10 @@ impl Exporter {
             Err(error) => {
                 self.dropped.inc_by(count);
                 if !self.failing {
-                    warn!(error = &error as &dyn Error, "can't export traces (--otlp-endpoint), retrying");
+                    warn!(
+                        error = &error as &dyn Error,
+                        "can't export traces (--otlp-endpoint), dropping spans until the collector is back"
+                    );
                 }
                 self.failing = true;
             }

@@ -31,18 +31,19 @@ impl NodeCollector {
 
 impl Collector for NodeCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let counts = self.node.counts();
+        let metrics = self.node.counts();
         let mut out = Scrape(&mut encoder);
-        raft(&counts, &mut out)?;
-        clock(&counts, &mut out)?;
+        raft(&metrics, &mut out)?;
+        clock(&metrics, &mut out)?;
         let view = self.node.cluster();
         members(&view, &mut out)?;
         health(&self.node.health(&view), &mut out)?;
-        log(&counts, &mut out)?;
-        broker(&counts, &mut out)?;
-        streams(&counts, &mut out)?;
-        let given_up = self.node.endpoint().given_up.load(Ordering::Relaxed);
-        out.counter("peer_connections_given_up", "Connections of other nodes given up as broken", None, given_up)
+        log(&metrics, &mut out)?;
+        broker(&metrics, &mut out)?;
+        streams(&metrics, &mut out)?;
+        let dropped = self.node.endpoint().given_up.load(Ordering::Relaxed);
+        let help = "Connections from other nodes that were dropped as broken";
+        out.counter("peer_connections_given_up", help, None, dropped)
     }
 }
 
@@ -97,35 +98,32 @@ impl Collector for TokenCollector {
     }
 }
 
-fn raft(counts: &NodeMetrics, out: &mut Scrape<'_, '_>) -> fmt::Result {
-    let leadership = &counts.leadership;
-    out.gauge("raft_term", "Current term", leadership.term)?;
-    out.gauge("raft_is_leader", "1 if this node leads", u64::from(counts.is_leader))?;
-    out.gauge("raft_has_leader", "1 if this node has contact with a leader", u64::from(counts.hears_leader))?;
-    out.gauge("raft_last_log_index", "Index of the last log entry", leadership.last.unwrap_or(0))?;
-    out.gauge("raft_purged_index", "Index of the last entry deleted from the log", leadership.purged.unwrap_or(0))?;
-    out.gauge(
-        "raft_committed_index",
-        "Index of the last entry known to be committed",
-        leadership.committed.unwrap_or(0),
-    )?;
+fn raft(metrics: &NodeMetrics, out: &mut Scrape<'_, '_>) -> fmt::Result {
+    let status = &metrics.leadership;
+    out.gauge("raft_term", "Current term", status.term)?;
+    out.gauge("raft_is_leader", "1 if this node is the leader", u64::from(metrics.is_leader))?;
+    out.gauge("raft_has_leader", "1 if this node has contact with a leader", u64::from(metrics.hears_leader))?;
+    out.gauge("raft_last_log_index", "Index of the last log entry", status.last.unwrap_or(0))?;
+    out.gauge("raft_purged_index", "Index of the last entry deleted from the log", status.purged.unwrap_or(0))?;
+    out.gauge("raft_committed_index", "Index of the last entry known to be committed", status.committed.unwrap_or(0))?;
     let help = "Time from a command's arrival at the leader until it was applied there";
-    out.durations("commit_duration", help, &counts.commits)?;
-    out.counter("messages_evicted", "Messages deleted by retention limits", None, counts.evicted)?;
-    out.gauge("position", "Position of the last message applied", counts.position.get())?;
-    out.gauge("topics", "Topics", u64::try_from(counts.topics).unwrap_or(u64::MAX))?;
-    out.gauge("presence_members", "Users present in topics", u64::try_from(counts.members).unwrap_or(u64::MAX))
+    out.durations("commit_duration", help, &metrics.commits)?;
+    out.counter("messages_evicted", "Messages deleted by retention limits", None, metrics.evicted)?;
+    out.gauge("position", "Cluster-wide offset of the last message applied", metrics.position.get())?;
+    out.gauge("topics", "Topics", u64::try_from(metrics.topics).unwrap_or(u64::MAX))?;
+    out.gauge("presence_members", "Users present in topics", u64::try_from(metrics.members).unwrap_or(u64::MAX))
 }
 
-fn clock(counts: &NodeMetrics, out: &mut Scrape<'_, '_>) -> fmt::Result {
-    let help = "How far this machine's clock is ahead of the time of the log; negative if it is behind";
+fn clock(metrics: &NodeMetrics, out: &mut Scrape<'_, '_>) -> fmt::Result {
+    let help = "How far this machine's clock is ahead of cluster time (the leader's timestamps on log entries); \
+                negative if it is behind";
     let encoder = out.0.encode_descriptor("clock_offset", help, Some(&Unit::Seconds), MetricType::Gauge)?;
-    ConstGauge::new(counts.clock_offset.as_millis() / 1_000).encode(encoder)
+    ConstGauge::new(metrics.clock_offset.as_millis() / 1_000).encode(encoder)
 }
 
 fn members(view: &ClusterView, out: &mut Scrape<'_, '_>) -> fmt::Result {
     let voters: Vec<bool> = view.voters().map(|node| node.state.is_reachable()).collect();
-    let up = voters.iter().filter(|answers| **answers).count();
+    let up = voters.iter().filter(|is_reachable| **is_reachable).count();
     out.gauge("voters", "Voters", voters.len() as u64)?;
     out.gauge("voters_up", "Voters that respond, including this node", up as u64)?;
     let others = view.nodes.iter().filter(|node| node.id != view.node);
@@ -146,8 +144,8 @@ fn health(health: &Health, out: &mut Scrape<'_, '_>) -> fmt::Result {
     Ok(())
 }
 
-fn log(counts: &NodeMetrics, out: &mut Scrape<'_, '_>) -> fmt::Result {
-    let log = &counts.log;
+fn log(metrics: &NodeMetrics, out: &mut Scrape<'_, '_>) -> fmt::Result {
+    let log = &metrics.log;
     out.counter("log_entries", "Entries written to the log", None, log.entries)?;
     out.counter("log_written", "Bytes written to the log", Some(&Unit::Bytes), log.bytes)?;
     out.durations("log_fsync_duration", "Duration of an fsync of the log", &log.fsyncs)?;
@@ -156,8 +154,8 @@ fn log(counts: &NodeMetrics, out: &mut Scrape<'_, '_>) -> fmt::Result {
     out.gauge("log_cached_bytes", "Size of the log entries cached in memory", log.cached_bytes)
 }
 
-fn broker(counts: &NodeMetrics, out: &mut Scrape<'_, '_>) -> fmt::Result {
-    let broker = &counts.broker;
+fn broker(metrics: &NodeMetrics, out: &mut Scrape<'_, '_>) -> fmt::Result {
+    let broker = &metrics.broker;
     out.gauge("subscriptions", "Subscriptions", broker.subscriptions)?;
     out.gauge(
         "fanout_kept_bytes",
@@ -166,19 +164,21 @@ fn broker(counts: &NodeMetrics, out: &mut Scrape<'_, '_>) -> fmt::Result {
     )?;
     out.counter("fanout_batches", "Batches created for subscribers", None, broker.batches)?;
     out.counter("fanout_frames", "Events in batches created for subscribers", None, broker.frames)?;
-    out.counter("fanout_rounds_cut", "Flush cycles ended before all subscriptions were done", None, broker.rounds_cut)?;
+    let help = "Batches flushed by a timeout or the size limit while some subscribers were still writing";
+    out.counter("fanout_rounds_cut", help, None, broker.rounds_cut)?;
     out.counter("messages_delivered", "Events delivered to subscriptions", None, broker.delivered_frames)?;
     out.counter("messages_delivered", "Bytes delivered to subscriptions", Some(&Unit::Bytes), broker.delivered_bytes)?;
     out.counter("subscriptions_behind", "Times a slow subscription had to read from history", None, broker.behind)
 }
 
-fn streams(counts: &NodeMetrics, out: &mut Scrape<'_, '_>) -> fmt::Result {
-    let streams = &counts.streams;
+fn streams(metrics: &NodeMetrics, out: &mut Scrape<'_, '_>) -> fmt::Result {
+    let streams = &metrics.streams;
     let results = [("gap", streams.resumed_with_gap), ("whole", streams.resumed_whole)];
-    out.counters("stream_resumes", "Streams that resumed from a cursor and have caught up", "result", &results)?;
+    let help = "Streams that resumed from a cursor and have caught up, with missed messages (gap) or without (whole)";
+    out.counters("stream_resumes", help, "result", &results)?;
     out.gauge("slow_subscribers", "Streams that are catching up because they were too slow", streams.slow)?;
     let help = "Time from a message's arrival at the leader until it is written to a subscriber's connection";
-    out.durations("publish_to_deliver", help, &counts.deliveries)
+    out.durations("publish_to_deliver", help, &metrics.deliveries)
 }
 
 /// Upper bounds of the histogram buckets: powers of four in microseconds, from 64 µs to 67 s.

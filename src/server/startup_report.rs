@@ -14,6 +14,7 @@ pub enum ServerEvent<'a> {
     Serves(&'a StartupReport),
     /// The status in one line. Sent every second, changed or not, which also shows that the process is not stuck.
     Condition(String),
+    /// The node begins to shut down.
     Stops,
 }
 
@@ -36,5 +37,6 @@ pub struct StartupReport {
     /// An absolute path.
     pub data_dir: PathBuf,
     pub serves_tls: bool,
+    /// Whether clients must authenticate.
     pub asks_for_tokens: bool,
 }

@@ -1,7 +1,8 @@
 //! `repl cluster`: shows and changes a cluster through a node's admin socket.
 //!
-//! Nodes are not registered in advance, as with etcd. They join by themselves (`--join`) and get an id, as with CockroachDB,
-//! Redpanda and Consul, so there is nothing to undo if a node never starts. `repl cluster add` shows how to start one.
+//! Unlike in etcd, nodes are not registered in advance. They join by themselves (`--join`) and get an id, as with
+//! CockroachDB, Redpanda and Consul, so there is nothing to undo if a node never starts. `repl cluster add` shows how
+//! to start one.
 
 mod table;
 
@@ -94,7 +95,7 @@ pub(super) fn run(
             let leader = &status["leader"];
             let text = match leader {
                 Value::Null => "there is no leader at the moment\n".to_owned(),
-                leader => format!("node {leader} leads\n"),
+                leader => format!("node {leader} is the leader\n"),
             };
             (json!({ "leader": leader }), text)
         }

@@ -41,7 +41,7 @@ fn node_cell(node: &Value, name: &str) -> String {
 pub(in crate::cli) fn state(node: &Value) -> String {
     let state = cell(&node["state"]);
     match node["silentMs"].as_u64() {
-        Some(silent_ms) if state == "down" => format!("down for {}", age(silent_ms / 1_000)),
+        Some(since_contact_ms) if state == "down" => format!("down for {}", age(since_contact_ms / 1_000)),
         _ => state,
     }
 }

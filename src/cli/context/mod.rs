@@ -116,9 +116,9 @@ fn add(contexts: &mut Contexts, name: &str, context: Context, replace: bool) -> 
     contexts.contexts.insert(name.to_owned(), context);
     let current = contexts.current.get_or_insert_with(|| name.to_owned());
     Ok(if current == name {
-        format!("{name} is added, and in use\n")
+        format!("added {name}, which is now in use\n")
     } else {
-        format!("{name} is added; {current} stays in use (to change that: repl context use {name})\n")
+        format!("added {name}; {current} stays in use (to change that: repl context use {name})\n")
     })
 }
 
@@ -132,7 +132,7 @@ fn remove(contexts: &mut Contexts, name: &str) -> anyhow::Result<String> {
     contexts.get(name)?;
     contexts.contexts.remove(name);
     let was_in_use = contexts.current.take_if(|current| current.as_str() == name).is_some();
-    Ok(if was_in_use { format!("{name} is removed; no context is in use\n") } else { format!("{name} is removed\n") })
+    Ok(if was_in_use { format!("removed {name}; no context is in use\n") } else { format!("removed {name}\n") })
 }
 
 fn show(contexts: &Contexts, name: Option<&String>, matches: &ArgMatches) -> anyhow::Result<String> {

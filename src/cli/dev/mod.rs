@@ -53,7 +53,7 @@ pub(super) fn command() -> Command {
                 .value_parser(value_parser!(u16).range(1..=i64::from(NODES_MAX))),
         )
         .arg(
-            option("port", "PORT", "Client port of the first node. Each further node uses the port 10 above")
+            option("port", "PORT", "Client port of the first node. Ports increase by 10 per node")
                 .default_value("7375")
                 .value_parser(value_parser!(u16).range(1..=i64::from(u16::MAX - NODES_MAX * PORT_STEP))),
         )

@@ -41,8 +41,8 @@ fn poll(added: &Receiver<PathBuf>, events: &Sender<Event>) {
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return,
         }
-        let answer = first_response(&mut sockets, |socket| Admin::new(socket.clone()).ok()?.get("/cluster").ok());
-        let Some(view) = answer.map(|answer| View::of(&answer.json)) else { continue };
+        let response = first_response(&mut sockets, |socket| Admin::new(socket.clone()).ok()?.get("/cluster").ok());
+        let Some(view) = response.map(|response| View::of(&response.json)) else { continue };
         for text in view.changes(&known) {
             if events.send(Event::Changed(text)).is_err() {
                 return;
@@ -55,9 +55,9 @@ fn poll(added: &Receiver<PathBuf>, events: &Sender<Event>) {
 /// The first response. Its node is asked first from then on, since a node that was just restarted doesn't know the state of
 /// the cluster yet.
 fn first_response<A>(sockets: &mut [PathBuf], get: impl Fn(&PathBuf) -> Option<A>) -> Option<A> {
-    let (at, answer) = sockets.iter().enumerate().find_map(|(at, socket)| Some((at, get(socket)?)))?;
+    let (at, response) = sockets.iter().enumerate().find_map(|(at, socket)| Some((at, get(socket)?)))?;
     sockets.swap(0, at);
-    Some(answer)
+    Some(response)
 }
 
 /// The state of the cluster, as far as it is reported.
@@ -96,7 +96,7 @@ impl View {
         }
         match (self.leader, before.leader) {
             (Some(leader), was) if Some(leader) != was || self.term != before.term => {
-                changes.push(format!("node {leader} leads, in term {}", self.term));
+                changes.push(format!("node {leader} is the leader in term {}", self.term));
             }
             (None, Some(_)) => changes.push("no leader".to_owned()),
             _ => {}
@@ -114,12 +114,12 @@ mod tests {
     #[test]
     fn the_node_that_responded_last_is_asked_first() {
         let mut sockets = ["a", "b", "c"].map(PathBuf::from);
-        let mut answers =
+        let mut responder =
             |up: &[&str]| first_response(&mut sockets, |socket| up.contains(&socket.to_str()?).then(|| socket.clone()));
-        assert_eq!(answers(&["b", "c"]), Some("b".into()));
-        assert_eq!(answers(&["a", "b", "c"]), Some("b".into()));
-        assert_eq!(answers(&["a", "c"]), Some("a".into()));
-        assert_eq!(answers(&[]), None);
+        assert_eq!(responder(&["b", "c"]), Some("b".into()));
+        assert_eq!(responder(&["a", "b", "c"]), Some("b".into()));
+        assert_eq!(responder(&["a", "c"]), Some("a".into()));
+        assert_eq!(responder(&[]), None);
     }
 
     #[test]
@@ -129,12 +129,12 @@ mod tests {
             View::of(&json!({ "leader": leader, "term": term, "nodes": [node(0), node(1)] }))
         };
         let first = view(Some(1), 1, ["leader", "learner"], ["up", "up"]);
-        assert_eq!(first.changes(&View::default()), ["node 1 is a voter", "node 1 leads, in term 1"]);
+        assert_eq!(first.changes(&View::default()), ["node 1 is a voter", "node 1 is the leader in term 1"]);
         assert_eq!(first.changes(&first), [""; 0]);
         let second = view(None, 1, ["follower", "follower"], ["down", "up"]);
         assert_eq!(second.changes(&first), ["node 1 is down", "node 2 is a voter", "no leader"]);
         let third = view(Some(2), 2, ["follower", "leader"], ["up", "up"]);
-        assert_eq!(third.changes(&second), ["node 1 is up", "node 2 leads, in term 2"]);
+        assert_eq!(third.changes(&second), ["node 1 is up", "node 2 is the leader in term 2"]);
         let new = view(None, 0, ["learner", "learner"], ["suspect", "suspect"]);
         assert_eq!(new.changes(&View::default()), [""; 0]);
     }

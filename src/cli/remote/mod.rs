@@ -39,11 +39,11 @@ pub(super) fn commands() -> impl Iterator<Item = Command> {
     let stream_command = |command| {
         let help = "How long to try to connect, at the start and after a connection is lost\n\
                     [default: one attempt per server at the start, later without limit]";
-        with_common_options(command, &codes).mut_arg("patience", |arg| arg.help(help))
+        with_common_options(command, &codes).mut_arg("retry-timeout", |arg| arg.help(help))
     };
     // Monitors have short timeouts of their own.
     let check = with_common_options(check::command(), check::EXIT_CODES)
-        .mut_arg("patience", |arg| arg.default_value("10s").help("How long to wait for a server's response"));
+        .mut_arg("retry-timeout", |arg| arg.default_value("10s").help("How long to wait for a server's response"));
     [
         request_command(publish::command()),
         stream_command(subscribe::command()),
@@ -56,7 +56,7 @@ pub(super) fn commands() -> impl Iterator<Item = Command> {
     .into_iter()
 }
 
-/// Adds the options that all of these commands have. `--patience` is the retry timeout.
+/// Adds the options that all of these commands have.
 fn with_common_options(command: Command, codes: &str) -> Command {
     let after = command.get_after_help().map(|text| format!("{text}\n\n")).unwrap_or_default() + codes;
     let command = command.after_help(after);
@@ -69,7 +69,7 @@ fn with_common_options(command: Command, codes: &str) -> Command {
     .conflicts_with("server");
     let help = "How long to retry a request while no server can process it\n\
                 [default: 30s, but one attempt per server if none responds at the start]";
-    let retry_timeout = option("patience", "TIME", help).value_parser(duration);
+    let retry_timeout = option("retry-timeout", "TIME", help).alias("patience").value_parser(duration);
     command.args([server_argument(), context, token_file_argument(), ca_file_argument(), retry_timeout].map(global))
 }
 
@@ -90,7 +90,7 @@ pub(super) fn token_file_argument() -> Arg {
 }
 
 pub(super) fn ca_file_argument() -> Arg {
-    file("ca-file", "Certificates (PEM) of authorities to trust in addition to the system's")
+    file("ca-file", "CA certificates (PEM) to trust in addition to the system's")
 }
 
 /// Runs the command `name`.

@@ -16,7 +16,7 @@ pub(super) fn command() -> Command {
     let auto_create =
         option("auto-create", "BOOL", "Whether a publish creates a topic").value_parser(value_parser!(bool));
     Command::new("policy")
-        .about("Manage policies: what new topics are set to, by pattern")
+        .about("Manage policies: default settings for new topics, by pattern")
         .subcommand_required(true)
         .arg_required_else_help(true)
         .subcommand(Command::new("list").about("List all policies").arg(output::argument()))

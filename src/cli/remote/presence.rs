@@ -76,7 +76,7 @@ fn table(roster: &Value) -> String {
 fn describe(status: &Value) -> String {
     let user = text(status, "id");
     if status["online"] != true {
-        return format!("{user} is away\n");
+        return format!("{user} is offline\n");
     }
     let topics = status["topics"].as_array().map(Vec::as_slice).unwrap_or_default();
     let rows = topics.iter().map(|topic| [text(topic, "topic"), text(topic, "since")]);
@@ -97,6 +97,7 @@ async fn follow(matches: &ArgMatches, client: &Client, parameter: (&'static str,
             }
             // This command's connection is lost; not a user who is away.
             Event::Away(error) => connection.lost(error),
+            // Events about messages and topics only show that the connection works.
             Event::Message(_) | Event::Ready | Event::Gap(..) | Event::Deleted(_) | Event::Ended(_) => {
                 connection.connected();
             }

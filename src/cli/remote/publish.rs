@@ -15,7 +15,7 @@ use uuid::Uuid;
 use super::route;
 use crate::cli::arguments::{file, option, switch};
 use crate::cli::exit::UsageError;
-use crate::cli::output::{counted, is_json};
+use crate::cli::output::{is_json, pluralize};
 use crate::cli::report::notice;
 use crate::client::{Client, ClientError, Idempotent, Method, header};
 use crate::domain::json_error;
@@ -36,7 +36,7 @@ Examples:
   echo 'a line of text' | repl pub hello --text
   tail -f access.log | repl pub logs --lines --text
   repl pub orders --jsonl <orders.jsonl     # a line: {\"value\": …, \"type\"?, \"headers\"?, \"key\"?}
-  repl sub orders --from earliest --exit-at-ready --output json |
+  repl sub orders --from earliest --exit-at-ready --output json |  # exits once it has caught up
     repl pub orders --jsonl --context other # copy a topic to another cluster
 
 Each message is sent with a key (--key, or a random one), so that it is stored only once even if it has to be sent again. With \
@@ -59,7 +59,7 @@ pub(super) fn command() -> Command {
         .arg(
             switch(
                 "jsonl",
-                "Publish each line as a message, given as an object with its value, type, headers, key and end",
+                "Publish each line as a message, given as an object with its value, type, headers, key and end (closes the topic)",
             )
             .conflicts_with_all(["lines", "text", "key", "type", "header"]),
         )
@@ -91,11 +91,11 @@ pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result
             })
             .await?;
         let id = stored["id"].as_str().ok_or_else(|| ClientError::Garbled(client.server()))?;
-        // With --text any name is a message. It isn't refused, or a script's success would depend on the folder it runs in.
+        // A file name is valid text. Refusing it would make a script's success depend on its working directory.
         if let Some(name) = value.filter(|value| Path::new(value).is_file()) {
             notice(
                 "pub",
-                &format!("the message is the name {name}: to publish what is in the file, use `--file {name}`"),
+                &format!("published the file name {name} itself: to publish the contents, use `--file {name}`"),
             );
         }
         return Ok(if is_json(matches) { format!("{stored}\n") } else { format!("{id}\n") });
@@ -107,7 +107,7 @@ pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result
         let stored = publish(client, &route, batch).await;
         let stored = stored.with_context(|| match published {
             0 => "nothing was published".to_owned(),
-            _ => format!("only {} published", counted(published, "message")),
+            _ => format!("only {} published", pluralize(published, "message")),
         });
         let stored = stored?;
         published += messages;

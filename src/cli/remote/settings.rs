@@ -60,7 +60,7 @@ pub(super) fn body(matches: &ArgMatches) -> Map<String, Value> {
 /// A topic's retention and expiry, in the units that the options take.
 pub(super) fn describe(settings: &Value) -> String {
     let retention = &settings["retention"];
-    let messages = retention["maxMessages"].as_u64().map(|messages| output::counted(messages, "message"));
+    let messages = retention["maxMessages"].as_u64().map(|messages| output::pluralize(messages, "message"));
     let bytes = retention["maxBytes"].as_u64().map(|bytes| in_units(bytes, &SIZES));
     let age = retention["maxAgeSeconds"].as_u64().map(|seconds| in_units(seconds, &TIMES));
     let expiry = settings["expireAfterSeconds"].as_u64().map(|seconds| in_units(seconds, &TIMES));

@@ -28,8 +28,8 @@ Examples:
 
 --format can contain {id}, {topic}, {seq}, {time}, {type}, {headers}, {value}, \\n and \\t. Each message ends with a line \
 break, whether the format ends with \\n or not. --output json prints each message on a line, as the server sends it. Missing \
-messages and lost connections are reported on standard error. A topic that is read alone ends the command with its last \
-message.";
+messages and lost connections are reported on standard error. With a single topic, the command exits when a \
+publisher closes that topic.";
 
 pub(super) fn command() -> Command {
     Command::new("sub")
@@ -49,7 +49,7 @@ pub(super) fn command() -> Command {
         .arg(
             option(
                 "from",
-                "PLACE",
+                "START",
                 "Start at: earliest, now, 10m (ten minutes ago), a time (RFC 3339), or after an id",
             )
             .default_value("now"),
@@ -133,7 +133,7 @@ async fn follow(matches: &ArgMatches, client: &Client) -> anyhow::Result<()> {
             Event::Gap(reason, data) => notice("sub", &format!("messages are missing here ({reason}): {data}")),
             Event::Deleted(topic) => notice("sub", &format!("topic {topic} was deleted")),
             Event::Ended(topic) if reads_one_topic => match left {
-                Some(left) => bail!("topic {topic} has ended, {left} messages too early"),
+                Some(left) => bail!("topic {topic} was closed by its publisher with {left} messages still expected"),
                 None => return Ok(()),
             },
             Event::Away(error) => connection.lost(error),

@@ -17,7 +17,7 @@ const DEFAULT_SERVER: &str = "http://127.0.0.1:7375";
 /// How a certificate in PEM begins.
 const CERTIFICATE: &[u8] = b"-----BEGIN CERTIFICATE-----";
 
-/// The client's options. `--patience` is the retry timeout.
+/// The client's options.
 pub(super) fn options(
     matches: &ArgMatches,
     environment: impl IntoIterator<Item = (OsString, OsString)>,
@@ -51,7 +51,7 @@ pub(super) fn options(
         servers: servers.iter().map(parse).collect::<Result<_, _>>()?,
         token: token.map(|token| text::unquoted(&token).to_owned()),
         authorities: ca_certificates.unwrap_or_default(),
-        patience: matches.get_one("patience").copied(),
+        patience: matches.get_one("retry-timeout").copied(),
     })
 }
 

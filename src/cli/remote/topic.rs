@@ -85,7 +85,7 @@ async fn bulk_edit(command: &str, pattern: &str, matches: &ArgMatches, client: &
             break;
         }
     }
-    Ok(output::choose(matches, &json!({ "topics": topics }), || format!("{}\n", output::counted(topics, "topic"))))
+    Ok(output::choose(matches, &json!({ "topics": topics }), || format!("{}\n", output::pluralize(topics, "topic"))))
 }
 
 async fn list(matches: &ArgMatches, client: &Client) -> anyhow::Result<String> {

@@ -39,7 +39,7 @@ enum Key<'a> {
 impl Node {
     /// The index, with everything that this node has applied.
     pub(in crate::node) async fn update_index(&self) -> Result<MutexGuard<'_, UpdateIndex>, ReadError> {
-        let mut index = self.inner.updates.lock().await;
+        let mut index = self.inner.mercure_index.lock().await;
         let (replica, hub) = (self.inner.consensus.replica(), Selection::topic(TopicName::hub()));
         let (oldest, newest) =
             replica.read(|machine| (machine.first(&hub, Position::ZERO, machine.position()), machine.position()));
@@ -69,14 +69,14 @@ impl UpdateIndex {
         candidates.find(|position| self.envelopes.get(position).is_some_and(|update| update.id.as_deref() == Some(id)))
     }
 
-    /// The next updates after `after` that may pass the filter `view`, and how far the search got (at most `upto`).
+    /// The next updates after `after` that may pass `filter`, and how far the search got (at most `upto`).
     pub(in crate::node) fn candidates(
         &self,
-        view: &StreamFilter,
+        filter: &StreamFilter,
         after: Position,
         upto: Position,
     ) -> (Vec<(Position, Arc<Envelope>)>, Position) {
-        let candidates: BTreeSet<Position> = match view.exact_topics() {
+        let candidates: BTreeSet<Position> = match filter.exact_topics() {
             Some(topics) => {
                 topics.into_iter().flat_map(|topic| self.postings(Key::Topic(topic), after).take(RESULTS_MAX)).collect()
             }

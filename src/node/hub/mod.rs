@@ -60,9 +60,9 @@ impl Node {
             position = find().await?;
         }
         let Some(position) = position else { return Some(ResumePoint { start: Start::Earliest, is_complete: false }) };
-        let gap = self.inner.consensus.replica().read(|machine| machine.gap(&TopicName::hub(), position));
+        let missed_updates = self.inner.consensus.replica().read(|machine| machine.gap(&TopicName::hub(), position));
         let start = Start::Cursor(Cursor { epoch: self.epoch(), position });
-        Some(ResumePoint { start, is_complete: gap.is_none() })
+        Some(ResumePoint { start, is_complete: missed_updates.is_none() })
     }
 
     /// Adds subscriptions to the hub topic's presence. No grace period: a client that reconnects is a new subscriber.
@@ -72,7 +72,7 @@ impl Node {
     }
 
     /// Waits until a local subscription is listed, so that its subscriber sees itself. Doesn't wait out an election.
-    pub(crate) async fn subscription_listed(&self, member: &UserId) {
+    pub(crate) async fn wait_until_subscription_listed(&self, member: &UserId) {
         let consensus = &self.inner.consensus;
         let is_listed =
             |machine: &Machine| machine.presence_entry(&TopicName::hub(), member, consensus.node()).is_some();
@@ -94,7 +94,7 @@ impl Node {
         Ok((subscriptions, Cursor { epoch: self.epoch(), position }))
     }
 
-    /// While this node leads, applies these settings to the hub's topic. Never completes.
+    /// While this node is the leader, applies these settings to the hub's topic. Never completes.
     pub(crate) async fn configure_hub(self, settings: TopicSettings) {
         let Retention { max_messages, max_bytes, max_age_seconds } = settings.retention;
         let [max_messages, max_bytes, max_age_seconds] = [max_messages, max_bytes, max_age_seconds].map(Some);

@@ -1,4 +1,6 @@
-//! The history phase of a stream: sends stored messages page by page, and reports gaps between them.
+//! The history phase of a stream: sends stored messages page by page, and reports gaps (missed messages) between them.
+//!
+//! A position is a cluster-wide message offset. Event ids pair it with the epoch, which changes on a restore.
 
 use super::{Phase, Stream};
 use crate::broker::Chunk;
@@ -13,12 +15,12 @@ const PAGE: PageLimit = PageLimit { messages: 256, bytes: 64 * 1024 };
 impl Stream {
     /// Sends the next page, or goes live after the last one.
     pub(super) async fn history(&mut self) -> Result<(), ReadError> {
-        let Phase::History { upto, missed } = self.phase else { return Ok(()) };
+        let Phase::History { upto, gap_reason } = self.phase else { return Ok(()) };
         if self.backlog.is_empty() {
             // A stream of the Mercure hub gets only the updates that pass its filter.
             match self.hub {
-                Some(_) => self.locate_updates(upto, missed).await?,
-                None => self.locate(upto, missed),
+                Some(_) => self.locate_updates(upto, gap_reason).await?,
+                None => self.locate(upto, gap_reason),
             }
         }
         let Some(end) = self.backlog.back().map(|message| message.position) else {
@@ -31,25 +33,24 @@ impl Stream {
         let sources = replica.read(|machine| machine.read_refs(&self.backlog, PAGE)).slots;
         let last = sources.last().map_or(end, MessageSource::position);
         let mut positions: Vec<Position> = sources.iter().map(MessageSource::position).collect();
-        // A block is a message encoded as an SSE event.
-        let cache = &self.node.inner.blocks;
+        let cache = &self.node.inner.frame_cache;
         if let Some((page, count)) = cache.page(self.format, positions.iter().copied()) {
             positions.truncate(count);
-            self.push_history(page, &positions, positions.last().copied().unwrap_or(last), missed);
+            self.push_history(page, &positions, positions.last().copied().unwrap_or(last), gap_reason);
             return Ok(());
         }
         let messages = history::load(replica, sources).await?;
         if self.is_revoked() {
             return Ok(());
         }
-        let (mut blocks, mut ends) = (String::new(), Vec::with_capacity(messages.len()));
+        let (mut frames, mut ends) = (String::new(), Vec::with_capacity(messages.len()));
         for message in &messages {
-            frame::message(message, self.node.epoch(), self.format, &mut blocks);
-            ends.push((message.position, blocks.len()));
+            frame::message(message, self.node.epoch(), self.format, &mut frames);
+            ends.push((message.position, frames.len()));
         }
-        self.node.inner.blocks.insert(self.format, blocks.as_bytes(), &ends);
+        self.node.inner.frame_cache.insert(self.format, frames.as_bytes(), &ends);
         positions = messages.iter().map(|message| message.position).collect();
-        self.push_history(blocks.as_bytes().into(), &positions, last, missed);
+        self.push_history(frames.as_bytes().into(), &positions, last, gap_reason);
         Ok(())
     }
 
@@ -60,7 +61,7 @@ impl Stream {
     }
 
     /// Fills the backlog with the locations of the next messages, and reports gaps before them.
-    fn locate(&mut self, upto: Position, missed: GapReason) {
+    fn locate(&mut self, upto: Position, gap_reason: GapReason) {
         // Both in one read: a message that is evicted later is detected as missing when its page is loaded.
         let (backlog, gaps) = self.node.inner.consensus.replica().read(|machine| {
             // `selection` is the stream's topics; `tails`, where each starts if only its last messages were requested.
@@ -72,17 +73,18 @@ impl Stream {
         });
         self.backlog = backlog;
         let next = self.backlog.front().map(|message| message.position);
-        self.announce_missed(missed, gaps, next);
+        self.announce_gaps(gap_reason, gaps, next);
     }
 
-    /// Queues the page with the messages at `sent`. First reports those up to `last` evicted since they were located.
-    fn push_history(&mut self, page: Chunk, sent: &[Position], last: Position, missed: GapReason) {
+    /// Queues the page with the messages at `sent`. First reports a gap if any messages up to `last` were evicted after
+    /// the lookup.
+    fn push_history(&mut self, page: Chunk, sent: &[Position], last: Position, gap_reason: GapReason) {
         let covered = self.backlog.partition_point(|message| message.position <= last);
         let covered: Vec<_> = self.backlog.drain(..covered).map(|message| message.topic).collect();
         if sent.len() < covered.len() {
             let replica = self.node.inner.consensus.replica();
             let gaps = replica.read(|machine| covered.iter().filter_map(|topic| self.gap(machine, topic)).collect());
-            self.announce_missed(missed, (gaps, false), sent.first().copied());
+            self.announce_gaps(gap_reason, (gaps, false), sent.first().copied());
         }
         if !sent.is_empty() {
             self.history_bytes += page.as_ref().len() as u64;

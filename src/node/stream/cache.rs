@@ -1,8 +1,9 @@
-//! A cache of recently encoded messages (one SSE *block* each), for streams that read the same history.
+//! A cache of recently encoded messages (one SSE frame each), for streams that read the same history.
 //!
 //! When a node fails, all its streams reconnect to other nodes at once, and each has to catch up on much the same messages.
-//! The message at a position never changes, so each is read and encoded only once. Encoding is most of the cost: for 10,000
-//! streams that were 1,000 messages behind, a message took 0.26 µs of CPU with the cache, and 0.54 µs without.
+//! The message at a position (cluster-wide offset) never changes, so each is read and encoded only once. Encoding is
+//! most of the cost: for 10,000 streams that were 1,000 messages behind, a message took 0.26 µs of CPU with the cache,
+//! and 0.54 µs without.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -13,25 +14,25 @@ use crate::domain::Position;
 const BYTES: usize = 4 * 1024 * 1024;
 
 /// Maximum number of messages kept for each format.
-const BLOCKS: usize = 16 * 1024;
+const FRAMES: usize = 16 * 1024;
 
-/// Larger blocks aren't kept, since encoding them takes little longer than copying.
-const BLOCK_BYTES_MAX: usize = 4 * 1024;
+/// Larger frames aren't kept, since encoding them takes little longer than copying.
+const FRAME_BYTES_MAX: usize = 4 * 1024;
 
-/// The most recently encoded messages, as SSE blocks.
+/// The most recently encoded messages, as SSE frames.
 #[derive(Debug, Default)]
-pub(in crate::node) struct BlockCache {
+pub(in crate::node) struct FrameCache {
     full: Mutex<Ring>,
     value: Mutex<Ring>,
 }
 
-/// A ring buffer of blocks, in which new ones overwrite the oldest. Allocated on the first insert.
+/// A ring buffer of frames, in which new ones overwrite the oldest. Allocated on the first insert.
 #[derive(Debug, Default)]
 struct Ring {
     bytes: Vec<u8>,
-    /// Where the next block goes, as an offset that never wraps.
+    /// Where the next frame goes, as an offset that never wraps.
     end: usize,
-    /// The blocks, each at an index given by the lowest bits of its position (cluster-wide message offset).
+    /// The frames, each at an index given by the lowest bits of its position.
     entries: Vec<Entry>,
 }
 
@@ -43,28 +44,29 @@ struct Entry {
     len: usize,
 }
 
-impl BlockCache {
-    /// The blocks of these positions up to the first that is missing, and their number. `None` if the first one is missing.
+impl FrameCache {
+    /// The frames of these positions up to the first that is missing, and their number. `None` if the first one is
+    /// missing.
     pub(super) fn page(
         &self,
         format: PayloadFormat,
         positions: impl Iterator<Item = Position>,
     ) -> Option<(Chunk, usize)> {
         let ring = self.ring(format).lock().unwrap_or_else(PoisonError::into_inner);
-        let blocks: Vec<&[u8]> = positions.map_while(|position| ring.find(position)).collect();
-        let mut page = ChunkBuffer::with_capacity(blocks.iter().map(|block| block.len()).sum());
-        for block in &blocks {
-            page.push(block);
+        let frames: Vec<&[u8]> = positions.map_while(|position| ring.find(position)).collect();
+        let mut page = ChunkBuffer::with_capacity(frames.iter().map(|frame| frame.len()).sum());
+        for frame in &frames {
+            page.push(frame);
         }
-        (!page.is_empty()).then(|| (page.freeze(), blocks.len()))
+        (!page.is_empty()).then(|| (page.freeze(), frames.len()))
     }
 
-    /// Inserts contiguous blocks, given the message position and the end offset of each.
-    pub(super) fn insert(&self, format: PayloadFormat, blocks: &[u8], ends: &[(Position, usize)]) {
+    /// Inserts contiguous frames, given the message position and the end offset of each.
+    pub(super) fn insert(&self, format: PayloadFormat, frames: &[u8], ends: &[(Position, usize)]) {
         let mut ring = self.ring(format).lock().unwrap_or_else(PoisonError::into_inner);
         let mut start = 0;
         for (position, end) in ends {
-            ring.insert(*position, blocks.get(start..*end).unwrap_or_default());
+            ring.insert(*position, frames.get(start..*end).unwrap_or_default());
             start = *end;
         }
     }
@@ -84,61 +86,61 @@ impl Ring {
         self.bytes.get(entry.start % BYTES..)?.get(..entry.len).filter(|_| is_intact)
     }
 
-    fn insert(&mut self, position: Position, block: &[u8]) {
-        if block.len() > BLOCK_BYTES_MAX {
+    fn insert(&mut self, position: Position, frame: &[u8]) {
+        if frame.len() > FRAME_BYTES_MAX {
             return;
         }
         if self.bytes.is_empty() {
             // The OS commits the pages only as they are written to.
             self.bytes = vec![0; BYTES];
-            self.entries = vec![Entry::default(); BLOCKS];
+            self.entries = vec![Entry::default(); FRAMES];
         }
         let left = BYTES - self.end % BYTES;
-        let start = if block.len() <= left { self.end } else { self.end + left };
-        let space = self.bytes.get_mut(start % BYTES..).and_then(|rest| rest.get_mut(..block.len()));
+        let start = if frame.len() <= left { self.end } else { self.end + left };
+        let space = self.bytes.get_mut(start % BYTES..).and_then(|rest| rest.get_mut(..frame.len()));
         if let (Some(space), Some(entry)) = (space, self.entries.get_mut(index(position))) {
-            space.copy_from_slice(block);
-            *entry = Entry { position, start, len: block.len() };
-            self.end = start + block.len();
+            space.copy_from_slice(frame);
+            *entry = Entry { position, start, len: frame.len() };
+            self.end = start + frame.len();
         }
     }
 }
 
 /// Consecutive positions have different entries.
 fn index(position: Position) -> usize {
-    usize::try_from(position.get() % BLOCKS as u64).unwrap_or_default()
+    usize::try_from(position.get() % FRAMES as u64).unwrap_or_default()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// Inserts a block of `len` bytes for each of these positions.
-    fn insert(cache: &BlockCache, positions: impl Iterator<Item = u64>, len: usize) {
-        let (mut blocks, mut ends) = (Vec::new(), Vec::new());
+    /// Inserts a frame of `len` bytes for each of these positions.
+    fn insert(cache: &FrameCache, positions: impl Iterator<Item = u64>, len: usize) {
+        let (mut frames, mut ends) = (Vec::new(), Vec::new());
         for position in positions {
-            blocks.extend(block(position, len));
-            ends.push((Position::new(position), blocks.len()));
+            frames.extend(frame(position, len));
+            ends.push((Position::new(position), frames.len()));
         }
-        cache.insert(PayloadFormat::Full, &blocks, &ends);
+        cache.insert(PayloadFormat::Full, &frames, &ends);
     }
 
-    fn block(position: u64, len: usize) -> Vec<u8> {
+    fn frame(position: u64, len: usize) -> Vec<u8> {
         position.to_le_bytes().into_iter().cycle().take(len).collect()
     }
 
-    /// The number of blocks on the page of these positions. Checks their content.
-    fn found(cache: &BlockCache, positions: impl Iterator<Item = u64> + Clone, len: usize) -> usize {
+    /// The number of frames on the page of these positions. Checks their content.
+    fn found(cache: &FrameCache, positions: impl Iterator<Item = u64> + Clone, len: usize) -> usize {
         let page = cache.page(PayloadFormat::Full, positions.clone().map(Position::new));
         let Some((chunk, count)) = page else { return 0 };
-        let expected: Vec<u8> = positions.take(count).flat_map(|position| block(position, len)).collect();
+        let expected: Vec<u8> = positions.take(count).flat_map(|position| frame(position, len)).collect();
         assert!(chunk.as_ref() == expected);
         count
     }
 
     #[test]
     fn a_page_ends_at_the_first_missing_position() {
-        let cache = BlockCache::default();
+        let cache = FrameCache::default();
         assert_eq!(found(&cache, 1..9, 300), 0);
         insert(&cache, (1..=5).chain(7..=9), 300);
         assert_eq!(found(&cache, 1..=9, 300), 5);
@@ -148,9 +150,9 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_blocks_are_overwritten_and_never_found_in_part() {
-        let cache = BlockCache::default();
-        // Not a divisor of the ring's size, so that blocks lie at all offsets.
+    fn the_oldest_frames_are_overwritten_and_never_found_in_part() {
+        let cache = FrameCache::default();
+        // Not a divisor of the ring's size, so that frames lie at all offsets.
         let (len, count) = (1_023, 3 * BYTES as u64 / 1_023);
         for first in (1..=count).step_by(1_500) {
             insert(&cache, first..first + 1_500, len);
@@ -162,13 +164,13 @@ mod tests {
     }
 
     #[test]
-    fn a_colliding_position_replaces_the_earlier_one_and_large_blocks_are_skipped() {
-        let cache = BlockCache::default();
-        let other = 1 + BLOCKS as u64;
+    fn a_colliding_position_replaces_the_earlier_one_and_large_frames_are_skipped() {
+        let cache = FrameCache::default();
+        let other = 1 + FRAMES as u64;
         insert(&cache, [1, other].into_iter(), 300);
         assert_eq!(found(&cache, [1].into_iter(), 300), 0);
         assert_eq!(found(&cache, [other].into_iter(), 300), 1);
-        insert(&cache, [2].into_iter(), BLOCK_BYTES_MAX + 1);
-        assert_eq!(found(&cache, [2].into_iter(), BLOCK_BYTES_MAX + 1), 0);
+        insert(&cache, [2].into_iter(), FRAME_BYTES_MAX + 1);
+        assert_eq!(found(&cache, [2].into_iter(), FRAME_BYTES_MAX + 1), 0);
     }
 }

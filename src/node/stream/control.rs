@@ -1,6 +1,6 @@
 //! Control events of a stream: gaps (missed messages), presence, keep-alive, end, and move to another node.
 //!
-//! A cursor is a position (message offset) in the cluster history that its epoch identifies.
+//! A cursor is a position (cluster-wide message offset) plus an epoch, which changes when a cluster is restored.
 
 use tokio::time::Instant;
 
@@ -15,10 +15,10 @@ const GAP_TOPICS_MAX: usize = 100;
 impl Stream {
     /// Reports the gaps after [`Self::position`] that were not reported yet. `next` is the position of the next
     /// available message, if known.
-    pub(super) fn announce_missed(
+    pub(super) fn announce_gaps(
         &mut self,
-        missed: GapReason,
-        (gaps, unnamed_gaps): (Vec<(TopicName, Gap)>, bool),
+        gap_reason: GapReason,
+        (gaps, has_unknown_topic_gaps): (Vec<(TopicName, Gap)>, bool),
         next: Option<Position>,
     ) {
         let (mut evicted, mut recreated, mut deleted) = (Vec::new(), Vec::new(), Vec::new());
@@ -35,10 +35,10 @@ impl Stream {
         }
         let requested = self.cursor();
         if !evicted.is_empty() {
-            self.announce_gap(requested, missed, &evicted, next);
+            self.announce_gap(requested, gap_reason, &evicted, next);
         }
-        if !recreated.is_empty() || (unnamed_gaps && !self.unnamed_gaps_announced) {
-            self.unnamed_gaps_announced |= unnamed_gaps;
+        if !recreated.is_empty() || (has_unknown_topic_gaps && !self.unknown_topic_gaps_announced) {
+            self.unknown_topic_gaps_announced |= has_unknown_topic_gaps;
             self.announce_gap(requested, GapReason::Recreated, &recreated, next);
         }
         for topic in deleted {
@@ -52,8 +52,9 @@ impl Stream {
         match &self.tails {
             None => {
                 let gaps = machine.gaps(&self.selection, self.position);
-                let unnamed_gaps = !self.selection.patterns.is_empty() && machine.forgot_deletions_after(self.position);
-                (gaps.map(|(name, gap)| (name.clone(), gap)).collect(), unnamed_gaps)
+                let has_unknown_topic_gaps =
+                    !self.selection.patterns.is_empty() && machine.forgot_deletions_after(self.position);
+                (gaps.map(|(name, gap)| (name.clone(), gap)).collect(), has_unknown_topic_gaps)
             }
             Some(tails) => (tails.keys().filter_map(|topic| self.gap(machine, topic)).collect(), false),
         }
@@ -100,14 +101,14 @@ impl Stream {
     }
 
     pub(super) fn push_control(&mut self, control: &Control<'_>) {
-        let mut block = String::new();
+        let mut encoded = String::new();
         // Streams of the Mercure hub get control events only on request.
         if self.hub.as_ref().is_none_or(|hub| hub.control_events) {
-            frame::control(control, self.cursor(), &mut block);
+            frame::control(control, self.cursor(), &mut encoded);
         } else {
-            block.push_str(frame::COMMENT);
+            encoded.push_str(frame::COMMENT);
         }
-        self.pending.push_back(block.as_bytes().into());
+        self.pending.push_back(encoded.as_bytes().into());
     }
 
     /// On an idle stream, sends an SSE comment, or the new cursor if there were messages in other topics.
@@ -131,7 +132,7 @@ impl Stream {
     }
 
     /// Ends the stream if its authorization has expired or was revoked. Returns whether it did.
-    pub(super) fn announce_end(&mut self) -> bool {
+    pub(super) fn close_if_unauthorized(&mut self) -> bool {
         let reason = self.auth.as_mut().and_then(|auth| auth.end_reason(&self.node));
         let Some(reason) = reason else { return false };
         self.push_control(&Control::Auth { reason });

@@ -1,4 +1,4 @@
-//! Streams of the Mercure hub: the updates in its topic that pass a subscriber's filter ([`StreamFilter`]).
+//! Streams of the Mercure hub: the updates in its topic that pass a subscriber's [`StreamFilter`].
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::state::MessageRef;
 /// See [`StreamRequest`] for the shared fields.
 #[derive(Debug)]
 pub(crate) struct HubStreamRequest {
-    pub(crate) view: StreamFilter,
+    pub(crate) filter: StreamFilter,
     pub(crate) start: Start,
     pub(crate) auth: Option<StreamAuth>,
     /// Listed as active subscriptions while the stream is open.
@@ -28,7 +28,7 @@ pub(crate) struct HubStreamRequest {
 /// The Mercure-specific state of a stream.
 #[derive(Debug)]
 pub(super) struct HubStream {
-    view: Arc<StreamFilter>,
+    filter: Arc<StreamFilter>,
     pub(super) control_events: bool,
     _subscriptions: Box<[PresenceGuard]>,
 }
@@ -37,16 +37,16 @@ impl Node {
     /// Opens a stream of the hub.
     pub(crate) fn hub_stream(&self, request: HubStreamRequest) -> Result<Stream, NotServing> {
         self.check_serving()?;
-        let HubStreamRequest { view, start, auth, subscriptions, control_events, address } = request;
-        let (subscription, view) = self.inner.broker.subscribe_view(view);
-        let hub = HubStream { view, control_events, _subscriptions: self.join_hub(subscriptions) };
+        let HubStreamRequest { filter, start, auth, subscriptions, control_events, address } = request;
+        let (subscription, filter) = self.inner.broker.subscribe_view(filter);
+        let hub = HubStream { filter, control_events, _subscriptions: self.join_hub(subscriptions) };
         let request = StreamRequest {
             selection: Selection::topic(TopicName::hub()),
             format: PayloadFormat::Value,
             start,
             // No replay of the last few messages.
             tail: None,
-            // The credential, with whose expiry the stream ends.
+            // The stream ends when this credential expires.
             lease: auth,
             // No user is marked as present, and no presence is watched.
             reader: None,
@@ -60,22 +60,22 @@ impl Node {
 }
 
 impl Stream {
-    /// Fills the backlog with the next matching updates, and reports gaps before them.
-    pub(super) async fn locate_updates(&mut self, upto: Position, missed: GapReason) -> Result<(), ReadError> {
+    /// Fills the backlog with the next matching updates up to the offset `upto`, and reports missed ones (gaps).
+    pub(super) async fn locate_updates(&mut self, upto: Position, gap_reason: GapReason) -> Result<(), ReadError> {
         let mut searched = self.position;
         while let Some(hub) = &self.hub
             && self.backlog.is_empty()
             && searched < upto
         {
             let candidates;
-            (candidates, searched) = self.node.update_index().await?.candidates(&hub.view, searched, upto);
-            let included = candidates.into_iter().filter(|(_, update)| hub.view.includes(update));
+            (candidates, searched) = self.node.update_index().await?.candidates(&hub.filter, searched, upto);
+            let included = candidates.into_iter().filter(|(_, update)| hub.filter.includes(update));
             self.backlog.extend(included.map(|(position, _)| MessageRef { topic: TopicName::hub(), position }));
             tokio::task::yield_now().await;
         }
         // Read after the search, to include updates that were evicted during it.
         let gaps = self.node.inner.consensus.replica().read(|machine| self.gaps(machine));
-        self.announce_missed(missed, gaps, self.backlog.front().map(|message| message.position));
+        self.announce_gaps(gap_reason, gaps, self.backlog.front().map(|message| message.position));
         Ok(())
     }
 }

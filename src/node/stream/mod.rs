@@ -6,7 +6,7 @@
 //! duplicate. A client that is too slow for the broker goes back to history, where it holds one page, and the positions of
 //! its next messages.
 //!
-//! A cursor is a position (message offset) in the cluster history that its epoch identifies.
+//! A cursor is a position (cluster-wide message offset) plus an epoch, which changes when a cluster is restored.
 
 mod auth;
 mod backlog;
@@ -29,7 +29,7 @@ use tracing::{error, warn};
 
 pub use self::auth::StreamAuth;
 use self::auth::{ActiveAuth, revocation};
-pub(super) use self::cache::BlockCache;
+pub(super) use self::cache::FrameCache;
 use self::hub::HubStream;
 pub(crate) use self::hub::HubStreamRequest;
 pub(super) use self::registry::StreamRegistry;
@@ -51,7 +51,7 @@ use crate::state::{Gap, MessageRef};
 /// How long a stream waits for this node to reach its cursor before it asks the leader whether the cursor can be valid.
 const ASK_LEADER_AFTER: Duration = Duration::from_secs(2);
 
-/// Timeout for the leader's answer.
+/// Timeout for the leader's response.
 pub(super) const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug)]
@@ -109,7 +109,7 @@ pub struct Stream {
     /// starting point.
     announced: BTreeMap<TopicName, Gap>,
     /// The same for deleted topics that a pattern may have matched, but whose names are no longer stored.
-    unnamed_gaps_announced: bool,
+    unknown_topic_gaps_announced: bool,
     /// Whether `repl.ready` was sent, which happens once.
     is_ready: bool,
     /// For a stream that resumes from a cursor, until it is live: whether messages were missing.
@@ -148,7 +148,7 @@ enum Phase {
     /// Replays stored messages up to where live delivery begins.
     History {
         upto: Position,
-        missed: GapReason,
+        gap_reason: GapReason,
     },
     Live,
 }
@@ -160,8 +160,9 @@ impl Node {
     /// The node is starting or stopping, or has lost contact with the cluster.
     pub fn stream(&self, request: StreamRequest) -> Result<Stream, NotServing> {
         self.check_serving()?;
+        let presence_targets = &request.watched;
         let mut subscribed = request.selection.clone();
-        subscribed.topics.extend(request.watched.channels());
+        subscribed.topics.extend(presence_targets.internal_topics());
         let subscription = self.inner.broker.subscribe(subscribed, request.format);
         Ok(self.open_stream(request, subscription, None))
     }
@@ -203,11 +204,11 @@ impl Node {
             format,
             subscription,
             position: from,
-            phase: Phase::History { upto: from, missed: GapReason::Retention },
+            phase: Phase::History { upto: from, gap_reason: GapReason::Retention },
             tails: None,
             backlog: VecDeque::new(),
             announced: BTreeMap::new(),
-            unnamed_gaps_announced: false,
+            unknown_topic_gaps_announced: false,
             is_ready: false,
             resumed_with_gap: matches!(start, Start::Cursor(_)).then_some(false),
             slow: None,
@@ -258,7 +259,7 @@ impl Node {
     }
 
     /// Asks the leader how far the log is committed.
-    pub(super) async fn committed(&self) -> Option<Progress> {
+    pub(super) async fn fetch_commit_progress(&self) -> Option<Progress> {
         let consensus = &self.inner.consensus;
         match consensus.leader() {
             Some((leader, _)) if leader == consensus.node() => consensus.read_index().await,
@@ -332,7 +333,7 @@ impl Stream {
             let gaps = machine.gaps(selection, position).map(|(name, gap)| (name.clone(), gap)).collect();
             (position, gaps, machine.truncated_topics(selection))
         });
-        self.unnamed_gaps_announced = true;
+        self.unknown_topic_gaps_announced = true;
         truncated_topics
     }
 
@@ -353,7 +354,7 @@ impl Stream {
             if self.reached_replay_limit() || self.end.is_some_and(|end| end <= Instant::now()) {
                 return None;
             }
-            if self.announce_end() || self.end.is_none() && self.announce_move() {
+            if self.close_if_unauthorized() || self.end.is_none() && self.announce_move() {
                 continue;
             }
             self.registration.record_polled(self.stream_phase());
@@ -414,7 +415,7 @@ impl Stream {
                 }
                 Delivery::Behind => {
                     let upto = self.subscription.resubscribe();
-                    self.phase = Phase::History { upto, missed: GapReason::Overrun };
+                    self.phase = Phase::History { upto, gap_reason: GapReason::Overrun };
                     self.slow = Some(self.node.inner.streams.count_slow());
                 }
             },
@@ -436,16 +437,16 @@ impl Stream {
             () = caught_up => {
                 self.position = seen;
                 let upto = self.subscription.resubscribe();
-                self.phase = Phase::History { upto, missed: GapReason::Retention };
+                self.phase = Phase::History { upto, gap_reason: GapReason::Retention };
             }
             () = sleep_until(since + ASK_LEADER_AFTER) => {
-                if let Some(committed) = self.node.committed().await && committed.position < seen {
+                if let Some(committed) = self.node.fetch_commit_progress().await && committed.position < seen {
                     // The cursor is from before the cluster was lost and restored.
                     warn!(position = seen.get(), "a client's cursor is ahead of the cluster");
                     let cursor = Cursor { epoch: self.node.epoch(), position: seen };
                     self.position = self.subscription.resubscribe();
                     self.announce_gap(cursor, GapReason::Epoch, &[], None);
-                    self.phase = Phase::History { upto: self.position, missed: GapReason::Retention };
+                    self.phase = Phase::History { upto: self.position, gap_reason: GapReason::Retention };
                 } else {
                     self.phase = Phase::Waiting { seen, since: Instant::now() };
                 }

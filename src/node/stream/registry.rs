@@ -25,7 +25,7 @@ const LOOKUPS_PER_LOCK_MAX: usize = 1_000;
 #[derive(Debug, Default)]
 pub(in crate::node) struct StreamRegistry {
     entries: Mutex<Entries>,
-    resumed_whole: AtomicU64,
+    resumed_without_gap: AtomicU64,
     resumed_with_gap: AtomicU64,
     slow: AtomicU64,
 }
@@ -33,12 +33,12 @@ pub(in crate::node) struct StreamRegistry {
 #[derive(Debug, Default)]
 struct Entries {
     newest: u64,
-    records: BTreeMap<u64, Arc<Record>>,
+    records: BTreeMap<u64, Arc<StreamRecord>>,
 }
 
 #[derive(Debug)]
-pub(super) struct Record {
-    profile: StreamMetadata,
+pub(super) struct StreamRecord {
+    metadata: StreamMetadata,
     since: Timestamp,
     opened: Instant,
     phase: AtomicU8,
@@ -131,9 +131,9 @@ impl Node {
 
 impl StreamRegistry {
     /// Registers a stream until the result is dropped.
-    pub(super) fn register(self: &Arc<Self>, profile: StreamMetadata, position: Position) -> Registration {
-        let record = Arc::new(Record {
-            profile,
+    pub(super) fn register(self: &Arc<Self>, metadata: StreamMetadata, position: Position) -> Registration {
+        let record = Arc::new(StreamRecord {
+            metadata,
             since: Timestamp::now(),
             opened: Instant::now(),
             phase: AtomicU8::new(StreamPhase::Live as u8),
@@ -150,7 +150,7 @@ impl StreamRegistry {
     }
 
     pub(super) fn count_resumed(&self, with_gap: bool) {
-        let count = if with_gap { &self.resumed_with_gap } else { &self.resumed_whole };
+        let count = if with_gap { &self.resumed_with_gap } else { &self.resumed_without_gap };
         count.fetch_add(1, Ordering::Relaxed);
     }
 
@@ -161,12 +161,12 @@ impl StreamRegistry {
     }
 
     pub(in crate::node) fn stats(&self) -> StreamStats {
-        let [resumed_whole, resumed_with_gap, slow] =
-            [&self.resumed_whole, &self.resumed_with_gap, &self.slow].map(|count| count.load(Ordering::Relaxed));
-        StreamStats { resumed_whole, resumed_with_gap, slow }
+        let [resumed_without_gap, resumed_with_gap, slow] =
+            [&self.resumed_without_gap, &self.resumed_with_gap, &self.slow].map(|count| count.load(Ordering::Relaxed));
+        StreamStats { resumed_whole: resumed_without_gap, resumed_with_gap, slow }
     }
 
-    fn after(&self, id: u64) -> Vec<(u64, Arc<Record>)> {
+    fn after(&self, id: u64) -> Vec<(u64, Arc<StreamRecord>)> {
         let entries = self.lock();
         let later = entries.records.range((Bound::Excluded(id), Bound::Unbounded)).take(LOOKUPS_PER_LOCK_MAX);
         later.map(|(id, record)| (*id, Arc::clone(record))).collect()
@@ -177,7 +177,7 @@ impl StreamRegistry {
     }
 }
 
-impl Record {
+impl StreamRecord {
     /// Counts `bytes` of events, up to `position`.
     pub(super) fn count_sent(&self, bytes: usize, position: Position) {
         self.position.store(position.get(), Ordering::Relaxed);
@@ -192,7 +192,7 @@ impl Record {
         let is_up_to_date = phase == StreamPhase::Waiting || phase == StreamPhase::Live && sent_at.is_none();
         StreamView {
             id,
-            profile: self.profile.clone(),
+            profile: self.metadata.clone(),
             since: self.since,
             phase,
             bytes: read(&self.bytes),
@@ -214,7 +214,7 @@ impl StreamPhase {
 pub(super) struct Registration {
     registry: Arc<StreamRegistry>,
     id: u64,
-    pub(super) record: Arc<Record>,
+    pub(super) record: Arc<StreamRecord>,
 }
 
 impl Registration {
@@ -227,7 +227,7 @@ impl Registration {
     /// Records that `bytes` of events, up to `position`, were handed to the connection.
     pub(super) fn record_sent(&self, bytes: usize, position: Position, now: Instant) {
         self.record.count_sent(bytes, position);
-        let Record { opened, pending_since_ms, .. } = &*self.record;
+        let StreamRecord { opened, pending_since_ms, .. } = &*self.record;
         let ms = u64::try_from(now.duration_since(*opened).as_millis()).unwrap_or(u64::MAX);
         pending_since_ms.store(ms.saturating_add(1), Ordering::Relaxed);
     }
@@ -257,8 +257,8 @@ mod tests {
     const ALMOST_SLOW: Duration = Duration::from_millis(999);
 
     fn register(registry: &Arc<StreamRegistry>) -> Registration {
-        let profile = StreamMetadata { address: None, user: None, selection: Arc::default(), watched: 0 };
-        registry.register(profile, Position::new(3))
+        let metadata = StreamMetadata { address: None, user: None, selection: Arc::default(), watched: 0 };
+        registry.register(metadata, Position::new(3))
     }
 
     /// Whether the only stream is slow, and how far it is behind, with the cluster at 10.

@@ -11,8 +11,9 @@ const DAY_SECONDS: i64 = 86_400;
 
 /// Finds certificates of a server that have expired, or will within `days_min` days.
 pub(super) fn check(server: &Server, presented: Certificates, days_min: u64, now: Timestamp) -> Vec<Finding> {
-    let peer_port = format!("{server}'s port for other nodes");
-    let certificates = [(server as &dyn Display, presented.of_clients), (&peer_port, presented.of_peers)];
+    let peer_port = format!("{server}'s peer port");
+    let Certificates { of_clients: client_port_expiry, of_peers: peer_port_expiry } = presented;
+    let certificates = [(server as &dyn Display, client_port_expiry), (&peer_port, peer_port_expiry)];
     let check = |(owner, expires): (&dyn Display, Option<Timestamp>)| {
         let expires = expires?;
         match u64::try_from(days_left(expires, now)) {
@@ -58,7 +59,7 @@ mod tests {
         assert_found([Some(48), Some(1_000)], &[]);
         let soon = "the certificate of https://a expires at 2001-09-11T00:46:40Z: renew it";
         assert_found([Some(47), None], &[(Level::Warning, soon)]);
-        let expired_text = "the certificate of https://a's port for other nodes has expired";
+        let expired_text = "the certificate of https://a's peer port has expired";
         assert_found([Some(48), Some(-1)], &[(Level::Critical, expired_text)]);
 
         let certificates = |hours: i64| Certificates { of_clients: Some(at(100)), of_peers: Some(at(hours)) };

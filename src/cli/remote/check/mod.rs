@@ -30,8 +30,8 @@ Exit codes, as in Nagios and similar monitors:
 const AFTER_HELP: &str = "\
 Asks each server whether it is ready (/readyz: it has caught up, has a leader that can commit, and has free disk space), and one of them \
 for the health of the cluster (/cluster). Without --lag-warning, a node that is five seconds behind is a warning, too. \
-Also checks the certificate of each server and, with an `admin` token, that of its \
-port for other nodes (/metrics). Prints one line, with measurements after a bar (|). It is always critical if most voters are \
+Also checks the certificate of each server and, with an `admin` token, its \
+peer certificate (/metrics). Prints one line, with performance data after a pipe (|). It is always critical if most voters are \
 down.
 
 Examples:
@@ -74,7 +74,7 @@ pub(super) fn run(matches: &ArgMatches, options: anyhow::Result<Options>) -> Com
 }
 
 struct Report {
-    /// `None` if no server has answered.
+    /// `None` if no server has responded.
     health: Option<Health>,
     findings: Vec<Finding>,
     measured: Value,
@@ -105,10 +105,10 @@ async fn inspect(matches: &ArgMatches, options: Options) -> anyhow::Result<Repor
     let ready = join_all(clients.iter().map(|client| client.get_once("/readyz"))).await;
 
     // Servers that didn't respond are not asked again.
-    let responds = |answer: &Result<Value, ClientError>| matches!(answer, Ok(_) | Err(ClientError::Problem { .. }));
+    let responds = |response: &Result<Value, ClientError>| matches!(response, Ok(_) | Err(ClientError::Problem { .. }));
     // Ready servers first: one that is partitioned may have an outdated view of the cluster.
-    let responding = clients.iter().zip(&ready).filter(|(_, answer)| responds(answer));
-    let (ready_ones, others): (Vec<_>, Vec<_>) = responding.partition(|(_, answer)| answer.is_ok());
+    let responding = clients.iter().zip(&ready).filter(|(_, response)| responds(response));
+    let (ready_ones, others): (Vec<_>, Vec<_>) = responding.partition(|(_, response)| response.is_ok());
     let mut cluster = Value::Null;
     let mut first_error = None;
     for (client, _) in ready_ones.into_iter().chain(others) {
@@ -135,12 +135,12 @@ async fn inspect(matches: &ArgMatches, options: Options) -> anyhow::Result<Repor
     let mut findings = Vec::new();
     // Clients skip a server that is not ready if there are others.
     let level = if ready.iter().any(Result::is_ok) { Level::Warning } else { Level::Critical };
-    for ((client, answer), presented) in clients.iter().zip(&ready).zip(&presented) {
+    for ((client, response), presented) in clients.iter().zip(&ready).zip(&presented) {
         let server = client.server();
         let expiring = certificates::check(&server, *presented, thresholds.certificate_days, now);
         thresholds.overridden.extend((!expiring.is_empty()).then_some(FindingCode::CertificateExpires));
         findings.extend(expiring);
-        let error = answer.as_ref().err();
+        let error = response.as_ref().err();
         findings.extend(error.and_then(|error| check_error(&server, error, level, &cluster, &thresholds)));
     }
     if let Some(last) = findings.last_mut().filter(|_| !ready.iter().any(responds)) {
@@ -205,7 +205,7 @@ impl Report {
         if texts.is_empty() {
             let leader = number("leader").unwrap_or_default();
             let (up, voters) = (number("votersUp").unwrap_or_default(), number("voters").unwrap_or_default());
-            texts.push(format!("node {leader} leads, {up} of {voters} voters are up"));
+            texts.push(format!("node {leader} is the leader, {up} of {voters} voters are up"));
         }
         let Thresholds { lag_warning, lag_critical, certificate_days, .. } = self.thresholds;
         let lag = number("lag").map(|lag| format!("lag={lag};{lag_warning};{lag_critical}"));

@@ -101,8 +101,8 @@ pub(super) fn reports_down(cluster: &Value, thresholds: &Thresholds, url: &str) 
 }
 
 /// Whether this is a valid response of `/cluster`.
-pub(super) fn is_cluster(answer: &Value) -> bool {
-    nodes(answer).next().is_some()
+pub(super) fn is_cluster(response: &Value) -> bool {
+    nodes(response).next().is_some()
 }
 
 /// Whether the response has the fields that only operators (`admin` tokens) get.
@@ -168,7 +168,7 @@ mod tests {
         let down = ("follower", "down", 0);
         check(Some(1), &[("leader", "up", 0), down, up], &[(Level::Warning, "Node 2 (-) is down")]);
         check(None, &[up, down, down], &[(Level::Critical, "1 of 3 voters are up, but writes need 2")]);
-        check(None, &[up, up, up], &[(Level::Critical, "Node 1 hears from no leader")]);
+        check(None, &[up, up, up], &[(Level::Critical, "Node 1 has no contact with a leader")]);
         check(
             Some(1),
             &[("leader", "up", 0), ("follower", "up", 10), ("learner", "up", 100)],

@@ -128,7 +128,8 @@ impl LiveScreen<'_> {
                 }
                 self.notice_left = self.notice_left.saturating_sub(1);
             }
-            StatusEvent::Disconnected(error) => {
+            // The connection is lost.
+            StatusEvent::Away(error) => {
                 let why = error.map_or_else(|| format!("{} has stopped", self.view.server), |error| error.to_string());
                 self.view.notice = Some(format!("connection lost: {why}; trying {server}"));
                 self.notice_left = NOTICE_SAMPLES;
@@ -141,10 +142,10 @@ impl LiveScreen<'_> {
         let view = &mut self.view;
         match key {
             Key::Quit => return false,
-            Key::Up => view.skipped = view.skipped.saturating_sub(1),
+            Key::Up => view.scroll_offset = view.scroll_offset.saturating_sub(1),
             Key::Down => {
                 let last = self.load.topics(view.sort).len().saturating_sub(1);
-                view.skipped = (view.skipped + 1).min(last);
+                view.scroll_offset = (view.scroll_offset + 1).min(last);
             }
             Key::Next => view.sort = view.sort.step(1),
             Key::Previous => view.sort = view.sort.step_back(),

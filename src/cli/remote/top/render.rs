@@ -1,7 +1,7 @@
 //! Renders the load as text, for the live screen or a pipe.
 
 use super::load::{Load, Node, Sort, Topic};
-use crate::cli::output::counted;
+use crate::cli::output::pluralize;
 use crate::cli::{columns, health};
 use crate::health::Severity;
 
@@ -13,7 +13,7 @@ const REVERSE: &str = "\x1b[7m";
 pub(super) struct View {
     pub(super) sort: Sort,
     /// Number of topics scrolled off the top.
-    pub(super) skipped: usize,
+    pub(super) scroll_offset: usize,
     /// A recent change of the connection.
     pub(super) notice: Option<String>,
     pub(super) server: String,
@@ -40,7 +40,7 @@ pub(super) fn screen(load: &Load, view: &View, (width, height): (usize, usize)) 
     let topics = load.topics(view.sort);
     // The heading of the topics and the last line are always shown.
     let space = height.saturating_sub(lines.len() + 2);
-    let shown: Vec<Topic> = topics.iter().skip(view.skipped).take(space).cloned().collect();
+    let shown: Vec<Topic> = topics.iter().skip(view.scroll_offset).take(space).cloned().collect();
     for (number, line) in columns::aligned(&topic_rows(&shown)).lines().enumerate() {
         lines.push(styled(if number == 0 { REVERSE } else { "" }, line, width));
     }
@@ -51,7 +51,7 @@ pub(super) fn screen(load: &Load, view: &View, (width, height): (usize, usize)) 
         let listed = if topics.len() < usize::try_from(count).unwrap_or(usize::MAX) {
             format!("the first {} of {count} topics by name", topics.len())
         } else {
-            counted(count, "topic")
+            pluralize(count, "topic")
         };
         format!("{listed}, by {sort}   q quit   ↑ ↓ scroll   ← → sort")
     });
@@ -172,7 +172,7 @@ mod tests {
 
     #[test]
     fn a_screen_is_never_larger_than_the_terminal() {
-        let view = View { skipped: 1, notice: Some("connection lost".to_owned()), ..View::default() };
+        let view = View { scroll_offset: 1, notice: Some("connection lost".to_owned()), ..View::default() };
         for height in 1..20 {
             let lines = screen(&load(), &view, (20, height));
             assert_eq!(lines.len(), height);

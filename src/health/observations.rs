@@ -7,18 +7,18 @@ use crate::domain::{ClockOffset, NodeId};
 
 /// The input from which [`Health`](super::Health) is computed.
 #[derive(Clone, Debug)]
-pub(crate) struct Facts {
+pub(crate) struct Observations {
     /// The observing node.
     pub(crate) node: NodeId,
     /// The leader, if this node is in contact with it.
     pub(crate) leader: Option<NodeId>,
     /// Whether that leader can commit, by its own report.
     pub(crate) writable: bool,
-    pub(crate) nodes: Vec<NodeFacts>,
+    pub(crate) nodes: Vec<ObservedNode>,
 }
 
-impl Facts {
-    pub(super) fn voters(&self) -> impl Iterator<Item = &NodeFacts> {
+impl Observations {
+    pub(super) fn voters(&self) -> impl Iterator<Item = &ObservedNode> {
         self.nodes.iter().filter(|node| node.is_voter)
     }
 
@@ -29,7 +29,7 @@ impl Facts {
 
 /// A member of the cluster.
 #[derive(Clone, Debug)]
-pub(crate) struct NodeFacts {
+pub(crate) struct ObservedNode {
     pub(crate) id: NodeId,
     /// Its client URL.
     pub(crate) url: String,
@@ -45,7 +45,7 @@ pub(crate) struct NodeFacts {
     pub(crate) findings: Vec<Finding>,
 }
 
-impl NodeFacts {
+impl ObservedNode {
     /// A voter with nothing wrong.
     pub(crate) fn healthy(id: NodeId, url: String) -> Self {
         Self {
@@ -73,13 +73,13 @@ impl NodeFacts {
 }
 
 /// Its id and address: `2 (http://node2:7375)`.
-impl fmt::Display for NodeFacts {
+impl fmt::Display for ObservedNode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} ({})", self.id, self.url)
     }
 }
 
-/// Why a node doesn't answer.
+/// Why a node doesn't respond.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum DownReason {
     /// Connection refused: nothing listens on its port.
@@ -88,7 +88,7 @@ pub(crate) enum DownReason {
     Failed(String),
     /// Something listens there, but the handshake fails with this error.
     Rejected(String),
-    /// It still sends traffic, but doesn't answer in time.
+    /// It still sends traffic, but doesn't respond in time.
     Slow,
     /// No response at all. Holds the error, once there is one.
     Unreachable(Option<String>),

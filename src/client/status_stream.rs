@@ -21,7 +21,7 @@ pub enum StatusEvent {
     /// The state of the cluster, its topics and the server.
     Sample(Value),
     /// The connection is lost; the next server is tried.
-    Disconnected(Option<ClientError>),
+    Away(Option<ClientError>),
 }
 
 /// Samples from one server at a time.
@@ -80,6 +80,6 @@ impl StatusStream<'_> {
         self.stream = None;
         let (pause, error) = self.failover.failed(self.client.next_server(), None, error)?;
         sleep(pause).await;
-        Ok(StatusEvent::Disconnected(error))
+        Ok(StatusEvent::Away(error))
     }
 }

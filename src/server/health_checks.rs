@@ -19,7 +19,7 @@ const WARNING_TTL: Duration = Duration::from_secs(30);
 
 /// The parts of a server that can be unhealthy.
 #[derive(Debug)]
-pub(super) struct Probe {
+pub(super) struct HealthChecks {
     pub(super) metrics: Metrics,
     pub(super) client_tls: Option<Acceptor>,
     pub(super) peer_tls: Option<MutualTls>,
@@ -27,7 +27,7 @@ pub(super) struct Probe {
     pub(super) forward_auth: Option<Arc<ForwardAuth>>,
 }
 
-impl Probe {
+impl HealthChecks {
     /// Runs the node's health monitor with these checks.
     pub(super) fn run(self, node: Node) -> impl Future<Output = ()> {
         let id = node.cluster().node;
