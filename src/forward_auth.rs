@@ -1,9 +1,9 @@
-//! Forward authentication (`--auth-url`): asks the application who has sent a request.
+//! Forward authentication (`--auth-url`): asks the web application's backend who has sent a request.
 //!
-//! The application gets the headers that carry its session, and answers with the claims of a token. It says *who* the user is,
-//! not whether one request may pass, so its answer holds for all requests with the same headers until `exp`.
+//! The application gets the headers that carry its session, and responds with the claims of a token. It says *who* the
+//! user is, not whether one request may pass, so its response holds for all requests with the same headers until `exp`.
 //!
-//! - The cache key covers every header that the application is sent: users never share an answer.
+//! - The cache key covers every header that the application is sent: users never share a response.
 //! - Requests with the same headers wait for one call.
 //! - "Not signed in" isn't cached, since a user may sign in and keep their cookie.
 
@@ -38,7 +38,7 @@ const PENDING_MAX: usize = 4_096;
 const ERROR_TTL: Duration = Duration::from_secs(60);
 
 /// The user, or `None` if they are not signed in.
-type Answer = Result<Option<Arc<Principal>>, Unavailable>;
+type AuthResult = Result<Option<Arc<Principal>>, Unavailable>;
 
 /// The application can't say who the user is now.
 #[derive(Clone, Copy, Debug)]
@@ -82,7 +82,7 @@ pub struct ForwardAuth {
 
 #[derive(Debug, Default)]
 struct State {
-    pending: HashMap<Fingerprint, watch::Receiver<Option<Answer>>>,
+    pending: HashMap<Fingerprint, watch::Receiver<Option<AuthResult>>>,
     /// The last error since a user was identified.
     error: Option<(Instant, String)>,
 }
@@ -113,12 +113,13 @@ impl ForwardAuth {
         credentials
     }
 
-    /// The user with these [credentials](Self::credentials). The application is asked again if its last answer was revoked.
+    /// The user with these [credentials](Self::credentials). The application is asked again if its last response was
+    /// revoked.
     pub(crate) async fn identify(
         self: &Arc<Self>,
         credentials: HeaderMap,
         is_revoked: impl Fn(&Principal) -> bool,
-    ) -> Answer {
+    ) -> AuthResult {
         let lines = credentials.iter().map(|(name, value)| format!("{name}:{}\n", value.as_bytes().escape_ascii()));
         let key = Fingerprint::of(&lines.collect::<String>());
         let mut call = {
@@ -129,8 +130,8 @@ impl ForwardAuth {
                 None => self.join_call(&mut state, key, credentials)?,
             }
         };
-        let answer = call.wait_for(Option::is_some).await.map_err(|_| Unavailable)?;
-        answer.clone().unwrap_or(Err(Unavailable))
+        let result = call.wait_for(Option::is_some).await.map_err(|_| Unavailable)?;
+        result.clone().unwrap_or(Err(Unavailable))
     }
 
     /// Why calls fail, if they do.
@@ -144,7 +145,7 @@ impl ForwardAuth {
         state: &mut State,
         key: Fingerprint,
         credentials: HeaderMap,
-    ) -> Result<watch::Receiver<Option<Answer>>, Unavailable> {
+    ) -> Result<watch::Receiver<Option<AuthResult>>, Unavailable> {
         if let Some(call) = state.pending.get(&key) {
             return Ok(call.clone());
         }
@@ -154,10 +155,10 @@ impl ForwardAuth {
         let (this, (sender, call)) = (Arc::clone(self), watch::channel(None));
         state.pending.insert(key, call.clone());
         tokio::spawn(async move {
-            let answer = this.call(credentials).await;
+            let result = this.call(credentials).await;
             let mut state = this.lock();
             state.pending.remove(&key);
-            match &answer {
+            match &result {
                 Ok(Some(user)) => {
                     this.cache.insert(key, user);
                     state.error = None;
@@ -166,7 +167,7 @@ impl ForwardAuth {
                 Ok(None) => {}
                 Err(error) => state.error = Some((Instant::now(), text::with_causes(error))),
             }
-            sender.send_replace(Some(answer.map_err(|_| Unavailable)));
+            sender.send_replace(Some(result.map_err(|_| Unavailable)));
         });
         Ok(call)
     }
@@ -174,7 +175,7 @@ impl ForwardAuth {
     async fn call(&self, credentials: HeaderMap) -> Result<Option<Arc<Principal>>, CallError> {
         let _permit = timeout(QUEUE_TIMEOUT, self.calls.acquire()).await.map_err(|_| CallError::Overloaded)?;
         let client = self.client.get_or_try_init(async || self.build_client()).await?;
-        // Before the call, so that a revocation during it covers the answer.
+        // Before the call, so that a revocation during it covers the response.
         let asked_at = Timestamp::now();
         let response = client.get(&self.url).header(ACCEPT, "application/json").headers(credentials).send().await?;
         match response.status() {

@@ -29,25 +29,25 @@ pub(crate) struct Target {
     pub(crate) name: &'static str,
     /// Valid inputs.
     pub(crate) corpus: Vec<Vec<u8>>,
-    /// Allocation limit per input: a constant number of bytes, and a multiple of its length.
-    pub(crate) allocated_max: (u64, u64),
-    /// How many inputs of a cheap target take as long as one of this target.
-    pub(crate) cost: usize,
+    /// An input may allocate this much, plus `alloc_per_input_byte` times its length.
+    pub(crate) alloc_base_bytes: u64,
+    pub(crate) alloc_per_input_byte: u64,
+    /// Divides the number of inputs, for slow targets.
+    pub(crate) iterations_divisor: usize,
 }
 
 impl Target {
     /// A cheap target that needs little memory.
     pub(crate) fn new(name: &'static str, corpus: Vec<Vec<u8>>) -> Self {
-        Self { name, corpus, allocated_max: (64 * 1024, 64), cost: 1 }
+        Self { name, corpus, alloc_base_bytes: 64 * 1024, alloc_per_input_byte: 64, iterations_divisor: 1 }
     }
 
     /// Calls `read` with one mutated input after the other.
     pub(crate) fn run(self, mut read: impl FnMut(&[u8])) {
         let variable = |name| std::env::var(name).ok().and_then(|text| text.parse().ok());
-        let inputs = variable("REPL_FUZZ_INPUTS").unwrap_or(INPUTS).div_ceil(self.cost);
+        let inputs = variable("REPL_FUZZ_INPUTS").unwrap_or(INPUTS).div_ceil(self.iterations_divisor);
         let seed = variable("REPL_FUZZ_SEED").unwrap_or(1) as u64;
         let started = Instant::now();
-        let (constant, factor) = self.allocated_max;
         let mut input = Vec::new();
         for number in 0..inputs {
             let mut random = fastrand::Rng::with_seed(seed ^ (number as u64) << 20);
@@ -57,7 +57,7 @@ impl Target {
                 outcome = catch_unwind(AssertUnwindSafe(|| read(&input)));
             });
             let allocated = allocations.bytes_total;
-            let allocated_max = constant + factor * input.len() as u64;
+            let allocated_max = self.alloc_base_bytes + self.alloc_per_input_byte * input.len() as u64;
             let shown = || format!("{}, seed {seed}, input {number}: {}", self.name, input.escape_ascii());
             assert!(outcome.is_ok(), "panicked: {}", shown());
             assert!(
@@ -75,7 +75,7 @@ impl Target {
     /// Makes `input` a mutation of an entry of the corpus: one to four small changes.
     fn mutate(&self, random: &mut fastrand::Rng, input: &mut Vec<u8>) {
         input.clear();
-        input.extend_from_slice(random.choice(&self.corpus).expect("there is one"));
+        input.extend_from_slice(random.choice(&self.corpus).expect("the corpus is not empty"));
         for _ in 0..random.usize(1..=4) {
             let at = random.usize(0..=input.len());
             let end = (at + random.usize(0..=16)).min(input.len());
@@ -85,13 +85,13 @@ impl Target {
                 2 => drop(input.splice(at..at, (0..random.usize(1..=16)).map(|_| random.u8(..)).collect::<Vec<_>>())),
                 3 => input.extend_from_within(at..end),
                 4 => {
-                    let other = random.choice(&self.corpus).expect("there is one");
+                    let other = random.choice(&self.corpus).expect("the corpus is not empty");
                     let from = random.usize(0..=other.len());
                     input.splice(at.., other.iter().copied().skip(from));
                 }
                 5 => {
-                    let number = *random.choice(&NUMBERS).expect("there are some");
-                    let width = *random.choice(&[1, 2, 4, 8]).expect("there are some");
+                    let number = *random.choice(&NUMBERS).expect("the array is not empty");
+                    let width = *random.choice(&[1, 2, 4, 8]).expect("the array is not empty");
                     let bytes = if random.bool() {
                         number.to_le_bytes()
                     } else {

@@ -35,7 +35,7 @@ impl DurationHistogram {
     /// Counts a duration `count` times.
     pub(crate) fn record_many(&self, took: Duration, count: u64) {
         let bucket = bucket(took).min(BUCKETS - 1);
-        self.0.buckets.get(bucket).expect("a bucket, by the line above").fetch_add(count, Ordering::Relaxed);
+        self.0.buckets.get(bucket).expect("the index is clamped").fetch_add(count, Ordering::Relaxed);
         self.0
             .total_micros
             .fetch_add(u64::try_from(took.as_micros() * u128::from(count)).unwrap_or(u64::MAX), Ordering::Relaxed);

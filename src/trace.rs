@@ -224,7 +224,7 @@ mod tests {
     const CALLER: &str = "00-0af7651916cd43dd8448eb211c80319c-00b7ad6b71692033-01";
 
     fn caller() -> TraceContext {
-        TraceContext::parse(CALLER).expect("one")
+        TraceContext::parse(CALLER).expect("a valid traceparent")
     }
 
     fn tracer(ratio: f64, capacity: usize) -> (Tracer, mpsc::Receiver<Record>, Counter) {

@@ -1,4 +1,4 @@
-//! Clock skew between a machine and the Raft log, whose time is the latest leader timestamp in it.
+//! Clock skew between a machine and cluster time, the time that the leader stamps on Raft log entries.
 
 use std::fmt;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use jiff::SignedDuration;
 
 use super::Timestamp;
 
-/// How many milliseconds a machine's clock is ahead of the time of the log; negative if it is behind.
+/// How many milliseconds a machine's clock is ahead of cluster time; negative if it is behind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClockOffset(i64);
 
@@ -16,8 +16,8 @@ impl ClockOffset {
     pub const TOLERANCE: Duration = Duration::from_secs(10);
 
     #[must_use]
-    pub fn between(clock: Timestamp, log: Timestamp) -> Self {
-        Self(clock.as_millis().cast_signed() - log.as_millis().cast_signed())
+    pub fn between(clock: Timestamp, cluster_time: Timestamp) -> Self {
+        Self(clock.as_millis().cast_signed() - cluster_time.as_millis().cast_signed())
     }
 
     #[must_use]
@@ -37,12 +37,12 @@ impl ClockOffset {
     }
 }
 
-/// Such as `2h 30m ahead of the time of the log`.
+/// Such as `2h 30m ahead of cluster time`.
 impl fmt::Display for ClockOffset {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let seconds = SignedDuration::from_secs(self.0.saturating_abs().saturating_add(500) / 1_000);
         let direction = if self.0 < 0 { "behind" } else { "ahead of" };
-        write!(f, "{seconds:#} {direction} the time of the log")
+        write!(f, "{seconds:#} {direction} cluster time")
     }
 }
 
@@ -51,11 +51,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_offset_says_its_direction() {
-        let log = Timestamp::from_millis(100_000_000);
-        let offset = |clock_ms| ClockOffset::between(Timestamp::from_millis(clock_ms), log);
-        assert_eq!(offset(108_999_999).to_string(), "2h 30m ahead of the time of the log");
-        assert_eq!(offset(99_985_000).to_string(), "15s behind the time of the log");
+    fn display_includes_the_direction() {
+        let cluster_time = Timestamp::from_millis(100_000_000);
+        let offset = |clock_ms| ClockOffset::between(Timestamp::from_millis(clock_ms), cluster_time);
+        assert_eq!(offset(108_999_999).to_string(), "2h 30m ahead of cluster time");
+        assert_eq!(offset(99_985_000).to_string(), "15s behind cluster time");
         assert_eq!(
             [99_985_000, 99_995_000, 100_009_000, 100_011_000].map(|ms| offset(ms).is_large()),
             [true, false, false, true]

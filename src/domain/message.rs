@@ -19,10 +19,10 @@ pub struct EventType(Box<str>);
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum EventTypeError {
     /// Empty or too long.
-    #[error("a type has 1 to {} bytes", EventType::LEN_BYTES_MAX)]
+    #[error("a type must be 1 to {} bytes long", EventType::LEN_BYTES_MAX)]
     Length,
     /// Unicode category Cc.
-    #[error("a type has no control characters")]
+    #[error("a type must not contain control characters")]
     ControlCharacter,
     /// For events of the broker itself.
     #[error("types that start with `repl.` are reserved")]
@@ -128,7 +128,7 @@ pub struct IdempotencyKey(Box<str>);
 
 /// The text is not an [`IdempotencyKey`].
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
-#[error("an idempotency key has 1 to {} bytes and no control characters", IdempotencyKey::LEN_BYTES_MAX)]
+#[error("an idempotency key must be 1 to {} bytes long, without control characters", IdempotencyKey::LEN_BYTES_MAX)]
 pub struct IdempotencyKeyError;
 
 impl IdempotencyKey {
@@ -250,8 +250,8 @@ impl Serialize for NewMessage {
 pub(crate) enum TypeAndFinalFlag<T> {
     None,
     Some(T),
-    EndNone,
-    EndSome(T),
+    FinalNone,
+    FinalSome(T),
 }
 
 impl<T> TypeAndFinalFlag<T> {
@@ -259,8 +259,8 @@ impl<T> TypeAndFinalFlag<T> {
         match (kind, end) {
             (None, false) => Self::None,
             (Some(kind), false) => Self::Some(kind),
-            (None, true) => Self::EndNone,
-            (Some(kind), true) => Self::EndSome(kind),
+            (None, true) => Self::FinalNone,
+            (Some(kind), true) => Self::FinalSome(kind),
         }
     }
 }
@@ -270,8 +270,8 @@ impl<T> From<TypeAndFinalFlag<T>> for (Option<T>, bool) {
         match both {
             TypeAndFinalFlag::None => (None, false),
             TypeAndFinalFlag::Some(kind) => (Some(kind), false),
-            TypeAndFinalFlag::EndNone => (None, true),
-            TypeAndFinalFlag::EndSome(kind) => (Some(kind), true),
+            TypeAndFinalFlag::FinalNone => (None, true),
+            TypeAndFinalFlag::FinalSome(kind) => (Some(kind), true),
         }
     }
 }
@@ -304,7 +304,8 @@ impl Message {
         size_bytes(&self.value, &self.headers, self.kind.as_ref())
     }
 
-    /// Writes the message as one line of JSON, as in the API and in streams. `epoch` names the cluster's history.
+    /// Writes the message as one line of JSON, as in the API and in streams. `epoch` is the prefix of its id, which
+    /// changes when the cluster is recovered or restored.
     pub fn write_json(&self, epoch: Epoch, out: &mut String) {
         let id = Cursor { epoch, position: self.position };
         let Self { topic, seq, created_at, value, headers, .. } = self;
@@ -393,7 +394,7 @@ mod tests {
     }
 
     #[test]
-    fn a_type_can_t_forge_a_field() {
+    fn a_type_cannot_forge_a_field() {
         for text in ["", "a\nb", "a\rb", "a\0b", "repl.gap", "open", "error"] {
             assert!(EventType::parse(text).is_err(), "{text:?}");
         }

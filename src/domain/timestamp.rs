@@ -60,6 +60,7 @@ impl Timestamp {
     /// Parses RFC 3339 with any offset. Times before 1970 become 1970.
     ///
     /// # Errors
+    /// The text is not RFC 3339.
     pub fn parse_rfc3339(text: &str) -> Result<Self, TimestampError> {
         let parsed: jiff::Timestamp = text.parse().map_err(|_| TimestampError)?;
         Ok(Self::from_millis(u64::try_from(parsed.as_millisecond()).unwrap_or(0)))

@@ -7,7 +7,8 @@ use sha2::{Digest, Sha256};
 
 use super::Timestamp;
 
-/// The SHA-256 of a short-lived stream ticket. The ticket itself is never stored, so logs and backups grant no access.
+/// The SHA-256 of a ticket, a short-lived credential for streams. The ticket itself is never stored, so logs and
+/// backups grant no access.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TicketId([u8; 32]);
 
@@ -30,7 +31,7 @@ impl fmt::Debug for TicketId {
 pub struct TokenIdentity {
     /// The token's `sub`.
     pub subject: Option<String>,
-    /// The token's `jti`.
+    /// The token's id (`jti`), not the token itself.
     pub token: Option<String>,
     /// The token's `iat`.
     pub issued_at: Option<Timestamp>,

@@ -27,15 +27,15 @@ const INBOX: &str = "inbox";
 /// Why a text is not a [`TopicName`].
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum TopicNameError {
-    #[error("a topic name has at least one character")]
+    #[error("a topic name must not be empty")]
     Empty,
-    #[error("a topic name has at most {} bytes, this one has {len_bytes}", TopicName::LEN_BYTES_MAX)]
+    #[error("a topic name must not exceed {} bytes, but this one has {len_bytes}", TopicName::LEN_BYTES_MAX)]
     TooLong {
         /// The length of the refused text.
         len_bytes: usize,
     },
     /// Unicode category Cc.
-    #[error("a topic name has no control characters")]
+    #[error("a topic name must not contain control characters")]
     ControlCharacter,
     /// `*`, or a prefix that is reserved for the broker.
     #[error("`*` and names that start with `repl.` or `$` are reserved")]

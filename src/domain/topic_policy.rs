@@ -8,6 +8,7 @@ use super::{Expiry, SettingsChange};
 /// handles the request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicPolicy {
+    /// The settings that override the node's defaults.
     pub settings: SettingsChange,
     /// Whether a publish creates the topic.
     pub auto_create: Option<bool>,

@@ -61,8 +61,8 @@ impl From<SettingsChange> for TopicChange {
     }
 }
 
-/// How much of its history a topic retains. All limits apply. Eviction depends only on the content and the time of the log, so
-/// it is the same on every node.
+/// How much of its history a topic retains. All limits apply. Eviction depends only on the Raft log's entries and their
+/// timestamps, so it is the same on every node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Retention {
     /// With 0, messages only reach connected subscribers.

@@ -87,7 +87,7 @@ mod tests {
     #[test]
     fn a_traceparent_has_a_trace_a_span_and_flags() {
         for (flags, sampled) in [("00", false), ("01", true), ("02", false), ("ff", true)] {
-            let context = TraceContext::parse(&format!("00-{TRACE}-{SPAN}-{flags}")).expect("one");
+            let context = TraceContext::parse(&format!("00-{TRACE}-{SPAN}-{flags}")).expect("a valid traceparent");
             assert_eq!((context.trace.to_string(), context.span.to_string()), (TRACE.to_owned(), SPAN.to_owned()));
             assert_eq!(context.sampled, sampled, "{flags}");
         }

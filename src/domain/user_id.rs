@@ -14,7 +14,7 @@ use super::JsonText;
 pub struct UserId(Arc<str>);
 
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
-#[error("a user id has 1 to {} bytes and no control characters", UserId::LEN_BYTES_MAX)]
+#[error("a user id must be 1 to {} bytes long, without control characters", UserId::LEN_BYTES_MAX)]
 pub struct UserIdError;
 
 impl UserId {
@@ -42,7 +42,7 @@ text_conversions!(UserId, UserIdError);
 pub struct MemberData(JsonText);
 
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
-#[error("the data of a member has at most {} bytes", MemberData::LEN_BYTES_MAX)]
+#[error("presence data must not exceed {} bytes", MemberData::LEN_BYTES_MAX)]
 pub struct MemberDataError;
 
 impl MemberData {

@@ -52,7 +52,7 @@ impl Access {
         Self { tickets, revocations, revocations_applied: 0 }
     }
 
-    /// To be called when all rows are read.
+    /// Call once all tickets and revocations have been loaded from the checkpoint store.
     pub(super) fn restored(mut self) -> Self {
         self.revocations_applied = self.revocations.len();
         self
@@ -67,6 +67,7 @@ impl Access {
         self.tickets.next_due().into_iter().chain(self.revocations.next_due()).min()
     }
 
+    /// The number of key-value records that the next checkpoint will write or delete.
     pub(super) fn changed_rows(&self) -> usize {
         self.tickets.rows.changed_rows() + self.revocations.rows.changed_rows()
     }

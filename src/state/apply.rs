@@ -1,20 +1,20 @@
 use std::collections::BTreeMap;
 
-use super::keys::KeyRecord;
+use super::keys::IdempotencyRecord;
 use super::outcome::{Event, Outcome, Published, Refusal, Reply};
 use super::policies::NewTopic;
-use super::tombstones::{Deleted, Tombstone};
+use super::tombstones::{LastOffsets, Tombstone};
 use super::topic::Topic;
 use super::{Command, DedupWindow, Entry, FormatVersion, Machine, Quotas};
 use crate::domain::{
-    Expiry, Fingerprint, IdempotencyKey, LogIndex, NewMessage, SettingsChange, TopicName, TopicSettings,
+    Expiry, Fingerprint, IdempotencyKey, LogIndex, NewMessage, NodeId, SettingsChange, TopicName, TopicSettings,
 };
 
 /// What to do with one message of a batch. Decided for all of them before anything changes.
 enum Decision {
     Store,
-    /// Its idempotency key is known: answer with the first message.
-    Repeated(Published),
+    /// Its idempotency key is known: reply with the first message.
+    Duplicate(Published),
     /// It has the key of an earlier message of the batch, with this index.
     SameAs(usize),
 }
@@ -30,8 +30,8 @@ impl Machine {
     /// Applies a committed entry. Returns the outcomes of its commands, in order, and appends the events in log order.
     /// Every node computes the same result.
     ///
-    /// The log's time advances first, and expired items are removed; publishing evicts by number and bytes
-    /// only. So with an age limit of zero, messages stay until the next entry.
+    /// First the clock advances to the entry's timestamp, and expired items are removed; publishing evicts by number
+    /// and bytes only. So with an age limit of zero, messages stay until the next entry.
     pub fn apply(&mut self, index: LogIndex, entry: Entry, events: &mut Vec<Event>) -> Vec<Outcome> {
         self.skip(index);
         self.time = self.time.max(entry.time);
@@ -66,24 +66,26 @@ impl Machine {
             Command::Publish { topic, messages, create } => {
                 self.publish(&topic, messages, create, window, quotas, events)
             }
-            Command::AllotNode => {
-                self.last_node = self.last_node.next();
-                Ok(Reply::NodeAllotted(self.last_node))
-            }
+            Command::AllotNode => Ok(Reply::NodeAllotted(self.allocate_node_id())),
             Command::Tick => Ok(Reply::Ticked),
-            // Records a hash of the state, to compare the nodes at this entry.
             Command::Mark => {
-                self.checkpoint_digest();
+                self.record_digest();
                 Ok(Reply::Marked { entry: self.applied })
             }
             // A ticket is a short-lived credential for streams.
             Command::CreateTicket { id, ticket, expires_at } => self.create_ticket(id, ticket, expires_at, quotas),
-            Command::Revoke { whom, until } => self.revoke(whom, until),
+            Command::Revoke { whom: target, until } => self.revoke(target, until),
             Command::Attend { node, joined, left } => self.update_presence(node, joined, left, window, events),
             Command::Dismiss { node } => self.clear_node_presence(node, window, events),
+            // A policy holds defaults for new topics.
             Command::SetPolicy { pattern, policy } => self.set_policy(pattern, policy),
             Command::DeletePolicy { pattern } => self.delete_policy(&pattern),
         }
+    }
+
+    fn allocate_node_id(&mut self) -> NodeId {
+        self.highest_node_id = self.highest_node_id.next();
+        self.highest_node_id
     }
 
     fn create_topic(
@@ -116,9 +118,10 @@ impl Machine {
     }
 
     fn create(&mut self, name: &TopicName, new: NewTopic, events: &mut Vec<Event>) -> &Topic {
-        let inherited_tombstone = self.tombstones.take_deleted(name);
+        let predecessor_offsets = self.tombstones.take_last_offsets(name);
+        // `position` is the cluster-wide offset of the newest message.
         events.push(Event::TopicCreated { name: name.clone(), position: self.position });
-        let id = self.topics.create(name.clone(), new, self.time, inherited_tombstone).id;
+        let id = self.topics.create(name.clone(), new, self.time, predecessor_offsets).id;
         if new.settings.presence {
             self.reset_presence(id, events);
         }
@@ -142,7 +145,7 @@ impl Machine {
             topic.presence = settings.presence;
             if let Some(expiry) = expiry.filter(|expiry| *expiry != topic.expiry) {
                 topic.expiry = expiry;
-                topic.expiry_since = now;
+                topic.expiry_set_at = now;
             }
             topic.evict_excess(payloads);
             topic.evict_expired(now, usize::MAX, payloads);
@@ -163,9 +166,9 @@ impl Machine {
         for meta in topic.retained.range(topic.retained.numbers()) {
             self.payloads.evict(topic.id, meta.position);
         }
-        let last_message = topic.last_message.max(topic.inherited_tombstone.last_message);
-        let deleted = Deleted { last_message, deleted_at: Some(self.position) };
-        self.tombstones.add(Tombstone { name: name.clone(), deleted });
+        let last_message = topic.last_message.max(topic.predecessor_offsets.last_message);
+        let offsets = LastOffsets { last_message, deleted_at: Some(self.position) };
+        self.tombstones.add(Tombstone { name: name.clone(), offsets });
         events.push(Event::TopicDeleted { name, position: self.position });
         Ok(Reply::TopicDeleted)
     }
@@ -193,7 +196,7 @@ impl Machine {
         })?;
         let id = match target {
             // A final message has closed the topic; only duplicates still succeed.
-            Target::Existing(topic) if topic.ended && decisions.iter().any(|one| matches!(one, Decision::Store)) => {
+            Target::Existing(topic) if topic.closed && decisions.iter().any(|one| matches!(one, Decision::Store)) => {
                 return Err(Refusal::TopicEnded);
             }
             Target::Existing(topic) => topic.id,
@@ -211,14 +214,14 @@ impl Machine {
                         events.push(Event::Published(message));
                         published
                     }
-                    Decision::Repeated(first) => first,
-                    Decision::SameAs(line) => {
-                        let first = published.get(line).expect("an earlier message of the batch");
+                    Decision::Duplicate(first) => first,
+                    Decision::SameAs(index) => {
+                        let first = published.get(index).expect("an earlier message of the batch");
                         Published { repeated: true, ..*first }
                     }
                 });
             }
-            topic.keys.forget_excess(window);
+            topic.keys.prune_excess(window);
             published
         });
         Ok(Reply::Published(published.expect("the topic was there, or was created")))
@@ -228,25 +231,25 @@ impl Machine {
 /// Decides what to do with each message of a batch, given the known idempotency keys.
 fn plan<'a>(
     messages: &[NewMessage],
-    known: impl Fn(&IdempotencyKey) -> Option<&'a KeyRecord>,
+    known: impl Fn(&IdempotencyKey) -> Option<&'a IdempotencyRecord>,
 ) -> Result<Vec<Decision>, Refusal> {
     let mut earlier: BTreeMap<&IdempotencyKey, (usize, Fingerprint)> = BTreeMap::new();
     let mut decisions = Vec::with_capacity(messages.len());
-    for (line, message) in messages.iter().enumerate() {
+    for (index, message) in messages.iter().enumerate() {
         let Some((key, fingerprint)) = &message.key else {
             decisions.push(Decision::Store);
             continue;
         };
         let (first, decision) = if let Some(record) = known(key) {
-            (record.fingerprint, Decision::Repeated(record.repeated()))
-        } else if let Some((line, fingerprint)) = earlier.get(key) {
-            (*fingerprint, Decision::SameAs(*line))
+            (record.fingerprint, Decision::Duplicate(record.duplicate_reply()))
+        } else if let Some((index, fingerprint)) = earlier.get(key) {
+            (*fingerprint, Decision::SameAs(*index))
         } else {
-            earlier.insert(key, (line, *fingerprint));
+            earlier.insert(key, (index, *fingerprint));
             (*fingerprint, Decision::Store)
         };
         if first != *fingerprint {
-            return Err(Refusal::KeyReused { line });
+            return Err(Refusal::KeyReused { line: index });
         }
         decisions.push(decision);
     }

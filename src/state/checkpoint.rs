@@ -1,4 +1,4 @@
-//! Checkpoints: writing the changed rows of the state machine to the on-disk store.
+//! Checkpoints: writing the state machine's changed rows (key-value records) to the on-disk store.
 
 use std::sync::Arc;
 
@@ -16,8 +16,8 @@ use super::topic::{Topic, TopicId};
 use super::{FormatVersion, Machine, codec};
 use crate::domain::{LogIndex, Position, Seq};
 
-/// The difference between the store and the machine at one moment. Taking it only lists the changed rows;
-/// [`Self::changes`] encodes them while the machine keeps applying entries.
+/// The difference between the store and the state machine at one moment. Taking it only lists the changed rows;
+/// [`Self::changes`] encodes them while the state machine keeps applying entries.
 #[derive(Debug)]
 pub struct Checkpoint {
     format: FormatVersion,
@@ -53,10 +53,11 @@ impl Machine {
     ///
     /// It can't be cancelled: if the changes can't be written, the node must restart from the store and the log.
     pub fn begin_checkpoint(&mut self) -> Option<Checkpoint> {
+        // A position is a message's cluster-wide offset; a seq is its offset within its topic.
         let frozen = self.payloads.freeze(self.position)?;
         let (topics, deleted) = self.topics.take_changes(|topic, keys| {
             let first =
-                topic.retained.oldest().map(|meta| meta.position).filter(|first| frozen.messages.follows(*first));
+                topic.retained.oldest().map(|meta| meta.position).filter(|first| frozen.messages.starts_after(*first));
             let deletion = first.map_or(Deletion::All, |first| Deletion::Before(first.get()));
             let evicted = frozen.evicted.contains(&topic.id).then_some(deletion);
             ChangedTopic { id: topic.id, row: row(topic), lifetime: topic.lifetime(), evicted, keys }
@@ -110,12 +111,12 @@ impl Machine {
             applied: self.applied,
             time: self.time,
             position: self.position,
-            last_node: self.last_node,
+            highest_node_id: self.highest_node_id,
             next_topic: self.topics.next_id(),
             topics: self.topics.len() as u64,
             tombstones: self.tombstones.rows.len() as u64,
             next_tombstone: self.tombstones.rows.next(),
-            tombstones_forgotten_up_to: self.tombstones.forgotten_up_to,
+            tombstones_pruned_up_to: self.tombstones.pruned_up_to,
             tickets: self.access.tickets.len(),
             next_ticket: self.access.tickets.rows.next(),
             revocations: self.access.revocations.len(),
@@ -133,21 +134,22 @@ impl Machine {
 
 /// The row of a topic.
 pub(super) fn row(topic: &Topic) -> TopicRow {
-    let (seqs, keys) = (topic.retained.numbers(), topic.keys.remembered());
+    let (seqs, keys) = (topic.retained.numbers(), topic.keys.retained());
     TopicRow {
         name: topic.name.clone(),
         settings: topic.settings(),
         created_at: topic.created_at,
-        inherited_tombstone: topic.inherited_tombstone,
+        // Inherited from deleted topics of the same name.
+        predecessor_offsets: topic.predecessor_offsets,
         evicted: topic.evicted,
         last_message: topic.last_message,
         first_seq: Seq::new(seqs.start),
         next_seq: Seq::new(seqs.end),
         bytes: topic.bytes,
-        messages: topic.digest,
+        messages_digest: topic.digest,
         first_key: keys.start,
         next_key: keys.end,
-        keys: topic.keys.digest(),
+        keys_digest: topic.keys.digest(),
         expiry_check_at: topic.expiry_check_at,
     }
 }
@@ -183,9 +185,9 @@ impl ChangedTopic {
     fn changes(&self) -> impl Iterator<Item = RowChange> {
         let row = put(RowKey::Topic(self.id), rows::encode_topic(&self.row, &self.lifetime));
         let evicted = self.evicted.map(|deletion| deletion.change(messages_of(self.id)));
-        let forgotten = self.keys.forgotten.map(|deletion| deletion.change(keys_of(self.id)));
-        let new = rows::pack_keys(self.id, self.keys.new.iter()).map(|(key, value)| put(key, value));
-        std::iter::once(row).chain(evicted).chain(forgotten).chain(new)
+        let pruned = self.keys.pruned.map(|deletion| deletion.change(keys_of(self.id)));
+        let new = rows::pack_idempotency_keys(self.id, self.keys.new.iter()).map(|(key, value)| put(key, value));
+        std::iter::once(row).chain(evicted).chain(pruned).chain(new)
     }
 }
 
@@ -194,7 +196,7 @@ fn messages_of(id: TopicId) -> impl Fn(u64) -> RowKey {
 }
 
 fn keys_of(id: TopicId) -> impl Fn(u64) -> RowKey {
-    move |number| RowKey::Keys(id, number)
+    move |number| RowKey::IdempotencyKeys(id, number)
 }
 
 /// Rows that belong to no topic.

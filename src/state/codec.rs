@@ -27,7 +27,7 @@ pub(super) fn decode<T: DeserializeOwned>(version: u8, bytes: &[u8]) -> Result<T
     decode_unversioned(versioned(version, bytes)?)
 }
 
-/// Encodes without a version, for rows: their version is in the meta row.
+/// For the records of a checkpoint, which stores its version only once.
 pub(super) fn encode_unversioned<T: Serialize>(value: &T) -> Vec<u8> {
     append(Vec::new(), value)
 }

@@ -39,7 +39,7 @@ pub enum Command {
     },
     /// Allocates the id of a new node.
     AllotNode,
-    /// Does nothing itself, but its entry advances the log's time, so that old messages expire.
+    /// Does nothing itself, but its entry carries a new timestamp, so that old messages expire.
     Tick,
     /// Records a [hash of the state](super::DigestCheckpoint) on each node, to compare the nodes at this entry.
     Mark,

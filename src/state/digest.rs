@@ -36,6 +36,7 @@ impl Digest {
         Self(numbers.into_iter().fold(Self::FACTOR, mix))
     }
 
+    /// The digest of a key-value record.
     pub(super) fn of_row(key: &[u8], value: &[u8]) -> Self {
         let lengths = [key.len() as u64, value.len() as u64];
         let word = |bytes: &[u8]| bytes.iter().fold(0, |word, byte| word << 8 | u64::from(*byte));
@@ -105,8 +106,9 @@ impl TopicDigest {
 pub(super) type RecentDigests = VecDeque<DigestCheckpoint>;
 
 impl Machine {
-    /// Takes a digest checkpoint. The cost grows with the number of topics, not of messages.
-    pub(super) fn checkpoint_digest(&mut self) {
+    /// Hashes the whole state: topics, tombstones, stream tickets (short-lived credentials), revocations, presence and
+    /// policies (defaults for new topics). The cost grows with the number of topics, not of messages.
+    pub(super) fn record_digest(&mut self) {
         let mut digest = Digest::of_row(
             &RowKey::Meta.encode(),
             &codec::extend(codec::encode(VERSION, &self.meta()), &self.policy_counters()),

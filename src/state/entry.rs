@@ -12,8 +12,9 @@ use crate::domain::Timestamp;
 /// A log entry: commands that are applied together, plus all non-deterministic inputs, set by the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// The leader's clock. The log's time advances to it, or stays if a former leader's clock was ahead.
+    /// The leader's clock. The state machine's clock advances to it, unless a previous leader's clock was ahead.
     pub time: Timestamp,
+    /// How long idempotency keys are remembered.
     pub key_window: DedupWindow,
     pub quotas: Quotas,
     pub commands: Vec<Command>,
@@ -49,7 +50,6 @@ impl Entry {
         Self::join(self.time, self.key_window, self.quotas, &commands)
     }
 
-    ///
     /// # Errors
     /// The bytes are damaged or have an unknown version. The node must stop: others may be able to apply the entry.
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
@@ -95,7 +95,7 @@ impl DedupWindow {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Quotas {
     pub topics: u64,
-    /// Stream tickets per JWT subject, or per token if it has no subject.
+    /// Tickets (short-lived stream credentials) per JWT subject, or per token if it has no subject.
     pub subject_tickets: u64,
 }
 
@@ -132,7 +132,7 @@ mod tests {
                     default: TopicSettings::default(),
                 },
                 Command::Publish { topic: topic.clone(), messages: vec![message], create: None },
-                Command::AllotNode,
+                Command::AllotNode, // Allocates a node id.
                 Command::Tick,
                 Command::Mark, // Records a hash of the state.
                 Command::CreateTicket {
@@ -206,6 +206,7 @@ mod tests {
     #[test]
     fn an_entry_has_the_lowest_format_version_that_its_commands_need() {
         let Entry { time, key_window: dedup_window, quotas, mut commands } = entry();
+        // Defaults for new topics.
         let policy =
             TopicPolicy { expiry: Expiry::AfterSeconds(60), auto_create: Some(true), ..TopicPolicy::default() };
         let (name, change, expiry) = (TopicName::parse("a").expect("a name"), SettingsChange::default(), Expiry::Never);

@@ -8,7 +8,7 @@ use super::expiry::EXPIRY_STEPS_PER_ENTRY_MAX;
 use super::row_set::RowSet;
 use crate::domain::Timestamp;
 
-/// An item, as it is stored in its numbered row of the checkpoint store.
+/// An item, as it is stored in its numbered row (key-value record) of the checkpoint store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Item<K, V> {
     pub(super) key: K,

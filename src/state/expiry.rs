@@ -26,8 +26,8 @@ pub(super) fn is_expired(created_at: Timestamp, max_age: Duration, now: Timestam
 /// Topics, ordered by when they have to be checked for expired messages and keys.
 ///
 /// A topic's time is a lower bound: the oldest message of a busy topic changes with each publish, so the time is only
-/// corrected when it is reached. It is stored in the topic's row, so that a restored machine checks the same topics in the
-/// same entries.
+/// corrected when it is reached. It is stored with the topic, so that a restored state machine checks the same topics
+/// in the same entries.
 #[derive(Debug, Default)]
 pub(super) struct ExpiryQueue(BTreeSet<(Timestamp, TopicId)>);
 

@@ -1,9 +1,9 @@
 //! Format versions of log entries and checkpoints, for clusters with mixed releases.
 //!
-//! Each version only adds commands and rows. An entry has the lowest version that its commands need, so an older
-//! release can read everything until a newer feature is used. Nodes propose such a command only when all of them can
-//! read it. It permanently raises the version of the state: older releases can no longer take part, and refuse the log
-//! and the checkpoints that follow.
+//! Each version only adds commands and kinds of stored records. An entry has the lowest version that its commands need,
+//! so an older release can read everything until a newer feature is used. Nodes propose such a command only when all of
+//! them can read it. It permanently raises the version of the state: older releases can no longer take part, and refuse
+//! the log and the checkpoints that follow.
 
 use super::codec::CodecError;
 

@@ -1,11 +1,11 @@
-//! Gaps: messages that a reader has missed and can't read any more.
+//! Gaps: messages that a client has missed and can't read any more.
 
 use super::Machine;
-use super::tombstones::Deleted;
+use super::tombstones::LastOffsets;
 use super::topic::Topic;
 use crate::domain::{Position, Selection, TopicName};
 
-/// The losses to report to a reader that resumes after its cursor. Exact as long as the tombstones of all topics that
+/// The losses to report to a client that resumes after its cursor. Exact as long as the tombstones of all topics that
 /// were deleted after the cursor are kept; when in doubt, a gap is reported. So no gap is silent, and a false one is only
 /// possible for a cursor older than the last [`super::TOMBSTONES_MAX`] deletions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -26,18 +26,19 @@ pub enum Missed {
 }
 
 impl Machine {
-    /// What a reader of a topic has missed after `cursor`.
+    /// What a client of a topic has missed after `cursor`.
     #[must_use]
     pub fn gap(&self, name: &TopicName, cursor: Position) -> Option<Gap> {
         if let Some(topic) = self.topics.get(name) {
             return Self::gap_in(topic, cursor);
         }
         // It may never have existed, or its tombstone was dropped.
-        self.tombstones.deleted(name).gap(cursor).non_empty()
+        self.tombstones.last_offsets(name).gap(cursor).non_empty()
     }
 
-    /// What a reader has missed after `cursor`: the selected topics with gaps, each once. Doesn't include deleted topics
-    /// that only a pattern selects and whose tombstones were dropped: see [`Self::forgot_deletions_after`].
+    /// What a client has missed after `cursor`: the topics with gaps among the selected names and patterns, each
+    /// once. Doesn't include deleted topics that only a pattern selects and whose tombstones were dropped: see
+    /// [`Self::forgot_deletions_after`].
     pub fn gaps<'a>(
         &'a self,
         selection: &'a Selection,
@@ -73,13 +74,13 @@ impl Machine {
     /// Whether the names of deleted topics with messages after `cursor` have been forgotten. A pattern may have matched them.
     #[must_use]
     pub fn forgot_deletions_after(&self, cursor: Position) -> bool {
-        cursor < self.tombstones.forgotten_up_to
+        cursor < self.tombstones.pruned_up_to
     }
 
     fn gap_in(topic: &Topic, cursor: Position) -> Option<Gap> {
-        let Gap { deleted, missed } = topic.inherited_tombstone.gap(cursor);
+        let Gap { deleted, missed } = topic.predecessor_offsets.gap(cursor);
         // If it is uncertain whether an earlier topic had this name, report only the missed messages.
-        let deleted = deleted && topic.inherited_tombstone.deleted_at.is_some();
+        let deleted = deleted && topic.predecessor_offsets.deleted_at.is_some();
         let up_to = topic.evicted.position;
         let evicted = (cursor < up_to).then_some(Missed::Evicted { up_to });
         Gap { deleted, missed: missed.or(evicted) }.non_empty()
@@ -92,8 +93,8 @@ impl Gap {
     }
 }
 
-impl Deleted {
-    /// A reader whose cursor is the position of the deletion may have read before or after it, so it is notified.
+impl LastOffsets {
+    /// A client whose cursor is the position of the deletion may have read before or after it, so it is notified.
     fn gap(self, cursor: Position) -> Gap {
         let Self { last_message, deleted_at } = self;
         let missed = (cursor < last_message).then_some(Missed::Deleted { up_to: last_message });

@@ -1,4 +1,5 @@
-//! History reads: which messages a reader gets, and where each of them is stored.
+//! History reads: which messages a client gets, and where each of them is stored.
+//! Messages are ordered by position, their cluster-wide offset.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, VecDeque};
@@ -12,12 +13,12 @@ use crate::domain::{Message, Position, Selection, Timestamp, TopicName};
 
 /// Where a retained message is stored.
 ///
-/// The machine plans a read; its caller fetches the messages later. A stored message may have been evicted by then, and its
-/// row deleted: plan again, and check for a [`super::Gap`].
+/// The state machine plans a read; its caller fetches the messages later. A stored message may have been evicted by
+/// then, and its record deleted: plan again, and check for a [`super::Gap`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MessageSource {
     Memory(Arc<Message>),
-    /// In the store, in the last row of [`super::rows::message_row`].
+    /// In the store, in the last key-value record of [`super::rows::message_row`].
     Stored {
         topic: TopicId,
         name: TopicName,
@@ -35,14 +36,14 @@ impl MessageSource {
     }
 }
 
-/// The topic and position (cluster-wide offset) of a message that a reader will need.
+/// The topic and position of a message that a client will need.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MessageRef {
     pub topic: TopicName,
     pub position: Position,
 }
 
-/// Bounds on the messages located in advance. The number grows with the reader's topics.
+/// Bounds on the messages located in advance. The number grows with the client's topics.
 const LOCATE_AHEAD: RangeInclusive<usize> = 256..=64 * 1024;
 
 /// The maximum size of a page. It ends before the message that would exceed it, but has at least one.
@@ -55,6 +56,7 @@ pub struct PageLimit {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Page {
+    /// Where to fetch each message from.
     pub slots: Vec<MessageSource>,
     /// Whether the page ends because of its limit, and there is more to read.
     pub more: bool,
@@ -81,8 +83,8 @@ impl Machine {
         Some(if range.reverse { self.page(messages.rev(), limit) } else { self.page(messages, limit) })
     }
 
-    /// The next messages of all selected topics, by position: those after `after` and up to `up_to`. Costs a seek for each
-    /// topic, and O(log topics) for each message.
+    /// The next messages of all topics selected by name or pattern, by position: those after `after` and up to `up_to`.
+    /// Costs a seek for each topic, and O(log topics) for each message.
     #[must_use]
     pub fn read(&self, selection: &Selection, after: Position, up_to: Position, limit: PageLimit) -> Page {
         self.page(merge(self.unread(selection, after), up_to), limit)

@@ -1,4 +1,4 @@
-//! The idempotency keys that a topic remembers.
+//! The idempotency keys that a topic retains for deduplication.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -15,7 +15,7 @@ use crate::domain::{Fingerprint, IdempotencyKey, Message, Position, Seq, Timesta
 
 /// A key, and the first message that was published with it.
 #[derive(Clone, Debug)]
-pub(super) struct KeyRecord {
+pub(super) struct IdempotencyRecord {
     pub(super) key: Arc<IdempotencyKey>,
     /// A hash of the message's content.
     pub(super) fingerprint: Fingerprint,
@@ -25,7 +25,7 @@ pub(super) struct KeyRecord {
     pub(super) created_at: Timestamp,
 }
 
-impl KeyRecord {
+impl IdempotencyRecord {
     pub(super) fn of(message: &Message, key: IdempotencyKey, fingerprint: Fingerprint) -> Self {
         let Message { position, seq, created_at, .. } = *message;
         Self { key: Arc::new(key), fingerprint, position, seq, created_at }
@@ -37,17 +37,16 @@ impl KeyRecord {
         Digest::of([checksum.into(), position.get(), seq.get(), created_at.as_millis()])
     }
 
-    /// The reply to a duplicate publish.
-    pub(super) fn repeated(&self) -> Published {
+    pub(super) fn duplicate_reply(&self) -> Published {
         let Self { position, seq, created_at, .. } = *self;
         Published { position, seq, created_at, repeated: true }
     }
 }
 
-/// The keys of one topic, numbered in the order of arrival, and forgotten in that order.
+/// The keys of one topic, numbered in the order of arrival, and pruned in that order.
 #[derive(Debug)]
-pub(super) struct Keys {
-    records: Queue<KeyRecord>,
+pub(super) struct IdempotencyKeys {
+    records: Queue<IdempotencyRecord>,
     numbers: BTreeMap<Arc<IdempotencyKey>, u64>,
     digest: Digest,
     /// The numbers in the store, including the checkpoint in progress.
@@ -57,11 +56,11 @@ pub(super) struct Keys {
 /// The changes for the next checkpoint.
 #[derive(Debug)]
 pub(super) struct KeyChanges {
-    pub(super) forgotten: Option<Deletion>,
-    pub(super) new: Vec<(u64, KeyRecord)>,
+    pub(super) pruned: Option<Deletion>,
+    pub(super) new: Vec<(u64, IdempotencyRecord)>,
 }
 
-impl Keys {
+impl IdempotencyKeys {
     pub(super) fn starting_at(first: u64) -> Self {
         Self {
             records: Queue::starting_at(first),
@@ -71,8 +70,8 @@ impl Keys {
         }
     }
 
-    /// The numbers of the remembered keys.
-    pub(super) fn remembered(&self) -> Range<u64> {
+    /// The numbers of the retained keys.
+    pub(super) fn retained(&self) -> Range<u64> {
         self.records.numbers()
     }
 
@@ -90,44 +89,44 @@ impl Keys {
     }
 
     /// The record of a key, unless it has expired. Expired records may still exist, since the work per log entry is bounded;
-    /// whether a publish counts as repeated must not depend on that.
-    pub(super) fn get(&self, key: &IdempotencyKey, window: DedupWindow, now: Timestamp) -> Option<&KeyRecord> {
+    /// whether a publish counts as a duplicate must not depend on that.
+    pub(super) fn get(&self, key: &IdempotencyKey, window: DedupWindow, now: Timestamp) -> Option<&IdempotencyRecord> {
         let record = self.records.get(*self.numbers.get(key)?)?;
         (!is_expired(record.created_at, window.max_age(), now)).then_some(record)
     }
 
-    /// Whether a key is remembered, perhaps only because its record has not been removed yet.
+    /// Whether a key is retained, perhaps only because its record has not been removed yet.
     pub(super) fn contains(&self, key: &IdempotencyKey) -> bool {
         self.numbers.contains_key(key)
     }
 
-    pub(super) fn remember(&mut self, record: KeyRecord) {
+    pub(super) fn insert(&mut self, record: IdempotencyRecord) {
         let key = Arc::clone(&record.key);
         self.digest.add(record.digest());
         let number = self.records.push(record);
         self.numbers.insert(key, number);
     }
 
-    /// Forgets the oldest keys beyond [`DedupWindow::max_keys`].
-    pub(super) fn forget_excess(&mut self, window: DedupWindow) {
+    /// Prunes the oldest keys beyond [`DedupWindow::max_keys`].
+    pub(super) fn prune_excess(&mut self, window: DedupWindow) {
         while self.records.len() > window.max_keys {
-            self.forget_oldest();
+            self.prune_oldest();
         }
     }
 
-    /// Forgets expired keys, at most `steps_max`. Returns how many.
-    pub(super) fn forget_expired(&mut self, window: DedupWindow, now: Timestamp, steps_max: usize) -> usize {
-        let is_expired = |record: &KeyRecord| is_expired(record.created_at, window.max_age(), now);
+    /// Prunes expired keys, at most `steps_max`. Returns how many.
+    pub(super) fn prune_expired(&mut self, window: DedupWindow, now: Timestamp, steps_max: usize) -> usize {
+        let is_expired = |record: &IdempotencyRecord| is_expired(record.created_at, window.max_age(), now);
         let mut steps = 0;
         while steps < steps_max && self.records.oldest().is_some_and(is_expired) {
-            self.forget_oldest();
+            self.prune_oldest();
             steps += 1;
         }
         steps
     }
 
-    fn forget_oldest(&mut self) {
-        let number = self.remembered().start;
+    fn prune_oldest(&mut self) {
+        let number = self.retained().start;
         let Some(record) = self.records.pop() else { return };
         self.digest.remove(record.digest());
         // The key may have been used again after it expired. Then it has a new number.
@@ -141,22 +140,21 @@ impl Keys {
         expires_at(self.records.oldest()?.created_at, window.max_age())
     }
 
-    /// The changes since the last call, or since the machine was restored.
+    /// The changes since the last call, or since the state machine was restored.
     pub(super) fn take_changes(&mut self) -> KeyChanges {
-        let remembered = self.remembered();
-        let forgets = self.stored.start < self.stored.end.min(remembered.start);
-        let deletion =
-            if remembered.start < self.stored.end { Deletion::Before(remembered.start) } else { Deletion::All };
-        let forgotten = forgets.then_some(deletion);
-        let new = self.stored.end.max(remembered.start)..remembered.end;
+        let retained = self.retained();
+        let has_pruned = self.stored.start < self.stored.end.min(retained.start);
+        let deletion = if retained.start < self.stored.end { Deletion::Before(retained.start) } else { Deletion::All };
+        let pruned = has_pruned.then_some(deletion);
+        let new = self.stored.end.max(retained.start)..retained.end;
         let new = new.clone().zip(self.records.range(new).cloned()).collect();
-        self.stored = remembered;
-        KeyChanges { forgotten, new }
+        self.stored = retained;
+        KeyChanges { pruned, new }
     }
 
     /// Adds a record from the store.
-    pub(super) fn restore(&mut self, record: KeyRecord) {
-        self.remember(record);
-        self.stored = self.remembered();
+    pub(super) fn restore(&mut self, record: IdempotencyRecord) {
+        self.insert(record);
+        self.stored = self.retained();
     }
 }

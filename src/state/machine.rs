@@ -20,12 +20,13 @@ pub struct Machine {
     pub(super) format: FormatVersion,
     pub(super) applied: LogIndex,
     pub(super) time: Timestamp,
+    /// The cluster-wide offset of the newest message.
     pub(super) position: Position,
-    pub(super) last_node: NodeId,
+    pub(super) highest_node_id: NodeId,
     pub(super) topics: TopicMap,
     pub(super) payloads: Payloads,
     pub(super) tombstones: Tombstones,
-    /// Stream tickets and revocations.
+    /// Tickets (short-lived stream credentials) and revocations.
     pub(super) access: Access,
     pub(super) presence: Presence,
     /// Defaults for new topics.
@@ -46,7 +47,7 @@ impl Machine {
             applied: LogIndex::default(),
             time: Timestamp::default(),
             position: Position::ZERO,
-            last_node: Self::FIRST_NODE,
+            highest_node_id: Self::FIRST_NODE,
             topics: TopicMap::new(TopicId::new(1)),
             payloads: Payloads::default(),
             tombstones: Tombstones::new(0, Position::ZERO),
@@ -60,7 +61,7 @@ impl Machine {
     /// Reserves the id of a node, so that only higher ones are allocated. For nodes that bootstrap a cluster together:
     /// they have ids from the start.
     pub fn reserve_node_id(&mut self, node: NodeId) {
-        self.last_node = self.last_node.max(node);
+        self.highest_node_id = self.highest_node_id.max(node);
     }
 
     /// The highest format version of all commands so far. Each node of the cluster can read it.
@@ -81,7 +82,7 @@ impl Machine {
         self.position
     }
 
-    /// The log's time: the latest of all applied entries.
+    /// The latest timestamp among the applied entries.
     #[must_use]
     pub fn time(&self) -> Timestamp {
         self.time
@@ -89,13 +90,13 @@ impl Machine {
 
     /// When topics, messages, idempotency keys, stream tickets or revocations may next expire: an idle leader then
     /// proposes a [`super::Command::Tick`]. It may be too early, but not too late, except for the keys of idle topics
-    /// after the deduplication window shrank. At most [`Self::time`] if the last entry left expiry work undone.
+    /// after the deduplication window shrank. Already due if the last entry hit its limit on expiry work.
     #[must_use]
     pub fn next_expiry(&self) -> Option<Timestamp> {
         self.topics.next_due().into_iter().chain(self.access.next_due()).min()
     }
 
-    /// Messages evicted since this machine was created or restored.
+    /// Messages evicted since this state machine was created or restored.
     #[must_use]
     pub fn evicted(&self) -> u64 {
         self.payloads.evictions()
@@ -124,14 +125,15 @@ impl Machine {
         let new = || Some(self.new_topic(topic, create?).settings.retention);
         let topic = self.topics.get(topic);
         let retention = topic.map(|topic| topic.retention).or_else(new)?;
-        let is_repeated = |message: &NewMessage| {
+        let is_duplicate = |message: &NewMessage| {
             message.key.as_ref().is_some_and(|(key, _)| topic.is_some_and(|topic| topic.keys.contains(key)))
         };
-        let is_too_large = |message: &NewMessage| !retention.can_hold(message.size_bytes()) && !is_repeated(message);
-        messages.iter().position(is_too_large).map(|line| (line, retention.max_bytes))
+        let is_too_large = |message: &NewMessage| !retention.can_hold(message.size_bytes()) && !is_duplicate(message);
+        messages.iter().position(is_too_large).map(|index| (index, retention.max_bytes))
     }
 
-    /// A topic's effective deduplication window, or the full one if it has the idempotency keys of all these messages.
+    /// How far back duplicates of these messages are detected. That is less than the configured window while the
+    /// topic's limit on idempotency keys evicts them early, unless it still has the keys of all these messages.
     #[must_use]
     pub fn effective_dedup_window(
         &self,

@@ -8,23 +8,23 @@
 //! # Where the data is
 //!
 //! Everything is in memory, except for the payloads of older messages. Each topic has an index of its retained messages
-//! (position, time, size, checksum: 24 bytes each), so that evicting is exact and needs no I/O. Payloads are in
-//! *memtables*. New messages go to the current one. [`Machine::begin_checkpoint`] freezes it, its caller writes the rows of
-//! the [`Checkpoint`] to the store without blocking `apply`, and [`Machine::end_checkpoint`] drops the frozen payloads. From
-//! then on a [`MessageSource`] names the row in the store. Messages that were evicted before the freeze are never
-//! written.
+//! (offset, time, size, checksum: 24 bytes each), so that evicting is exact and needs no I/O. Payloads are in
+//! *memtables*. New messages go to the current one. [`Machine::begin_checkpoint`] freezes it, its caller writes the
+//! rows (key-value records) of the [`Checkpoint`] to the store without blocking `apply`, and
+//! [`Machine::end_checkpoint`] drops the frozen payloads. From then on a [`MessageSource`] names the row in the store.
+//! Messages that were evicted before the freeze are never written.
 //!
-//! After a restart, [`Machine::restore`] builds the machine from these rows, and later log entries are applied again. The
-//! rows hold everything that affects the future, even the order in which topics are checked for expiry: a restored machine
-//! continues exactly like one that never stopped. After a checkpoint the rows are the canonical bytes of the state; the
-//! property tests compare them.
+//! After a restart, [`Machine::restore`] builds the state machine from these rows, and later log entries are applied
+//! again. The rows hold everything that affects the future, even the order in which topics are checked for expiry: a
+//! restored state machine continues exactly like one that never stopped. After a checkpoint the rows are the canonical
+//! bytes of the state; the property tests compare them.
 //!
 //! # Invariants
 //!
 //! - Positions (cluster-wide offsets) and seqs (per-topic ones) have no gaps. Only a new, accepted message uses one.
 //! - A topic retains its newest messages, without a gap. So seqs needn't be stored, and a message that alone exceeds
 //!   `maxBytes` evicts all messages of its topic and itself. Nodes refuse such a message before proposing it.
-//! - For every cursor, however old, it is known whether its reader has missed something: see [`Gap`].
+//! - For every cursor, however old, it is known whether its client has missed something: see [`Gap`].
 //! - The work for one entry is bounded by its commands and [`EXPIRY_STEPS_PER_ENTRY_MAX`], not by the time that has passed.
 //!
 //! It is *not* the log (`storage`), doesn't wake subscribers (`broker`), and knows nothing of Raft.
@@ -58,6 +58,7 @@ mod tombstones;
 mod topic;
 mod topic_map;
 
+// A ticket is a short-lived credential for streams.
 pub use access::{REVOCATIONS_MAX, TICKETS_MAX, Ticket};
 pub use checkpoint::Checkpoint;
 pub use codec::CodecError;
@@ -70,6 +71,7 @@ pub use gap::{Gap, Missed};
 pub use history::{HistoryRange, MessageRef, MessageSource, Page, PageLimit};
 pub use machine::Machine;
 pub use outcome::{Event, Outcome, Published, Refusal, Reply, decode_outcome, encode_outcome};
+// A policy holds defaults for new topics.
 pub use policies::POLICIES_MAX;
 pub use presence::{
     MEMBERS_MAX, MEMBERS_PER_TOPIC_MAX, MEMBERSHIPS_PER_USER_MAX, PresenceEntry, PresentUser, Roster, RosterChange,
@@ -79,9 +81,7 @@ pub use restore::{Inconsistency, RestoreError};
 pub use tombstones::TOMBSTONES_MAX;
 pub use topic::{TopicId, TopicInfo};
 
-use crate::domain::{Position, Selection, TopicName};
-
-use crate::domain::{LogIndex, MemberData, NodeId, UserId};
+use crate::domain::{LogIndex, MemberData, NodeId, Position, Selection, TopicName, UserId};
 
 #[deprecated(note = "renamed to `DigestCheckpoint`")]
 pub type Mark = DigestCheckpoint;

@@ -28,13 +28,13 @@ pub enum Reply {
     Published(Vec<Published>),
     /// The id that was allocated for a new node.
     NodeAllotted(NodeId),
-    /// A no-op that only advances the log's time was applied.
+    /// A no-op that only advances the state machine's clock was applied.
     Ticked,
     /// The state was hashed. See [`Machine::digest_checkpoint`](super::Machine::digest_checkpoint).
     Marked {
         entry: LogIndex,
     },
-    /// The stream ticket is valid on each node that has applied this entry.
+    /// The ticket (a short-lived stream credential) is valid on each node that has applied this entry.
     TicketCreated,
     /// The revocation is in force on each node that has applied this entry.
     Revoked,
@@ -63,7 +63,7 @@ pub struct Published {
     /// The sequence number within the topic.
     pub seq: Seq,
     pub created_at: Timestamp,
-    /// The idempotency key was known. Nothing was stored; the other fields are those of the first message.
+    /// A duplicate: the idempotency key was known. Nothing was stored; the other fields are those of the first message.
     pub repeated: bool,
 }
 
@@ -97,6 +97,7 @@ pub enum Refusal {
     TopicsFull,
     #[error("the subject has too many tickets")]
     SubjectTicketsFull,
+    /// A final message has closed the topic.
     #[error("the topic has ended")]
     TopicEnded,
     #[error("there is no policy for this pattern")]
@@ -142,7 +143,6 @@ pub fn encode_outcome(outcome: &Outcome) -> Vec<u8> {
     codec::encode(VERSION, outcome)
 }
 
-///
 /// # Errors
 /// The bytes are damaged or have an unknown version.
 pub fn decode_outcome(bytes: &[u8]) -> Result<Outcome, CodecError> {

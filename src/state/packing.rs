@@ -1,4 +1,5 @@
-//! Packs consecutive records (messages or idempotency keys) of one topic into one row of the checkpoint store.
+//! Packs consecutive records (messages or idempotency keys) of one topic into one row (key-value pair) of the
+//! checkpoint store.
 //!
 //! A row costs the store 10 to 20 µs however short it is (measured on sled 0.34 with 200 bytes), as much as the rest of a
 //! publish. So a topic's new records since the last checkpoint are packed into as few rows as possible. Rows are never

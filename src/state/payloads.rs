@@ -7,10 +7,11 @@ use super::packing;
 use super::topic::TopicId;
 use crate::domain::{Message, Position};
 
-/// The retained messages that were published between two checkpoints. Positions are dense, so they serve as indexes.
+/// The retained messages that were published between two checkpoints. Their positions (cluster-wide offsets) are
+/// consecutive, so they serve as indexes.
 #[derive(Debug, Default)]
 pub(super) struct Memtable {
-    /// The last position (cluster-wide offset) before this memtable.
+    /// The last position before this memtable.
     after: Position,
     slots: Vec<Option<(TopicId, Arc<Message>)>>,
     messages: usize,
@@ -31,8 +32,7 @@ impl Memtable {
         topics
     }
 
-    /// Whether a position belongs to an older memtable.
-    pub(super) fn follows(&self, position: Position) -> bool {
+    pub(super) fn starts_after(&self, position: Position) -> bool {
         position <= self.after
     }
 
@@ -53,7 +53,7 @@ impl Memtable {
     }
 
     /// Frees a message. `false` if it belongs to an older memtable.
-    fn forget(&mut self, position: Position) -> bool {
+    fn remove(&mut self, position: Position) -> bool {
         let Some(index) = self.index(position) else { return false };
         if let Some((_, message)) = self.slots.get_mut(index).and_then(Option::take) {
             self.messages -= 1;
@@ -84,7 +84,7 @@ pub(super) struct Frozen {
 }
 
 impl Payloads {
-    /// For a restored machine: all messages up to this position are in the store.
+    /// For a restored state machine: all messages up to this position are in the store.
     pub(super) fn stored_up_to(position: Position) -> Self {
         Self { current: Memtable::starting_after(position), ..Self::default() }
     }
@@ -95,7 +95,7 @@ impl Payloads {
 
     pub(super) fn evict(&mut self, topic: TopicId, position: Position) {
         self.evictions += 1;
-        if !self.current.forget(position) {
+        if !self.current.remove(position) {
             self.evicted.insert(topic);
         }
     }
@@ -124,7 +124,8 @@ impl Payloads {
         self.frozen = None;
     }
 
-    /// An upper bound on the message rows that a checkpoint would write now, given the number of changed topics.
+    /// An upper bound on the rows (key-value records) of messages that a checkpoint would write now, given the number
+    /// of changed topics.
     pub(super) fn changed_rows(&self, topics: usize) -> usize {
         packing::rows_max(self.current.messages, topics, self.current.bytes)
     }

@@ -1,9 +1,9 @@
 //! Presence: which users read which topics, through which nodes.
 //!
-//! A *member* of a topic is a user who reads it through at least one node. Nodes report changes of their own readers in
-//! batches ([`super::Command::update_presence`]), and the leader clears the presence of a node that is gone
-//! ([`super::Command::clear_node_presence`]). So a user who moves from one node to another stays a member. Nothing here
-//! depends on time: timeouts are applied before a command is proposed.
+//! A *member* of a topic is a user who reads it through at least one node. Nodes report changes of their own
+//! subscribers in batches ([`super::Command::update_presence`]), and the leader clears the presence of a node that is
+//! gone ([`super::Command::clear_node_presence`]). So a user who moves from one node to another stays a member. Nothing
+//! here depends on time: timeouts are applied before a command is proposed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -44,7 +44,7 @@ pub struct PresenceEntry {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PresentUser {
     pub user: UserId,
-    /// The log's time when the user became a member.
+    /// When the user became a member, by the leader's clock.
     pub since: Timestamp,
     /// From the user's token.
     pub data: Option<MemberData>,
@@ -73,13 +73,13 @@ pub struct RosterChange {
 /// Where a user is online.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UserStatus {
-    /// The log's time when the user came online. They have been a member of some topic ever since.
+    /// When the user came online, by the leader's clock. They have been a member of some topic ever since.
     pub since: Timestamp,
     /// The user's topics, each with the join time and the nodes that they read it through.
     pub topics: Vec<(TopicName, Timestamp, Vec<NodeId>)>,
 }
 
-/// A member of a topic, as stored in its row.
+/// A member of a topic, as stored in its row (key-value record) of a checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct MemberRow {
     pub(super) topic: TopicId,
@@ -241,7 +241,8 @@ fn remove_number<K: Ord>(sets: &mut BTreeMap<K, BTreeSet<u64>>, key: &K, number:
 }
 
 impl Machine {
-    /// Applies a node's report. Joins come first, so that a user who switches topics stays online.
+    /// Applies a node's report. Joins come first, so that a user who switches topics stays online. The reply,
+    /// `Attended`, counts the joins that were skipped because of a limit.
     pub(super) fn update_presence(
         &mut self,
         node: NodeId,
@@ -269,7 +270,7 @@ impl Machine {
         Ok(Reply::Attended { passed_over: skipped })
     }
 
-    /// Removes a node's readers.
+    /// Removes a node's subscribers. The reply, `Dismissed`, counts the members who left as a result.
     pub(super) fn clear_node_presence(
         &mut self,
         node: NodeId,
@@ -313,7 +314,7 @@ impl Machine {
         self.topics.update(id, window, |topic| {
             for (data, is_present) in joined.chain(left) {
                 let message = NewMessage::new(data.into_json(), Headers::for_presence_change(is_present), None, None);
-                *position = position.next();
+                *position = position.next(); // The cluster-wide offset.
                 events.push(Event::Published(topic.append(message, *position, now, payloads)));
             }
         });
@@ -396,7 +397,7 @@ impl Machine {
         rows.filter_map(|row| Some((&self.topics.by_id(row.topic)?.name, &row.user)))
     }
 
-    /// The nodes that have readers.
+    /// The nodes that have subscribers.
     pub fn nodes_with_presence(&self) -> impl Iterator<Item = NodeId> {
         self.presence.nodes.keys().copied()
     }
@@ -407,8 +408,8 @@ impl Machine {
         self.presence.rows.len()
     }
 
-    /// Increases when nodes may have to report their readers again: presence was enabled on a topic, or cleared for a
-    /// node that may still be running.
+    /// Increases when nodes may have to report their subscribers again: presence was enabled on a topic, or cleared for
+    /// a node that may still be running.
     #[must_use]
     pub fn presence_resets(&self) -> u64 {
         self.presence.resets

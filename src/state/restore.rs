@@ -1,4 +1,4 @@
-//! Restoring the state machine from the rows of its last checkpoint.
+//! Restoring the state machine from the rows (key-value records) of its last checkpoint.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use thiserror::Error;
 use super::access::Access;
 use super::codec::{self, CodecError};
 use super::digest::RecentDigests;
-use super::keys::{KeyRecord, Keys};
+use super::keys::{IdempotencyKeys, IdempotencyRecord};
 use super::payloads::Payloads;
 use super::policies::{NewTopic, Policies};
 use super::presence::{MemberRow, Presence};
@@ -19,27 +19,27 @@ use super::topic_map::TopicMap;
 use super::{FormatVersion, Machine};
 use crate::domain::Message;
 
-/// Why the machine can't be restored. The store is damaged, or was written by another version.
+/// Why the state machine can't be restored. The store is damaged, or was written by another version.
 #[derive(Debug, Error)]
 pub enum RestoreError<E> {
     #[error("the rows can't be read")]
     Read(#[source] E),
     /// The row with the version is missing.
-    #[error("the meta row is missing")]
+    #[error("the metadata row is missing")]
     MetaMissing,
     #[error("a row has an unknown key")]
     UnknownKey { key: Vec<u8> },
     #[error("a row can't be read")]
     Row { key: Vec<u8>, source: CodecError },
-    #[error("the rows contradict each other: {0}")]
+    #[error("the rows are inconsistent: {0}")]
     Contradiction(Inconsistency),
 }
 
 /// An inconsistency between rows.
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
 pub enum Inconsistency {
-    /// The meta row isn't the first, or exists twice.
-    #[error("there is more than one meta row")]
+    /// The metadata row isn't the first, or exists twice.
+    #[error("there is more than one metadata row")]
     Meta,
     #[error("there are {found} topics instead of {expected}")]
     Topics { found: u64, expected: u64 },
@@ -54,28 +54,28 @@ pub enum Inconsistency {
     #[error("the idempotency keys of topic {0} don't match its row")]
     Keys(TopicId),
     /// The count is wrong, or two conflict.
-    #[error("the tombstones don't match the meta row")]
+    #[error("the tombstones don't match the metadata row")]
     Tombstones,
-    /// Stream tickets and revocations: the count is wrong, or two conflict.
-    #[error("the tickets and revocations don't match the meta row")]
+    /// Tickets (short-lived stream credentials) and revocations: the count is wrong, or two conflict.
+    #[error("the tickets and revocations don't match the metadata row")]
     Access,
     /// Users present in topics: the count is wrong, two conflict, or one has no topic.
-    #[error("the members of topics don't match the meta row")]
+    #[error("the members of topics don't match the metadata row")]
     Presence,
     /// Defaults for new topics: the count is wrong, or two conflict.
-    #[error("the policies don't match the meta row")]
+    #[error("the policies don't match the metadata row")]
     Policies,
 }
 
 impl<E> From<Inconsistency> for RestoreError<E> {
-    fn from(contradiction: Inconsistency) -> Self {
-        Self::Contradiction(contradiction)
+    fn from(inconsistency: Inconsistency) -> Self {
+        Self::Contradiction(inconsistency)
     }
 }
 
 impl Machine {
-    /// Restores the machine from all rows of the store, in key order. Without rows it is a new machine. Apply the log entries
-    /// after [`Self::applied`] next.
+    /// Restores the state machine from all rows of the store, in key order. Without rows it is a new state machine.
+    /// Apply the log entries after [`Self::applied`] next.
     ///
     /// # Errors
     /// The rows can't be read, are damaged or inconsistent, or have another version.
@@ -103,8 +103,8 @@ impl Machine {
                         machine.message(id, &message)?;
                     }
                 }
-                (RowKey::Keys(id, first), Some(machine)) => {
-                    for (number, record) in rows::unpack_keys(first, &value).map_err(damaged)? {
+                (RowKey::IdempotencyKeys(id, first), Some(machine)) => {
+                    for (number, record) in rows::unpack_idempotency_keys(first, &value).map_err(damaged)? {
                         machine.key(id, number, record)?;
                     }
                 }
@@ -133,7 +133,7 @@ impl Machine {
     }
 }
 
-/// A machine while its rows are being read.
+/// A state machine while its rows are being read.
 struct MachineBuilder {
     format: FormatVersion,
     meta: MetaRow,
@@ -153,7 +153,7 @@ struct TopicBuilder {
 
 impl MachineBuilder {
     fn new(format: FormatVersion, meta: MetaRow, policies: PolicyCounters) -> Self {
-        let tombstones = Tombstones::new(meta.next_tombstone, meta.tombstones_forgotten_up_to);
+        let tombstones = Tombstones::new(meta.next_tombstone, meta.tombstones_pruned_up_to);
         let access = Access::starting_at(meta.next_ticket, meta.next_revocation);
         let presence = Presence::starting_at(meta.next_member, meta.presence_version);
         let PolicyCounters { count: policy_count, next } = policies;
@@ -163,13 +163,14 @@ impl MachineBuilder {
 
     fn topic(&mut self, id: TopicId, row: TopicRow, lifetime: TopicLifetime) -> Result<(), Inconsistency> {
         let new = NewTopic { settings: row.settings, expiry: lifetime.expiry };
-        let mut topic = Topic::new(id, row.name.clone(), new, row.created_at, row.inherited_tombstone);
-        topic.expiry_since = lifetime.expiry_since;
-        topic.ended = lifetime.ended;
+        // Its predecessors are deleted topics of the same name.
+        let mut topic = Topic::new(id, row.name.clone(), new, row.created_at, row.predecessor_offsets);
+        topic.expiry_set_at = lifetime.expiry_set_at;
+        topic.closed = lifetime.closed;
         topic.evicted = row.evicted;
         topic.last_message = row.evicted.position;
         topic.retained = Queue::starting_at(row.first_seq.get());
-        topic.keys = Keys::starting_at(row.first_key);
+        topic.keys = IdempotencyKeys::starting_at(row.first_key);
         topic.expiry_check_at = row.expiry_check_at;
         let is_new = self.topics.insert(id, TopicBuilder { topic, row }).is_none();
         check(is_new && id < self.meta.next_topic, Inconsistency::Topic(id))
@@ -181,6 +182,7 @@ impl MachineBuilder {
 
     fn message(&mut self, id: TopicId, message: &Message) -> Result<(), Inconsistency> {
         let TopicBuilder { topic, row } = self.topic_builder(id)?;
+        // `position` is the cluster-wide offset, `seq` the one within the topic.
         if message.position <= topic.evicted.position {
             return Ok(());
         }
@@ -191,12 +193,12 @@ impl MachineBuilder {
         Ok(())
     }
 
-    fn key(&mut self, id: TopicId, number: u64, record: KeyRecord) -> Result<(), Inconsistency> {
+    fn key(&mut self, id: TopicId, number: u64, record: IdempotencyRecord) -> Result<(), Inconsistency> {
         let TopicBuilder { topic, row } = self.topic_builder(id)?;
         if number < row.first_key {
             return Ok(());
         }
-        if number != topic.keys.remembered().end || number >= row.next_key {
+        if number != topic.keys.retained().end || number >= row.next_key {
             return Err(Inconsistency::Keys(id));
         }
         topic.keys.restore(record);
@@ -215,11 +217,11 @@ impl MachineBuilder {
         for (id, TopicBuilder { topic, row }) in rebuilt {
             let messages_match = topic.next_seq() == row.next_seq
                 && topic.bytes == row.bytes
-                && topic.digest == row.messages
+                && topic.digest == row.messages_digest
                 && topic.last_message == row.last_message
                 && row.last_message <= meta.position;
             check(messages_match, Inconsistency::Messages(id))?;
-            let keys_match = topic.keys.remembered().end == row.next_key && topic.keys.digest() == row.keys;
+            let keys_match = topic.keys.retained().end == row.next_key && topic.keys.digest() == row.keys_digest;
             check(keys_match, Inconsistency::Keys(id))?;
             check(topics.insert(topic), Inconsistency::Topic(id))?;
         }
@@ -235,7 +237,7 @@ impl MachineBuilder {
             applied: meta.applied,
             time: meta.time,
             position: meta.position,
-            last_node: meta.last_node,
+            highest_node_id: meta.highest_node_id,
             topics,
             payloads: Payloads::stored_up_to(meta.position),
             tombstones,

@@ -1,4 +1,4 @@
-//! Numbered rows with dirty tracking for checkpoints.
+//! Numbered rows (key-value records) with dirty tracking for checkpoints.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -87,7 +87,7 @@ impl<T: Clone> RowSet<T> {
         self.changed.len()
     }
 
-    /// The changes since the last call, or since the machine was restored.
+    /// The changes since the last call, or since the state machine was restored.
     pub(super) fn take_changes(&mut self) -> Changes<T> {
         let changed = std::mem::take(&mut self.changed);
         changed.into_iter().map(|number| (number, self.rows.get(&number).cloned())).collect()

@@ -15,6 +15,8 @@
 //! | policy    | `09` number                   | pattern, defaults for new topics                               |
 //! | –         | [`RESERVED_CONSENSUS`] …      | reserved for consensus; opaque here                            |
 //!
+//! A position is a message's cluster-wide offset, a seq its offset within the topic.
+//!
 //! Fields are written in the order of the structs and functions below. `PolicyCounters` and `TopicLifetime` came with
 //! format version 7, and are left out if they have their default values. Messages and idempotency keys are
 //! [packed](super::packing) several to a row, which may begin with some that are no longer retained.
@@ -26,8 +28,8 @@ use serde::{Deserialize, Serialize};
 
 use super::codec::{self, CodecError};
 use super::digest::Digest;
-use super::keys::KeyRecord;
-use super::tombstones::Deleted;
+use super::keys::IdempotencyRecord;
+use super::tombstones::LastOffsets;
 use super::topic::{Evicted, TopicId};
 use super::{FormatVersion, packing};
 use crate::domain::{
@@ -57,9 +59,8 @@ pub enum RowChange {
     Put { key: Vec<u8>, value: Vec<u8> },
     /// Deletes a row, if it exists.
     Delete { key: Vec<u8> },
-    /// Deletes the rows in a range. Ignores rows that the same commit writes.
+    /// Deletes the rows in a range. Only matches keys that existed before this commit.
     DeleteRange {
-        /// The range.
         keys: RangeInclusive<Vec<u8>>,
         /// Whether to keep the last of them.
         keep_last: bool,
@@ -69,7 +70,7 @@ pub enum RowChange {
 /// Which records of a topic to delete from the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Deletion {
-    /// The rows with numbers below an existing one.
+    /// The rows before the one that holds this record, the oldest that is retained.
     Before(u64),
     All,
 }
@@ -90,7 +91,6 @@ pub fn message_row(topic: TopicId, position: Position) -> RangeInclusive<Vec<u8>
     RowKey::Messages(topic, Position::ZERO).encode()..=RowKey::Messages(topic, position).encode()
 }
 
-///
 /// # Errors
 /// The row is damaged.
 pub fn decode_messages(topic: &TopicName, key: &[u8], value: &[u8]) -> Result<Vec<Message>, CodecError> {
@@ -101,10 +101,10 @@ pub fn decode_messages(topic: &TopicName, key: &[u8], value: &[u8]) -> Result<Ve
 }
 
 pub(super) fn unpack_messages(topic: &TopicName, first: Position, value: &[u8]) -> Result<Vec<Message>, CodecError> {
-    let message = |(position, (seq, created_at, value, headers, kind))| {
-        let (kind, end) = TypeAndFinalFlag::into(kind);
+    let message = |(position, (seq, created_at, value, headers, type_and_flag))| {
+        let (event_type, is_final) = TypeAndFinalFlag::into(type_and_flag);
         let (position, topic) = (Position::new(position), topic.clone());
-        Message { position, topic, seq, created_at, value, headers, kind, end }
+        Message { position, topic, seq, created_at, value, headers, kind: event_type, end: is_final }
     };
     Ok(packing::unpack(first.get(), value)?.into_iter().map(message).collect())
 }
@@ -115,27 +115,27 @@ pub(super) fn pack_messages<'a>(
     messages: impl Iterator<Item = &'a Message>,
 ) -> impl Iterator<Item = (RowKey, Vec<u8>)> {
     let records = messages.map(|message| {
-        let Message { position, topic: _, seq, created_at, value, headers, kind, end } = message;
-        (position.get(), (seq, created_at, value, headers, TypeAndFinalFlag::new(kind.as_ref(), *end)))
+        let Message { position, topic: _, seq, created_at, value, headers, kind: event_type, end: is_final } = message;
+        (position.get(), (seq, created_at, value, headers, TypeAndFinalFlag::new(event_type.as_ref(), *is_final)))
     });
     packing::pack(records).map(move |(first, row)| (RowKey::Messages(id, Position::new(first)), row))
 }
 
 /// Packs the idempotency keys of one topic into rows.
-pub(super) fn pack_keys<'a>(
+pub(super) fn pack_idempotency_keys<'a>(
     id: TopicId,
-    records: impl Iterator<Item = &'a (u64, KeyRecord)>,
+    records: impl Iterator<Item = &'a (u64, IdempotencyRecord)>,
 ) -> impl Iterator<Item = (RowKey, Vec<u8>)> {
     let records = records.map(|(number, record)| {
-        let KeyRecord { key, fingerprint, position, seq, created_at } = record;
+        let IdempotencyRecord { key, fingerprint, position, seq, created_at } = record;
         (*number, (key.as_ref(), fingerprint, position, seq, created_at))
     });
-    packing::pack(records).map(move |(first, row)| (RowKey::Keys(id, first), row))
+    packing::pack(records).map(move |(first, row)| (RowKey::IdempotencyKeys(id, first), row))
 }
 
-pub(super) fn unpack_keys(first: u64, value: &[u8]) -> Result<Vec<(u64, KeyRecord)>, CodecError> {
+pub(super) fn unpack_idempotency_keys(first: u64, value: &[u8]) -> Result<Vec<(u64, IdempotencyRecord)>, CodecError> {
     let record = |(number, (key, fingerprint, position, seq, created_at))| {
-        (number, KeyRecord { key: Arc::new(key), fingerprint, position, seq, created_at })
+        (number, IdempotencyRecord { key: Arc::new(key), fingerprint, position, seq, created_at })
     };
     Ok(packing::unpack(first, value)?.into_iter().map(record).collect())
 }
@@ -146,7 +146,7 @@ pub(super) enum RowKey {
     Meta,
     Topic(TopicId),
     Messages(TopicId, Position),
-    Keys(TopicId, u64),
+    IdempotencyKeys(TopicId, u64),
     Tombstone(u64),
     Ticket(u64),
     Revocation(u64),
@@ -167,7 +167,7 @@ impl RowKey {
             Self::Meta => join(META, &[]),
             Self::Topic(id) => join(TOPIC, &[id.get()]),
             Self::Messages(id, first) => join(MESSAGES, &[id.get(), first.get()]),
-            Self::Keys(id, first) => join(KEYS, &[id.get(), first]),
+            Self::IdempotencyKeys(id, first) => join(KEYS, &[id.get(), first]),
             Self::Tombstone(number) => join(TOMBSTONE, &[number]),
             Self::Ticket(number) => join(TICKET, &[number]),
             Self::Revocation(number) => join(REVOCATION, &[number]),
@@ -188,7 +188,7 @@ impl RowKey {
             META => Self::Meta,
             TOPIC => Self::Topic(TopicId::new(next()?)),
             MESSAGES => Self::Messages(TopicId::new(next()?), Position::new(next()?)),
-            KEYS => Self::Keys(TopicId::new(next()?), next()?),
+            KEYS => Self::IdempotencyKeys(TopicId::new(next()?), next()?),
             TOMBSTONE => Self::Tombstone(next()?),
             TICKET => Self::Ticket(next()?),
             REVOCATION => Self::Revocation(next()?),
@@ -206,12 +206,12 @@ pub(super) struct MetaRow {
     pub(super) time: Timestamp,
     /// The cluster-wide offset of the newest message.
     pub(super) position: Position,
-    pub(super) last_node: NodeId,
+    pub(super) highest_node_id: NodeId,
     pub(super) next_topic: TopicId,
     pub(super) topics: u64,
     pub(super) tombstones: u64,
     pub(super) next_tombstone: u64,
-    pub(super) tombstones_forgotten_up_to: Position,
+    pub(super) tombstones_pruned_up_to: Position,
     pub(super) tickets: u64,
     pub(super) next_ticket: u64,
     pub(super) revocations: u64,
@@ -246,17 +246,17 @@ pub(super) struct TopicRow {
     pub(super) name: TopicName,
     pub(super) settings: TopicSettings,
     pub(super) created_at: Timestamp,
-    /// Where deleted topics of the same name ended.
-    pub(super) inherited_tombstone: Deleted,
+    /// Inherited from deleted topics of the same name.
+    pub(super) predecessor_offsets: LastOffsets,
     pub(super) evicted: Evicted,
     pub(super) last_message: Position,
     pub(super) first_seq: Seq,
     pub(super) next_seq: Seq,
     pub(super) bytes: u64,
-    pub(super) messages: Digest,
+    pub(super) messages_digest: Digest,
     pub(super) first_key: u64,
     pub(super) next_key: u64,
-    pub(super) keys: Digest,
+    pub(super) keys_digest: Digest,
     pub(super) expiry_check_at: Option<Timestamp>,
 }
 
@@ -264,10 +264,9 @@ pub(super) struct TopicRow {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct TopicLifetime {
     pub(super) expiry: Expiry,
-    /// When the expiry was set.
-    pub(super) expiry_since: Timestamp,
+    pub(super) expiry_set_at: Timestamp,
     /// Whether a final message has closed the topic.
-    pub(super) ended: bool,
+    pub(super) closed: bool,
 }
 
 pub(super) fn encode_topic(row: &TopicRow, lifetime: &TopicLifetime) -> Vec<u8> {

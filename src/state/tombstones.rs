@@ -7,13 +7,13 @@ use serde::{Deserialize, Serialize};
 use super::row_set::RowSet;
 use crate::domain::{Position, TopicName};
 
-/// Tombstones that are kept, at a few hundred bytes each. When the oldest are dropped, a single position still bounds
-/// what their readers may have missed.
+/// Tombstones that are kept, at a few hundred bytes each. When the oldest are dropped, a single offset still bounds
+/// what their clients may have missed.
 pub const TOMBSTONES_MAX: usize = 10_000;
 
 /// The last positions (cluster-wide offsets) of one or more deleted topics of the same name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Deleted {
+pub(super) struct LastOffsets {
     /// No message has a higher position. Zero if there was none.
     pub(super) last_message: Position,
     /// The last position assigned before the last deletion. `None` if there was none, or its tombstone was dropped.
@@ -25,7 +25,7 @@ pub(super) struct Deleted {
 pub(super) struct Tombstone {
     pub(super) name: TopicName,
     /// Includes earlier topics of the same name.
-    pub(super) deleted: Deleted,
+    pub(super) offsets: LastOffsets,
 }
 
 /// The deleted topics, numbered in the order of deletion.
@@ -34,19 +34,19 @@ pub(super) struct Tombstones {
     pub(super) rows: RowSet<Tombstone>,
     numbers: BTreeMap<TopicName, u64>,
     /// No message of a topic whose tombstone was dropped has a higher position.
-    pub(super) forgotten_up_to: Position,
+    pub(super) pruned_up_to: Position,
 }
 
 impl Tombstones {
-    pub(super) fn new(next: u64, forgotten_up_to: Position) -> Self {
-        Self { rows: RowSet::starting_at(next), numbers: BTreeMap::new(), forgotten_up_to }
+    pub(super) fn new(next: u64, pruned_up_to: Position) -> Self {
+        Self { rows: RowSet::starting_at(next), numbers: BTreeMap::new(), pruned_up_to }
     }
 
     /// The last positions of earlier topics of this name, if there were any. If unknown, an upper bound.
-    pub(super) fn deleted(&self, name: &TopicName) -> Deleted {
+    pub(super) fn last_offsets(&self, name: &TopicName) -> LastOffsets {
         let tombstone = self.numbers.get(name).and_then(|number| self.rows.get(*number));
-        let forgotten = Deleted { last_message: self.forgotten_up_to, deleted_at: None };
-        tombstone.map_or(forgotten, |tombstone| tombstone.deleted)
+        let pruned = LastOffsets { last_message: self.pruned_up_to, deleted_at: None };
+        tombstone.map_or(pruned, |tombstone| tombstone.offsets)
     }
 
     /// Adds a tombstone, and drops the oldest one if there are too many.
@@ -57,18 +57,18 @@ impl Tombstones {
             && let Some(oldest) = self.rows.remove_first()
         {
             self.numbers.remove(&oldest.name);
-            self.forgotten_up_to = self.forgotten_up_to.max(oldest.deleted.last_message);
+            self.pruned_up_to = self.pruned_up_to.max(oldest.offsets.last_message);
         }
     }
 
     /// Removes the tombstone of a topic that is created again. Returns the last positions of its predecessors, for the
     /// new topic to inherit.
-    pub(super) fn take_deleted(&mut self, name: &TopicName) -> Deleted {
-        let deleted = self.deleted(name);
+    pub(super) fn take_last_offsets(&mut self, name: &TopicName) -> LastOffsets {
+        let offsets = self.last_offsets(name);
         if let Some(number) = self.numbers.remove(name) {
             self.rows.remove(number);
         }
-        deleted
+        offsets
     }
 
     /// Adds a tombstone from the store. `false` if its name is taken, or its number is invalid.

@@ -9,12 +9,12 @@ use serde::{Deserialize, Serialize};
 use super::DedupWindow;
 use super::digest::{self, Digest};
 use super::expiry::{expires_at, is_expired};
-use super::keys::{KeyRecord, Keys};
+use super::keys::{IdempotencyKeys, IdempotencyRecord};
 use super::payloads::Payloads;
 use super::policies::NewTopic;
 use super::queue::Queue;
 use super::rows::TopicLifetime;
-use super::tombstones::Deleted;
+use super::tombstones::LastOffsets;
 use crate::domain::{Expiry, Message, NewMessage, Position, Retention, Seq, Timestamp, TopicName, TopicSettings};
 
 /// Identifies a topic in the store. Never reused, so leftovers of a deleted topic can't appear in a new one of its name.
@@ -109,13 +109,13 @@ pub(super) struct Topic {
     pub(super) retention: Retention,
     pub(super) presence: bool,
     pub(super) expiry: Expiry,
-    /// When the expiry was set. A topic that has been idle for long isn't deleted at once.
-    pub(super) expiry_since: Timestamp,
+    /// Idle time counts from here at the earliest, so that setting an expiry doesn't delete an idle topic at once.
+    pub(super) expiry_set_at: Timestamp,
     /// Whether a final message has closed the topic.
-    pub(super) ended: bool,
+    pub(super) closed: bool,
     pub(super) created_at: Timestamp,
-    /// Where deleted topics of the same name ended.
-    pub(super) inherited_tombstone: Deleted,
+    /// Inherited from deleted topics of the same name.
+    pub(super) predecessor_offsets: LastOffsets,
     pub(super) evicted: Evicted,
     pub(super) last_message: Position,
     /// Numbered by seq.
@@ -123,10 +123,10 @@ pub(super) struct Topic {
     pub(super) bytes: u64,
     /// Digest of the retained messages.
     pub(super) digest: Digest,
-    pub(super) keys: Keys,
+    pub(super) keys: IdempotencyKeys,
     /// Its key in [`super::expiry::ExpiryQueue`].
     pub(super) expiry_check_at: Option<Timestamp>,
-    /// Whether its row differs from the store's. Maintained by [`super::topic_map::TopicMap`].
+    /// Whether it has changed since the last checkpoint. Maintained by [`super::topic_map::TopicMap`].
     pub(super) changed: bool,
 }
 
@@ -138,7 +138,7 @@ impl Topic {
         name: TopicName,
         new: NewTopic,
         created_at: Timestamp,
-        inherited_tombstone: Deleted,
+        predecessor_offsets: LastOffsets,
     ) -> Self {
         let NewTopic { settings, expiry } = new;
         Self {
@@ -147,16 +147,16 @@ impl Topic {
             retention: settings.retention,
             presence: settings.presence,
             expiry,
-            expiry_since: created_at,
-            ended: false,
+            expiry_set_at: created_at,
+            closed: false,
             created_at,
-            inherited_tombstone,
+            predecessor_offsets,
             evicted: Evicted::default(),
             last_message: Position::ZERO,
             retained: Queue::starting_at(Self::SEQ_FIRST),
             bytes: 0,
             digest: Digest::default(),
-            keys: Keys::starting_at(0),
+            keys: IdempotencyKeys::starting_at(0),
             expiry_check_at: None,
             changed: false,
         }
@@ -168,7 +168,7 @@ impl Topic {
             name: self.name.clone(),
             settings: self.settings(),
             expiry: self.expiry,
-            ended: self.ended,
+            ended: self.closed,
             created_at: self.created_at,
             messages: self.retained.len(),
             bytes: self.bytes,
@@ -179,9 +179,9 @@ impl Topic {
     }
 
     pub(super) fn lifetime(&self) -> TopicLifetime {
-        let Self { expiry, expiry_since, ended, .. } = *self;
+        let Self { expiry, expiry_set_at, closed, .. } = *self;
         let expires = expiry != Expiry::Never;
-        TopicLifetime { expiry, expiry_since: if expires { expiry_since } else { Timestamp::default() }, ended }
+        TopicLifetime { expiry, expiry_set_at: if expires { expiry_set_at } else { Timestamp::default() }, closed }
     }
 
     pub(super) fn settings(&self) -> TopicSettings {
@@ -201,12 +201,12 @@ impl Topic {
         created_at: Timestamp,
         payloads: &mut Payloads,
     ) -> Arc<Message> {
-        let NewMessage { value, headers, kind, end, key } = message;
+        let NewMessage { value, headers, kind, end: is_final, key } = message;
         let (topic, seq) = (self.name.clone(), self.next_seq());
-        let message = Arc::new(Message { position, topic, seq, created_at, value, headers, kind, end });
-        self.ended |= end;
+        let message = Arc::new(Message { position, topic, seq, created_at, value, headers, kind, end: is_final });
+        self.closed |= is_final;
         if let Some((key, fingerprint)) = key {
-            self.keys.remember(KeyRecord::of(&message, key, fingerprint));
+            self.keys.insert(IdempotencyRecord::of(&message, key, fingerprint));
         }
         self.retain(MessageMeta::of(&message));
         payloads.push(self.id, Arc::clone(&message));
@@ -237,7 +237,7 @@ impl Topic {
         payloads: &mut Payloads,
     ) -> usize {
         let evicted = self.evict_expired(now, steps_max, payloads);
-        evicted + self.keys.forget_expired(window, now, steps_max - evicted)
+        evicted + self.keys.prune_expired(window, now, steps_max - evicted)
     }
 
     /// Evicts expired messages, at most `steps_max`. Returns how many.
@@ -271,11 +271,11 @@ impl Topic {
     /// publish would be stored again.
     pub(super) fn expires_at(&self) -> Option<Timestamp> {
         let Expiry::AfterSeconds(after) = self.expiry else { return None };
-        if !self.keys.remembered().is_empty() {
+        if !self.keys.retained().is_empty() {
             return None;
         }
         let published = self.retained.newest().map_or(self.evicted.created_at, |meta| meta.created_at);
-        expires_at(published.max(self.expiry_since), Duration::from_secs(after))
+        expires_at(published.max(self.expiry_set_at), Duration::from_secs(after))
     }
 
     fn max_age(&self) -> Duration {

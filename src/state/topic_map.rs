@@ -8,7 +8,7 @@ use super::expiry::{EXPIRY_STEPS_PER_ENTRY_MAX, ExpiryQueue};
 use super::keys::KeyChanges;
 use super::payloads::Payloads;
 use super::policies::NewTopic;
-use super::tombstones::Deleted;
+use super::tombstones::LastOffsets;
 use super::topic::{Topic, TopicId};
 use crate::domain::{Pattern, Selection, Timestamp, TopicName};
 
@@ -19,7 +19,7 @@ pub(super) struct TopicMap {
     ids: BTreeMap<TopicName, TopicId>,
     by_id: BTreeMap<TopicId, Topic>,
     next_id: TopicId,
-    /// The store has no rows of topics from this id on.
+    /// The store has no rows (key-value records) of topics from this id on.
     first_unstored_id: TopicId,
     due: ExpiryQueue,
     /// Topics whose rows differ from the store's. Some may have been deleted since.
@@ -79,8 +79,8 @@ impl TopicMap {
             .filter(|topic| pattern.matches(&topic.name))
     }
 
-    /// The selected topics, each once. Costs a seek for each name, and for each pattern a scan of the topics that share the
-    /// levels before its first wildcard.
+    /// The topics selected by name or pattern, each once. Costs a seek for each name, and for each pattern a scan of
+    /// the topics that share the levels before its first wildcard.
     pub(super) fn selected(&self, selection: &Selection) -> Vec<&Topic> {
         let named = selection.topics.iter().filter_map(|name| self.get(name));
         let matching = selection.patterns.iter().flat_map(|pattern| self.matching(pattern));
@@ -90,17 +90,17 @@ impl TopicMap {
         topics
     }
 
-    /// Creates a topic. Its name must be free. `inherited_tombstone` is where deleted topics of that name ended.
+    /// Creates a topic. Its name must be free. It inherits the last offsets of deleted topics of that name.
     pub(super) fn create(
         &mut self,
         name: TopicName,
         new: NewTopic,
         created_at: Timestamp,
-        inherited_tombstone: Deleted,
+        predecessor_offsets: LastOffsets,
     ) -> &Topic {
         let id = self.next_id;
         self.next_id = TopicId::new(id.get() + 1);
-        let mut topic = Topic::new(id, name.clone(), new, created_at, inherited_tombstone);
+        let mut topic = Topic::new(id, name.clone(), new, created_at, predecessor_offsets);
         topic.expiry_check_at = topic.expires_at();
         self.due.reschedule(id, None, topic.expiry_check_at);
         self.ids.insert(name, id);
@@ -173,8 +173,8 @@ impl TopicMap {
         self.changed.len() + self.deleted.len()
     }
 
-    /// The changes since the last call, or since the machine was restored: changed topics with the changes of their keys, and
-    /// deleted ones.
+    /// The changes since the last call, or since the state machine was restored: changed topics with the changes of
+    /// their keys, and deleted ones.
     pub(super) fn take_changes<R>(&mut self, mut row: impl FnMut(&Topic, KeyChanges) -> R) -> (Vec<R>, Vec<TopicId>) {
         self.first_unstored_id = self.next_id;
         let mut changed = std::mem::take(&mut self.changed);

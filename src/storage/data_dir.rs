@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use uuid::Uuid;
 
-use super::durable::{DirectoryLock, create_directory, parent, sync_directory, unfinished, write_atomically};
+use super::durable::{DirectoryLock, create_directory, parent, sync_directory, temp_path, write_atomically};
 use crate::domain::NodeId;
 
 /// The version of `node.json`, and of the data that the log and the store keep for Raft. Others are refused.
@@ -240,7 +240,7 @@ fn is_ours(name: &OsStr) -> bool {
     [DirectoryLock::FILE, LOG, STATE, INCOMING, EXPORT, PEERS, PLAN, ADMIN, LOST_AND_FOUND]
         .iter()
         .any(|ours| name == *ours)
-        || [NODE, PLAN].iter().any(|file| name == unfinished(Path::new(file)).as_os_str())
+        || [NODE, PLAN].iter().any(|file| name == temp_path(Path::new(file)).as_os_str())
         || name.to_str().is_some_and(|name| name.starts_with(DAMAGED_STATE_PREFIX))
 }
 
@@ -293,8 +293,8 @@ fn damaged(file: &Path, what: String) -> DataDirError {
     DataDirError::Damaged { file: file.to_owned(), what }
 }
 
-fn io_error(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> DataDirError {
-    move |source| DataDirError::Io { doing, path: path.to_owned(), source }
+fn io_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> DataDirError {
+    move |source| DataDirError::Io { doing: action, path: path.to_owned(), source }
 }
 
 #[cfg(test)]

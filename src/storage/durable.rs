@@ -59,17 +59,17 @@ pub(super) fn write_atomically<T, E: From<io::Error>>(
     file: &Path,
     write: impl FnOnce(&mut File) -> Result<T, E>,
 ) -> Result<T, E> {
-    let unfinished = unfinished(file);
-    let mut out = File::create(&unfinished)?;
+    let temp = temp_path(file);
+    let mut out = File::create(&temp)?;
     let written = write(&mut out).and_then(|result| {
         out.sync_all()?;
-        fs::rename(&unfinished, file)?;
+        fs::rename(&temp, file)?;
         sync_directory(parent(file))?;
         Ok(result)
     });
     if written.is_err() {
         // The first error is reported. If this fails, the next attempt overwrites the file.
-        let _ = fs::remove_file(&unfinished);
+        let _ = fs::remove_file(&temp);
     }
     written
 }
@@ -83,8 +83,8 @@ pub(super) fn parent(path: &Path) -> &Path {
     }
 }
 
-/// The temporary name that [`write_atomically`] uses.
-pub(super) fn unfinished(file: &Path) -> PathBuf {
+/// The name that [`write_atomically`] writes to before the rename.
+pub(super) fn temp_path(file: &Path) -> PathBuf {
     let mut name = file.as_os_str().to_owned();
     name.push(".unfinished");
     name.into()

@@ -1,7 +1,7 @@
 //! What a node keeps on disk: its identity, the Raft log, and the checkpoint store.
 //!
 //! Storage handles bytes and [`LogIndex`](crate::domain::LogIndex). It knows neither the types of Raft nor the content of
-//! entries and rows, so it can be understood and tested by itself.
+//! entries and rows (the store's key-value pairs), so it can be understood and tested by itself.
 
 mod data_dir;
 mod durable;

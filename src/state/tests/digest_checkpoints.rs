@@ -34,11 +34,12 @@ fn checkpoint(replica: &Replica) -> &DigestCheckpoint {
     replica.machine.digest_checkpoint(replica.machine.applied()).expect("the last entry takes a digest checkpoint")
 }
 
-/// Replaces a command that one of two nodes applies. Returns the first topic in which they differ, and the first message
-/// there.
+/// Replaces a command that one of two nodes applies. Returns the first topic in which they differ, and the
+/// cluster-wide offset of the first message that differs.
 fn difference(at: usize, other: Command) -> (Option<TopicName>, Option<Position>) {
+    let allocate_node_id = Command::AllotNode;
     let mut commands =
-        vec![publish("a", "1", None), publish("b", "2", Some("k")), publish("b", "3", None), Command::AllotNode];
+        vec![publish("a", "1", None), publish("b", "2", Some("k")), publish("b", "3", None), allocate_node_id];
     commands.push(Command::Mark);
     let one = replica(&commands);
     commands[at] = other;

@@ -20,8 +20,13 @@ fn fuzz_entries() {
     let mut corpus: Vec<_> = commands.iter().map(|command| entry(vec![command.clone()]).encode().to_vec()).collect();
     corpus.push(entry(commands).encode().to_vec());
     // Entries that can be decoded are applied too, which keeps messages in memory.
-    // `cost` is the time per input, relative to a cheap fuzz target.
-    Target { allocated_max: (1 << 20, 256), cost: 2, ..Target::new("entries of the log", corpus) }.run(|input| {
+    Target {
+        alloc_base_bytes: 1 << 20,
+        alloc_per_input_byte: 256,
+        iterations_divisor: 2,
+        ..Target::new("entries of the log", corpus)
+    }
+    .run(|input| {
         if let Ok(entry) = Entry::decode(input) {
             let mut machine = Machine::new();
             let index = machine.applied();
@@ -44,11 +49,17 @@ fn fuzz_commands_and_outcomes() {
 }
 
 #[test]
-fn fuzz_rows() {
+fn fuzz_snapshot_rows() {
     let rows: Vec<_> = rows().into_iter().collect();
     let corpus = vec![encode_unversioned(&rows)];
-    Target { allocated_max: (1 << 20, 256), cost: 4, ..Target::new("rows of a snapshot", corpus) }.run(|input| {
-        // Mutated rows may be in any order.
+    Target {
+        alloc_base_bytes: 1 << 20,
+        alloc_per_input_byte: 256,
+        iterations_divisor: 4,
+        ..Target::new("rows of a snapshot", corpus)
+    }
+    .run(|input| {
+        // Mutated rows (key-value records) may be in any order.
         if let Ok(rows) = crate::state::codec::decode_unversioned::<Vec<(Vec<u8>, Vec<u8>)>>(input) {
             let _ = Machine::restore(rows.into_iter().map(Ok::<_, Infallible>));
         }

@@ -1,4 +1,4 @@
-//! Tests of the whole machine: scripts for single scenarios, properties for what must always hold.
+//! Tests of the whole state machine: scripts for single scenarios, properties for what must always hold.
 
 mod digest_checkpoints;
 mod fuzz;

@@ -1,7 +1,8 @@
 //! Properties that hold for any log and any timing of restarts, checked against a naive model.
 //!
 //! `AllotNode` allocates a node id, and `Mark` takes a digest of the state. A message with `end` is the last of its
-//! topic. A *ticket* is a short-lived credential for streams, issued in exchange for a token.
+//! topic. A *ticket* is a short-lived credential for streams, issued in exchange for a token. A *position* is a
+//! message's cluster-wide offset, a *seq* its offset within the topic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use crate::domain::{
 };
 use crate::state::{
     Command, DedupWindow, EXPIRY_STEPS_PER_ENTRY_MAX, Entry, Event, HistoryRange, MEMBERS_PER_TOPIC_MAX,
-    MEMBERSHIPS_PER_USER_MAX, Machine, Missed, PageLimit, PresenceEntry, PresentUser, Quotas, Reply, Ticket,
+    MEMBERSHIPS_PER_USER_MAX, Machine, Missed, Page, PageLimit, PresenceEntry, PresentUser, Quotas, Reply, Ticket,
 };
 
 /// An event in the life of a node.
@@ -72,7 +73,7 @@ fn command() -> impl Strategy<Value = Command> {
             },
             expires_at: Timestamp::from_millis(until),
         }),
-        1 => (revoked(), 0..20_000_u64).prop_map(|(target, until)| {
+        1 => (revocation_target(), 0..20_000_u64).prop_map(|(target, until)| {
             Command::Revoke { whom: target, until: Timestamp::from_millis(until) }
         }),
         4 => (node(), prop::collection::vec(presence_entry(), 0..4), prop::collection::vec((name(), user()), 0..3))
@@ -92,7 +93,7 @@ fn identity() -> impl Strategy<Value = TokenIdentity> {
     })
 }
 
-fn revoked() -> impl Strategy<Value = RevocationTarget> {
+fn revocation_target() -> impl Strategy<Value = RevocationTarget> {
     prop_oneof![
         "[ab]".prop_map(RevocationTarget::Token),
         "[ab]".prop_map(RevocationTarget::Subject),
@@ -110,6 +111,7 @@ fn pattern() -> impl Strategy<Value = Pattern> {
     prop::sample::select(&["a", "a:*", "**"]).prop_map(|text| Pattern::parse(text).expect("a pattern"))
 }
 
+/// Defaults for new topics.
 fn policy() -> impl Strategy<Value = TopicPolicy> {
     (change(), expiry()).prop_map(|(settings, expiry)| TopicPolicy { settings, auto_create: None, expiry })
 }
@@ -241,7 +243,7 @@ fn check(replica: &Replica, model: &Model, published_before_this_entry: usize) {
     for name in NAMES {
         let name = TopicName::parse(name).expect("a name");
         let range = HistoryRange { after: Position::ZERO, before: None, reverse: false };
-        let sources = machine.history(&name, range, NO_LIMIT).map(|page| page.slots);
+        let sources = machine.history(&name, range, NO_LIMIT).map(|Page { slots: sources, .. }| sources);
         let info = machine.topic(&name);
         assert_eq!(sources.is_some(), model.topics.contains_key(&name));
         assert_eq!(info.is_some(), model.topics.contains_key(&name));
@@ -277,7 +279,7 @@ fn check(replica: &Replica, model: &Model, published_before_this_entry: usize) {
                 .filter(|message| message.topic == name && message.position.get() > cursor && !kept.contains(message));
             let gap = machine.gap(&name, Position::new(cursor)).unwrap_or_default();
             match gap.missed {
-                None => assert_eq!(lost.next(), None, "no gap is silent: {name} after {cursor}"),
+                None => assert_eq!(lost.next(), None, "missed messages are reported: {name} after {cursor}"),
                 Some(Missed::Evicted { up_to }) => assert_eq!(lost.next_back().map(|lost| lost.position), Some(up_to)),
                 Some(Missed::Deleted { up_to }) => assert!(lost.any(|lost| lost.position == up_to)),
             }
@@ -395,7 +397,8 @@ proptest! {
                         Some(stored) => Arc::clone(stored),
                         None => stored.next().expect("a new message is stored"),
                     };
-                    prop_assert_eq!(published.repeated, key.is_some_and(|key| first.contains_key(key)));
+                    let is_duplicate = key.is_some_and(|key| first.contains_key(key));
+                    prop_assert_eq!(published.repeated, is_duplicate);
                     prop_assert_eq!((published.position, published.seq), (stored.position, stored.seq));
                     prop_assert_eq!(&message.value, &stored.value);
                     key.map(|key| first.insert(key.clone(), stored));
@@ -468,6 +471,7 @@ fn the_number_of_members_is_limited_by_topic_and_by_user() {
     let mut join_all = |joined| {
         let (outcomes, _) = replica.apply(&entry(vec![Command::update_presence(NodeId::new(1), joined, vec![])]));
         let skipped = outcomes.into_iter().map(|outcome| match outcome {
+            // The reply to a presence update.
             Ok(Reply::Attended { passed_over: skipped }) => skipped,
             other => panic!("{other:?}"),
         });

@@ -5,10 +5,11 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use crate::domain::{LogIndex, Message};
-use crate::state::keys::KeyRecord;
+use crate::state::keys::IdempotencyRecord;
 use crate::state::rows::{self, RowChange, RowKey, TopicRow};
 use crate::state::{Checkpoint, Entry, Event, Machine, MessageSource, Outcome};
 
+/// The key-value records of the checkpoint store.
 pub(super) type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
 
 #[derive(Default)]
@@ -87,10 +88,12 @@ impl Replica {
                     let record = |message: Message| (RowKey::Messages(id, message.position), format!("{message:?}"));
                     all.extend(messages.into_iter().map(record).map(|(key, text)| (key.encode(), text.into())));
                 }
-                RowKey::Keys(id, first) => {
-                    let mut records = rows::unpack_keys(first, value).expect("a row of keys");
+                RowKey::IdempotencyKeys(id, first) => {
+                    let mut records = rows::unpack_idempotency_keys(first, value).expect("a row of idempotency keys");
                     records.retain(|(number, _)| *number >= topic(id).first_key);
-                    let record = |(number, record): (u64, KeyRecord)| (RowKey::Keys(id, number), format!("{record:?}"));
+                    let record = |(number, record): (u64, IdempotencyRecord)| {
+                        (RowKey::IdempotencyKeys(id, number), format!("{record:?}"))
+                    };
                     all.extend(records.into_iter().map(record).map(|(key, text)| (key.encode(), text.into())));
                 }
                 _ => drop(all.insert(key.clone(), value.clone())),
@@ -100,16 +103,16 @@ impl Replica {
         all
     }
 
-    /// Fetches a message from memory or from the store.
+    /// Fetches a message from memory, or from the store by its position (cluster-wide offset).
     pub(super) fn fetch(&self, source: &MessageSource) -> Arc<Message> {
         match source {
             MessageSource::Memory(message) => Arc::clone(message),
             MessageSource::Stored { topic, name, position } => {
                 let row = self.rows.range(rows::message_row(*topic, *position)).next_back();
-                let (key, value) = row.expect("retained, so stored");
+                let (key, value) = row.expect("a retained message is in the store");
                 let messages = rows::decode_messages(name, key, value).expect("a row of messages");
                 let found = messages.into_iter().find(|message| message.position == *position);
-                Arc::new(found.expect("retained, so stored"))
+                Arc::new(found.expect("a retained message is in the store"))
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Restoring from a damaged or foreign store gives a specific error: never a panic, never an incomplete machine.
+//! Restoring from a damaged or foreign store gives a specific error: never a panic, never an incomplete state machine.
 
 use std::convert::Infallible;
 
@@ -18,7 +18,7 @@ fn name(name: &str) -> TopicName {
     TopicName::parse(name).expect("a name")
 }
 
-/// Commands that produce rows of every kind.
+/// Commands that produce rows (the store's key-value records) of every kind.
 pub(super) fn commands() -> Vec<Command> {
     let message = |value: &str| {
         let key = IdempotencyKey::parse(value).expect("a key");
@@ -29,6 +29,7 @@ pub(super) fn commands() -> Vec<Command> {
         messages: vec![message("1"), message("2")],
         create: Some(TopicSettings { presence: true, ..TopicSettings::default() }),
     };
+    // A short-lived credential for streams.
     let ticket = Ticket {
         bearer: TokenIdentity::default(),
         subscribe: vec![Pattern::parse("orders").expect("a pattern")],
@@ -45,6 +46,7 @@ pub(super) fn commands() -> Vec<Command> {
         Command::CreateTicket { id: TicketId::of("t"), ticket, expires_at: Timestamp::from_millis(9) },
         Command::Revoke { whom: RevocationTarget::Subject("eve".to_owned()), until: Timestamp::from_millis(9) },
         Command::update_presence(NodeId::new(1), vec![presence_entry], Vec::new()),
+        // Defaults for new topics.
         Command::SetPolicy { pattern: Pattern::parse("orders:*").expect("a pattern"), policy: TopicPolicy::default() },
     ]
 }
@@ -133,9 +135,11 @@ fn rows_of_the_previous_version_can_be_read() {
                     rows.extend(rows::pack_messages(id, [message].into_iter()).map(|(key, row)| (key.encode(), row)));
                 }
             }
-            RowKey::Keys(id, first) => {
-                for record in &rows::unpack_keys(first, &value).expect("a row of keys") {
-                    rows.extend(rows::pack_keys(id, [record].into_iter()).map(|(key, row)| (key.encode(), row)));
+            RowKey::IdempotencyKeys(id, first) => {
+                for record in &rows::unpack_idempotency_keys(first, &value).expect("a row of idempotency keys") {
+                    rows.extend(
+                        rows::pack_idempotency_keys(id, [record].into_iter()).map(|(key, row)| (key.encode(), row)),
+                    );
                 }
             }
             _ => {}
@@ -145,7 +149,7 @@ fn rows_of_the_previous_version_can_be_read() {
     let restored = restore(rows).expect("rows of a supported version");
     let (restored, expected) = [restored, expected]
         .map(|mut machine| {
-            machine.checkpoint_digest();
+            machine.record_digest();
             machine.digest_checkpoint(machine.applied()).cloned().expect("just taken")
         })
         .into();
@@ -188,10 +192,10 @@ proptest! {
 fn changed_values_are_detected_even_if_they_are_valid() {
     let replaced = |kind: u8, from: &[u8], to: &[u8]| {
         let mut rows = rows();
-        let (_, value) = rows.iter_mut().find(|(key, _)| key[0] == kind).expect("there is one");
-        let at = value.windows(from.len()).position(|window| window == from).expect("it is in there");
+        let (_, value) = rows.iter_mut().find(|(key, _)| key[0] == kind).expect("a row of this kind");
+        let at = value.windows(from.len()).position(|window| window == from).expect("the row has these bytes");
         value[at..at + from.len()].copy_from_slice(to);
-        restore(rows).expect_err("of the same length, and readable")
+        restore(rows).expect_err("the digest no longer matches")
     };
     let error = replaced(3, b"\x011\x02{}", b"\x017\x02{}");
     assert!(matches!(error, RestoreError::Contradiction(Inconsistency::Messages(_))), "{error}");

@@ -1,5 +1,5 @@
 //! Runs the golden scripts. `UPDATE_GOLDENFILES=1 cargo test state::tests::scripts` records their output; read it
-//! before you commit it.
+//! before you commit it. It shows messages with their position (cluster-wide offset) and `#seq` (offset in the topic).
 
 use std::error::Error;
 use std::iter;
@@ -121,6 +121,7 @@ fn parse_command(name: &str, args: &mut Args<'_>) -> Fallible<Option<Command>> {
                 Some(expiry) => Command::ChangeTopicWithExpiry { name, change, expiry },
             }
         }
+        // Defaults for new topics.
         "policy" => {
             let pattern = Pattern::parse(&args.text()?)?;
             let (settings, auto_create) = (args.settings()?, args.option("auto_create")?);
@@ -138,6 +139,7 @@ fn parse_command(name: &str, args: &mut Args<'_>) -> Fallible<Option<Command>> {
             }
             Command::Publish { topic, messages, create: (name == "publish-or-create").then(TopicSettings::default) }
         }
+        // A short-lived credential for streams.
         "ticket" => {
             let id = TicketId::of(&args.text()?);
             let subscribe = vec![Pattern::parse(&args.text()?)?];
@@ -170,7 +172,7 @@ fn update_presence(args: &mut Args<'_>) -> Fallible<Command> {
         let (member, data) = text.split_once('=').map_or((text.as_str(), None), |(member, data)| (member, Some(data)));
         let data = data.map(|data| JsonText::parse(&format!("{data:?}"))).transpose()?;
         let data = data.map(MemberData::new).transpose()?;
-        let (topic, user) = member.get(1..).and_then(|member| member.split_once('@')).ok_or("which topic?")?;
+        let (topic, user) = member.get(1..).and_then(|member| member.split_once('@')).ok_or("the topic is missing")?;
         let (topic, user) = (TopicName::parse(topic)?, UserId::parse(user)?);
         if member.starts_with('+') {
             joined.push(PresenceEntry { topic, user, data });
@@ -287,14 +289,16 @@ struct Args<'a>(&'a [Argument]);
 
 impl Args<'_> {
     fn topic(&mut self) -> Fallible<TopicName> {
-        let Some((Argument::Positional(name), rest)) = self.0.split_first() else { return Err("which topic?".into()) };
+        let Some((Argument::Positional(name), rest)) = self.0.split_first() else {
+            return Err("the topic is missing".into());
+        };
         self.0 = rest;
         Ok(TopicName::parse(name)?)
     }
 
     fn text(&mut self) -> Fallible {
         let Some((Argument::Positional(text), rest)) = self.0.split_first() else {
-            return Err("a text is missing".into());
+            return Err("an argument is missing".into());
         };
         self.0 = rest;
         Ok(text.clone())
@@ -398,8 +402,7 @@ fn describe_outcome(outcome: &Outcome) -> String {
             format!("published: {}", published.iter().map(describe_published).collect::<Vec<_>>().join(", "))
         }
         Ok(Reply::NodeAllotted(node)) => format!("allocated node {node}"),
-        // A hash of the state was recorded at this entry.
-        Ok(Reply::Marked { entry }) => format!("marked {entry}"),
+        Ok(Reply::Marked { entry }) => format!("state digest recorded at {entry}"),
         Ok(Reply::Ticked) => "ticked".into(),
         Ok(Reply::TicketCreated) => "ticket created".into(),
         Ok(Reply::Revoked) => "revoked".into(),
@@ -433,21 +436,21 @@ fn describe_topic(info: &TopicInfo) -> String {
     let TopicInfo { name, messages, bytes, first_seq, next_seq, last_position, .. } = info;
     let TopicSettings { retention: Retention { max_messages, max_bytes, max_age_seconds }, presence } = info.settings;
     let presence = if presence { ", presence" } else { "" };
-    let ended = if info.ended { ", ended" } else { "" };
+    let closed = if info.ended { ", closed" } else { "" };
     let expiry = match info.expiry {
         Expiry::Never => String::new(),
         Expiry::AfterSeconds(seconds) => format!(", expires after {seconds} s"),
     };
     let created_at = info.created_at.as_millis();
     format!(
-        "{name} of {created_at}: {messages}/{max_messages} messages, {bytes}/{max_bytes} bytes, {max_age_seconds} s, \
-         seqs {first_seq}..{next_seq}, last position {last_position}{presence}{expiry}{ended}"
+        "{name} created at {created_at}: {messages}/{max_messages} messages, {bytes}/{max_bytes} bytes, \
+         {max_age_seconds} s, seqs {first_seq}..{next_seq}, last position {last_position}{presence}{expiry}{closed}"
     )
 }
 
 fn describe_published(published: &Published) -> String {
-    let Published { position, seq, created_at, repeated } = published;
-    format!("{position}#{seq} at {}{}", created_at.as_millis(), if *repeated { " (repeated)" } else { "" })
+    let Published { position, seq, created_at, repeated: is_duplicate } = published;
+    format!("{position}#{seq} at {}{}", created_at.as_millis(), if *is_duplicate { " (duplicate)" } else { "" })
 }
 
 fn describe_event(event: &Event) -> String {

@@ -14,13 +14,13 @@ fn log() -> (tempfile::TempDir, std::path::PathBuf) {
     let (done, is_done) = mpsc::channel();
     let on_durable = || {
         let done = done.clone();
-        move |outcome: io::Result<()>| done.send(outcome.is_ok()).expect("the test waits")
+        move |outcome: io::Result<()>| done.send(outcome.is_ok()).expect("the receiver is alive")
     };
     let entry = |index: u64| (LogIndex::new(index), Bytes::from(format!("entry {index}")));
     log.append((1..9).map(entry).collect(), on_durable());
     log.save_vote(Bytes::from_static(b"a vote"), on_durable());
     log.truncate_from(LogIndex::new(8), on_durable());
-    log.purge(LogIndex::new(2), Bytes::from_static(b"a mark"), on_durable());
+    log.purge(LogIndex::new(2), Bytes::from_static(b"log id"), on_durable());
     log.append(vec![entry(8)], on_durable());
     assert!((0..5).all(|_| is_done.recv().expect("`done` is called")));
     drop(log);
@@ -32,13 +32,18 @@ fn log() -> (tempfile::TempDir, std::path::PathBuf) {
 fn fuzz_segments() {
     let (dir, segment) = log();
     // The file with the last fsynced offset, which recovery overwrites.
-    let end_mark = fs::read(end_mark::EndMark::path(dir.path())).expect("an end mark");
+    let watermark = fs::read(watermark::WatermarkFile::path(dir.path())).expect("a watermark");
     let corpus = vec![fs::read(&segment).expect("a segment")];
     let options = LogOptions { cache_bytes: 4_096, ..LogOptions::default() };
-    // `cost` is the time per input, relative to a cheap fuzz target.
-    Target { cost: 20, allocated_max: (1 << 20, 64), ..Target::new("segments of the log", corpus) }.run(|input| {
+    Target {
+        iterations_divisor: 20,
+        alloc_base_bytes: 1 << 20,
+        alloc_per_input_byte: 64,
+        ..Target::new("segments of the log", corpus)
+    }
+    .run(|input| {
         fs::write(&segment, input).expect("written");
-        fs::write(end_mark::EndMark::path(dir.path()), &end_mark).expect("written");
+        fs::write(watermark::WatermarkFile::path(dir.path()), &watermark).expect("written");
         let _ = recovery::recover(dir.path(), &options);
     });
 }
@@ -55,7 +60,7 @@ fn fuzz_records() {
             && let Some(length) = length.first_chunk::<4>()
         {
             let length = usize::try_from(u32::from_le_bytes(*length)).unwrap_or(usize::MAX);
-            let end = length.saturating_add(record::FRAME_BYTES);
+            let end = length.saturating_add(record::HEADER_BYTES);
             if let Some(covered) = input.get(4..end) {
                 *crc = crc32c::crc32c(covered).to_le_bytes();
             }

@@ -5,7 +5,7 @@
 //! soon as they are queued.
 //!
 //! ```text
-//! append, save_vote, …  ──►  Tail (newest entries, in memory)
+//! append, save_vote, …  ──►  TailCache (newest entries, in memory)
 //!                              │ queue
 //!                              ▼
 //!                            Writer  ──►  Segment 7 │ 8 │ 9      one write, one fdatasync, then all `done`s
@@ -24,17 +24,16 @@
 //! - A segment is complete on disk before the next one begins. Segments are deleted oldest first, after the purge record
 //!   that covers them is on disk.
 //! - After a failed write or fsync nothing more is written, and all callers get the error. Only a write to a full disk is
-//!   retried until there is space: for callers the disk is slow.
+//!   retried until there is space: to callers it looks like a slow disk.
 //! - Opening repairs one thing: it cuts off a torn last write that was never acknowledged. The log refuses to open with any
 //!   other damage, and names the file and the offset. Nothing is skipped.
 //!
-//! Later records and the [end mark](end_mark) (the last fsynced offset) distinguish damage from a torn write. After a
-//! power cut the mark may be seconds old: a damaged last write then looks torn, and is cut off even if acknowledged.
+//! Later records and the [watermark] (the last fsynced offset) distinguish damage from a torn write. After a power cut
+//! the watermark may be seconds old: a damaged last write then looks torn, and is cut off even if acknowledged.
 //!
 //! Limits: about 1 MiB for a write ([`Writer`]), [`LogOptions::cache_bytes`] for the cache, plus what isn't durable yet. The
 //! queue has no limit of its own: consensus limits the appends in flight.
 
-mod end_mark;
 mod error;
 #[cfg(test)]
 mod fuzz;
@@ -45,6 +44,7 @@ mod shared;
 #[cfg(test)]
 mod tests;
 mod view;
+mod watermark;
 mod writer;
 
 use std::collections::VecDeque;
@@ -126,7 +126,7 @@ impl Log {
     /// # Errors
     /// An I/O error, or the log is damaged.
     pub fn open(dir: &Path, options: LogOptions) -> Result<Self, LogError> {
-        let (found, mark) = recovery::recover(dir, &options)?;
+        let (found, watermark) = recovery::recover(dir, &options)?;
         let end = found.end;
         let segment = found.segments.values().next_back().map(Arc::clone).expect("a log has a segment");
         let shared = Arc::new(Shared::new(found, options.cache_bytes));
@@ -136,9 +136,9 @@ impl Log {
             options,
             segment,
             end,
-            confirmed: end,
+            synced_len: end,
             allocated: end,
-            mark,
+            watermark,
             buffer: Vec::new(),
             waiting: VecDeque::new(),
         };
@@ -212,7 +212,7 @@ impl Log {
     /// [`LogOptions::segment_bytes`].
     #[must_use]
     pub fn last_before(&self, segments: u64) -> Option<LogIndex> {
-        self.handle.shared.last_before(segments)
+        self.handle.shared.last_index_before_newest(segments)
     }
 
     /// Becomes `Some` when a write or fsync has failed. Then the node must stop.

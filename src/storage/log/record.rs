@@ -1,14 +1,14 @@
 //! The records of a segment.
 //!
 //! ```text
-//! crc32c u32 │ body length u32 │ confirmed u64 │ kind u8 │ body          (little endian)
+//! crc32c u32 │ body length u32 │ synced_len u64 │ kind u8 │ body          (little endian)
 //! ```
 //!
 //! The CRC covers everything after it and starts from the segment's random salt, so that neither a record of another segment
 //! nor bytes in a message can be mistaken for a record.
 //!
-//! *Confirmed* is the length up to which the segment was known to be on disk when the record was written. It proves that
-//! everything before that offset was fsynced. Recovery thus distinguishes damage from a torn, unacknowledged write.
+//! `synced_len` is the length up to which the segment was known to be on disk when the record was written. It proves
+//! that everything before that offset was fsynced. Recovery thus tells damage from a torn, unacknowledged write.
 
 use bytes::Bytes;
 
@@ -44,18 +44,18 @@ mod kind {
 }
 
 /// The length of everything before the body.
-pub(super) const FRAME_BYTES: usize = 4 + 4 + 8 + 1;
+pub(super) const HEADER_BYTES: usize = 4 + 4 + 8 + 1;
 
 impl Record {
     /// Far more than any entry needs. A longer body is a bug or damage.
     pub(super) const BODY_BYTES_MAX: usize = 64 * 1024 * 1024;
 
     /// What an entry takes on disk in addition to its payload.
-    pub(super) const ENTRY_OVERHEAD_BYTES: usize = FRAME_BYTES + 8;
+    pub(super) const ENTRY_OVERHEAD_BYTES: usize = HEADER_BYTES + 8;
 
     /// The length of the record on disk.
     pub(super) fn encoded_bytes(&self) -> usize {
-        FRAME_BYTES + self.body_bytes()
+        HEADER_BYTES + self.body_bytes()
     }
 
     pub(super) fn body_bytes(&self) -> usize {
@@ -66,7 +66,7 @@ impl Record {
         }
     }
 
-    pub(super) fn encode(&self, salt: u32, confirmed: u64, out: &mut Vec<u8>) {
+    pub(super) fn encode(&self, salt: u32, synced_len: u64, out: &mut Vec<u8>) {
         let (kind, index, bytes): (u8, Option<LogIndex>, &[u8]) = match self {
             Self::Entry { index, payload } => (kind::ENTRY, Some(*index), payload),
             Self::Vote(vote) => (kind::VOTE, None, vote),
@@ -78,16 +78,16 @@ impl Record {
         let index = index.map(|index| index.get().to_le_bytes());
         let index = index.as_ref().map_or(&[][..], |index| &index[..]);
 
-        let mut head = [0; FRAME_BYTES - 4];
-        let (length, rest) = head.split_at_mut(4);
+        let mut header = [0; HEADER_BYTES - 4];
+        let (length, rest) = header.split_at_mut(4);
         length.copy_from_slice(&body_bytes.to_le_bytes());
-        let (position, tag) = rest.split_at_mut(8);
-        position.copy_from_slice(&confirmed.to_le_bytes());
+        let (synced, tag) = rest.split_at_mut(8);
+        synced.copy_from_slice(&synced_len.to_le_bytes());
         tag.fill(kind);
 
-        let crc = [&head[..], index, bytes].into_iter().fold(salt, crc32c::crc32c_append);
+        let crc = [&header[..], index, bytes].into_iter().fold(salt, crc32c::crc32c_append);
         out.extend_from_slice(&crc.to_le_bytes());
-        out.extend_from_slice(&head);
+        out.extend_from_slice(&header);
         out.extend_from_slice(index);
         out.extend_from_slice(bytes);
     }
@@ -97,7 +97,7 @@ impl Record {
 #[derive(Debug)]
 pub(super) struct Frame<'a> {
     /// See the [module](self).
-    pub(super) confirmed: u64,
+    pub(super) synced_len: u64,
     /// The length of the record on disk.
     pub(super) bytes: usize,
     kind: u8,
@@ -107,25 +107,26 @@ pub(super) struct Frame<'a> {
 impl<'a> Frame<'a> {
     /// The record at the start of `bytes`, if it is valid.
     pub(super) fn find(bytes: &'a [u8], salt: u32) -> Option<Self> {
-        Self::find_confirming(bytes, salt, 0)
+        Self::find_with_synced_len(bytes, salt, 0)
     }
 
-    /// As [`Self::find`], for a record that confirms at least `confirmed_min`. Checks the CRC last, since that is expensive.
-    pub(super) fn find_confirming(bytes: &'a [u8], salt: u32, confirmed_min: u64) -> Option<Self> {
+    /// As [`Self::find`], for a record whose `synced_len` is at least `synced_len_min`. Checks the CRC last, since that
+    /// is expensive.
+    pub(super) fn find_with_synced_len(bytes: &'a [u8], salt: u32, synced_len_min: u64) -> Option<Self> {
         let (crc, covered) = bytes.split_first_chunk()?;
         let (length, rest) = covered.split_first_chunk()?;
-        let (confirmed, rest) = rest.split_first_chunk()?;
+        let (synced_len, rest) = rest.split_first_chunk()?;
         let (&kind, rest) = rest.split_first()?;
-        let confirmed = u64::from_le_bytes(*confirmed);
-        if !(kind::ENTRY..=kind::PURGE).contains(&kind) || confirmed < confirmed_min {
+        let synced_len = u64::from_le_bytes(*synced_len);
+        if !(kind::ENTRY..=kind::PURGE).contains(&kind) || synced_len < synced_len_min {
             return None;
         }
         let length = usize::try_from(u32::from_le_bytes(*length)).ok()?;
         let body = rest.get(..length)?;
-        let covered = covered.get(..FRAME_BYTES - 4 + length)?;
+        let covered = covered.get(..HEADER_BYTES - 4 + length)?;
         (crc32c::crc32c_append(salt, covered) == u32::from_le_bytes(*crc)).then_some(Self {
-            confirmed,
-            bytes: FRAME_BYTES + length,
+            synced_len,
+            bytes: HEADER_BYTES + length,
             kind,
             body,
         })
@@ -179,7 +180,7 @@ mod tests {
             assert_eq!(bytes.len(), record.encoded_bytes());
             let followed = [&bytes[..], b"what follows"].concat();
             let frame = Frame::find(&followed, SALT).expect("intact");
-            assert_eq!((frame.bytes, frame.confirmed), (bytes.len(), 42));
+            assert_eq!((frame.bytes, frame.synced_len), (bytes.len(), 42));
             assert_eq!(format!("{:?}", frame.read()), format!("{:?}", Some(record)));
         }
     }

@@ -9,15 +9,15 @@ use std::sync::Arc;
 use tracing::warn;
 
 use super::LogOptions;
-use super::end_mark::{EndMark, LogOffset};
 use super::error::LogError;
 use super::record::Frame;
 use super::segment::{self, Header, Location, Segment};
-use super::view::{LogState, LogView, Tail};
+use super::view::{LogState, LogView, TailCache};
+use super::watermark::{LogOffset, WatermarkFile};
 
 /// A log that was read from disk.
 pub(super) struct Recovered {
-    pub(super) tail: Tail,
+    pub(super) tail: TailCache,
     pub(super) written: LogView<Location>,
     pub(super) segments: BTreeMap<u64, Arc<Segment>>,
     /// The total length of the segments.
@@ -29,14 +29,14 @@ pub(super) struct Recovered {
 }
 
 /// Reads the log in `dir`, or creates one. Everything that is returned is durable.
-pub(super) fn recover(dir: &Path, options: &LogOptions) -> Result<(Recovered, EndMark), LogError> {
+pub(super) fn recover(dir: &Path, options: &LogOptions) -> Result<(Recovered, WatermarkFile), LogError> {
     fs::create_dir_all(dir).map_err(LogError::io("create", dir))?;
     if let Some(parent) = dir.parent().filter(|parent| !parent.as_os_str().is_empty()) {
         segment::sync_dir(parent)?;
     }
     let numbers = segment::list(dir)?;
-    let mark = EndMark::open(dir)?;
-    let recorded = mark.as_ref().map(|(_, recorded)| *recorded);
+    let watermark = WatermarkFile::open(dir)?;
+    let recorded = watermark.as_ref().map(|(_, recorded)| *recorded);
     let found = match (numbers.last(), recorded) {
         (Some(&last), _) => read(dir, options, &numbers, last, recorded)?,
         (None, None) => create(dir)?,
@@ -44,14 +44,14 @@ pub(super) fn recover(dir: &Path, options: &LogOptions) -> Result<(Recovered, En
     };
     let segment = *found.segments.keys().next_back().expect("a log has a segment");
     let end = LogOffset { segment, bytes: found.end };
-    let mark = match mark {
-        Some((mut mark, _)) => {
-            mark.record(end)?;
-            mark
+    let watermark = match watermark {
+        Some((mut watermark, _)) => {
+            watermark.record(end)?;
+            watermark
         }
-        None => EndMark::create(dir, end)?,
+        None => WatermarkFile::create(dir, end)?,
     };
-    Ok((found, mark))
+    Ok((found, watermark))
 }
 
 /// Creates a new log.
@@ -59,7 +59,7 @@ fn create(dir: &Path) -> Result<Recovered, LogError> {
     let state = LogState::default();
     let (segment, end) = Segment::create(dir, 1, 0, &state)?;
     Ok(Recovered {
-        tail: Tail::new(state.clone()),
+        tail: TailCache::new(state.clone()),
         written: LogView::new(state),
         segments: BTreeMap::from([(1, Arc::new(segment))]),
         disk_bytes: end,
@@ -68,7 +68,7 @@ fn create(dir: &Path) -> Result<Recovered, LogError> {
     })
 }
 
-/// Reads the segments with these numbers. `recorded` is the last fsynced offset, from the end mark file.
+/// Reads the segments with these numbers. `recorded` is the last fsynced offset, from the watermark file.
 fn read(
     dir: &Path,
     options: &LogOptions,
@@ -94,11 +94,11 @@ fn read(
         if number == last {
             match recorded {
                 Some(recorded) if recorded > (LogOffset { segment: number, bytes: scan.end as u64 }) => {
-                    return Err(segment.damaged(scan.end as u64, "what follows was on disk and is damaged"));
+                    return Err(segment.damaged(scan.end as u64, "data that was already synced is missing or corrupt"));
                 }
-                // A crash may leave the first segment without an end mark, but only before anything was written.
+                // A crash may leave the first segment without a watermark, but only before anything was written.
                 None if number > 1 || bytes.len() > scan.body => {
-                    return Err(LogError::Missing { file: EndMark::path(dir) });
+                    return Err(LogError::Missing { file: WatermarkFile::path(dir) });
                 }
                 Some(_) | None => {}
             }
@@ -119,7 +119,7 @@ struct Scan {
     /// Where the last intact record ends.
     end: usize,
     /// How much of the segment is known to have been on disk.
-    confirmed: usize,
+    synced_len: usize,
     /// Where the body begins.
     body: usize,
 }
@@ -133,14 +133,14 @@ impl Scan {
     /// that it was on disk. Intact records of the same write may follow, since the disk may have kept any part of it. They
     /// were not acknowledged either.
     fn is_torn(&self, segment: &Segment, bytes: &[u8]) -> bool {
-        let proof = self.end as u64 + 1;
+        let synced_len_min = self.end as u64 + 1;
         let rest = bytes.get(self.end..).unwrap_or_default();
         self.end >= self.body
             && !(0..rest.len()).any(|start| {
                 let candidate = rest.get(start..).unwrap_or_default();
-                Frame::find_confirming(candidate, segment.salt, proof)
-                    // A record can't confirm itself.
-                    .is_some_and(|frame| frame.confirmed <= (self.end + start) as u64)
+                Frame::find_with_synced_len(candidate, segment.salt, synced_len_min)
+                    // A valid record's `synced_len` never exceeds its own offset.
+                    .is_some_and(|frame| frame.synced_len <= (self.end + start) as u64)
             })
     }
 }
@@ -149,7 +149,7 @@ impl Recovered {
     fn from_header(header: &Header) -> Self {
         let state = LogState { first: header.first, next: header.next, ..LogState::default() };
         Self {
-            tail: Tail::new(state.clone()),
+            tail: TailCache::new(state.clone()),
             written: LogView::new(state),
             segments: BTreeMap::new(),
             disk_bytes: 0,
@@ -173,19 +173,19 @@ impl Recovered {
     /// Applies the intact records of a segment.
     fn replay(&mut self, segment: &Segment, header: &Header, bytes: &[u8], cache_bytes: u64) -> Result<Scan, LogError> {
         let body = usize::try_from(header.body).map_err(|_| segment.damaged(0, "its body begins after its end"))?;
-        let mut scan = Scan { end: Header::BYTES, confirmed: body, body };
+        let mut scan = Scan { end: Header::BYTES, synced_len: body, body };
         while let Some(frame) = bytes.get(scan.end..).and_then(|rest| Frame::find(rest, segment.salt)) {
             let offset = scan.end as u64;
             let record = frame.read().ok_or_else(|| segment.damaged(offset, "a malformed record"))?;
-            if let Some(what) = self.written.state.refusal(&record) {
+            if let Some(what) = self.written.state.validation_error(&record) {
                 return Err(segment.damaged(offset, what));
             }
             let location = Location { segment: segment.number, offset, bytes: frame.bytes };
             self.written.apply(&record, |_| location);
-            self.tail.remember(&record, 0);
+            self.tail.apply_and_cache(&record, 0);
             self.tail.evict(0, cache_bytes);
             scan.end += frame.bytes;
-            scan.confirmed = scan.confirmed.max(usize::try_from(frame.confirmed).unwrap_or(scan.end));
+            scan.synced_len = scan.synced_len.max(usize::try_from(frame.synced_len).unwrap_or(scan.end));
         }
         Ok(scan)
     }
@@ -215,7 +215,7 @@ fn truncate_and_sync(segment: &Segment, bytes: &[u8], scan: &Scan, options: &Log
         }
         segment.file.set_len(scan.end as u64).map_err(LogError::io("truncate", &segment.path))?;
     }
-    let unconfirmed = bytes.get(scan.confirmed..scan.end).unwrap_or_default();
-    segment.file.write_all_at(unconfirmed, scan.confirmed as u64).map_err(LogError::io("write", &segment.path))?;
+    let unsynced = bytes.get(scan.synced_len..scan.end).unwrap_or_default();
+    segment.file.write_all_at(unsynced, scan.synced_len as u64).map_err(LogError::io("write", &segment.path))?;
     (options.sync)(&segment.file).map_err(LogError::io("sync", &segment.path))
 }

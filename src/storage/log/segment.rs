@@ -7,7 +7,7 @@
 //! ```
 //!
 //! Segments are numbered without gaps. Each begins with everything that recovery needs from earlier ones, so that those can
-//! be deleted. A segment gets its final name when this beginning is on disk, so one without it is damaged.
+//! be deleted. A segment gets its final name only after this preamble is synced, so a missing one means corruption.
 
 use std::fs::{self, File, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -27,7 +27,7 @@ pub(super) const FORMAT_VERSION: u32 = 1;
 const MAGIC: [u8; 8] = *b"repl-log";
 const SUFFIX: &str = ".seg";
 /// For a segment that is being created. Ignored if a crash has left one.
-const UNFINISHED_EXTENSION: &str = "new";
+const TEMP_EXTENSION: &str = "new";
 
 /// Where the record of an entry is.
 #[derive(Clone, Copy, Debug)]
@@ -112,7 +112,7 @@ fn take<const N: usize>(bytes: &mut &[u8]) -> Result<[u8; N], BadHeader> {
 
 impl Segment {
     /// Creates a segment that begins in `state`, durably. Returns the offset of its body. Update the
-    /// [`EndMark`](super::end_mark::EndMark) (the last fsynced offset) before anything in it is acknowledged.
+    /// [watermark](super::watermark) (the last fsynced offset) before anything in it is acknowledged.
     pub(super) fn create(
         dir: &Path,
         number: u64,
@@ -128,18 +128,18 @@ impl Segment {
         let header = Header { number, previous_bytes, first: state.first, next: state.next, body, salt };
 
         let path = path(dir, number);
-        let unfinished = path.with_extension(UNFINISHED_EXTENSION);
+        let temp = path.with_extension(TEMP_EXTENSION);
         // Overwrites one that a crash has left.
         let file = OpenOptions::new()
             .read(true)
             .write(true)
             .create(true)
             .truncate(true)
-            .open(&unfinished)
-            .map_err(LogError::io("create", &unfinished))?;
-        file.write_all_at(&[header.encode(), repeated].concat(), 0).map_err(LogError::io("write", &unfinished))?;
-        file.sync_all().map_err(LogError::io("sync", &unfinished))?;
-        fs::rename(&unfinished, &path).map_err(LogError::io("rename", &path))?;
+            .open(&temp)
+            .map_err(LogError::io("create", &temp))?;
+        file.write_all_at(&[header.encode(), repeated].concat(), 0).map_err(LogError::io("write", &temp))?;
+        file.sync_all().map_err(LogError::io("sync", &temp))?;
+        fs::rename(&temp, &path).map_err(LogError::io("rename", &path))?;
         sync_dir(dir)?;
         Ok((Self { number, path, file, salt }, body))
     }
@@ -151,7 +151,7 @@ impl Segment {
         let bytes = fs::read(&path).map_err(LogError::io("read", &path))?;
         let header = match Header::decode(&bytes) {
             Ok(header) if header.number == number => header,
-            Ok(_) => return Err(damaged(&path, 0, "it is another segment with this one's name")),
+            Ok(_) => return Err(damaged(&path, 0, "its header doesn't match its file name")),
             Err(BadHeader::Damaged) => return Err(damaged(&path, 0, "its header is damaged")),
             Err(BadHeader::Version(found)) => return Err(LogError::Version { file: path, found }),
         };

@@ -14,7 +14,7 @@ use super::error::{LogError, LogFailure};
 use super::record::Record;
 use super::recovery::Recovered;
 use super::segment::{Location, Segment};
-use super::view::{LogState, LogView, Tail};
+use super::view::{LogState, LogView, TailCache};
 use crate::domain::LogIndex;
 
 /// Called once with whether everything queued before it is durable.
@@ -31,9 +31,9 @@ pub(super) struct Shared {
 }
 
 struct State {
-    /// The log with everything queued.
-    tail: Tail,
-    /// The log with everything written.
+    /// An in-memory view of the log, including records that are not written yet.
+    tail: TailCache,
+    /// The written part of the log, with each entry's location on disk.
     written: LogView<Location>,
     segments: BTreeMap<u64, Arc<Segment>>,
     queue: VecDeque<Work>,
@@ -113,14 +113,15 @@ impl Shared {
         let has_callback = done.is_some();
         let refused = {
             let mut state = self.lock();
-            let refused = self.failed.borrow().as_ref().map(LogFailure::to_io).or_else(|| state.refusal(&records));
+            let refused =
+                self.failed.borrow().as_ref().map(LogFailure::to_io).or_else(|| state.validation_error(&records));
             match refused {
                 Some(error) => Some((error, done)),
                 None => {
                     for record in records {
                         state.queued += 1;
                         let seq = state.queued;
-                        state.tail.remember(&record, seq);
+                        state.tail.apply_and_cache(&record, seq);
                         state.queue.push_back(Work::Write(record));
                     }
                     state.callbacks += usize::from(has_callback);
@@ -150,7 +151,7 @@ impl Shared {
     }
 
     /// Records whether the disk is full. If so, waits a moment and returns whether to retry: `false` when the log is closing
-    /// or callers have given up.
+    /// or [`Self::fail_on_full_disk`] was called.
     pub(super) fn wait_for_space(&self, disk_full: Option<&LogError>) -> bool {
         let was_full = self.full.borrow().is_some();
         match disk_full {
@@ -285,8 +286,8 @@ impl Shared {
         (oldest < needed).then(|| Arc::clone(segment))
     }
 
-    /// See [`Log::last_before`](super::Log::last_before).
-    pub(super) fn last_before(&self, segments: u64) -> Option<LogIndex> {
+    /// The last entry that precedes the newest `segments` segments.
+    pub(super) fn last_index_before_newest(&self, segments: u64) -> Option<LogIndex> {
         let state = self.lock();
         let (newest, _) = state.segments.last_key_value()?;
         let kept_from = (newest + 1).saturating_sub(segments);
@@ -322,12 +323,11 @@ impl Shared {
 }
 
 impl State {
-    /// Why these records are invalid.
-    fn refusal(&self, records: &[Record]) -> Option<io::Error> {
+    fn validation_error(&self, records: &[Record]) -> Option<io::Error> {
         if records.iter().any(|record| record.body_bytes() > Record::BODY_BYTES_MAX) {
             return Some(io::Error::new(io::ErrorKind::InvalidInput, "the record is too long"));
         }
-        let first = records.first().and_then(|first| self.tail.state.refusal(first));
+        let first = records.first().and_then(|first| self.tail.state.validation_error(first));
         let hole = || {
             let holes = records.windows(2).any(|pair| match pair {
                 [Record::Entry { index, .. }, Record::Entry { index: following, .. }] => *following != index.next(),

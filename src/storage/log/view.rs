@@ -35,7 +35,7 @@ impl LogState {
 
     /// Why `record` can't come next. An empty log that was never purged may begin at any index; after that there are no
     /// holes.
-    pub(super) fn refusal(&self, record: &Record) -> Option<&'static str> {
+    pub(super) fn validation_error(&self, record: &Record) -> Option<&'static str> {
         match record {
             Record::Entry { index, .. } => {
                 let begins = self.first == self.next && self.purged.is_none();
@@ -82,7 +82,7 @@ impl<E> LogView<E> {
         self.entries.get(usize::try_from(slot).ok()?)
     }
 
-    /// Applies the next record, which must not be [refused](LogState::refusal). `to_item` builds an entry's `E`.
+    /// Applies the next record, which must be [valid](LogState::validation_error). `to_item` builds an entry's `E`.
     pub(super) fn apply(&mut self, record: &Record, to_item: impl FnOnce(&Bytes) -> E) {
         match record {
             Record::Entry { index, payload } => {
@@ -136,11 +136,11 @@ pub(super) struct Cached {
     total_bytes: u64,
 }
 
-/// The log with everything queued, as callers see it.
-pub(super) type Tail = LogView<Cached>;
+/// The log as callers see it, including records that are not written yet. Caches the newest payloads.
+pub(super) type TailCache = LogView<Cached>;
 
-impl Tail {
-    pub(super) fn remember(&mut self, record: &Record, seq: u64) {
+impl TailCache {
+    pub(super) fn apply_and_cache(&mut self, record: &Record, seq: u64) {
         let before = self.entries.back().map_or(0, |entry| entry.total_bytes);
         self.apply(record, |payload| Cached {
             payload: payload.clone(),

@@ -9,11 +9,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::LogOptions;
-use super::end_mark::{EndMark, LogOffset};
 use super::error::LogError;
 use super::record::Record;
 use super::segment::{self, Location, Segment};
 use super::shared::{Batch, Done, Shared, Written};
+use super::watermark::{LogOffset, WatermarkFile};
 
 /// Writes to the end of the newest segment.
 pub(super) struct Writer {
@@ -23,12 +23,11 @@ pub(super) struct Writer {
     pub(super) segment: Arc<Segment>,
     /// Where the last record of the segment ends.
     pub(super) end: u64,
-    /// How much of the segment is on disk.
-    pub(super) confirmed: u64,
+    pub(super) synced_len: u64,
     /// The length of the file. After `end` it consists of preallocated zeros.
     pub(super) allocated: u64,
-    /// The end mark: a file that stores `confirmed` for the next start.
-    pub(super) mark: EndMark,
+    /// Stores `synced_len` for the next start.
+    pub(super) watermark: WatermarkFile,
     /// Reused for each write.
     pub(super) buffer: Vec<u8>,
     /// The callbacks of the current write.
@@ -89,7 +88,7 @@ impl Writer {
         let mut locations = Vec::with_capacity(records.len());
         for record in records {
             let start = self.buffer.len();
-            record.encode(self.segment.salt, self.confirmed, &mut self.buffer);
+            record.encode(self.segment.salt, self.synced_len, &mut self.buffer);
             locations.push(Location {
                 segment: self.segment.number,
                 offset: self.end + start as u64,
@@ -135,15 +134,15 @@ impl Writer {
 
     /// Returns how long it took, or `None` if there was nothing to sync. Must not be retried after an error.
     fn sync(&mut self) -> Result<Option<Duration>, LogError> {
-        if self.confirmed == self.end {
+        if self.synced_len == self.end {
             return Ok(None);
         }
         let start = Instant::now();
         (self.options.sync)(&self.segment.file).map_err(LogError::io("sync", &self.segment.path))?;
-        self.confirmed = self.end;
+        self.synced_len = self.end;
         let took = start.elapsed();
-        match self.mark.record(LogOffset { segment: self.segment.number, bytes: self.end }) {
-            // An old end mark is still valid, and what is on disk now must not be written again.
+        match self.watermark.record(LogOffset { segment: self.segment.number, bytes: self.end }) {
+            // An old watermark is still valid, and what is on disk now must not be written again.
             Err(error) if !error.is_disk_full() => Err(error),
             Ok(()) | Err(_) => Ok(Some(took)),
         }
@@ -157,10 +156,10 @@ impl Writer {
         self.trim()?;
         let state = self.shared.written_state();
         let (segment, body) = Segment::create(&self.dir, self.segment.number + 1, self.end, &state)?;
-        self.mark.record_durably(LogOffset { segment: segment.number, bytes: body })?;
+        self.watermark.record_durably(LogOffset { segment: segment.number, bytes: body })?;
         self.segment = Arc::new(segment);
         self.end = body;
-        self.confirmed = body;
+        self.synced_len = body;
         self.allocated = body;
         self.shared.add_segment(Arc::clone(&self.segment), body);
         Ok(())
@@ -168,7 +167,7 @@ impl Writer {
 
     /// Deletes segments with only purged entries, after the purge record is on disk.
     fn delete_purged(&mut self) -> Result<(), LogError> {
-        while self.confirmed == self.end
+        while self.synced_len == self.end
             && let Some(segment) = self.shared.purged_segment()
         {
             let bytes = segment.file.metadata().map_err(LogError::io("inspect", &segment.path))?.len();

@@ -13,7 +13,7 @@ use rustix::fs::{FallocateFlags, fallocate, fstatvfs};
 use rustix::io::Errno;
 
 use super::error::StoreError;
-use super::layout::{self, Head, StoreChecksum};
+use super::layout::{self, RowHeader, StoreChecksum};
 use super::{FORMAT_VERSION, Row};
 use crate::storage::durable::sync_directory;
 
@@ -21,13 +21,14 @@ use crate::storage::durable::sync_directory;
 const CACHE_BYTES: u64 = 64 * 1024 * 1024;
 
 /// How long sled's threads may keep its file locked after the last handle was dropped.
-const FORMER_HANDLE_WAIT: Duration = Duration::from_secs(10);
+const LOCK_RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A chunk of a range ends when it has this many rows, or this many bytes of values.
 const CHUNK_ROWS: usize = 64;
 const CHUNK_BYTES: usize = 256 * 1024;
 
 const VERSION: &str = "version";
+/// The on-disk key for the checksum of all rows.
 const CHECKSUM: &str = "tally";
 
 /// What a flush does.
@@ -95,7 +96,7 @@ impl Database {
             }
             result => result.map_err(StoreError::io("cannot open", &path))?,
         };
-        wait_for_former_handle(dir, &file)?;
+        wait_for_lock_release(dir, &file)?;
         let database = Self { db: start(dir)?, file, dir: dir.to_owned(), flush };
         database.check_version()?;
         let checksum = database.check_rows()?;
@@ -149,17 +150,17 @@ impl Database {
         }
     }
 
-    /// The head of a row (its checksum and length), without reading the remaining parts of its value.
-    pub(super) fn head(&self, key: &[u8]) -> Result<Option<Head>, StoreError> {
-        match self.stored(&layout::head_key(key))? {
+    /// The header of a row (its checksum and length), without reading the remaining parts of its value.
+    pub(super) fn header(&self, key: &[u8]) -> Result<Option<RowHeader>, StoreError> {
+        match self.stored(&layout::header_key(key))? {
             Some(stored) => Ok(Some(self.decode(key, &stored)?.0)),
             None => Ok(None),
         }
     }
 
-    /// A row's value, verified.
+    /// A row's value, verified against its checksum.
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        match self.stored(&layout::head_key(key))? {
+        match self.stored(&layout::header_key(key))? {
             Some(stored) => self.assemble(key, &stored).map(|(_, value)| Some(value)),
             None => Ok(None),
         }
@@ -167,35 +168,35 @@ impl Database {
 
     /// The last row in a range, verified.
     pub(super) fn last(&self, keys: &RangeInclusive<Vec<u8>>) -> Result<Option<Row>, StoreError> {
-        let Some((head, first)) = self.guard(|| self.heads(keys).next_back().transpose())? else { return Ok(None) };
-        let key = layout::key_of_head(&head).to_vec();
+        let Some((header, first)) = self.guard(|| self.headers(keys).next_back().transpose())? else { return Ok(None) };
+        let key = layout::row_key(&header).to_vec();
         let (_, value) = self.assemble(&key, &first)?;
         Ok(Some((key, value)))
     }
 
     /// The keys of the rows in a range.
     pub(super) fn keys(&self, keys: &RangeInclusive<Vec<u8>>) -> Result<Vec<Vec<u8>>, StoreError> {
-        let heads = self.heads(keys).keys();
-        let found = self.guard(|| heads.collect::<sled::Result<Vec<_>>>())?;
-        Ok(found.iter().map(|head| layout::key_of_head(head).to_vec()).collect())
+        let headers = self.headers(keys).keys();
+        let found = self.guard(|| headers.collect::<sled::Result<Vec<_>>>())?;
+        Ok(found.iter().map(|header| layout::row_key(header).to_vec()).collect())
     }
 
-    fn heads(&self, keys: &RangeInclusive<Vec<u8>>) -> sled::Iter {
-        self.db.range(layout::head_key(keys.start())..=layout::head_key(keys.end()))
+    fn headers(&self, keys: &RangeInclusive<Vec<u8>>) -> sled::Iter {
+        self.db.range(layout::header_key(keys.start())..=layout::header_key(keys.end()))
     }
 
-    /// The first rows in a range of heads, verified, or the last ones in reverse order. Empty if there are none.
-    pub(super) fn chunk(&self, heads: &Range<Vec<u8>>, reverse: bool) -> Result<Vec<Row>, StoreError> {
+    /// The first rows in a range of header keys, verified, or the last ones in reverse order. Empty if there are none.
+    pub(super) fn chunk(&self, headers: &Range<Vec<u8>>, reverse: bool) -> Result<Vec<Row>, StoreError> {
         let mut rows = Vec::new();
-        if heads.start >= heads.end {
+        if headers.start >= headers.end {
             return Ok(rows);
         }
-        let mut stored = self.db.range(heads.clone());
+        let mut stored = self.db.range(headers.clone());
         let mut bytes = 0;
         while rows.len() < CHUNK_ROWS && bytes < CHUNK_BYTES {
             let next = self.guard(|| if reverse { stored.next_back() } else { stored.next() }.transpose())?;
-            let Some((head, first)) = next else { break };
-            let key = layout::key_of_head(&head).to_vec();
+            let Some((header, first)) = next else { break };
+            let key = layout::row_key(&header).to_vec();
             let (_, value) = self.assemble(&key, &first)?;
             bytes += value.len();
             rows.push((key, value));
@@ -216,11 +217,11 @@ impl Database {
     fn check_rows(&self) -> Result<StoreChecksum, StoreError> {
         let expected = StoreChecksum::decode(self.meta(CHECKSUM)?);
         let mut found = StoreChecksum::default();
-        let mut stored = self.db.range(layout::all_heads());
-        while let Some((head, first)) = self.guard(|| stored.next().transpose())? {
-            let key = layout::key_of_head(&head);
-            let (head, _) = self.assemble(key, &first)?;
-            found.add(key, head);
+        let mut stored = self.db.range(layout::all_header_keys());
+        while let Some((header, first)) = self.guard(|| stored.next().transpose())? {
+            let key = layout::row_key(&header);
+            let (header, _) = self.assemble(key, &first)?;
+            found.add(key, header);
         }
         if found == expected {
             Ok(found)
@@ -238,18 +239,18 @@ impl Database {
         payload.ok_or_else(|| self.damaged(format!("its row `{name}` is missing or damaged")))
     }
 
-    fn assemble(&self, key: &[u8], stored: &[u8]) -> Result<(Head, Vec<u8>), StoreError> {
-        let (head, first) = self.decode(key, stored)?;
+    fn assemble(&self, key: &[u8], stored: &[u8]) -> Result<(RowHeader, Vec<u8>), StoreError> {
+        let (header, first) = self.decode(key, stored)?;
         let mut value = first.to_vec();
-        for number in head.parts() {
+        for number in header.parts() {
             let Some(part) = self.stored(&layout::part_key(key, number))? else { break };
             value.extend_from_slice(&part);
         }
-        if head.verifies(key, &value) { Ok((head, value)) } else { Err(self.damaged_row(key)) }
+        if header.verifies(key, &value) { Ok((header, value)) } else { Err(self.damaged_row(key)) }
     }
 
-    fn decode<'a>(&self, key: &[u8], stored: &'a [u8]) -> Result<(Head, &'a [u8]), StoreError> {
-        Head::decode(stored).ok_or_else(|| self.damaged_row(key))
+    fn decode<'a>(&self, key: &[u8], stored: &'a [u8]) -> Result<(RowHeader, &'a [u8]), StoreError> {
+        RowHeader::decode(stored).ok_or_else(|| self.damaged_row(key))
     }
 
     fn stored(&self, key: &[u8]) -> Result<Option<sled::IVec>, StoreError> {
@@ -282,21 +283,22 @@ impl Database {
 }
 
 impl Batch {
-    /// Writes a row, replacing the one with the head `old`. Returns the new head.
-    pub(super) fn put(&mut self, key: &[u8], value: &[u8], old: Option<Head>) -> Result<Head, StoreError> {
-        let head = Head::new(key, value)?;
-        for (key, value) in head.encode(key, value) {
+    /// Writes a row, replacing the one with the header `old`. Returns the new header.
+    pub(super) fn put(&mut self, key: &[u8], value: &[u8], old: Option<RowHeader>) -> Result<RowHeader, StoreError> {
+        let header = RowHeader::new(key, value)?;
+        for (key, value) in header.encode(key, value) {
             self.0.insert(key, value);
         }
-        for number in old.map(Head::parts).unwrap_or_default().skip_while(|number| head.parts().contains(number)) {
+        for number in old.map(RowHeader::parts).unwrap_or_default().skip_while(|number| header.parts().contains(number))
+        {
             self.0.remove(layout::part_key(key, number));
         }
-        Ok(head)
+        Ok(header)
     }
 
     /// Removes a row and its parts.
-    pub(super) fn remove(&mut self, key: &[u8], old: Head) {
-        self.0.remove(layout::head_key(key));
+    pub(super) fn remove(&mut self, key: &[u8], old: RowHeader) {
+        self.0.remove(layout::header_key(key));
         for number in old.parts() {
             self.0.remove(layout::part_key(key, number));
         }
@@ -343,8 +345,8 @@ fn damaged(dir: &Path, what: String) -> StoreError {
 
 /// Waits until sled's threads have released the lock of its file. They may outlive the last handle for a moment. No other
 /// process can have it, since it would need the lock of the directory.
-fn wait_for_former_handle(dir: &Path, file: &File) -> Result<(), StoreError> {
-    let deadline = Instant::now() + FORMER_HANDLE_WAIT;
+fn wait_for_lock_release(dir: &Path, file: &File) -> Result<(), StoreError> {
+    let deadline = Instant::now() + LOCK_RELEASE_TIMEOUT;
     loop {
         match file.try_lock() {
             Ok(()) => return file.unlock().map_err(StoreError::io("cannot unlock", dir)),
@@ -384,7 +386,7 @@ mod tests {
             assert_eq!(database.db.len(), empty + 13);
 
             let mut batch = Batch::default();
-            let old = database.head(b"key").expect("reads");
+            let old = database.header(b"key").expect("reads");
             match &last {
                 Some(value) => batch.put(b"key", value, old).map(drop).expect("fits"),
                 None => batch.remove(b"key", old.expect("is there")),
@@ -409,7 +411,7 @@ mod tests {
             for number in (0..600).map(|number| number * 7919 % 600) {
                 let is_removed =
                     if round.is_multiple_of(2) { number % 5 == round % 5 } else { number % 5 != round % 5 };
-                match (database.head(&key(number)).expect("reads"), is_removed) {
+                match (database.header(&key(number)).expect("reads"), is_removed) {
                     (Some(old), true) => batch.remove(&key(number), old),
                     (old, _) => drop(batch.put(&key(number), &[1; 9_000], old).expect("fits")),
                 }
@@ -477,7 +479,7 @@ mod tests {
         };
         let removed = |key: Vec<u8>| move |db: &sled::Db| drop(db.remove(key).expect("removes").expect("was there"));
         for (read, what) in [
-            check_damage(changed(layout::head_key(b"b"))),
+            check_damage(changed(layout::header_key(b"b"))),
             check_damage(changed(layout::part_key(b"b", 1))),
             check_damage(removed(layout::part_key(b"b", 2))),
         ] {
@@ -488,12 +490,12 @@ mod tests {
 
     #[test]
     fn missing_and_outdated_rows_are_detected_when_the_store_is_opened() {
-        let (read, what) = check_damage(|db| drop(db.remove(layout::head_key(b"b")).expect("removes")));
+        let (read, what) = check_damage(|db| drop(db.remove(layout::header_key(b"b")).expect("removes")));
         assert!(matches!(read, Ok(None)), "reading one row can't detect it: {read:?}");
         assert_eq!(what, "3 rows were committed, found 2, and their checksum is wrong");
 
         let (read, what) = check_damage(|db| {
-            let old = Head::new(b"b", b"an earlier value").expect("fits");
+            let old = RowHeader::new(b"b", b"an earlier value").expect("fits");
             for (key, stored) in old.encode(b"b", b"an earlier value") {
                 db.insert(key, stored).expect("writes");
             }

@@ -43,13 +43,12 @@ impl Directory {
         self.numbers().map(|numbers| numbers.into_iter().max()).map_err(StoreError::io("cannot read", &self.path))
     }
 
-    /// The path of the database with this number.
-    pub(super) fn state(&self, number: u64) -> PathBuf {
+    pub(super) fn database_path(&self, number: u64) -> PathBuf {
         self.path.join(format!("{STATE}{number}"))
     }
 
-    /// The path for a new database. Nothing exists there.
-    pub(super) fn staging(&self) -> Result<PathBuf, StoreError> {
+    /// Deletes any half-built database, and returns the path for a new one.
+    pub(super) fn reset_staging(&self) -> Result<PathBuf, StoreError> {
         let staging = self.path.join(STAGING);
         remove(&staging).map_err(StoreError::io("cannot remove", &staging))?;
         Ok(staging)
@@ -57,17 +56,17 @@ impl Directory {
 
     /// Makes the new database, which must be synced, the current one. It may be open: sled keeps its files open.
     pub(super) fn install(&self, number: u64) -> Result<(), StoreError> {
-        fs::rename(self.path.join(STAGING), self.state(number))
+        fs::rename(self.path.join(STAGING), self.database_path(number))
             .and_then(|()| sync_directory(&self.path))
             .map_err(StoreError::io("cannot put the new database in place", &self.path))
     }
 
     /// Removes all databases except the current one.
-    pub(super) fn remove_leftovers(&self, store: u64) -> Result<(), StoreError> {
+    pub(super) fn remove_leftovers(&self, current: u64) -> Result<(), StoreError> {
         let remove_all = || {
             remove(&self.path.join(STAGING))?;
-            for number in self.numbers()?.into_iter().filter(|number| *number != store) {
-                remove(&self.state(number))?;
+            for number in self.numbers()?.into_iter().filter(|number| *number != current) {
+                remove(&self.database_path(number))?;
             }
             sync_directory(&self.path)
         };

@@ -49,7 +49,7 @@ pub enum StoreError {
 
 impl StoreError {
     /// For `map_err`: adds the failed action and the path.
-    pub(super) fn io<'a>(doing: &'static str, path: &'a Path) -> impl FnOnce(io::Error) -> Self + use<'a> {
-        move |source| Self::Io { doing, path: path.to_owned(), source }
+    pub(super) fn io<'a>(action: &'static str, path: &'a Path) -> impl FnOnce(io::Error) -> Self + use<'a> {
+        move |source| Self::Io { doing: action, path: path.to_owned(), source }
     }
 }

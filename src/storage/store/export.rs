@@ -269,8 +269,7 @@ mod tests {
         }
         writer.finish(&path).expect("an end");
         let corpus = vec![fs::read(&path).expect("an export")];
-        // `cost` is the time per input, relative to a cheap fuzz target.
-        Target { cost: 10, ..Target::new("exports and backups", corpus) }.run(|input| {
+        Target { iterations_divisor: 10, ..Target::new("exports and backups", corpus) }.run(|input| {
             for checksum_matches in [false, true] {
                 let mut bytes = input.to_vec();
                 if checksum_matches

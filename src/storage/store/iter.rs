@@ -5,8 +5,8 @@ use std::vec;
 
 use super::{Row, Store, StoreError, layout};
 
-/// An iterator over the rows of a range, verified. It reads chunks of bounded size, and holds no lock in between, so a slow
-/// consumer blocks no commit.
+/// An iterator over the key-value pairs of a range. It verifies their checksums, reads chunks of bounded size, and
+/// holds no lock in between, so a slow consumer blocks no commit.
 #[derive(Debug)]
 pub struct Rows {
     store: Store,
@@ -25,8 +25,8 @@ impl Rows {
         let Some(mut rest) = self.rest.take() else { return Ok(()) };
         let rows = self.store.database().chunk(&rest, self.reverse)?;
         if let Some((key, _)) = rows.last() {
-            // `rest` holds the database's keys: a row is stored under that of its head (its first part).
-            let last = layout::head_key(key);
+            // `rest` is a range of database keys. A row is stored in parts, and found by the key of its header.
+            let last = layout::header_key(key);
             if self.reverse {
                 rest.end = last;
             } else {

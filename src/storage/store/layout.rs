@@ -1,13 +1,13 @@
 //! The layout of rows in sled, and the checksum of all rows.
 //!
 //! ```text
-//! HEAD key            → crc32c u32 · value length u32 · the first 4 KiB of the value
+//! HEADER key          → crc32c u32 · value length u32 · the first 4 KiB of the value
 //! PART key part u32   → the following 4 KiB, for part 1, 2, …
 //! ```
 //!
-//! Heads are sorted by key, so a range takes one seek in either direction. Two keys never share a part, since its number has
-//! a fixed width. The checksum covers the key and the whole value, so that a mix of parts from different versions is
-//! detected.
+//! Headers are sorted by key, so a range takes one seek in either direction. Two keys never share a part, since its
+//! number has a fixed width. The checksum covers the key and the whole value, so that a mix of parts from different
+//! versions is detected.
 
 use std::ops::Range;
 
@@ -26,20 +26,20 @@ pub const VALUE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// The first byte of the store's metadata rows.
 const META: u8 = 0;
-const HEAD: u8 = 1;
+const HEADER: u8 = 1;
 const PART: u8 = 2;
 
 /// The checksum and length of a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Head {
+pub(super) struct RowHeader {
     crc: u32,
     value_len: u32,
 }
 
-impl Head {
+impl RowHeader {
     const BYTES: usize = 8;
 
-    /// The head for a new row.
+    /// The header for a new row.
     ///
     /// # Errors
     /// [`StoreError::TooLarge`].
@@ -49,15 +49,15 @@ impl Head {
         Ok(Self { crc: crc(key, value), value_len })
     }
 
-    /// Decodes a stored head, and the first part of the value.
+    /// Decodes a stored header, and the first part of the value.
     pub(super) fn decode(stored: &[u8]) -> Option<(Self, &[u8])> {
         let (crc, rest) = stored.split_first_chunk::<4>()?;
         let (value_len, first) = rest.split_first_chunk::<4>()?;
-        let head = Self { crc: u32::from_le_bytes(*crc), value_len: u32::from_le_bytes(*value_len) };
-        Some((head, first))
+        let header = Self { crc: u32::from_le_bytes(*crc), value_len: u32::from_le_bytes(*value_len) };
+        Some((header, first))
     }
 
-    /// The sled entries for `value`: the head, then the parts.
+    /// The sled entries for `value`: the header, then the parts.
     pub(super) fn encode<'a>(self, key: &'a [u8], value: &'a [u8]) -> impl Iterator<Item = (Vec<u8>, Vec<u8>)> + 'a {
         let (first, rest) = value.split_at(value.len().min(PART_BYTES));
         let mut stored = Vec::with_capacity(Self::BYTES + first.len());
@@ -65,10 +65,10 @@ impl Head {
         stored.extend_from_slice(&self.value_len.to_le_bytes());
         stored.extend_from_slice(first);
         let parts = rest.chunks(PART_BYTES).zip(1..).map(|(part, number)| (part_key(key, number), part.to_vec()));
-        std::iter::once((head_key(key), stored)).chain(parts)
+        std::iter::once((header_key(key), stored)).chain(parts)
     }
 
-    /// The numbers of the parts that follow the head.
+    /// The numbers of the parts that follow the header.
     pub(super) fn parts(self) -> Range<u32> {
         let part_bytes = u32::try_from(PART_BYTES).expect("4 KiB");
         1..self.value_len.div_ceil(part_bytes).max(1)
@@ -89,14 +89,14 @@ pub(super) struct StoreChecksum {
 }
 
 impl StoreChecksum {
-    pub(super) fn add(&mut self, key: &[u8], head: Head) {
+    pub(super) fn add(&mut self, key: &[u8], header: RowHeader) {
         self.rows = self.rows.wrapping_add(1);
-        self.sum = self.sum.wrapping_add(Self::fingerprint(key, head));
+        self.sum = self.sum.wrapping_add(Self::fingerprint(key, header));
     }
 
-    pub(super) fn remove(&mut self, key: &[u8], head: Head) {
+    pub(super) fn remove(&mut self, key: &[u8], header: RowHeader) {
         self.rows = self.rows.wrapping_sub(1);
-        self.sum = self.sum.wrapping_sub(Self::fingerprint(key, head));
+        self.sum = self.sum.wrapping_sub(Self::fingerprint(key, header));
     }
 
     pub(super) fn encode(self) -> [u8; 16] {
@@ -110,8 +110,8 @@ impl StoreChecksum {
     }
 
     /// The key's checksum in the upper half reveals missing rows; that of key and value in the lower half, old values.
-    fn fingerprint(key: &[u8], head: Head) -> u64 {
-        u64::from(crc32c::crc32c(key)) << 32 | u64::from(head.crc)
+    fn fingerprint(key: &[u8], header: RowHeader) -> u64 {
+        u64::from(crc32c::crc32c(key)) << 32 | u64::from(header.crc)
     }
 }
 
@@ -120,19 +120,19 @@ pub(super) fn meta_key(name: &str) -> Vec<u8> {
     prefixed(META, name.as_bytes())
 }
 
-/// sled's key for the head of a row. Sorted like the rows' keys.
-pub(super) fn head_key(key: &[u8]) -> Vec<u8> {
-    prefixed(HEAD, key)
+/// sled's key for the header of a row. Sorted like the rows' keys.
+pub(super) fn header_key(key: &[u8]) -> Vec<u8> {
+    prefixed(HEADER, key)
 }
 
-/// The row's key from that of its head.
-pub(super) fn key_of_head(stored: &[u8]) -> &[u8] {
+/// The row's key from that of its header.
+pub(super) fn row_key(stored: &[u8]) -> &[u8] {
     stored.get(1..).unwrap_or_default()
 }
 
-/// The range of all heads.
-pub(super) fn all_heads() -> Range<Vec<u8>> {
-    vec![HEAD]..vec![PART]
+/// The range of all header keys.
+pub(super) fn all_header_keys() -> Range<Vec<u8>> {
+    vec![HEADER]..vec![PART]
 }
 
 /// sled's key for a part of a value.
@@ -169,30 +169,30 @@ mod tests {
 
     #[test]
     fn values_are_split_into_parts() {
-        let parts = |len: usize| Head::new(b"key", &vec![7; len]).map(|head| head.parts().count()).ok();
+        let parts = |len: usize| RowHeader::new(b"key", &vec![7; len]).map(|header| header.parts().count()).ok();
         let cases =
             [(0, 0), (1, 0), (PART_BYTES, 0), (PART_BYTES + 1, 1), (3 * PART_BYTES, 2), (3 * PART_BYTES + 1, 3)];
         for (len, expected) in cases {
             assert_eq!(parts(len), Some(expected), "{len} bytes");
             let value = vec![7; len];
-            let head = Head::new(b"key", &value).expect("fits");
-            let rows: Vec<_> = head.encode(b"key", &value).collect();
+            let header = RowHeader::new(b"key", &value).expect("fits");
+            let rows: Vec<_> = header.encode(b"key", &value).collect();
             assert_eq!(rows.len(), 1 + expected, "{len} bytes");
-            assert!(rows.iter().all(|(_, stored)| stored.len() <= Head::BYTES + PART_BYTES));
+            assert!(rows.iter().all(|(_, stored)| stored.len() <= RowHeader::BYTES + PART_BYTES));
         }
     }
 
     #[test]
     fn moving_a_byte_between_key_and_value_is_detected() {
-        let head = Head::new(b"ab", b"c").expect("fits");
-        assert!(head.verifies(b"ab", b"c"));
-        assert!(!head.verifies(b"a", b"bc"));
-        assert!(!head.verifies(b"ab", b"d"));
+        let header = RowHeader::new(b"ab", b"c").expect("fits");
+        assert!(header.verifies(b"ab", b"c"));
+        assert!(!header.verifies(b"a", b"bc"));
+        assert!(!header.verifies(b"ab", b"d"));
     }
 
     #[test]
     fn the_checksum_of_all_rows_detects_missing_rows_and_old_values() {
-        let row = |value: &[u8]| Head::new(b"key", value).expect("fits");
+        let row = |value: &[u8]| RowHeader::new(b"key", value).expect("fits");
         let mut checksum = StoreChecksum::default();
         checksum.add(b"key", row(b"old"));
         let before = checksum;

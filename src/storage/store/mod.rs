@@ -65,9 +65,8 @@ pub enum Change {
     },
     /// Deletes a row, if it exists.
     Delete { key: Vec<u8> },
-    /// Deletes the rows in a range. Ignores rows that the same commit writes.
+    /// Deletes the rows in a range. Only matches keys that existed before this commit.
     DeleteRange {
-        /// The range.
         keys: RangeInclusive<Vec<u8>>,
         /// Whether to keep the last of them.
         keep_last: bool,
@@ -84,8 +83,8 @@ struct Inner {
     database: RwLock<Database>,
     /// Locked during commits, exports and imports.
     writer: Mutex<WriteState>,
-    /// The generation of the database. Each import increments it.
-    number: u64,
+    /// Incremented by each import.
+    generation: u64,
     /// The last field, so that the directory is unlocked after the database is closed.
     directory: Arc<Directory>,
 }
@@ -128,22 +127,22 @@ impl Store {
 
     fn open_with(dir: &Path, flush: Flush) -> Result<Self, StoreError> {
         let directory = Directory::open(dir)?;
-        let (database, checksum, number) = if let Some(number) = directory.newest()? {
-            let (database, checksum) = Database::open(&directory.state(number), flush)?;
-            (database, checksum, number)
+        let (database, checksum, generation) = if let Some(generation) = directory.newest()? {
+            let (database, checksum) = Database::open(&directory.database_path(generation), flush)?;
+            (database, checksum, generation)
         } else {
-            let mut database = Database::create(&directory.staging()?, flush)?;
+            let mut database = Database::create(&directory.reset_staging()?, flush)?;
             directory.install(1)?;
-            database.moved_to(directory.state(1));
+            database.moved_to(directory.database_path(1));
             (database, StoreChecksum::default(), 1)
         };
-        directory.remove_leftovers(number)?;
-        Ok(Self::new(database, checksum, number, Arc::new(directory)))
+        directory.remove_leftovers(generation)?;
+        Ok(Self::new(database, checksum, generation, Arc::new(directory)))
     }
 
-    fn new(database: Database, checksum: StoreChecksum, number: u64, directory: Arc<Directory>) -> Self {
+    fn new(database: Database, checksum: StoreChecksum, generation: u64, directory: Arc<Directory>) -> Self {
         let (database, writer) = (RwLock::new(database), Mutex::new(WriteState::Open(checksum)));
-        Self { inner: Arc::new(Inner { database, writer, number, directory }) }
+        Self { inner: Arc::new(Inner { database, writer, generation, directory }) }
     }
 
     /// Renames a damaged store to `<dir>-damaged-<n>`, so that [`Self::open`] creates an empty one. Returns the new path. The
@@ -181,8 +180,8 @@ impl Store {
         }
         let mut batch = Batch::default();
         for (key, value) in rows {
-            // A row's head has its checksum and length.
-            let old = self.database().head(&key)?;
+            // A row's header has its checksum and length.
+            let old = self.database().header(&key)?;
             if let Some(old) = old {
                 checksum.remove(&key, old);
             }
@@ -224,13 +223,13 @@ impl Store {
     /// read. Each row is consistent. Rows that are committed during the iteration may or may not be included.
     #[must_use]
     pub fn range(&self, from: &[u8], to_exclusive: &[u8], reverse: bool) -> Rows {
-        Rows::new(self.clone(), layout::head_key(from)..layout::head_key(to_exclusive), reverse)
+        Rows::new(self.clone(), layout::header_key(from)..layout::header_key(to_exclusive), reverse)
     }
 
     /// All rows, as in [`Self::range`].
     #[must_use]
     pub fn all(&self) -> Rows {
-        Rows::new(self.clone(), layout::all_heads(), false)
+        Rows::new(self.clone(), layout::all_header_keys(), false)
     }
 
     /// The size of the store on disk, in bytes.
@@ -238,7 +237,7 @@ impl Store {
     /// # Errors
     /// [`StoreError::Io`].
     pub fn size_on_disk(&self) -> Result<u64, StoreError> {
-        let dir = self.inner.directory.state(self.inner.number);
+        let dir = self.inner.directory.database_path(self.inner.generation);
         let sum = || -> io::Result<u64> { fs::read_dir(&dir)?.map(|entry| Ok(entry?.metadata()?.len())).sum() };
         sum().map_err(StoreError::io("cannot read", &dir))
     }
@@ -285,24 +284,24 @@ impl Store {
     pub fn import(&self, file: &Path) -> Result<Self, StoreError> {
         let (mut writer, _) = self.write()?;
         let directory = &self.inner.directory;
-        let staging = directory.staging()?;
-        let number = self.inner.number + 1;
+        let staging = directory.reset_staging()?;
+        let generation = self.inner.generation + 1;
         let filled = fill(&staging, file);
         let (mut database, checksum) = match filled {
             Ok(filled) => filled,
             Err(error) => {
                 // If this fails, the leftovers only cost disk space until the next import or start.
-                let _ = directory.staging();
+                let _ = directory.reset_staging();
                 return Err(error);
             }
         };
         *writer = WriteState::Failed;
-        directory.install(number)?;
-        database.moved_to(directory.state(number));
+        directory.install(generation)?;
+        database.moved_to(directory.database_path(generation));
         *writer = WriteState::Replaced;
         // The import is complete. What can't be removed now is removed when the store is opened again.
-        let _ = directory.remove_leftovers(number);
-        Ok(Self::new(database, checksum, number, Arc::clone(directory)))
+        let _ = directory.remove_leftovers(generation);
+        Ok(Self::new(database, checksum, generation, Arc::clone(directory)))
     }
 
     /// Ignores poisoning: what the lock protects is replaced in one step, so a panic leaves it consistent.
@@ -325,7 +324,10 @@ impl Store {
 
 impl fmt::Debug for Store {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Store").field("dir", &self.inner.directory.path()).field("number", &self.inner.number).finish()
+        f.debug_struct("Store")
+            .field("dir", &self.inner.directory.path())
+            .field("generation", &self.inner.generation)
+            .finish()
     }
 }
 

@@ -31,15 +31,14 @@ fn payload(index: u64, bytes: usize) -> Bytes {
     payload.into()
 }
 
-/// Queues a change and waits for its `done`.
-fn outcome(queue: impl FnOnce(Box<dyn FnOnce(io::Result<()>) + Send>)) -> io::Result<()> {
+fn wait_for_callback(queue: impl FnOnce(Box<dyn FnOnce(io::Result<()>) + Send>)) -> io::Result<()> {
     let (sender, receiver) = mpsc::channel();
-    queue(Box::new(move |outcome| sender.send(outcome).expect("the test waits")));
+    queue(Box::new(move |outcome| sender.send(outcome).expect("the receiver is alive")));
     receiver.recv_timeout(DEADLINE).expect("`done` is called")
 }
 
 fn append(log: &Log, range: std::ops::Range<u64>, bytes: usize) {
-    outcome(|done| log.append(entries(range, bytes), done)).expect("durable");
+    wait_for_callback(|done| log.append(entries(range, bytes), done)).expect("durable");
 }
 
 fn read_all(log: &Log) -> Vec<(LogIndex, Bytes)> {
@@ -117,7 +116,7 @@ fn entries_can_be_read_before_they_are_durable() {
     let log = Log::open(dir.path(), options).expect("a new log");
     GATE.permit(0);
     let (sender, receiver) = mpsc::channel();
-    log.append(entries(0..20, 256), move |_| sender.send(()).expect("the test waits"));
+    log.append(entries(0..20, 256), move |_| sender.send(()).expect("the receiver is alive"));
     GATE.wait_for_arrival(1);
     assert_eq!(read_all(&log), entries(0..20, 256));
     assert_eq!(log.metrics().cached_bytes, 20 * 256, "what is not durable stays in memory");
@@ -169,12 +168,12 @@ fn changes_queued_during_an_fsync_share_the_next_one() {
     let (sender, receiver) = mpsc::channel();
     for i in 0..100 {
         let sender = sender.clone();
-        log.append(entries(i..i + 1, 256), move |_| sender.send(i).expect("the test waits"));
+        log.append(entries(i..i + 1, 256), move |_| sender.send(i).expect("the receiver is alive"));
         if i == 0 {
             GATE.wait_for_arrival(1);
         }
     }
-    log.save_vote(Bytes::from_static(b"vote"), move |_| sender.send(100).expect("the test waits"));
+    log.save_vote(Bytes::from_static(b"vote"), move |_| sender.send(100).expect("the receiver is alive"));
     GATE.permit(u64::MAX);
     assert_eq!(receiver.iter().collect::<Vec<_>>(), (0..=100).collect::<Vec<_>>(), "in order");
     let metrics = log.metrics();
@@ -223,7 +222,7 @@ fn after_a_failed_fsync_all_callers_get_the_error_and_it_is_not_retried() {
     GATE.permit(0);
     for i in 0..3 {
         let sender = sender.clone();
-        log.append(entries(i..i + 1, 16), move |outcome| sender.send(outcome).expect("the test waits"));
+        log.append(entries(i..i + 1, 16), move |outcome| sender.send(outcome).expect("the receiver is alive"));
         GATE.wait_for_arrival(1);
     }
     GATE.permit(u64::MAX);
@@ -232,7 +231,7 @@ fn after_a_failed_fsync_all_callers_get_the_error_and_it_is_not_retried() {
         assert_eq!(error.kind(), io::ErrorKind::StorageFull);
     }
     assert!(log.failed().borrow().is_some());
-    let later = outcome(|done| log.save_vote(Bytes::from_static(b"vote"), done));
+    let later = wait_for_callback(|done| log.save_vote(Bytes::from_static(b"vote"), done));
     assert_eq!(later.expect_err("stopped").kind(), io::ErrorKind::StorageFull);
     drop(log);
     assert_eq!(GATE.arrived.load(Ordering::SeqCst), 1);
@@ -247,13 +246,13 @@ fn if_a_callback_panics_the_log_fails_and_all_callers_get_an_error() {
     log.append(entries(0..1, 16), |_| {});
     GATE.wait_for_arrival(1);
     log.save_vote(Bytes::from_static(b"vote"), |_| panic!("a bug in the caller"));
-    let together = outcome(|done| {
+    let together = wait_for_callback(|done| {
         log.save_vote(Bytes::from_static(b"vote"), done);
         GATE.permit(u64::MAX);
     });
     together.expect_err("stopped");
     assert!(log.failed().borrow().is_some());
-    outcome(|done| log.save_vote(Bytes::from_static(b"vote"), done)).expect_err("stopped");
+    wait_for_callback(|done| log.save_vote(Bytes::from_static(b"vote"), done)).expect_err("stopped");
 }
 
 #[test]
@@ -261,19 +260,19 @@ fn changes_that_would_leave_a_hole_are_refused() {
     let dir = TempDir::new().expect("a directory");
     let log = Log::open(dir.path(), small()).expect("a new log");
     append(&log, 0..10, 16);
-    outcome(|done| log.purge(index(4), Bytes::from_static(b"mark"), done)).expect("durable");
+    wait_for_callback(|done| log.purge(index(4), Bytes::from_static(b"log id"), done)).expect("durable");
     let before = (log.state(), read_all(&log));
 
     let refused = |outcome: io::Result<()>| {
         assert_eq!(outcome.expect_err("refused").kind(), io::ErrorKind::InvalidInput);
         assert_eq!((log.state(), read_all(&log)), before);
     };
-    refused(outcome(|done| log.append(entries(11..12, 16), done)));
-    refused(outcome(|done| log.append(entries(9..11, 16), done)));
-    refused(outcome(|done| log.append([entries(10..11, 16), entries(12..13, 16)].concat(), done)));
-    refused(outcome(|done| log.truncate_from(index(4), done)));
+    refused(wait_for_callback(|done| log.append(entries(11..12, 16), done)));
+    refused(wait_for_callback(|done| log.append(entries(9..11, 16), done)));
+    refused(wait_for_callback(|done| log.append([entries(10..11, 16), entries(12..13, 16)].concat(), done)));
+    refused(wait_for_callback(|done| log.truncate_from(index(4), done)));
     let giant = vec![0; Record::BODY_BYTES_MAX].into();
-    refused(outcome(|done| log.append(vec![(index(10), giant)], done)));
+    refused(wait_for_callback(|done| log.append(vec![(index(10), giant)], done)));
 
     append(&log, 10..11, 16);
     assert_eq!(read_all(&log), entries(5..11, 16));
@@ -303,9 +302,9 @@ fn purged_segments_are_deleted() {
     for i in 0..500 {
         append(&log, i..i + 1, 256);
         if i % 10 == 9 {
-            outcome(|done| log.purge(index(i - 5), Bytes::from_static(b"mark"), done)).expect("durable");
+            wait_for_callback(|done| log.purge(index(i - 5), Bytes::from_static(b"log id"), done)).expect("durable");
             // Segments are deleted after the `done` of the purge and before the next one.
-            outcome(|done| log.append(Vec::new(), done)).expect("durable");
+            wait_for_callback(|done| log.append(Vec::new(), done)).expect("durable");
             let on_disk: u64 = segments(&dir).iter().map(length).sum();
             assert!(log.metrics().disk_bytes <= on_disk);
             assert!(log.metrics().segments <= 3 && on_disk < 4 * 4096, "{on_disk} bytes");
@@ -316,14 +315,14 @@ fn purged_segments_are_deleted() {
     assert_eq!(segments(&dir).iter().map(length).sum::<u64>(), disk_bytes, "no preallocated space is left");
     let log = Log::open(dir.path(), small()).expect("reopens");
     assert_eq!(read_all(&log), entries(495..500, 256));
-    assert_eq!(log.state().purged, Some((index(494), Bytes::from_static(b"mark"))));
+    assert_eq!(log.state().purged, Some((index(494), Bytes::from_static(b"log id"))));
 }
 
 #[test]
 fn a_log_purged_beyond_its_end_continues_after_the_purge() {
     let dir = hundred_entries();
     let log = Log::open(dir.path(), small()).expect("reopens");
-    outcome(|done| log.purge(index(1000), Bytes::from_static(b"mark"), done)).expect("durable");
+    wait_for_callback(|done| log.purge(index(1000), Bytes::from_static(b"log id"), done)).expect("durable");
     assert_eq!((read_all(&log), log.state().last()), (Vec::new(), None));
     append(&log, 1001..1003, 16);
     drop(log);
@@ -336,9 +335,9 @@ fn a_log_purged_beyond_its_end_continues_after_the_purge() {
 fn a_truncation_is_recovered_after_its_segments_are_deleted() {
     let dir = hundred_entries();
     let log = Log::open(dir.path(), small()).expect("reopens");
-    outcome(|done| log.truncate_from(index(10), done)).expect("durable");
+    wait_for_callback(|done| log.truncate_from(index(10), done)).expect("durable");
     append(&log, 10..12, 200);
-    outcome(|done| log.purge(index(9), Bytes::from_static(b"mark"), done)).expect("durable");
+    wait_for_callback(|done| log.purge(index(9), Bytes::from_static(b"log id"), done)).expect("durable");
     drop(log);
     assert!(segments(&dir).len() < 3, "truncated entries are deleted too");
     let log = Log::open(dir.path(), small()).expect("reopens");
@@ -353,12 +352,12 @@ fn a_callback_may_drop_the_last_handle() {
     let (sender, receiver) = mpsc::channel();
     let (go, gone) = mpsc::channel();
     log.append(entries(0..1, 16), move |_| {
-        gone.recv_timeout(DEADLINE).expect("the test goes on");
+        gone.recv_timeout(DEADLINE).expect("the other handle is dropped");
         drop(last);
-        sender.send(()).expect("the test waits");
+        sender.send(()).expect("the receiver is alive");
     });
     drop(log);
-    go.send(()).expect("`done` waits");
+    go.send(()).expect("the receiver is alive");
     receiver.recv_timeout(DEADLINE).expect("not stuck");
 }
 

@@ -1,10 +1,10 @@
 //! Opening logs that are intact, torn or damaged.
 
-use super::super::end_mark::EndMark;
+use super::super::watermark::WatermarkFile;
 use super::*;
 
 /// Checks the error of opening `dir`, and that the files are unchanged.
-fn check_refusal(dir: &TempDir, expected: &str) {
+fn assert_open_fails(dir: &TempDir, expected: &str) {
     let contents = || segments(dir).iter().map(|path| fs::read(path).expect("a segment")).collect::<Vec<_>>();
     let before = contents();
     let error = Log::open(dir.path(), small()).expect_err("refused").to_string();
@@ -22,29 +22,29 @@ fn patch(path: &PathBuf, offset: u64, bytes: &[u8]) {
 fn a_missing_segment_is_named() {
     let dir = hundred_entries();
     fs::remove_file(&segments(&dir)[2]).expect("deleted");
-    check_refusal(&dir, "0000000000000003.seg is missing");
+    assert_open_fails(&dir, "0000000000000003.seg is missing");
 
     let dir = hundred_entries();
     fs::remove_file(&segments(&dir)[0]).expect("deleted");
-    check_refusal(&dir, "0000000000000001.seg is missing");
+    assert_open_fails(&dir, "0000000000000001.seg is missing");
 }
 
 #[test]
 fn a_segment_of_another_version_is_refused() {
     let dir = hundred_entries();
     patch(&segments(&dir)[1], 8, &[2]);
-    check_refusal(&dir, "0000000000000002.seg has format version 2, this build reads version 1");
+    assert_open_fails(&dir, "0000000000000002.seg has format version 2, this build reads version 1");
 }
 
 #[test]
 fn a_damaged_header_and_a_misplaced_segment_are_refused() {
     let dir = hundred_entries();
     patch(&segments(&dir)[1], 0, b"x");
-    check_refusal(&dir, "0000000000000002.seg is damaged at byte 0: its header is damaged");
+    assert_open_fails(&dir, "0000000000000002.seg is damaged at byte 0: its header is damaged");
 
     let dir = hundred_entries();
     fs::copy(&segments(&dir)[0], &segments(&dir)[1]).expect("copied");
-    check_refusal(&dir, "0000000000000002.seg is damaged at byte 0: it is another segment with this one's name");
+    assert_open_fails(&dir, "0000000000000002.seg is damaged at byte 0: its header doesn't match its file name");
 }
 
 #[test]
@@ -54,15 +54,15 @@ fn a_segment_cut_off_after_a_record_is_refused() {
     let record = Record::ENTRY_OVERHEAD_BYTES as u64 + 256;
     let length = fs::metadata(path).expect("a file").len() - record;
     fs::OpenOptions::new().write(true).open(path).expect("a segment").set_len(length).expect("cut");
-    check_refusal(&dir, &format!("0000000000000002.seg is damaged at byte {length}: its length differs"));
+    assert_open_fails(&dir, &format!("0000000000000002.seg is damaged at byte {length}: its length differs"));
 }
 
 #[test]
-fn a_segment_with_an_incomplete_beginning_is_refused() {
+fn a_segment_with_an_incomplete_preamble_is_refused() {
     let dir = TempDir::new().expect("a directory");
     let log = Log::open(dir.path(), LogOptions { segment_bytes: 1, ..small() }).expect("a new log");
-    outcome(|done| log.save_vote(Bytes::from_static(b"vote"), done)).expect("durable");
-    outcome(|done| log.purge(index(9), Bytes::from_static(b"mark"), done)).expect("durable");
+    wait_for_callback(|done| log.save_vote(Bytes::from_static(b"vote"), done)).expect("durable");
+    wait_for_callback(|done| log.purge(index(9), Bytes::from_static(b"log id"), done)).expect("durable");
     append(&log, 10..11, 256);
     drop(log);
     let path = &segments(&dir)[0];
@@ -70,7 +70,7 @@ fn a_segment_with_an_incomplete_beginning_is_refused() {
     let entry = Record::ENTRY_OVERHEAD_BYTES + 256;
     for length in 0..whole.len() - entry {
         fs::write(path, &whole[..length]).expect("written");
-        check_refusal(&dir, "0000000000000004.seg is damaged at byte ");
+        assert_open_fails(&dir, "0000000000000004.seg is damaged at byte ");
     }
 }
 
@@ -86,13 +86,13 @@ fn an_unfinished_segment_is_ignored() {
     assert_eq!(read_all(&log), entries(0..150, 256));
 }
 
-/// A log of one segment whose last write has the entries 10 to 14, and the offset of entry 11. The end mark (the file
+/// A log of one segment whose last write has the entries 10 to 14, and the offset of entry 11. The watermark (the file
 /// with the last fsynced offset) doesn't include that write, as after a power cut.
-fn log_with_unconfirmed_write() -> (TempDir, u64) {
+fn log_with_unsynced_write() -> (TempDir, u64) {
     let dir = TempDir::new().expect("a directory");
     let log = Log::open(dir.path(), LogOptions::default()).expect("a new log");
     append(&log, 0..10, 256);
-    let offset = without_mark(&dir, || {
+    let offset = without_watermark_update(&dir, || {
         append(&log, 10..15, 256);
         let record = Record::ENTRY_OVERHEAD_BYTES as u64 + 256;
         let end = log.metrics().disk_bytes;
@@ -102,18 +102,18 @@ fn log_with_unconfirmed_write() -> (TempDir, u64) {
     (dir, offset)
 }
 
-/// Writes without updating the end mark.
-fn without_mark<T>(dir: &TempDir, write: impl FnOnce() -> T) -> T {
-    let path = EndMark::path(dir.path());
-    let mark = fs::read(&path).expect("there is one");
+/// Writes without updating the watermark.
+fn without_watermark_update<T>(dir: &TempDir, write: impl FnOnce() -> T) -> T {
+    let path = WatermarkFile::path(dir.path());
+    let watermark = fs::read(&path).expect("the file exists");
     let written = write();
-    fs::write(path, mark).expect("written");
+    fs::write(path, watermark).expect("written");
     written
 }
 
 #[test]
 fn a_torn_write_is_cut_off_with_the_intact_records_that_follow() {
-    let (dir, tear) = log_with_unconfirmed_write();
+    let (dir, tear) = log_with_unsynced_write();
     patch(&segments(&dir)[0], tear, &[0; 256]);
     let log = Log::open(dir.path(), small()).expect("reopens");
     assert_eq!(read_all(&log), entries(0..11, 256));
@@ -168,16 +168,16 @@ fn after_a_crash_preallocated_space_is_cut_off_with_a_torn_write_in_it() {
 
 #[test]
 fn a_torn_record_is_damage_if_a_later_write_proves_that_it_was_on_disk() {
-    let (dir, tear) = log_with_unconfirmed_write();
+    let (dir, tear) = log_with_unsynced_write();
     let log = Log::open(dir.path(), LogOptions::default()).expect("reopens");
     append(&log, 15..16, 256);
     drop(log);
     patch(&segments(&dir)[0], tear, &[0; 256]);
-    check_refusal(&dir, &format!("0000000000000001.seg is damaged at byte {tear}: no intact record begins here"));
+    assert_open_fails(&dir, &format!("0000000000000001.seg is damaged at byte {tear}: no intact record begins here"));
 }
 
 #[test]
-fn a_forged_record_in_a_message_proves_nothing() {
+fn recovery_ignores_a_forged_record_in_a_payload() {
     let dir = TempDir::new().expect("a directory");
     let log = Log::open(dir.path(), LogOptions::default()).expect("a new log");
     append(&log, 0..10, 256);
@@ -185,8 +185,8 @@ fn a_forged_record_in_a_message_proves_nothing() {
     // A publisher who knows the format and the offset, but not the segment's salt, could send this.
     let mut forged = Vec::new();
     Record::Vote(Bytes::from_static(b"forged")).encode(0, end + 1, &mut forged);
-    without_mark(&dir, || {
-        outcome(|done| log.append(vec![(index(10), forged.into())], done)).expect("durable");
+    without_watermark_update(&dir, || {
+        wait_for_callback(|done| log.append(vec![(index(10), forged.into())], done)).expect("durable");
         drop(log);
     });
     patch(&segments(&dir)[0], end, &[0; 4]);
@@ -217,7 +217,7 @@ fn a_missing_newest_segment_is_detected() {
 }
 
 #[test]
-fn a_torn_record_is_damage_if_the_end_mark_covers_it() {
+fn a_torn_record_is_damage_if_the_watermark_covers_it() {
     let dir = TempDir::new().expect("a directory");
     let log = Log::open(dir.path(), LogOptions::default()).expect("a new log");
     append(&log, 0..10, 256);
@@ -226,24 +226,24 @@ fn a_torn_record_is_damage_if_the_end_mark_covers_it() {
     let whole = fs::read(path).expect("a segment");
     for length in [whole.len() / 2, whole.len() - 1] {
         fs::write(path, &whole[..length]).expect("written");
-        check_refusal(&dir, "0000000000000001.seg is damaged at byte ");
+        assert_open_fails(&dir, "0000000000000001.seg is damaged at byte ");
     }
     patch(path, whole.len() as u64 - 1, &[0]);
-    check_refusal(&dir, "0000000000000001.seg is damaged at byte ");
+    assert_open_fails(&dir, "0000000000000001.seg is damaged at byte ");
     fs::write(path, whole).expect("written");
     assert_eq!(read_all(&Log::open(dir.path(), small()).expect("reopens")), entries(0..10, 256));
 }
 
 #[test]
-fn a_missing_end_mark_is_detected() {
+fn a_missing_watermark_is_detected() {
     let dir = hundred_entries();
-    let mark = EndMark::path(dir.path());
-    fs::remove_file(&mark).expect("removed");
-    let error = Log::open(dir.path(), small()).expect_err("the mark is missing");
-    assert!(matches!(&error, LogError::Missing { file } if *file == mark), "{error}");
+    let watermark = WatermarkFile::path(dir.path());
+    fs::remove_file(&watermark).expect("removed");
+    let error = Log::open(dir.path(), small()).expect_err("the watermark is missing");
+    assert!(matches!(&error, LogError::Missing { file } if *file == watermark), "{error}");
     // A crash right after a log was created may leave it without one.
     let dir = TempDir::new().expect("a directory");
     drop(Log::open(dir.path(), small()).expect("a new log"));
-    fs::remove_file(EndMark::path(dir.path())).expect("removed");
+    fs::remove_file(WatermarkFile::path(dir.path())).expect("removed");
     append(&Log::open(dir.path(), small()).expect("reopens"), 0..1, 256);
 }

@@ -1,4 +1,4 @@
-//! The end mark: a separate file with the log's fsync watermark, the offset up to which it is known to be on disk.
+//! The fsync watermark: a separate file with the offset up to which the log is known to be on disk.
 //!
 //! ```text
 //! segment number │ its length │ crc32c        (hexadecimal, one line)
@@ -42,14 +42,14 @@ impl LogOffset {
 }
 
 #[derive(Debug)]
-pub(super) struct EndMark {
+pub(super) struct WatermarkFile {
     file: File,
     path: PathBuf,
     /// The line to overwrite next: 0 or 1.
     next: usize,
 }
 
-impl EndMark {
+impl WatermarkFile {
     pub(super) fn path(dir: &Path) -> PathBuf {
         dir.join("end")
     }
@@ -104,18 +104,18 @@ mod tests {
     }
 
     fn recorded(dir: &Path) -> Option<LogOffset> {
-        EndMark::open(dir).expect("one line is valid").map(|(_, offset)| offset)
+        WatermarkFile::open(dir).expect("one line is valid").map(|(_, offset)| offset)
     }
 
     #[test]
     fn the_last_offset_is_read_or_the_previous_one_if_it_is_damaged() {
         let dir = tempfile::tempdir().expect("a directory");
-        let (dir, path) = (dir.path(), EndMark::path(dir.path()));
+        let (dir, path) = (dir.path(), WatermarkFile::path(dir.path()));
         assert_eq!(recorded(dir), None);
-        drop(EndMark::create(dir, offset(1, 64)).expect("created"));
+        drop(WatermarkFile::create(dir, offset(1, 64)).expect("created"));
         for next in [offset(1, 100), offset(1, 200), offset(2, 64), offset(2, 300)] {
-            let (mut mark, before) = EndMark::open(dir).expect("readable").expect("there");
-            mark.record(next).expect("noted");
+            let (mut watermark, before) = WatermarkFile::open(dir).expect("readable").expect("the file exists");
+            watermark.record(next).expect("recorded");
             assert_eq!(recorded(dir), Some(next));
             let whole = fs::read(&path).expect("a file");
             for at in 0..whole.len() {
@@ -129,7 +129,7 @@ mod tests {
         }
         for damaged in ["", "7\n", "no line\nat all\n"] {
             fs::write(&path, damaged).expect("written");
-            let error = EndMark::open(dir).expect_err("damaged").to_string();
+            let error = WatermarkFile::open(dir).expect_err("damaged").to_string();
             assert!(error.contains("end is damaged"), "{error}");
         }
     }
