@@ -179,7 +179,7 @@ async function measure({start, hasHistory, bundle: contents, script}) {
   if (hasHistory) {
     const other = await Tab.open(await bundle(contents))
     results.push(
-      `kept ${rate(await seconds(() => other.subscribe(script, balancer.url, 'earliest').then(() => other.waitForValues(MESSAGES))))}`,
+      `replay ${rate(await seconds(() => other.subscribe(script, balancer.url, 'earliest').then(() => other.waitForValues(MESSAGES))))}`,
     )
     await other.close()
   }
@@ -189,7 +189,7 @@ async function measure({start, hasHistory, bundle: contents, script}) {
     return `${MISSED - new Set(missed).size} of ${MISSED} lost, ${missed.length - new Set(missed).size} repeated`
   }
   for (const [what, meanwhile] of Object.entries({
-    'network away': () => new Promise((resolve) => setTimeout(resolve, 1_000)),
+    'network down': () => new Promise((resolve) => setTimeout(resolve, 1_000)),
     'server killed': () => server.kill().then(() => server.run()),
   })) {
     balancer.goOffline()

@@ -1,8 +1,8 @@
 import {createContext, type Context} from './context.js'
 import type {Transport} from './transport.js'
-import type {Answer, Request} from './http.js'
+import type {ApiResponse, Request} from './http.js'
 import type {Acknowledgement, Message} from './message.js'
-import type {ClientOptions, PlainOptions} from './options.js'
+import type {ClientOptions, SchemalessOptions} from './options.js'
 import {watchTopic, watchUsers, type Presence, type PresenceOptions} from './presence.js'
 import type {UserStatus} from './presence-snapshot.js'
 import {publish, type PublishOptions} from './publish.js'
@@ -30,16 +30,16 @@ import {
 } from './topic-map.js'
 
 /** The topic names that a subscription can receive messages from. */
-export type NamedIn<W> = W extends string
-  ? W
-  : W extends readonly (infer Name extends string)[]
+export type SelectedTopics<S> = S extends string
+  ? S
+  : S extends readonly (infer Name extends string)[]
     ? Name
-    : W extends {readonly match: infer Patterns}
-      ? NamesOf<Extract<Patterns extends readonly (infer Each)[] ? Each : Patterns, string>> | ListedIn<W>
+    : S extends {readonly match: infer Patterns}
+      ? NamesOf<Extract<Patterns extends readonly (infer Each)[] ? Each : Patterns, string>> | ExplicitTopics<S>
       : string
 
-/** The topics that are listed beside patterns. */
-export type ListedIn<W> = W extends {readonly topics: infer Topics} ? NamedIn<Topics> : never
+/** The topics that are listed by name alongside patterns. */
+export type ExplicitTopics<S> = S extends {readonly topics: infer Topics} ? SelectedTopics<Topics> : never
 
 /** A message of a topic. */
 export type MessageOf<Map extends TopicMap, Name extends string> = Message<ValueOf<Map, Name>, Name>
@@ -57,16 +57,16 @@ export interface Client<Map extends TopicMap = TopicMap> {
    */
   now(): number
   /** Calls `handler` with each message. */
-  subscribe<const W extends TopicSelection<TopicOf<Map>, PatternOf<Map>>>(
-    selection: W,
-    handler: (message: MessageOf<Map, NamedIn<W>>) => void,
+  subscribe<const S extends TopicSelection<TopicOf<Map>, PatternOf<Map>>>(
+    selection: S,
+    handler: (message: MessageOf<Map, SelectedTopics<S>>) => void,
     options?: SubscribeOptions,
   ): Subscription
-  /** Returns messages to read with `for await`. A slow reader slows down the whole stream; no message is lost. */
-  subscribe<const W extends TopicSelection<TopicOf<Map>, PatternOf<Map>>>(
-    selection: W,
+  /** Returns messages to read with `for await`. A slow consumer slows down the whole stream; no message is lost. */
+  subscribe<const S extends TopicSelection<TopicOf<Map>, PatternOf<Map>>>(
+    selection: S,
     options?: SubscribeOptions,
-  ): MessageStream<MessageOf<Map, NamedIn<W>>>
+  ): MessageStream<MessageOf<Map, SelectedTopics<S>>>
   /** Watches the members of a topic that has presence. Watching doesn't make the user a member; subscribing does. */
   presence<Data = unknown>(topic: TopicOf<Map>, options?: PresenceOptions<Data>): Presence<Data>
   /**
@@ -83,8 +83,8 @@ export interface Client<Map extends TopicMap = TopicMap> {
     value: InputOf<Map, Name>,
     options?: PublishOptions,
   ): Promise<Acknowledgement>
-  /** Sends any other request of the HTTP API (see the broker's `/openapi.json`), and retries until a node answers. */
-  request(request: Request): Promise<Answer>
+  /** Sends any other request of the HTTP API (see the broker's `/openapi.json`), and retries until a node responds. */
+  request(request: Request): Promise<ApiResponse>
   /**
    * Returns `value` if the topic's schema accepts it.
    *
@@ -100,7 +100,7 @@ export function createClient<const SchemaMap extends Schemas>(
   options: ClientOptions & {readonly topics: SchemaMap},
 ): Client<MapOf<SchemaMap>>
 /** Creates a client. `createClient<{chat: ChatMessage}>(…)` types its topics. */
-export function createClient<Map extends TopicMap = TopicMap>(options: PlainOptions): Client<Map>
+export function createClient<Map extends TopicMap = TopicMap>(options: SchemalessOptions): Client<Map>
 export function createClient(options: ClientOptions): Client {
   const context = createContext(options)
   return assembleClient(options, context, createStreams(context))

@@ -35,19 +35,21 @@ export function connect(
   token: string | undefined,
   sink: ConnectionSink,
 ): Connection {
-  // `answerMs` is the timeout for the first byte.
-  const {clock, fetch, answerMs, keepAliveMs} = context
+  const {clock, fetch, timeoutMs, keepAliveMs} = context
   const abort = new AbortController()
   const close = (): void => abort.abort()
-  let [lastReadAt, retryMs] = [clock.now(), 0]
-  let [hasReceived, isPaused, isSilent] = [false, false, false]
+  let lastReadAt = clock.now()
+  let retryMs = 0
+  let hasReceived = false
+  let isPaused = false
+  let isSilent = false
   let cancelIdleTimer: () => void
 
   const silenceMs = (): number => (isPaused ? 0 : clock.now() - lastReadAt)
 
   /** Closes the stream after too long a silence. */
   const checkIdle = (): void => {
-    const leftMs = (hasReceived ? KEEP_ALIVES_MISSED_MAX * keepAliveMs : answerMs) - silenceMs()
+    const leftMs = (hasReceived ? KEEP_ALIVES_MISSED_MAX * keepAliveMs : timeoutMs) - silenceMs()
     isSilent = leftMs <= 0
     if (isSilent) close()
     else cancelIdleTimer = clock.after(leftMs, checkIdle)

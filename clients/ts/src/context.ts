@@ -2,23 +2,23 @@ import {systemClock, type Clock} from './clock.js'
 import {createNodes, type Nodes} from './nodes.js'
 import type {ClientOptions} from './options.js'
 import {createStateStore, type StateStore} from './state.js'
-import {createTokens, type Tokens} from './token.js'
+import {createTokenProvider, type TokenProvider} from './token.js'
 
 /** What all parts of a client share. */
 export interface Context {
   readonly clock: Clock
   readonly fetch: typeof globalThis.fetch
   readonly nodes: Nodes
-  readonly tokens: Tokens
+  readonly tokens: TokenProvider
   /** The state of the connection, and its listeners. */
   readonly states: StateStore
   /** The wait after this many failures in a row. "Full jitter": random, up to a bound that doubles. */
   readonly backoffMs: (failures: number) => number
   readonly keepAliveMs: number
   /** How long to wait for a node's response. */
-  readonly answerMs: number
+  readonly timeoutMs: number
   /** The user's id, for brokers that require no token. */
-  readonly as: string | undefined
+  readonly user: string | undefined
 }
 
 export function createContext({
@@ -30,10 +30,11 @@ export function createContext({
   backoffMinMs = 200,
   backoffMaxMs = 15_000,
   keepAliveMs = 15_000,
-  answerMs = 10_000,
-  as,
+  answerMs: timeoutMs = 10_000,
+  as: user,
 }: ClientOptions): Context {
   const backoffMs = (failures: number): number => clock.random() * Math.min(backoffMaxMs, backoffMinMs * 2 ** failures)
-  const [nodes, tokens] = [createNodes(url, clock, backoffMs), createTokens(token, clock)]
-  return {clock, fetch, nodes, tokens, states: createStateStore(clock), backoffMs, keepAliveMs, answerMs, as}
+  const nodes = createNodes(url, clock, backoffMs)
+  const tokens = createTokenProvider(token, clock)
+  return {clock, fetch, nodes, tokens, states: createStateStore(clock), backoffMs, keepAliveMs, timeoutMs, user}
 }

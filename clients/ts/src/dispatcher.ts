@@ -30,15 +30,15 @@ export interface Dispatcher {
 }
 
 export function createDispatcher(): Dispatcher {
-  const readers = new Set<Subscriber>()
+  const attached = new Set<Subscriber>()
   /** Subscribers by topic, filled on a topic's first message. */
   const routes = new Map<string, readonly Subscriber[]>()
   const snapshots = createPresenceSnapshots()
   /** Named topics that have ended (had their final message), for subscribers that are added later. */
   const ended = new Set<string>()
   /**
-   * Deletions deferred until the stream reaches a reader's `floor` (its resume cursor). The broker reports them
-   * before the history, without a position. If a message of the topic follows that the reader has already received, the
+   * Deletions deferred until the stream reaches a subscriber's resume cursor. The broker reports them before the
+   * history, without a position. If a message of the topic follows that the subscriber has already received, the
    * deletion is older than that message, and is dropped.
    */
   const deletions = new Map<Subscriber, Set<string>>()
@@ -47,25 +47,25 @@ export function createDispatcher(): Dispatcher {
   const route = (topic: string): readonly Subscriber[] => {
     let found = routes.get(topic)
     if (!found) {
-      found = [...readers].filter((reader) => selects(reader.selection, topic))
+      found = [...attached].filter((subscriber) => selects(subscriber.selection, topic))
       if (routes.size >= ROUTES_MAX) routes.clear()
       routes.set(topic, found)
     }
     return found
   }
 
-  /** Moves a reader to a position, and reports the deletions that are due. Returns `false` for a duplicate. */
-  const advance = (reader: Subscriber, id: Cursor, topic = ''): boolean => {
-    const isNew = !reader.floor || isAfter(id, reader.floor)
-    const held = deletions.get(reader)
+  /** Moves a subscriber to a position, and reports the deletions that are due. Returns `false` for a duplicate. */
+  const advance = (subscriber: Subscriber, id: Cursor, topic = ''): boolean => {
+    const isNew = !subscriber.resumeAfter || isAfter(id, subscriber.resumeAfter)
+    const held = deletions.get(subscriber)
     if (!isNew) held?.delete(topic)
-    if (held && (isNew || id === reader.floor)) {
-      deletions.delete(reader)
-      for (const topic of held) runCallback(() => reader.deleted(topic))
+    if (held && (isNew || id === subscriber.resumeAfter)) {
+      deletions.delete(subscriber)
+      for (const topic of held) runCallback(() => subscriber.deleted(topic))
     }
     if (!isNew) return false
-    reader.floor = undefined
-    reader.cursor = id
+    subscriber.resumeAfter = undefined
+    subscriber.cursor = id
     return true
   }
 
@@ -73,29 +73,31 @@ export function createDispatcher(): Dispatcher {
     cursor: undefined,
     begin(subscribers, cursor) {
       dispatcher.cursor = cursor
-      readers.clear()
-      for (const subscriber of subscribers) readers.add(subscriber)
+      attached.clear()
+      for (const subscriber of subscribers) attached.add(subscriber)
       routes.clear()
       snapshots.clear()
       ended.clear()
       deletions.clear()
-      return (selection = union(readers))
+      return (selection = union(attached))
     },
     add(subscriber) {
       if (!covers(selection, subscriber.selection)) return false
-      readers.add(subscriber)
+      attached.add(subscriber)
       routes.clear()
-      // Replays what the other subscribers know already: presence (`seen`), and topics that have ended.
-      for (const one of snapshots.all()) if (watches(subscriber.selection, one)) runCallback(() => subscriber.seen(one))
-      for (const topic of subscriber.selection.topics) if (ended.has(topic)) runCallback(() => subscriber.ended(topic))
+      // Replays what the other subscribers know already: presence, and topics that have ended.
+      for (const snapshot of snapshots.all())
+        if (watches(subscriber.selection, snapshot)) runCallback(() => subscriber.presence(snapshot))
+      for (const topic of subscriber.selection.topics)
+        if (ended.has(topic)) runCallback(() => subscriber.topicEnded(topic))
       return true
     },
     remove(subscriber) {
-      readers.delete(subscriber)
+      attached.delete(subscriber)
       deletions.delete(subscriber)
       routes.clear()
     },
-    has: (subscriber) => readers.has(subscriber),
+    has: (subscriber) => attached.has(subscriber),
     fits(subscribers) {
       const wanted = union(subscribers)
       return covers(selection, wanted) && covers(wanted, selection)
@@ -104,42 +106,43 @@ export function createDispatcher(): Dispatcher {
       const event = parse(data) as Message & Gap
       if (!type.startsWith('repl.')) {
         if (event.end && selection.topics.includes(event.topic)) ended.add(event.topic)
-        for (const reader of route(event.topic))
-          if (advance(reader, id, event.topic)) runCallback(() => reader.message(event))
+        for (const subscriber of route(event.topic))
+          if (advance(subscriber, id, event.topic)) runCallback(() => subscriber.message(event))
       } else if (type === 'repl.topic') {
         ended.delete(event.topic)
-        for (const reader of route(event.topic)) {
-          if (reader.floor && isAfter(reader.floor, id))
-            deletions.set(reader, (deletions.get(reader) ?? new Set<string>()).add(event.topic))
-          else runCallback(() => reader.deleted(event.topic))
+        for (const subscriber of route(event.topic)) {
+          if (subscriber.resumeAfter && isAfter(subscriber.resumeAfter, id))
+            deletions.set(subscriber, (deletions.get(subscriber) ?? new Set<string>()).add(event.topic))
+          else runCallback(() => subscriber.deleted(event.topic))
         }
       } else if (type === 'repl.end') {
         ended.add(event.topic)
-        for (const reader of readers) {
-          advance(reader, id)
-          if (reader.selection.topics.includes(event.topic)) runCallback(() => reader.ended(event.topic))
+        for (const subscriber of attached) {
+          advance(subscriber, id)
+          if (subscriber.selection.topics.includes(event.topic)) runCallback(() => subscriber.topicEnded(event.topic))
         }
       } else if (type === 'repl.presence') {
         const snapshot = snapshots.apply(event as unknown as PresenceEvent, id)
         if (!snapshot) return
-        for (const reader of readers) if (watches(reader.selection, snapshot)) runCallback(() => reader.seen(snapshot))
+        for (const subscriber of attached)
+          if (watches(subscriber.selection, snapshot)) runCallback(() => subscriber.presence(snapshot))
       } else if (type === 'repl.gap') {
-        for (const reader of readers) {
-          const topics = event.topics.filter((topic) => selects(reader.selection, topic))
-          // A reader that has seen messages after the gap has also received those in it.
-          const misses = !reader.floor || isAfter(event.firstAvailable, reader.floor)
-          if (misses && (topics[0] || !event.topics[0])) runCallback(() => reader.gap({...event, topics}))
+        for (const subscriber of attached) {
+          const topics = event.topics.filter((topic) => selects(subscriber.selection, topic))
+          // A subscriber that is past the gap (a range of lost messages) has also received those in it.
+          const misses = !subscriber.resumeAfter || isAfter(event.firstAvailable, subscriber.resumeAfter)
+          if (misses && (topics[0] || !event.topics[0])) runCallback(() => subscriber.gap({...event, topics}))
         }
       } else {
-        for (const reader of readers) {
-          advance(reader, id)
-          if (type === 'repl.ready') runCallback(() => reader.ready())
+        for (const subscriber of attached) {
+          advance(subscriber, id)
+          if (type === 'repl.ready') runCallback(() => subscriber.ready())
         }
       }
       dispatcher.cursor = id
     },
     drained() {
-      const waits = [...readers].flatMap((reader) => reader.drained() ?? [])
+      const waits = [...attached].flatMap((subscriber) => subscriber.drained() ?? [])
       return waits[0] && Promise.all(waits)
     },
   }

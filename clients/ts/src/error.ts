@@ -2,7 +2,7 @@
 export type UnavailableCode =
   /** There is no connection, or it broke. */
   | 'unreachable'
-  /** The node did not answer in time. */
+  /** The node did not respond in time. */
   | 'timeout'
   /** The stream fell silent: the connection is half open. */
   | 'stalled'
@@ -12,18 +12,15 @@ export type UnavailableCode =
   | 'ended'
   /** The response is not from a broker, but from a captive portal or an error page. */
   | 'not-a-broker'
-  /** The node is temporarily unable to serve, and answered with a status such as 503. */
+  /** The node is temporarily unable to serve, and responded with a status such as 503. */
   | 'busy'
-  /** No address of a broker is known, or fetching a token failed. */
+  /** No broker address is known, or fetching a token failed. */
   | 'no-way'
-
-/** @deprecated Renamed to {@link UnavailableCode}. */
-export type Trouble = UnavailableCode
 
 /** The base class of this package's errors. `code` is stable. */
 export class ReplError extends Error {
   override readonly name: string = 'ReplError'
-  /** A {@link UnavailableCode}, the broker's error code, or `closed`, `queue-full` or `invalid-value`. */
+  /** An {@link UnavailableCode}, the broker's error code, or `closed`, `queue-full` or `invalid-value`. */
   readonly code: string
 
   constructor(code: string, message: string, cause?: unknown) {

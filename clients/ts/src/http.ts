@@ -25,7 +25,7 @@ export interface Request {
 }
 
 /** A node's response. */
-export interface Answer {
+export interface ApiResponse {
   readonly status: number
   /** The parsed JSON body; `undefined` if it was empty. */
   readonly body: unknown
@@ -37,12 +37,12 @@ export async function send(
   url: string,
   token: string | undefined,
   request: Request,
-): Promise<Answer> {
-  const {fetch, clock, answerMs} = context
+): Promise<ApiResponse> {
+  const {fetch, clock, timeoutMs} = context
   const {path, headers, signal} = request
   const abort = new AbortController()
   const stop = (): void => abort.abort()
-  const cancel = clock.after(answerMs, stop)
+  const cancel = clock.after(timeoutMs, stop)
   signal?.addEventListener('abort', stop)
   try {
     const response = await fetch(url + path, {
@@ -65,7 +65,7 @@ export async function send(
   }
 }
 
-/** The error for a request or stream that `url` did not answer. Node.js says why only in the cause. */
+/** The error for a request or stream that `url` did not respond to. Node.js says why only in the cause. */
 export function unavailable(code: UnavailableCode, url: string, error: unknown): UnavailableError {
   const reason = (error as {cause?: {code?: string}} | undefined)?.cause?.code ?? error
   return new UnavailableError(code, `${url}: ${reason}`, error)

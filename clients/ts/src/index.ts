@@ -1,28 +1,22 @@
-export {createClient, type Client, type ListedIn, type MessageOf, type NamedIn} from './client.js'
+export {createClient, type Client, type ExplicitTopics, type MessageOf, type SelectedTopics} from './client.js'
 export type {Clock} from './clock.js'
 export {getCluster} from './cluster.js'
 export type {Cursor} from './cursor.js'
-export {
-  InvalidValueError,
-  RefusedError,
-  ReplError,
-  UnavailableError,
-  type Trouble,
-  type UnavailableCode,
-} from './error.js'
+export type * from './deprecated.js'
+export {InvalidValueError, RefusedError, ReplError, UnavailableError, type UnavailableCode} from './error.js'
 export {getCursor, history, type HistoryOptions} from './history.js'
-export type {Answer, Request} from './http.js'
+export type {ApiResponse, Request} from './http.js'
 export type {Acknowledgement, Cluster, ClusterNode, Gap, Message, Retention, Topic} from './message.js'
 export type {UrlSource} from './nodes.js'
-export type {ClientOptions, PlainOptions} from './options.js'
+export type {ClientOptions, SchemalessOptions} from './options.js'
 export type {Presence, PresenceOptions} from './presence.js'
 export type {Member, UserStatus} from './presence-snapshot.js'
 export type {MessageOptions, PublishOptions} from './publish.js'
 export {createPublisher, type Publisher, type PublisherOptions} from './publisher.js'
 export type {Schema, SchemaResult} from './schema.js'
-export type {From} from './selection.js'
+export type {StartPosition} from './selection.js'
 export type {ConnectionState} from './state.js'
-export type {MessageStream, SubscribeOptions, Subscription, TopicSelection, Wanted} from './subscription.js'
+export type {MessageStream, SubscribeOptions, Subscription, TopicSelection} from './subscription.js'
 export type {TokenReason, TokenSource} from './token.js'
 export {
   changeTopic,
@@ -32,7 +26,6 @@ export {
   getTopic,
   listTopics,
   type AnyClient,
-  type AskOptions,
   type Occupancy,
   type RequestOptions,
   type TopicSettings,

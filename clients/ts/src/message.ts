@@ -14,7 +14,7 @@ export interface Message<T = unknown, Topic extends string = string> {
   readonly createdAt: string
   /** The type that the publisher gave it. */
   readonly type?: string
-  /** Whether it is the last message of its topic. */
+  /** Whether it is the final message, which closes its topic. */
   readonly end?: true
 }
 
@@ -22,7 +22,7 @@ export interface Message<T = unknown, Topic extends string = string> {
 export interface Acknowledgement {
   readonly id: Cursor
   readonly seq: number
-  /** Whether an earlier attempt with the same idempotency key had already stored it. */
+  /** Whether it was a duplicate: an earlier attempt with the same idempotency key had already stored it. */
   readonly repeated: boolean
 }
 
@@ -33,8 +33,8 @@ export interface Gap {
   /** The first message that is still available. */
   readonly firstAvailable: Cursor
   /**
-   * `retention`: the messages expired. `overrun`: they expired before the reader got to them. `epoch`: the cursor is
-   * from another cluster. `recreated`: the topic was deleted and created again.
+   * `retention`: the messages expired. `overrun`: they expired before the subscriber got to them. `epoch`: the cursor
+   * is from another cluster, or from before a forced recovery. `recreated`: the topic was deleted and created again.
    */
   readonly reason: 'retention' | 'overrun' | 'epoch' | 'recreated'
   /** The topics affected; empty if it could be any. */
@@ -56,7 +56,7 @@ export interface Topic {
   /** The `seq` of the oldest retained message, or `nextSeq` if there is none. */
   readonly firstSeq: number
   readonly nextSeq: number
-  /** Streams of the topic on the node that answered. */
+  /** Streams of the topic on the node that responded. */
   readonly subscribers: number
   readonly retention: Required<Retention>
   /** Whether the cluster tracks who is subscribed. */
@@ -87,7 +87,7 @@ export interface ClusterNode {
   readonly cores: number
   readonly connections: number
   readonly version: string
-  /** Offset of its clock from the Raft log's timestamps, in milliseconds; negative if behind, absent if unknown. */
+  /** Offset of its clock from the leader's timestamps on log entries; negative if behind, absent if unknown. */
   readonly clockOffsetMs?: number
 }
 

@@ -30,7 +30,7 @@ export interface Nodes {
   /** Records a failure. The node is not tried again for at least `retryMs`. */
   failed(node: Node, retryMs: number): void
   /** Records a success. Returns whether the list of nodes is out of date. */
-  served(node: Node): boolean
+  succeeded(node: Node): boolean
   /** The node asks its clients to move elsewhere. */
   avoid(url: string): void
   /** Makes every node available at once, for example after a change of network. */
@@ -61,11 +61,12 @@ export function createNodes(source: UrlSource, clock: Clock, backoffMs: (failure
   const resolveSeeds = async (): Promise<void> => {
     try {
       seeds = [typeof source === 'function' ? await source() : source].flat().map(normalizeUrl)
-      if (!seeds[0]) throw new Error('there is none')
+      if (!seeds[0]) throw new Error('empty list')
       setKnown(seeds)
     } catch (error) {
       resolving = undefined
-      throw new UnavailableError('no-way', 'no address of a broker', error)
+      // `no-way`: a request can't even be attempted.
+      throw new UnavailableError('no-way', 'no broker address', error)
     }
   }
 
@@ -90,7 +91,7 @@ export function createNodes(source: UrlSource, clock: Clock, backoffMs: (failure
     failed(node, retryMs) {
       node.notBefore = clock.now() + Math.max(retryMs, backoffMs(node.failures++))
     },
-    served(node) {
+    succeeded(node) {
       node.failures = node.notBefore = 0
       const isStale = staleAt <= clock.now()
       if (isStale) staleAt = clock.now() + NODE_LIST_TTL_MS

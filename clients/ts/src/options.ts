@@ -23,7 +23,7 @@ export interface ClientOptions {
   readonly as?: string | undefined
   /** Schemas by topic or pattern. They type and check values. */
   readonly topics?: Schemas
-  /** Called for gaps of subscriptions without an `onGap` of their own. Default: a warning on the console. */
+  /** Called when a subscription without its own `onGap` has missed messages for good. Default: a console warning. */
   readonly onGap?: (gap: Gap) => void
   /** The broker's `--keep-alive`. A stream that is silent for twice as long is reconnected. Default 15,000. */
   readonly keepAliveMs?: number
@@ -40,4 +40,4 @@ export interface ClientOptions {
 }
 
 /** The options of a client without schemas. */
-export type PlainOptions = ClientOptions & {readonly topics?: undefined}
+export type SchemalessOptions = ClientOptions & {readonly topics?: undefined}

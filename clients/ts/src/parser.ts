@@ -1,4 +1,4 @@
-/** Upper bound of an event's characters. A server that sends more is not a broker. */
+/** Maximum length of an event. The broker never exceeds it. */
 export const EVENT_CHARS_MAX = 16 * 1024 * 1024
 
 /** A parsed event. `id` is the last one that the stream set, as the standard requires. */

@@ -16,8 +16,8 @@ export interface PresenceOptions<Data = unknown> extends Pick<SubscribeOptions, 
 }
 
 /**
- * The members of a topic. `for await` yields all of them, at the start and after every change; a slow reader gets only
- * the latest.
+ * The members of a topic. `for await` yields all of them, at the start and after every change; a slow consumer gets
+ * only the latest.
  */
 export interface Presence<Data = unknown> extends Subscription, AsyncIterable<ReadonlyMap<string, Member<Data>>> {
   /** The current members, by id. Empty until `ready`. */
@@ -29,14 +29,14 @@ export function watchTopic(common: SubscriptionContext, topic: string, options: 
   let members: ReadonlyMap<string, Member> = new Map()
   const isNewer = newerFilter()
   let isFirst = true
-  /** For the iterator: whether there is an unread change, and how to wake the reader. */
+  /** For the iterator: whether there is an unread change, and how to wake it. */
   let [isUnread, wake] = [false, (): void => {}]
 
   const subscription = subscribe(common, [], undefined, options, {
     presence: [topic],
     users: [],
     hasCallback: Object.values(options).some((option) => typeof option === 'function'),
-    seen(snapshot) {
+    onChange(snapshot) {
       if (!('members' in snapshot) || !isNewer(snapshot)) return
       const before = members
       members = snapshot.members
@@ -46,14 +46,14 @@ export function watchTopic(common: SubscriptionContext, topic: string, options: 
       if (!isFirst) reportChanges(before, members, options)
       isFirst = false
     },
-    ended: () => wake(),
+    onEnd: () => wake(),
   })
-  const reader: AsyncIterator<ReadonlyMap<string, Member>, void> = {
+  const iterator: AsyncIterator<ReadonlyMap<string, Member>, void> = {
     async next() {
       while (!isUnread) {
-        const end = subscription.end()
-        if (end instanceof Error) throw end
-        if (end) return {done: true, value: undefined}
+        const endReason = subscription.reason()
+        if (endReason instanceof Error) throw endReason
+        if (endReason) return {done: true, value: undefined}
         await new Promise<void>((resolve) => (wake = resolve))
       }
       isUnread = false
@@ -72,8 +72,8 @@ export function watchTopic(common: SubscriptionContext, topic: string, options: 
     get members() {
       return members
     },
-    unsubscribe: () => subscription.unsubscribe(),
-    [Symbol.asyncIterator]: () => reader,
+    unsubscribe: subscription.unsubscribe,
+    [Symbol.asyncIterator]: () => iterator,
   }
 }
 
@@ -88,12 +88,12 @@ export function watchUsers(
     presence: [],
     users,
     hasCallback: true,
-    seen(snapshot) {
+    onChange(snapshot) {
       if ('members' in snapshot || !known.get(snapshot.user)?.(snapshot)) return
       const {user, online, since} = snapshot
       handler({user, online, ...(since === undefined ? {} : {since})})
     },
-    ended: () => {},
+    onEnd: () => {},
   })
 }
 

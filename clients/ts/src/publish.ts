@@ -1,4 +1,4 @@
-import type {Answer, Request} from './http.js'
+import type {ApiResponse, Request} from './http.js'
 import type {Acknowledgement} from './message.js'
 
 /**
@@ -31,10 +31,17 @@ export interface PublishOptions extends MessageOptions {
 
 /** Publishes one message, and waits until it is on the disks of a majority of nodes. */
 export async function publish(
-  request: (request: Request) => Promise<Answer>,
+  request: (request: Request) => Promise<ApiResponse>,
   topic: string,
   value: unknown,
-  {key = randomKey(), headers, type, end, signal, patienceMs = PUBLISH_RETRY_TIMEOUT_MS}: PublishOptions = {},
+  {
+    key = randomKey(),
+    headers,
+    type,
+    end,
+    signal,
+    patienceMs: retryTimeoutMs = PUBLISH_RETRY_TIMEOUT_MS,
+  }: PublishOptions = {},
 ): Promise<Acknowledgement> {
   const {status, body} = await request({
     method: 'POST',
@@ -42,9 +49,10 @@ export async function publish(
     headers: {'Content-Type': 'application/json', 'Idempotency-Key': key},
     body: messageJson({value, headers, type, end}),
     signal,
-    patienceMs,
+    patienceMs: retryTimeoutMs,
   })
   const {id, seq} = body as Acknowledgement
+  // 200 instead of 201: a duplicate of a message that is already stored.
   return {id, seq, repeated: status === 200}
 }
 

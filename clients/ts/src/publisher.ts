@@ -4,7 +4,7 @@ import type {Acknowledgement} from './message.js'
 import {messageJson, PUBLISH_RETRY_TIMEOUT_MS, randomKey, topicPath, type MessageOptions} from './publish.js'
 import type {InputOf, TopicMap, TopicOf} from './topic-map.js'
 
-/** The broker's limits for a batch. The bytes leave room for line ends. */
+/** The broker's limits for a batch. The byte limit leaves room for newlines. */
 const BATCH_LINES_MAX = 1_000
 const BATCH_BYTES_MAX = 4 * 1024 * 1024 - 2 * BATCH_LINES_MAX
 
@@ -14,7 +14,7 @@ export interface PublisherOptions {
   readonly batchMax?: number
   /** How long to collect messages for a batch, in milliseconds. Default 0: until the end of the current tick. */
   readonly lingerMs?: number
-  /** Maximum number of messages that wait; `publish` rejects more with `queue-full`. Default 100,000. */
+  /** Maximum number of queued messages; `publish` rejects more with `queue-full`. Default 100,000. */
   readonly queueMax?: number
   /** How long to retry a batch, in milliseconds. Default: nine minutes, since the broker deduplicates for ten. */
   readonly patienceMs?: number
@@ -36,7 +36,7 @@ export interface Publisher<Value = unknown> {
 interface Line {
   readonly text: string
   readonly bytes: number
-  /** Whether it is the last message of the topic, and so of its batch. */
+  /** Whether it is the final message, which closes the topic and so ends its batch. */
   readonly end: boolean | undefined
   readonly resolve: (acknowledgement: Acknowledgement) => void
   readonly reject: (error: unknown) => void
@@ -50,7 +50,7 @@ export function createPublisher<Map extends TopicMap, Name extends TopicOf<Map>>
     batchMax = BATCH_LINES_MAX,
     lingerMs = 0,
     queueMax = 100_000,
-    patienceMs = PUBLISH_RETRY_TIMEOUT_MS,
+    patienceMs: retryTimeoutMs = PUBLISH_RETRY_TIMEOUT_MS,
     signal,
   }: PublisherOptions = {},
 ): Publisher<InputOf<Map, Name>> {
@@ -75,7 +75,7 @@ export function createPublisher<Map extends TopicMap, Name extends TopicOf<Map>>
         headers: {'Content-Type': 'application/x-ndjson'},
         body: lines.map(({text}) => text).join('\n'),
         signal,
-        patienceMs,
+        patienceMs: retryTimeoutMs,
       })
       const {messages} = body as {messages: Acknowledgement[]}
       lines.forEach(({resolve}, n) => resolve(messages[n] as Acknowledgement))
@@ -97,7 +97,7 @@ export function createPublisher<Map extends TopicMap, Name extends TopicOf<Map>>
   return {
     publish: (value, {key = randomKey(), headers, type, end} = {}) =>
       new Promise((resolve, reject) => {
-        if (queue.length >= queueMax) throw new ReplError('queue-full', `${queueMax} messages wait`)
+        if (queue.length >= queueMax) throw new ReplError('queue-full', `${queueMax} messages are already queued`)
         const text = messageJson({value: client.check(topic, value), headers, type, end, key})
         queue.push({text, bytes: utf8.encode(text).length + 1, end, resolve, reject})
         sending ??= sendAll()

@@ -1,16 +1,19 @@
 import {retry} from './retry.js'
 import type {Context} from './context.js'
-import {send, type Answer, type Request} from './http.js'
+import {send, type ApiResponse, type Request} from './http.js'
 import {abortable, sleep} from './signal.js'
 
 /**
- * Sends a request until a node answers, to another one each time, for up to `patienceMs`.
+ * Sends a request to one node after another, until one responds or the retry timeout expires.
  *
  * @throws {RefusedError} Retrying can't help.
- * @throws {UnavailableError} No node answered in time. The request may have taken effect anyway.
+ * @throws {UnavailableError} No node responded in time. The request may have taken effect anyway.
  * @throws The signal's reason.
  */
-export function request(context: Context, {patienceMs = 30_000, ...init}: Request): Promise<Answer> {
+export function request(
+  context: Context,
+  {patienceMs: retryTimeoutMs = 30_000, ...init}: Request,
+): Promise<ApiResponse> {
   const {clock, states} = context
   const {signal, method, path} = init
   const [now, date] = [clock.now(), clock.date()]
@@ -22,22 +25,22 @@ export function request(context: Context, {patienceMs = 30_000, ...init}: Reques
     return isPublish ? `${path}${path.includes('?') ? '&' : '?'}ageMs=${Math.ceil(ageMs())}` : path
   }
   let attempts = 0
-  const answer = retry(context, {
+  const response = retry(context, {
     attempt: async (url, token, markHealthy) => {
-      const answer = await send(context, url, token, attempts++ ? {...init, path: nextPath()} : init)
+      const response = await send(context, url, token, attempts++ ? {...init, path: nextPath()} : init)
       markHealthy()
-      return answer
+      return response
     },
     pause: async (ms, error) => {
       const nextMs = ageMs() + ms
-      if (nextMs > patienceMs) throw error
-      states.failing(nextMs, error)
+      if (nextMs > retryTimeoutMs) throw error
+      states.reportFailure(nextMs, error)
       await sleep(clock, ms, signal)
       // The machine may have slept as well.
-      if (ageMs() > patienceMs) throw error
+      if (ageMs() > retryTimeoutMs) throw error
     },
     signal,
   })
   // The application's functions for addresses and tokens may be slow, so abort without waiting for them.
-  return abortable(signal, answer)
+  return abortable(signal, response)
 }

@@ -23,7 +23,8 @@ export interface Operation<T> {
  */
 export async function retry<T>(context: Context, {attempt, pause, preferred, signal}: Operation<T>): Promise<T> {
   const {nodes, tokens, clock, backoffMs} = context
-  let [failures, isRenewed] = [0, false]
+  let failures = 0
+  let isRenewed = false
   let error = new UnavailableError('unreachable', 'no node can be reached')
   for (;;) {
     let node: Node | undefined
@@ -39,15 +40,16 @@ export async function retry<T>(context: Context, {attempt, pause, preferred, sig
         return await attempt(node.url, token, () => {
           failures = 0
           isRenewed = false
-          if (nodes.served(chosen)) void discoverNodes(context, chosen.url, token)
+          const isNodeListStale = nodes.succeeded(chosen)
+          if (isNodeListStale) void discoverNodes(context, chosen.url, token)
         })
       }
     } catch (caught) {
       // An abort is not the node's failure.
       signal?.throwIfAborted()
       if (caught instanceof RefusedError) {
-        // Try once more with another token.
-        if (caught.status !== 401 || isRenewed || !tokens.refused(token)) throw caught
+        // Try once more with another token, if one can be fetched.
+        if (caught.status !== 401 || isRenewed || !tokens.invalidate(token)) throw caught
         isRenewed = true
         continue
       }

@@ -2,11 +2,13 @@ import type {Cursor} from './cursor.js'
 import {matches} from './pattern.js'
 import type {PresenceSnapshot} from './presence-snapshot.js'
 
-/** What a stream selects: topics, patterns over topics, topics whose members are watched, and users whose status is. */
+/** What a stream subscribes to. */
 export interface Selection {
   readonly topics: readonly string[]
   readonly patterns: readonly string[]
+  /** Topics whose members are watched. */
   readonly presence: readonly string[]
+  /** Users whose online status is watched. */
   readonly users: readonly string[]
 }
 
@@ -14,10 +16,11 @@ export interface Selection {
  * Where a subscription starts: with new messages, with the oldest retained one, after a cursor, with the last messages
  * of each topic, or at a time.
  */
-export type From = 'now' | 'earliest' | {readonly after: Cursor} | {readonly last: number} | {readonly since: Date}
+export type StartPosition =
+  'now' | 'earliest' | {readonly after: Cursor} | {readonly last: number} | {readonly since: Date}
 
 /** Throws if the start position uses an HTTP or CLI option name, which plain JavaScript would silently ignore. */
-export function checkStartOptions(options: {readonly from?: From}): void {
+export function checkStartOptions(options: {readonly from?: StartPosition}): void {
   const names = /^(after|since|last|tail)$/
   const wrong =
     'tail' in Object(options.from) ? 'tail' : !options.from && Object.keys(options).find((name) => names.test(name))
@@ -35,8 +38,8 @@ export function watches({presence, users}: Selection, snapshot: PresenceSnapshot
 }
 
 /**
- * Whether `whole` includes everything in `part`. A pattern doesn't stand in for a name: the broker reports the end of a
- * topic only if it is selected by name.
+ * Whether `whole` includes everything in `part`. A pattern doesn't stand in for a name: the broker reports that a topic
+ * has had its final message only if it is selected by name.
  */
 export function covers(whole: Selection, part: Selection): boolean {
   return (
@@ -58,12 +61,12 @@ export function union(subscribers: Iterable<{readonly selection: Selection}>): S
 }
 
 /** Subscriptions with the same key can start on one stream. After a cursor they all can: each skips duplicates. */
-export function startKey(from: From): string {
+export function startKey(from: StartPosition): string {
   return typeof from === 'object' && 'after' in from ? 'after' : JSON.stringify(from)
 }
 
-/** The path and query of a stream. `as` is the user, for brokers that require no token. */
-export function streamPath({topics, patterns, presence, users}: Selection, from: From, as?: string): string {
+/** The path and query of a stream. `user` is the user's id, for brokers that require no token. */
+export function streamPath({topics, patterns, presence, users}: Selection, from: StartPosition, user?: string): string {
   const [name, value] =
     typeof from === 'string'
       ? ['after', from]
@@ -72,7 +75,7 @@ export function streamPath({topics, patterns, presence, users}: Selection, from:
         : 'last' in from
           ? ['tail', from.last]
           : ['after', from.since.toISOString()]
-  const selected = Object.entries({topic: topics, match: patterns, presence, user: users, as: [as ?? []].flat()})
+  const selected = Object.entries({topic: topics, match: patterns, presence, user: users, as: [user ?? []].flat()})
   const names = selected.flatMap(([key, values]) => values.map((each) => [key, each]))
   return `/sse?${new URLSearchParams([...names, [name, `${value}`]] as string[][])}`
 }

@@ -31,7 +31,7 @@ export interface StateStore {
   /** Calls `listener` on every change. Returns a function that removes it. */
   listen(listener: (state: ConnectionState) => void): () => void
   /** A request or the stream has failed for `ms` because of `error`. If nobody listens, logs one warning. */
-  failing(ms: number, error: ReplError): void
+  reportFailure(ms: number, error: ReplError): void
 }
 
 export function createStateStore(clock: Clock): StateStore {
@@ -52,14 +52,14 @@ export function createStateStore(clock: Clock): StateStore {
       for (const listener of listeners) runCallback(() => listener(next))
       if (next.kind === 'offline') {
         offlineAt ??= clock.now()
-        states.failing(clock.now() + next.retryMs - offlineAt, next.error)
+        states.reportFailure(clock.now() + next.retryMs - offlineAt, next.error)
       } else if (next.kind !== 'connecting') offlineAt = undefined
     },
     listen(listener) {
       listeners.add(listener)
       return () => listeners.delete(listener)
     },
-    failing(ms, error) {
+    reportFailure(ms, error) {
       if (isReported || listeners.size > 0 || ms < WARN_AFTER_MS) return
       isReported = true
       console.warn(`repl: still trying: ${error.message}`)

@@ -4,7 +4,7 @@ import type {Context} from './context.js'
 import {isAfter, type Cursor} from './cursor.js'
 import {createDispatcher, parse, type Dispatcher} from './dispatcher.js'
 import type {RefusedError, ReplError} from './error.js'
-import {streamPath, type From} from './selection.js'
+import {streamPath, type StartPosition} from './selection.js'
 import type {ConnectionState} from './state.js'
 import type {Subscriber} from './subscriber.js'
 
@@ -27,7 +27,7 @@ export interface Stream {
   /** Subscribers of the current connection. */
   readonly dispatcher: Dispatcher
   /** Where it starts while it has no cursor. */
-  readonly from: From
+  readonly from: StartPosition
   /** The streams that it will take over from. */
   replaces: readonly Stream[]
   state: ConnectionState
@@ -54,7 +54,12 @@ export interface Stream {
 }
 
 /** Starts at the end of the tick, with all subscribers added by then. */
-export function openStream(context: Context, owner: StreamOwner, from: From, replaces: readonly Stream[]): Stream {
+export function openStream(
+  context: Context,
+  owner: StreamOwner,
+  from: StartPosition,
+  replaces: readonly Stream[],
+): Stream {
   const {clock} = context
   const dispatcher = createDispatcher()
   const subscribers = new Set<Subscriber>()
@@ -62,27 +67,27 @@ export function openStream(context: Context, owner: StreamOwner, from: From, rep
   const {signal} = abort
   let connection: Connection | undefined
   let attempts = 0
-  let [wake, cancelMove] = [(): void => {}, (): void => {}]
+  let wake = (): void => {}
+  let cancelMove = (): void => {}
 
   const setState = (state: ConnectionState): void => {
     stream.state = state
     if (!signal.aborted) owner.changed()
   }
 
-  /** Starts from the oldest resume cursor (`floor`) of all subscribers. The others skip duplicates. */
+  /** Starts from the oldest resume cursor of all subscribers. The others skip duplicates. */
   const begin = (): string => {
-    for (const subscriber of subscribers) subscriber.floor ??= dispatcher.cursor
+    for (const subscriber of subscribers) subscriber.resumeAfter ??= dispatcher.cursor
     const included = new Set<Subscriber>()
     let oldest: Cursor | undefined
     for (const source of [stream, ...stream.replaces]) {
       for (const subscriber of source.subscribers) {
         included.add(subscriber)
-        const position = subscriber.floor ?? source.dispatcher.cursor
+        const position = subscriber.resumeAfter ?? source.dispatcher.cursor
         if (position && (!oldest || isAfter(oldest, position))) oldest = position
       }
     }
-    // `as` is the user's id, for brokers that require no token.
-    return streamPath(dispatcher.begin(included, oldest), oldest ? {after: oldest} : from, context.as)
+    return streamPath(dispatcher.begin(included, oldest), oldest ? {after: oldest} : from, context.user)
   }
 
   const sink = (markHealthy: () => void): ConnectionSink => {
@@ -164,21 +169,22 @@ export function openStream(context: Context, owner: StreamOwner, from: From, rep
       subscribers.add(subscriber)
       if (stream.state.kind !== 'live') return
       if (dispatcher.add(subscriber)) subscriber.ready()
-      else subscriber.floor = dispatcher.cursor
+      else subscriber.resumeAfter = dispatcher.cursor
     },
     remove(subscriber) {
       subscribers.delete(subscriber)
       dispatcher.remove(subscriber)
     },
     renew(preferred = []) {
-      Object.assign(stream, {isOutdated: true, preferred})
+      stream.isOutdated = true
+      stream.preferred = preferred
       owner.changed()
     },
     takeOver() {
       for (const replaced of stream.replaces) {
         replaced.close()
         for (const subscriber of replaced.subscribers) {
-          subscriber.floor ??= replaced.dispatcher.cursor
+          subscriber.resumeAfter ??= replaced.dispatcher.cursor
           subscribers.add(subscriber)
           // Subscribers that were added in the meantime. Those that need another selection wait for the next stream.
           dispatcher.add(subscriber)

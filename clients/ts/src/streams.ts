@@ -1,6 +1,6 @@
 import type {Context} from './context.js'
 import type {Transport} from './transport.js'
-import {startKey, type From} from './selection.js'
+import {startKey, type StartPosition} from './selection.js'
 import type {ConnectionState} from './state.js'
 import {openStream, type Stream, type StreamOwner} from './stream.js'
 import {runCallback, type Subscriber} from './subscriber.js'
@@ -30,7 +30,8 @@ export function createStreams(context: Context): Transport {
   let successor: Stream | undefined
   /** Subscribers without a stream. */
   const waiting = new Set<Subscriber>()
-  let [isScheduled, isClosed] = [false, false]
+  let isScheduled = false
+  let isClosed = false
   let stopListening: (() => void) | undefined
 
   const all = (): Stream[] => [...streams, ...(successor ? [successor] : [])]
@@ -86,7 +87,7 @@ export function createStreams(context: Context): Transport {
   }
 
   /** All subscribers were refused, perhaps because of one. Retries each half on its own. */
-  const retryHalves = (from: From, subscribers: readonly Subscriber[]): void => {
+  const retryHalves = (from: StartPosition, subscribers: readonly Subscriber[]): void => {
     const middle = subscribers.length >> 1
     for (const half of [subscribers.slice(0, middle), subscribers.slice(middle)]) {
       const stream = openStream(context, owner, from, [])
@@ -131,8 +132,7 @@ export function createStreams(context: Context): Transport {
       )
       for (const replaced of stream.replaces) replaced.isOutdated = false
       for (const subscriber of lost) {
-        // Keeps its resume cursor.
-        subscriber.floor ??= stream.dispatcher.cursor
+        subscriber.resumeAfter ??= stream.dispatcher.cursor
         transport.remove(subscriber)
       }
       if (stream === successor) successor = undefined

@@ -1,7 +1,7 @@
 import type {Cursor} from './cursor.js'
 import type {ReplError} from './error.js'
 import type {Gap, Message} from './message.js'
-import type {From, Selection} from './selection.js'
+import type {Selection, StartPosition} from './selection.js'
 import type {PresenceSnapshot} from './presence-snapshot.js'
 
 /** A subscription, as a {@link Transport} sees it. */
@@ -9,18 +9,19 @@ export interface Subscriber {
   /** The topics and presence to receive. */
   readonly selection: Selection
   /** Where it starts. */
-  readonly from: From
+  readonly from: StartPosition
   /** The last cursor it has received. */
   cursor: Cursor | undefined
-  /** Resume cursor: everything up to here has been delivered. If unset, its stream's cursor applies. */
-  floor: Cursor | undefined
+  /** Everything up to here has been delivered. If unset, its stream's cursor applies. */
+  resumeAfter: Cursor | undefined
   message(message: Message): void
+  /** Messages were missed, and can't be replayed. */
   gap(gap: Gap): void
   /** Receives the presence that it watches: at the start, and after every change. */
-  seen(snapshot: PresenceSnapshot): void
+  presence(snapshot: PresenceSnapshot): void
   deleted(topic: string): void
   /** A topic's final message was published. Called again after each reconnection. */
-  ended(topic: string): void
+  topicEnded(topic: string): void
   /** It is up to date. Called again after each reconnection. */
   ready(): void
   /** It has ended, with an error or because the client was closed. */

@@ -3,7 +3,7 @@ import {InvalidValueError, ReplError} from './error.js'
 import type {Transport} from './transport.js'
 import type {Gap, Message} from './message.js'
 import {check, type Schema} from './schema.js'
-import {checkStartOptions, type From, type Selection} from './selection.js'
+import {checkStartOptions, type Selection, type StartPosition} from './selection.js'
 import type {PresenceSnapshot} from './presence-snapshot.js'
 import {runCallback, report, type Subscriber} from './subscriber.js'
 import {schemaOf, type Schemas} from './topic-map.js'
@@ -17,7 +17,7 @@ export type TopicSelection<Name extends string = string, Pattern extends string 
 
 export interface SubscribeOptions {
   /** Where to start. Default `now`. */
-  readonly from?: From
+  readonly from?: StartPosition
   /** Messages are missing before the next one. */
   readonly onGap?: (gap: Gap) => void
   /** A topic was deleted. The subscription continues if it is created again. */
@@ -26,7 +26,8 @@ export interface SubscribeOptions {
   readonly onEnd?: (topic: string) => void
   /**
    * A value was skipped because it doesn't match its schema, or the broker refused the subscription, which has ended.
-   * Without this callback the error is reported as uncaught, in Node.js on the console, except that a `for await` loop throws the refusal itself.
+   * Without this callback the error is reported as uncaught, in Node.js on the console, except that a `for await`
+   * loop throws the refusal itself.
    */
   readonly onError?: (error: ReplError) => void
   readonly signal?: AbortSignal
@@ -59,13 +60,13 @@ export interface SubscriptionContext {
 export interface PresenceWatch extends Pick<Selection, 'presence' | 'users'> {
   /** Whether there is a callback. Without one, an error is reported through the iterator or `ready`. */
   readonly hasCallback: boolean
-  seen(snapshot: PresenceSnapshot): void
-  ended(): void
+  onChange(snapshot: PresenceSnapshot): void
+  onEnd(): void
 }
 
 export interface EndState {
   /** Why it has ended; `true` if on purpose. */
-  end(): ReplError | true | undefined
+  reason(): ReplError | true | undefined
 }
 
 export function subscribe(
@@ -80,7 +81,7 @@ export function subscribe(
   const {topics = [], match = []} = typeof target === 'object' && 'match' in target ? target : {topics: target}
   const isOneTopic = !watch && [topics].flat().length === 1 && !match.length
   /** Named topics whose end was reported. Each connection repeats it. */
-  const ended = new Set<string>()
+  const endedTopics = new Set<string>()
   /** Unread messages. */
   const queue: Message[] = []
   /** The iterator waits on this for more messages. */
@@ -89,7 +90,7 @@ export function subscribe(
   /** The stream waits on this for space in the queue. */
   let space: Promise<void> | undefined
   let resume = (): void => {}
-  let end: ReplError | true | undefined
+  let endReason: ReplError | true | undefined
   let resolve!: () => void
   let reject!: (error: ReplError) => void
   const ready = new Promise<void>((...settle) => ([resolve, reject] = settle))
@@ -105,73 +106,72 @@ export function subscribe(
     },
     from,
     cursor: undefined,
-    // The resume cursor.
-    floor: typeof from === 'object' && 'after' in from ? from.after : undefined,
+    resumeAfter: typeof from === 'object' && 'after' in from ? from.after : undefined,
     message(message) {
-      if (end) return
+      if (endReason) return
       const schema = schemaOf(schemas, message.topic)
       const valid = schema ? validate(schema, message, onError) : message
       if (valid && handler) runCallback(() => handler(valid))
       else if (valid) queue.push(valid)
-      ended.delete(message.topic)
-      if (message.end) subscriber.ended(message.topic)
+      endedTopics.delete(message.topic)
+      if (message.end) subscriber.topicEnded(message.topic)
       wake()
     },
-    seen: (snapshot) => end || watch?.seen(snapshot),
-    gap: (gap) => end || (options.onGap ?? onGap)(gap),
+    presence: (snapshot) => endReason || watch?.onChange(snapshot),
+    gap: (gap) => endReason || (options.onGap ?? onGap)(gap),
     deleted(topic) {
-      ended.delete(topic)
-      if (!end) options.onDeleted?.(topic)
+      endedTopics.delete(topic)
+      if (!endReason) options.onDeleted?.(topic)
     },
-    ended(topic) {
-      if (end || ended.has(topic)) return
-      if (subscriber.selection.topics.includes(topic)) ended.add(topic)
+    topicEnded(topic) {
+      if (endReason || endedTopics.has(topic)) return
+      if (subscriber.selection.topics.includes(topic)) endedTopics.add(topic)
       options.onEnd?.(topic)
       if (!isOneTopic) return
       resolve()
       transport.remove(subscriber)
       close(true)
     },
-    ready: () => resolve(),
+    ready: resolve,
     end(error) {
-      if (end) return
+      if (endReason) return
       close(error ?? true)
       reject(error ?? new ReplError('closed', 'the client was closed'))
       // A `for await` loop throws the error itself.
       if (error && (handler || watch?.hasCallback || options.onError)) onError(error)
     },
     drained() {
-      if (queue.length < UNREAD_MAX || end) return undefined
+      if (queue.length < UNREAD_MAX || endReason) return undefined
       // Shared by all streams that wait.
       return (space ??= new Promise((resolve) => (resume = resolve)))
     },
   }
 
   const close = (why: ReplError | true): void => {
-    end ??= why
+    endReason ??= why
     signal?.removeEventListener('abort', unsubscribe)
     wake()
     resume()
-    watch?.ended()
+    watch?.onEnd()
   }
   const unsubscribe = (): void => {
-    if (end) return
+    if (endReason) return
     transport.remove(subscriber)
     queue.length = 0
     close(true)
     reject(new ReplError('closed', 'unsubscribed'))
   }
 
-  const reader: AsyncIterator<Message, void> = {
+  const iterator: AsyncIterator<Message, void> = {
     async next() {
       for (;;) {
         const value = queue.shift()
         if (value) return {value}
         space = undefined
         resume()
-        if (end) {
-          const error = end
-          end = true
+        if (endReason) {
+          const error = endReason
+          endReason = true
           if (error !== true) throw error
           return {done: true, value: undefined}
         }
@@ -198,8 +198,8 @@ export function subscribe(
       return subscriber.cursor
     },
     unsubscribe,
-    end: () => end,
-    [Symbol.asyncIterator]: () => reader,
+    reason: () => endReason,
+    [Symbol.asyncIterator]: () => iterator,
   }
 }
 
@@ -216,6 +216,3 @@ function validate(schema: Schema, message: Message, onError: (error: ReplError) 
 function warn(gap: Gap): void {
   console.warn('repl: messages are missing, and there is no onGap', gap)
 }
-
-/** @deprecated Renamed to {@link TopicSelection}. */
-export type Wanted<Name extends string = string, Pattern extends string = string> = TopicSelection<Name, Pattern>

@@ -13,17 +13,17 @@ const RENEW_AFTER = 0.8
 const RENEW_MS_MIN = 1_000
 
 /** The token of a client. Concurrent requests share one fetch, and it is renewed before it expires. */
-export interface Tokens {
+export interface TokenProvider {
   /** The current token; `undefined` if the client uses none. */
   get(): Promise<string | undefined>
   /** Records that the broker refused a token. Returns whether another can be fetched; the next `get` does so. */
-  refused(token: string | undefined): boolean
+  invalidate(token: string | undefined): boolean
   /** Called when the token has changed: streams opened with the old one should be reopened. */
   onRenewed: () => void
   close(): void
 }
 
-export function createTokens(source: TokenSource | undefined, clock: Clock): Tokens {
+export function createTokenProvider(source: TokenSource | undefined, clock: Clock): TokenProvider {
   const isFetched = typeof source === 'function'
   let token = isFetched ? undefined : source
   /** The reason for the next request. */
@@ -56,9 +56,9 @@ export function createTokens(source: TokenSource | undefined, clock: Clock): Tok
     cancel = clock.after(Math.max(leftMs * RENEW_AFTER, RENEW_MS_MIN), () => void renew().catch(() => {}))
   }
 
-  const tokens: Tokens = {
+  const tokens: TokenProvider = {
     get: async () => token ?? renew(),
-    refused(refused) {
+    invalidate(refused) {
       if (isFetched && token === refused) {
         token = undefined
         reason = 'refused'

@@ -11,9 +11,6 @@ export interface RequestOptions {
   readonly patienceMs?: number
 }
 
-/** @deprecated Renamed to {@link RequestOptions}. */
-export type AskOptions = RequestOptions
-
 /** Settings of a topic other than retention. */
 export interface TopicSettings {
   /** Whether the cluster tracks who is subscribed. */
@@ -26,7 +23,7 @@ export interface TopicSettings {
 export interface Occupancy {
   readonly topic: string
   readonly streams: number
-  /** Whether all nodes answered. */
+  /** Whether all nodes responded. */
   readonly complete: boolean
 }
 

@@ -5,7 +5,7 @@ import {join} from 'node:path'
 
 import {describe, expect, onTestFinished, test} from 'vitest'
 
-import {createClient, type Client, type PlainOptions, type RefusedError, type TokenReason} from '../src/index.js'
+import {createClient, type Client, type RefusedError, type SchemalessOptions, type TokenReason} from '../src/index.js'
 import {Chromium, noBrowser, openScript} from './support/chromium.js'
 import {startNode, until, type Broker} from './support/cluster.js'
 
@@ -41,7 +41,7 @@ function startNodeWithAuth(...args: string[]): Promise<Broker> {
   )
 }
 
-function startClient(node: Broker, token: PlainOptions['token'] & {}): Client {
+function startClient(node: Broker, token: SchemalessOptions['token'] & {}): Client {
   const client = createClient({url: node.url, token})
   onTestFinished(() => client.close())
   return client
@@ -148,12 +148,12 @@ describe.skipIf(noBrowser)('a page in Chromium', () => {
     const token = sign({subscribe: ['news']})
     const ticket = await page.evaluate(
       async ({url, token}) => {
-        const answer = await fetch(`${url}/tickets`, {
+        const response = await fetch(`${url}/tickets`, {
           method: 'POST',
           headers: {'Content-Type': 'application/json', Authorization: `Bearer ${token}`},
           body: JSON.stringify({topics: ['news']}),
         })
-        const {ticket} = (await answer.json()) as {ticket: string}
+        const {ticket} = (await response.json()) as {ticket: string}
         const stream = new EventSource(`${url}/sse?topic=news&ticket=${ticket}`)
         const seen: unknown[] = []
         stream.onmessage = ({data}) => seen.push((JSON.parse(data as string) as {value: unknown}).value)

@@ -362,7 +362,8 @@ describe('a publish', () => {
       }
       response.destroy()
     }
-    const client = connect(server, {clock, answerMs: 3_600_000})
+    const responseTimeoutMs = 3_600_000
+    const client = connect(server, {clock, answerMs: responseTimeoutMs})
     await expect(client.publish('news', 1)).rejects.toMatchObject({code: 'unreachable'})
     expect(server.requests.length).toBe(1)
     client.close()
@@ -386,7 +387,7 @@ describe('a publish', () => {
     const server = await MockServer.start()
     server.onRequest = ({response}, count) => {
       if (count === 1) response.destroy()
-      else respond(response, 410, {code: 'key-forgotten', detail: 'Look at the topic.'})
+      else respond(response, 410, {code: 'key-forgotten', detail: 'The idempotency key has expired.'})
     }
     const client = connect(server)
     await expect(client.publish('news', 1)).rejects.toMatchObject({name: 'RefusedError', code: 'key-forgotten'})
@@ -437,7 +438,7 @@ describe('a publish', () => {
   })
 })
 
-describe('a loop', () => {
+describe('an async iterator', () => {
   test('that is slow pauses the stream without a timeout, and gets everything', async () => {
     const server = await MockServer.start()
     const count = 20_000
@@ -457,8 +458,8 @@ describe('a loop', () => {
     const clock = new FakeClock()
     const client = connect(server, {clock})
     const news = client.subscribe('news')
-    const loop = news[Symbol.asyncIterator]()
-    const first = await loop.next()
+    const iterator = news[Symbol.asyncIterator]()
+    const first = await iterator.next()
     expect(first.value).toMatchObject({seq: 1})
     // With a thousand unread messages, the client stops reading from the stream.
     await until('the client to wait for its reader', () => Number(news.cursor?.split('-')[1]) > 1_000)
@@ -466,11 +467,11 @@ describe('a loop', () => {
     expect([isBlocked, server.streams.length, client.state.kind]).toEqual([true, 1, 'live'])
     let last = 1
     while (last < count) {
-      const {value} = await loop.next()
+      const {value} = await iterator.next()
       expect((value as Message).seq).toBe(++last)
     }
     expect(server.streams.length).toBe(1)
-    await loop.return?.()
+    await iterator.return?.()
     client.close()
   })
 
@@ -484,10 +485,10 @@ describe('a loop', () => {
     for (const isWaiting of [true, false]) {
       const stream = client.subscribe('news')
       await stream.ready
-      const loop = stream[Symbol.asyncIterator]()
-      const next = isWaiting ? loop.next() : undefined
-      expect(await loop.return?.()).toEqual({done: true, value: undefined})
-      expect((await (next ?? loop.next())).done).toBe(true)
+      const iterator = stream[Symbol.asyncIterator]()
+      const next = isWaiting ? iterator.next() : undefined
+      expect(await iterator.return?.()).toEqual({done: true, value: undefined})
+      expect((await (next ?? iterator.next())).done).toBe(true)
       await until('nothing to be open', () => client.state.kind === 'idle')
     }
     client.close()
@@ -502,8 +503,8 @@ describe('a loop', () => {
     const client = connect(server)
     const stream = client.subscribe('news')
     await stream.ready
-    const [loop, same] = [stream[Symbol.asyncIterator](), stream[Symbol.asyncIterator]()]
-    const pending = [loop.next(), same.next(), loop.next(), loop.next()]
+    const [iterator, same] = [stream[Symbol.asyncIterator](), stream[Symbol.asyncIterator]()]
+    const pending = [iterator.next(), same.next(), iterator.next(), iterator.next()]
     server.streams[0]?.response.write(message(1))
     await pending[0]
     server.streams[0]?.response.write(message(2) + message(3))

@@ -114,7 +114,7 @@ describe('a cluster of three', () => {
     60_000 + KILLS * 20_000,
   )
 
-  test('is learned from one of its nodes, which may then die for good', async () => {
+  test('is discovered from one seed node, and stays reachable without it', async () => {
     const nodes = await startNodes('--auto-create')
     const client = startClient(nodes[0]?.url ?? '')
     const seen: Message[] = []

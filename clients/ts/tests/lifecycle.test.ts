@@ -28,9 +28,9 @@ async function start() {
   return {client, write, finish}
 }
 
-function record(client: Client, wanted: TopicSelection): unknown[] {
+function record(client: Client, topics: TopicSelection): unknown[] {
   const seen: unknown[] = []
-  client.subscribe(wanted, ({value}) => seen.push(value), {
+  client.subscribe(topics, ({value}) => seen.push(value), {
     onGap: () => seen.push('gap'),
     onEnd: () => seen.push('end'),
     onDeleted: () => seen.push('deleted'),
@@ -38,10 +38,10 @@ function record(client: Client, wanted: TopicSelection): unknown[] {
   return seen
 }
 
-describe('the end of a topic', () => {
-  test('reaches readers who were offline until its last message had expired', async () => {
+describe('the end of a topic, set by its final message,', () => {
+  test('reaches subscribers who were offline until its last message had expired', async () => {
     const {client, write, finish} = await start()
-    const loop = client.subscribe('news', {onGap() {}})[Symbol.asyncIterator]()
+    const iterator = client.subscribe('news', {onGap() {}})[Symbol.asyncIterator]()
     const seen = record(client, ['news', 'other'])
     const gap = {requested: 'aaaaaaaa-1', firstAvailable: 'aaaaaaaa-3', reason: 'retention', topics: ['news']}
     await finish(0, ready(1))
@@ -49,7 +49,7 @@ describe('the end of a topic', () => {
     await write(2, end(2), ready(2), message(3, 'other'))
     await until('the message', () => seen.includes(3))
     expect(seen).toEqual(['gap', 'end', 3])
-    expect(await loop.next()).toMatchObject({done: true})
+    expect(await iterator.next()).toMatchObject({done: true})
   })
 
   test('is reported once, and again for a new topic of that name', async () => {
@@ -62,7 +62,7 @@ describe('the end of a topic', () => {
     expect(seen).toEqual([1, 'end', 'deleted', 'end', 3])
   })
 
-  test('is not reported to readers who come after its deletion', async () => {
+  test('is not reported to subscribers who come after its deletion', async () => {
     const {client, write} = await start()
     const first = record(client, ['news', 'other'])
     await write(0, end(1), ready(1), deleted(1))
@@ -76,9 +76,9 @@ describe('the end of a topic', () => {
 
 describe('a deletion that a replacement stream reports', () => {
   test.each([
-    ['is skipped if the reader has the new topic', [message(2), ready(2)], [], [2]],
+    ['is skipped if the subscriber has the new topic', [message(2), ready(2)], [], [2]],
     ['counts if the new topic is gone too', [ready(2)], ['deleted'], []],
-    ['comes before the messages of a third topic', [message(3), ready(3)], ['deleted', 3], [3]],
+    ['precedes the messages of a topic recreated a second time', [message(3), ready(3)], ['deleted', 3], [3]],
   ])('%s', async (_, history, events, rows) => {
     const {client, write} = await start()
     const seen = record(client, 'news')
@@ -92,7 +92,7 @@ describe('a deletion that a replacement stream reports', () => {
     await until('the new topic', () => seen.includes(2))
     await write(1, deleted(1), ...history)
     await other.ready
-    expect(store.view().messages.map(({value}) => value)).toEqual(rows)
+    expect(store.snapshot().messages.map(({value}) => value)).toEqual(rows)
     expect(seen).toEqual(['deleted', 2, ...events])
   })
 })

@@ -71,7 +71,7 @@ test('a failing node is avoided for longer each time, and at least for its Retry
   expect(a.notBefore).toBe(5_000)
   // It is the only node, so it is the one to wait for.
   expect(await nodes.choose()).toBe(a)
-  nodes.served(a)
+  nodes.succeeded(a)
   nodes.failed(a, 0)
   expect(a.notBefore).toBe(100)
   nodes.retryAll()
@@ -133,7 +133,7 @@ test('the list of nodes is refreshed at the start, every five minutes, and when 
   const clock = new FakeClock()
   const nodes = createNodes('http://a', clock, backoff)
   const a = await nodes.choose()
-  const needsRefresh = (): boolean[] => [nodes.served(a), nodes.served(a)]
+  const needsRefresh = (): boolean[] => [nodes.succeeded(a), nodes.succeeded(a)]
   expect(needsRefresh()).toEqual([true, false])
   clock.advance(299_999)
   expect(needsRefresh()).toEqual([false, false])
@@ -145,9 +145,9 @@ test('the list of nodes is refreshed at the start, every five minutes, and when 
 
 test('a function for addresses is called at the start, and again when no node can be reached', async () => {
   const clock = new FakeClock()
-  const answers = [['http://a'], ['http://b']]
+  const lookups = [['http://a'], ['http://b']]
   let calls = 0
-  const nodes = createNodes(async () => answers[calls++] ?? [], clock, backoff)
+  const nodes = createNodes(async () => lookups[calls++] ?? [], clock, backoff)
   const [a] = await Promise.all([nodes.choose(), nodes.choose()])
   expect([a?.url, calls]).toEqual(['http://a', 1])
   if (a) nodes.failed(a, 0)
@@ -155,7 +155,7 @@ test('a function for addresses is called at the start, and again when no node ca
   expect([(await nodes.choose()).url, calls]).toEqual(['http://b', 2])
 })
 
-test('a missing address is a temporary error', async () => {
+test('a missing address is a temporary error with the code `no-way`', async () => {
   const nodes = createNodes(() => Promise.reject(new Error('no directory')), new FakeClock(), backoff)
   await expect(nodes.choose()).rejects.toMatchObject({name: 'UnavailableError', code: 'no-way'})
   await expect(createNodes([], new FakeClock(), backoff).choose()).rejects.toMatchObject({code: 'no-way'})

@@ -1,12 +1,19 @@
 import {expect, onTestFinished, test} from 'vitest'
 
-import {createClient, createTopic, getOccupancy, type Client, type Member, type PlainOptions} from '../src/index.js'
+import {
+  createClient,
+  createTopic,
+  getOccupancy,
+  type Client,
+  type Member,
+  type SchemalessOptions,
+} from '../src/index.js'
 import {noBrowser, openScript, waitForItems} from './support/chromium.js'
 import {startNode, startNodes, until} from './support/cluster.js'
 
 const GRACE = ['--presence-grace', '200ms']
 
-function connect(url: string | string[], options: Partial<PlainOptions> = {}): Client {
+function connect(url: string | string[], options: Partial<SchemalessOptions> = {}): Client {
   const client = createClient({url, ...options})
   onTestFinished(() => client.close())
   return client
@@ -49,7 +56,7 @@ test('presence lists the members at the start, and reports who joins and leaves'
   expect(await getOccupancy(watcher, 'none')).toBe(undefined)
 })
 
-test('a loop over presence gets the latest members', async () => {
+test('iterating over presence yields the latest members', async () => {
   const url = await startRoom()
   const room = connect(url).presence('room')
   const users = ['ada', 'bob', 'carl']

@@ -17,7 +17,7 @@ import {createRecentList, createLatest} from '../src/react/message-list.js'
 import {bundle} from './support/bundle.js'
 import {Chromium, noBrowser, openScript, waitForItems} from './support/chromium.js'
 import {startNode, until} from './support/cluster.js'
-import {limitSteps} from './support/steps.js'
+import {assertMaxIterations} from './support/iterations.js'
 
 function TopicSummary() {
   const {messages, isReady} = useTopic('a')
@@ -173,19 +173,19 @@ test('an update does not scan all topics, and updates within a tick render once'
   const client = {subscribe} as unknown as Client
   const store = createMessageStore(client, {match: 'orders:*'}, '{"last":1}', createLatest([]), true)
   const views = new Set<unknown>()
-  store.subscribe(() => views.add(store.view()))
-  limitSteps(TOPICS, () => {
+  store.subscribe(() => views.add(store.snapshot()))
+  assertMaxIterations(TOPICS, () => {
     for (let n = 0; n < TOPICS; n++) receive(next(n))
   })
-  await until('all topics', () => store.view().messages.length === TOPICS)
+  await until('all topics', () => store.snapshot().messages.length === TOPICS)
   expect(views.size).toBe(1)
 
-  const before = store.view().messages
-  limitSteps(2 * TOPICS, () => {
+  const before = store.snapshot().messages
+  assertMaxIterations(2 * TOPICS, () => {
     for (let n = 0; n < CHANGES; n++) receive(next(n))
-    store.view()
+    store.snapshot()
   })
-  expect(store.view().messages.filter((message, n) => message !== before[n])).toHaveLength(CHANGES)
+  expect(store.snapshot().messages.filter((message, n) => message !== before[n])).toHaveLength(CHANGES)
 })
 
 test.skipIf(noBrowser).each([false, true])(

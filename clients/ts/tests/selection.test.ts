@@ -69,7 +69,7 @@ test('names with special characters reach the broker unchanged', () => {
   ])
 })
 
-test('members are known from a list and the changes after it', () => {
+test('presence is rebuilt from a snapshot and later deltas', () => {
   const [member, snapshots] = [(id: string) => ({id, since: 's'}), createPresenceSnapshots()]
   const change = {topic: 'a', joined: [], updated: [], left: []}
   const shown = (event: unknown): unknown => {

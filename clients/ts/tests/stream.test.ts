@@ -146,7 +146,8 @@ describe('a stream', () => {
     let isDead = false
     server.onStream = (exchange) => open.push(exchange)
     server.onRequest = ({response}) => isDead || respond(response, 200, {status: 'alive'})
-    const client = connect(server, {answerMs: 100})
+    const responseTimeoutMs = 100
+    const client = connect(server, {answerMs: responseTimeoutMs})
     collect(client)
     const failed = (code: string) => () =>
       client.states.some((state) => state.kind === 'offline' && state.error.code === code)
@@ -155,9 +156,9 @@ describe('a stream', () => {
     await until('the node to be reported', failed('timeout'))
     client.close()
 
-    // A proxy that answers for a dead node.
+    // A proxy that responds for a dead node.
     server.onRequest = ({response}) => respond(response, 502, {})
-    const other = connect(server, {answerMs: 100})
+    const other = connect(server, {answerMs: responseTimeoutMs})
     collect(other)
     await until('an attempt to end', () => other.state.kind === 'offline')
     expect(other.state).toMatchObject({error: {code: 'timeout'}})
@@ -335,7 +336,7 @@ describe('a stream', () => {
     client.close()
   })
 
-  test('reports a gap only to affected subscribers', async () => {
+  test('reports a gap (missed messages) only to affected subscribers', async () => {
     const server = await MockServer.start()
     const gap = (topics: string[]): string =>
       frame(5, {requested: 'aaaaaaaa-5', firstAvailable: 'aaaaaaaa-9', reason: 'retention', topics}, 'repl.gap')

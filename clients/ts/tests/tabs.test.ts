@@ -62,8 +62,8 @@ async function portCounter(page: Page): Promise<() => Promise<number>> {
     new Promise((resolve) => {
       const id = ++lastId
       devTools.on('Target.receivedMessageFromTarget', ({message}) => {
-        const answer = JSON.parse(message)
-        if (answer.id === id) resolve(answer.result)
+        const response = JSON.parse(message)
+        if (response.id === id) resolve(response.result)
       })
       void devTools.send('Target.sendMessageToTarget', {sessionId, message: JSON.stringify({id, method, params})})
     })

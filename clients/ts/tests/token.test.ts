@@ -1,6 +1,6 @@
 import {expect, test} from 'vitest'
 
-import {createTokens} from '../src/token.js'
+import {createTokenProvider} from '../src/token.js'
 import {FakeClock} from './support/clock.js'
 
 const jwt = (exp: number): string => `e30.${Buffer.from(JSON.stringify({exp})).toString('base64url')}.x`
@@ -11,7 +11,7 @@ const settled = (): Promise<void> => new Promise((resolve) => setImmediate(resol
 test('a token is replaced after 80 % of its lifetime, and at most once a second', async () => {
   const clock = new FakeClock()
   const reasons: string[] = []
-  const tokens = createTokens((reason) => {
+  const tokens = createTokenProvider((reason) => {
     reasons.push(reason)
     return jwt(clock.date() / 1000 + (reasons.length < 3 ? 100 : 0.1))
   }, clock)
@@ -30,22 +30,22 @@ test('a token is replaced after 80 % of its lifetime, and at most once a second'
 test('with a wrong clock, a token that seems expired is used until it is refused', async () => {
   const clock = new FakeClock()
   let calls = 0
-  const tokens = createTokens(() => `${jwt(clock.date() / 1000 - 3_600)}${calls++}`, clock)
+  const tokens = createTokenProvider(() => `${jwt(clock.date() / 1000 - 3_600)}${calls++}`, clock)
   const first = await tokens.get()
   expect([clock.timers, calls]).toEqual([[], 1])
-  expect([tokens.refused(first), tokens.refused(first)]).toEqual([true, true])
+  expect([tokens.invalidate(first), tokens.invalidate(first)]).toEqual([true, true])
   const [one, other] = await Promise.all([tokens.get(), tokens.get()])
   expect([one === other, calls]).toEqual([true, 2])
   // A client refused with an old token doesn't fetch one: there is a new one already.
-  expect([tokens.refused(first), await tokens.get(), calls]).toEqual([true, one, 2])
+  expect([tokens.invalidate(first), await tokens.get(), calls]).toEqual([true, one, 2])
 })
 
 test('a fixed token is not replaced, and a token that is not a JWT is kept', async () => {
   const clock = new FakeClock()
-  const fixed = createTokens('fixed', clock)
-  expect([await fixed.get(), fixed.refused('fixed'), await fixed.get()]).toEqual(['fixed', false, 'fixed'])
-  expect(await createTokens(undefined, clock).get()).toBe(undefined)
-  const opaque = createTokens(() => 'opaque', clock)
+  const fixed = createTokenProvider('fixed', clock)
+  expect([await fixed.get(), fixed.invalidate('fixed'), await fixed.get()]).toEqual(['fixed', false, 'fixed'])
+  expect(await createTokenProvider(undefined, clock).get()).toBe(undefined)
+  const opaque = createTokenProvider(() => 'opaque', clock)
   expect([await opaque.get(), clock.timers]).toEqual(['opaque', []])
 })
 
@@ -53,7 +53,7 @@ test('a failed renewal is retried while the token is valid', async () => {
   const clock = new FakeClock()
   const reasons: string[] = []
   const renewed: number[] = []
-  const tokens = createTokens((reason) => {
+  const tokens = createTokenProvider((reason) => {
     if (reasons.push(reason) === 2) throw new Error('no network')
     return jwt(clock.date() / 1000 + 100)
   }, clock)
@@ -69,7 +69,7 @@ test('a failed renewal is retried while the token is valid', async () => {
 
 test('a token that could not be fetched is requested again', async () => {
   let count = 0
-  const tokens = createTokens(() => {
+  const tokens = createTokenProvider(() => {
     if (count++ === 0) throw new Error('no network')
     return 'token'
   }, new FakeClock())

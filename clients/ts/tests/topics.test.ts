@@ -23,7 +23,7 @@ async function read(client: Client, topic: string): Promise<unknown[]> {
   return values
 }
 
-test('a loop over a topic ends after its last message, now or later', async () => {
+test('iteration over a topic ends after its final message, now or later', async () => {
   const {url} = await startNode('--auto-create')
   const client = await connect(url)
   await client.publish('answer', 'one')
@@ -77,11 +77,11 @@ test.each([
   [{match: 'answers:*'}, 'after'],
   [['answers:1', 'x'], 'before'],
   [['answers:1', 'x'], 'after'],
-])('a late reader learns of the end if the client began to read %j %s it', async (wanted, when) => {
+])('a late subscriber gets onEnd if the client subscribed to %j %s the final message', async (topics, when) => {
   const client = await connect()
   const end = () => client.publish('answers:1', 'last', {end: true})
   if (when === 'after') await end()
-  const first = client.subscribe(wanted)
+  const first = client.subscribe(topics)
   await first.ready
   if (when === 'before') await Promise.all([end(), first[Symbol.asyncIterator]().next()])
   const ended: string[] = []

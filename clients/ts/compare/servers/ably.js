@@ -1,4 +1,4 @@
-// A minimal stand-in for Ably, which is a service: `node ably.js PORT`. Speaks its JSON protocol for one channel:
+// A minimal mock of Ably, which is a hosted service: `node ably.js PORT`. Speaks its JSON protocol for one channel:
 // connect, resume, and attach at the client's position. Only the client is measured.
 import {serveChannel} from './channel.js'
 
@@ -8,7 +8,7 @@ const [channel, epoch] = ['news', `${process.pid}-${Date.now()}`]
 const serial = (from) => `${epoch}:${from}`
 
 serveChannel(Number(process.argv[2]), {
-  onConnect(reader, {searchParams}) {
+  onConnect(subscriber, {searchParams}) {
     const connectionKey = searchParams.get('resume') ?? `${Math.random()}`
     const connectionDetails = {
       connectionKey,
@@ -17,16 +17,18 @@ serveChannel(Number(process.argv[2]), {
       connectionStateTtl: 120_000,
       maxIdleInterval: 15_000,
     }
-    reader.send(JSON.stringify({action: CONNECTED, connectionId: connectionKey, connectionKey, connectionDetails}))
+    subscriber.send(JSON.stringify({action: CONNECTED, connectionId: connectionKey, connectionKey, connectionDetails}))
   },
-  onMessage(text, reader) {
+  onMessage(text, subscriber) {
     const {action, channelSerial = ''} = JSON.parse(text)
-    if (action === HEARTBEAT) reader.send(JSON.stringify({action}))
+    if (action === HEARTBEAT) subscriber.send(JSON.stringify({action}))
     if (action !== ATTACH) return
     const isKnown = channelSerial.startsWith(`${epoch}:`)
-    const from = isKnown ? Number(channelSerial.split(':')[1]) : reader.end()
-    reader.send(JSON.stringify({action: ATTACHED, channel, channelSerial: serial(from), flags: isKnown ? RESUMED : 0}))
-    reader.start(from)
+    const from = isKnown ? Number(channelSerial.split(':')[1]) : subscriber.end()
+    subscriber.send(
+      JSON.stringify({action: ATTACHED, channel, channelSerial: serial(from), flags: isKnown ? RESUMED : 0}),
+    )
+    subscriber.start(from)
   },
   encode: (values, from) =>
     JSON.stringify({

@@ -49,6 +49,6 @@ export const centrifuge = script('centrifuge.js', {})
 export const ably = script('ably.js', {})
 
 async function post(url, body, headers = {}) {
-  const answer = await fetch(url, {method: 'POST', body, headers})
-  if (!answer.ok) throw new Error(`${url}: ${answer.status} ${await answer.text()}`)
+  const response = await fetch(url, {method: 'POST', body, headers})
+  if (!response.ok) throw new Error(`${url}: ${response.status} ${await response.text()}`)
 }

@@ -45,7 +45,7 @@ export const ReplProvider: FunctionComponent<{
 /** The client of the nearest `ReplProvider`. */
 export function useClient<Map extends TopicMap = TopicMap>(): Client<Map> {
   const client = useContext(Context)
-  if (!client) throw new Error('there is no ReplProvider around this component')
+  if (!client) throw new Error('there is no ReplProvider above this component')
   return client as Client<Map>
 }
 
@@ -86,7 +86,7 @@ export interface TopicView<Message, Input> {
   readonly isReady: boolean
   /** The last gap, if messages are missing. */
   readonly gap: Gap | undefined
-  /** Whether the last of the messages is the last one of the topic. */
+  /** Whether a final message (`end: true`) has closed the topic. */
   readonly hasEnded: boolean
   readonly publish: (value: Input) => Promise<unknown>
 }
@@ -107,7 +107,7 @@ export function useTopic<Map extends TopicMap = TopicMap, Name extends TopicOf<M
   )
   // Callbacks may be new on each render; use the latest.
   useEffect(() => store.setOptions(options))
-  const view = useSyncExternalStore(store.subscribe, store.view, store.firstView)
+  const view = useSyncExternalStore(store.subscribe, store.snapshot, store.serverSnapshot)
   const publish = useCallback((value: InputOf<Map, Name>) => client.publish(topic, value), [client, topic])
   return {...view, publish} as TopicView<MessageOf<Map, Name>, InputOf<Map, Name>>
 }
@@ -146,8 +146,8 @@ export interface TopicsView<Row> {
   /** Whether all past messages have arrived. They are shown together. */
   readonly isReady: boolean
   /**
-   * The last gap, if messages are missing. After one with the reason `epoch` or `recreated`, deleted topics may still be
-   * shown: load the page again.
+   * The last gap, if messages are missing. After one with the reason `epoch` (the cluster was replaced or recovered by
+   * force) or `recreated`, deleted topics may still be shown: reload the page.
    */
   readonly gap: Gap | undefined
 }
@@ -182,7 +182,7 @@ export function useTopics(
     [client, selection, start],
   )
   useEffect(() => store.setOptions(options))
-  const view = useSyncExternalStore(store.subscribe, store.view, store.firstView)
+  const view = useSyncExternalStore(store.subscribe, store.snapshot, store.serverSnapshot)
   return useMemo(() => {
     let byTopic: ReadonlyMap<string, unknown> | undefined
     return {
@@ -206,5 +206,5 @@ export interface PresenceView<Data = unknown> {
 export function usePresence<Data = unknown>(topic: string): PresenceView<Data> {
   const client = useClient()
   const store: PresenceStore = useMemo(() => createPresenceStore(client, topic), [client, topic])
-  return useSyncExternalStore(store.subscribe, store.view, store.firstView) as PresenceView<Data>
+  return useSyncExternalStore(store.subscribe, store.snapshot, store.serverSnapshot) as PresenceView<Data>
 }

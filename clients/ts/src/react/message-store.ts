@@ -1,4 +1,13 @@
-import type {Client, Cursor, From, Gap, ReplError, SubscribeOptions, Subscription, TopicSelection} from '../index.js'
+import type {
+  Client,
+  Cursor,
+  Gap,
+  ReplError,
+  StartPosition,
+  SubscribeOptions,
+  Subscription,
+  TopicSelection,
+} from '../index.js'
 import {createListeners, type Listeners} from './listeners.js'
 import type {Row, MessageList} from './message-list.js'
 
@@ -6,6 +15,7 @@ import type {Row, MessageList} from './message-list.js'
 export interface View {
   readonly messages: readonly Row[]
   readonly isReady: boolean
+  /** The latest report of missed messages. */
   readonly gap: Gap | undefined
   /** Whether a topic's final message was published. */
   readonly hasEnded: boolean
@@ -15,9 +25,9 @@ export interface View {
 export interface MessageStore extends Pick<Listeners, 'subscribe'> {
   /** Replaces the callbacks. */
   setOptions(options: SubscribeOptions): void
-  view(): View
+  snapshot(): View
   /** The view before the first message. */
-  firstView(): View
+  serverSnapshot(): View
 }
 
 /** `start` is the start position as JSON. With `waitsForReady`, past messages are only shown once all have arrived. */
@@ -83,19 +93,19 @@ export function createMessageStore(
       options = next
     },
     subscribe: listeners.subscribe,
-    view() {
+    snapshot() {
       if (isStale && (view.isReady || !waitsForReady)) {
         view = {...view, messages: shown.list()}
         isStale = false
       }
       return view
     },
-    firstView: () => first,
+    serverSnapshot: () => first,
   }
 }
 
 /** Restores the `Date` that JSON turned into text. */
-function parseFrom(text: string): From {
-  const from = JSON.parse(text) as From | {since: string}
+function parseFrom(text: string): StartPosition {
+  const from = JSON.parse(text) as StartPosition | {since: string}
   return typeof from === 'object' && 'since' in from ? {since: new Date(from.since)} : from
 }

@@ -10,9 +10,9 @@ export interface PresenceState {
 
 /** The members of one topic, as a store for `useSyncExternalStore`. */
 export interface PresenceStore extends Pick<Listeners, 'subscribe'> {
-  view(): PresenceState
+  snapshot(): PresenceState
   /** The state before the members are known, for rendering on a server. */
-  firstView(): PresenceState
+  serverSnapshot(): PresenceState
 }
 
 const EMPTY: PresenceState = {members: [], isReady: false}
@@ -25,5 +25,5 @@ export function createPresenceStore(client: Client, topic: string): PresenceStor
     listeners.changed()
   }
   const listeners = createListeners(() => client.presence(topic, {onChange: show}))
-  return {subscribe: listeners.subscribe, view: () => view, firstView: () => EMPTY}
+  return {subscribe: listeners.subscribe, snapshot: () => view, serverSnapshot: () => EMPTY}
 }

@@ -15,11 +15,11 @@ interface Tab {
   readonly subscribers: Map<number, Subscriber>
   /** Events to send at the end of this tick. */
   events: SubscriptionEvent[]
-  /** Pending requests to the tab. */
-  readonly asked: Map<number, {resolve: (value: never) => void; reject: (error: Error) => void}>
+  /** Requests that the tab has yet to reply to. */
+  readonly pending: Map<number, {resolve: (value: never) => void; reject: (error: Error) => void}>
 }
 
-/** How long a tab has to answer. It may have to ask its user. */
+/** How long a tab has to reply. It may have to ask its user. */
 const REPLY_TIMEOUT_MS = 60_000
 
 /** Owns the streams of all tabs. Runs in a shared worker or in one of the tabs. */
@@ -43,9 +43,9 @@ export function createHub(post: Post, onTabGone?: (tab: string) => void): Hub {
   const askTab = <T>(what: 'url' | 'token', reason?: string): Promise<T> =>
     new Promise((resolve, reject) => {
       const [name, tab] = [...tabs].at(-1) ?? []
-      if (!name || !tab) throw new UnavailableError('no-way', 'there is no tab to ask')
-      tab.asked.set(++lastRequestId, {resolve, reject})
-      setTimeout(() => reject(new UnavailableError('no-way', 'the tab does not answer')), REPLY_TIMEOUT_MS)
+      if (!name || !tab) throw tabUnavailable('there is no tab to ask')
+      tab.pending.set(++lastRequestId, {resolve, reject})
+      setTimeout(() => reject(tabUnavailable('the tab did not reply')), REPLY_TIMEOUT_MS)
       post(name, {kind: 'ask', hub, id: lastRequestId, what, ...(reason ? {reason} : {})})
     })
 
@@ -54,10 +54,9 @@ export function createHub(post: Post, onTabGone?: (tab: string) => void): Hub {
     if (states) post(name, {kind: 'state', hub, state: packState(states.state), aheadMs: states.aheadMs})
   }
 
-  /** `as` is the user's id where no token is required; `numbers` are timeouts and backoff bounds. */
-  const open = ({hasToken, as, numbers}: HubOptions): Transport => {
+  const open = ({hasToken, as: userId, numbers: timings}: HubOptions): Transport => {
     const token = hasToken ? {token: (reason: string) => askTab<string>('token', reason)} : {}
-    const context = createContext({...numbers, ...token, as, clock, url: () => askTab<string[]>('url')})
+    const context = createContext({...timings, ...token, as: userId, clock, url: () => askTab<string[]>('url')})
     states = context.states
     states.listen(() => {
       for (const name of tabs.keys()) sendState(name)
@@ -69,7 +68,7 @@ export function createHub(post: Post, onTabGone?: (tab: string) => void): Hub {
     // The tab holds this lock as long as it lives. Shared, since a former hub may be frozen while it waits.
     void navigator.locks.request(tabLock(name), {mode: 'shared'}, () => leave(name))
     sendState(name)
-    return {subscribers: new Map(), events: [], asked: new Map()}
+    return {subscribers: new Map(), events: [], pending: new Map()}
   }
 
   /** A tab has connected, or is still open. */
@@ -86,13 +85,17 @@ export function createHub(post: Post, onTabGone?: (tab: string) => void): Hub {
     tabs.delete(name)
     onTabGone?.(name)
     for (const subscriber of tab?.subscribers.values() ?? []) transport?.remove(subscriber)
-    for (const {reject} of tab?.asked.values() ?? []) reject(new UnavailableError('no-way', 'the tab was closed'))
+    for (const {reject} of tab?.pending.values() ?? []) reject(tabUnavailable('the tab was closed'))
   }
 
-  /** Forwards the events of subscription number `at` to its tab, batched per tick. `ends`: the tab knows `ended`. */
-  const forward = (name: string, tab: Tab, {at, selection, from, ends}: ToHub & {kind: 'add'}): Subscriber => {
+  /** Forwards a subscription's events to its tab, batched per tick. */
+  const forward = (
+    name: string,
+    tab: Tab,
+    {at: subscriptionId, selection, from, ends: supportsTopicEnded}: ToHub & {kind: 'add'},
+  ): Subscriber => {
     const send = (what: SubscriptionEvent[1], value?: unknown): void => {
-      if (tab.events.push([at, what, value]) > 1) return
+      if (tab.events.push([subscriptionId, what, value]) > 1) return
       queueMicrotask(() => {
         const events = tab.events
         tab.events = []
@@ -103,14 +106,13 @@ export function createHub(post: Post, onTabGone?: (tab: string) => void): Hub {
       selection,
       from,
       cursor: undefined,
-      // The resume cursor.
-      floor: typeof from === 'object' && 'after' in from ? from.after : undefined,
+      resumeAfter: typeof from === 'object' && 'after' in from ? from.after : undefined,
       message: (message) => send('message', message),
-      // Presence updates.
-      seen: (snapshot) => send('seen', snapshot),
+      presence: (snapshot) => send('seen', snapshot),
       gap: (gap) => send('gap', gap),
       deleted: (topic) => send('deleted', topic),
-      ended: (topic) => ends && send('ended', topic),
+      // The topic's final message was published.
+      topicEnded: (topic) => supportsTopicEnded && send('ended', topic),
       ready: () => send('ready', subscriber.cursor),
       end: (error) => send('end', error && packError(error)),
       drained: () => undefined,
@@ -133,8 +135,8 @@ export function createHub(post: Post, onTabGone?: (tab: string) => void): Hub {
         tab.subscribers.delete(message.at)
         if (subscriber) transport?.remove(subscriber)
       } else if (message.kind === 'answer') {
-        const waiting = tab.asked.get(message.to)
-        tab.asked.delete(message.to)
+        const waiting = tab.pending.get(message.to)
+        tab.pending.delete(message.to)
         if (message.error === undefined) waiting?.resolve(message.value as never)
         else waiting?.reject(new Error(message.error))
       } else if (message.kind === 'bye') leave(name)
@@ -150,4 +152,9 @@ export function createHub(post: Post, onTabGone?: (tab: string) => void): Hub {
 /** The name of the lock that a tab holds as long as it lives. */
 export function tabLock(tab: string): string {
   return `repl tab ${tab}`
+}
+
+/** `no-way` is the code for a failure to get a broker address or a token. */
+function tabUnavailable(message: string): UnavailableError {
+  return new UnavailableError('no-way', message)
 }

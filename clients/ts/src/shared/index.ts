@@ -1,6 +1,6 @@
 import {assembleClient, createClient, type Client} from '../client.js'
 import {createContext} from '../context.js'
-import type {ClientOptions, PlainOptions} from '../options.js'
+import type {ClientOptions, SchemalessOptions} from '../options.js'
 import type {MapOf, Schemas, TopicMap} from '../topic-map.js'
 import {link} from './link.js'
 import {createHubTransport} from './remote.js'
@@ -27,9 +27,11 @@ export interface SharedOptions {
 export function createSharedClient<const SchemaMap extends Schemas>(
   options: ClientOptions & SharedOptions & {readonly topics: SchemaMap},
 ): Client<MapOf<SchemaMap>>
-export function createSharedClient<Map extends TopicMap = TopicMap>(options: PlainOptions & SharedOptions): Client<Map>
+export function createSharedClient<Map extends TopicMap = TopicMap>(
+  options: SchemalessOptions & SharedOptions,
+): Client<Map>
 export function createSharedClient(options: ClientOptions & SharedOptions): Client {
-  if (!globalThis.navigator?.locks) return createClient(options as PlainOptions)
+  if (!globalThis.navigator?.locks) return createClient(options as SchemalessOptions)
   const {url, name = `repl ${typeof url === 'function' ? '' : [url].flat().join(' ')}`, worker = newWorker} = options
   const context = createContext(options)
   const abort = new AbortController()

@@ -17,15 +17,18 @@ const HEARTBEAT_MS = 2_500
 /** Consecutive unanswered pings after which the hub counts as gone. One may still be in flight. */
 const UNANSWERED_MAX = 2
 
-/** Messages on the channel of all tabs. `anybody` is a new hub looking for tabs. */
+/** Broadcast by a new hub, so that the tabs connect to it. */
+const HUB_STARTED = 'anybody'
+
+/** Messages on the channel of all tabs. */
 type ChannelMessage =
-  {readonly to: string; readonly message: ToTab} | {readonly from: string; readonly message: ToHub} | 'anybody'
+  {readonly to: string; readonly message: ToTab} | {readonly from: string; readonly message: ToHub} | typeof HUB_STARTED
 
 /**
  * Connects a tab to a hub: in a shared worker, or else in the tab that holds a lock. When that tab is closed or frozen,
  * the next one in the queue takes over.
  *
- * Workers and tabs can also stop without notice. So a tab whose hub doesn't answer starts a new session: with a new
+ * Workers and tabs can also stop without notice. So a tab whose hub doesn't reply starts a new session: with a new
  * worker, or by taking the lock away from the tab that has it. A tab that is frozen or put into the back/forward cache
  * ends its session, and starts another when it is back. In each session, subscriptions resume from their own cursors.
  */
@@ -61,7 +64,7 @@ export function link(remote: HubTransport, {name, worker, closed}: LinkOptions):
     try {
       if (worker) return linkWorker(tab, worker(), signal)
     } catch {
-      // The script is from another origin, or a policy forbids it.
+      // The script is from another origin, or a content security policy forbids it.
       worker = undefined
     }
     linkTabs(tab, steal, signal)
@@ -82,7 +85,7 @@ export function link(remote: HubTransport, {name, worker, closed}: LinkOptions):
     const channel = new BroadcastChannel(name)
     const post = (message: ToHub): void => channel.postMessage({from: tab, message} satisfies ChannelMessage)
     channel.onmessage = ({data}: MessageEvent<ChannelMessage>) => {
-      if (data === 'anybody') remote.attach(post)
+      if (data === HUB_STARTED) remote.attach(post)
       else if ('to' in data && data.to === tab) remote.receive(data.message)
     }
     void aborted(signal).then(() => channel.close())
@@ -110,9 +113,9 @@ async function runHub(name: string, signal: AbortSignal): Promise<void> {
   const channel = new BroadcastChannel(name)
   const hub = createHub((to, message) => channel.postMessage({to, message} satisfies ChannelMessage))
   channel.onmessage = ({data}: MessageEvent<ChannelMessage>) => {
-    if (data !== 'anybody' && 'from' in data) hub.receive(data.from, data.message)
+    if (data !== HUB_STARTED && 'from' in data) hub.receive(data.from, data.message)
   }
-  channel.postMessage('anybody' satisfies ChannelMessage)
+  channel.postMessage(HUB_STARTED satisfies ChannelMessage)
   await aborted(signal)
   hub.close()
   channel.close()

@@ -1,5 +1,5 @@
 import {RefusedError, ReplError, UnavailableError, type UnavailableCode} from '../error.js'
-import type {From, Selection} from '../selection.js'
+import type {Selection, StartPosition} from '../selection.js'
 import type {ConnectionState} from '../state.js'
 import type {ClientOptions} from '../options.js'
 
@@ -12,12 +12,12 @@ export type ToHub =
   | {readonly kind: 'hello'; readonly options: HubOptions}
   | {
       readonly kind: 'add'
-      /** The subscription's number within its tab. */
+      /** The subscription's id within its tab. */
       readonly at: number
       /** The topics and presence to receive. */
       readonly selection: Selection
-      readonly from: From
-      /** Whether the tab knows the event `ended`: a topic's final message was published. */
+      readonly from: StartPosition
+      /** Whether the tab's version handles the event `ended`: a topic's final message was published. */
       readonly ends?: boolean
     }
   | {readonly kind: 'remove'; readonly at: number}
@@ -26,7 +26,7 @@ export type ToHub =
 
 /** Messages from the hub to a tab. `hub` identifies it, so that messages of a former hub are ignored. */
 export type ToTab =
-  /** The answer to `hello`. A hub that is new to the tab needs its subscriptions. */
+  /** The reply to `hello`. A hub that is new to the tab needs its subscriptions. */
   | {readonly kind: 'welcome'; readonly hub: string}
   /** Older hubs send no `aheadMs` (how far the broker's clock is ahead). */
   | {readonly kind: 'state'; readonly hub: string; readonly state: Cloneable; readonly aheadMs?: number}
@@ -41,9 +41,9 @@ export type ToTab =
       readonly reason?: string
     }
 
-/** A subscription's number, the method of its `Subscriber` to call (`seen` is for presence), and the argument. */
+/** A subscription's id, the kind of event (`seen`: a presence snapshot; `gap`: missed messages), and its data. */
 export type SubscriptionEvent = readonly [
-  at: number,
+  subscriptionId: number,
   what: 'message' | 'seen' | 'gap' | 'deleted' | 'ended' | 'ready' | 'end',
   value?: unknown,
 ]
@@ -53,6 +53,7 @@ export interface HubOptions {
   readonly hasToken: boolean
   /** The user's id, for brokers that require no token. */
   readonly as?: string | undefined
+  /** Timeouts and backoff bounds. `answerMs` is the response timeout. */
   readonly numbers: Pick<ClientOptions, 'keepAliveMs' | 'answerMs' | 'backoffMinMs' | 'backoffMaxMs'>
 }
 

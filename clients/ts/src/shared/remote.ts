@@ -8,7 +8,7 @@ import {unpackError, unpackState, type SubscriptionEvent, type HubOptions, type 
 
 /** A tab's transport. Its events come from the hub: the worker or tab that owns the shared stream. */
 export interface HubTransport extends Transport {
-  /** The current hub; empty until it has answered. */
+  /** The current hub; empty until it has replied. */
   readonly hub: string
   /** Connects to a hub through `post`. Its replies go to `receive`. */
   attach(post: (message: ToHub) => void): void
@@ -22,12 +22,12 @@ export function createHubTransport(options: ClientOptions, states: StateStore, o
   let post: (message: ToHub) => void = () => {}
   let [hub, count, unanswered] = ['', 0, 0]
 
-  /** Requests the topics of subscription number `at`, from its cursor if it has one. `ends` asks for `ended` events. */
-  const sendAdd = (at: number, {selection, from, cursor}: Subscriber): void =>
-    post({kind: 'add', at, selection, from: cursor ? {after: cursor} : from, ends: true})
+  /** Subscribes at the hub, from the cursor if there is one. `ends` asks to be told of a topic's final message. */
+  const sendAdd = (subscriptionId: number, {selection, from, cursor}: Subscriber): void =>
+    post({kind: 'add', at: subscriptionId, selection, from: cursor ? {after: cursor} : from, ends: true})
 
-  const dispatch = ([at, what, value]: SubscriptionEvent): void => {
-    const subscriber = subscribers.get(at)
+  const dispatch = ([subscriptionId, what, value]: SubscriptionEvent): void => {
+    const subscriber = subscribers.get(subscriptionId)
     if (!subscriber) return
     if (what === 'message') {
       subscriber.cursor = (value as Message).id
@@ -35,12 +35,12 @@ export function createHubTransport(options: ClientOptions, states: StateStore, o
     } else if (what === 'ready') {
       subscriber.cursor = value as string | undefined
       subscriber.ready()
-    } else if (what === 'seen') subscriber.seen(value as PresenceSnapshot)
+    } else if (what === 'seen') subscriber.presence(value as PresenceSnapshot)
     else if (what === 'gap') subscriber.gap(value as Gap)
     else if (what === 'deleted') subscriber.deleted(value as string)
-    else if (what === 'ended') subscriber.ended(value as string)
+    else if (what === 'ended') subscriber.topicEnded(value as string)
     else {
-      subscribers.delete(at)
+      subscribers.delete(subscriptionId)
       subscriber.end(value === undefined ? undefined : unpackError(value))
     }
   }
@@ -51,12 +51,11 @@ export function createHubTransport(options: ClientOptions, states: StateStore, o
   }
 
   const ping = (): number => {
-    const {keepAliveMs, answerMs, backoffMinMs, backoffMaxMs, token, as} = options
-    const numbers = Object.entries({keepAliveMs, answerMs, backoffMinMs, backoffMaxMs}).filter(
-      ([, number]) => number !== undefined,
+    const {keepAliveMs, answerMs: responseTimeoutMs, backoffMinMs, backoffMaxMs, token, as: userId} = options
+    const timings = Object.entries({keepAliveMs, answerMs: responseTimeoutMs, backoffMinMs, backoffMaxMs}).filter(
+      ([, ms]) => ms !== undefined,
     )
-    // `as` is the user's id, for brokers that require no token.
-    const sent: HubOptions = {hasToken: token !== undefined, as, numbers: Object.fromEntries(numbers)}
+    const sent: HubOptions = {hasToken: token !== undefined, as: userId, numbers: Object.fromEntries(timings)}
     post({kind: 'hello', options: sent})
     return unanswered++
   }
@@ -71,10 +70,10 @@ export function createHubTransport(options: ClientOptions, states: StateStore, o
       if (hub) sendAdd(count, subscriber)
     },
     remove(subscriber) {
-      for (const [at, one] of subscribers) {
+      for (const [subscriptionId, one] of subscribers) {
         if (one !== subscriber) continue
-        subscribers.delete(at)
-        post({kind: 'remove', at})
+        subscribers.delete(subscriptionId)
+        post({kind: 'remove', at: subscriptionId})
       }
     },
     close() {
@@ -95,7 +94,7 @@ export function createHubTransport(options: ClientOptions, states: StateStore, o
       // A former hub may still answer pings that it got while it was frozen.
       if (message.kind === 'welcome' && !hub) {
         hub = message.hub
-        for (const [at, subscriber] of subscribers) sendAdd(at, subscriber)
+        for (const [subscriptionId, subscriber] of subscribers) sendAdd(subscriptionId, subscriber)
       }
       if (message.hub !== hub) return
       unanswered = 0

@@ -10,12 +10,12 @@ import {
   type Client,
   type ConnectionState,
   type Message,
-  type PlainOptions,
+  type SchemalessOptions,
 } from '../../src/index.js'
 
 /** What a scenario gets from the runtime. */
 export interface Environment {
-  readonly createClient: (options: PlainOptions) => Client
+  readonly createClient: (options: SchemalessOptions) => Client
   readonly url: string
 }
 
@@ -52,7 +52,7 @@ export const scenarios: Record<string, Scenario> = {
     client.close()
   },
 
-  'past messages come first, then new ones, for callbacks and loops alike': async ({createClient, url}) => {
+  'past messages come first, then new ones, for callbacks and iterators alike': async ({createClient, url}) => {
     const client = createClient({url})
     for (let n = 0; n < 5; n++) await client.publish('two', n)
     const starts = ['earliest', {last: 2}, {since: new Date(0)}, 'now'] as const
@@ -87,7 +87,7 @@ export const scenarios: Record<string, Scenario> = {
     })()
     for (const topic of topics.slice(1)) {
       await listen(topic).ready
-      const temporary = client.subscribe(`${topic}:passing`, () => {})
+      const temporary = client.subscribe(`${topic}:temporary`, () => {})
       await temporary.ready
       await client.publish(topic, topic)
       temporary.unsubscribe()
@@ -102,7 +102,7 @@ export const scenarios: Record<string, Scenario> = {
     client.close()
   },
 
-  'a hundred thousand messages arrive, in order, at a callback and at a slow loop': async ({createClient, url}) => {
+  'a hundred thousand messages arrive, in order, at a callback and at a slow iterator': async ({createClient, url}) => {
     const client = createClient({url})
     await createTopic(client, 'four', {maxMessages: 200_000, maxBytes: 256 * 1024 * 1024})
     let [count, isOrdered] = [0, true]
@@ -121,7 +121,7 @@ export const scenarios: Record<string, Scenario> = {
     const acknowledged = await Promise.all(Array.from({length: 100_000}, (_, n) => publisher.publish(n)))
     assertEqual(acknowledged.at(-1)?.seq, 100_000)
     await loop
-    await eventually('all at the callback', () => count === 100_000)
+    await eventually('the callback to receive all messages', () => count === 100_000)
     assertEqual(isOrdered, true)
     client.close()
   },
@@ -193,7 +193,7 @@ export const scenarios: Record<string, Scenario> = {
     client.close()
   },
 
-  'a gap is reported before the next message': async ({createClient, url}) => {
+  'missed messages are reported before the next message': async ({createClient, url}) => {
     const client = createClient({url})
     await createTopic(client, 'nine', {maxMessages: 2})
     const {id} = await client.publish('nine', 0)

@@ -1,14 +1,17 @@
-import {createClient, type Client, type ConnectionState, type Message, type PlainOptions} from '../../src/index.js'
+import {createClient, type Client, type ConnectionState, type Message, type SchemalessOptions} from '../../src/index.js'
 import type {MockServer} from './mock-server.js'
 
 /** A client of the mock server with short backoff, and timeouts that suit a busy machine. */
-export function connect(server: MockServer, options: Partial<PlainOptions> = {}): Client & {states: ConnectionState[]} {
+export function connect(
+  server: MockServer,
+  options: Partial<SchemalessOptions> = {},
+): Client & {states: ConnectionState[]} {
   const client = createClient({
     url: server.url,
     backoffMinMs: 1,
     backoffMaxMs: 20,
     keepAliveMs: 60_000,
-    answerMs: 60_000,
+    answerMs: 60_000, // The response timeout.
     ...options,
   })
   const states: ConnectionState[] = []
@@ -18,10 +21,10 @@ export function connect(server: MockServer, options: Partial<PlainOptions> = {})
 
 export function collect(
   client: Client,
-  wanted: string | string[] = 'news',
+  topics: string | string[] = 'news',
 ): {messages: Message[]; error?: unknown; gaps: unknown[]} {
   const seen: ReturnType<typeof collect> = {messages: [], gaps: []}
-  client.subscribe(wanted, (message) => seen.messages.push(message), {
+  client.subscribe(topics, (message) => seen.messages.push(message), {
     onError: (error) => (seen.error = error),
     onGap: (gap) => seen.gaps.push(gap),
   })

@@ -18,16 +18,16 @@ const ITERATORS = [[].values(), new Map().entries(), new Set().values()].map(
 )
 
 /** Runs `run`, and throws as soon as arrays, maps and sets have visited or appended more than `max` elements. */
-export function limitSteps(max: number, run: () => void): void {
-  let steps = 0
+export function assertMaxIterations(max: number, run: () => void): void {
+  let iterations = 0
   const undo: (() => void)[] = []
   const count = (target: object, name: string, cost: (self: unknown[]) => number): void => {
     const original = Reflect.get(target, name) as (...values: unknown[]) => unknown
     const replace = (value: unknown): unknown =>
       Object.defineProperty(target, name, {value, configurable: true, writable: true})
     replace(function (this: unknown[], ...values: unknown[]): unknown {
-      steps += cost(this)
-      if (steps > max) throw new Error(`more than ${max} steps`)
+      iterations += cost(this)
+      if (iterations > max) throw new Error(`more than ${max} iterations`)
       return Reflect.apply(original, this, values)
     })
     undo.push(() => replace(original))
