@@ -60,7 +60,7 @@ groups:
         for: 30s
         labels: {severity: warning}
         annotations:
-          summary: 'node {{ $labels.node }} gets no valid answer from --token-jwks-url or --auth-url: check that service'
+          summary: 'node {{ $labels.node }} gets no valid response from --token-jwks-url or --auth-url: check that service'
           runbook: docs/operations.md#the-token-issuer-or-the-auth-url-is-down
 
       - alert: ReplRemovedNode
@@ -117,7 +117,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: 'the clock of {{ $labels.instance }} and the time of the log are {{ $value | humanizeDuration }} apart'
+          summary: 'the clock of {{ $labels.instance }} and cluster time are {{ $value | humanizeDuration }} apart'
           runbook: docs/operations.md#a-clock-is-wrong
 
       - alert: ReplCertificateExpires

@@ -112,10 +112,9 @@ fn fuzz_tokens() {
     let key = hmac::Key::new(hmac::HMAC_SHA256, SECRET);
     // Valid tokens are cached, and the cache has to grow now and then.
     Target {
-        // Time per input, relative to a cheap fuzz target.
-        cost: 4,
-        // Bytes per input: a constant, and a multiple of the input's length.
-        allocated_max: (8 << 20, 64),
+        iterations_divisor: 4,
+        alloc_base_bytes: 8 << 20,
+        alloc_per_input_byte: 64,
         ..Target::new("signed claims", vec![claims.to_string().into_bytes()])
     }
     .run(|input| {

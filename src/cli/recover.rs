@@ -8,7 +8,7 @@ use serde_json::json;
 use super::output::{self, CommandOutput};
 use super::{command, exit};
 use crate::config;
-use crate::server::{self, NewCluster};
+use crate::server::{self, RecoveryPoint};
 
 const AFTER_HELP: &str = "\
 Use this only if most voters are lost for good; bringing one of them back is always better. The node of --data-dir must not \
@@ -46,7 +46,7 @@ pub(super) fn run(
             ),
         ),
         // `entry` is the index of the last Raft entry that is kept.
-        Some(NewCluster { entry, time }) => (
+        Some(RecoveryPoint { entry, time }) => (
             json!({ "founded": true, "entry": entry.get(), "time": time.to_string() }),
             format!(
                 "The node is now the only one of a new cluster. It has the data of the old one up to entry {entry} ({time}); \

@@ -142,22 +142,28 @@ fn fuzz_forms() {
     let form = b"topic=https%3A%2F%2Fa.example%2Fb&topic=c&data=a%0D%0Ab+%C3%A9&private=on&id=x&type=t&retry=5";
     // Compiles the expression for invisible characters.
     Update::parse(form).expect("an update");
-    // May allocate 1 MiB, plus 64 bytes per input byte.
-    Target { allocated_max: (1024 * 1024, 64), ..Target::new("updates", vec![form.to_vec()]) }.run(|input| {
-        let Ok(update) = Update::parse(input) else { return };
-        assert_eq!(Update::of(&stored(&update)).as_ref(), Some(&update));
-        let mut event = String::new();
-        update.encode(cursor(1), &mut event);
-        assert!(!event.contains('\r') && event.find("\n\n") == Some(event.len() - 2), "one event");
-        assert_eq!(event.lines().filter(|line| line.starts_with("id:")).count(), 1);
-    });
+    Target { alloc_base_bytes: 1024 * 1024, alloc_per_input_byte: 64, ..Target::new("updates", vec![form.to_vec()]) }
+        .run(|input| {
+            let Ok(update) = Update::parse(input) else { return };
+            assert_eq!(Update::of(&stored(&update)).as_ref(), Some(&update));
+            let mut event = String::new();
+            update.encode(cursor(1), &mut event);
+            assert!(!event.contains('\r') && event.find("\n\n") == Some(event.len() - 2), "one event");
+            assert_eq!(event.lines().filter(|line| line.starts_with("id:")).count(), 1);
+        });
 }
 
 #[test]
 fn fuzz_selectors() {
     let corpus = CASES.iter().map(|(_, text, ..)| text.as_bytes().to_vec()).collect();
     // Compiling a selector is slow, so this runs a tenth of the usual number of inputs.
-    Target { allocated_max: (8 * 1024 * 1024, 32 * 1024), cost: 10, ..Target::new("selectors", corpus) }.run(|input| {
+    Target {
+        alloc_base_bytes: 8 * 1024 * 1024,
+        alloc_per_input_byte: 32 * 1024,
+        iterations_divisor: 10,
+        ..Target::new("selectors", corpus)
+    }
+    .run(|input| {
         let text = String::from_utf8_lossy(input);
         let topic = Topic::new(&text);
         assert_ne!(parse(Syntax::Template, &text).map(|selector| selector.matches(&topic)), Ok(false));

@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use super::Node;
 use super::lifecycle::is_empty;
-use crate::consensus::{self, BackupSummary, NewCluster, NewClusterError, SnapshotError};
+use crate::consensus::{self, BackupSummary, NewClusterError, RecoveryPoint, SnapshotError};
 use crate::storage::{DataDir, DataDirError, Identity, Log, LogOptions};
 
 /// Why no new cluster was created.
@@ -60,7 +60,7 @@ pub fn restore_backup(backup: &Path, data_dir: &Path) -> Result<BackupSummary, D
 ///
 /// # Errors
 /// See [`DisasterRecoveryError`]. Nothing was written, unless the disk failed halfway: then retrying completes it.
-pub fn force_new_cluster(data_dir: &Path) -> Result<Option<NewCluster>, DisasterRecoveryError> {
+pub fn force_new_cluster(data_dir: &Path) -> Result<Option<RecoveryPoint>, DisasterRecoveryError> {
     let no_node = || DisasterRecoveryError::NoNode { path: data_dir.to_owned() };
     if is_empty(data_dir) {
         return Err(no_node());

@@ -81,8 +81,8 @@ pub use self::verify::{Difference, Verification};
 pub use self::write::{Created, Stored, WriteError};
 use crate::broker::{Broker, BrokerStats};
 pub use crate::consensus::{
-    AdminCommand, AdminCommandRefused, BackupSummary, CheckpointOptions, ClusterNode, Expelled, Fault, NewCluster,
-    NewClusterError, Role, SnapshotError, StartError, Timing, VOTERS_MAX, inspect_backup,
+    AdminCommand, AdminCommandRefused, BackupSummary, CheckpointOptions, ClusterNode, Expelled, Fault, NewClusterError,
+    RecoveryPoint, Role, SnapshotError, StartError, Timing, VOTERS_MAX, inspect_backup,
 };
 use crate::consensus::{Consensus, Leadership};
 use crate::domain::{ClockOffset, Cursor, Epoch, Position, Timestamp, TopicName};
@@ -134,7 +134,7 @@ pub struct NodeMetrics {
     pub streams: StreamStats,
     /// Latencies from a command's arrival until it was applied, while this node was the leader.
     pub commits: DurationHistogram,
-    /// Publish-to-delivery latencies. See [`Broker::deliveries`].
+    /// Publish-to-delivery latencies. See [`Broker::delivery_latency`].
     pub deliveries: DurationHistogram,
     /// Messages evicted by retention since the node started.
     pub evicted: u64,
@@ -199,7 +199,7 @@ impl Node {
             broker: self.inner.broker.stats(),
             streams: self.inner.streams.stats(),
             commits: consensus.commits(),
-            deliveries: self.inner.broker.deliveries(),
+            deliveries: self.inner.broker.delivery_latency(),
             log: consensus.log_metrics(),
             leadership: consensus.leadership(),
             is_leader: consensus.is_leader(),
@@ -221,7 +221,7 @@ impl Node {
 
 #[deprecated(note = "renamed to `Bootstrap`")]
 pub type Meeting = Bootstrap;
-// Now `BackupSummary`, `ClusterNode`, `AdminCommand`, `AdminCommandRefused`, `NewClusterError`, `NewCluster` and
+// Now `BackupSummary`, `ClusterNode`, `AdminCommand`, `AdminCommandRefused`, `NewClusterError`, `RecoveryPoint` and
 // `inspect_backup`.
 #[allow(deprecated, reason = "the old names keep working")]
 pub use crate::consensus::{

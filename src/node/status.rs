@@ -379,7 +379,7 @@ impl Node {
             Ok(response) => response,
             Err(error) => return health.record_down_reason(id, down_reason(&error)),
         };
-        let Ok(status) = consensus.clock().decode::<Status>(id, &reply) else { return };
+        let Ok(status) = consensus.clock().decode_and_record_time::<Status>(id, &reply) else { return };
         let (format, rest) = wire::decode_first::<(Status, Timestamp, u8)>(&reply)
             .map(|((.., format), rest)| (format, rest))
             .unwrap_or_default();

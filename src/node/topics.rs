@@ -94,7 +94,7 @@ impl Node {
             return Some(self.local_stream_count(topic));
         }
         let peer = self.inner.consensus.peers().connect(&member.peer, Some(node), Channel::Status);
-        let reply = peer.call(kind::OCCUPANCY, wire::encode(topic), COUNT_TIMEOUT).await.ok()?;
+        let reply = peer.call(kind::SUBSCRIBER_COUNT, wire::encode(topic), COUNT_TIMEOUT).await.ok()?;
         wire::decode(&reply).ok()
     }
 

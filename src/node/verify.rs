@@ -106,7 +106,7 @@ impl Node {
         }
         // Sent in the same traffic class as forwarded writes.
         let peer = self.inner.consensus.peers().connect(&member.peer, Some(*node), Channel::Forward);
-        let reply = peer.call(kind::INSPECT, wire::encode(&request), DIGEST_TIMEOUT).await.ok()?;
+        let reply = peer.call(kind::STATE_DIGEST, wire::encode(&request), DIGEST_TIMEOUT).await.ok()?;
         wire::decode(&reply).ok()?
     }
 

@@ -73,7 +73,7 @@ async fn serve_bootstrap_peer(mut connection: Connection, bootstrap: &Bootstrap)
             kind::JOIN => Some(wire::encode(&JoinReply::NotLeader { leader: None })),
             kind::DISCOVER if is_authorized(&connection, &request) => wire::decode(&request.payload)
                 .ok()
-                .and_then(|discover| bootstrap.answer(&discover))
+                .and_then(|discover| bootstrap.respond(&discover))
                 .map(|found| wire::encode(&found)),
             _ => None,
         };
@@ -231,7 +231,7 @@ fn is_authorized(connection: &Connection, request: &Request) -> bool {
     let announced = match request.kind {
         kind::JOIN => wire::decode(&request.payload).ok().map(|join: Join| join.member),
         kind::ANNOUNCE => wire::decode(&request.payload).ok().map(|announce: Announce| announce.member),
-        kind::DISCOVER => wire::decode(&request.payload).ok().map(|discover: Discover| discover.candidate.member),
+        kind::DISCOVER => wire::decode(&request.payload).ok().map(|discover: Discover| discover.sender.member),
         _ => return connection.hello().certificate_matches(),
     };
     announced.is_some_and(|member| connection.may_advertise(&member.peer))

@@ -44,7 +44,7 @@ use crate::logging;
 use crate::mercure;
 use crate::node::{self, Bootstrap, ClusterNode, ClusterView, Fault, Node, NodeError, Role, StartError};
 pub use crate::node::{
-    BackupSummary, DisasterRecoveryError, Expelled, NewCluster, NewClusterError, force_new_cluster, inspect_backup,
+    BackupSummary, DisasterRecoveryError, Expelled, NewClusterError, RecoveryPoint, force_new_cluster, inspect_backup,
     restore_backup,
 };
 use crate::peer;
@@ -407,7 +407,7 @@ fn failure(node: &Node) -> ServerError {
     node.expelled().cloned().map_or_else(|| ServerError::Fault(node.fault()), ServerError::Expelled)
 }
 
-// Now `BackupSummary`, `DisasterRecoveryError`, `NewClusterError`, `NewCluster` and `inspect_backup`.
+// Now `BackupSummary`, `DisasterRecoveryError`, `NewClusterError`, `RecoveryPoint` and `inspect_backup`.
 #[allow(deprecated, reason = "the old names keep working")]
 pub use crate::node::{Contents, DisasterError, RefoundError, Refounded, backup_contents};
 

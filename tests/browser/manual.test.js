@@ -87,7 +87,7 @@ test('the search says when the node is down, and works when it is back', {skip},
   const page = await browse(t, `${node.url}/docs`)
   await node.kill()
   await page.getByRole('searchbox').fill('stream')
-  await page.getByText('No search: the node doesn’t answer.').waitFor()
+  await page.getByText('Search is unavailable: the node is not responding.').waitFor()
   await node.run()
   await page.getByRole('searchbox').fill('stream reconnect')
   await page.getByRole('link', {name: 'Why does my stream reconnect?'}).waitFor()

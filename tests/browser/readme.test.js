@@ -256,7 +256,7 @@ test('the commands for a cluster do what their page says', async (t) => {
 
   // The status of peers can be up to a second stale.
   await until('the second to know that the first is back', async () => (await members(ports[1], ({state}) => state)) === 'up,up,up')
-  assert.match(await terminal.run(THREE_NODES.admin), /3 of 3 voters are up.*node \d leads/s)
+  assert.match(await terminal.run(THREE_NODES.admin), /3 of 3 voters are up.*node \d is the leader/s)
   await terminal.run(THREE_NODES.backup)
   await terminal.run(THREE_NODES.secret)
 })

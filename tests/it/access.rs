@@ -282,7 +282,7 @@ async fn secrets_and_payloads_never_reach_the_log() {
     for node in &mut cluster.nodes {
         node.stop().await;
         let log = node.log();
-        assert!(log.contains("DEBUG") && log.contains("answered with a problem"), "the log has debug messages:\n{log}");
+        assert!(log.contains("DEBUG") && log.contains("sent an error response"), "the log has debug messages:\n{log}");
         for secret in [CANARY, &signature, &tickets[0], &tickets[1]] {
             assert!(!log.contains(secret), "{secret} in\n{log}");
         }

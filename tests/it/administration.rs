@@ -30,7 +30,7 @@ async fn any_node_shows_the_cluster_and_can_transfer_leadership() {
     for to in [0, 1, 2, 2] {
         let via = cluster.follower().await;
         let text = cluster.nodes[via].admin(&["transfer-leader", &id(&cluster, to)]).await;
-        assert_eq!(text, format!("node {} leads\n", id(&cluster, to)));
+        assert_eq!(text, format!("node {} is the leader\n", id(&cluster, to)));
         assert_eq!(cluster.leader().await, to);
     }
     // Without a target, another node is chosen. Whichever node runs the command reports the new leader.
@@ -38,7 +38,7 @@ async fn any_node_shows_the_cluster_and_can_transfer_leadership() {
         let before = cluster.leader().await;
         let text = cluster.nodes[via].admin(&["transfer-leader"]).await;
         let leader = cluster.leader().await;
-        assert_eq!((text, leader != before), (format!("node {} leads\n", id(&cluster, leader)), true));
+        assert_eq!((text, leader != before), (format!("node {} is the leader\n", id(&cluster, leader)), true));
     }
 
     let table = cluster.nodes[0].admin(&["status"]).await;

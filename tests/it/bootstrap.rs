@@ -79,10 +79,10 @@ async fn three_nodes_that_start_together_form_one_cluster_and_a_fourth_joins_it(
 async fn a_cluster_forms_only_once_all_expected_nodes_are_there() {
     let mut nodes = Peers::of(3, 3);
     nodes.spawn([2]);
-    nodes.node(2).wait_for_log("1 of 3 nodes are here").await;
+    nodes.node(2).wait_for_log("1 of 3 nodes discovered").await;
     nodes.spawn([0]);
-    nodes.node(0).wait_for_log("2 of 3 nodes are here").await;
-    nodes.node(2).wait_for_log("2 of 3 nodes are here").await;
+    nodes.node(0).wait_for_log("2 of 3 nodes discovered").await;
+    nodes.node(2).wait_for_log("2 of 3 nodes discovered").await;
     assert!(!nodes.node(0).is_ready() && !nodes.node(2).is_ready());
     nodes.spawn([1]);
     nodes.assert_one_cluster(3).await;
@@ -92,10 +92,10 @@ async fn a_cluster_forms_only_once_all_expected_nodes_are_there() {
 async fn a_node_that_dies_during_bootstrap_is_waited_for() {
     let mut nodes = Peers::of(3, 3);
     nodes.spawn(0..2);
-    nodes.node(0).wait_for_log("2 of 3 nodes are here").await;
+    nodes.node(0).wait_for_log("2 of 3 nodes discovered").await;
     nodes.node(1).kill();
     nodes.spawn([2]);
-    nodes.node(2).wait_for_log("2 of 3 nodes are here").await;
+    nodes.node(2).wait_for_log("2 of 3 nodes discovered").await;
     assert!(!nodes.node(0).is_ready() && !nodes.node(2).is_ready());
     nodes.spawn([1]);
     nodes.assert_one_cluster(3).await;
@@ -134,7 +134,7 @@ async fn a_node_that_lost_its_disk_never_bootstraps_a_second_cluster() {
     nodes.spawn([first]);
     wait_until("the node waits for the others again", async || {
         let log = nodes.node(first).log();
-        log.rsplit_once("serving").filter(|(_, since)| since.contains("1 of 3 nodes are here")).map(drop)
+        log.rsplit_once("serving").filter(|(_, since)| since.contains("1 of 3 nodes discovered")).map(drop)
     })
     .await;
     assert!(!nodes.node(first).is_ready());

@@ -111,16 +111,16 @@ fn completion_scripts_work_in_their_shells() {
         assert_eq!(output.status.code(), Some(0));
         printed(output)
     };
-    // Bash loads it, and it completes commands and flags. `--patience` is the retry timeout.
+    // Bash loads it, and it completes commands and flags.
     let args =
-        "source /dev/stdin; COMP_WORDS=(repl topic list --p); COMP_CWORD=3; _repl repl --p list; echo ${COMPREPLY[@]}";
+        "source /dev/stdin; COMP_WORDS=(repl topic list --r); COMP_CWORD=3; _repl repl --r list; echo ${COMPREPLY[@]}";
     let mut bash = Command::new("bash").args(["-c", args]).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
     let bash = bash.as_mut().expect("bash");
     bash.stdin.take().expect("a pipe").write_all(script("bash").as_bytes()).expect("written");
     let mut completed = String::new();
     bash.stdout.take().expect("a pipe").read_to_string(&mut completed).expect("UTF-8");
     assert!(bash.wait().expect("it ends").success());
-    assert_eq!(completed, "--prefix --patience\n");
+    assert_eq!(completed, "--retry-timeout\n");
     for (shell, part) in [
         ("zsh", "#compdef repl"),
         ("fish", "complete -c repl"),
@@ -287,8 +287,8 @@ async fn key_presses_add_and_kill_nodes_of_a_development_cluster() {
     let client = Client::new();
     let mut messages = vec![client.publish(&url(3), "orders", json!(1)).await];
     press("1");
-    let mut text = cluster.read_until("leads, in term");
-    assert!(text.contains("node 1 has exited: signal: 9") && !text.contains("node 1 leads"), "{text}");
+    let mut text = cluster.read_until("is the leader in term");
+    assert!(text.contains("node 1 has exited: signal: 9") && !text.contains("node 1 is the leader"), "{text}");
     // Events of the cluster are printed, too, before or after the election.
     let lost = format!("Node 1 ({}) is down.", url(1));
     if !text.contains(&lost) {

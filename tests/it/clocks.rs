@@ -42,10 +42,10 @@ async fn a_clock_that_is_wrong_for_a_while_is_reported_and_changes_no_dates() {
     for (ahead, offset) in [(YEAR_SECONDS, "8760h ahead of"), (-YEAR_SECONDS, "8760h behind")] {
         clock.set(ahead);
         assert_eq!(hours_ahead(client, url).await, 0, "{offset}");
-        cluster.nodes[0].wait_for_log(&format!("this machine's clock is {offset} the time of the log")).await;
+        cluster.nodes[0].wait_for_log(&format!("this machine's clock is {offset} cluster time")).await;
         let check = repl(&["check", "--server", url]).output().expect("it runs");
         let text = String::from_utf8_lossy(&check.stdout);
-        assert!(text.starts_with(&format!("WARNING: The clock of node 1 is {offset} the time of the log")), "{text}");
+        assert!(text.starts_with(&format!("WARNING: The clock of node 1 is {offset} cluster time")), "{text}");
         clock.set(0);
         assert_eq!(hours_ahead(client, url).await, 0, "after {offset}");
         assert_messages_expire(client, url).await;
@@ -120,7 +120,7 @@ async fn while_the_log_is_ahead_messages_expire_tickets_work_and_revoked_users_c
     // A ticket is a short-lived credential for an SSE URL.
     let ticket = post("/tickets", &after, json!({ "topics": ["short"] })).await.expect(201).json();
     let ticket = ticket["ticket"].as_str().expect("a ticket");
-    // Applying an entry purges everything that has expired by the time of the log, which must spare the stream ticket.
+    // Applying an entry purges everything that has expired by its timestamp, which must spare the stream ticket.
     hours_ahead(client, url).await;
     get(&before).await.expect(401);
     get(&after).await.expect(200);

@@ -53,7 +53,7 @@ async fn commands_use_the_cluster_of_the_context_unless_told_otherwise() {
     let home = Home::new();
     assert_eq!(
         home.run(&["context", "add", "one", "--server", one.url(0)]),
-        (Some(0), "one is added, and in use\n".to_owned())
+        (Some(0), "added one, which is now in use\n".to_owned())
     );
     let (code, text) = home.run(&["context", "add", "two", "--server", two.url(0)]);
     assert!(code == Some(0) && text.contains("one stays in use (to change that: repl context use two)"), "{text}");
@@ -79,7 +79,7 @@ async fn commands_use_the_cluster_of_the_context_unless_told_otherwise() {
     assert!(home.run(&["topic", "list"]).1.contains("of-two"));
     let (_, list) = home.run(&["context", "list"]);
     assert_eq!(list, format!("USED\tNAME\tSERVERS\tTOKEN\n\tone\t{first}\t-\n*\ttwo\t{second}\t-\n"));
-    assert_eq!(home.run(&["context", "remove", "two"]).1, "two is removed; no context is in use\n");
+    assert_eq!(home.run(&["context", "remove", "two"]).1, "removed two; no context is in use\n");
     let (code, text) = home.run(&["context", "show"]);
     assert!(code == Some(2) && text.contains("no context is in use: run `repl context use NAME`"), "{text}");
     let (code, text) = home.run(&["topic", "list", "--context", "two"]);
@@ -116,9 +116,8 @@ async fn the_token_of_a_context_is_private_and_sent_only_to_its_servers() {
     assert!(home.run(&["context", "list"]).1.contains("other users can read the tokens in "));
     fs::set_permissions(home.file(), fs::Permissions::from_mode(0o600)).expect("changed");
 
-    // `--patience` limits how long a command retries.
     let publish = |args: &[&str], variables: &[(&str, &str)]| {
-        home.run_with(&[&["pub", "a", "1", "--patience", "5s"], args].concat(), variables, "").0
+        home.run_with(&[&["pub", "a", "1", "--retry-timeout", "5s"], args].concat(), variables, "").0
     };
     assert_eq!(publish(&[], &[]), Some(0));
     assert_eq!(publish(&["--context", "read"], &[]), Some(0));
@@ -179,7 +178,7 @@ fn a_damaged_context_file_is_reported_and_left_alone() {
     }
     assert_eq!(fs::read_to_string(home.file()).expect("the file exists"), damaged);
     // With `--server` the file isn't needed.
-    let (code, text) = home.run(&["topic", "list", "--server", "http://127.0.0.1:1", "--patience", "5s"]);
+    let (code, text) = home.run(&["topic", "list", "--server", "http://127.0.0.1:1", "--retry-timeout", "5s"]);
     assert!(code == Some(4) && text.contains("Is a broker running there?"), "{text}");
 
     fs::remove_file(home.file()).expect("removed");

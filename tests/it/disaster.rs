@@ -190,7 +190,7 @@ async fn the_survivor_of_a_lost_majority_recovers_alone_and_grows_again() {
     cluster.nodes[other].set_arguments(&["--publish-timeout", "500ms"]);
     cluster.nodes[other].spawn();
     // The survivor refuses its calls: their cluster ids differ.
-    cluster.nodes[other].wait_for_log("the caller to another one").await;
+    cluster.nodes[other].wait_for_log("cluster id mismatch").await;
     let request = client.publish_request(cluster.url(other), "orders", &json!("refused"));
     // 504 if it was still looking for a leader at the timeout.
     let response = client.send(request).await;

@@ -129,7 +129,7 @@ async fn while_the_application_fails_new_sessions_are_refused_and_streams_are_to
     let stream =
         site.send(Method::GET, "/sse?topic=user:ada&after=earliest", &[("cookie", "session=ada")]).await.expect(200);
     assert!(stream.text.contains("retry:") && !stream.text.contains("data:"), "{stream:?}");
-    site.cluster.nodes[0].wait_for_log("Node 1 gets no valid answer from the auth URL").await;
+    site.cluster.nodes[0].wait_for_log("Node 1 gets no valid response from the auth URL").await;
     let status = async || site.cluster.nodes[0].admin(&["status"]).await;
     wait_until("the cause is named", async || status().await.contains("has no `exp`").then_some(())).await;
     site.force_response(None);

@@ -137,7 +137,7 @@ async fn the_log_says_whether_the_leader_was_killed_or_handed_over() {
         .await;
 
     cluster.nodes[1].kill();
-    cluster.nodes[0].wait_for_log(&format!(": node {second} was no longer heard.")).await;
+    cluster.nodes[0].wait_for_log(&format!(": node {second} stopped responding.")).await;
     let down = format!("{} is down.", name(&cluster, 1));
     let health = at(&cluster, 0).wait_for_fault("node_down", "warning", &down, "Start it again.").await;
     assert_eq!(health["summary"], "Writes work. Can't lose another node.");

@@ -336,7 +336,8 @@ async fn a_leader_without_a_majority_reports_no_leader_and_stops_at_once() {
     let problem = wait_until("the missing nodes are named", &names_missing_nodes).await;
     assert_eq!((&problem["voters"], &problem["answering"]), (&json!(3), &json!(1)), "{problem}");
     let detail = problem["detail"].as_str().expect("a sentence");
-    let missing = format!("1 of 3 voters answer, and 2 are needed; no answer from node {}, node {}.", down[0], down[1]);
+    let missing =
+        format!("1 of 3 voters respond, and 2 are needed; no response from node {}, node {}.", down[0], down[1]);
     assert!(detail.ends_with(&missing), "{detail}");
     assert_eq!(cluster.nodes[leader].stop().await, Some(0));
     // The reason is the same while it starts.

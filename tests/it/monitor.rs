@@ -41,7 +41,7 @@ async fn check_reports_what_is_wrong_and_how_severe_it_is() {
     let all = cluster.urls().join(",");
     let text = check_until(&all, &["--nodes", "3"], 0, "OK: node ").await;
     assert!(
-        text.contains(" leads, 3 of 3 voters are up. Healthy. Can lose 1 more node. | lag=")
+        text.contains(" is the leader, 3 of 3 voters are up. Healthy. Can lose 1 more node. | lag=")
             && text.lines().count() == 1,
         "{text}"
     );
@@ -121,7 +121,7 @@ async fn check_without_admin_rights_sends_no_request_that_would_be_forbidden() {
     };
     let file = cluster.path("token");
     std::fs::write(&file, token(&["--subscribe", "**"])).expect("written");
-    check_until(url, &["--token-file", file.to_str().expect("UTF-8")], 0, "OK: node 1 leads").await;
+    check_until(url, &["--token-file", file.to_str().expect("UTF-8")], 0, "OK: node 1 is the leader").await;
 
     let request = cluster.client.request(Method::GET, &format!("{url}/metrics")).bearer_auth(token(&["--admin"]));
     let metrics = cluster.client.send(request).await.expect(200).text;
@@ -166,11 +166,8 @@ async fn check_warns_of_certificates_that_expire() {
     // The certificates are valid until the year 2100.
     let text =
         check_until(&secure, &[&args[..], &["100000"]].concat(), 1, "WARNING: the certificate of https://").await;
-    assert!(
-        text.contains(&format!("; the certificate of {secure}'s port for other nodes expires at 2100-01-01T")),
-        "{text}"
-    );
-    let expected = format!("WARNING: the certificate of {plain}'s port for other nodes expires");
+    assert!(text.contains(&format!("; the certificate of {secure}'s peer port expires at 2100-01-01T")), "{text}");
+    let expected = format!("WARNING: the certificate of {plain}'s peer port expires");
     check_until(&plain, &["--certificate-warning", "100000"], 1, &expected).await;
 
     let expired = serve_expired(&ca, &directory).await;

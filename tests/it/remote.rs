@@ -109,10 +109,9 @@ async fn lines_are_sent_in_batches_that_servers_accept_however_long_their_encodi
 }
 
 #[tokio::test]
-async fn streaming_commands_retry_until_the_timeout_of_the_patience_flag() {
-    // `--patience` limits how long a command retries.
-    let follow = ["sub", "a", "--from", "earliest", "--format", "{value}", "--patience"];
-    for args in [&[&follow[..], &["1h", "-n", "1"]].concat(), &vec!["top", "--once", "--patience", "1h"]] {
+async fn streaming_commands_retry_until_the_retry_timeout() {
+    let follow = ["sub", "a", "--from", "earliest", "--format", "{value}", "--retry-timeout"];
+    for args in [&[&follow[..], &["1h", "-n", "1"]].concat(), &vec!["top", "--once", "--retry-timeout", "1h"]] {
         let reserved = ReservedAddress::new();
         let address = &reserved.address;
         let listener = tokio::net::TcpListener::bind(address).await.expect("the reserved address");
@@ -139,6 +138,7 @@ async fn streaming_commands_retry_until_the_timeout_of_the_patience_flag() {
 
     let unresponsive = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = unresponsive.local_addr().expect("an address").to_string();
+    // `--patience`, the former name of `--retry-timeout`, still works.
     for args in [&["sub", "a"][..], &["top"], &["presence", "a", "--follow"]] {
         assert_eq!(run(repl(&address, &[args, &["--patience", "100ms"]].concat())).await.0, Some(7), "{args:?}");
     }
@@ -195,7 +195,7 @@ async fn pub_sub_and_topic_work_together() {
     assert!(topic.contains(r#""messages":1"#) && topic.contains(r#""maxAgeSeconds":3600"#), "{topic}");
     assert_eq!(execute(&["topic", "delete", "a"]).await, (Some(0), String::new()));
     assert_eq!(execute(&["topic", "show", "a"]).await.0, Some(5));
-    assert_eq!(run(repl("http://127.0.0.1:1", &["topic", "list", "--patience", "3s"])).await.0, Some(4));
+    assert_eq!(run(repl("http://127.0.0.1:1", &["topic", "list", "--retry-timeout", "3s"])).await.0, Some(4));
     assert_eq!(run(repl("http://127.0.0.1:1", &["sub", "a"])).await.0, Some(4));
 }
 
@@ -232,7 +232,7 @@ async fn presence_is_shown_and_followed() {
     assert!(roster.contains(r#""count":1"#) && roster.contains(r#""id":"ada""#), "{roster}");
     let (_, status) = execute(&["presence", "--user", "ada"]).await;
     assert!(status.starts_with("ada is online since ") && status.contains("\nroom\t"), "{status}");
-    assert_eq!(execute(&["presence", "--user", "bob"]).await, (Some(0), "bob is away\n".to_owned()));
+    assert_eq!(execute(&["presence", "--user", "bob"]).await, (Some(0), "bob is offline\n".to_owned()));
     let (_, status) = execute(&["presence", "--user", "bob", "--output", "json"]).await;
     assert_eq!(status, "{\"id\":\"bob\",\"online\":false,\"topics\":[]}\n");
 
@@ -291,7 +291,7 @@ async fn commands_send_their_token_only_to_trusted_tls_servers() {
     assert_eq!(execute(&["sub", "b", "-n", "1", "--ca-file", &trusted], &token).await, Some(6), "of another topic");
     assert_eq!(execute(&publish, "").await, Some(6), "without a token");
     assert_eq!(execute(&["sub", "a"], &token).await, Some(4), "the certificate isn't trusted");
-    let error = stderr_of(repl(cluster.nodes[node].url(), &["topic", "list", "--patience", "5s"])).await;
+    let error = stderr_of(repl(cluster.nodes[node].url(), &["topic", "list", "--retry-timeout", "5s"])).await;
     assert!(error.contains("name it with --ca-file"), "{error}");
 }
 
@@ -312,12 +312,12 @@ async fn tls_errors_say_what_to_change() {
     let encrypted = cluster.add(&["--tls-cert", &certificate, "--tls-key", &key]).await;
     let plain = Cluster::of(1).await;
     let execute = async |server: &str, args: &[&str]| {
-        let list = ["topic", "list", "--patience", "5s"];
+        let list = ["topic", "list", "--retry-timeout", "5s"];
         stderr_of(repl(server, &[&list[..], args].concat())).await
     };
     let url = cluster.nodes[encrypted].url();
     let error = execute(url, &["--ca-file", &certificate]).await;
-    assert!(error.contains("CaUsedAsEndEntity") && error.contains("uses the certificate of an authority"), "{error}");
+    assert!(error.contains("CaUsedAsEndEntity") && error.contains("uses a CA certificate"), "{error}");
     let error = execute(&url.replace("https", "http"), &[]).await;
     assert!(error.contains("Use a URL that begins with https"), "{error}");
     let error = execute(&plain.url(0).replace("http", "https"), &[]).await;
@@ -396,7 +396,7 @@ async fn stderr_of(mut command: Command) -> String {
 
 #[tokio::test]
 async fn a_command_that_retries_says_why() {
-    let mut command = repl("http://127.0.0.1:1", &["topic", "list", "--patience", "1h"]);
+    let mut command = repl("http://127.0.0.1:1", &["topic", "list", "--retry-timeout", "1h"]);
     let mut child = command.stderr(Stdio::piped()).spawn().expect("it runs");
     let mut lines = BufReader::new(child.stderr.take().expect("a pipe")).lines();
     let first = spawn_blocking(move || lines.next()).await.expect("no panic").expect("a line").expect("UTF-8");
@@ -428,7 +428,7 @@ async fn a_timeout_reports_the_last_problem_that_a_server_returned() {
             held.push(accepted);
         }
     });
-    let error = stderr_of(repl(&address, &["topic", "list", "--patience", "5s"])).await;
+    let error = stderr_of(repl(&address, &["topic", "list", "--retry-timeout", "5s"])).await;
     assert!(error.ends_with("error: The cluster has no leader. Ask again. (no-leader)\n"), "{error}");
 }
 

@@ -86,5 +86,5 @@ async fn a_service_manager_is_told_why_a_node_is_not_ready() {
 
     cluster.nodes[0].kill();
     // Other reasons may be reported first.
-    manager.wait_for_line("not ready: 1 of 2 voters answer, and 2 are needed; no answer from node 1").await;
+    manager.wait_for_line("not ready: 1 of 2 voters respond, and 2 are needed; no response from node 1").await;
 }

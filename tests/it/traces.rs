@@ -243,5 +243,5 @@ async fn the_trace_id_of_an_error_response_is_in_the_log() {
     let found: Vec<Value> = lines.map(|line| serde_json::from_str(line).expect("JSON")).collect();
     assert_eq!(found.len(), 1, "{found:?}");
     assert_eq!(found[0]["trace_id"], trace);
-    assert_eq!([&found[0]["message"], &found[0]["code"]], ["answered with a problem", "topic-not-found"]);
+    assert_eq!([&found[0]["message"], &found[0]["code"]], ["sent an error response", "topic-not-found"]);
 }

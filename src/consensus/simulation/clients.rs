@@ -182,7 +182,7 @@ impl SimSubscriber {
         seen: &mut Vec<Message>,
     ) {
         let mut subscription = process.broker.subscribe(selection.clone(), PayloadFormat::Full);
-        let from = subscription.from();
+        let from = subscription.start_position();
         if *cursor > from {
             // If it has seen more at another node, it waits until this one has caught up.
             let mut progress = process.replica.progress();

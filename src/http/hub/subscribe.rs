@@ -53,7 +53,7 @@ async fn open(app: &Arc<App>, context: &HubContext, parts: &Parts) -> Result<Res
     let requester = Requester::by_address(parts);
     let request = HubStreamRequest {
         // What the stream subscribes to, and what its token may read.
-        view: StreamFilter::new(selectors, grants.iter().flat_map(|grants| grants.readable()).cloned().collect()),
+        filter: StreamFilter::new(selectors, grants.iter().flat_map(|grants| grants.readable()).cloned().collect()),
         start,
         auth: grants
             .and_then(|grants| Some(StreamAuth { bearer: TokenIdentity::default(), expires_at: grants.expires_at? })),
@@ -63,7 +63,7 @@ async fn open(app: &Arc<App>, context: &HubContext, parts: &Parts) -> Result<Res
     };
     let opened = app.admit(&requester).and_then(|permits| Ok((app.node.hub_stream(request)?, permits)));
     if let Some(last) = last_subscription.filter(|_| opened.is_ok()) {
-        app.node.subscription_listed(&last).await;
+        app.node.wait_until_subscription_listed(&last).await;
     }
     // No `retry:` field: in Mercure, publishers set it.
     let mut response = stream_response_with(app, opened, frame::COMMENT);

@@ -50,7 +50,7 @@ impl<I: AsyncRead + AsyncWrite + Send + Unpin + 'static, S: Chunks> SseWriter<I,
                 closed = poll_fn(|cx| self.socket.poll_closed(cx)) => return Err(closed),
             };
             match chunk {
-                Some(chunk) => self.write(chunk.framed_bytes()).await?,
+                Some(chunk) => self.write(chunk.http_chunk_bytes()).await?,
                 None => return self.write(&LAST_CHUNK).await,
             }
             // Lets other streams run while this one catches up.

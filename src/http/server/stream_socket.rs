@@ -103,7 +103,7 @@ impl<I: AsyncRead + AsyncWrite + Send + Unpin> Sink for StreamSocket<I> {
         if !state.is_flushed() {
             return false;
         }
-        state.begin_write(chunk.framed_bytes());
+        state.begin_write(chunk.http_chunk_bytes());
         if !state.is_flushed() {
             state.task.wake_by_ref();
         }

@@ -52,12 +52,14 @@ fn fuzz_queries() {
         "prefix=a%20b%2f&after=%C3%A4&limit=7",
     ];
     // Even a two-byte parameter allocates two strings, and each query is parsed three times.
-    Target { allocated_max: (64 * 1024, 256), ..Target::new("queries", corpus(&texts)) }.run(|input| {
-        let query = String::from_utf8_lossy(input);
-        read_query::<(SelectionQuery, StreamQuery)>(&query);
-        read_query::<MessagesQuery>(&query);
-        read_query::<TopicsQuery>(&query);
-    });
+    Target { alloc_base_bytes: 64 * 1024, alloc_per_input_byte: 256, ..Target::new("queries", corpus(&texts)) }.run(
+        |input| {
+            let query = String::from_utf8_lossy(input);
+            read_query::<(SelectionQuery, StreamQuery)>(&query);
+            read_query::<MessagesQuery>(&query);
+            read_query::<TopicsQuery>(&query);
+        },
+    );
 }
 
 fn read_body<T: DeserializeOwned>(input: &[u8]) {
@@ -74,12 +76,14 @@ fn fuzz_bodies() {
         r#"{"topics":["a"],"match":["b:*"],"lifeSeconds":60}"#,
         r#"{"token":"t"}"#,
     ];
-    Target { allocated_max: (64 * 1024, 256), ..Target::new("bodies", corpus(&texts)) }.run(|input| {
-        let _ = (publish::message(input, None), publish::batch(input, 64 * 1024));
-        read_body::<NewTopic>(input);
-        read_body::<NewTicket>(input);
-        read_body::<NewRevocation>(input);
-    });
+    Target { alloc_base_bytes: 64 * 1024, alloc_per_input_byte: 256, ..Target::new("bodies", corpus(&texts)) }.run(
+        |input| {
+            let _ = (publish::message(input, None), publish::batch(input, 64 * 1024));
+            read_body::<NewTopic>(input);
+            read_body::<NewTicket>(input);
+            read_body::<NewRevocation>(input);
+        },
+    );
 }
 
 #[test]
@@ -93,8 +97,7 @@ fn fuzz_heads() {
     ];
     let runtime = Builder::new_multi_thread().worker_threads(2).enable_all().build().expect("a runtime");
     let server = runtime.block_on(Server::with(crate::http::Limits::default()));
-    // `cost`: one input takes as long as 100 of a cheap fuzz target.
-    Target { cost: 100, ..Target::new("requests over a socket", corpus(&texts)) }.run(|input| {
+    Target { iterations_divisor: 100, ..Target::new("requests over a socket", corpus(&texts)) }.run(|input| {
         let response = runtime.block_on(async {
             let socket = TcpSocket::new_v4().expect("a socket");
             // Without this, connections in TIME_WAIT would use up all ports.

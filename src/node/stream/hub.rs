@@ -38,7 +38,7 @@ impl Node {
     pub(crate) fn hub_stream(&self, request: HubStreamRequest) -> Result<Stream, NotServing> {
         self.check_serving()?;
         let HubStreamRequest { filter, start, auth, subscriptions, control_events, address } = request;
-        let (subscription, filter) = self.inner.broker.subscribe_view(filter);
+        let (subscription, filter) = self.inner.broker.subscribe_filtered(filter);
         let hub = HubStream { filter, control_events, _subscriptions: self.join_hub(subscriptions) };
         let request = StreamRequest {
             selection: Selection::topic(TopicName::hub()),

@@ -187,7 +187,7 @@ impl Node {
             history_bytes_max,
             address,
         } = request;
-        let from = subscription.from();
+        let from = subscription.start_position();
         let selection = Arc::new(selection);
         let metadata = StreamMetadata {
             address,
@@ -265,7 +265,7 @@ impl Node {
             Some((leader, _)) if leader == consensus.node() => consensus.read_index().await,
             Some((leader, member)) => {
                 let peer = consensus.peers().connect(&member.peer, Some(leader), Channel::Status);
-                let reply = peer.call(kind::COMMITTED, Bytes::new(), LEADER_TIMEOUT).await.ok()?;
+                let reply = peer.call(kind::READ_INDEX, Bytes::new(), LEADER_TIMEOUT).await.ok()?;
                 wire::decode::<Option<Progress>>(&reply).ok()?
             }
             None => None,
@@ -409,7 +409,7 @@ impl Stream {
                 Delivery::Frames { chunk, position } => {
                     self.position = self.position.max(position);
                     self.pending.push_back(chunk);
-                    if self.ends_with_topic && self.node.inner.broker.may_end_at(position) {
+                    if self.ends_with_topic && self.node.inner.broker.may_include_final_message(position) {
                         self.end_if_topic_ended();
                     }
                 }

@@ -26,8 +26,8 @@ fn fuzz_frames() {
     let mut corpus: Vec<_> = frames.iter().map(|frame| encoded(std::slice::from_ref(frame))).collect();
     corpus.push(encoded(&frames));
     // A frame may announce the largest payload, and then memory is allocated for it.
-    let allocated_max = (2 * PAYLOAD_BYTES_MAX as u64, 64);
-    Target { allocated_max, ..Target::new("frames between nodes", corpus) }.run(|mut input| {
+    let alloc_base_bytes = 2 * PAYLOAD_BYTES_MAX as u64;
+    Target { alloc_base_bytes, ..Target::new("frames between nodes", corpus) }.run(|mut input| {
         let mut decoder = Decoder::new(None);
         while !input.is_empty() {
             let buffer = decoder.read_buffer();
@@ -57,8 +57,8 @@ fn fuzz_handshakes() {
     let corpus = from_caller.into_iter().chain(from_callee).collect();
     let runtime = Builder::new_current_thread().enable_time().build().expect("a runtime");
     let (with_secret, without_secret) = (node(2, Some(SECRET)), node(2, None));
-    // Handshakes are slow: `cost` divides the number of inputs.
-    Target { cost: 4, ..Target::new("handshakes of nodes", corpus) }.run(|input| {
+    // Handshakes are slow.
+    Target { iterations_divisor: 4, ..Target::new("handshakes of nodes", corpus) }.run(|input| {
         runtime.block_on(async {
             for local in [&with_secret, &without_secret] {
                 let _ = handshake::accept(&mut stream_of(input), local, |_| true).await;

@@ -24,7 +24,7 @@ const TRANSIENT: [&str; 8] = [
     "(not-caught-up)",
     "(node-unreachable)",
     "(outcome-unknown)",
-    "no answer within",
+    "no response within",
     "not all nodes could be compared",
 ];
 
