@@ -142,7 +142,7 @@ impl Claims {
             return Err(ClaimError::Issuer);
         }
         for (claim, name) in [("sub", &self.sub), ("jti", &self.jti)] {
-            if name.as_deref().is_some_and(|name| !is_valid_name(name)) {
+            if name.as_deref().is_some_and(|name| !is_valid_identifier(name)) {
                 return Err(ClaimError::Name { claim });
             }
         }
@@ -216,7 +216,7 @@ fn pattern(text: &str, subject: Option<&str>) -> Result<Pattern, ClaimError> {
     Pattern::parse(&replaced).map_err(|source| ClaimError::Pattern { pattern: text.to_owned(), source })
 }
 
-fn is_valid_name(text: &str) -> bool {
+fn is_valid_identifier(text: &str) -> bool {
     !text.is_empty() && text.len() <= TokenIdentity::NAME_BYTES_MAX && !text.chars().any(char::is_control)
 }
 

@@ -13,7 +13,7 @@ use crate::domain::Timestamp;
 use crate::mercure::{HubUrl, ProtocolVersion, Selector, SelectorError, Syntax, Topic};
 
 /// The `type` of the hub's entries in `authorization_details` (RFC 9396).
-pub(crate) const DETAIL_TYPE: &str = "https://mercure.rocks/authorization-detail";
+pub(crate) const AUTHORIZATION_DETAILS_TYPE: &str = "https://mercure.rocks/authorization-detail";
 
 /// Validation rules for hub tokens, checked in addition to the signature.
 #[derive(Clone, Debug)]
@@ -170,7 +170,8 @@ impl HubClaims {
         let mut grants =
             Grants { version: ProtocolVersion::V1, expires_at, publish: Vec::new(), subscribe: Vec::new() };
         let details = self.authorization_details.into_iter().flatten();
-        for detail in details.filter(|detail| detail.get("type").is_some_and(|kind| kind == DETAIL_TYPE)) {
+        for detail in details.filter(|detail| detail.get("type").is_some_and(|kind| kind == AUTHORIZATION_DETAILS_TYPE))
+        {
             Detail::deserialize(detail).map_err(|_| HubTokenError::Detail)?.add_to(&mut grants, hub)?;
         }
         Ok(grants)

@@ -44,7 +44,8 @@ impl JwksRefresh {
     /// Requests a fetch for a key. Returns false instead if a recent fetch didn't find it.
     pub(super) fn request_fetch(&self, id: Fingerprint, now: Timestamp) -> bool {
         let should_fetch = self.with(|state| {
-            // Not if the fetch ended while this token was being verified, with the old keys, nor if the clock was set back.
+            // Skip the negative cache if the fetch ended while this token was being verified against the old keys,
+            // or if the clock was set back.
             let was_just_fetched = state.fetched_at < now && now < state.fetched_at.plus(NEGATIVE_CACHE_TTL);
             if was_just_fetched && state.missing.contains(&id) {
                 return false;

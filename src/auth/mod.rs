@@ -28,7 +28,7 @@ mod verifier;
 
 pub(crate) use self::cache::{Cache, Fingerprint};
 pub use self::claims::ClaimError;
-pub(crate) use self::hub::{DETAIL_TYPE, Grants, HubPolicy, HubTokenError};
+pub(crate) use self::hub::{AUTHORIZATION_DETAILS_TYPE, Grants, HubPolicy, HubTokenError};
 pub use self::jwks_refresh::UnknownKeyIds;
 pub use self::key::{KeyError, KeySet};
 pub use self::rights::{Action, Principal, Refused, Rights};

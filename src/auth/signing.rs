@@ -41,7 +41,7 @@ pub struct NewToken {
     pub key_id: Option<String>,
     /// `sub`.
     pub subject: Option<String>,
-    /// `jti`.
+    /// The token id, `jti`.
     pub token: Option<String>,
     /// `aud`.
     pub audience: Option<String>,

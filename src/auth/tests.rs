@@ -14,7 +14,7 @@ use jsonwebtoken::{Algorithm, EncodingKey, Header};
 use serde_json::{Value, json};
 
 use super::*;
-use crate::domain::{Pattern, Timestamp, TopicName};
+use crate::domain::{Pattern, Timestamp, TokenIdentity, TopicName};
 use crate::fuzz::Target;
 
 const SECRET: &[u8] = b"a-secret-of-more-than-32-bytes-padded-without-spaces";
@@ -78,9 +78,10 @@ fn hmac_verifier() -> TokenVerifier {
 }
 
 fn new_token() -> NewToken {
+    let token_id = "t-1".to_owned();
     NewToken {
         subject: Some("ada".to_owned()),
-        token: Some("t-1".to_owned()),
+        token: Some(token_id),
         issued_at: now(),
         expires_at: now().plus(Duration::from_secs(60)),
         publish: vec![Pattern::parse("chat:{sub}").expect("a pattern")],
@@ -143,10 +144,8 @@ fn tokens_of_all_algorithms_are_accepted() {
     let tokens = [ed.sign(&new_token()), ec.sign(&new_token()), rsa.sign(&new_token()), secret];
     for token in &tokens {
         let principal = all.verify(token, now()).expect("a token");
-        assert_eq!(
-            (principal.bearer.subject.as_deref(), principal.bearer.token.as_deref()),
-            (Some("ada"), Some("t-1"))
-        );
+        let TokenIdentity { subject, token: token_id, .. } = &principal.bearer;
+        assert_eq!((subject.as_deref(), token_id.as_deref()), (Some("ada"), Some("t-1")));
         assert_eq!(principal.expires_at, Some(now().plus(Duration::from_secs(60))));
         let topic = TopicName::parse("chat:ada").expect("a name");
         assert!(principal.rights.allow(Action::Publish, &topic) && !principal.rights.allow(Action::Subscribe, &topic));
@@ -376,7 +375,7 @@ fn an_unknown_key_is_retryable_until_a_later_fetch_does_not_find_it() {
     let verify = |token: &str, ms: u64| verifier.verify(token, at(ms)).map(|_| ());
     assert_eq!(verify(&token, 0), Err(TokenError::Signature), "nobody fetches keys");
 
-    verifier.expect_new_keys();
+    verifier.enable_jwks_refresh();
     for token in [&token, &without_id] {
         assert_eq!(verify(token, 0), Err(TokenError::NewKey));
     }

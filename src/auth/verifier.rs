@@ -73,7 +73,7 @@ pub enum TokenError {
 impl TokenError {
     /// Whether none of the keys verified the token, so it may be meant for another service.
     #[must_use]
-    pub fn is_unverified(&self) -> bool {
+    pub fn may_be_for_another_service(&self) -> bool {
         !matches!(self, Self::Claim(_))
     }
 
@@ -132,7 +132,7 @@ impl TokenVerifier {
 
     /// Enables on-demand key fetching: a token whose key may still be fetched gets the retryable
     /// [`TokenError::NewKey`]. The caller must fetch keys whenever [`Self::unknown_key_seen`] completes.
-    pub fn expect_new_keys(&self) {
+    pub fn enable_jwks_refresh(&self) {
         self.jwks_refresh.get_or_init(JwksRefresh::default);
     }
 

@@ -8,7 +8,7 @@
 //! configured neither keys nor rights, everyone may do everything, and no token is read.
 //!
 //! Refusals reveal nothing about topics that the caller can't access: such a topic is "not found", whether it exists
-//! or not. Requests without a token get 401 before any other check.
+//! or not. Likewise, a request that needs a token and has none gets 401 either way.
 
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ use crate::state::{Refusal, Ticket};
 #[derive(Clone, Debug)]
 pub(super) enum Caller {
     /// The node requires no tokens, or the request came through the admin socket.
-    Trusted,
+    Unrestricted,
     /// No token was sent.
     Anonymous(Arc<Principal>),
     /// A valid token, ticket or session was sent.
@@ -40,7 +40,7 @@ impl FromRequestParts<Arc<App>> for Caller {
     type Rejection = Rejection;
 
     async fn from_request_parts(parts: &mut Parts, app: &Arc<App>) -> Result<Self, Rejection> {
-        let Some(verifier) = &app.options.auth else { return Ok(Self::Trusted) };
+        let Some(verifier) = &app.options.auth else { return Ok(Self::Unrestricted) };
         if let Some(known) = parts.extensions.get::<Self>() {
             return Ok(known.clone());
         }
@@ -57,7 +57,7 @@ impl Caller {
             match verify(app, verifier, token) {
                 Ok(principal) => return Ok(Self::Authenticated(principal)),
                 // A gateway may have added it for another application.
-                Err(error) if error.is_unverified() => rejections.push(error),
+                Err(error) if error.may_be_for_another_service() => rejections.push(error),
                 Err(error) => return Err(error.reject(app, parts)),
             }
         }
@@ -163,14 +163,14 @@ impl Caller {
         self.require(may_see, "Seeing this user's presence isn't allowed")
     }
 
-    pub(super) fn is_operator(&self) -> bool {
+    pub(super) fn is_admin(&self) -> bool {
         self.principal().is_none_or(|principal| principal.rights.admin)
     }
 
     /// The subscriber's identity for presence. `name` is `?as=`, which is only accepted where tokens aren't required.
     pub(super) fn presence_user(&self, name: Option<UserId>) -> Result<Option<PresenceUser>, Problem> {
         match self {
-            Self::Trusted => Ok(name.map(|user| PresenceUser { user, data: None })),
+            Self::Unrestricted => Ok(name.map(|user| PresenceUser { user, data: None })),
             Self::Anonymous(_) | Self::Authenticated(_) if name.is_some() => {
                 Err(query::invalid("as", "this node identifies users by their tokens; leave it out"))
             }
@@ -193,7 +193,7 @@ impl Caller {
     /// Identity and expiry of the credential that authorizes a stream. `None`: the stream doesn't expire.
     pub(super) fn stream_auth(&self) -> Option<StreamAuth> {
         match self {
-            Self::Trusted | Self::Anonymous(_) => None,
+            Self::Unrestricted | Self::Anonymous(_) => None,
             Self::Authenticated(principal) => {
                 let identity = principal.bearer.clone();
                 principal.expires_at.map(|expires_at| StreamAuth { bearer: identity, expires_at })
@@ -207,7 +207,7 @@ impl Caller {
     /// No token was sent.
     pub(super) fn identity(&self) -> Result<(TokenIdentity, Timestamp), Problem> {
         match self {
-            Self::Trusted => Ok((TokenIdentity::default(), Timestamp::MAX)),
+            Self::Unrestricted => Ok((TokenIdentity::default(), Timestamp::MAX)),
             Self::Anonymous(_) => Err(self.refuse("This isn't allowed")),
             Self::Authenticated(principal) => {
                 Ok((principal.bearer.clone(), principal.expires_at.unwrap_or(Timestamp::MAX)))
@@ -218,7 +218,7 @@ impl Caller {
     /// `None`: everything is allowed.
     fn principal(&self) -> Option<&Principal> {
         match self {
-            Self::Trusted => None,
+            Self::Unrestricted => None,
             Self::Anonymous(principal) | Self::Authenticated(principal) => Some(principal),
         }
     }
@@ -229,7 +229,7 @@ impl Caller {
 
     fn refuse(&self, what: &str) -> Problem {
         match self {
-            Self::Trusted | Self::Anonymous(_) => Problem::new(
+            Self::Unrestricted | Self::Anonymous(_) => Problem::new(
                 Code::Unauthenticated,
                 format!("{what} without a token. Send one that allows it: `Authorization: Bearer …`."),
             ),
@@ -298,7 +298,7 @@ impl FromRequestParts<Arc<App>> for User {
 /// A caller with at least one permission.
 #[derive(Debug)]
 pub(super) struct AnyPermission {
-    pub(super) is_operator: bool,
+    pub(super) is_admin: bool,
 }
 
 impl FromRequestParts<Arc<App>> for AnyPermission {
@@ -307,15 +307,15 @@ impl FromRequestParts<Arc<App>> for AnyPermission {
     async fn from_request_parts(parts: &mut Parts, app: &Arc<App>) -> Result<Self, Rejection> {
         let caller = Caller::from_request_parts(parts, app).await?;
         caller.require(|principal| !principal.rights.is_empty(), "Seeing this isn't allowed")?;
-        Ok(Self { is_operator: caller.is_operator() })
+        Ok(Self { is_admin: caller.is_admin() })
     }
 }
 
-/// A caller with operator permissions.
+/// A caller with the `admin` permission.
 #[derive(Debug)]
-pub(super) struct Operator;
+pub(super) struct Admin;
 
-impl FromRequestParts<Arc<App>> for Operator {
+impl FromRequestParts<Arc<App>> for Admin {
     type Rejection = Rejection;
 
     async fn from_request_parts(parts: &mut Parts, app: &Arc<App>) -> Result<Self, Rejection> {
@@ -360,8 +360,8 @@ enum TokenRejection {
 }
 
 impl TokenRejection {
-    fn is_unverified(&self) -> bool {
-        matches!(self, Self::Token(error) if error.is_unverified())
+    fn may_be_for_another_service(&self) -> bool {
+        matches!(self, Self::Token(error) if error.may_be_for_another_service())
     }
 
     /// Whether the token may be accepted in a moment.

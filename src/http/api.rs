@@ -22,7 +22,7 @@ use futures_util::future::Either;
 use tower::{Layer, Service, ServiceExt};
 use tower_http::cors::Cors;
 
-use super::path::EncodedSlashes;
+use super::path::HadUnescapedSlashes;
 use super::routes::routes;
 use super::routes::subscribe::{Events, PendingEvents};
 use super::server::ServiceResponse;
@@ -76,7 +76,7 @@ impl Api {
     pub(super) async fn handle_streaming(&self, mut request: Request) -> ServiceResponse<Events> {
         if let Some(uri) = self.reencoded_uri(request.uri()) {
             *request.uri_mut() = uri;
-            request.extensions_mut().insert(EncodedSlashes);
+            request.extensions_mut().insert(HadUnescapedSlashes);
         }
         let timer = self.app.metrics.request(request.method(), self.route(request.uri().path()));
         let (method, route) = (timer.method(), timer.route());

@@ -112,7 +112,7 @@ impl Metrics {
         );
         registry.register("requests_in_flight", "Requests in progress", metrics.in_flight.clone());
         registry.register("streams", "Open streams", metrics.streams.clone());
-        registry.register("streams_opened", "Streams asked for", metrics.streams_opened.clone());
+        registry.register("streams_opened", "Stream requests, by outcome", metrics.streams_opened.clone());
         registry.register("connections", "Open connections", metrics.connections.clone());
         registry.register("connections_closed", "Connections closed, by reason", metrics.connections_closed.clone());
         let help = "Streams closed at the per-request replay limit";

@@ -54,7 +54,7 @@ where
 
 /// Marks a request whose URL is from [`with_encoded_slashes`]. Its path may also be a misspelt route.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct EncodedSlashes;
+pub(super) struct HadUnescapedSlashes;
 
 /// Re-encodes slashes that a proxy has decoded in a topic name or user id: nginx passes `/hub/topics/a%2Fb/sse` on
 /// as `/topics/a/b/sse`, if it strips `/hub`. `None`: no route with a path parameter matches.

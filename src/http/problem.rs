@@ -207,7 +207,7 @@ impl From<WriteError> for Problem {
             WriteError::Unknown { waited } => Self::new(
                 Code::OutcomeUnknown,
                 format!(
-                    "The cluster did not confirm the write within {} ms. It may still be done. Retrying is safe for creating \
+                    "The cluster did not confirm the write within {} ms. It may still be applied. Retrying is safe for creating \
                      a topic and for publishing with the same Idempotency-Key. Check the topic before you change or \
                      delete it again.",
                     waited.as_millis()

@@ -11,7 +11,7 @@ use super::limits::{RateLimitKey, Remote};
 use super::server::StreamAdmission;
 use super::{App, Code, Problem};
 use crate::auth::{Principal, Rights};
-use crate::domain::TopicName;
+use crate::domain::{TokenIdentity, TopicName};
 
 /// A [`Caller`], and where it connects from.
 #[derive(Debug)]
@@ -44,8 +44,11 @@ impl Requester {
     /// The key for per-client limits. `None`: they don't apply.
     pub(super) fn limit_key(&self) -> Option<RateLimitKey> {
         let subject = match &self.caller {
-            Caller::Authenticated(principal) => principal.bearer.subject.as_ref().or(principal.bearer.token.as_ref()),
-            Caller::Trusted | Caller::Anonymous(_) => None,
+            Caller::Authenticated(principal) => {
+                let TokenIdentity { subject, token: token_id, .. } = &principal.bearer;
+                subject.as_ref().or(token_id.as_ref())
+            }
+            Caller::Unrestricted | Caller::Anonymous(_) => None,
         };
         let ip = self.remote.and_then(|remote| remote.rate_limit_ip);
         subject.cloned().map(RateLimitKey::Subject).or(ip.map(RateLimitKey::Ip))

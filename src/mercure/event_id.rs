@@ -17,7 +17,8 @@ pub(crate) fn format(cursor: Cursor) -> String {
     Builder::from_custom_bytes(bits.into_bytes()).into_uuid().urn().to_string()
 }
 
-/// The position encoded in an id, if this cluster issued it. Control events have plain cursors as their ids.
+/// The position encoded in an id, if this cluster issued it. Also accepts plain cursors, which are the ids of
+/// the broker's own SSE events (`repl.*`).
 pub(crate) fn parse(id: &str, epoch: Epoch) -> Option<Position> {
     if let Ok(cursor) = Cursor::parse(id) {
         return (cursor.epoch == epoch).then_some(cursor.position);

@@ -24,22 +24,22 @@ const HUB_TYPE: &str = "mercure";
 pub(crate) enum UpdateError {
     #[error("the form is not UTF-8")]
     Encoding,
-    #[error("an update has 1 to {TOPICS_MAX} fields `topic`")]
+    #[error("an update must have 1 to {TOPICS_MAX} `topic` fields")]
     TopicCount,
-    #[error("a `topic` has 1 to {TEXT_BYTES_MAX} bytes, and no control or format characters")]
+    #[error("a `topic` must have 1 to {TEXT_BYTES_MAX} bytes, and no control or format characters")]
     Topic,
     #[error("the `topic` is reserved: it is `*`, or at or below the path of the hub")]
     ReservedTopic,
     #[error(
-        "an `id` has at most {ID_BYTES_MAX} printable ASCII characters, no space at either end and no `#` at its start, and is \
-         not `earliest`"
+        "an `id` must have at most {ID_BYTES_MAX} printable ASCII characters, no space at either end and no `#` at its \
+         start, and must not be `earliest`"
     )]
     Id,
     #[error(transparent)]
     Type(#[from] EventTypeError),
     #[error("the `type` `{HUB_TYPE}` is reserved")]
     ReservedType,
-    #[error("`retry` is a number of milliseconds")]
+    #[error("`retry` must be a number of milliseconds")]
     Retry,
 }
 

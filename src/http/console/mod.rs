@@ -2,7 +2,7 @@
 //!
 //! The files of the folder `console/` are embedded as they are: there is no build step, and nothing is loaded from
 //! other servers. The files are public. The data they show comes from the API and from an SSE status stream ([`feed`]),
-//! and requires operator rights. None of this is part of the API: page and stream always have the same version.
+//! and requires admin rights. None of this is part of the API: page and stream always have the same version.
 
 mod feed;
 mod files;
@@ -20,7 +20,7 @@ use axum::routing::{MethodRouter, get};
 
 use self::feed::{History, Sampler};
 use self::files::FILES;
-use super::access::{Caller, Operator};
+use super::access::{Admin, Caller};
 use super::body::Json;
 use super::{App, Code, Origin, Problem};
 use crate::domain::Timestamp;
@@ -41,7 +41,7 @@ pub(super) const HEADERS: [(HeaderName, &str); 4] = [
 
 pub(super) fn routes() -> [(&'static str, MethodRouter<Arc<App>>); 6] {
     let sampler = Sampler::new();
-    let open = async move |State(app): State<Arc<App>>, caller: Caller, _: Operator| sampler.clone().open(app, &caller);
+    let open = async move |State(app): State<Arc<App>>, caller: Caller, _: Admin| sampler.clone().open(app, &caller);
     [
         ("/", get(home)),
         ("/console", get(page)),
@@ -62,7 +62,7 @@ async fn home(headers: HeaderMap) -> Response {
     ([(VARY, "accept")], response).into_response()
 }
 
-async fn history(State(app): State<Arc<App>>, _: Operator) -> Json<History> {
+async fn history(State(app): State<Arc<App>>, _: Admin) -> Json<History> {
     Json(History::since(&app.node, Timestamp::default()))
 }
 

@@ -70,7 +70,7 @@ impl HubContext {
         let Some(verified) = best else { return Ok(None) };
         origin::check_cookie(&app.options, parts).map_err(|problem| problem.with_code(Code::InvalidRequest))?;
         match verified {
-            // The application renews the cookie with its next page. After a 401, an `EventSource` would never try that one.
+            // The next page load renews the cookie, but an `EventSource` never reconnects after a 401.
             Err(error) if is_expired(&error) && parts.method.is_safe() && parts.uri.path() == PATH => {
                 app.metrics.token_refused(error.reason());
                 Err(Rejection::RetryLater)

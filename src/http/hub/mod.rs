@@ -22,7 +22,7 @@ use serde::Serialize;
 use self::access::HubContext;
 use super::body::Json;
 use super::{App, Code, Problem};
-use crate::auth::{DETAIL_TYPE, HubPolicy, TokenVerifier};
+use crate::auth::{AUTHORIZATION_DETAILS_TYPE, HubPolicy, TokenVerifier};
 use crate::domain::TopicSettings;
 use crate::mercure::{HubUrl, PATH};
 
@@ -47,7 +47,7 @@ pub struct Hub {
     /// Replaces [`COOKIES`].
     pub(crate) cookie: Option<String>,
     /// Settings of the internal topic that stores updates. With presence on, active subscriptions are listed.
-    pub(crate) topic: TopicSettings,
+    pub(crate) storage_settings: TopicSettings,
 }
 
 impl Hub {
@@ -99,9 +99,9 @@ async fn metadata(HubContext { hub, url }: HubContext) -> Response {
     Json(Metadata {
         resource: url.as_str(),
         bearer_methods_supported: ["header"],
-        authorization_details_types_supported: [DETAIL_TYPE],
+        authorization_details_types_supported: [AUTHORIZATION_DETAILS_TYPE],
         mercure_cookie: hub.cookie_names().first().copied(),
-        mercure_subscriptions: hub.topic.presence,
+        mercure_subscriptions: hub.storage_settings.presence,
     })
     .into_response()
 }

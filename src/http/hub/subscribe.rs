@@ -47,7 +47,8 @@ async fn open(app: &Arc<App>, context: &HubContext, parts: &Parts) -> Result<Res
     };
     let query: Vec<_> = form_urlencoded::parse(parts.uri.query().unwrap_or_default().as_bytes()).collect();
     let selectors = selectors(&query, url)?;
-    let subscriptions = if hub.topic.presence { subscriptions(&selectors, grants.as_deref())? } else { Vec::new() };
+    let subscriptions =
+        if hub.storage_settings.presence { subscriptions(&selectors, grants.as_deref())? } else { Vec::new() };
     let last_subscription = subscriptions.last().map(|last| last.user.clone());
     let (start, resumed_after) = start(app, last_event_id(parts, &query)).await?;
     let requester = Requester::by_address(parts);
@@ -89,10 +90,10 @@ fn selectors(query: &[Parameter<'_>], hub: &HubUrl) -> Result<Vec<Selector>, Pro
     }
     let topics = named.iter().filter(|(syntax, _)| *syntax == Syntax::Template).count();
     if named.is_empty() {
-        return Err(invalid("Name at least one `topic`, `match` or `match_urlpattern`."));
+        return Err(invalid("Specify at least one `topic`, `match` or `match_urlpattern`."));
     }
     if topics > TOPICS_MAX || named.len() - topics > MATCHES_MAX {
-        return Err(invalid(&format!("Name at most {TOPICS_MAX} of `topic`, and {MATCHES_MAX} of `match…`.")));
+        return Err(invalid(&format!("Specify at most {TOPICS_MAX} `topic` and {MATCHES_MAX} `match…` parameters.")));
     }
     named.sort_unstable();
     named.dedup();

@@ -20,7 +20,7 @@ pub(super) async fn get(State(app): State<Arc<App>>, context: HubContext, parts:
 
 async fn document(app: &App, context: &HubContext, parts: &Parts) -> Result<Response, Rejection> {
     // Subscriptions are kept as presence members of the hub's internal topic.
-    if !context.hub.topic.presence {
+    if !context.hub.storage_settings.presence {
         return Err(
             Problem::new(Code::RouteNotFound, "Subscriptions are listed only with --mercure-subscriptions.").into()
         );

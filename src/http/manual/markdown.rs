@@ -115,7 +115,7 @@ mod tests {
     #[test]
     fn links_lead_to_the_manual_or_are_removed() {
         let file = "docs/reference/http.md";
-        for (link, leads) in [
+        for (link, expected) in [
             ("problems.md", Some("/docs/problems")),
             ("problems.md#no-leader", Some("/docs/problems#no-leader")),
             ("../README.md", Some("/docs")),
@@ -128,7 +128,7 @@ mod tests {
             ("../../ARCHITECTURE.md", None),
             ("../../src/http/mod.rs", None),
         ] {
-            assert_eq!(target(file, link).as_deref(), leads, "{link}");
+            assert_eq!(target(file, link).as_deref(), expected, "{link}");
         }
     }
 }

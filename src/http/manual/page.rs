@@ -17,7 +17,7 @@ pub(super) fn html(page: &Page, root: &str) -> String {
     push_html(&mut text, events.into_iter());
     let text = text
         // The content security policy forbids `style` attributes.
-        .replace(" style=\"text-align: right\"", " class=\"figure\"")
+        .replace(" style=\"text-align: right\"", " class=\"numeric\"")
         // Makes wide content scrollable by keyboard too.
         .replace("<pre>", "<pre tabindex=\"0\">")
         .replace("<table>", "<div class=\"table\" tabindex=\"0\"><table>")
@@ -86,7 +86,7 @@ mod tests {
             "<a href=\"../docs/faq\" aria-current=\"page\">",
             "<h2 id=\"c\">C</h2>\n<h2 id=\"c-1\">",
             "<a href=\"../docs/messages\" rel=\"prev\">",
-            "<td>c</td><td class=\"figure\">1</td>",
+            "<td>c</td><td class=\"numeric\">1</td>",
         ] {
             assert!(page.contains(part), "{part} in {page}");
         }

@@ -60,7 +60,7 @@ fn routes(app: Arc<App>) -> Router {
         .fallback(async || Problem::new(Code::RouteNotFound, "See `repl cluster --help` for the commands."))
         .method_not_allowed_fallback(async || Problem::new(Code::MethodNotAllowed, "See the Allow header."))
         // Access to the file is the authorization.
-        .layer(Extension(Caller::Trusted))
+        .layer(Extension(Caller::Unrestricted))
         .with_state(app)
 }
 

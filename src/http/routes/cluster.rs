@@ -41,7 +41,7 @@ struct NodeBody {
     role: RoleBody,
     /// Where clients reach the node.
     client_url: String,
-    /// Where other nodes reach it. Only for operators.
+    /// Where other nodes reach it. Only for admins.
     #[serde(skip_serializing_if = "Option::is_none")]
     peer_addr: Option<String>,
     state: StateBody,
@@ -92,11 +92,8 @@ enum StateBody {
 /// Inspect the cluster
 #[utoipa::path(get, path = "/cluster", operation_id = "getCluster", tag = "operations",
     responses((status = 200, description = "The cluster as this node sees it", body = ClusterBody)))]
-pub(crate) async fn get(
-    State(app): State<Arc<App>>,
-    AnyPermission { is_operator }: AnyPermission,
-) -> Json<ClusterBody> {
-    Json(ClusterBody::new(&app.node, is_operator))
+pub(crate) async fn get(State(app): State<Arc<App>>, AnyPermission { is_admin }: AnyPermission) -> Json<ClusterBody> {
+    Json(ClusterBody::new(&app.node, is_admin))
 }
 
 #[derive(Debug, Serialize, ToSchema)]
@@ -137,21 +134,21 @@ impl FromParameters for NodesQuery {
     responses((status = 200, description = "The nodes as this one sees them", body = NodesBody)))]
 pub(crate) async fn list(
     State(app): State<Arc<App>>,
-    AnyPermission { is_operator }: AnyPermission,
+    AnyPermission { is_admin }: AnyPermission,
     QueryString(NodesQuery { purpose }): QueryString<NodesQuery>,
 ) -> Json<NodesBody> {
     let nodes = match purpose {
         None => app.node.cluster().nodes,
         Some(Purpose::Stream) => app.node.nodes_for_stream(),
     };
-    Json(NodesBody { nodes: nodes.into_iter().map(|node| NodeBody::new(node, is_operator)).collect() })
+    Json(NodesBody { nodes: nodes.into_iter().map(|node| NodeBody::new(node, is_admin)).collect() })
 }
 
 impl ClusterBody {
-    pub(crate) fn new(node: &Node, for_operator: bool) -> Self {
+    pub(crate) fn new(node: &Node, is_admin: bool) -> Self {
         let view = node.cluster();
         let mut health = node.health(&view);
-        if !for_operator {
+        if !is_admin {
             health.findings.iter_mut().for_each(|finding| finding.cause = None);
         }
         Self {
@@ -160,13 +157,13 @@ impl ClusterBody {
             leader: view.leader.map(|leader| leader.get()),
             term: view.term,
             health,
-            nodes: view.nodes.into_iter().map(|node| NodeBody::new(node, for_operator)).collect(),
+            nodes: view.nodes.into_iter().map(|node| NodeBody::new(node, is_admin)).collect(),
         }
     }
 }
 
 impl NodeBody {
-    fn new(view: NodeView, for_operator: bool) -> Self {
+    fn new(view: NodeView, is_admin: bool) -> Self {
         Self {
             id: view.id.get(),
             role: match view.role {
@@ -175,7 +172,7 @@ impl NodeBody {
                 Role::Learner => RoleBody::Learner,
             },
             client_url: view.client_url,
-            peer_addr: for_operator.then_some(view.peer_addr),
+            peer_addr: is_admin.then_some(view.peer_addr),
             state: match view.state {
                 NodeState::Up => StateBody::Up,
                 NodeState::Suspect => StateBody::Suspect,

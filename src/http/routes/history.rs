@@ -10,7 +10,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use utoipa::{IntoParams, ToSchema};
 
-use super::other_parameters::AFTER_SYNONYMS;
+use super::unknown_parameters::AFTER_SYNONYMS;
 use crate::domain::{Cursor, Position};
 use crate::http::access::{self, Topic};
 use crate::http::body::JSON;
@@ -137,7 +137,7 @@ impl App {
 
     /// A message as a line of JSON.
     pub(crate) fn message_json(&self, message: &crate::domain::Message) -> String {
-        // The other fields usually fit into the rest.
+        // 192 bytes are usually enough for the other fields.
         let mut json = String::with_capacity(message.value.as_str().len() + 192);
         message.write_json(self.node.epoch(), &mut json);
         json.push('\n');

@@ -8,7 +8,6 @@ pub(crate) mod history;
 pub(crate) mod matching_topics;
 pub(crate) mod metrics_page;
 pub(crate) mod openapi;
-mod other_parameters;
 pub(crate) mod policies;
 pub(crate) mod presence;
 pub(crate) mod publish;
@@ -18,6 +17,7 @@ pub(crate) mod streams;
 pub(crate) mod subscribe;
 pub(crate) mod tickets;
 pub(crate) mod topics;
+mod unknown_parameters;
 
 use std::sync::Arc;
 
@@ -35,7 +35,7 @@ pub(crate) fn routes() -> [(&'static str, MethodRouter<Arc<App>>); 20] {
         ("/topics/{topic}", get(topics::get).post(publish::publish).patch(topics::change).delete(topics::delete)),
         ("/topics/{topic}/messages", get(history::page)),
         ("/topics/{topic}/presence", get(presence::topic_presence)),
-        ("/topics/{topic}/occupancy", get(presence::occupancy)),
+        ("/topics/{topic}/occupancy", get(presence::subscriber_count)),
         ("/topics/{topic}/sse", get(subscribe::one)),
         // Default settings for new topics, by name pattern.
         ("/policies", get(policies::list)),

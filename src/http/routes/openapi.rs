@@ -47,7 +47,7 @@ use crate::http::problem::PROBLEM_JSON;
         policies::set,
         policies::delete,
         presence::topic_presence,
-        presence::occupancy,
+        presence::subscriber_count,
         presence::user_presence,
         subscribe::one,
         subscribe::many,
@@ -92,8 +92,10 @@ fn problems(operation: &str) -> Option<Vec<Code>> {
         "listTopics" => vec![Code::InvalidQuery, Code::InvalidTopicName],
         "listNodes" | "listStreams" => vec![Code::InvalidQuery],
         "createTopic" => {
+            // `NotUpgraded`: some nodes still run an older version.
             [BODY, WRITE, CREATION, &[Code::InvalidTopicName, Code::TopicExists, Code::NotUpgraded]].concat()
         }
+        // A topic's occupancy is its subscriber count.
         "getTopic" | "getOccupancy" => TOPIC.to_vec(),
         "changeTopic" => [TOPIC, BODY, WRITE, &[Code::NotUpgraded]].concat(),
         "deleteTopic" => [TOPIC, WRITE].concat(),
@@ -105,6 +107,7 @@ fn problems(operation: &str) -> Option<Vec<Code>> {
         "deletePolicy" => [POLICY, WRITE].concat(),
         "publish" => {
             let idempotency = [Code::InvalidKey, Code::KeyReused, Code::KeyForgotten];
+            // A topic has ended once its final message is published.
             let own = [Code::InvalidQuery, Code::PublishRate, Code::TopicEnded, Code::NotUpgraded];
             [TOPIC, BODY, WRITE, CREATION, &idempotency, &own].concat()
         }
@@ -139,7 +142,7 @@ fn schemes(operation: &str) -> &'static [&'static str] {
     }
 }
 
-/// Read this description
+/// Read this OpenAPI document
 #[utoipa::path(get, path = "/openapi.json", operation_id = "readDescription", tag = "operations",
     responses((status = 200, description = "OpenAPI 3.1", body = serde_json::Value)))]
 pub(crate) async fn document() -> Response {

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
 use crate::domain::{Expiry, Pattern, SettingsChange, TopicPolicy};
-use crate::http::access::Operator;
+use crate::http::access::Admin;
 use crate::http::body::{self, Json, Object, RetentionBody};
 use crate::http::{App, Code, Problem, path};
 
@@ -77,7 +77,7 @@ impl FromRequestParts<Arc<App>> for PolicyPath {
 /// List policies
 #[utoipa::path(get, path = "/policies", operation_id = "listPolicies", tag = "policies",
     responses((status = 200, description = "All policies", body = PolicyList)))]
-pub(crate) async fn list(State(app): State<Arc<App>>, _: Operator) -> Response {
+pub(crate) async fn list(State(app): State<Arc<App>>, _: Admin) -> Response {
     Json(PolicyList { policies: app.node.policies().into_iter().map(PolicyBody::from).collect() }).into_response()
 }
 
@@ -86,7 +86,7 @@ pub(crate) async fn list(State(app): State<Arc<App>>, _: Operator) -> Response {
     responses((status = 200, description = "The policy", body = PolicyBody)))]
 pub(crate) async fn get(
     State(app): State<Arc<App>>,
-    _: Operator,
+    _: Admin,
     PolicyPath { pattern }: PolicyPath,
 ) -> Result<Json<PolicyBody>, Problem> {
     let policy = app.node.policies().into_iter().find(|(other, _)| *other == pattern);
@@ -104,7 +104,7 @@ pub(crate) async fn get(
         (status = 200, description = "The policy was replaced", body = PolicyBody)))]
 pub(crate) async fn set(
     State(app): State<Arc<App>>,
-    _: Operator,
+    _: Admin,
     PolicyPath { pattern }: PolicyPath,
     Json(new): Json<NewPolicy>,
 ) -> Result<Response, Problem> {
@@ -125,7 +125,7 @@ pub(crate) async fn set(
     responses((status = 204, description = "The policy was deleted")))]
 pub(crate) async fn delete(
     State(app): State<Arc<App>>,
-    _: Operator,
+    _: Admin,
     PolicyPath { pattern }: PolicyPath,
 ) -> Result<StatusCode, Problem> {
     app.node.delete_policy(pattern, app.write_deadline()).await?;

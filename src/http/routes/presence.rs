@@ -102,7 +102,7 @@ pub(crate) struct UserTopic {
     /// When the user joined. RFC 3339, with millisecond precision.
     #[schema(format = DateTime)]
     since: String,
-    /// The nodes that the user's streams are open on. Only for operators.
+    /// The nodes that the user's streams are open on. Only for admins.
     #[serde(skip_serializing_if = "Option::is_none")]
     nodes: Option<Vec<u64>>,
 }
@@ -137,7 +137,7 @@ pub(crate) async fn topic_presence(
 #[utoipa::path(get, path = "/topics/{topic}/occupancy", operation_id = "getOccupancy", tag = "presence",
     params(TopicPath),
     responses((status = 200, description = "The number of streams", body = SubscriberCountBody)))]
-pub(crate) async fn occupancy(
+pub(crate) async fn subscriber_count(
     State(app): State<Arc<App>>,
     Topic { name: topic, .. }: Topic<access::Subscribe>,
 ) -> Result<Json<SubscriberCountBody>, Problem> {
@@ -160,7 +160,7 @@ pub(crate) async fn user_presence(State(app): State<Arc<App>>, caller: Caller, U
     let topics = topics.map(|(topic, since, nodes)| UserTopic {
         topic: topic.into(),
         since: since.to_string(),
-        nodes: caller.is_operator().then(|| nodes.into_iter().map(|node| node.get()).collect()),
+        nodes: caller.is_admin().then(|| nodes.into_iter().map(|node| node.get()).collect()),
     });
     let since = Some(status.since.to_string());
     Json(UserBody { id: user.into(), online: true, since, topics: topics.collect() })

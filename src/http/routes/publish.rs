@@ -16,11 +16,11 @@ use tokio::time::Instant;
 use utoipa::ToSchema;
 
 use super::history::Message;
-use super::other_parameters::is_similar;
+use super::unknown_parameters::is_similar;
 use crate::domain::{Cursor, EventType, Headers, IdempotencyKey, JsonText, NewMessage, TopicName};
 use crate::http::access::{self, Topic};
 use crate::http::body::{self, JSON, Json, Object};
-use crate::http::path::{EncodedSlashes, TopicPath};
+use crate::http::path::{HadUnescapedSlashes, TopicPath};
 use crate::http::query::invalid;
 use crate::http::requester::Requester;
 use crate::http::{App, Code, Problem};
@@ -64,7 +64,7 @@ pub(crate) struct MessageBody<'a> {
 
 #[derive(Debug, ToSchema)]
 #[serde(untagged)]
-#[expect(dead_code, reason = "documentation: a message writes its own JSON")]
+#[expect(dead_code, reason = "only for the OpenAPI schema: messages are serialized by hand")]
 enum Published {
     Message(Message),
     Batch(BatchBody),
@@ -108,7 +108,7 @@ pub(crate) async fn publish(
     State(app): State<Arc<App>>,
     topic: Topic<access::Publish>,
     requester: Requester,
-    slashes: Option<Extension<EncodedSlashes>>,
+    unescaped_slashes: Option<Extension<HadUnescapedSlashes>>,
     Age(age): Age,
     publication: Publication,
 ) -> Result<Response, Problem> {
@@ -117,7 +117,7 @@ pub(crate) async fn publish(
         Publication::One(message) => vec![message],
         Publication::Batch(messages) => messages,
     };
-    if slashes.is_some() {
+    if unescaped_slashes.is_some() {
         app.check_path(&topic.name)?;
     }
     app.check_publish_rate(&requester, messages.len())?;
@@ -126,7 +126,7 @@ pub(crate) async fn publish(
     }
     let deadline = app.publish_deadline(&topic.name, &messages, age).await?;
     if let Some((line, bytes_max)) = app.node.find_too_large(&topic.name, &messages, deadline).await? {
-        let problem = larger_than_topic(bytes_max);
+        let problem = exceeds_retention_bytes(bytes_max);
         return Err(if batch { problem.at_line(line + 1) } else { problem });
     }
     let stored = app.node.publish(topic.name, messages, deadline).await.map_err(|error| match error {
@@ -263,7 +263,7 @@ pub(crate) fn message(text: &[u8], key: Option<IdempotencyKey>) -> Result<NewMes
     Ok(if body.end { message.closing_topic() } else { message })
 }
 
-fn larger_than_topic(bytes_max: u64) -> Problem {
+fn exceeds_retention_bytes(bytes_max: u64) -> Problem {
     let detail = format!(
         "The topic keeps at most {bytes_max} bytes, and this message alone has more. Send a smaller one, or raise `maxBytes` \
          with `PATCH /topics/{{topic}}`."

@@ -10,7 +10,7 @@ use utoipa::ToSchema;
 
 use crate::auth::TokenPolicy;
 use crate::domain::{RevocationTarget, TicketId, Timestamp, TokenIdentity};
-use crate::http::access::Operator;
+use crate::http::access::Admin;
 use crate::http::body::Json;
 use crate::http::{App, Code, Problem};
 
@@ -40,7 +40,7 @@ pub(crate) struct NewRevocation {
     responses((status = 204, description = "Revoked")))]
 pub(crate) async fn create(
     State(app): State<Arc<App>>,
-    _: Operator,
+    _: Admin,
     Json(revocation): Json<NewRevocation>,
 ) -> Result<StatusCode, Problem> {
     let revoked = match revocation {

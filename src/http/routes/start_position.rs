@@ -92,7 +92,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_is_a_start_or_a_problem(text in "\\PC{0,40}|[0-9]{1,30}[a-zµ ]{1,9}|P[0-9TYMDHS.]{0,30}") {
+        fn parse_never_panics(text in "\\PC{0,40}|[0-9]{1,30}[a-zµ ]{1,9}|P[0-9TYMDHS.]{0,30}") {
             let _ = parse(&text);
         }
     }

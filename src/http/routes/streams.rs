@@ -1,4 +1,4 @@
-//! The open streams of this node, for operators.
+//! The open streams of this node, for admins.
 
 #![expect(unused_qualifications, reason = "in code that utoipa generates")]
 
@@ -8,7 +8,7 @@ use axum::extract::State;
 use serde::Serialize;
 use utoipa::{IntoParams, ToSchema};
 
-use crate::http::access::Operator;
+use crate::http::access::Admin;
 use crate::http::body::Json;
 use crate::http::query::{self, FromParameters, Parameters, QueryString};
 use crate::http::{App, Problem};
@@ -103,12 +103,12 @@ pub(crate) struct StreamPage {
 
 /// List open streams
 ///
-/// The streams on this node, for operators.
+/// The streams on this node, for admins.
 #[utoipa::path(get, path = "/streams", operation_id = "listStreams", tag = "operations", params(StreamsQuery),
     responses((status = 200, description = "A page of streams", body = StreamPage)))]
 pub(crate) async fn list(
     State(app): State<Arc<App>>,
-    _: Operator,
+    _: Admin,
     QueryString(query): QueryString<StreamsQuery>,
 ) -> Json<StreamPage> {
     let mut streams = app.node.streams(query.after, query.limit + 1, query.slow);

@@ -15,8 +15,8 @@ use tokio_util::sync::WaitForCancellationFutureOwned;
 use tracing::debug;
 use utoipa::IntoParams;
 
-use super::other_parameters;
 use super::start_position::{self, LastEventId};
+use super::unknown_parameters;
 use crate::broker::{Chunk, PayloadFormat, Sink};
 use crate::domain::{Cursor, Pattern, Selection, TopicName, UserId};
 use crate::http::access::{self, Caller, Topic};
@@ -78,7 +78,7 @@ pub(crate) struct SelectionQuery {
 }
 
 impl FromParameters for StreamQuery {
-    /// Call it last: it ignores what others have added to the URL.
+    /// Call it last: it discards unknown parameters, such as cache busters.
     fn from_parameters(parameters: &mut Parameters) -> Result<Self, Problem> {
         let after = parameters.one("after")?.map(|after| start_position::parse(&after)).transpose()?;
         let tail = parameters.count("tail", TAIL_MAX)?;
@@ -93,8 +93,8 @@ impl FromParameters for StreamQuery {
         let tail = tail.and_then(|tail| u64::try_from(tail).ok());
         let user = parameters.one("as")?.map(|user| UserId::parse(&user)).transpose()?;
         let ticket = parameters.one(credentials::TICKET)?;
-        let last_event_id = other_parameters::last_event_id(parameters);
-        other_parameters::ignore(parameters)?;
+        let last_event_id = unknown_parameters::last_event_id(parameters);
+        unknown_parameters::ignore(parameters)?;
         Ok(Self { after: after.unwrap_or(Start::Now), last_event_id, tail, format, user, ticket })
     }
 }
@@ -106,8 +106,8 @@ impl FromParameters for SelectionQuery {
         match topics.len() + patterns.len() + presence.len() + users.len() {
             0 => {
                 // Perhaps its name is misspelt.
-                other_parameters::ignore_unknown(parameters)?;
-                let detail = "Name at least one `topic`, `match`, `presence` or `user`.";
+                unknown_parameters::ignore_unknown(parameters)?;
+                let detail = "Specify at least one `topic`, `match`, `presence` or `user`.";
                 return Err(Problem::new(Code::InvalidQuery, detail));
             }
             selected if selected > SELECTED_MAX => {
@@ -257,6 +257,7 @@ impl App {
 
     /// Acquires the permits for a new stream, if the limits allow it.
     pub(in crate::http) fn admit(&self, requester: &Requester) -> Result<Permits, OpenError> {
+        // The limit on open streams per client.
         let stream_limit = &self.options.stream_places;
         let acquire = |key| stream_limit.acquire(key).ok_or(OpenError::TooMany);
         let permit = requester.limit_key().map(acquire).transpose()?;
@@ -324,6 +325,7 @@ impl Chunks for Events {
         let chunk = tokio::select! {
             biased;
             () = self.stop.as_mut() => return None,
+            // While this waits for a chunk, the broker may write live messages directly to `connection`.
             chunk = self.stream.next_or_send(connection) => chunk,
         };
         if chunk.is_none() && self.stream.reached_replay_limit() {
@@ -347,7 +349,7 @@ mod tests {
             let (selection, presence_targets, resume) =
                 (Selection::default(), PresenceTargets::default(), LastEventId(resume));
             let request =
-                query(after).request(selection, presence_targets, &resume, &Caller::Trusted, &Options::default());
+                query(after).request(selection, presence_targets, &resume, &Caller::Unrestricted, &Options::default());
             request.expect("a request")
         };
 

@@ -1,4 +1,6 @@
-//! Stream tickets: short-lived URL credentials. A native cross-site `EventSource` sends neither headers nor cookies.
+//! Stream tickets: short-lived URL credentials.
+//!
+//! A native `EventSource` can't set headers, and browsers often block cross-site cookies.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -70,8 +72,8 @@ pub(crate) async fn create(
 
     app.check_creation_rate(&requester)?;
     let text = random_text()?;
-    let (data, presence) = requester.caller.presence_rights();
-    let ticket = Ticket { bearer: identity, subscribe, presence, data };
+    let (presence_data, visible_users) = requester.caller.presence_rights();
+    let ticket = Ticket { bearer: identity, subscribe, presence: visible_users, data: presence_data };
     app.node.create_ticket(TicketId::of(&text), ticket, expires_at, app.write_deadline()).await?;
     Ok((StatusCode::CREATED, Json(TicketBody { ticket: text, expires_at: expires_at.to_string() })))
 }

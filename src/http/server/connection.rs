@@ -120,7 +120,7 @@ fn handle<S: Service>(
     let version = request.version();
     let in_flight = state.begin_request(version);
     let (mut head, body) = request.into_parts();
-    // Only these requests need them; inserting one allocates.
+    // Inserting an extension allocates, so do it only for requests that need it.
     if remote.rate_limit_ip.is_some() || head.method == Method::GET {
         head.extensions.insert(remote);
     }
@@ -153,8 +153,8 @@ fn handle<S: Service>(
     }
 }
 
-/// Polls a connection until a stream takes it over. After `stop`, requests in flight still complete; after `abort`
-/// nothing.
+/// Polls a connection until a stream takes it over. After `stop`, requests in flight still complete; after `abort`,
+/// they are dropped.
 ///
 /// # Errors
 /// The connection has ended, or is to be closed.

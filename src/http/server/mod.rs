@@ -61,9 +61,9 @@ pub struct Limits {
     /// Open connections. Further ones are closed at once: an `EventSource` then retries later, maybe on another node.
     /// Some are reserved for requests other than streams.
     pub connections_max: usize,
-    /// Open connections of one IPv4 address, or of the /64 of an IPv6 address.
+    /// Open connections from one IPv4 address, or from the /64 of an IPv6 address.
     pub connections_per_address_max: usize,
-    /// New connections of one address per second. Allows a burst of ten seconds' worth.
+    /// New connections from one address per second. Allows a burst of ten seconds' worth.
     pub connection_rate_max: u32,
     /// Whether the limits for each address apply to loopback. By default they don't: its connections are mostly those
     /// of a proxy.
@@ -156,7 +156,7 @@ pub(super) enum CloseReason {
     Client,
     /// There were too many connections.
     TooManyConnections,
-    /// There were too many connections of its address.
+    /// There were too many connections from its address.
     TooManyFromAddress,
     /// Its address opened connections too fast.
     RateLimited,

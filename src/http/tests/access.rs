@@ -96,7 +96,7 @@ async fn codes(api: &Api, token: Option<&str>, topic: &str) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn each_use_of_a_topic_requires_its_right() {
+async fn each_topic_operation_requires_its_own_permission() {
     let api = Api::with_auth(&["a", "b", "c", "public:x"]).await;
     let (no, ok) = ("forbidden", "");
     assert_eq!(codes(&api, Some(&token(&["a"], &[], &[], false)), "a").await, [ok, no, no, ok, no, no]);
@@ -213,7 +213,7 @@ async fn a_stream_ends_with_an_event_when_its_token_expires() {
 }
 
 #[tokio::test]
-async fn metrics_are_only_for_operators_and_health_is_public() {
+async fn metrics_are_only_for_admins_and_health_is_public() {
     let api = Api::with_auth(&[]).await;
     let code = async |token: Option<&str>, path: &str| {
         let request = request(Method::GET, path, "");
@@ -237,7 +237,7 @@ async fn metrics_are_only_for_operators_and_health_is_public() {
     // `/cluster` is for node discovery: any permission suffices, even an anonymous one.
     assert_eq!((code(None, "/cluster").await, code(Some(&user), "/cluster").await), (String::new(), String::new()));
     assert_eq!(code(Some(&nobody), "/cluster").await, "forbidden");
-    // Peer addresses are only for operators.
+    // Peer addresses are only for admins.
     for path in ["/cluster", "/cluster/nodes", "/cluster/nodes?for=stream"] {
         let peer = async |token: &str| {
             let response = api.send_as(token, request(Method::GET, path, "")).await;
@@ -398,7 +398,7 @@ async fn a_token_with_an_unknown_key_gets_a_retry_response_until_the_keys_are_fe
         [list.code(), stream.code(), publish.code()]
     };
     assert_eq!(answers().await, ["invalid-token"; 3], "no keys will come");
-    verifier.expect_new_keys();
+    verifier.enable_jwks_refresh();
     assert_eq!(answers().await, ["not-ready", "", "not-ready"]);
     let wanted = verifier.begin_fetch();
     // As if the fetch had ended a moment ago.

@@ -98,16 +98,16 @@ async fn the_status_stream_has_the_cluster_its_topics_and_the_counters() {
 }
 
 #[tokio::test]
-async fn the_status_stream_is_for_operators_and_ends_when_their_token_is_revoked() {
+async fn the_status_stream_is_for_admins_and_ends_when_their_token_is_revoked() {
     let api = Api::with_auth(&[]).await;
     assert_eq!(status_stream(&api, None).await.status(), StatusCode::UNAUTHORIZED);
     let reader = token(&["**"], &["**"], &["**"], false);
     assert_eq!(status_stream(&api, Some(&reader)).await.status(), StatusCode::FORBIDDEN);
 
-    let operator = token(&[], &[], &[], true);
-    let mut body = status_stream(&api, Some(&operator)).await.into_body();
+    let admin = token(&[], &[], &[], true);
+    let mut body = status_stream(&api, Some(&admin)).await.into_body();
     sample(&mut body).await;
-    let revoked = api.send_as(&operator, json(Method::POST, "/revocations", r#"{"subject":"ada"}"#)).await;
+    let revoked = api.send_as(&admin, json(Method::POST, "/revocations", r#"{"subject":"ada"}"#)).await;
     assert_eq!(revoked.status, StatusCode::NO_CONTENT);
     timeout(WAIT_TIMEOUT, body.collect()).await.expect("the stream ends in time").expect("no error");
 }

@@ -87,7 +87,7 @@ fn fuzz_bodies() {
 }
 
 #[test]
-fn fuzz_heads() {
+fn fuzz_raw_requests() {
     let texts = [
         "GET /topics?limit=5 HTTP/1.1\r\nhost: localhost\r\naccept: */*\r\n\r\n",
         "POST /topics/t HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json\r\ncontent-length: 3\r\n\r\n{\"x",

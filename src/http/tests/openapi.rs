@@ -58,7 +58,7 @@ pub(super) fn check(method: &Method, path: &str, response: &TestResponse) {
 }
 
 #[tokio::test]
-async fn the_description_and_the_metrics_have_every_route() {
+async fn the_openapi_document_and_the_metrics_have_every_route() {
     let api = Api::start().await;
     let described: BTreeSet<_> = paths().map(|(path, _)| path.as_str()).collect();
     let routed = routes().map(|(path, _)| path);
@@ -87,7 +87,7 @@ async fn the_description_and_the_metrics_have_every_route() {
 }
 
 #[tokio::test]
-async fn the_description_is_openapi_3_1_without_dangling_references() {
+async fn the_document_is_openapi_3_1_without_dangling_references() {
     let response = Api::start().await.get("/openapi.json").await;
     assert_eq!(response.header("content-type"), "application/json");
     assert_eq!(response.json(), *DOCUMENT);

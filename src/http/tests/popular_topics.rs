@@ -11,7 +11,7 @@ use crate::domain::{Position, RevocationTarget, Selection, Timestamp, TokenIdent
 use crate::http::Limits;
 use crate::node::{PresenceTargets, Start, StreamAuth, StreamRequest};
 
-/// Subscribers that have caught up with the topic `t`.
+/// Subscribers that have caught up with the topic `t`: just enough for the broker to write to their sockets directly.
 async fn subscribed() -> (Server, Vec<Client>) {
     let server = Server::with(Limits::default()).await;
     server.api.post("/topics", r#"{"name":"t"}"#).await;
@@ -107,6 +107,7 @@ async fn nothing_is_sent_after_a_revocation_even_before_the_stream_notices_it() 
 
     let (sink, sent) = watch::channel(0);
     let sink: Arc<dyn Sink> = Arc::new(sink);
+    // While this is pending, the broker may write directly to the sink.
     let mut next = Box::pin(stream.next_or_send(Some(&sink)));
     assert!(poll!(&mut next).is_pending());
     publish("third").await;

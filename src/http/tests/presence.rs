@@ -64,7 +64,7 @@ async fn watchers_get_the_members_and_then_each_change() {
     assert!(change["version"].as_u64() > roster["version"].as_u64());
     assert_eq!((&status["user"], &status["since"]), (&json!("ada"), &change["joined"][0]["since"]));
 
-    // Naming the topic is enough to become a member. Later watchers see her, too.
+    // Subscribing to the topic by name is enough to become a member. Later watchers see her, too.
     let (_later, text) = open(&api, "/topics/room/sse?as=bob").await;
     assert_eq!(presence(&text), Vec::<Value>::new(), "subscribers aren't watchers");
     read_until(&mut watcher, "\"bob\"").await;

@@ -70,13 +70,14 @@ async fn every_code_has_its_golden_response() {
     let mut basic = request(Method::POST, crate::mercure::PATH, "");
     basic.headers_mut().insert("authorization", "Basic eDp5".parse().expect("a value"));
     let responses = [
-        Api::with_hub(hub::hub()).await.send(basic).await,
+        Api::with_hub(mercure::hub()).await.send(basic).await,
         api.post("/topics/t", "{").await,
         api.post_lines("/topics/t", "{\"value\":1}\n{\"value\":1,\"ttl\":5}").await,
         api.post("/topics/t", Body::from_stream(broken)).await,
         api.get("/topics/$sys").await,
         api.get("/sse?match=a:**:b").await,
         api.get(&format!("/users/{}/presence", "x".repeat(256))).await,
+        // The topic has had its final message.
         traced_response(WriteError::Refused(Refusal::TopicEnded)).await,
         api.get("/topics/t/presence").await,
         api.get("/sse?topic=t&after=yesterday").await,

@@ -100,7 +100,7 @@ async fn last_event_id_in_the_header_or_a_polyfill_parameter_overrides_after() {
 }
 
 #[tokio::test]
-async fn only_errors_that_a_retry_can_not_fix_are_problems() {
+async fn only_permanent_errors_get_an_error_status() {
     let api = Api::with_topics(&["t"]).await;
     let many = "topic=t&".repeat(257);
     for (query, code) in [
@@ -282,7 +282,7 @@ async fn a_stop_ends_streams_between_events_and_open_streams_are_counted() {
 }
 
 #[tokio::test]
-async fn operators_can_list_streams_in_pages() {
+async fn admins_can_list_streams_in_pages() {
     let api = Api::with_topics(&["a"]).await;
     assert_eq!(api.get("/streams").await.json(), serde_json::json!({ "streams": [] }));
     let topics: String = (10..22).map(|n| format!("topic=t{n}&")).collect();

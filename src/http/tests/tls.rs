@@ -133,7 +133,7 @@ async fn handshakes_have_a_timeout_and_a_limit() {
 }
 
 #[tokio::test]
-async fn a_client_without_tls_gets_a_problem() {
+async fn a_client_without_tls_gets_an_error_response() {
     let tls = TlsServer::start(Limits::default()).await;
     let mut client = tls.server.connect().await;
     client.write("GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n").await;

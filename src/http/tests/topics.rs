@@ -70,7 +70,7 @@ async fn all_topics_that_match_are_changed_or_deleted() {
 }
 
 #[tokio::test]
-async fn many_topics_are_deleted_only_with_the_right_to_each() {
+async fn bulk_delete_requires_permission_on_every_topic() {
     let api = Api::with_auth(&["orders:1", "orders:2"]).await;
     let delete = async |managed: &str| {
         let token = access::token(&[], &["orders:*"], &[managed], false);

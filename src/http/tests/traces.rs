@@ -18,8 +18,8 @@ async fn trace(traceparents: &[&str]) -> String {
 #[tokio::test]
 async fn a_problem_has_the_trace_id_of_the_request() {
     assert_eq!(trace(&[TRACEPARENT]).await, &TRACEPARENT[3..35]);
-    let later = format!("01{}-more", &TRACEPARENT[2..]);
-    assert_eq!(trace(&[&later]).await, &TRACEPARENT[3..35]);
+    let future_version = format!("01{}-more", &TRACEPARENT[2..]);
+    assert_eq!(trace(&[&future_version]).await, &TRACEPARENT[3..35]);
 }
 
 #[tokio::test]

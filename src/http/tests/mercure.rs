@@ -6,7 +6,7 @@ use jsonwebtoken::{EncodingKey, Header};
 use serde_json::json;
 
 use super::*;
-use crate::auth::{DETAIL_TYPE, HubPolicy, KeySet, Rights, TokenPolicy, TokenVerifier};
+use crate::auth::{AUTHORIZATION_DETAILS_TYPE, HubPolicy, KeySet, Rights, TokenPolicy, TokenVerifier};
 use crate::domain::{Retention, Timestamp};
 use crate::http::Hub;
 use crate::mercure::PATH;
@@ -26,7 +26,7 @@ pub(super) fn hub() -> Hub {
         serves_tls: false,
         anonymous: true,
         cookie: None,
-        topic: Retention::default().into(),
+        storage_settings: Retention::default().into(),
     }
 }
 
@@ -160,7 +160,8 @@ async fn tokens_of_both_versions_are_checked() {
     let api = Api::with_hub(hub()).await;
     let legacy = Api::with_hub(Hub { policy: HubPolicy { legacy_tokens: true, ..hub().policy }, ..hub() }).await;
     let v1 = |kind, claim: &str, value: Value| {
-        let details = [json!({ "type": DETAIL_TYPE, "actions": ["publish"], "topics": [{ "match": "t" }] })];
+        let details =
+            [json!({ "type": AUTHORIZATION_DETAILS_TYPE, "actions": ["publish"], "topics": [{ "match": "t" }] })];
         let audience = format!("http://localhost{PATH}");
         let mut claims =
             json!({ "iss": "app", "aud": audience, "exp": in_an_hour(), "authorization_details": details });
@@ -173,13 +174,13 @@ async fn tokens_of_both_versions_are_checked() {
         ("another topic", token(PUBLISHERS, "u"), [403, 403]),
         ("the other key", token(SUBSCRIBERS, "t"), [401, 401]),
         ("0.x without exp", sign(PUBLISHERS, "JWT", &json!({ "mercure": all })), [401, 200]),
-        ("not yet", sign(PUBLISHERS, "JWT", &json!({ "mercure": all, "nbf": in_an_hour() })), [401, 401]),
+        ("nbf in the future", sign(PUBLISHERS, "JWT", &json!({ "mercure": all, "nbf": in_an_hour() })), [401, 401]),
         ("native API token", sign(PUBLISHERS, "JWT", &json!({ "repl": all, "exp": in_an_hour() })), [403, 403]),
         ("1.x", v1("at+jwt", "sub", json!(7)), [200, 200]),
         ("typ", v1("JWT", "sub", json!(7)), [401, 401]),
         ("iss", v1("at+jwt", "iss", json!("other")), [401, 401]),
         ("aud", v1("at+jwt", "aud", json!("other")), [401, 401]),
-        ("1.x for ever", v1("at+jwt", "exp", Value::Null), [401, 401]),
+        ("1.x without exp", v1("at+jwt", "exp", Value::Null), [401, 401]),
         ("expired", v1("at+jwt", "exp", json!(1)), [401, 401]),
     ] {
         for (api, status) in [&api, &legacy].into_iter().zip(expected) {
@@ -207,7 +208,7 @@ async fn a_stream_with_an_expired_cookie_is_told_to_retry() {
 }
 
 #[tokio::test]
-async fn nothing_but_the_hub_reaches_its_history() {
+async fn hub_history_is_hidden_from_the_native_api() {
     let api = Api::with_hub(hub()).await;
     let open = async |path| api.handle(request(Method::GET, path, "")).await.into_body();
     let live = open("/sse?match=**&match=*").await;

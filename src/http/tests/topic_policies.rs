@@ -61,7 +61,7 @@ async fn the_expiry_of_a_topic_can_be_set_and_changed() {
 }
 
 #[tokio::test]
-async fn only_operators_set_policies() {
+async fn only_admins_set_policies() {
     let api = Api::with_auth(&[]).await;
     let manager = access::token(&[], &[], &["**"], false);
     let set = || json(Method::PUT, "/policies/a", "{}");

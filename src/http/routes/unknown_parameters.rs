@@ -42,8 +42,8 @@ pub(super) fn ignore(parameters: &mut Parameters) -> Result<(), Problem> {
 
 /// The same, for all parameters that no stream route defines.
 pub(super) fn ignore_unknown(parameters: &mut Parameters) -> Result<(), Problem> {
-    let foreign = parameters.matching(|name| !PARAMETERS.contains(&name));
-    foreign.into_iter().try_for_each(|(name, value)| check(&name, &value))
+    let unknown = parameters.matching(|name| !PARAMETERS.contains(&name));
+    unknown.into_iter().try_for_each(|(name, value)| check(&name, &value))
 }
 
 fn check(name: &str, value: &[u8]) -> Result<(), Problem> {

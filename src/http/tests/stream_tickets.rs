@@ -126,7 +126,7 @@ async fn revoked_tickets_and_tokens_are_refused_and_their_streams_end() {
     let [first, second, third] = streams;
 
     revoke(&api, serde_json::json!({ "ticket": text })).await;
-    publish_as_operator(&api).await;
+    publish_as_admin(&api).await;
     let ended = read_until_closed(first).await;
     assert!(ended.ends_with("data: {\"reason\":\"revoked\"}\n\n") && !ended.contains("value"), "{ended}");
     assert_eq!(api.get(&by_ticket(&text)).await.code(), "invalid-token");
@@ -144,14 +144,14 @@ async fn revoked_tickets_and_tokens_are_refused_and_their_streams_end() {
 }
 
 /// With a token that isn't Ada's.
-async fn publish_as_operator(api: &Api) {
+async fn publish_as_admin(api: &Api) {
     let request = json(Method::POST, "/topics/a", r#"{"value":7}"#);
     let root = access::token_of("root", &["**"]);
     assert_eq!(api.send_as(&root, request).await.status, StatusCode::CREATED);
 }
 
 #[tokio::test]
-async fn only_operators_can_revoke_and_exactly_one_thing_at_a_time() {
+async fn only_admins_can_revoke_and_exactly_one_thing_at_a_time() {
     let api = Api::with_auth(&[]).await;
     let send = async |token: &str, body: &str| {
         api.send_as(token, json(Method::POST, "/revocations", body.to_owned())).await.code()
