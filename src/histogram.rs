@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Buckets for each doubling of time, so that quantiles are accurate to 25%.
-const PER_DOUBLING: u32 = 4;
+/// Buckets per power of two, so that quantiles are accurate to 25%.
+const SUB_BUCKETS: u32 = 4;
 
 /// From a microsecond to an hour. The last bucket also has everything longer.
 const BUCKETS: usize = 4 * 32;
@@ -64,15 +64,15 @@ impl DurationHistogram {
 /// The bucket of a duration: four for each power of two.
 fn bucket(took: Duration) -> usize {
     let micros = took.as_micros().max(1);
-    let doublings = micros.ilog2();
-    let quarter = ((micros * u128::from(PER_DOUBLING)) >> doublings) - u128::from(PER_DOUBLING);
-    (doublings * PER_DOUBLING) as usize + usize::try_from(quarter).unwrap_or(0)
+    let exponent = micros.ilog2();
+    let sub_bucket = ((micros * u128::from(SUB_BUCKETS)) >> exponent) - u128::from(SUB_BUCKETS);
+    (exponent * SUB_BUCKETS) as usize + usize::try_from(sub_bucket).unwrap_or(0)
 }
 
 /// The exclusive upper bound of a bucket, in microseconds.
 fn upper_bound(bucket: u32) -> u64 {
-    let (doublings, quarter) = (bucket / PER_DOUBLING, bucket % PER_DOUBLING);
-    (u64::from(PER_DOUBLING + quarter + 1) << doublings).div_ceil(u64::from(PER_DOUBLING))
+    let (exponent, sub_bucket) = (bucket / SUB_BUCKETS, bucket % SUB_BUCKETS);
+    (u64::from(SUB_BUCKETS + sub_bucket + 1) << exponent).div_ceil(u64::from(SUB_BUCKETS))
 }
 
 #[cfg(test)]

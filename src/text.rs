@@ -16,13 +16,13 @@ const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
 #[derive(Clone, Copy, Debug, Error, PartialEq, Eq)]
 pub(crate) enum TextError {
-    #[error("this is UTF-16: save it as UTF-8")]
+    #[error("the text is UTF-16: save it as UTF-8")]
     Utf16,
-    #[error("this is not UTF-8")]
+    #[error("the text is not valid UTF-8")]
     Encoding,
-    #[error("this is empty")]
+    #[error("the file is empty")]
     Empty,
-    #[error("this has more than {FILE_BYTES_MAX} bytes: is it the right file?")]
+    #[error("the file is larger than {FILE_BYTES_MAX} bytes: is it the right file?")]
     TooLong,
 }
 
@@ -41,13 +41,13 @@ pub(crate) fn strip_bom(text: &[u8]) -> Result<&[u8], TextError> {
     match text {
         // Files begin with an ASCII character. Without that condition, one of 32,768 random secrets would be refused.
         [0xff, 0xfe, _, 0, ..] | [0xfe, 0xff, 0, _, ..] => Err(TextError::Utf16),
-        // Without a BOM, three such characters are as improbable in a secret.
+        // Without a BOM, require three such characters, which a random secret is unlikely to match.
         [a, 0, b, 0, c, 0, ..] | [0, a, 0, b, 0, c, ..] if ![a, b, c].contains(&&0) => Err(TextError::Utf16),
         _ => Ok(text.strip_prefix(BOM).unwrap_or(text)),
     }
 }
 
-/// Reads a file, which may also be a binary secret. Blocks.
+/// Reads a file, which may also be a binary secret. Does blocking I/O.
 ///
 /// # Errors
 /// It can't be read, is UTF-16, or is too long ([`ErrorKind::FileTooLarge`]).
@@ -124,7 +124,7 @@ mod tests {
     fn an_empty_file_is_reported() {
         for text in ["", "\u{feff}", " \r\n"] {
             let file = temp_file(text.as_bytes());
-            assert_eq!(read_non_empty(&file).expect_err("empty").to_string(), "this is empty");
+            assert_eq!(read_non_empty(&file).expect_err("empty").to_string(), "the file is empty");
             read(&file).expect("it may be empty");
         }
     }

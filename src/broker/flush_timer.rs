@@ -1,4 +1,5 @@
-//! The broker's background task. A *round* is the time from one flush of an in-memory topic log to the next.
+//! The broker's background task. A *flush* releases the pending events of a topic's in-memory buffer (its *log*) to
+//! subscribers. A *round* is the time from one flush to the next.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,5 +1,6 @@
 //! A k-way merge of in-memory topic logs, for subscriptions to several topics. A *frame* is an encoded SSE event.
 //! Its *serial* number orders all events on this node; its *position* is the cluster-wide message offset.
+//! A *flush* releases a log's pending frames to subscribers.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -28,6 +29,7 @@ const MERGED_BYTES_MAX: usize = 16 * 1024;
 #[derive(Debug)]
 pub(super) struct Merge {
     format: PayloadFormat,
+    /// The queue of logs with new frames.
     ready_list: Arc<ReadyList>,
     subscribed: Vec<SubscribedLog>,
     patterns: Option<PatternsId>,

@@ -64,11 +64,11 @@ impl Producer {
         self.advance(position);
         let mut wake = Vec::new();
         for Append { log, .. } in appends {
-            // If a log has several of the events, the first flush covers them all.
-            if let Some(round) = log.flush(&mut wake) {
-                // Deferred until all subscribers have written the last batch, which ends the `round`, or a timeout.
+            // Releases the log's pending events to subscribers. If it has several, the first flush covers them all.
+            if let Some(flush_generation) = log.flush(&mut wake) {
+                // Deferred until subscribers are ready for another batch. Force the flush if that takes too long.
                 let flush_timeout = self.inner.shared.options.round_max;
-                self.send(Job::FlushAfter { log, round, within: flush_timeout });
+                self.send(Job::FlushAfter { log, round: flush_generation, within: flush_timeout });
             }
         }
         // Logs of deleted topics, which get no more events.
@@ -82,7 +82,7 @@ impl Producer {
     }
 
     /// Jumps to a position (cluster-wide message offset), after recovery or when a snapshot has replaced the state.
-    /// Every subscription becomes [`super::Delivery::Behind`], and reads from the new state.
+    /// Every subscription is told that it lags ([`super::Delivery::Behind`]), and reads from the new state.
     pub fn reset(&mut self, position: Position) {
         let mut wake = Vec::new();
         let Reset { evicted, logs, retired } = self.inner.registry.reset(position, &mut wake);
@@ -148,6 +148,7 @@ fn encode(event: &Event, epoch: Epoch, format: PayloadFormat, out: &mut String) 
         Event::Presence { topic, position, version, change } => {
             frame::control(&Control::presence(topic, *version, change), Cursor { epoch, position: *position }, out);
         }
+        // A user came online or went offline.
         Event::Status { user, position, version, since } => {
             frame::control(&Control::status(user, *version, *since), Cursor { epoch, position: *position }, out);
         }

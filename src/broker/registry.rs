@@ -108,7 +108,8 @@ impl Registry {
         (*head, filter, Arc::clone(log), log.add_single_topic_reader())
     }
 
-    /// Adds a subscription to topic names and patterns. Returns the named logs; pattern matches go to the ready list.
+    /// Adds a subscription to topic names and patterns. Returns the named logs; pattern matches go to `ready_list`,
+    /// the subscription's queue of logs with new events.
     pub(super) fn add_multi_topic_reader(
         &self,
         mut selection: Selection,
@@ -178,6 +179,7 @@ impl Registry {
                 Event::Published(message) => Cow::Borrowed(&message.topic),
                 Event::Presence { topic, .. } => Cow::Owned(topic.presence()),
                 // A user went online or offline. Like presence, this goes to an internal topic.
+                // A user came online or went offline.
                 Event::Status { user, .. } => Cow::Owned(TopicName::status_of(user)),
             };
             *head = StartPoint { serial: head.serial.next(), position: event.position() };
@@ -188,7 +190,7 @@ impl Registry {
                 if !filters.is_empty()
                     && let Some(update) = Envelope::of(message)
                 {
-                    appends.extend(filters.including(&update).cloned().map(|log| Append {
+                    appends.extend(filters.matching(&update).cloned().map(|log| Append {
                         log,
                         serial,
                         position,

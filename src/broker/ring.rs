@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use super::batch::{Batch, BatchSlice, Copied, FrameInfo, OpenBatch, Serial};
 use super::chunk::ChunkBuffer;
 
-/// Frames in the order of their serial numbers: sealed (flushed, immutable) batches, then pending frames.
+/// Frames by serial number: sealed batches (immutable, flushed to subscribers), then pending frames.
 #[derive(Debug, Default)]
 pub(super) struct Ring {
     sealed: VecDeque<Batch>,

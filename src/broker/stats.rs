@@ -15,7 +15,7 @@ pub struct BrokerStats {
     pub logs: u64,
     /// Current size of the batches buffered for subscriptions that have not taken them, with their indexes.
     pub kept_bytes: u64,
-    /// Flushed batches.
+    /// Batches flushed (released to subscribers).
     pub batches: u64,
     /// Flushed SSE frames: one for each message and format in use, however many subscriptions take it.
     pub frames: u64,
@@ -54,7 +54,7 @@ impl Counters {
         self.buffered_bytes.load(Ordering::Relaxed)
     }
 
-    pub(super) fn sealed(&self, batches: usize, frames: usize) {
+    pub(super) fn flushed(&self, batches: usize, frames: usize) {
         self.batches.fetch_add(batches as u64, Ordering::Relaxed);
         self.frames.fetch_add(frames as u64, Ordering::Relaxed);
     }

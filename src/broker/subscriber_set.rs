@@ -1,4 +1,5 @@
-//! The subscriptions that read one in-memory topic log, and which of them the next flush waits for.
+//! The subscriptions that read one in-memory topic log, and which of them the next flush waits for. A *flush* releases
+//! pending events to them. A *ready list* is a subscription's queue of logs with new events.
 
 use std::sync::Arc;
 use std::task::Waker;

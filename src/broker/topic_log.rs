@@ -14,7 +14,7 @@ use super::frame::PayloadFormat;
 use super::ready_list::ReadyList;
 use super::ring::Ring;
 use super::subscriber_set::{ReaderId, ReaderState, SubscriberSet};
-use super::write_group::OpenGroup;
+use super::write_group::JoinableGroup;
 use super::{BrokerOptions, BrokerShared};
 use crate::domain::{Position, TopicName};
 
@@ -39,14 +39,15 @@ const DELAY_FRAMES_MIN: usize = 8;
 /// it would get a batch of one, and so would the next (a convoy). And if a round had no bound, everyone would wait for one
 /// stalled connection; so [`super::FlushTimer`] forces a flush after a timeout.
 ///
-/// The lock is taken after the registry's and before that of a ready list. Methods return wakers instead of waking.
+/// Lock order: the broker's map of topic logs, this log, then a subscription's ready list (its queue of logs with new
+/// frames). Methods return wakers instead of waking.
 pub(super) struct TopicLog {
     name: TopicName,
     format: PayloadFormat,
     shared: Arc<BrokerShared>,
     state: Mutex<State>,
     /// The write group (one task that writes for several subscribers) that takes new members.
-    open_group: OpenGroup,
+    joinable_group: JoinableGroup,
 }
 
 #[derive(Debug, Default)]
@@ -91,7 +92,7 @@ pub(super) enum ParkResult {
 
 impl TopicLog {
     pub(super) fn new(name: TopicName, format: PayloadFormat, shared: Arc<BrokerShared>) -> Self {
-        Self { name, format, shared, state: Mutex::default(), open_group: OpenGroup::default() }
+        Self { name, format, shared, state: Mutex::default(), joinable_group: JoinableGroup::default() }
     }
 
     pub(super) fn name(&self) -> &TopicName {
@@ -170,8 +171,8 @@ impl TopicLog {
         self.lock().readers.single_topic_reader_count()
     }
 
-    pub(super) fn open_group(&self) -> &OpenGroup {
-        &self.open_group
+    pub(super) fn joinable_group(&self) -> &JoinableGroup {
+        &self.joinable_group
     }
 
     /// Neither wakes a reader nor keeps batches for it until [`Self::resume`]. `false` if it has a batch to take.
@@ -365,7 +366,7 @@ impl State {
     fn start_round(&mut self, shared: &BrokerShared, wake: &mut Vec<Waker>) {
         let keep_bytes_max = if shared.is_over_budget() { 0 } else { shared.options.ring_bytes_max };
         let sealed = self.ring.seal(keep_bytes_max);
-        shared.counters.sealed(sealed.batches, sealed.frames);
+        shared.counters.flushed(sealed.batches, sealed.frames);
         self.round += 1;
         self.has_timer = false;
         self.round_began = Some(Instant::now());

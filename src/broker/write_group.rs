@@ -33,7 +33,7 @@ pub(crate) const SUBSCRIBERS_MIN: usize = 8;
 /// Keeps a group's turn on its thread short. Larger groups would save little more.
 pub(super) const MEMBERS_MAX: usize = 16;
 
-/// Groups don't write larger batches. Beside such a write, waking a task costs little.
+/// Groups don't write larger batches. Compared with such a write, waking a task costs little.
 const BATCH_BYTES_MAX: usize = 4 * 1024;
 
 const LOCK: &str = "nothing panics under these locks";
@@ -71,7 +71,7 @@ pub(super) struct GroupMember {
 
 /// The newest group of a log, which takes new members until it is full.
 #[derive(Default)]
-pub(super) struct OpenGroup(Mutex<Weak<WriteGroup>>);
+pub(super) struct JoinableGroup(Mutex<Weak<WriteGroup>>);
 
 struct WriteGroup {
     log: Arc<TopicLog>,
@@ -95,10 +95,10 @@ pub(super) struct GroupMembership {
 }
 
 impl GroupMembership {
-    /// Joins the open group of a log, or starts one. `None` if a flush has woken the member in the meantime.
+    /// Joins the newest group of a log, or starts one. `None` if a flush has woken the member in the meantime.
     pub(super) fn join(log: &Arc<TopicLog>, shared: &Arc<BrokerShared>, member: GroupMember) -> Option<Self> {
-        let mut open = log.open_group().0.lock().expect(LOCK);
-        if let Some(group) = open.upgrade() {
+        let mut joinable = log.joinable_group().0.lock().expect(LOCK);
+        if let Some(group) = joinable.upgrade() {
             let mut state = group.lock();
             if state.task.is_some() && state.members.len() < MEMBERS_MAX {
                 return group.admit(&mut state, member);
@@ -111,7 +111,7 @@ impl GroupMembership {
             reader: log.add_single_topic_reader(),
             state,
         });
-        *open = Arc::downgrade(&group);
+        *joinable = Arc::downgrade(&group);
         let mut state = group.lock();
         state.task = Some(tokio::spawn(Arc::clone(&group).run()).abort_handle());
         group.admit(&mut state, member)
@@ -129,7 +129,7 @@ impl GroupMembership {
         }
     }
 
-    /// Nothing is sent to the sink afterwards, and the member's reader continues after the result.
+    /// Stops sending to the sink. Returns the last batch sent; the member's reader resumes after it.
     pub(super) fn leave(self) -> Option<Sent> {
         let mut state = self.group.lock();
         let mut member = state.members.remove(self.key);
@@ -179,7 +179,7 @@ impl WriteGroup {
         Poll::Ready(())
     }
 
-    /// Not under overload, nor the final message of the topic, at which each subscriber has to end its stream.
+    /// `false` under overload, or if the batch may hold the topic's final message: each subscriber ends its own stream.
     fn may_write(&self, batch: &BatchSlice) -> bool {
         is_small(batch)
             && matches!(self.log.peek(batch.serial), Polled::Pending)

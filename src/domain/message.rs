@@ -226,7 +226,7 @@ impl Fingerprint {
 struct NewMessageFields {
     value: JsonText,
     headers: Headers,
-    kind: TypeAndFinalFlag<EventType>,
+    kind: EventTypeAndEndOfTopic<EventType>,
     key: Option<(IdempotencyKey, Fingerprint)>,
 }
 
@@ -240,21 +240,21 @@ impl From<NewMessageFields> for NewMessage {
 impl Serialize for NewMessage {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let Self { value, headers, kind, end, key } = self;
-        (value, headers, TypeAndFinalFlag::new(kind.as_ref(), *end), key).serialize(serializer)
+        (value, headers, EventTypeAndEndOfTopic::new(kind.as_ref(), *end), key).serialize(serializer)
     }
 }
 
 /// The type of a message, and whether it closes its topic. The first two variants are encoded like an `Option`, which
 /// older releases read and write.
 #[derive(Serialize, Deserialize)]
-pub(crate) enum TypeAndFinalFlag<T> {
+pub(crate) enum EventTypeAndEndOfTopic<T> {
     None,
     Some(T),
     FinalNone,
     FinalSome(T),
 }
 
-impl<T> TypeAndFinalFlag<T> {
+impl<T> EventTypeAndEndOfTopic<T> {
     pub(crate) fn new(kind: Option<T>, end: bool) -> Self {
         match (kind, end) {
             (None, false) => Self::None,
@@ -265,13 +265,13 @@ impl<T> TypeAndFinalFlag<T> {
     }
 }
 
-impl<T> From<TypeAndFinalFlag<T>> for (Option<T>, bool) {
-    fn from(both: TypeAndFinalFlag<T>) -> Self {
+impl<T> From<EventTypeAndEndOfTopic<T>> for (Option<T>, bool) {
+    fn from(both: EventTypeAndEndOfTopic<T>) -> Self {
         match both {
-            TypeAndFinalFlag::None => (None, false),
-            TypeAndFinalFlag::Some(kind) => (Some(kind), false),
-            TypeAndFinalFlag::FinalNone => (None, true),
-            TypeAndFinalFlag::FinalSome(kind) => (Some(kind), true),
+            EventTypeAndEndOfTopic::None => (None, false),
+            EventTypeAndEndOfTopic::Some(kind) => (Some(kind), false),
+            EventTypeAndEndOfTopic::FinalNone => (None, true),
+            EventTypeAndEndOfTopic::FinalSome(kind) => (Some(kind), true),
         }
     }
 }

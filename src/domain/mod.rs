@@ -47,11 +47,12 @@ pub use clock_offset::ClockOffset;
 pub use cursor::{Cursor, CursorError, Epoch};
 pub use ids::{LogIndex, NodeId, Position, Seq};
 pub use json::{JsonError, JsonText, json_error};
-pub(crate) use message::TypeAndFinalFlag;
+pub(crate) use message::EventTypeAndEndOfTopic;
 pub use message::{
     EventType, EventTypeError, Fingerprint, Headers, HeadersError, IdempotencyKey, IdempotencyKeyError, Message,
     NewMessage,
 };
+// A selection is a subscription's topic names and patterns.
 pub use pattern::{Pattern, PatternError, Selection};
 pub use timestamp::{Timestamp, TimestampError};
 // A ticket is a short-lived credential for streams.

@@ -99,7 +99,7 @@ impl Pattern {
             one.next();
             two.next();
         }
-        // No topic has a longer name.
+        // A pattern over the length limit for names can't match any topic.
         let both = both.join(":");
         (both.len() <= TopicName::LEN_BYTES_MAX).then(|| Self(both.into()))
     }

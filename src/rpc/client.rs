@@ -35,19 +35,19 @@ pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct Peer(Arc<Inner>);
 
 struct Inner {
-    route: Arc<Route>,
+    params: Arc<ConnectParams>,
     in_flight: InFlightBytes,
-    link: Mutex<Option<Link>>,
+    connection: Mutex<Option<ConnectionHandle>>,
 }
 
 /// What every connection to the peer shares.
-struct Route {
+struct ConnectParams {
     local: Endpoint,
     target: Target,
 }
 
 /// A connection that is being made, open or closed.
-struct Link {
+struct ConnectionHandle {
     calls: Arc<Calls>,
     _close_on_drop: DropGuard,
 }
@@ -56,13 +56,13 @@ impl Peer {
     /// Doesn't connect yet.
     #[must_use]
     pub fn new(local: Endpoint, target: Target) -> Self {
-        let route = Arc::new(Route { local, target });
-        Self(Arc::new(Inner { route, in_flight: InFlightBytes::new(), link: Mutex::new(None) }))
+        let params = Arc::new(ConnectParams { local, target });
+        Self(Arc::new(Inner { params, in_flight: InFlightBytes::new(), connection: Mutex::new(None) }))
     }
 
     #[must_use]
     pub fn target(&self) -> &Target {
-        &self.0.route.target
+        &self.0.params.target
     }
 
     /// Calls and waits for the response; the same as [`Peer::send`] and [`Pending::answer`].
@@ -70,7 +70,7 @@ impl Peer {
     /// # Errors
     /// There is no response.
     pub async fn call(&self, kind: u8, payload: Bytes, time_limit: Duration) -> Result<Bytes, CallError> {
-        self.send(kind, payload, time_limit).await?.answer().await
+        self.send(kind, payload, time_limit).await?.response().await
     }
 
     /// Queues a call and returns as soon as [`IN_FLIGHT_BYTES_MAX`](super::IN_FLIGHT_BYTES_MAX) allows it, without waiting
@@ -101,25 +101,25 @@ impl Peer {
 
 impl fmt::Debug for Peer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Peer").field(&self.0.route.target).finish()
+        f.debug_tuple("Peer").field(&self.0.params.target).finish()
     }
 }
 
 impl Inner {
     fn enqueue(&self, mut call: Call) -> (Arc<Calls>, u64) {
-        let mut link = self.link.lock().expect("nothing panics under this lock");
-        if let Some(link) = &*link {
-            match link.calls.push(call) {
-                Ok(id) => return (Arc::clone(&link.calls), id),
+        let mut connection = self.connection.lock().expect("nothing panics under this lock");
+        if let Some(connection) = &*connection {
+            match connection.calls.push(call) {
+                Ok(id) => return (Arc::clone(&connection.calls), id),
                 Err(refused) => call = refused,
             }
         }
         let (calls, id) = Calls::starting_with(call);
         let calls = Arc::new(calls);
-        let Endpoint { tasks, stop, .. } = &self.route.local;
+        let Endpoint { tasks, stop, .. } = &self.params.local;
         let close = stop.child_token();
-        tasks.spawn(run(Arc::clone(&self.route), Arc::clone(&calls), close.clone()));
-        *link = Some(Link { calls: Arc::clone(&calls), _close_on_drop: close.drop_guard() });
+        tasks.spawn(run(Arc::clone(&self.params), Arc::clone(&calls), close.clone()));
+        *connection = Some(ConnectionHandle { calls: Arc::clone(&calls), _close_on_drop: close.drop_guard() });
         (calls, id)
     }
 }
@@ -139,15 +139,15 @@ impl Pending {
     ///
     /// # Errors
     /// There is no response.
-    pub async fn answer(self) -> Result<Bytes, CallError> {
-        self.timed_answer().await.map(|(payload, _)| payload)
+    pub async fn response(self) -> Result<Bytes, CallError> {
+        self.response_with_rtt().await.map(|(payload, _)| payload)
     }
 
-    /// As [`Self::answer`], with the time from sending the call to its response. The time to connect doesn't count.
+    /// As [`Self::response`], with the time from sending the call to its response. The time to connect doesn't count.
     ///
     /// # Errors
     /// There is no response.
-    pub async fn timed_answer(mut self) -> Result<(Bytes, Duration), CallError> {
+    pub async fn response_with_rtt(mut self) -> Result<(Bytes, Duration), CallError> {
         if let Ok(response) = timeout_at(self.deadline, &mut self.receiver).await {
             return response.expect("a call is answered before it is dropped");
         }
@@ -169,13 +169,13 @@ impl fmt::Debug for Pending {
 }
 
 /// Makes a connection and runs it until it ends.
-async fn run(route: Arc<Route>, calls: Arc<Calls>, close: CancellationToken) {
-    let (peer, channel) = (&route.target.address, route.target.channel());
-    let error = match close.run_until_cancelled(connect(&route.local, &route.target)).await {
+async fn run(params: Arc<ConnectParams>, calls: Arc<Calls>, close: CancellationToken) {
+    let (peer, channel) = (&params.target.address, params.target.channel());
+    let error = match close.run_until_cancelled(connect(&params.local, &params.target)).await {
         None => LinkError::Released, // Closed by this side.
         Some(Ok((socket, macs))) => {
             debug!(peer, ?channel, "connected");
-            let last_contact = route.local.last_contact.recorder(route.target.node);
+            let last_contact = params.local.last_contact.recorder(params.target.node);
             match socket {
                 Socket::Plain(socket) => {
                     let (read, write) = socket.into_split();
@@ -250,7 +250,7 @@ async fn receive<R: AsyncRead + Unpin>(mut reader: FrameReader<R>, calls: &Calls
     loop {
         match reader.next().await {
             Ok(Frame::Response { id, payload }) => calls.complete(id, Ok(payload)),
-            Ok(Frame::Dropped { id }) => calls.complete(id, Err(CallError::Unanswered(Unanswered::GivenUp))),
+            Ok(Frame::RequestDropped { id }) => calls.complete(id, Err(CallError::Unanswered(Unanswered::GivenUp))),
             Ok(Frame::Heartbeat) => calls.received(),
             Ok(Frame::Request { .. }) => return LinkError::Unexpected,
             Err(error) => return error,

@@ -41,7 +41,7 @@ pub struct Target {
     pub address: String,
     /// The node expected there, if known: another one may have the address now.
     pub node: Option<NodeId>,
-    /// The channel to open.
+    /// The channel (traffic class) to open.
     pub lane: Channel,
 }
 

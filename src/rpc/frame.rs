@@ -37,7 +37,7 @@ pub(super) enum Frame {
         payload: Bytes,
     },
     /// The callee received the request of this id and will never answer it.
-    Dropped {
+    RequestDropped {
         id: u64,
     },
     Heartbeat,
@@ -63,7 +63,7 @@ impl Frame {
         let (code, kind, id, timeout_ms, payload) = match self {
             Self::Request { id, kind, timeout_ms, payload } => (1, *kind, *id, *timeout_ms, payload.as_ref()),
             Self::Response { id, payload } => (2, 0, *id, 0, payload.as_ref()),
-            Self::Dropped { id } => (3, 0, *id, 0, [].as_slice()),
+            Self::RequestDropped { id } => (3, 0, *id, 0, [].as_slice()),
             Self::Heartbeat => (4, 0, 0, 0, [].as_slice()),
         };
         let start = out.len();
@@ -86,7 +86,7 @@ impl Frame {
         HEADER_BYTES
             + match self {
                 Self::Request { payload, .. } | Self::Response { payload, .. } => payload.len(),
-                Self::Dropped { .. } | Self::Heartbeat => 0,
+                Self::RequestDropped { .. } | Self::Heartbeat => 0,
             }
     }
 }
@@ -155,7 +155,7 @@ impl Decoder {
         Ok(Some(match code {
             1 => Frame::Request { id, kind, timeout_ms, payload },
             2 => Frame::Response { id, payload },
-            3 => Frame::Dropped { id },
+            3 => Frame::RequestDropped { id },
             4 => Frame::Heartbeat,
             _ => return Err(FrameError::Type(code)),
         }))
@@ -214,7 +214,7 @@ mod tests {
             (any::<u64>(), any::<u8>(), any::<u32>(), any_payload())
                 .prop_map(|(id, kind, timeout_ms, payload)| Frame::Request { id, kind, timeout_ms, payload }),
             (any::<u64>(), any_payload()).prop_map(|(id, payload)| Frame::Response { id, payload }),
-            any::<u64>().prop_map(|id| Frame::Dropped { id }),
+            any::<u64>().prop_map(|id| Frame::RequestDropped { id }),
             Just(Frame::Heartbeat),
         ]
     }
@@ -272,7 +272,8 @@ mod tests {
 
     #[test]
     fn authenticated_frames_can_not_be_replayed_dropped_or_reordered() {
-        let frames = [Frame::Dropped { id: 1 }, Frame::Dropped { id: 2 }, Frame::Dropped { id: 3 }];
+        let frames =
+            [Frame::RequestDropped { id: 1 }, Frame::RequestDropped { id: 2 }, Frame::RequestDropped { id: 3 }];
         let bytes = encode(&frames, true);
         let [first, second, third] = [0, 1, 2].map(|n| &bytes[n * bytes.len() / 3..(n + 1) * bytes.len() / 3]);
         assert_eq!(decode([first, second, third], true), (frames.to_vec(), None));

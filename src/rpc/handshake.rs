@@ -5,7 +5,7 @@
 //!   hello: channel, cluster, from, to, nonce  →
 //!                                             ←  challenge: nonce, or a refusal
 //!   proof                                     →
-//!                                             ←  decision: verdict, proof
+//!                                             ←  finished: outcome, proof
 //! ```
 //!
 //! A proof is the HMAC of a label, the hello and the challenge, so it is valid only for this connection, this direction
@@ -25,7 +25,7 @@ use tokio::time::timeout;
 use uuid::Uuid;
 
 use super::endpoint::{Channel, Endpoint};
-use super::hello::{Challenge, Decision, Hello, MAGIC, PREFIX_BYTES, VERSION, Verdict, encode_verdict};
+use super::hello::{Challenge, Finished, HandshakeOutcome, Hello, MAGIC, PREFIX_BYTES, VERSION, encode_outcome};
 use super::mac::{FrameMac, MacKey};
 use super::refusal::Refusal;
 use crate::domain::NodeId;
@@ -152,23 +152,23 @@ where
     let hello = Hello::new(local.secret.is_some(), channel, local.cluster, local.node, to).encode();
     stream.write_all(&hello).await?;
 
-    let called = version(read(stream).await?)?;
-    if called != VERSION {
-        return Err(HandshakeError::Refused(Refusal::Version { called }));
+    let callee_version = version(read(stream).await?)?;
+    if callee_version != VERSION {
+        return Err(HandshakeError::Refused(Refusal::Version { called: callee_version }));
     }
     let rest: [u8; Challenge::REST_BYTES] = read(stream).await?;
     let challenge = Challenge::decode(&rest).ok_or(HandshakeError::Foreign)?;
-    challenge.verdict.map_err(HandshakeError::Refused)?;
+    challenge.outcome.map_err(HandshakeError::Refused)?;
 
     let transcript = Transcript::new(local, &hello, &challenge);
     stream.write_all(&transcript.caller_proof()).await?;
 
-    let decision = Decision::decode(&read(stream).await?).ok_or(HandshakeError::Foreign)?;
+    let finished = Finished::decode(&read(stream).await?).ok_or(HandshakeError::Foreign)?;
     // A node that says that the secrets differ can't send a proof that this one could check.
-    if decision.verdict != Err(Refusal::SecretMismatch) && !transcript.verify_callee(&decision) {
+    if finished.outcome != Err(Refusal::SecretMismatch) && !transcript.verify_callee(&finished) {
         return Err(HandshakeError::Impostor);
     }
-    decision.verdict.map_err(HandshakeError::Refused)?;
+    finished.outcome.map_err(HandshakeError::Refused)?;
     Ok(transcript.frame_macs(local, Transcript::CALLER_FRAMES, Transcript::CALLEE_FRAMES))
 }
 
@@ -197,16 +197,16 @@ where
     let certificate_matches = hello.from.is_none_or(certificate_matches);
     let transcript = Transcript::new(local, &[prefix.as_slice(), &rest].concat(), &challenge);
     let proof: [u8; 32] = read(stream).await?;
-    let decision = if transcript.verify_caller(&proof) {
-        transcript.decision(check_caller(local, channel, &hello, certificate_matches))
+    let finished = if transcript.verify_caller(&proof) {
+        transcript.finished(check_caller(local, channel, &hello, certificate_matches))
     } else {
         // Send no proof: the caller could use it to brute-force the secret offline.
-        Decision { verdict: Err(Refusal::SecretMismatch), proof: [0; 32] }
+        Finished { outcome: Err(Refusal::SecretMismatch), proof: [0; 32] }
     };
-    if let Err(refusal) = decision.verdict {
-        return Err(refuse(stream, &decision.encode(), refusal).await);
+    if let Err(refusal) = finished.outcome {
+        return Err(refuse(stream, &finished.encode(), refusal).await);
     }
-    stream.write_all(&decision.encode()).await?;
+    stream.write_all(&finished.encode()).await?;
     let macs = transcript.frame_macs(local, Transcript::CALLEE_FRAMES, Transcript::CALLER_FRAMES);
     Ok((PeerHello::new(channel, hello.cluster, hello.from, certificate_matches), macs))
 }
@@ -221,7 +221,7 @@ fn check_hello(local: &Endpoint, hello: &Hello) -> Result<Channel, Refusal> {
 }
 
 /// Whether a caller that knows the secret has reached the right node, under its own id.
-fn check_caller(local: &Endpoint, channel: Channel, hello: &Hello, certificate_matches: bool) -> Verdict {
+fn check_caller(local: &Endpoint, channel: Channel, hello: &Hello, certificate_matches: bool) -> HandshakeOutcome {
     match hello.cluster {
         None if channel != Channel::Join => return Err(Refusal::NotMember),
         Some(_) if hello.cluster != local.cluster => return Err(Refusal::ForeignCluster { actual: local.cluster }),
@@ -243,14 +243,14 @@ where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     if stream.write_all(message).await.is_ok() {
-        close_after_caller(stream).await;
+        lingering_close(stream).await;
     }
     HandshakeError::Refused(refusal)
 }
 
 /// Waits until the caller has closed the connection. Closing it first could reset it, and a reset discards what the caller
 /// hasn't read yet: why it was refused.
-pub(super) async fn close_after_caller<S>(stream: &mut S)
+pub(super) async fn lingering_close<S>(stream: &mut S)
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
@@ -311,12 +311,12 @@ impl Transcript {
         self.key.verifies(&[Self::CALLER_PROOF, &self.messages], proof)
     }
 
-    fn decision(&self, verdict: Verdict) -> Decision {
-        Decision { verdict, proof: self.key.tag(&[Self::CALLEE_PROOF, &self.messages, &encode_verdict(verdict)]) }
+    fn finished(&self, outcome: HandshakeOutcome) -> Finished {
+        Finished { outcome, proof: self.key.tag(&[Self::CALLEE_PROOF, &self.messages, &encode_outcome(outcome)]) }
     }
 
-    fn verify_callee(&self, decision: &Decision) -> bool {
-        self.key.verifies(&[Self::CALLEE_PROOF, &self.messages, &encode_verdict(decision.verdict)], &decision.proof)
+    fn verify_callee(&self, finished: &Finished) -> bool {
+        self.key.verifies(&[Self::CALLEE_PROOF, &self.messages, &encode_outcome(finished.outcome)], &finished.proof)
     }
 
     fn frame_macs(&self, local: &Endpoint, sending: &[u8], receiving: &[u8]) -> FrameMacs {

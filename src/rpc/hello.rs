@@ -91,76 +91,76 @@ impl Hello {
 }
 
 /// Whether the callee accepts the caller, and if not, why.
-pub(super) type Verdict = Result<(), Refusal>;
+pub(super) type HandshakeOutcome = Result<(), Refusal>;
 
-const VERDICT_BYTES: usize = 1 + 16;
+const OUTCOME_BYTES: usize = 1 + 16;
 
 /// The refusal's code and detail; zeros if the caller is accepted.
-pub(super) fn encode_verdict(verdict: Verdict) -> [u8; VERDICT_BYTES] {
-    let (code, detail) = verdict.err().map_or((0, [0; 16]), Refusal::encode);
-    let mut out = [0; VERDICT_BYTES];
+pub(super) fn encode_outcome(outcome: HandshakeOutcome) -> [u8; OUTCOME_BYTES] {
+    let (code, detail) = outcome.err().map_or((0, [0; 16]), Refusal::encode);
+    let mut out = [0; OUTCOME_BYTES];
     let mut rest = out.as_mut_slice();
     rest.put_u8(code);
     rest.put_slice(&detail);
     out
 }
 
-/// `None` if this version knows no such verdict. Each has only one encoding, so that the proof covers all its bytes.
-fn decode_verdict(bytes: &[u8; VERDICT_BYTES]) -> Option<Verdict> {
+/// `None` if this version knows no such outcome. Each has only one encoding, so that the proof covers all its bytes.
+fn decode_outcome(bytes: &[u8; OUTCOME_BYTES]) -> Option<HandshakeOutcome> {
     let mut rest = bytes.as_slice();
     let (code, detail) = (rest.get_u8(), rest.get_u128().to_be_bytes());
-    let verdict = if code == 0 { Ok(()) } else { Err(Refusal::decode(code, detail)?) };
-    (encode_verdict(verdict) == *bytes).then_some(verdict)
+    let outcome = if code == 0 { Ok(()) } else { Err(Refusal::decode(code, detail)?) };
+    (encode_outcome(outcome) == *bytes).then_some(outcome)
 }
 
 /// The callee's first message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Challenge {
-    pub(super) verdict: Verdict,
+    pub(super) outcome: HandshakeOutcome,
     pub(super) nonce: Nonce,
 }
 
 impl Challenge {
     /// Length after the prefix.
-    pub(super) const REST_BYTES: usize = VERDICT_BYTES + 32;
+    pub(super) const REST_BYTES: usize = OUTCOME_BYTES + 32;
 
-    pub(super) fn new(verdict: Verdict) -> Self {
-        Self { verdict, nonce: nonce() }
+    pub(super) fn new(outcome: HandshakeOutcome) -> Self {
+        Self { outcome, nonce: nonce() }
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(PREFIX_BYTES + Self::REST_BYTES);
         out.put_slice(&MAGIC);
         out.put_u8(VERSION);
-        out.put_slice(&encode_verdict(self.verdict));
+        out.put_slice(&encode_outcome(self.outcome));
         out.put_slice(&self.nonce);
         out
     }
 
     /// Reads what follows the prefix.
     pub(super) fn decode(rest: &[u8; Self::REST_BYTES]) -> Option<Self> {
-        let (verdict, nonce) = rest.split_first_chunk().expect("a verdict comes first");
-        Some(Self { verdict: decode_verdict(verdict)?, nonce: *nonce.first_chunk().expect("32 bytes are left") })
+        let (outcome, nonce) = rest.split_first_chunk().expect("an outcome comes first");
+        Some(Self { outcome: decode_outcome(outcome)?, nonce: *nonce.first_chunk().expect("32 bytes are left") })
     }
 }
 
-/// The callee's last message: its verdict, and the proof that the sender knows the secret.
+/// The callee's last message: the outcome, and the proof that the sender knows the secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Decision {
-    pub(super) verdict: Verdict,
+pub(super) struct Finished {
+    pub(super) outcome: HandshakeOutcome,
     pub(super) proof: [u8; 32],
 }
 
-impl Decision {
-    pub(super) const BYTES: usize = VERDICT_BYTES + 32;
+impl Finished {
+    pub(super) const BYTES: usize = OUTCOME_BYTES + 32;
 
     pub(super) fn encode(&self) -> Vec<u8> {
-        [encode_verdict(self.verdict).as_slice(), &self.proof].concat()
+        [encode_outcome(self.outcome).as_slice(), &self.proof].concat()
     }
 
     pub(super) fn decode(bytes: &[u8; Self::BYTES]) -> Option<Self> {
-        let (verdict, proof) = bytes.split_first_chunk().expect("a verdict comes first");
-        Some(Self { verdict: decode_verdict(verdict)?, proof: *proof.first_chunk().expect("32 bytes are left") })
+        let (outcome, proof) = bytes.split_first_chunk().expect("an outcome comes first");
+        Some(Self { outcome: decode_outcome(outcome)?, proof: *proof.first_chunk().expect("32 bytes are left") })
     }
 }
 

@@ -43,7 +43,7 @@ pub use last_contact::LastContact;
 pub use link::{HEARTBEAT_INTERVAL, IDLE_TIMEOUT, IN_FLIGHT_BYTES_MAX, IN_FLIGHT_BYTES_MIN, LinkError, WRITE_TIMEOUT};
 pub use refusal::Refusal;
 pub use secret::{Secret, SecretError};
-pub use server::{AnswerTooLarge, Connection, Replier, Request};
+pub use server::{Connection, Replier, Request, ResponseTooLarge};
 
 #[deprecated(note = "renamed to `Channel`")]
 pub type Lane = Channel;
@@ -66,3 +66,24 @@ pub const HANDSHAKE_MAX: std::time::Duration = HANDSHAKE_TIMEOUT;
 pub const SILENCE_MAX: std::time::Duration = IDLE_TIMEOUT;
 #[deprecated(note = "renamed to `WRITE_TIMEOUT`")]
 pub const STALL_MAX: std::time::Duration = WRITE_TIMEOUT;
+
+#[deprecated(note = "renamed to `ResponseTooLarge`")]
+pub type AnswerTooLarge = ResponseTooLarge;
+
+impl Replier {
+    /// # Errors
+    /// As [`Self::respond`].
+    #[deprecated(note = "renamed to `respond`")]
+    pub fn answer(self, payload: bytes::Bytes) -> Result<(), ResponseTooLarge> {
+        self.respond(payload)
+    }
+}
+
+impl Pending {
+    /// # Errors
+    /// As [`Self::response`].
+    #[deprecated(note = "renamed to `response`")]
+    pub async fn answer(self) -> Result<bytes::Bytes, CallError> {
+        self.response().await
+    }
+}

@@ -1,4 +1,4 @@
-//! Why a called node refuses a caller.
+//! Why a node refuses an incoming peer connection.
 
 use thiserror::Error;
 use uuid::Uuid;

@@ -71,7 +71,7 @@ impl Connection {
         let (mut stream, certificate) = match timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await {
             Ok(Ok(accepted)) => accepted,
             Ok(Err((error, mut stream))) => {
-                handshake::close_after_caller(&mut stream).await;
+                handshake::lingering_close(&mut stream).await;
                 return Err(HandshakeError::Tls(error));
             }
             Err(_) => return Err(HandshakeError::Timeout),
@@ -93,6 +93,7 @@ impl Connection {
         let last_contact = local.last_contact.recorder(hello.from.filter(|_| hello.certificate_matches()));
         local.tasks.spawn(async move {
             let ended = stop.run_until_cancelled(exchange(read, write, macs, last_contact, sender)).await;
+            // The connection's traffic class.
             let channel = hello.channel();
             match ended {
                 None | Some(Ok(()) | Err(LinkError::Closed | LinkError::Io(_))) => {
@@ -139,8 +140,8 @@ pub struct Request {
     pub replier: Replier,
 }
 
-/// Answers one request, from any task and in any order. If it is dropped without a response, the caller learns at once
-/// that there will be none.
+/// Responds to one request, from any task and in any order. If it is dropped without a response, the caller learns at
+/// once that there will be none.
 #[derive(Debug)]
 pub struct Replier {
     id: u64,
@@ -160,7 +161,7 @@ struct Response {
 /// The response is larger than [`PAYLOAD_BYTES_MAX`]. The caller was told that there is none.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 #[error("a response of {bytes} bytes exceeds the limit of {PAYLOAD_BYTES_MAX}")]
-pub struct AnswerTooLarge {
+pub struct ResponseTooLarge {
     pub bytes: usize,
 }
 
@@ -169,9 +170,9 @@ impl Replier {
     ///
     /// # Errors
     /// The response is too large.
-    pub fn answer(mut self, payload: Bytes) -> Result<(), AnswerTooLarge> {
+    pub fn respond(mut self, payload: Bytes) -> Result<(), ResponseTooLarge> {
         if payload.len() > PAYLOAD_BYTES_MAX {
-            return Err(AnswerTooLarge { bytes: payload.len() });
+            return Err(ResponseTooLarge { bytes: payload.len() });
         }
         let id = self.id;
         self.send(Frame::Response { id, payload });
@@ -188,7 +189,7 @@ impl Replier {
 
 impl Drop for Replier {
     fn drop(&mut self) {
-        self.send(Frame::Dropped { id: self.id });
+        self.send(Frame::RequestDropped { id: self.id });
     }
 }
 
@@ -237,7 +238,7 @@ async fn receive<R: AsyncRead + Unpin>(
                 }
             }
             Frame::Heartbeat => {}
-            Frame::Response { .. } | Frame::Dropped { .. } => return Err(LinkError::Unexpected),
+            Frame::Response { .. } | Frame::RequestDropped { .. } => return Err(LinkError::Unexpected),
         }
     }
 }

@@ -68,6 +68,7 @@ impl Machine {
             }
             Command::AllotNode => Ok(Reply::NodeAllotted(self.allocate_node_id())),
             Command::Tick => Ok(Reply::Ticked),
+            // Hashes the state, so that nodes can be compared at this entry.
             Command::Mark => {
                 self.record_digest();
                 Ok(Reply::Marked { entry: self.applied })
@@ -166,8 +167,8 @@ impl Machine {
         for meta in topic.retained.range(topic.retained.numbers()) {
             self.payloads.evict(topic.id, meta.position);
         }
-        let last_message = topic.last_message.max(topic.predecessor_offsets.last_message);
-        let offsets = LastOffsets { last_message, deleted_at: Some(self.position) };
+        let last_position = topic.last_position.max(topic.predecessor_offsets.last_position);
+        let offsets = LastOffsets { last_position, deleted_at: Some(self.position) };
         self.tombstones.add(Tombstone { name: name.clone(), offsets });
         events.push(Event::TopicDeleted { name, position: self.position });
         Ok(Reply::TopicDeleted)

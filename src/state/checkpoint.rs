@@ -142,7 +142,7 @@ pub(super) fn row(topic: &Topic) -> TopicRow {
         // Inherited from deleted topics of the same name.
         predecessor_offsets: topic.predecessor_offsets,
         evicted: topic.evicted,
-        last_message: topic.last_message,
+        last_position: topic.last_position,
         first_seq: Seq::new(seqs.start),
         next_seq: Seq::new(seqs.end),
         bytes: topic.bytes,

@@ -127,10 +127,10 @@ impl Machine {
         for row in tombstones.chain(tickets).chain(revocations).chain(members).chain(policies) {
             digest.add(Digest::of_row(&[], &row));
         }
-        if self.digest_checkpoints.len() == DIGEST_CHECKPOINTS_MAX {
-            self.digest_checkpoints.pop_front();
+        if self.recent_digests.len() == DIGEST_CHECKPOINTS_MAX {
+            self.recent_digests.pop_front();
         }
-        self.digest_checkpoints.push_back(DigestCheckpoint {
+        self.recent_digests.push_back(DigestCheckpoint {
             entry: self.applied,
             position: self.position,
             digest,
@@ -141,7 +141,7 @@ impl Machine {
     /// The digest checkpoint at an entry, if it is still kept.
     #[must_use]
     pub fn digest_checkpoint(&self, entry: LogIndex) -> Option<&DigestCheckpoint> {
-        self.digest_checkpoints.iter().rev().find(|checkpoint| checkpoint.entry == entry)
+        self.recent_digests.iter().rev().find(|checkpoint| checkpoint.entry == entry)
     }
 
     #[must_use]

@@ -96,8 +96,8 @@ impl Gap {
 impl LastOffsets {
     /// A client whose cursor is the position of the deletion may have read before or after it, so it is notified.
     fn gap(self, cursor: Position) -> Gap {
-        let Self { last_message, deleted_at } = self;
-        let missed = (cursor < last_message).then_some(Missed::Deleted { up_to: last_message });
+        let Self { last_position, deleted_at } = self;
+        let missed = (cursor < last_position).then_some(Missed::Deleted { up_to: last_position });
         Gap { deleted: missed.is_some() || deleted_at.is_some_and(|deleted_at| cursor <= deleted_at), missed }
     }
 }

@@ -14,11 +14,11 @@ use crate::domain::{Message, Position, Selection, Timestamp, TopicName};
 /// Where a retained message is stored.
 ///
 /// The state machine plans a read; its caller fetches the messages later. A stored message may have been evicted by
-/// then, and its record deleted: plan again, and check for a [`super::Gap`].
+/// then, and its record deleted: plan again, and check for missed messages ([`super::Gap`]).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MessageSource {
     Memory(Arc<Message>),
-    /// In the store, in the last key-value record of [`super::rows::message_row`].
+    /// In the store, in the last record of the key range that [`super::rows::message_row`] returns.
     Stored {
         topic: TopicId,
         name: TopicName,
@@ -152,12 +152,12 @@ impl Machine {
     /// The selected topics with messages after a position.
     fn unread(&self, selection: &Selection, after: Position) -> Vec<(&Topic, Position)> {
         let topics = self.topics.selected(selection).into_iter();
-        topics.filter(|topic| topic.last_message > after).map(|topic| (topic, after)).collect()
+        topics.filter(|topic| topic.last_position > after).map(|topic| (topic, after)).collect()
     }
 
     fn unread_tails(&self, tails: &BTreeMap<TopicName, Position>, after: Position) -> Vec<(&Topic, Position)> {
         let topics = tails.iter().filter_map(|(name, from)| Some((self.topics.get(name)?, after.max(*from))));
-        topics.filter(|(topic, after)| topic.last_message > *after).collect()
+        topics.filter(|(topic, after)| topic.last_position > *after).collect()
     }
 
     /// The position before the first message since `time`, or the newest position if there is none. If messages since then

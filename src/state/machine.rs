@@ -32,7 +32,7 @@ pub struct Machine {
     /// Defaults for new topics.
     pub(super) policies: Policies,
     /// Recent hashes of the state, to compare nodes.
-    pub(super) digest_checkpoints: RecentDigests,
+    pub(super) recent_digests: RecentDigests,
 }
 
 impl Machine {
@@ -42,6 +42,7 @@ impl Machine {
     /// The state of a new cluster.
     #[must_use]
     pub fn new() -> Self {
+        let (first_row_id, presence_version) = (0, 0);
         Self {
             format: FormatVersion::FIRST,
             applied: LogIndex::default(),
@@ -50,11 +51,11 @@ impl Machine {
             highest_node_id: Self::FIRST_NODE,
             topics: TopicMap::new(TopicId::new(1)),
             payloads: Payloads::default(),
-            tombstones: Tombstones::new(0, Position::ZERO),
-            access: Access::starting_at(0, 0),
-            presence: Presence::starting_at(0, 0),
-            policies: Policies::starting_at(0),
-            digest_checkpoints: RecentDigests::default(),
+            tombstones: Tombstones::new(first_row_id, Position::ZERO),
+            access: Access::starting_at(first_row_id, first_row_id),
+            presence: Presence::starting_at(first_row_id, presence_version),
+            policies: Policies::starting_at(first_row_id),
+            recent_digests: RecentDigests::default(),
         }
     }
 
@@ -89,8 +90,8 @@ impl Machine {
     }
 
     /// When topics, messages, idempotency keys, stream tickets or revocations may next expire: an idle leader then
-    /// proposes a [`super::Command::Tick`]. It may be too early, but not too late, except for the keys of idle topics
-    /// after the deduplication window shrank. Already due if the last entry hit its limit on expiry work.
+    /// proposes a [`super::Command::Tick`]. This is a lower bound, except for the keys of idle topics after the
+    /// deduplication window has shrunk. It is already due if the last entry left expiry work unfinished.
     #[must_use]
     pub fn next_expiry(&self) -> Option<Timestamp> {
         self.topics.next_due().into_iter().chain(self.access.next_due()).min()

@@ -67,6 +67,7 @@ pub use digest::{Digest, DigestCheckpoint, TopicDigest};
 pub use entry::{DedupWindow, Entry, Quotas};
 pub use expiry::EXPIRY_STEPS_PER_ENTRY_MAX;
 pub use format::FormatVersion;
+// A gap is a range of messages that a client has missed and can no longer read.
 pub use gap::{Gap, Missed};
 pub use history::{HistoryRange, MessageRef, MessageSource, Page, PageLimit};
 pub use machine::Machine;

@@ -26,13 +26,13 @@ impl Policies {
         Self(RowSet::starting_at(next))
     }
 
-    fn number(&self, pattern: &Pattern) -> Option<u64> {
-        self.0.iter().find(|(_, row)| row.pattern == *pattern).map(|(number, _)| number)
+    fn row_id(&self, pattern: &Pattern) -> Option<u64> {
+        self.0.iter().find(|(_, row)| row.pattern == *pattern).map(|(row_id, _)| row_id)
     }
 
-    /// Adds a policy from the store. `false` if its pattern is taken, or its number is invalid.
-    pub(super) fn restore(&mut self, number: u64, row: PolicyRow) -> bool {
-        self.number(&row.pattern).is_none() && self.0.restore(number, row)
+    /// Adds a policy from the store. `false` if its pattern is taken, or its row id is invalid.
+    pub(super) fn restore(&mut self, row_id: u64, row: PolicyRow) -> bool {
+        self.row_id(&row.pattern).is_none() && self.0.restore(row_id, row)
     }
 }
 
@@ -46,8 +46,8 @@ pub(super) struct NewTopic {
 impl Machine {
     pub(super) fn set_policy(&mut self, pattern: Pattern, policy: TopicPolicy) -> Outcome {
         let policies = &mut self.policies;
-        if let Some(number) = policies.number(&pattern) {
-            policies.0.replace(number, PolicyRow { pattern, policy });
+        if let Some(row_id) = policies.row_id(&pattern) {
+            policies.0.replace(row_id, PolicyRow { pattern, policy });
             return Ok(Reply::PolicySet { is_new: false });
         }
         if policies.0.len() >= POLICIES_MAX {
@@ -58,8 +58,8 @@ impl Machine {
     }
 
     pub(super) fn delete_policy(&mut self, pattern: &Pattern) -> Outcome {
-        let number = self.policies.number(pattern).ok_or(Refusal::PolicyNotFound)?;
-        self.policies.0.remove(number);
+        let row_id = self.policies.row_id(pattern).ok_or(Refusal::PolicyNotFound)?;
+        self.policies.0.remove(row_id);
         Ok(Reply::PolicyDeleted)
     }
 

@@ -127,19 +127,19 @@ impl Presence {
         Self { rows: RowSet::starting_at(next), rosters, users, nodes, version, resets: 0 }
     }
 
-    /// Adds a member from the store. `false` if it exists, has no nodes, or its number is invalid.
-    pub(super) fn restore(&mut self, number: u64, row: MemberRow) -> bool {
-        let is_valid = self.number(row.topic, &row.user).is_none() && !row.nodes.is_empty();
-        self.index(number, &row);
-        self.rows.restore(number, row) && is_valid
+    /// Adds a member from the store. `false` if it exists, has no nodes, or its row id is invalid.
+    pub(super) fn restore(&mut self, row_id: u64, row: MemberRow) -> bool {
+        let is_valid = self.row_id(row.topic, &row.user).is_none() && !row.nodes.is_empty();
+        self.index(row_id, &row);
+        self.rows.restore(row_id, row) && is_valid
     }
 
-    fn number(&self, topic: TopicId, user: &UserId) -> Option<u64> {
+    fn row_id(&self, topic: TopicId, user: &UserId) -> Option<u64> {
         self.rosters.get(&topic)?.get(user).copied()
     }
 
     fn get(&self, topic: TopicId, user: &UserId) -> Option<&MemberRow> {
-        self.rows.get(self.number(topic, user)?)
+        self.rows.get(self.row_id(topic, user)?)
     }
 
     fn members(&self, topic: TopicId) -> usize {
@@ -148,8 +148,8 @@ impl Presence {
 
     /// When a user came online.
     fn online_since(&self, user: &UserId) -> Option<Timestamp> {
-        let number = self.users.get(user)?.first()?;
-        Some(self.rows.get(*number)?.online_since)
+        let row_id = self.users.get(user)?.first()?;
+        Some(self.rows.get(*row_id)?.online_since)
     }
 
     /// Records that a user reads a topic through a node. `false` if a limit is reached.
@@ -162,8 +162,8 @@ impl Presence {
         changes: &mut Changes,
     ) -> bool {
         let PresenceEntry { topic: name, user, data } = presence_entry;
-        if let Some(number) = self.number(topic, &user) {
-            let Some(row) = self.rows.get_mut(number) else { return true };
+        if let Some(row_id) = self.row_id(topic, &user) {
+            let Some(row) = self.rows.get_mut(row_id) else { return true };
             let is_new_here = row.nodes.insert(node);
             let has_new_data = row.data != data;
             if has_new_data {
@@ -171,9 +171,9 @@ impl Presence {
                 changes.topics.entry(topic).or_default().updated.push(row.member());
             }
             if is_new_here || has_new_data {
-                self.rows.mark_changed(number);
+                self.rows.mark_changed(row_id);
             }
-            self.nodes.entry(node).or_default().insert(number);
+            self.nodes.entry(node).or_default().insert(row_id);
             return true;
         }
         let user_memberships = self.users.get(&user).map_or(0, BTreeSet::len);
@@ -194,47 +194,47 @@ impl Presence {
     }
 
     /// Records that a user no longer reads a topic through a node.
-    fn leave(&mut self, number: u64, node: NodeId, changes: &mut Changes) {
-        let Some(row) = self.rows.get_mut(number) else { return };
+    fn leave(&mut self, row_id: u64, node: NodeId, changes: &mut Changes) {
+        let Some(row) = self.rows.get_mut(row_id) else { return };
         if !row.nodes.remove(&node) {
             return;
         }
         let is_gone = row.nodes.is_empty();
-        self.rows.mark_changed(number);
+        self.rows.mark_changed(row_id);
         if is_gone {
-            self.remove(number, changes);
+            self.remove(row_id, changes);
         }
-        remove_number(&mut self.nodes, &node, number);
+        remove_row_id(&mut self.nodes, &node, row_id);
     }
 
-    fn index(&mut self, number: u64, row: &MemberRow) {
-        self.rosters.entry(row.topic).or_default().insert(row.user.clone(), number);
-        self.users.entry(row.user.clone()).or_default().insert(number);
+    fn index(&mut self, row_id: u64, row: &MemberRow) {
+        self.rosters.entry(row.topic).or_default().insert(row.user.clone(), row_id);
+        self.users.entry(row.user.clone()).or_default().insert(row_id);
         for node in &row.nodes {
-            self.nodes.entry(*node).or_default().insert(number);
+            self.nodes.entry(*node).or_default().insert(row_id);
         }
     }
 
-    fn remove(&mut self, number: u64, changes: &mut Changes) {
-        let Some(row) = self.rows.remove(number) else { return };
+    fn remove(&mut self, row_id: u64, changes: &mut Changes) {
+        let Some(row) = self.rows.remove(row_id) else { return };
         if let Some(roster) = self.rosters.get_mut(&row.topic) {
             roster.remove(&row.user);
             if roster.is_empty() {
                 self.rosters.remove(&row.topic);
             }
         }
-        remove_number(&mut self.users, &row.user, number);
+        remove_row_id(&mut self.users, &row.user, row_id);
         changes.topics.entry(row.topic).or_default().left.push(row.user.clone());
         changes.left_data.entry(row.topic).or_default().extend(row.data);
         changes.left.insert(row.user);
     }
 }
 
-/// Removes a number from the set of a key, and the set when it is empty.
-fn remove_number<K: Ord>(sets: &mut BTreeMap<K, BTreeSet<u64>>, key: &K, number: u64) {
-    if let Some(numbers) = sets.get_mut(key) {
-        numbers.remove(&number);
-        if numbers.is_empty() {
+/// Removes a row id from the set of a key, and the set when it is empty.
+fn remove_row_id<K: Ord>(sets: &mut BTreeMap<K, BTreeSet<u64>>, key: &K, row_id: u64) {
+    if let Some(row_ids) = sets.get_mut(key) {
+        row_ids.remove(&row_id);
+        if row_ids.is_empty() {
             sets.remove(key);
         }
     }
@@ -260,9 +260,9 @@ impl Machine {
             }
         }
         for (topic, user) in left {
-            let number = self.topics.get(&topic).and_then(|topic| self.presence.number(topic.id, &user));
-            if let Some(number) = number {
-                self.presence.leave(number, node, &mut changes);
+            let row_id = self.topics.get(&topic).and_then(|topic| self.presence.row_id(topic.id, &user));
+            if let Some(row_id) = row_id {
+                self.presence.leave(row_id, node, &mut changes);
             }
         }
         self.record_hub_members(&mut changes, window, events);
@@ -278,8 +278,8 @@ impl Machine {
         events: &mut Vec<Event>,
     ) -> Outcome {
         let mut changes = Changes::default();
-        for number in self.presence.nodes.get(&node).cloned().unwrap_or_default() {
-            self.presence.leave(number, node, &mut changes);
+        for row_id in self.presence.nodes.get(&node).cloned().unwrap_or_default() {
+            self.presence.leave(row_id, node, &mut changes);
         }
         self.presence.resets += 1;
         let members = changes.topics.values().map(|change| change.left.len() as u64).sum();
@@ -291,13 +291,13 @@ impl Machine {
     /// Removes all members of a topic that is created or deleted, or whose presence setting changes.
     pub(super) fn reset_presence(&mut self, topic: TopicId, events: &mut Vec<Event>) {
         self.presence.resets += 1;
-        let numbers: Vec<u64> =
-            self.presence.rosters.get(&topic).into_iter().flatten().map(|(_, number)| *number).collect();
+        let row_ids: Vec<u64> =
+            self.presence.rosters.get(&topic).into_iter().flatten().map(|(_, row_id)| *row_id).collect();
         let mut changes = Changes::default();
-        for number in numbers {
-            let nodes = self.presence.rows.get(number).map(|row| row.nodes.clone()).unwrap_or_default();
+        for row_id in row_ids {
+            let nodes = self.presence.rows.get(row_id).map(|row| row.nodes.clone()).unwrap_or_default();
             for node in nodes {
-                self.presence.leave(number, node, &mut changes);
+                self.presence.leave(row_id, node, &mut changes);
             }
         }
         self.emit_presence(changes, events);
@@ -355,8 +355,8 @@ impl Machine {
             return Some(Roster { version, ..Roster::default() });
         };
         let start = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let numbers = roster.range::<UserId, _>((start, Bound::Unbounded)).map(|(_, number)| number).take(limit);
-        let members = numbers.filter_map(|number| self.presence.rows.get(*number)).map(MemberRow::member);
+        let row_ids = roster.range::<UserId, _>((start, Bound::Unbounded)).map(|(_, row_id)| row_id).take(limit);
+        let members = row_ids.filter_map(|row_id| self.presence.rows.get(*row_id)).map(MemberRow::member);
         Some(Roster { version, count: roster.len(), members: members.collect() })
     }
 
@@ -375,7 +375,7 @@ impl Machine {
     /// Where a user is online. `None` if offline.
     #[must_use]
     pub fn user_status(&self, user: &UserId) -> Option<UserStatus> {
-        let rows = self.presence.users.get(user)?.iter().filter_map(|number| self.presence.rows.get(*number));
+        let rows = self.presence.users.get(user)?.iter().filter_map(|row_id| self.presence.rows.get(*row_id));
         let topics = rows.filter_map(|row| {
             let name = self.topics.by_id(row.topic)?.name.clone();
             Some((name, row.since, row.nodes.iter().copied().collect()))
@@ -392,8 +392,8 @@ impl Machine {
 
     /// The users who read topics through a node.
     pub fn presence_entries(&self, node: NodeId) -> impl Iterator<Item = (&TopicName, &UserId)> {
-        let numbers = self.presence.nodes.get(&node).into_iter().flatten();
-        let rows = numbers.filter_map(|number| self.presence.rows.get(*number));
+        let row_ids = self.presence.nodes.get(&node).into_iter().flatten();
+        let rows = row_ids.filter_map(|row_id| self.presence.rows.get(*row_id));
         rows.filter_map(|row| Some((&self.topics.by_id(row.topic)?.name, &row.user)))
     }
 

@@ -168,7 +168,7 @@ impl MachineBuilder {
         topic.expiry_set_at = lifetime.expiry_set_at;
         topic.closed = lifetime.closed;
         topic.evicted = row.evicted;
-        topic.last_message = row.evicted.position;
+        topic.last_position = row.evicted.position;
         topic.retained = Queue::starting_at(row.first_seq.get());
         topic.keys = IdempotencyKeys::starting_at(row.first_key);
         topic.expiry_check_at = row.expiry_check_at;
@@ -186,7 +186,7 @@ impl MachineBuilder {
         if message.position <= topic.evicted.position {
             return Ok(());
         }
-        if message.seq != topic.next_seq() || message.seq >= row.next_seq || message.position <= topic.last_message {
+        if message.seq != topic.next_seq() || message.seq >= row.next_seq || message.position <= topic.last_position {
             return Err(Inconsistency::Messages(id));
         }
         topic.retain(MessageMeta::of(message));
@@ -218,8 +218,8 @@ impl MachineBuilder {
             let messages_match = topic.next_seq() == row.next_seq
                 && topic.bytes == row.bytes
                 && topic.digest == row.messages_digest
-                && topic.last_message == row.last_message
-                && row.last_message <= meta.position;
+                && topic.last_position == row.last_position
+                && row.last_position <= meta.position;
             check(messages_match, Inconsistency::Messages(id))?;
             let keys_match = topic.keys.retained().end == row.next_key && topic.keys.digest() == row.keys_digest;
             check(keys_match, Inconsistency::Keys(id))?;
@@ -244,7 +244,7 @@ impl MachineBuilder {
             access: access.restored(),
             presence,
             policies,
-            digest_checkpoints: RecentDigests::default(),
+            recent_digests: RecentDigests::default(),
         })
     }
 }

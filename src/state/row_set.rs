@@ -11,11 +11,11 @@ pub(super) struct RowSet<T> {
     changed: BTreeSet<u64>,
 }
 
-/// Changed rows by number: `None` for those to delete.
+/// Changed rows by id: `None` for those to delete.
 pub(super) type Changes<T> = Vec<(u64, Option<T>)>;
 
 impl<T: Clone> RowSet<T> {
-    /// An empty set. `next` is the number of the first row to be inserted.
+    /// An empty set. `next` is the id of the first row to be inserted.
     pub(super) fn starting_at(next: u64) -> Self {
         Self { rows: BTreeMap::new(), next, changed: BTreeSet::new() }
     }
@@ -24,63 +24,63 @@ impl<T: Clone> RowSet<T> {
         self.rows.len()
     }
 
-    /// The number that the next row will get.
+    /// The id that the next row will get.
     pub(super) fn next(&self) -> u64 {
         self.next
     }
 
-    pub(super) fn get(&self, number: u64) -> Option<&T> {
-        self.rows.get(&number)
+    pub(super) fn get(&self, row_id: u64) -> Option<&T> {
+        self.rows.get(&row_id)
     }
 
     /// Call [`Self::mark_changed`] after a change.
-    pub(super) fn get_mut(&mut self, number: u64) -> Option<&mut T> {
-        self.rows.get_mut(&number)
+    pub(super) fn get_mut(&mut self, row_id: u64) -> Option<&mut T> {
+        self.rows.get_mut(&row_id)
     }
 
-    pub(super) fn mark_changed(&mut self, number: u64) {
-        self.changed.insert(number);
+    pub(super) fn mark_changed(&mut self, row_id: u64) {
+        self.changed.insert(row_id);
     }
 
     /// Oldest first.
     pub(super) fn iter(&self) -> impl Iterator<Item = (u64, &T)> {
-        self.rows.iter().map(|(number, row)| (*number, row))
+        self.rows.iter().map(|(row_id, row)| (*row_id, row))
     }
 
     pub(super) fn values(&self) -> impl Iterator<Item = &T> {
         self.rows.values()
     }
 
-    /// Returns the row's number.
+    /// Returns the row's id.
     pub(super) fn insert(&mut self, row: T) -> u64 {
-        let number = self.next;
+        let row_id = self.next;
         self.next += 1;
-        self.changed.insert(number);
-        self.rows.insert(number, row);
-        number
+        self.changed.insert(row_id);
+        self.rows.insert(row_id, row);
+        row_id
     }
 
     /// Replaces a row that exists.
-    pub(super) fn replace(&mut self, number: u64, row: T) {
-        self.changed.insert(number);
-        self.rows.insert(number, row);
+    pub(super) fn replace(&mut self, row_id: u64, row: T) {
+        self.changed.insert(row_id);
+        self.rows.insert(row_id, row);
     }
 
-    pub(super) fn remove(&mut self, number: u64) -> Option<T> {
-        let row = self.rows.remove(&number)?;
-        self.changed.insert(number);
+    pub(super) fn remove(&mut self, row_id: u64) -> Option<T> {
+        let row = self.rows.remove(&row_id)?;
+        self.changed.insert(row_id);
         Some(row)
     }
 
     pub(super) fn remove_first(&mut self) -> Option<T> {
-        let (number, row) = self.rows.pop_first()?;
-        self.changed.insert(number);
+        let (row_id, row) = self.rows.pop_first()?;
+        self.changed.insert(row_id);
         Some(row)
     }
 
-    /// Adds a row from the store. `false` if its number is taken or was never assigned.
-    pub(super) fn restore(&mut self, number: u64, row: T) -> bool {
-        self.rows.insert(number, row).is_none() && number < self.next
+    /// Adds a row from the store. `false` if its id is taken or was never assigned.
+    pub(super) fn restore(&mut self, row_id: u64, row: T) -> bool {
+        self.rows.insert(row_id, row).is_none() && row_id < self.next
     }
 
     pub(super) fn changed_rows(&self) -> usize {
@@ -90,6 +90,6 @@ impl<T: Clone> RowSet<T> {
     /// The changes since the last call, or since the state machine was restored.
     pub(super) fn take_changes(&mut self) -> Changes<T> {
         let changed = std::mem::take(&mut self.changed);
-        changed.into_iter().map(|number| (number, self.rows.get(&number).cloned())).collect()
+        changed.into_iter().map(|row_id| (row_id, self.rows.get(&row_id).cloned())).collect()
     }
 }

@@ -33,7 +33,7 @@ use super::tombstones::LastOffsets;
 use super::topic::{Evicted, TopicId};
 use super::{FormatVersion, packing};
 use crate::domain::{
-    Expiry, LogIndex, Message, NodeId, Position, Seq, Timestamp, TopicName, TopicSettings, TypeAndFinalFlag,
+    EventTypeAndEndOfTopic, Expiry, LogIndex, Message, NodeId, Position, Seq, Timestamp, TopicName, TopicSettings,
 };
 
 /// The format version before [`FormatVersion::FIRST`]. It decodes the same way, with one record per row.
@@ -102,7 +102,7 @@ pub fn decode_messages(topic: &TopicName, key: &[u8], value: &[u8]) -> Result<Ve
 
 pub(super) fn unpack_messages(topic: &TopicName, first: Position, value: &[u8]) -> Result<Vec<Message>, CodecError> {
     let message = |(position, (seq, created_at, value, headers, type_and_flag))| {
-        let (event_type, is_final) = TypeAndFinalFlag::into(type_and_flag);
+        let (event_type, is_final) = EventTypeAndEndOfTopic::into(type_and_flag);
         let (position, topic) = (Position::new(position), topic.clone());
         Message { position, topic, seq, created_at, value, headers, kind: event_type, end: is_final }
     };
@@ -116,7 +116,7 @@ pub(super) fn pack_messages<'a>(
 ) -> impl Iterator<Item = (RowKey, Vec<u8>)> {
     let records = messages.map(|message| {
         let Message { position, topic: _, seq, created_at, value, headers, kind: event_type, end: is_final } = message;
-        (position.get(), (seq, created_at, value, headers, TypeAndFinalFlag::new(event_type.as_ref(), *is_final)))
+        (position.get(), (seq, created_at, value, headers, EventTypeAndEndOfTopic::new(event_type.as_ref(), *is_final)))
     });
     packing::pack(records).map(move |(first, row)| (RowKey::Messages(id, Position::new(first)), row))
 }
@@ -249,7 +249,7 @@ pub(super) struct TopicRow {
     /// Inherited from deleted topics of the same name.
     pub(super) predecessor_offsets: LastOffsets,
     pub(super) evicted: Evicted,
-    pub(super) last_message: Position,
+    pub(super) last_position: Position,
     pub(super) first_seq: Seq,
     pub(super) next_seq: Seq,
     pub(super) bytes: u64,

@@ -117,7 +117,7 @@ pub(super) struct Topic {
     /// Inherited from deleted topics of the same name.
     pub(super) predecessor_offsets: LastOffsets,
     pub(super) evicted: Evicted,
-    pub(super) last_message: Position,
+    pub(super) last_position: Position,
     /// Numbered by seq.
     pub(super) retained: Queue<MessageMeta>,
     pub(super) bytes: u64,
@@ -152,7 +152,7 @@ impl Topic {
             created_at,
             predecessor_offsets,
             evicted: Evicted::default(),
-            last_message: Position::ZERO,
+            last_position: Position::ZERO,
             retained: Queue::starting_at(Self::SEQ_FIRST),
             bytes: 0,
             digest: Digest::default(),
@@ -174,7 +174,7 @@ impl Topic {
             bytes: self.bytes,
             first_seq: Seq::new(seqs.start),
             next_seq: Seq::new(seqs.end),
-            last_position: self.last_message,
+            last_position: self.last_position,
         }
     }
 
@@ -215,7 +215,7 @@ impl Topic {
     }
 
     pub(super) fn retain(&mut self, meta: MessageMeta) {
-        self.last_message = meta.position;
+        self.last_position = meta.position;
         self.bytes += meta.size_bytes();
         self.digest.add(meta.digest());
         self.retained.push(meta);

@@ -3,8 +3,11 @@
 //! ```text
 //! lock        held by the process that uses the directory
 //! node.json   cluster and node, once the node belongs to a cluster; text, so that an operator can read it
+//! plan.json   the initial members of a cluster that is being bootstrapped
+//! peers       the last known addresses of the other nodes
 //! log/        the Raft log
 //! state/      the checkpoint store (and state-damaged-<n>/, damaged ones that were moved away)
+//! export/     snapshots being sent to other nodes
 //! incoming/   files being received from another node
 //! admin.sock  the admin socket of the process that uses the directory
 //! ```

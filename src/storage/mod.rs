@@ -8,6 +8,7 @@ mod durable;
 mod log;
 mod store;
 
+// The bootstrap plan lists the initial members of a new cluster.
 pub use data_dir::{BootstrapPlanFile, DataDir, DataDirError, Identity};
 pub use log::{Log, LogError, LogFailure, LogMetrics, LogOptions, LogState};
 pub use store::{

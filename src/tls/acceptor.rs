@@ -39,7 +39,7 @@ pub enum AcceptError {
 }
 
 impl Acceptor {
-    /// Reads a file with a certificate chain, and one with the private key. Blocks.
+    /// Reads a file with a certificate chain, and one with the private key. Does blocking I/O.
     ///
     /// # Errors
     /// The files can't be used.
@@ -61,7 +61,7 @@ impl Acceptor {
         Ok(TlsAcceptor::from(config).accept(socket).await?)
     }
 
-    /// Reads the files again, and uses them if they have changed. Blocks.
+    /// Reads the files again, and uses them if they have changed. Does blocking I/O.
     pub fn reload(&self) {
         self.0.reload();
     }

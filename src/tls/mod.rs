@@ -22,6 +22,7 @@ use std::sync::Arc;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 
 pub use self::acceptor::{AcceptError, Acceptor};
+// `TlsError`: a local certificate or key is unusable. `TlsFault`: why a handshake failed.
 pub use self::error::{TlsError, TlsFault};
 pub use self::mutual::{MutualTls, MutualTlsFiles, PeerCertificate, Stream, is_tls_error};
 pub use self::pem::expires;

@@ -47,7 +47,7 @@ struct Configs {
 pub struct PeerCertificate(CertificateDer<'static>);
 
 impl MutualTls {
-    /// `host` is the address that other nodes connect to. Blocks.
+    /// `host` is the address that other nodes connect to. Does blocking I/O.
     ///
     /// # Errors
     /// The files can't be used, or other nodes would not accept the certificate.
@@ -79,7 +79,7 @@ impl MutualTls {
         Ok((stream.into(), certificate))
     }
 
-    /// Reads the files again, and uses them if they have changed. Blocks.
+    /// Reads the files again, and uses them if they have changed. Does blocking I/O.
     pub fn reload(&self) {
         self.0.reload();
     }

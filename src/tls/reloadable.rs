@@ -35,7 +35,7 @@ impl<T, const N: usize> Reloadable<T, N> {
         Arc::clone(&self.current.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Reads the files again. If they can't be used, keeps the old value, and logs a warning once. Blocks.
+    /// Reads the files again. If they can't be used, keeps the old value, and logs a warning once. Does blocking I/O.
     pub(super) fn reload(&self) {
         let files = read(&self.paths);
         let found = files.as_ref().ok().map(digest);

@@ -71,7 +71,7 @@ fn a_subscriber_that_is_ready_for_more_gets_nothing_until_the_others_are() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stalled_subscriber_delays_one_round_up_to_its_bound_and_no_later_round() {
+async fn a_stalled_subscriber_delays_only_one_round_by_at_most_the_flush_timeout() {
     for stalled_selection in ["a", "a b"] {
         let mut fixture = Fixture::new();
         fixture.run_timer();
@@ -98,7 +98,7 @@ async fn a_stalled_subscriber_delays_one_round_up_to_its_bound_and_no_later_roun
 }
 
 #[tokio::test(start_paused = true)]
-async fn messages_published_while_all_subscribers_write_are_flushed_within_the_bound() {
+async fn messages_published_while_all_subscribers_write_are_flushed_within_the_timeout() {
     let mut fixture = Fixture::new();
     fixture.run_timer();
     let mut subscription = fixture.subscribe("a");
@@ -140,7 +140,7 @@ async fn a_round_with_many_messages_is_followed_by_a_delay() {
         assert!((4..=5).contains(&begun.elapsed().as_millis()), "{:?}", begun.elapsed());
         assert_eq!(drain(&mut slow).len(), 9);
         assert_eq!((fixture.broker.stats().batches, fixture.forced_flushes()), (2, 0));
-        // The next one takes no time.
+        // The next round is instantaneous, so no delay follows it.
         assert_eq!(drain(&mut quick), Vec::<String>::new());
         fixture.publish(&["a"; 8]);
         assert_eq!((drain(&mut quick).len(), drain(&mut slow).len()), (8, 8));
@@ -214,7 +214,7 @@ fn events_delivered_together_form_one_batch_up_to_the_size_limit() {
     assert!(sizes.iter().all(|size| *size <= 4_000), "{sizes:?}");
 
     fixture.publish_bytes(&["a"], 5_000);
-    assert_eq!(drain(&mut subscription), ["11"], "a frame larger than a batch is one of its own");
+    assert_eq!(drain(&mut subscription), ["11"], "an oversized frame gets its own batch");
 }
 
 #[test]
@@ -233,7 +233,7 @@ fn too_many_pending_bytes_force_a_flush() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn many_subscribers_are_woken_by_the_timer_and_few_at_once() {
+async fn many_subscribers_are_woken_by_the_timer_not_inline() {
     let mut fixture = Fixture::new();
     let wakes = Arc::new(WakeCounter::default());
     let mut subscriptions: Vec<_> = (0..100).map(|_| fixture.subscribe("a")).collect();

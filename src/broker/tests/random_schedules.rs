@@ -143,7 +143,7 @@ async fn run(steps: Vec<Step>) {
     }
     assert_eq!(fixture.buffered_bytes(), 0);
     drop(readers);
-    // Logs that were removed are dropped at the next event.
+    // Topic buffers that were removed are dropped at the next event.
     fixture.producer.deliver(&[fixture.created("a")]);
     assert_eq!(fixture.broker.stats().logs, 0);
 }

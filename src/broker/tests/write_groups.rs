@@ -133,7 +133,7 @@ async fn members_of_a_group_that_falls_behind_know_where_to_resume() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn no_message_is_missed_or_repeated_while_members_join_leave_and_refuse() {
+async fn no_message_is_missed_or_repeated_while_members_join_leave_and_apply_backpressure() {
     for (seed, count) in [(1, SUBSCRIBERS_MIN), (2, MEMBERS_MAX + 2)] {
         let mut rng = Rng::with_seed(seed);
         let mut fixture = Fixture::with(BrokerOptions { ring_bytes_max: usize::MAX, ..without_delays() });

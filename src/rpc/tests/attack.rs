@@ -9,11 +9,11 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::super::frame::{Decoder, Frame};
 use super::super::handshake::{accept, initiate};
-use super::super::hello::{Challenge, Decision, Hello, PREFIX_BYTES};
+use super::super::hello::{Challenge, Finished, Hello, PREFIX_BYTES};
 use super::*;
 
 const TO_CALLEE_BYTES: usize = PREFIX_BYTES + Hello::REST_BYTES + 32;
-const TO_CALLER_BYTES: usize = PREFIX_BYTES + Challenge::REST_BYTES + Decision::BYTES;
+const TO_CALLER_BYTES: usize = PREFIX_BYTES + Challenge::REST_BYTES + Finished::BYTES;
 const TEXT: &str = "the text";
 const FRAME_BYTES: usize = 19 + TEXT.len() + 16;
 
@@ -89,7 +89,7 @@ async fn counting_server() -> (String, mpsc::UnboundedReceiver<usize>) {
                 while let Some(request) = connection.next_request().await {
                     assert_eq!((request.kind, &request.payload), (7, &payload(TEXT)), "no forgery is executed");
                     executed += 1;
-                    request.replier.answer(request.payload).expect("small");
+                    request.replier.respond(request.payload).expect("small");
                 }
                 sender.send(executed)
             });
@@ -111,7 +111,7 @@ async fn call_thrice(change: Change) -> (usize, usize) {
     }
     let mut answered = 0;
     for pending in pending {
-        match with_timeout(pending.answer()).await {
+        match with_timeout(pending.response()).await {
             Ok(response) => {
                 assert_eq!(response, payload(TEXT), "no tampered response is accepted");
                 answered += 1;

@@ -42,8 +42,8 @@ async fn a_request_arrives_with_its_kind_payload_and_deadline() {
     assert_eq!((request.kind, &request.payload), (42, &payload("hello")));
     let left = request.deadline.saturating_duration_since(tokio::time::Instant::now());
     assert!(left > time - TEST_TIMEOUT && left <= time, "{left:?}");
-    request.replier.answer(payload("there")).expect("small");
-    assert_eq!(with_timeout(sent.answer()).await.expect("answered"), payload("there"));
+    request.replier.respond(payload("there")).expect("small");
+    assert_eq!(with_timeout(sent.response()).await.expect("answered"), payload("there"));
 }
 
 #[tokio::test]
@@ -76,10 +76,10 @@ async fn calls_arrive_in_order_and_may_be_answered_in_any() {
         requests.push(request);
     }
     for request in requests.into_iter().rev() {
-        request.replier.answer(request.payload).expect("small");
+        request.replier.respond(request.payload).expect("small");
     }
     for (n, pending) in pending.into_iter().enumerate() {
-        assert_eq!(with_timeout(pending.answer()).await.expect("answered"), payload(&n.to_string()));
+        assert_eq!(with_timeout(pending.response()).await.expect("answered"), payload(&n.to_string()));
     }
 }
 
@@ -92,8 +92,8 @@ async fn the_largest_payload_passes_both_ways_and_a_larger_one_is_not_sent() {
     let mut connection = accepted(&mut connections).await;
     let request = request(&mut connection).await;
     assert!(request.payload == largest);
-    request.replier.answer(request.payload).expect("within the size limit");
-    assert!(with_timeout(sent.answer()).await.expect("answered") == largest);
+    request.replier.respond(request.payload).expect("within the size limit");
+    assert!(with_timeout(sent.response()).await.expect("answered") == largest);
 
     let larger = Bytes::from(vec![7; PAYLOAD_BYTES_MAX + 1]);
     let refused = peer.send(0, larger.clone(), TEST_TIMEOUT).await.map(drop);
@@ -101,9 +101,9 @@ async fn the_largest_payload_passes_both_ways_and_a_larger_one_is_not_sent() {
 
     let sent = peer.send(0, payload("small"), TEST_TIMEOUT).await.expect("queued");
     let request = with_timeout(connection.next_request()).await.expect("a request");
-    assert_eq!(request.replier.answer(larger.clone()), Err(AnswerTooLarge { bytes: larger.len() }));
+    assert_eq!(request.replier.respond(larger.clone()), Err(ResponseTooLarge { bytes: larger.len() }));
     // `GivenUp`: the callee dropped the request.
-    let response = with_timeout(sent.answer()).await;
+    let response = with_timeout(sent.response()).await;
     assert!(matches!(response, Err(CallError::Unanswered(Unanswered::GivenUp))), "{response:?}");
 }
 
@@ -170,7 +170,7 @@ async fn calls_whose_caller_has_given_up_are_not_sent() {
     let request = request(&mut connection).await;
     assert_eq!(request.payload, payload("wanted"));
     drop(request);
-    assert!(matches!(with_timeout(wanted.answer()).await, Err(CallError::Unanswered(Unanswered::GivenUp))));
+    assert!(matches!(with_timeout(wanted.response()).await, Err(CallError::Unanswered(Unanswered::GivenUp))));
 }
 
 #[tokio::test]
@@ -184,7 +184,7 @@ async fn a_call_to_a_silent_peer_times_out_and_fails_the_others_and_the_next_one
     let (hello, macs) = with_timeout(handshake::accept(&mut stream, &callee, |_| true)).await.expect("admitted");
     let expired = with_timeout(peer.call(0, payload("x"), SHORT_TIMEOUT)).await;
     assert!(matches!(expired, Err(CallError::Unanswered(Unanswered::Expired { .. }))), "{expired:?}");
-    assert_lost(with_timeout(other.answer()).await, |error| matches!(error, LinkError::Unresponsive));
+    assert_lost(with_timeout(other.response()).await, |error| matches!(error, LinkError::Unresponsive));
 
     let (read, write) = stream.into_split();
     let mut first = Connection::open(&callee, Caller::of(hello), macs, read, write);
@@ -197,8 +197,8 @@ async fn a_call_to_a_silent_peer_times_out_and_fails_the_others_and_the_next_one
     let mut second = with_timeout(Connection::accept(&callee, stream, |_| None)).await.expect("admitted");
     let request = request(&mut second).await;
     assert_eq!(request.payload, payload("again"));
-    request.replier.answer(payload("back")).expect("small");
-    assert_eq!(with_timeout(again.answer()).await.expect("answered"), payload("back"));
+    request.replier.respond(payload("back")).expect("small");
+    assert_eq!(with_timeout(again.response()).await.expect("answered"), payload("back"));
 }
 
 #[tokio::test]
@@ -209,15 +209,15 @@ async fn one_slow_response_does_not_close_the_connection() {
     let mut connection = accepted(&mut connections).await;
     let kept = request(&mut connection).await;
     let quick = peer.send(0, payload("quick"), TEST_TIMEOUT).await.expect("queued");
-    request(&mut connection).await.replier.answer(payload("done")).expect("small");
-    with_timeout(quick.answer()).await.expect("answered");
+    request(&mut connection).await.replier.respond(payload("done")).expect("small");
+    with_timeout(quick.response()).await.expect("answered");
 
-    let expired = with_timeout(slow.answer()).await;
+    let expired = with_timeout(slow.response()).await;
     assert!(matches!(expired, Err(CallError::Unanswered(Unanswered::Expired { .. }))), "{expired:?}");
-    kept.replier.answer(payload("too late")).expect("small");
+    kept.replier.respond(payload("too late")).expect("small");
     let next = peer.send(0, payload("next"), TEST_TIMEOUT).await.expect("queued");
-    request(&mut connection).await.replier.answer(payload("on the same connection")).expect("small");
-    assert_eq!(with_timeout(next.answer()).await.expect("answered"), payload("on the same connection"));
+    request(&mut connection).await.replier.respond(payload("on the same connection")).expect("small");
+    assert_eq!(with_timeout(next.response()).await.expect("answered"), payload("on the same connection"));
 }
 
 #[tokio::test]
@@ -226,7 +226,7 @@ async fn a_request_that_is_dropped_unanswered_fails_its_call_at_once() {
     let peer = peer(&address, None);
     let sent = peer.send(0, payload("x"), Duration::from_secs(3600)).await.expect("queued");
     drop(request(&mut accepted(&mut connections).await).await);
-    let response = with_timeout(sent.answer()).await;
+    let response = with_timeout(sent.response()).await;
     assert!(matches!(response, Err(CallError::Unanswered(Unanswered::GivenUp))), "{response:?}");
 }
 
@@ -246,11 +246,11 @@ async fn dropping_the_last_clone_of_a_peer_closes_its_connection_and_ends_its_ta
     drop(clone);
     assert!(with_timeout(connection.next_request()).await.is_none());
     let closed_locally = |error: &LinkError| matches!(error, LinkError::Released);
-    assert_lost(with_timeout(sent.answer()).await, closed_locally);
-    assert_lost(with_timeout(more.answer()).await, closed_locally);
+    assert_lost(with_timeout(sent.response()).await, closed_locally);
+    assert_lost(with_timeout(more.response()).await, closed_locally);
     local.tasks.close();
     with_timeout(local.tasks.wait()).await;
-    kept.replier.answer(payload("to nobody")).expect("small");
+    kept.replier.respond(payload("to nobody")).expect("small");
 }
 
 #[tokio::test]
@@ -263,7 +263,7 @@ async fn stopping_a_node_ends_all_its_connections_and_tasks() {
     let kept = request(&mut connection).await;
     callee.stop.cancel();
     assert!(with_timeout(connection.next_request()).await.is_none());
-    assert_lost(with_timeout(sent.answer()).await, |error| matches!(error, LinkError::Closed));
+    assert_lost(with_timeout(sent.response()).await, |error| matches!(error, LinkError::Closed));
 
     caller.stop.cancel();
     let stopped = with_timeout(peer.call(0, payload("y"), TEST_TIMEOUT)).await;
@@ -283,13 +283,13 @@ async fn requests_of_a_dropped_connection_can_still_be_answered_and_the_next_cal
     let mut connection = accepted(&mut connections).await;
     let kept = request(&mut connection).await;
     drop(connection);
-    kept.replier.answer(payload("late")).expect("small");
-    assert_eq!(with_timeout(sent.answer()).await.expect("answered"), payload("late"));
+    kept.replier.respond(payload("late")).expect("small");
+    assert_eq!(with_timeout(sent.response()).await.expect("answered"), payload("late"));
 
     // The connection may still be closing under this call; then it wasn't answered, and the one after it is.
     let serve = async {
         let mut connection = accepted(&mut connections).await;
-        request(&mut connection).await.replier.answer(payload("second")).expect("small");
+        request(&mut connection).await.replier.respond(payload("second")).expect("small");
         connection
     };
     let call = async {
@@ -318,7 +318,7 @@ async fn connections_are_logged_for_debugging_and_never_with_the_secret() {
         for _ in 0..5 {
             assert!(matches!(peer.call(0, payload("x"), TEST_TIMEOUT).await, Err(CallError::Refused(_))));
         }
-        peer.send(0, payload("x"), TEST_TIMEOUT).await.expect("queued").answer().await
+        peer.send(0, payload("x"), TEST_TIMEOUT).await.expect("queued").response().await
     };
     let accepting = async {
         let other = node(3, Some(SECRET));
@@ -329,7 +329,7 @@ async fn connections_are_logged_for_debugging_and_never_with_the_secret() {
             assert!(accept(local).await.is_err());
         }
         let mut connection = accept(&node(2, Some(SECRET))).await.expect("admitted");
-        request(&mut connection).await.replier.answer(payload("y")).expect("small");
+        request(&mut connection).await.replier.respond(payload("y")).expect("small");
         connection
     };
     let (response, _connection) = with_timeout(async { tokio::join!(calling, accepting) }).await;

@@ -6,7 +6,7 @@ use tokio::runtime::Builder;
 
 use super::super::frame::{Decoder, Frame};
 use super::super::handshake;
-use super::super::hello::{Challenge, Decision, Hello};
+use super::super::hello::{Challenge, Finished, Hello};
 use super::*;
 use crate::fuzz::Target;
 
@@ -15,7 +15,7 @@ fn fuzz_frames() {
     let frames = [
         Frame::Request { id: 1, kind: 2, timeout_ms: 500, payload: payload("a request") },
         Frame::Response { id: 1, payload: payload("a response") },
-        Frame::Dropped { id: 7 },
+        Frame::RequestDropped { id: 7 },
         Frame::Heartbeat,
     ];
     let encoded = |frames: &[Frame]| {
@@ -51,9 +51,9 @@ fn fuzz_handshakes() {
     let join = Hello::new(true, Channel::Join, None, None, None);
     let proof = [7; 32];
     let from_caller = [hello(true), hello(false), join].map(|hello| [hello.encode().as_slice(), &proof].concat());
-    let decision = Decision { verdict: Ok(()), proof };
+    let finished = Finished { outcome: Ok(()), proof };
     let from_callee = [Ok(()), Err(Refusal::SecretMismatch)]
-        .map(|verdict| [Challenge::new(verdict).encode(), decision.encode()].concat());
+        .map(|outcome| [Challenge::new(outcome).encode(), finished.encode()].concat());
     let corpus = from_caller.into_iter().chain(from_callee).collect();
     let runtime = Builder::new_current_thread().enable_time().build().expect("a runtime");
     let (with_secret, without_secret) = (node(2, Some(SECRET)), node(2, None));

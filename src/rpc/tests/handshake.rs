@@ -8,7 +8,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream
 use tokio::time::Instant;
 
 use super::super::handshake::{accept, initiate};
-use super::super::hello::{Challenge, Decision, Hello, MAGIC, PREFIX_BYTES, VERSION};
+use super::super::hello::{Challenge, Finished, Hello, MAGIC, PREFIX_BYTES, VERSION};
 use super::*;
 
 type CallerResult = Result<(), HandshakeError>;
@@ -49,7 +49,7 @@ async fn a_caller_is_accepted_if_both_sides_have_the_same_secret_or_none() {
 }
 
 #[tokio::test]
-async fn both_sides_report_different_secrets_alike() {
+async fn both_sides_report_the_same_error_for_mismatched_secrets() {
     let other = Some("incorrect horse battery staple");
     for (caller, callee, expected) in [
         (None, Some(SECRET), Refusal::SecretMissing),
@@ -122,7 +122,7 @@ async fn an_unknown_channel_and_another_version_are_refused_with_the_reason() {
         .await;
         assert!(matches!(callee_result, Err(HandshakeError::Refused(refusal)) if refusal == expected));
         let challenge = Challenge::decode(challenge.last_chunk().expect("longer")).expect("a challenge");
-        assert_eq!(challenge.verdict, Err(expected));
+        assert_eq!(challenge.outcome, Err(expected));
     }
 
     let (mut client, mut server) = duplex(1024);
@@ -136,6 +136,7 @@ async fn http_is_recognized_as_another_protocol() {
     let (mut client, mut server) = duplex(1024);
     client.write_all(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n").await.expect("sent");
     let callee_result = with_timeout(accept(&mut server, &node(2, None), |_| true)).await.map(|(hello, _)| hello);
+    // `Foreign`: the other side speaks a different protocol.
     assert!(matches!(callee_result, Err(HandshakeError::Foreign)), "{callee_result:?}");
 
     let (mut client, mut server) = duplex(1024);
@@ -152,7 +153,7 @@ async fn a_called_node_that_does_not_know_the_secret_is_detected() {
         server.read_exact(&mut unread).await.expect("a hello");
         server.write_all(&Challenge::new(Ok(())).encode()).await.expect("sent");
         server.read_exact(&mut [0; 32]).await.expect("a proof");
-        server.write_all(&Decision { verdict: Ok(()), proof: [7; 32] }.encode()).await.expect("sent");
+        server.write_all(&Finished { outcome: Ok(()), proof: [7; 32] }.encode()).await.expect("sent");
     };
     let caller = node(1, Some(SECRET));
     let (caller_result, ()) =
@@ -160,22 +161,22 @@ async fn a_called_node_that_does_not_know_the_secret_is_detected() {
     assert!(matches!(caller_result.map(drop), Err(HandshakeError::Impostor)));
 }
 
-/// Sends `hello` and `proof`. Returns the callee's verdict.
-async fn replay(hello: &[u8], proof: &[u8]) -> (CalleeResult, Decision) {
+/// Sends `hello` and `proof`. Returns the callee's result and last message.
+async fn replay(hello: &[u8], proof: &[u8]) -> (CalleeResult, Finished) {
     let (mut client, mut server) = duplex(1024);
     let callee = node(2, Some(SECRET));
     let initiating = async {
         client.write_all(hello).await.expect("sent");
         client.read_exact(&mut [0; PREFIX_BYTES + Challenge::REST_BYTES]).await.expect("a challenge");
         client.write_all(proof).await.expect("sent");
-        let mut decision = [0; Decision::BYTES];
-        client.read_exact(&mut decision).await.expect("a verdict");
+        let mut finished = [0; Finished::BYTES];
+        client.read_exact(&mut finished).await.expect("an outcome");
         drop(client);
-        Decision::decode(&decision).expect("a verdict")
+        Finished::decode(&finished).expect("an outcome")
     };
-    let (callee_result, decision) =
+    let (callee_result, finished) =
         with_timeout(async { tokio::join!(accept(&mut server, &callee, |_| true), initiating) }).await;
-    (callee_result.map(|(hello, _)| hello), decision)
+    (callee_result.map(|(hello, _)| hello), finished)
 }
 
 #[tokio::test]
@@ -189,9 +190,9 @@ async fn a_recorded_handshake_can_not_be_replayed() {
 
     let sent = sent.lock().expect("not poisoned").clone();
     let (hello, proof) = sent.split_at(PREFIX_BYTES + Hello::REST_BYTES);
-    let (callee_result, decision) = replay(hello, proof).await;
+    let (callee_result, finished) = replay(hello, proof).await;
     assert!(matches!(callee_result, Err(HandshakeError::Refused(Refusal::SecretMismatch))), "{callee_result:?}");
-    assert_eq!(decision.proof, [0; 32], "the caller gets nothing to test guesses against");
+    assert_eq!(finished.proof, [0; 32], "the caller gets nothing to test guesses against");
 }
 
 #[tokio::test]

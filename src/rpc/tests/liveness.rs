@@ -46,7 +46,7 @@ async fn an_idle_connection_stays_open_while_both_sides_live() {
     let request = connection.next_request().await.expect("a request");
     sleep(Duration::from_secs(3600)).await;
     assert!(ended.try_recv().is_err(), "still open");
-    request.replier.answer(payload("after an hour")).expect("small");
+    request.replier.respond(payload("after an hour")).expect("small");
     assert_eq!(answered.await.expect("kept").expect("answered").0, payload("after an hour"));
 }
 
@@ -98,7 +98,7 @@ async fn the_connection_to_a_peer_that_does_not_read_is_closed() {
     Frame::Request { id: 0, kind: 0, timeout_ms: 1, payload: payload("x") }.encode(None, &mut bytes);
     writer.write_all(&bytes).await.expect("open");
     let request = connection.next_request().await.expect("a request");
-    request.replier.answer(vec![7; 1000].into()).expect("small");
+    request.replier.respond(vec![7; 1000].into()).expect("small");
 
     let started = Instant::now();
     let write = async {
@@ -146,7 +146,7 @@ async fn a_caller_that_has_too_much_in_flight_is_not_read_until_it_is_answered()
 #[tokio::test(start_paused = true)]
 async fn a_frame_in_the_wrong_direction_ends_the_connection() {
     let mut bytes = bytes::BytesMut::new();
-    Frame::Dropped { id: 0 }.encode(None, &mut bytes);
+    Frame::RequestDropped { id: 0 }.encode(None, &mut bytes);
     let (mut client, server) = duplex(4096);
     client.write_all(&bytes).await.expect("open");
     let started = Instant::now();

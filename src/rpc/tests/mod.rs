@@ -26,7 +26,7 @@ const SECRET: &str = "correct horse battery staple";
 /// Longer than anything here takes.
 const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Timeout of calls that are meant to expire after they were sent: longer than a busy machine stalls.
+/// Timeout of calls that should expire after they were sent: longer than any scheduling stall on a busy machine.
 const SHORT_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// A node's endpoint. In these tests, node 1 calls node 2.
@@ -86,7 +86,7 @@ async fn echo(local: Endpoint) -> String {
             let Ok(mut connection) = connection else { continue };
             tokio::spawn(async move {
                 while let Some(request) = connection.next_request().await {
-                    request.replier.answer(request.payload).expect("as small as the request");
+                    request.replier.respond(request.payload).expect("as small as the request");
                 }
             });
         }

@@ -35,7 +35,7 @@ async fn call(caller: Endpoint, callee: Endpoint, channel: Channel) -> Result<Pe
     match with_timeout(connections.recv()).await.expect("listening") {
         Ok(mut connection) => {
             let request = request(&mut connection).await;
-            request.replier.answer(payload("!")).expect("small");
+            request.replier.respond(payload("!")).expect("small");
             assert_eq!(outcome.await.expect("no panic").expect("a response"), payload("!"));
             Ok(*connection.hello())
         }

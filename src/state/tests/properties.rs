@@ -203,6 +203,7 @@ impl Model {
                         assert!(roster.remove(user).is_some());
                     }
                 }
+                // A user came online or went offline.
                 Event::Status { user, version, since, .. } => {
                     self.advance(*version);
                     match since {

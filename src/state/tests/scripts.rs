@@ -1,5 +1,6 @@
 //! Runs the golden scripts. `UPDATE_GOLDENFILES=1 cargo test state::tests::scripts` records their output; read it
 //! before you commit it. It shows messages with their position (cluster-wide offset) and `#seq` (offset in the topic).
+//! A topic has *ended* once a final message has closed it.
 
 use std::error::Error;
 use std::iter;
@@ -29,7 +30,6 @@ macro_rules! scripts {
 
 scripts! {
     a_batch_is_stored_whole_or_not_at_all
-    a_dropped_tombstone_leaves_its_last_position
     a_live_only_topic_retains_nothing
     a_page_of_history_is_a_range_of_positions
     a_repeated_key_gives_the_first_message
@@ -47,6 +47,7 @@ scripts! {
     quotas_limit_topics_and_tickets
     readers_are_notified_of_deleted_topics
     row_encoding_is_stable
+    the_last_position_survives_tombstone_pruning
     tickets_are_valid_until_they_expire_or_are_revoked
     time_never_runs_backwards
     topics_are_created_once
@@ -191,6 +192,7 @@ impl Runner {
             "policies" => {
                 lines(machine.policies().into_iter().map(|(pattern, policy)| format!("{pattern}: {policy:?}")))
             }
+            // The highest command format version applied so far.
             "format" => machine.format().get().to_string(),
             "dedup-window" => {
                 let (topic, now) = (args.topic()?, Timestamp::from_millis(self.clock_ms));

@@ -8,7 +8,7 @@ use thiserror::Error;
 
 use super::segment::FORMAT_VERSION;
 
-/// Why a log can't be opened or read. Nothing was changed.
+/// Why a log can't be opened, read or written.
 #[derive(Debug, Error)]
 pub enum LogError {
     #[error("can't {action} {}", path.display())]

@@ -165,7 +165,7 @@ impl Log {
         self.handle.shared.enqueue(vec![Record::Committed(committed)], None);
     }
 
-    /// Removes the entries from an index on. They must not be purged.
+    /// Removes the entries from an index on. They must not have been purged already.
     pub fn truncate_from(&self, from: LogIndex, done: impl FnOnce(io::Result<()>) + Send + 'static) {
         self.handle.shared.enqueue(vec![Record::Truncate { from }], Some(Box::new(done)));
     }
@@ -249,7 +249,7 @@ impl Drop for Handle {
         self.shared.close();
         // If a `done` has dropped the last handle, this is the writer's own thread, which ends by itself.
         if let Some(writer) = self.writer.take().filter(|writer| writer.thread().id() != thread::current().id()) {
-            // `failed` has reported its panic.
+            // If the writer panicked, `failed` has already reported it.
             let _ = writer.join();
         }
     }

@@ -107,8 +107,8 @@ impl Shared {
         self.state.lock().expect("nothing panics while holding the lock")
     }
 
-    /// Makes the records visible to readers and queues them for the writer. `done` is always called. Without one the writer is
-    /// not woken: the records are written with the next ones that have a callback, or when the log is closed.
+    /// Makes the records visible to readers and queues them for the writer. `done`, if given, is always called.
+    /// Without a callback the writer is not woken: the records wait for the next ones that have one, or for `close`.
     pub(super) fn enqueue(&self, records: Vec<Record>, done: Option<Done>) {
         let has_callback = done.is_some();
         let refused = {

@@ -142,7 +142,7 @@ impl Writer {
         self.synced_len = self.end;
         let took = start.elapsed();
         match self.watermark.record(LogOffset { segment: self.segment.number, bytes: self.end }) {
-            // An old watermark is still valid, and what is on disk now must not be written again.
+            // Ignore a full disk: the old watermark is still valid, and a retry would duplicate the synced records.
             Err(error) if !error.is_disk_full() => Err(error),
             Ok(()) | Err(_) => Ok(Some(took)),
         }
@@ -155,13 +155,13 @@ impl Writer {
         }
         self.trim()?;
         let state = self.shared.written_state();
-        let (segment, body) = Segment::create(&self.dir, self.segment.number + 1, self.end, &state)?;
-        self.watermark.record_durably(LogOffset { segment: segment.number, bytes: body })?;
+        let (segment, body_offset) = Segment::create(&self.dir, self.segment.number + 1, self.end, &state)?;
+        self.watermark.record_durably(LogOffset { segment: segment.number, bytes: body_offset })?;
         self.segment = Arc::new(segment);
-        self.end = body;
-        self.synced_len = body;
-        self.allocated = body;
-        self.shared.add_segment(Arc::clone(&self.segment), body);
+        self.end = body_offset;
+        self.synced_len = body_offset;
+        self.allocated = body_offset;
+        self.shared.add_segment(Arc::clone(&self.segment), body_offset);
         Ok(())
     }
 

@@ -441,7 +441,7 @@ mod tests {
             assert_eq!(read_all_then_flush(database), Ok(0));
         });
         after_each_batch(|database, _| {
-            assert_ne!(read_all_then_flush(database), Ok(0), "otherwise it would be detected");
+            assert_ne!(read_all_then_flush(database), Ok(0), "without a rebalance, reads cause writes");
         });
     }
 

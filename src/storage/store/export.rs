@@ -106,7 +106,7 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// Reads and verifies a whole exported file. Blocks.
+/// Reads and verifies a whole exported file. Does blocking I/O.
 ///
 /// # Errors
 /// [`StoreError::BadExport`], [`StoreError::Version`], [`StoreError::Io`].
@@ -142,7 +142,7 @@ impl<'a> Reader<'a> {
         let from = BufReader::new(File::open(file).map_err(StoreError::io("cannot open", file))?);
         let mut reader = Self { file, from, hash: Sha256::new(), rows: 0, last_key: None };
         if reader.take::<8>()? != *MAGIC {
-            return Err(reader.bad("it has another file format"));
+            return Err(reader.bad("its file format is not recognized"));
         }
         match u32::from_le_bytes(reader.take()?) {
             VERSION => Ok(reader),
