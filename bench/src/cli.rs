@@ -143,7 +143,7 @@ const SERVE_BASELINE: &str = "serve-floor";
 
 fn command() -> Command {
     let warm_up = || seconds("warm-up", "1", "Seconds of load before measuring");
-    let measure = || seconds("seconds", "5", "Seconds to measure each load");
+    let measure = || seconds("seconds", "5", "Seconds to measure each workload");
     let modes = [
         Command::new("publish").about("Durable publishes: acknowledgements per second, and their cost").args([
             systems_argument("repl,repl-3"),
@@ -214,12 +214,14 @@ fn command() -> Command {
             measure(),
             warm_up(),
         ]),
-        Command::new("scale").about("Start time, memory, checkpoints and publishes of a node with much data").args([
-            list("topics", "100000,1000000", "Number of topics"),
-            count("history", "10", "Messages that each topic keeps, up to 1000"),
-            value_bytes("80"),
-            measure(),
-        ]),
+        Command::new("scale")
+            .about("Start time, memory, checkpoints and publishes of a node with a large data set")
+            .args([
+                list("topics", "100000,1000000", "Number of topics"),
+                count("history", "10", "Messages that each topic keeps, up to 1000"),
+                value_bytes("80"),
+                measure(),
+            ]),
         Command::new("replay").about("A Mercure hub subscriber resumes after many updates to other topics").args([
             count("others", "100000", "Updates to other topics"),
             count("behind", "100", "Updates that the subscriber has missed"),
@@ -230,9 +232,9 @@ fn command() -> Command {
             .args([count("rounds", "20", "Number of leaders to kill"), value_bytes("150")]),
         Command::new("targets").about("Run everything, and compare it with the performance targets").args([
             systems_argument("all"),
-            seconds("seconds", "2", "Seconds to measure each load"),
-            count("repeat", "3", "Runs of each load; the table shows the median"),
-            seconds("battery-seconds", "10", "Obsolete and ignored: the duration of a load that is no longer run")
+            seconds("seconds", "2", "Seconds to measure each workload"),
+            count("repeat", "3", "Runs of each workload; the table shows the median"),
+            seconds("battery-seconds", "10", "Obsolete and ignored: the duration of a workload that is no longer run")
                 .hide(true),
             count("rounds", "10", "Number of leaders to kill"),
             count("scale-down", "1", "Divide the numbers of clients, topics and messages by N, for a quick test")
@@ -264,7 +266,10 @@ fn common() -> [Arg; 7] {
             .value_name("CORE")
             .value_parser(value_parser!(usize))
             .help("Pin all servers to this core, with taskset, and keep the load off it"),
-        flag("announce", "For bench/profile: say when a measurement begins and ends, and wait for a line to begin"),
+        flag(
+            "announce",
+            "For bench/profile: report the start and end of each measurement; start after a line on stdin",
+        ),
         flag("json", "Print JSON instead of a table"),
     ]
 }
@@ -277,7 +282,7 @@ fn setup(matches: &ArgMatches) -> Setup {
         dir: path("dir").unwrap_or(defaults.dir),
         competitors_dir: path("competitors").unwrap_or(defaults.competitors_dir),
         pinned_core: matches.get_one("pin").copied(),
-        announce: matches.get_flag("announce"),
+        profiler_markers: matches.get_flag("announce"),
         ..defaults
     }
 }

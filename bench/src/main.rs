@@ -1,6 +1,6 @@
 //! `repl-bench`: throughput, latency and cost of `repl` and other brokers.
 //!
-//! Each mode starts the servers with real sockets and a real disk, puts one kind of load on them, checks that everything
+//! Each mode starts the servers with real sockets and a real disk, runs one workload on them, checks that everything
 //! arrived, and reports the throughput per second and per second of the servers' CPU time. Compare the latter: unlike the
 //! former, it hardly depends on how many cores the load generator uses.
 //!
@@ -15,7 +15,7 @@
 //! ```
 //!
 //! It never fails because something was slow. It fails if `repl` lost, repeated, damaged or reordered a message, since the
-//! figures are then meaningless. Losses of other systems, which promise less, are only reported.
+//! results are then meaningless. Losses of other systems, which promise less, are only reported.
 
 mod cli;
 mod load;

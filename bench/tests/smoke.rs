@@ -50,8 +50,8 @@ fn assert_positive(row: &Value, names: &[&str]) {
 
 /// Checks that no stream missed, repeated or reordered a message.
 fn assert_complete(row: &Value) {
-    for fault in ["missing", "repeated", "out_of_order", "damaged"] {
-        assert_eq!(count(&row["faults"], fault), 0, "{row}");
+    for delivery_error in ["missing", "repeated", "out_of_order", "damaged"] {
+        assert_eq!(count(&row["faults"], delivery_error), 0, "{row}");
     }
     let (distinct_orderings, failed_streams) = (count(row, "orders"), count(row, "broken"));
     assert_eq!((distinct_orderings, failed_streams), (1, 0), "{row}");
@@ -98,7 +98,7 @@ fn every_subscriber_gets_every_message_once_and_in_order() {
 }
 
 #[test]
-fn a_given_rate_is_kept_and_latencies_are_counted_from_it() {
+fn latency_mode_holds_the_rate_and_records_latencies() {
     let rows = rows("latency --subscribers 20 --rate 200 --seconds 0.5 --warm-up 0.1");
     for row in &rows {
         assert_complete(row);
@@ -173,7 +173,8 @@ fn a_cluster_recovers_each_time_its_leader_is_killed() {
     for row in &rows {
         assert_eq!(count(row, "rounds"), 2, "{row}");
         assert!((2..=count(row, "sent")).contains(&count(row, "stored")), "{row}");
-        assert_positive(&row["down"], &["p50_us", "max_us"]);
+        let downtime = &row["down"];
+        assert_positive(downtime, &["p50_us", "max_us"]);
     }
 }
 
@@ -283,6 +284,6 @@ fn systems_that_are_not_installed_are_skipped_with_a_reason() {
     assert!(status.success());
     let report: Value = serde_json::from_slice(&stdout).expect("JSON");
     assert_eq!(report["rows"], json!([]));
-    assert_eq!(report["skipped"], json!({"nats": "no nats-server here: run bench/peers/install"}));
+    assert_eq!(report["skipped"], json!({"nats": "no nats-server here: run bench/competitors/install"}));
     assert!(String::from_utf8_lossy(&stderr).contains("nats is skipped: no nats-server"));
 }

@@ -11,7 +11,7 @@ use crate::cluster::{
 const REMOVED: Option<i32> = Some(3);
 
 fn id(cluster: &Cluster, node: usize) -> String {
-    cluster.nodes[node].ready_info().node.to_string()
+    cluster.nodes[node].startup_info().node.to_string()
 }
 
 /// Waits until a command is refused with this error code. Other transient errors may come first.
@@ -43,13 +43,13 @@ async fn any_node_shows_the_cluster_and_can_transfer_leadership() {
 
     let table = cluster.nodes[0].admin(&["status"]).await;
     for node in &cluster.nodes {
-        let started = node.ready_info();
+        let started = node.startup_info();
         let line = table.lines().find(|line| line.starts_with(&started.node.to_string())).expect("a line");
         assert!(line.contains(&started.url) && line.contains(&started.peer), "{line}");
     }
     let json = cluster.nodes[1].admin(&["status", "--output", "json"]).await;
     let view: Value = serde_json::from_str(&json).expect("JSON");
-    let own = json!(cluster.nodes[1].ready_info().node);
+    let own = json!(cluster.nodes[1].startup_info().node);
     assert_eq!((&view["node"], view["nodes"].as_array().map(Vec::len)), (&own, Some(3)));
     wait_until_refused(&cluster.nodes[0], &["transfer-leader", "9"], "node-not-found").await;
 }
@@ -90,7 +90,7 @@ async fn a_removed_node_stops_and_is_refused_until_it_joins_as_a_new_one() {
     wait_until_refused(&cluster.nodes[last], &["remove", &only], "last-voter").await;
     client.wait_for_view(cluster.url(last), "a single node", |view| view.nodes.len() == 1).await;
 
-    let peer = cluster.nodes[last].ready_info().peer.clone();
+    let peer = cluster.nodes[last].startup_info().peer.clone();
     for gone in (0..3).filter(|node| *node != last) {
         cluster.nodes[gone].wipe();
         cluster.nodes[gone].set_arguments(&["--join", &peer]);
@@ -132,9 +132,9 @@ async fn changes_that_would_cost_the_majority_are_refused_and_dead_nodes_are_rep
     wait_until_refused(&cluster.nodes[alive], &["promote", "77"], "node-not-found").await;
 
     cluster.nodes[alive].admin(&["remove", &dead_id]).await;
-    let peer = cluster.nodes[leader].ready_info().peer.clone();
+    let peer = cluster.nodes[leader].startup_info().peer.clone();
     let new = cluster.add(&["--join", &peer]).await;
-    assert!(cluster.nodes[new].ready_info().node > 3);
+    assert!(cluster.nodes[new].startup_info().node > 3);
     for node in [leader, alive, new] {
         client
             .wait_for_view(cluster.url(node), "three voters", |view| view.voters() == 3 && view.nodes.len() == 3)
@@ -225,7 +225,7 @@ async fn a_cluster_grows_to_five_nodes_and_shrinks_to_one_under_load() {
     let first_subscriber = Subscriber::start(&client, Subscription::new(both, "/topics/orders/sse?after=earliest"));
     let mut publishers: Vec<_> = (0..3).map(|_| Publisher::start(&client, cluster.urls(), "orders")).collect();
 
-    let peer = cluster.nodes[0].ready_info().peer.clone();
+    let peer = cluster.nodes[0].startup_info().peer.clone();
     cluster.add(&["--join", &peer, "--listen", &survivor.address]).await;
     for size in [3, 5] {
         while cluster.nodes.len() < size {
@@ -258,6 +258,6 @@ async fn a_cluster_grows_to_five_nodes_and_shrinks_to_one_under_load() {
     for subscriber in [first_subscriber, last_subscriber] {
         subscriber.assert_receives(&acknowledged).await;
         let opened = subscriber.seen().iter().filter(|seen| **seen == Observation::Opened).count();
-        assert_eq!(opened, 2, "one reconnect, when its node had to go");
+        assert_eq!(opened, 2, "one reconnect, when its node was removed");
     }
 }

@@ -67,7 +67,7 @@ async fn three_nodes_that_start_together_form_one_cluster_and_a_fourth_joins_it(
     for number in 0..3 {
         nodes.node(number).wait_until_serving().await;
     }
-    let ids: BTreeSet<u64> = (0..3).map(|number| nodes.node(number).ready_info().node).collect();
+    let ids: BTreeSet<u64> = (0..3).map(|number| nodes.node(number).startup_info().node).collect();
     assert_eq!(ids, BTreeSet::from([1, 2, 3]));
 
     nodes.spawn([3]);
@@ -127,7 +127,7 @@ async fn a_node_that_lost_its_disk_never_bootstraps_a_second_cluster() {
     // The node with the lowest address proposes the cluster.
     let first = (0..3).min_by_key(|number| nodes.addresses[*number].address.clone()).expect("three nodes");
     let others: Vec<usize> = (0..3).filter(|number| *number != first).collect();
-    let cluster = nodes.node(first).ready_info().cluster.clone();
+    let cluster = nodes.node(first).startup_info().cluster.clone();
 
     (0..3).for_each(|number| nodes.node(number).kill());
     nodes.node(first).wipe();
@@ -143,7 +143,7 @@ async fn a_node_that_lost_its_disk_never_bootstraps_a_second_cluster() {
     for number in [first, others[0], others[1]] {
         assert_eq!(nodes.node(number).wait_until_serving().await.cluster, cluster);
     }
-    assert!(nodes.node(first).ready_info().node > 3, "it joins as a new node");
+    assert!(nodes.node(first).startup_info().node > 3, "it joins as a new node");
     nodes.cluster.wait_for_views("three voters", |view| view.ids(|node| node.role != "learner").len() == 3).await;
 }
 
@@ -152,7 +152,7 @@ async fn nodes_that_all_return_at_new_addresses_find_each_other() {
     let mut nodes = Peers::of(3, 3);
     nodes.spawn(0..3);
     nodes.assert_one_cluster(3).await;
-    let ids: Vec<u64> = (0..3).map(|number| nodes.node(number).ready_info().node).collect();
+    let ids: Vec<u64> = (0..3).map(|number| nodes.node(number).startup_info().node).collect();
     (0..3).for_each(|number| nodes.node(number).kill());
 
     // Two of them now have the former addresses of others.

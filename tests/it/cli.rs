@@ -167,7 +167,7 @@ fn invalid_arguments_are_explained_and_exit_with_2() {
         assert_eq!(output.status.code(), Some(2), "{arguments:?}");
         texts += &format!("$ repl {}\n{}\n", arguments.join(" "), printed(output));
     }
-    golden::check("misuses.txt", &texts.replace(secret, "secret"));
+    golden::check("usage-errors.txt", &texts.replace(secret, "secret"));
 }
 
 #[test]

@@ -30,7 +30,7 @@ async fn assert_messages_expire(client: &Client, node: &str) {
 }
 
 #[tokio::test]
-async fn a_clock_that_is_wrong_for_a_while_is_reported_and_changes_no_dates() {
+async fn a_clock_that_is_wrong_for_a_while_is_reported_and_does_not_affect_timestamps() {
     let mut cluster = Cluster::without_nodes(&[]);
     let Some(clock) = WallClock::new(&cluster.path("")) else { return };
     cluster.prepare(&[]);
@@ -62,7 +62,7 @@ async fn a_leader_whose_clock_is_wrong_from_the_start_uses_those_of_the_others()
     clock.attach(&mut cluster.nodes[0]);
     assert_eq!(cluster.nodes[0].stop().await, Some(0));
     cluster.nodes[0].start().await;
-    let id = cluster.nodes[0].ready_info().node.to_string();
+    let id = cluster.nodes[0].startup_info().node.to_string();
     cluster.nodes[1].admin(&["transfer-leader", &id]).await;
     assert_eq!(cluster.leader().await, 0);
 

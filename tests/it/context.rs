@@ -78,6 +78,7 @@ async fn commands_use_the_cluster_of_the_context_unless_told_otherwise() {
     assert_eq!(home.run(&["context", "use", "two"]), (Some(0), "two is now in use\n".to_owned()));
     assert!(home.run(&["topic", "list"]).1.contains("of-two"));
     let (_, list) = home.run(&["context", "list"]);
+    // `USED` marks the current context.
     assert_eq!(list, format!("USED\tNAME\tSERVERS\tTOKEN\n\tone\t{first}\t-\n*\ttwo\t{second}\t-\n"));
     assert_eq!(home.run(&["context", "remove", "two"]).1, "removed two; no context is in use\n");
     let (code, text) = home.run(&["context", "show"]);
@@ -104,10 +105,10 @@ async fn the_token_of_a_context_is_private_and_sent_only_to_its_servers() {
     fs::write(&path, token).expect("written");
     let path = path.to_str().expect("UTF-8");
 
-    let add = ["context", "add", "kept", "--server", url, "--token-stdin"];
+    let add = ["context", "add", "stored-token", "--server", url, "--token-stdin"];
     assert_eq!(home.run_with(&add, &[], "").0, Some(2), "no token");
     assert_eq!(home.run_with(&add, &[], &format!("{token}\n")).0, Some(0));
-    assert_eq!(home.run(&["context", "add", "read", "--server", url, "--token-file", path]).0, Some(0));
+    assert_eq!(home.run(&["context", "add", "token-file", "--server", url, "--token-file", path]).0, Some(0));
     assert_eq!(home.run(&["context", "add", "none", "--server", url]).0, Some(0));
     let mode = |path: &Path| fs::metadata(path).expect("the file exists").permissions().mode() & 0o777;
     assert_eq!(mode(&home.file()), 0o600);
@@ -120,21 +121,21 @@ async fn the_token_of_a_context_is_private_and_sent_only_to_its_servers() {
         home.run_with(&[&["pub", "a", "1", "--retry-timeout", "5s"], args].concat(), variables, "").0
     };
     assert_eq!(publish(&[], &[]), Some(0));
-    assert_eq!(publish(&["--context", "read"], &[]), Some(0));
+    assert_eq!(publish(&["--context", "token-file"], &[]), Some(0));
     assert_eq!(publish(&["--context", "none"], &[]), Some(6));
     assert_eq!(publish(&["--context", "none"], &[("REPL_TOKEN", token)]), Some(0));
     // The token of a context is not sent to servers given by `--server` or `REPL_SERVER`.
     assert_eq!(publish(&["--server", url], &[]), Some(6));
     assert_eq!(publish(&[], &[("REPL_SERVER", url)]), Some(6));
 
-    let (_, shown) = home.run(&["context", "show", "kept", "--output", "json"]);
+    let (_, shown) = home.run(&["context", "show", "stored-token", "--output", "json"]);
     let shown: Value = serde_json::from_str(&shown).expect("JSON");
     // `used` marks the current context.
     let expected = json!({
-        "name": "kept", "used": true, "servers": [url], "hasToken": true, "tokenFile": null, "caFile": null
+        "name": "stored-token", "used": true, "servers": [url], "hasToken": true, "tokenFile": null, "caFile": null
     });
     assert_eq!(shown, expected);
-    let output = home.run(&["context", "show", "kept"]).1 + &home.run(&["context", "list"]).1;
+    let output = home.run(&["context", "show", "stored-token"]).1 + &home.run(&["context", "list"]).1;
     assert!(output.contains("TOKEN\tstored\n") && output.contains(path) && !output.contains(token), "{output}");
 }
 

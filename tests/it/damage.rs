@@ -79,7 +79,7 @@ fn collect(dir: &Path, files: &mut Vec<PathBuf>) {
 /// Returns the outcome of each.
 async fn damage_all(cluster: &mut Cluster, node: usize, messages: &mut Vec<Message>) -> BTreeMap<String, &'static str> {
     let client = cluster.client.clone();
-    let (data_dir, intact) = (cluster.nodes[node].data_dir(), cluster.path("whole"));
+    let (data_dir, intact) = (cluster.nodes[node].data_dir(), cluster.path("intact"));
     let others: Vec<usize> = (0..cluster.nodes.len()).filter(|other| *other != node).collect();
     let wanted = files_by_kind(&data_dir).into_keys().flat_map(|kind| Damage::ALL.map(|damage| (kind.clone(), damage)));
     let mut outcomes = BTreeMap::new();

@@ -71,10 +71,10 @@ async fn a_message_that_differs_on_one_node_is_found() {
     let tampered = cluster.follower().await;
     cluster.nodes[0].admin(&["verify"]).await;
     cluster.nodes[tampered].kill();
-    forge(&cluster.nodes[tampered].data_dir().join("log"), b"\"three\"", b"\"seven\"");
+    tamper_with_log(&cluster.nodes[tampered].data_dir().join("log"), b"\"three\"", b"\"seven\"");
     cluster.nodes[tampered].start().await;
     for node in &cluster.nodes {
-        let id = cluster.nodes[tampered].ready_info().node;
+        let id = cluster.nodes[tampered].startup_info().node;
         let found = format!("and {id} have different data");
         // Positions count the messages of all topics.
         let place = "first in topic \"billing\", at position 3";
@@ -88,7 +88,7 @@ async fn a_message_that_differs_on_one_node_is_found() {
 }
 
 /// Replaces bytes in the entries of a log, with valid checksums, unlike real disk corruption.
-fn forge(dir: &Path, from: &[u8], to: &[u8]) {
+fn tamper_with_log(dir: &Path, from: &[u8], to: &[u8]) {
     let log = Log::open(dir, LogOptions::default()).expect("a log");
     let state = log.state();
     assert_eq!(state.purged, None, "the whole log is there");

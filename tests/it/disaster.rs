@@ -80,7 +80,7 @@ async fn a_backup_taken_under_load_restores_as_a_new_cluster() {
     assert!(code == Some(1) && text.contains("is not empty"), "{text}");
     cluster.nodes[number].start().await;
     let node = &cluster.nodes[number];
-    assert_ne!(node.ready_info().cluster, cluster.nodes[0].ready_info().cluster);
+    assert_ne!(node.startup_info().cluster, cluster.nodes[0].startup_info().cluster);
     let messages = client.messages(node.url(), "orders").await.expect("the topic is there");
     let all = without_epoch(&[&before[..], &after].concat());
     assert!(messages.len() >= 50, "it has all messages acknowledged before");
@@ -88,7 +88,7 @@ async fn a_backup_taken_under_load_restores_as_a_new_cluster() {
     assert_resumes_after_a_gap(&client, node.url(), "orders", &before[0]).await;
     // Other nodes can join it.
     client.publish(node.url(), "orders", json!("new")).await;
-    let peer = node.ready_info().peer.clone();
+    let peer = node.startup_info().peer.clone();
     let kept = client.messages(cluster.url(number), "orders").await.expect("the topic is there");
     let joined = cluster.add(&["--join", &peer]).await;
     client.wait_for_view(cluster.url(joined), "two voters", |view| view.voters() == 2 && view.nodes.len() == 2).await;
@@ -176,7 +176,7 @@ async fn the_survivor_of_a_lost_majority_recovers_alone_and_grows_again() {
     let (code, text) = recover();
     assert!(code == Some(0) && text.contains("the only one of its cluster"), "{text}");
 
-    let old = cluster.nodes[survivor].ready_info().cluster.clone();
+    let old = cluster.nodes[survivor].startup_info().cluster.clone();
     assert_ne!(cluster.nodes[survivor].start().await.cluster, old);
     let url = cluster.url(survivor).to_owned();
     client.wait_for_view(&url, "one voter", |view| view.voters() == 1 && view.nodes.len() == 1).await;
@@ -189,14 +189,14 @@ async fn the_survivor_of_a_lost_majority_recovers_alone_and_grows_again() {
     let other = (survivor + 1) % 3;
     cluster.nodes[other].set_arguments(&["--publish-timeout", "500ms"]);
     cluster.nodes[other].spawn();
-    // The survivor refuses its calls: their cluster ids differ.
+    // The survivor rejects its RPCs: their cluster ids differ.
     cluster.nodes[other].wait_for_log("cluster id mismatch").await;
     let request = client.publish_request(cluster.url(other), "orders", &json!("refused"));
     // 504 if it was still looking for a leader at the timeout.
     let response = client.send(request).await;
     assert!(matches!(response.status, 503 | 504), "{response:?}");
     cluster.nodes[other].kill();
-    let peer = cluster.nodes[survivor].ready_info().peer.clone();
+    let peer = cluster.nodes[survivor].startup_info().peer.clone();
     cluster.nodes[other].set_arguments(&["--join", &peer]);
     let (code, text) = cluster.nodes[other].start_expecting_exit().await;
     assert!(code == Some(2) && text.contains(&format!("belongs to cluster {old}")), "{text}");

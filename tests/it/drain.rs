@@ -36,7 +36,7 @@ async fn a_draining_node_moves_its_streams_and_still_takes_writes() {
         let mut messages = client.publish_all(nodes[0], "orders", 0..10).await;
 
         if by_command {
-            let id = cluster.nodes[leader].ready_info().node.to_string();
+            let id = cluster.nodes[leader].startup_info().node.to_string();
             cluster.nodes[other].admin(&["drain", &id]).await;
         } else {
             cluster.nodes[leader].signal(Signal::TERM);
@@ -48,7 +48,7 @@ async fn a_draining_node_moves_its_streams_and_still_takes_writes() {
             assert_eq!(event, json!({ "nodes": nodes[1..], "withinMs": 3_600_000 }));
         }
         client.wait_for_readyz(nodes[0], 503).await;
-        let id = cluster.nodes[leader].ready_info().node;
+        let id = cluster.nodes[leader].startup_info().node;
         client
             .wait_for_view(nodes[0], "leadership was transferred", |view| view.leader.is_some_and(|now| now != id))
             .await;
@@ -130,6 +130,6 @@ async fn a_rolling_restart_under_load_loses_nothing() {
     for subscriber in &subscribers {
         subscriber.assert_receives(&acknowledged).await;
         assert!(subscriber.seen().iter().all(closed_between_events));
-        assert!(subscriber.events().iter().all(|event| event.kind != "repl.gap"));
+        assert!(subscriber.events().iter().all(|event| event.kind != "repl.gap"), "no messages were missed");
     }
 }

@@ -9,7 +9,7 @@ async fn fail_fsync(cluster: &mut Cluster, node: usize, fsync: &FsyncFaults) -> 
     let client = cluster.client.clone();
     fsync.fail();
     let url = cluster.url(node).to_owned();
-    // It must not be acknowledged; whether it is stored is unknown.
+    // A single node must not acknowledge this publish. In a cluster, the other nodes may still commit it.
     let response = client.try_send(client.publish_request(&url, "orders", &json!("never synced"))).await;
     let (code, log) = cluster.nodes[node].wait_for_exit().await;
     assert_eq!(code, Some(1), "{log}");
@@ -48,7 +48,7 @@ async fn a_node_whose_fsync_fails_stops_and_keeps_all_it_acknowledged() {
 async fn writes_continue_when_the_fsync_of_the_leader_fails() {
     let Some((mut cluster, fsync)) = cluster_of(3).await else { return };
     let client = cluster.client.clone();
-    let id = cluster.nodes[0].ready_info().node.to_string();
+    let id = cluster.nodes[0].startup_info().node.to_string();
     cluster.nodes[1].admin(&["transfer-leader", &id]).await;
     assert_eq!(cluster.leader().await, 0);
     let mut messages = client.publish_all(cluster.url(1), "orders", 0..10).await;

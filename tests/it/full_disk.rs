@@ -28,7 +28,7 @@ async fn writes_continue_while_one_disk_is_full_and_its_node_recovers_by_itself(
     let client = cluster.client.clone();
     client.ensure_topic(cluster.url(1), "orders").await;
     let mut messages = client.publish_all(cluster.url(1), "orders", 0..10).await;
-    let id = |cluster: &Cluster, node: usize| cluster.nodes[node].ready_info().node;
+    let id = |cluster: &Cluster, node: usize| cluster.nodes[node].startup_info().node;
     // With the full disk on the leader, and then on a follower.
     for leader in [0, 1] {
         let to = id(&cluster, leader).to_string();
@@ -40,7 +40,7 @@ async fn writes_continue_while_one_disk_is_full_and_its_node_recovers_by_itself(
         }
         let full = id(&cluster, 0);
         client
-            .wait_for_view(cluster.url(2), "another node leads", |view: &ClusterView| {
+            .wait_for_view(cluster.url(2), "another node is the leader", |view: &ClusterView| {
                 view.leader.is_some_and(|id| id != full)
             })
             .await;
@@ -74,7 +74,7 @@ async fn a_checkpoint_waits_for_disk_space_while_the_log_still_has_some() {
     let mut cluster = Cluster::build(3, &arguments, None, slice::from_ref(&disk)).await;
     let client = cluster.client.clone();
     client.ensure_topic(cluster.url(1), "orders").await;
-    let to = cluster.nodes[0].ready_info().node;
+    let to = cluster.nodes[0].startup_info().node;
     cluster.nodes[2].admin(&["transfer-leader", &to.to_string()]).await;
     disk.fill_leaving(6 << 20);
     let mut messages = Vec::new();
@@ -83,7 +83,7 @@ async fn a_checkpoint_waits_for_disk_space_while_the_log_still_has_some() {
     }
     cluster.nodes[0].wait_for_log("can't write a checkpoint").await;
     client
-        .wait_for_view(cluster.url(2), "another node leads", |view: &ClusterView| {
+        .wait_for_view(cluster.url(2), "another node is the leader", |view: &ClusterView| {
             view.leader.is_some_and(|id| id != to)
         })
         .await;

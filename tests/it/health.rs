@@ -80,7 +80,7 @@ impl Observer<'_> {
 }
 
 fn id(cluster: &Cluster, node: usize) -> u64 {
-    cluster.nodes[node].ready_info().node
+    cluster.nodes[node].startup_info().node
 }
 
 /// Such as `Node 2 (http://…)`.
@@ -156,7 +156,7 @@ async fn both_sides_report_a_node_that_is_cut_off() {
 }
 
 #[tokio::test]
-async fn a_follower_is_not_ready_if_the_leader_that_it_hears_can_not_commit() {
+async fn a_follower_is_not_ready_if_its_leader_is_reachable_but_cannot_commit() {
     let mut cluster = Cluster::with(2, &["--election-timeout", "1m"]).await;
     let third = cluster.join().await;
     let fourth = cluster.join().await;
@@ -232,7 +232,7 @@ async fn a_certificate_is_a_warning_before_it_expires_and_critical_afterwards() 
     let Some(clock) = WallClock::new(&cluster.path("")) else { return };
     let files = TestCa::new().issue_until(&cluster.path(""), "node", &["127.0.0.1"], 2100);
     let [certificate, key] = [&files.certificate, &files.key].map(|path| path.to_str().expect("UTF-8"));
-    let first = cluster.nodes[0].ready_info().peer.clone();
+    let first = cluster.nodes[0].startup_info().peer.clone();
     cluster.prepare(&["--join", &first, "--learner", "--tls-cert", certificate, "--tls-key", key]);
     clock.attach(&mut cluster.nodes[1]);
     cluster.nodes[1].start().await;
@@ -292,7 +292,7 @@ async fn a_removed_node_is_reported_when_it_comes_back() {
 }
 
 #[tokio::test]
-async fn every_node_keeps_the_load_of_the_whole_cluster() {
+async fn every_node_records_cluster_wide_traffic_history() {
     let cluster = Cluster::of(3).await;
     cluster.client.ensure_topic(cluster.url(0), "orders").await;
     let request = cluster.client.request(reqwest::Method::GET, &format!("{}/sse?topic=orders", cluster.url(1)));

@@ -148,7 +148,7 @@ async fn no_input_stops_a_node() {
             let response = cluster.client.get(&url, path).await;
             assert!((400..500).contains(&response.status) && response.code().is_some(), "{path}: {response:?}");
         }
-        for address in [url.trim_start_matches("http://"), cluster.nodes[node].ready_info().peer.as_str()] {
+        for address in [url.trim_start_matches("http://"), cluster.nodes[node].startup_info().peer.as_str()] {
             send_garbage(address);
         }
     }

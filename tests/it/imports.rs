@@ -145,7 +145,7 @@ fn check_imports(file: &str, module: &str, code: &str) -> Violations {
         for at in words(code, name).filter(|at| code[at + name.len()..].starts_with("::")) {
             // In `crate::http::axum::…` it would be a module.
             if !code[..at].ends_with("::") {
-                violations.push((at, format!("`{module}` must not name `{name}`, only {owners:?} may")));
+                violations.push((at, format!("`{module}` must not use `{name}`, only {owners:?} may")));
             }
         }
     }
@@ -266,7 +266,7 @@ fn a_downward_import_passes() {
 
 #[test]
 fn an_external_crate_outside_its_owner_is_found() {
-    let violation = "src/node/mod.rs:1: `node` must not name `openraft`, only [\"consensus\"] may";
+    let violation = "src/node/mod.rs:1: `node` must not use `openraft`, only [\"consensus\"] may";
     check_sample(check, "src/node/mod.rs", "use openraft::Raft;", &[violation]);
     check_sample(check, "src/node/mod.rs", "fn f(raft: &openraft::Raft) {}", &[violation]);
     check_sample(check, "src/consensus/mod.rs", "use openraft::Raft;", &[]);

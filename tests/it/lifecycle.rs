@@ -39,7 +39,7 @@ async fn a_killed_node_restarts_with_its_data_and_its_identity() {
         cluster.add(arguments).await;
         let client = cluster.client.clone();
         client.ensure_topic(cluster.url(0), "orders").await;
-        let before = cluster.nodes[0].ready_info().clone();
+        let before = cluster.nodes[0].startup_info().clone();
         let mut messages = Vec::new();
         for round in 0..3 {
             messages.extend(client.publish_all(cluster.url(0), "orders", round * 10..round * 10 + 10).await);
@@ -312,7 +312,7 @@ async fn a_leader_without_a_majority_reports_no_leader_and_stops_at_once() {
     let mut cluster = Cluster::of(3).await;
     let client = cluster.client.clone();
     let leader = cluster.leader().await;
-    let (url, id) = (cluster.url(leader).to_owned(), cluster.nodes[leader].ready_info().node);
+    let (url, id) = (cluster.url(leader).to_owned(), cluster.nodes[leader].startup_info().node);
     for other in (0..3).filter(|node| *node != leader) {
         cluster.nodes[other].kill();
     }
@@ -340,7 +340,7 @@ async fn a_leader_without_a_majority_reports_no_leader_and_stops_at_once() {
         format!("1 of 3 voters respond, and 2 are needed; no response from node {}, node {}.", down[0], down[1]);
     assert!(detail.ends_with(&missing), "{detail}");
     assert_eq!(cluster.nodes[leader].stop().await, Some(0));
-    // The reason is the same while it starts.
+    // After a restart, `/readyz` names the same missing nodes.
     cluster.nodes[leader].spawn();
     wait_until("the missing nodes are named again", names_missing_nodes).await;
     let log = cluster.nodes[leader].log();
@@ -356,7 +356,7 @@ async fn a_paused_leader_returns_as_a_follower() {
     let subscriber = Subscriber::live(&client, cluster.url(old), "/topics/orders/sse").await;
     cluster.nodes[old].signal(Signal::STOP);
     let other = (old + 1) % 3;
-    let old_id = cluster.nodes[old].ready_info().node;
+    let old_id = cluster.nodes[old].startup_info().node;
     client
         .wait_for_view(cluster.url(other), "another leader", |view| view.leader.is_some_and(|leader| leader != old_id))
         .await;

@@ -23,7 +23,7 @@ const STATUS: u8 = 11;
 async fn idle_connections_that_exhaust_descriptors_block_neither_publishes_nor_other_nodes() {
     let mut cluster = Cluster::without_nodes(&[]);
     for number in 0..3 {
-        let first_node = cluster.nodes.first().map(|first_node| first_node.ready_info().peer.clone());
+        let first_node = cluster.nodes.first().map(|first_node| first_node.startup_info().peer.clone());
         cluster.prepare(&first_node.as_ref().map_or(vec!["--bootstrap"], |first_node| vec!["--join", first_node]));
         cluster.nodes[number].limit_descriptors(DESCRIPTORS);
         cluster.nodes[number].start().await;
@@ -31,7 +31,8 @@ async fn idle_connections_that_exhaust_descriptors_block_neither_publishes_nor_o
     cluster.wait_for_views("3 voters", |view| view.voters() == 3 && view.leader.is_some()).await;
     let client = cluster.client.clone();
     client.ensure_topic(cluster.url(0), "orders").await;
-    let peers: Vec<_> = cluster.nodes.iter().map(|node| IdleConnections::open(&node.ready_info().peer, 100)).collect();
+    let peers: Vec<_> =
+        cluster.nodes.iter().map(|node| IdleConnections::open(&node.startup_info().peer, 100)).collect();
     let clients = IdleConnections::open(cluster.url(0), 200);
     wait_until("client connections are at the limit", async || {
         client.metric(cluster.url(0), IDLE).await.filter(|closed| *closed > 0)
@@ -61,7 +62,7 @@ async fn a_node_out_of_descriptors_serves_open_connections_and_later_accepts_new
     let (client, node) = (cluster.client.clone(), &cluster.nodes[0]);
     client.ensure_topic(node.url(), "orders").await;
     node.limit_free_descriptors(2);
-    let idle = [IdleConnections::open(node.url(), 5), IdleConnections::open(&node.ready_info().peer, 5)];
+    let idle = [IdleConnections::open(node.url(), 5), IdleConnections::open(&node.startup_info().peer, 5)];
     node.wait_for_log("can't accept connections").await;
     node.wait_for_log("can't accept peers").await;
     let mut messages = client.publish_all(node.url(), "orders", 0..5).await;
@@ -100,9 +101,9 @@ async fn peer_connections_beyond_the_limit_are_closed() {
     let cluster = Cluster::of(1).await;
     let (client, node) = (cluster.client.clone(), &cluster.nodes[0]);
     client.ensure_topic(node.url(), "orders").await;
-    let id = node.ready_info().cluster.parse().expect("an id");
+    let id = node.startup_info().cluster.parse().expect("an id");
     let member = Endpoint { cluster: Some(id), node: Some(NodeId::new(2)), ..Endpoint::default() };
-    let target = Target::new(node.ready_info().peer.clone(), None, Channel::Status);
+    let target = Target::new(node.startup_info().peer.clone(), None, Channel::Status);
     let responds = async |peer: &Peer| peer.call(STATUS, Bytes::new(), DEADLINE).await.is_ok();
     let connected = async || {
         let peer = Peer::new(member.clone(), target.clone());

@@ -88,7 +88,7 @@ async fn the_sixth_node_is_a_learner() {
     subscriber.assert_receives(&messages).await;
     cluster.wait_until_replicated("orders", &messages).await;
 
-    let id = cluster.nodes[sixth].ready_info().node;
+    let id = cluster.nodes[sixth].startup_info().node;
     cluster.nodes[sixth].kill();
     assert_eq!(cluster.nodes[sixth].start().await.node, id);
     let learners = [id];
@@ -105,7 +105,7 @@ async fn the_same_command_starts_a_new_node_and_an_existing_one() {
     let client = cluster.client.clone();
     client.ensure_topic(cluster.url(0), "orders").await;
     let mut messages = client.publish_all(cluster.url(0), "orders", 0..5).await;
-    let before: Vec<_> = cluster.nodes.iter().map(|node| node.ready_info().clone()).collect();
+    let before: Vec<_> = cluster.nodes.iter().map(|node| node.startup_info().clone()).collect();
     // The original arguments, and then arguments that would bootstrap a cluster in an empty directory.
     for arguments in [None, Some(&[] as &[&str]), Some(&["--bootstrap"])] {
         for (node, before) in before.iter().enumerate() {
@@ -124,7 +124,7 @@ async fn the_same_command_starts_a_new_node_and_an_existing_one() {
 async fn all_nodes_report_the_same_cluster() {
     let mut cluster = Cluster::of(3).await;
     let urls = cluster.urls();
-    let (name, ids) = (cluster.nodes[0].ready_info().cluster.clone(), cluster.ids());
+    let (name, ids) = (cluster.nodes[0].startup_info().cluster.clone(), cluster.ids());
     cluster
         .wait_for_views("three nodes that are up", |view| {
             let listed: Vec<&str> = view.nodes.iter().map(|member| member.client_url.as_str()).collect();
@@ -135,7 +135,7 @@ async fn all_nodes_report_the_same_cluster() {
         })
         .await;
     let follower = cluster.follower().await;
-    let down = [cluster.nodes[follower].ready_info().node];
+    let down = [cluster.nodes[follower].startup_info().node];
     cluster.nodes[follower].kill();
     let leader = cluster.leader().await;
     let is_down = "the node that was killed is down";
@@ -156,7 +156,7 @@ async fn a_node_with_a_wrong_or_missing_secret_is_refused_and_both_sides_say_why
     let right = secret("right", "a secret that is long enough");
     let wrong = secret("wrong", "a secret that is not the same");
     cluster.add(&["--bootstrap", "--cluster-secret-file", &right]).await;
-    let peer = cluster.nodes[0].ready_info().peer.clone();
+    let peer = cluster.nodes[0].startup_info().peer.clone();
 
     let cases: [(&[&str], &str); 2] = [
         (&["--join", &peer], "the called node has a cluster secret, the caller has none"),
@@ -198,7 +198,7 @@ async fn a_node_that_joins_by_the_wrong_port_keeps_retrying_and_says_why_once() 
 async fn a_node_of_one_cluster_refuses_to_join_another() {
     let mut clusters = [Cluster::of(1).await, Cluster::of(1).await];
     let [(own, _), (other, peer)] = clusters.each_ref().map(|cluster| {
-        let started = cluster.nodes[0].ready_info();
+        let started = cluster.nodes[0].startup_info();
         (started.cluster.clone(), started.peer.clone())
     });
     let node = &mut clusters[0].nodes[0];
@@ -223,7 +223,7 @@ async fn a_node_of_one_cluster_refuses_to_join_another() {
 }
 
 #[tokio::test]
-async fn the_peer_port_leaves_loopback_only_with_a_secret() {
+async fn a_non_loopback_peer_address_requires_a_secret() {
     let mut cluster = Cluster::without_nodes(&[]);
     let open = cluster.prepare(&["--peer-listen", "0.0.0.0:0", "--advertise-peer", "localhost"]);
     let (code, text) = cluster.nodes[open].start_expecting_exit().await;
@@ -379,7 +379,7 @@ async fn a_node_that_returns_at_another_address_rejoins_from_there() {
     let mut messages = client.publish_all(cluster.url(moved), "orders", 0..10).await;
     cluster.wait_until_replicated("orders", &messages).await;
 
-    let before = cluster.nodes[moved].ready_info().clone();
+    let before = cluster.nodes[moved].startup_info().clone();
     cluster.nodes[moved].kill();
     messages.extend(client.publish_all(cluster.url(leader), "orders", 10..20).await);
     // Other sockets listen on the old addresses, and never respond.
@@ -397,7 +397,7 @@ async fn a_node_that_returns_at_another_address_rejoins_from_there() {
     cluster.wait_for_views("the new addresses", |view| view.voters() == 3 && addresses(view)).await;
     client.wait_for_readyz(cluster.url(moved), 200).await;
     cluster.wait_until_replicated("orders", &messages).await;
-    // Without the third node, its vote is needed for every write.
+    // Without the third node, every write needs the moved node for a quorum.
     cluster.nodes[other].kill();
     messages.push(client.publish(cluster.url(moved), "orders", json!("from there")).await);
     client.wait_until_stored(cluster.url(leader), "orders", &messages).await;
@@ -413,7 +413,7 @@ async fn a_node_that_lost_its_disk_joins_under_a_new_id_and_the_old_one_is_remov
     for round in 0..2 {
         // Not the first node, whose arguments would bootstrap another cluster.
         let lost = 1 + round;
-        let old = cluster.nodes[lost].ready_info().node;
+        let old = cluster.nodes[lost].startup_info().node;
         cluster.nodes[lost].kill();
         cluster.nodes[lost].wipe();
         let new = cluster.nodes[lost].start().await.node;

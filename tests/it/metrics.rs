@@ -42,6 +42,7 @@ async fn messages_and_streams_are_counted() {
         client.send(once).await.expect(status);
     }
     node.wait_for(r#"repl_messages_published_total{result="stored"}"#, 4).await;
+    // `repeated` counts duplicates of an idempotency key.
     node.wait_for(r#"repl_messages_published_total{result="repeated"}"#, 1).await;
     node.wait_for("repl_messages_evicted_total", 2).await;
     assert_eq!(node.metric("repl_commit_duration_seconds_count").await - commits, 5);
@@ -64,7 +65,7 @@ async fn messages_and_streams_are_counted() {
 async fn the_other_nodes_report_a_node_that_is_down() {
     let mut cluster = Cluster::of(3).await;
     let gone = cluster.follower().await;
-    let id = cluster.nodes[gone].ready_info().node;
+    let id = cluster.nodes[gone].startup_info().node;
     let client = cluster.client.clone();
     let others: Vec<String> = (0..3).filter(|node| *node != gone).map(|node| cluster.url(node).to_owned()).collect();
     let check = async |up: u64| {
@@ -81,7 +82,7 @@ async fn the_other_nodes_report_a_node_that_is_down() {
 }
 
 #[tokio::test]
-async fn a_stream_counts_as_slow_until_it_has_caught_up() {
+async fn a_stream_that_fell_behind_is_counted_and_is_not_slow_once_caught_up() {
     let cluster = Cluster::of(1).await;
     let (client, url) = (&cluster.client, cluster.url(0));
     let node = Node { client, url };
@@ -92,17 +93,18 @@ async fn a_stream_counts_as_slow_until_it_has_caught_up() {
     join_all((0..100).map(|_| client.publish(url, "orders", large.clone()))).await;
     client.publish(url, "orders", json!("the last")).await;
     node.wait_for("repl_slow_subscribers", 0).await;
+    // The stream only notices that it is behind once its client reads again.
     stalled.read_until("the last message", |event| event.data.contains("the last")).await;
     assert!(node.metric("repl_subscriptions_behind_total").await > 0);
     node.wait_for("repl_slow_subscribers", 0).await;
 }
 
 #[tokio::test]
-async fn callers_of_the_peer_port_that_are_not_nodes_are_counted() {
+async fn rejected_peer_connections_are_counted() {
     let cluster = Cluster::of(1).await;
     let node = Node { client: &cluster.client, url: cluster.url(0) };
-    let address = cluster.nodes[0].ready_info().peer.clone();
-    let mut caller = TcpStream::connect(address).expect("it listens");
-    caller.write_all(b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n").expect("sent");
+    let address = cluster.nodes[0].startup_info().peer.clone();
+    let mut connection = TcpStream::connect(address).expect("it listens");
+    connection.write_all(b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n").expect("sent");
     node.wait_for(r#"repl_peer_callers_turned_away_total{reason="refused"}"#, 1).await;
 }

@@ -54,7 +54,7 @@ async fn check_reports_what_is_wrong_and_how_severe_it_is() {
     let leader = cluster.leader().await;
     let (gone, other) = ((leader + 1) % 3, (leader + 2) % 3);
     let serving = cluster.url(leader).to_owned();
-    let id = cluster.nodes[gone].ready_info().node.to_string();
+    let id = cluster.nodes[gone].startup_info().node.to_string();
     cluster.nodes[gone].kill();
     let down = format!("Node {id} ({}) is down.", cluster.url(gone));
     check_until(&serving, &[], 1, &format!("WARNING: {down}")).await;

@@ -87,7 +87,7 @@ fn reader(client: &Client, user: &str, nodes: &[&String]) -> Subscriber {
 }
 
 #[tokio::test]
-async fn users_stay_present_when_the_node_of_one_is_killed() {
+async fn users_stay_present_when_a_users_node_is_killed() {
     let mut cluster = Cluster::with(3, &["--presence-grace", "12s"]).await;
     let client = cluster.client.clone();
     let urls = cluster.urls();
@@ -134,7 +134,7 @@ async fn users_stay_present_when_the_node_of_one_is_killed() {
     }
 
     // Users that a stopping node moves to others don't leave either.
-    let gone = format!("peer={}", cluster.nodes[one].ready_info().node);
+    let gone = format!("peer={}", cluster.nodes[one].startup_info().node);
     assert_eq!(cluster.nodes[one].stop().await, Some(0));
     ada.wait_for_streams(3).await;
     let after = client.publish(&urls[leader], "inbox:ada", json!("after the move")).await;
@@ -369,7 +369,7 @@ async fn users_of_a_removed_node_have_the_grace_period_to_reconnect() {
     let eve = reader(&client, "eve", &[&urls[removed]]);
     wait_for_members(&watcher, &names(&["ada", "eve"])).await;
 
-    let id = cluster.nodes[removed].ready_info().node.to_string();
+    let id = cluster.nodes[removed].startup_info().node.to_string();
     cluster.nodes[leader].admin(&["remove", &id]).await;
     wait_for_members(&watcher, &names(&["ada"])).await;
     assert_eq!(MemberList::of(&watcher.seen()).left, BTreeMap::from([("eve".to_owned(), 1)]));

@@ -34,8 +34,8 @@ const MEMORY_SLACK_KIB: u64 = 48 * 1024;
 const DISK_SLACK_KIB: u64 = 16 * 1024;
 const DESCRIPTORS_SLACK: u64 = 32;
 
-/// Checkpoints depend on the log's size and not on time, so that both halves of the test have as many on any machine: sled's disk
-/// usage grows over the first ten. The number of idempotency keys is capped, too.
+/// Checkpoints depend on the log's size and not on time, so that their number doesn't vary with machine speed:
+/// sled's disk usage grows over the first ten. The number of idempotency keys is capped, too.
 const ARGUMENTS: [&str; 6] = ["--checkpoint-bytes", "256KiB", "--checkpoint-interval", "1m", "--key-max-count", "1000"];
 
 /// The number of messages or topics, and whether to print resource usage, which is done if the variable is set.
@@ -223,6 +223,7 @@ async fn resources_stay_bounded_while_topics_come_and_go() {
         let counts = (Arc::clone(&published), Arc::clone(&expired));
         let on_event = move |event: &Event| match event.kind.as_str() {
             "message" => _ = counts.0.fetch_add(1, Ordering::Relaxed),
+            // A topic was deleted.
             "repl.topic" => _ = counts.1.fetch_add(1, Ordering::Relaxed),
             // The reader was slow, and many topics have expired meanwhile.
             "repl.gap" => [&counts.0, &counts.1].iter().for_each(|count| count.store(u64::MAX / 2, Ordering::Relaxed)),

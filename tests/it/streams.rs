@@ -61,8 +61,8 @@ async fn a_stalled_subscriber_holds_up_neither_publishers_nor_other_subscribers(
     elsewhere.assert_receives(&all).await;
     assert_eq!((healthy.streams(), elsewhere.streams()), (1, 1));
     // Of the 18 MB published, the broker holds no more than a topic's fan-out buffer.
-    let kept = client.metric(node, "repl_fanout_kept_bytes").await.expect("a number");
-    assert!(kept < 2_000_000, "{kept} bytes are kept");
+    let buffered = client.metric(node, "repl_fanout_kept_bytes").await.expect("a number");
+    assert!(buffered < 2_000_000, "{buffered} bytes are buffered");
 }
 
 #[tokio::test]
@@ -77,6 +77,7 @@ async fn every_event_of_the_broker_has_data_and_an_id() {
     let subscription = Subscription::new([node], "/sse?topic=orders").after(&first.id);
     let subscriber = Subscriber::start(client, subscription);
 
+    // Reports the messages that the subscriber has missed.
     subscriber.wait_for_event("repl.gap").await;
     let ready = subscriber.wait_for_event("repl.ready").await;
     let elsewhere = client.publish(node, "other", json!(1)).await;

@@ -39,7 +39,9 @@ fn check(file: &str, text: &str) -> Violations {
 }
 
 fn check_text(file: &str, text: &str) -> Violations {
-    let tags = TAGS.iter().flat_map(|tag| words(text, tag).map(move |at| (at, format!("{tag} is for issues"))));
+    let tags = TAGS
+        .iter()
+        .flat_map(|tag| words(text, tag).map(move |at| (at, format!("{tag} is not allowed: open an issue"))));
     let lines = text.lines().count();
     let is_long = (file.ends_with(".rs") || file.ends_with(".ts")) && lines > LINES_MAX;
     let long = is_long.then(|| (0, format!("{lines} lines, the limit is {LINES_MAX}")));
@@ -74,7 +76,12 @@ fn a_test_that_sleeps_is_found() {
 #[test]
 fn planning_notes_and_overlong_files_are_found() {
     let tag = TAGS[1];
-    check_sample(check, "docs/a.md", &format!("# A\n{tag}: b"), &[&format!("docs/a.md:2: {tag} is for issues")]);
+    check_sample(
+        check,
+        "docs/a.md",
+        &format!("# A\n{tag}: b"),
+        &[&format!("docs/a.md:2: {tag} is not allowed: open an issue")],
+    );
     check_sample(check, "docs/a.md", &format!("{tag}S and m{tag}"), &[]);
     check_sample(
         check,

@@ -138,7 +138,7 @@ async fn nodes_with_certificates_form_a_cluster_and_others_are_refused() {
     let (ca, directory) = (TestCa::new(), cluster.path(""));
     let first_node = peer_files(&ca, &directory, "first", "127.0.0.1");
     cluster.add(&with_tls(&["--bootstrap"], &first_node)).await;
-    let peer = cluster.nodes[0].ready_info().peer.clone();
+    let peer = cluster.nodes[0].startup_info().peer.clone();
 
     let untrusted = peer_files(&TestCa::new(), &directory, "untrusted", "127.0.0.1");
     let cases = [
@@ -176,9 +176,9 @@ async fn a_node_of_another_cluster_of_the_same_authority_is_refused() {
     cluster.add(&with_tls(&["--bootstrap"], &ours)).await;
     let other = cluster.add(&with_tls(&["--bootstrap"], &theirs)).await;
     cluster.nodes[other].stop().await;
-    let peer = cluster.nodes[0].ready_info().peer.clone();
+    let peer = cluster.nodes[0].startup_info().peer.clone();
     cluster.nodes[other].set_arguments(&with_tls(&["--join", &peer], &theirs));
-    let [ours, foreign] = [0, other].map(|node| cluster.nodes[node].ready_info().cluster.clone());
+    let [ours, foreign] = [0, other].map(|node| cluster.nodes[node].startup_info().cluster.clone());
     let (code, text) = cluster.nodes[other].start_expecting_exit().await;
     assert!(code == Some(2) && text.contains(&format!("belongs to cluster {foreign}, but --join leads")), "{text}");
 
@@ -207,7 +207,7 @@ async fn a_certificate_for_another_address_does_not_authenticate_a_node() {
     let (ca, directory) = (TestCa::new(), cluster.path(""));
     let first_node = peer_files(&ca, &directory, "first", "127.0.0.1");
     cluster.add(&with_tls(&["--bootstrap"], &first_node)).await;
-    let node = cluster.nodes[0].ready_info().clone();
+    let node = cluster.nodes[0].startup_info().clone();
 
     // The program refuses to start with such a certificate.
     let elsewhere = peer_files(&ca, &directory, "elsewhere", "127.0.0.2");

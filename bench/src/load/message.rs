@@ -27,7 +27,7 @@ impl Clock {
 
 /// The publisher of a value, and its number among that publisher's values, from 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Tag {
+pub(crate) struct SequenceTag {
     pub(crate) publisher: usize,
     pub(crate) number: u64,
 }
@@ -58,9 +58,9 @@ impl PayloadCodec {
     }
 
     /// Writes a value with this send time.
-    pub(crate) fn write(&self, tag: Tag, sent_us: u64, out: &mut String) {
+    pub(crate) fn write(&self, tag: SequenceTag, sent_us: u64, out: &mut String) {
         let from = out.len();
-        let Tag { publisher, number } = tag;
+        let SequenceTag { publisher, number } = tag;
         let _ = write!(out, "{BEGIN}{publisher}{NUMBER}{number}{TIME}{sent_us}{TEXT}");
         let text = self.text(out.len() - from);
         out.push_str(text);
@@ -68,7 +68,7 @@ impl PayloadCodec {
     }
 
     /// The tag of the value in an event.
-    pub(crate) fn tag(&self, event: &[u8]) -> Option<Tag> {
+    pub(crate) fn tag(&self, event: &[u8]) -> Option<SequenceTag> {
         parse_tag(event.get(self.begin.find(event)?..)?).map(|(tag, _)| tag)
     }
 
@@ -90,10 +90,10 @@ impl PayloadCodec {
 }
 
 /// Parses the tag at the start of a value, and returns the rest.
-fn parse_tag(value: &[u8]) -> Option<(Tag, &[u8])> {
+fn parse_tag(value: &[u8]) -> Option<(SequenceTag, &[u8])> {
     let (publisher, rest) = number(value.strip_prefix(BEGIN.as_bytes())?)?;
     let (number, rest) = number(rest.strip_prefix(NUMBER.as_bytes())?)?;
-    Some((Tag { publisher: usize::try_from(publisher).ok()?, number }, rest))
+    Some((SequenceTag { publisher: usize::try_from(publisher).ok()?, number }, rest))
 }
 
 /// Parses the number at the start of a text, and returns the rest.
@@ -110,7 +110,7 @@ fn number(text: &[u8]) -> Option<(u64, &[u8])> {
 mod tests {
     use super::*;
 
-    const TAG: Tag = Tag { publisher: 31, number: 42 };
+    const TAG: SequenceTag = SequenceTag { publisher: 31, number: 42 };
 
     fn event(codec: &PayloadCodec, sent_us: u64) -> String {
         let mut event = r#"data: {"id":"k-1","topic":"bench","seq":7,"value":"#.to_owned();

@@ -38,7 +38,7 @@ pub(crate) fn start(
     let send_times = move || {
         for (number, publisher) in (1_u32..).zip(to.iter().cycle()) {
             let due = start + Duration::from_secs_f64(f64::from(number) / rate);
-            #[expect(clippy::disallowed_methods, reason = "until a time; there is no condition to wait for")]
+            #[expect(clippy::disallowed_methods, reason = "sleeps until a deadline, not for a condition")]
             thread::sleep(due.saturating_sub(clock.now()));
             let due_us = u64::try_from(due.as_micros()).unwrap_or(u64::MAX);
             if stopping.load(Ordering::Relaxed) || publisher.send(due_us).is_err() {

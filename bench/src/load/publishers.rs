@@ -10,7 +10,7 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::message::{Clock, PayloadCodec, Tag};
+use super::message::{Clock, PayloadCodec, SequenceTag};
 use super::pace::{self, Pace};
 use super::threads::LoadRuntime;
 use crate::meter::histogram::Latencies;
@@ -37,7 +37,7 @@ pub(crate) struct Load {
     /// Messages per request.
     pub(crate) batch: usize,
     /// Prefix of idempotency keys, if messages have them.
-    pub(crate) keys: Option<String>,
+    pub(crate) key_prefix: Option<String>,
     pub(crate) codec: PayloadCodec,
     pub(crate) clock: Clock,
     pub(crate) pace: Pace,
@@ -95,7 +95,7 @@ impl Publishers {
         Ok(Self { tasks, shared, stopping, _threads: threads })
     }
 
-    /// Sends all requests of a load.
+    /// Sends all requests of a workload.
     ///
     /// # Errors
     /// One was not acknowledged.
@@ -241,7 +241,7 @@ impl Load {
             topics: 1,
             requests: 0..usize::MAX,
             batch: 1,
-            keys: None,
+            key_prefix: None,
             codec,
             clock,
             pace,
@@ -254,8 +254,8 @@ impl Load {
         request.keys.clear();
         for (number, value) in (sent + 1..).zip(&mut request.values) {
             value.clear();
-            self.codec.write(Tag { publisher, number }, sent_us, value);
-            request.keys.extend(self.keys.as_ref().map(|keys| format!("{keys}-{publisher}-{number}")));
+            self.codec.write(SequenceTag { publisher, number }, sent_us, value);
+            request.keys.extend(self.key_prefix.as_ref().map(|prefix| format!("{prefix}-{publisher}-{number}")));
         }
     }
 }

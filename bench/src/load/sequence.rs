@@ -4,7 +4,7 @@ use std::ops::AddAssign;
 
 use serde::Serialize;
 
-use super::message::Tag;
+use super::message::SequenceTag;
 
 /// The multiplier of Fibonacci hashing.
 const MIX: u64 = 0x9e37_79b9_7f4a_7c15;
@@ -28,7 +28,7 @@ impl SequenceChecker {
 
     /// Records the next message of the stream.
     #[inline]
-    pub(crate) fn record(&mut self, Tag { publisher, number }: Tag) {
+    pub(crate) fn record(&mut self, SequenceTag { publisher, number }: SequenceTag) {
         let Some(sequence) = self.publishers.get_mut(publisher) else { return self.record_corrupt() };
         sequence.record(number);
         self.count += 1;
@@ -140,7 +140,8 @@ mod tests {
     fn streams_agree_only_if_all_messages_came_in_the_same_order() {
         let stream = |tags: &[(usize, u64)]| {
             let mut checker = SequenceChecker::new(2);
-            tags.iter().for_each(|(publisher, number)| checker.record(Tag { publisher: *publisher, number: *number }));
+            tags.iter()
+                .for_each(|(publisher, number)| checker.record(SequenceTag { publisher: *publisher, number: *number }));
             checker
         };
         let (one, other) = (stream(&[(0, 1), (1, 1), (0, 2)]), stream(&[(1, 1), (0, 1), (0, 2)]));

@@ -27,7 +27,7 @@ const STREAMS_PER_ADDRESS: usize = 10_000;
 /// Descriptors for everything but streams: publishers, libraries, files.
 const OTHER_FILES: u64 = 400;
 
-/// Largest sampling interval. Only sampled messages are checked for damage and latency.
+/// Largest sampling interval. Only sampled messages are checked for corruption and latency.
 const SAMPLE_MAX: usize = 64;
 
 /// Timeout for the last messages.

@@ -1,4 +1,4 @@
-//! The machine that the figures were measured on.
+//! The machine that the results were measured on.
 
 use std::fs::{self, File};
 use std::io::Write;

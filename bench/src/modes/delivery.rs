@@ -1,4 +1,4 @@
-//! One load on one topic, from publishers to subscribers. Shared by `fanout` and `latency`.
+//! One workload on one topic, from publishers to subscribers. Shared by `fanout` and `latency`.
 
 use std::sync::Arc;
 
@@ -42,7 +42,7 @@ pub(crate) enum LoadLimit {
     Rate(f64),
 }
 
-/// The result of one load.
+/// The result of one workload.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Measurement {
     pub(crate) system: System,
@@ -56,9 +56,9 @@ pub(crate) struct Measurement {
     pub(crate) server_us_per_delivery: f64,
     /// Messages per socket read of a subscriber.
     pub(crate) frames_per_read: f64,
-    /// From the (intended) sending of a message to its event.
+    /// Latency from a message's scheduled send time to its delivery.
     pub(crate) delivery: Summary,
-    /// From the (intended) sending of a message to its response.
+    /// Latency from a message's scheduled send time to its acknowledgement.
     pub(crate) ack: Summary,
     /// Messages per batch that `repl` writes to a subscriber, by its metrics.
     pub(crate) frames_per_batch: f64,
@@ -86,11 +86,11 @@ pub(crate) async fn run<R: Row + From<Measurement>>(
     options: &Options,
 ) -> Result<Report<Options, R>> {
     let mut report = Report::begin(mode, &options.under_test.setup, options.clone())?;
-    // Systems take turns at each size, so that compared figures are measured close together.
+    // Systems take turns at each size, so that compared values are measured close together.
     for subscribers in &options.subscribers {
-        let load = format!("{subscribers} subscribers");
+        let workload = format!("{subscribers} subscribers");
         let measure = async |running: &mut RunningSystem| measure(running, *subscribers, options).await.map(R::from);
-        measure_each(&mut report, &options.under_test, subscribers + options.publishers, &load, measure).await?;
+        measure_each(&mut report, &options.under_test, subscribers + options.publishers, &workload, measure).await?;
     }
     Ok(report)
 }

@@ -7,7 +7,7 @@ use serde::Serialize;
 use tokio::task::JoinSet;
 use tokio::time::{interval, timeout};
 
-use crate::load::message::{PayloadCodec, Tag};
+use crate::load::message::{PayloadCodec, SequenceTag};
 use crate::meter::counts::to_f64;
 use crate::meter::histogram::{Latencies, Summary};
 use crate::print_progress;
@@ -39,7 +39,8 @@ pub(crate) struct Measurement {
     system: System,
     pub(crate) rounds: usize,
     /// From the kill to the first acknowledgement of a later message.
-    pub(crate) down: Summary,
+    #[serde(rename = "down")]
+    pub(crate) downtime: Summary,
     rounds_us: Vec<u64>,
     /// Number of messages.
     sent: u64,
@@ -52,7 +53,7 @@ pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement
     report.version(&running);
     let cluster = running.cluster.as_mut().context("repl is a cluster")?;
     let codec = PayloadCodec::new(options.value_bytes);
-    let (mut down, mut rounds_us, mut sent) = (Latencies::new(), Vec::new(), 0);
+    let (mut downtime, mut rounds_us, mut sent) = (Latencies::new(), Vec::new(), 0);
     for round in 0..options.rounds {
         let leader = cluster.leader().await?;
         cluster.kill(leader);
@@ -62,14 +63,14 @@ pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement
         let (tries, at) = timeout(TIMEOUT, tried).await.context("no publish was acknowledged")??;
         let us = u64::try_from((at - killed).as_micros())?;
         print_progress(format_args!("failover: round {} of {}, {} ms", round + 1, options.rounds, us / 1_000));
-        down.record(us);
+        downtime.record(us);
         rounds_us.push(us);
         sent += tries;
         cluster.restart(leader).await?;
         cluster.wait_for_voters().await?;
     }
-    let (rounds, down, stored) = (options.rounds, down.summary(), cluster.stored("bench", 1).await?);
-    report.add(System::Repl3, Ok(Measurement { system: System::Repl3, rounds, down, rounds_us, sent, stored }));
+    let (rounds, downtime, stored) = (options.rounds, downtime.summary(), cluster.stored("bench", 1).await?);
+    report.add(System::Repl3, Ok(Measurement { system: System::Repl3, rounds, downtime, rounds_us, sent, stored }));
     Ok(report)
 }
 
@@ -87,7 +88,7 @@ async fn publish_until_acknowledged(
             _ = next_try.tick() => {
                 number += 1;
                 let mut value = String::new();
-                codec.write(Tag { publisher: round, number }, 0, &mut value);
+                codec.write(SequenceTag { publisher: round, number }, 0, &mut value);
                 tries.spawn(publish(publish_endpoint.clone(), number, PublishRequest {
                     topic: 0,
                     values: vec![value],
@@ -112,8 +113,8 @@ impl Row for Measurement {
     const COLUMNS: &'static [&'static str] = &["system", "rounds", "p50 ms", "p90 ms", "p99 ms", "max ms"];
 
     fn cells(&self) -> Vec<String> {
-        let [p50, p99, max] = latency(&self.down);
-        vec![self.system.name().to_owned(), report::count(self.rounds), p50, ms(self.down.p90_us), p99, max]
+        let [p50, p99, max] = latency(&self.downtime);
+        vec![self.system.name().to_owned(), report::count(self.rounds), p50, ms(self.downtime.p90_us), p99, max]
     }
 
     fn violation(&self) -> Option<String> {

@@ -6,7 +6,7 @@ use super::delivery;
 use crate::report::plot::{Plot, lines};
 use crate::report::{self, Row, latency, ms, number, repl_only};
 
-/// The result of a saturated load.
+/// The result of a saturated workload.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Measurement(pub(crate) delivery::Measurement);
 
@@ -44,7 +44,7 @@ impl Row for Measurement {
     fn cells(&self) -> Vec<String> {
         let Self(row) = self;
         let start = [row.system.name().to_owned(), report::count(row.subscribers)];
-        let figures = [
+        let values = [
             row.publishes_per_second,
             row.deliveries_per_second,
             row.server_cores,
@@ -52,8 +52,8 @@ impl Row for Measurement {
             row.deliveries_per_server_cpu_second,
             row.frames_per_read,
         ];
-        let repl_figures = [row.frames_per_batch, row.bytes_per_delivery].map(|figure| repl_only(row.system, figure));
-        let start = start.into_iter().chain(figures.map(number)).chain(repl_figures).chain(latency(&row.delivery));
+        let repl_values = [row.frames_per_batch, row.bytes_per_delivery].map(|value| repl_only(row.system, value));
+        let start = start.into_iter().chain(values.map(number)).chain(repl_values).chain(latency(&row.delivery));
         let end = [
             ms(row.ack.p50_us),
             report::count(row.distinct_orderings),

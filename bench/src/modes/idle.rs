@@ -37,9 +37,9 @@ pub(crate) struct Measurement {
 pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement>> {
     let mut report = Report::begin("idle", &options.under_test.setup, options.clone())?;
     for subscribers in &options.subscribers {
-        let load = format!("{subscribers} subscribers");
+        let workload = format!("{subscribers} subscribers");
         let measure = async |running: &mut RunningSystem| measure(running, *subscribers, options.seconds).await;
-        measure_each(&mut report, &options.under_test, *subscribers, &load, measure).await?;
+        measure_each(&mut report, &options.under_test, *subscribers, &workload, measure).await?;
     }
     Ok(report)
 }
@@ -77,7 +77,7 @@ impl Row for Measurement {
 
     fn cells(&self) -> Vec<String> {
         let mib = |kib: u64| to_f64(kib) / 1024.0;
-        let figures = [
+        let values = [
             self.pss_kib_per_subscriber,
             self.rss_kib_per_subscriber,
             mib(self.pss_kib_before),
@@ -85,7 +85,7 @@ impl Row for Measurement {
             self.server_cores,
         ];
         let start = [self.system.name().to_owned(), report::count(self.subscribers)];
-        start.into_iter().chain(figures.map(number)).collect()
+        start.into_iter().chain(values.map(number)).collect()
     }
 
     fn violation(&self) -> Option<String> {

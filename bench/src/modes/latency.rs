@@ -7,7 +7,7 @@ use super::delivery;
 use crate::report::plot::Plot;
 use crate::report::{self, Row, latency, ms, number};
 
-/// The result of a load at a fixed rate.
+/// The result of a workload at a fixed rate.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Measurement(pub(crate) delivery::Measurement);
 
@@ -39,10 +39,10 @@ impl Row for Measurement {
         let Self(row) = self;
         let [p50, p99, max] = latency(&row.delivery);
         let start = [row.system.name().to_owned(), report::count(row.subscribers)];
-        let figures = [number(row.publishes_per_second), number(row.server_us_per_delivery)];
+        let values = [number(row.publishes_per_second), number(row.server_us_per_delivery)];
         let latencies = [p50, ms(row.delivery.p90_us), p99, max, ms(row.ack.p50_us), ms(row.ack.p99_us)];
         let end = [number(row.server_cores), number(row.load_cores), row.error_summary()];
-        start.into_iter().chain(figures).chain(latencies).chain(end).collect()
+        start.into_iter().chain(values).chain(latencies).chain(end).collect()
     }
 
     fn violation(&self) -> Option<String> {

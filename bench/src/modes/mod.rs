@@ -25,18 +25,18 @@ use crate::print_progress;
 use crate::report::{Report, Row};
 use crate::systems::{RunningSystem, SystemsUnderTest};
 
-/// Starts each installed system, ready for this many connections, measures it under a load, and adds the result to the
+/// Starts each installed system, ready for this many connections, measures a workload, and adds the result to the
 /// report.
 async fn measure_each<P: Serialize, R: Row>(
     report: &mut Report<P, R>,
     under_test: &SystemsUnderTest,
     connections: usize,
-    load: &str,
+    workload: &str,
     measure: impl AsyncFn(&mut RunningSystem) -> Result<R>,
 ) -> Result<()> {
     let _affinity = under_test.setup.pinned_core.map(affinity::avoid_core).transpose()?;
     for system in report.installed_systems(under_test) {
-        let what = format!("{}: {}, {load}", report.mode, system.name());
+        let what = format!("{}: {}, {workload}", report.mode, system.name());
         print_progress(format_args!("{what}"));
         let measured = async {
             let mut running = system.start(&under_test.setup, connections).await?;

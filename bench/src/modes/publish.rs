@@ -33,7 +33,7 @@ pub(crate) struct Options {
     pub(crate) warm_up_seconds: f64,
 }
 
-/// The result of one load.
+/// The result of one workload.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Measurement {
     pub(crate) system: System,
@@ -44,7 +44,7 @@ pub(crate) struct Measurement {
     /// Cores used by all nodes.
     server_cores: f64,
     pub(crate) acks_per_server_cpu_second: f64,
-    /// Per node, since each node writes and fsyncs every message. This and the next figures are only known for `repl`.
+    /// Per node, since each node writes and fsyncs every message. This and the next fields are only known for `repl`.
     messages_per_fsync: f64,
     entries_per_fsync: f64,
     messages_per_entry: f64,
@@ -68,9 +68,9 @@ pub(crate) struct Measurement {
 pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement>> {
     let mut report = Report::begin("publish", &options.under_test.setup, options.clone())?;
     for publishers in &options.publishers {
-        let load = format!("{publishers} publishers");
+        let workload = format!("{publishers} publishers");
         let measure = async |running: &mut RunningSystem| measure(options, running, *publishers).await;
-        measure_each(&mut report, &options.under_test, *publishers, &load, measure).await?;
+        measure_each(&mut report, &options.under_test, *publishers, &workload, measure).await?;
     }
     Ok(report)
 }
@@ -91,7 +91,7 @@ async fn measure(options: &Options, running: &RunningSystem, publishers: usize) 
     let load = Publishers::start(Load {
         topics: options.topics,
         batch: options.batch,
-        keys: options.idempotency_keys.then(|| "key".to_owned()),
+        key_prefix: options.idempotency_keys.then(|| "key".to_owned()),
         ..Load::new(publish_endpoint, publishers, options.value_bytes, Pace::ClosedLoop)
     })?;
     sleep_seconds(options.warm_up_seconds).await;
@@ -171,12 +171,12 @@ impl Row for Measurement {
         let [p50, p99, max] = latency(&self.ack);
         let start = [self.system.name().to_owned(), report::count(self.publishers), report::count(self.batch)];
         let start = start.into_iter().chain([number(self.acks_per_second), p50, p99, max]);
-        let figures = [self.server_cores, self.acks_per_server_cpu_second].map(number);
-        let repl_figures = [self.messages_per_fsync, self.entries_per_fsync, self.fsync_ms, self.elections];
-        let repl_figures = repl_figures.map(|figure| repl_only(self.system, figure));
+        let values = [self.server_cores, self.acks_per_server_cpu_second].map(number);
+        let repl_values = [self.messages_per_fsync, self.entries_per_fsync, self.fsync_ms, self.elections];
+        let repl_values = repl_values.map(|value| repl_only(self.system, value));
         let follower = report::optional(self.follower_us_per_entry);
         let errors = self.error_summary().unwrap_or_else(|| "–".to_owned());
-        start.chain(figures).chain(repl_figures).chain([follower, number(self.load_cores), errors]).collect()
+        start.chain(values).chain(repl_values).chain([follower, number(self.load_cores), errors]).collect()
     }
 
     fn violation(&self) -> Option<String> {

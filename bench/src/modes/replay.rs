@@ -8,7 +8,7 @@ use serde::Serialize;
 use tokio::time::timeout;
 
 use super::measure_each;
-use crate::load::message::{PayloadCodec, Tag};
+use crate::load::message::{PayloadCodec, SequenceTag};
 use crate::load::pace::Pace;
 use crate::load::publishers::{Load, Publishers};
 use crate::load::sequence::{DeliveryErrors, SequenceChecker};
@@ -90,7 +90,7 @@ async fn measure(options: &Options, running: &mut RunningSystem) -> Result<Measu
 
 async fn publish_to_subscriber(load: &Load, number: u64) -> Result<()> {
     let mut value = String::new();
-    load.codec.write(Tag { publisher: 0, number }, 0, &mut value);
+    load.codec.write(SequenceTag { publisher: 0, number }, 0, &mut value);
     let request = PublishRequest { values: vec![value], ..PublishRequest::default() };
     load.publish_endpoint.open(0).await?.publish(&request).await.into_result()
 }

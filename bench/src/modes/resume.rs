@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::{measure_each, sleep_seconds};
-use crate::load::message::{PayloadCodec, Tag};
+use crate::load::message::{PayloadCodec, SequenceTag};
 use crate::load::pace::Pace;
 use crate::load::publishers::{Load, Publishers};
 use crate::load::sequence::{DeliveryErrors, SequenceChecker};
@@ -78,9 +78,9 @@ pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement
     let mut report = Report::begin("resume", &options.under_test.setup, options.clone())?;
     for subscribers in &options.subscribers {
         ensure_descriptors(*subscribers)?;
-        let load = format!("{subscribers} subscribers");
+        let workload = format!("{subscribers} subscribers");
         let measure = async |running: &mut RunningSystem| measure(options, running, *subscribers).await;
-        measure_each(&mut report, &options.under_test, subscribers + PUBLISHERS, &load, measure).await?;
+        measure_each(&mut report, &options.under_test, subscribers + PUBLISHERS, &workload, measure).await?;
     }
     Ok(report)
 }
@@ -100,7 +100,7 @@ async fn measure(options: &Options, running: &RunningSystem, count: usize) -> Re
         let mut request = PublishRequest::default();
         for number in first..(first + BATCH).min(options.behind) {
             let (mut value, number) = (String::new(), number as u64 + 1);
-            codec.write(Tag { publisher: 0, number }, 0, &mut value);
+            codec.write(SequenceTag { publisher: 0, number }, 0, &mut value);
             request.values.push(value);
         }
         history.publish(&request).await.into_result()?;
@@ -234,7 +234,7 @@ impl Row for Measurement {
 
     fn cells(&self) -> Vec<String> {
         let start = [self.system.name().to_owned(), report::count(self.subscribers)];
-        let figures = [
+        let values = [
             self.caught_up_seconds,
             to_f64(self.catch_up_latency.p50_us) / 1e6,
             self.messages_per_second,
@@ -242,7 +242,7 @@ impl Row for Measurement {
         ];
         let latencies = [self.baseline_ack.p50_us, self.baseline_ack.p99_us, self.ack.p50_us, self.ack.p99_us];
         let end = [self.reconnects.to_string(), number(self.server_cores), number(self.load_cores)];
-        start.into_iter().chain(figures.map(number)).chain(latencies.map(ms)).chain(end).collect()
+        start.into_iter().chain(values.map(number)).chain(latencies.map(ms)).chain(end).collect()
     }
 
     fn violation(&self) -> Option<String> {

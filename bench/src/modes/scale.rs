@@ -13,7 +13,7 @@ use crate::report::{self, Report, Row, number, optional};
 use crate::systems::{RunningSystem, System, SystemsUnderTest};
 
 /// Connections that fill the node. One request creates a topic and stores all its messages.
-const FILLERS: usize = 256;
+const PRELOAD_CONNECTIONS: usize = 256;
 
 /// Connections that publish single messages to all topics in turn. Each message evicts another.
 const PUBLISHERS: usize = 64;
@@ -57,7 +57,8 @@ pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement
     ]);
     for topics in &options.topics {
         let measure = async |running: &mut RunningSystem| measure(options, running, *topics).await;
-        measure_each(&mut report, &under_test, FILLERS + PUBLISHERS, &format!("{topics} topics"), measure).await?;
+        measure_each(&mut report, &under_test, PRELOAD_CONNECTIONS + PUBLISHERS, &format!("{topics} topics"), measure)
+            .await?;
     }
     Ok(report)
 }
@@ -67,8 +68,13 @@ async fn measure(options: &Options, running: &mut RunningSystem, topics: usize) 
     let load = Load::new(running.publish_endpoint.clone(), PUBLISHERS, options.value_bytes, Pace::ClosedLoop);
     let load = Load { topics, ..load };
     let began = Instant::now();
-    Publishers::complete(Load { publishers: FILLERS, batch: options.history, requests: 0..topics, ..load.clone() })
-        .await?;
+    Publishers::complete(Load {
+        publishers: PRELOAD_CONNECTIONS,
+        batch: options.history,
+        requests: 0..topics,
+        ..load.clone()
+    })
+    .await?;
     let fill_seconds = began.elapsed().as_secs_f64();
 
     // The checkpoint under way and the next one still write the initial data.
@@ -116,9 +122,9 @@ impl Row for Measurement {
 
     fn cells(&self) -> Vec<String> {
         let counts = [self.topics, self.messages].map(report::count);
-        let figures =
+        let values =
             [self.fill_seconds, self.server_us_per_publish, self.pss_mib, self.start_seconds, self.started_pss_mib];
-        counts.into_iter().chain(figures.map(number)).chain([optional(self.checkpoint_ms)]).collect()
+        counts.into_iter().chain(values.map(number)).chain([optional(self.checkpoint_ms)]).collect()
     }
 
     fn violation(&self) -> Option<String> {

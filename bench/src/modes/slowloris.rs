@@ -62,9 +62,9 @@ pub(crate) struct Measurement {
 pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement>> {
     let mut report = Report::begin("slowloris", &options.under_test.setup, options.clone())?;
     let Options { slow_requests, streams, publishers, .. } = options;
-    let load = format!("{slow_requests} slow requests, {streams} streams");
+    let workload = format!("{slow_requests} slow requests, {streams} streams");
     let measure = async |running: &mut RunningSystem| measure(running, options).await;
-    measure_each(&mut report, &options.under_test, slow_requests + streams + publishers, &load, measure).await?;
+    measure_each(&mut report, &options.under_test, slow_requests + streams + publishers, &workload, measure).await?;
     Ok(report)
 }
 
@@ -146,7 +146,7 @@ impl Row for Measurement {
         let start = [self.system.name().to_owned()];
         let latencies = [baseline.p50_us, baseline.p99_us, attacked.p50_us, attacked.p99_us].map(ms);
         let increase = to_f64(self.memory_kib_max) - to_f64(self.memory_kib_before);
-        let figures = [
+        let values = [
             increase / 1024.0,
             self.slow_requests_closed_seconds,
             self.all_closed_seconds,
@@ -154,7 +154,7 @@ impl Row for Measurement {
             self.load_cores,
         ];
         let end = [report::count(usize::try_from(self.failed).unwrap_or(usize::MAX))];
-        start.into_iter().chain(latencies).chain(figures.map(number)).chain(end).collect()
+        start.into_iter().chain(latencies).chain(values.map(number)).chain(end).collect()
     }
 
     fn violation(&self) -> Option<String> {

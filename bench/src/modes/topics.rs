@@ -75,9 +75,9 @@ pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement
     ];
     for (dimension, count) in cases.concat() {
         let connections = options.publishers + options.subscribers;
-        let load = format!("{count} {}", dimension.name());
+        let workload = format!("{count} {}", dimension.name());
         let measure = async |running: &mut RunningSystem| measure(options, running, dimension, count).await;
-        measure_each(&mut report, &options.under_test, connections, &load, measure).await?;
+        measure_each(&mut report, &options.under_test, connections, &workload, measure).await?;
     }
     Ok(report)
 }
@@ -96,7 +96,7 @@ async fn measure(
     }
     let load = Load {
         topics: if dimension == Dimension::Topics { count } else { 1 },
-        keys: (dimension == Dimension::Keys).then(|| "key".to_owned()),
+        key_prefix: (dimension == Dimension::Keys).then(|| "key".to_owned()),
         ..Load::new(cluster.publish_endpoint("many"), options.publishers, options.value_bytes, Pace::ClosedLoop)
     };
     if dimension != Dimension::Topics {
@@ -140,7 +140,11 @@ async fn measure(
 
 /// Publishes this many messages in batches, with their own keys if keys are used.
 async fn fill(load: &Load, count: usize) -> Result<()> {
-    let filling = Load { keys: load.keys.as_ref().map(|_| "old".to_owned()), batch: BATCH.min(count), ..load.clone() };
+    let filling = Load {
+        key_prefix: load.key_prefix.as_ref().map(|_| "old".to_owned()),
+        batch: BATCH.min(count),
+        ..load.clone()
+    };
     let filling = Publishers::start(Load { publishers: 4, ..filling })?;
     while filling.acknowledged() < count as u64 {
         sleep_seconds(0.01).await;

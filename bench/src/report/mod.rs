@@ -27,7 +27,7 @@ pub(crate) trait Row: Serialize {
     /// One cell per column.
     fn cells(&self) -> Vec<String>;
 
-    /// An error that makes the figures meaningless, if there was one.
+    /// An error that makes the values meaningless, if there was one.
     fn violation(&self) -> Option<String>;
 
     /// Plots of all rows.
@@ -36,7 +36,7 @@ pub(crate) trait Row: Serialize {
     }
 }
 
-/// The results of a mode.
+/// The results of one benchmark (a `mode`, such as `fanout`).
 #[derive(Debug, Serialize)]
 pub(crate) struct Report<P, R> {
     pub(crate) mode: &'static str,
@@ -240,12 +240,12 @@ pub(crate) fn number(value: f64) -> String {
     grouped(&format!("{value:.decimals$}"))
 }
 
-/// Formats a figure that may be missing.
+/// Formats a value that may be missing.
 pub(crate) fn optional(value: Option<f64>) -> String {
     value.map_or_else(|| "–".to_owned(), number)
 }
 
-/// Formats a figure that is only known for `repl`.
+/// Formats a value that is only known for `repl`.
 pub(crate) fn repl_only(system: System, value: f64) -> String {
     if system.repl_nodes().is_some() { number(value) } else { "–".to_owned() }
 }

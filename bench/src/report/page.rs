@@ -1,4 +1,4 @@
-//! A hand-written Markdown page with generated figures: the text between `<!-- name -->` and `<!-- /name -->` is
+//! A hand-written Markdown page with generated results: the text between `<!-- name -->` and `<!-- /name -->` is
 //! replaced, the rest stays.
 
 use std::fs;

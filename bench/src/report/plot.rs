@@ -40,7 +40,7 @@ pub(crate) type Lines = Vec<(String, Vec<(f64, f64)>)>;
 
 #[derive(Clone, Debug)]
 enum Shape {
-    /// With logarithmic axes, since the figures differ by orders of magnitude.
+    /// With logarithmic axes, since the values differ by orders of magnitude.
     Lines {
         x: &'static str,
         y: &'static str,

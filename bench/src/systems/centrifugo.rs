@@ -5,7 +5,7 @@ use std::path::Path;
 use anyhow::Result;
 
 use super::server::{Server, configure, free_address};
-use super::{Setup, Started};
+use super::{Setup, StartedSystem};
 use crate::wire::http::{self, Body};
 use crate::wire::{PublishEndpoint, SubscribeEndpoint, SubscribedWhen};
 
@@ -14,10 +14,14 @@ pub(super) const REQUIRED_FILES: &[&str] = &["centrifugo"];
 /// Connects with `{"subs":{"bench":{}}}`.
 const SUBSCRIBE: &str = "/connection/uni_sse?cf_connect=%7B%22subs%22%3A%7B%22bench%22%3A%7B%7D%7D%7D";
 
-pub(super) async fn start(setup: &Setup, dir: &Path) -> Result<Started> {
+pub(super) async fn start(setup: &Setup, dir: &Path) -> Result<StartedSystem> {
     let address = free_address()?;
     let file = dir.join("config.toml");
-    configure(&file, include_str!("../../peers/centrifugo/config.toml"), &[("port", &address.port().to_string())])?;
+    configure(
+        &file,
+        include_str!("../../competitors/centrifugo/config.toml"),
+        &[("port", &address.port().to_string())],
+    )?;
     let mut command = setup.program("centrifugo")?;
     command.arg("--config").arg(&file);
     let mut server = Server::start(command, &dir.join("log"))?;
@@ -29,7 +33,7 @@ pub(super) async fn start(setup: &Setup, dir: &Path) -> Result<Started> {
         path: SUBSCRIBE.to_owned(),
         subscribed_when: SubscribedWhen::FirstMessageReceived,
     };
-    Ok(Started {
+    Ok(StartedSystem {
         version: setup.version("centrifugo", "version")?,
         publish_endpoint: PublishEndpoint::Http(publish),
         subscribe_endpoint: Some(subscribe),

@@ -9,7 +9,7 @@ use serde_json::Value;
 use tokio::time::{Duration, sleep};
 
 use super::server::{START_TIMEOUT, Server, free_address};
-use super::{Setup, Started};
+use super::{Setup, StartedSystem};
 use crate::wire::http::{Body, Connection, PublishEndpoint, base64};
 use crate::wire::{self};
 
@@ -17,7 +17,7 @@ pub(super) const REQUIRED_FILES: &[&str] = &["etcd"];
 
 const MEMBERS: usize = 3;
 
-pub(super) async fn start(setup: &Setup, dir: &Path) -> Result<Started> {
+pub(super) async fn start(setup: &Setup, dir: &Path) -> Result<StartedSystem> {
     let mut addresses = Vec::new();
     for _ in 0..MEMBERS {
         addresses.push((free_address()?, free_address()?));
@@ -38,7 +38,7 @@ pub(super) async fn start(setup: &Setup, dir: &Path) -> Result<Started> {
         server.wait_for_port(*client).await?;
     }
     let clients: Vec<SocketAddr> = addresses.into_iter().map(|(client, _)| client).collect();
-    Ok(Started {
+    Ok(StartedSystem {
         version: setup.version("etcd", "--version")?,
         publish_endpoint: wire::PublishEndpoint::Http(PublishEndpoint {
             servers: vec![leader(&clients).await?],

@@ -8,7 +8,7 @@ use std::path::Path;
 use anyhow::{Context, Result};
 
 use super::server::{Server, configure, free_address};
-use super::{Cluster, Setup, Started};
+use super::{Cluster, Setup, StartedSystem};
 use crate::wire::http::{self, Body};
 use crate::wire::{PublishEndpoint, SubscribeEndpoint, SubscribedWhen};
 
@@ -25,28 +25,28 @@ const SECRET: &str = "the-secret-of-a-hub-that-only-benchmarks-use";
 const TOKEN: &str =
     "eyJhbGciOiJIUzI1NiJ9.eyJtZXJjdXJlIjp7InB1Ymxpc2giOlsiKiJdfX0.ax8Hjyi2LdMHeVr7IGaahWo931qfvjIO5G6j3LaAQX0";
 
-pub(super) async fn start_repl(setup: &Setup, dir: &Path, nodes: usize, flags: &[&str]) -> Result<Started> {
+pub(super) async fn start_repl(setup: &Setup, dir: &Path, nodes: usize, flags: &[&str]) -> Result<StartedSystem> {
     let key = dir.join("key");
     fs::write(&key, SECRET).context("can't write the key of the hub")?;
     let hub =
         ["--mercure-publisher-key-file", &key.to_string_lossy(), "--mercure-anonymous", "--mercure-legacy-tokens"];
     let cluster = Cluster::start(setup, dir, nodes, &[flags, &hub].concat()).await?;
     let started = started(cluster.version().to_owned(), cluster.addresses());
-    Ok(Started { cluster: Some(cluster), ..started })
+    Ok(StartedSystem { cluster: Some(cluster), ..started })
 }
 
-pub(super) async fn start_reference(setup: &Setup, dir: &Path) -> Result<Started> {
+pub(super) async fn start_reference(setup: &Setup, dir: &Path) -> Result<StartedSystem> {
     let address = free_address()?;
     let file = dir.join("Caddyfile");
     let values = [("listen", &*address.to_string()), ("secret", SECRET), ("dir", &dir.to_string_lossy())];
-    configure(&file, include_str!("../../peers/mercure/Caddyfile"), &values)?;
+    configure(&file, include_str!("../../competitors/mercure/Caddyfile"), &values)?;
     let mut command = setup.program("mercure")?;
     // Otherwise Caddy writes to the user's home directory.
     command.env("XDG_DATA_HOME", dir).env("XDG_CONFIG_HOME", dir);
     command.args(["run", "--config"]).arg(&file);
     let mut server = Server::start(command, &dir.join("log"))?;
     server.wait_for_port(address).await?;
-    Ok(Started { servers: vec![server], ..started(reference_version(setup)?, vec![address]) })
+    Ok(StartedSystem { servers: vec![server], ..started(reference_version(setup)?, vec![address]) })
 }
 
 /// The version of the hub's module, as opposed to Caddy's.
@@ -57,11 +57,11 @@ fn reference_version(setup: &Setup) -> Result<String> {
     Ok(version.unwrap_or("unknown").trim_start_matches('v').to_owned())
 }
 
-fn started(version: String, servers: Vec<SocketAddr>) -> Started {
+fn started(version: String, servers: Vec<SocketAddr>) -> StartedSystem {
     let body = Body::Mercure { topic_prefix: TOPIC_PREFIX, token: TOKEN };
     let publish_endpoint = http::PublishEndpoint { servers: servers.clone(), path: PATH.to_owned(), body };
     let path = format!("{PATH}?topic={TOPIC_PREFIX}0");
-    Started {
+    StartedSystem {
         version,
         publish_endpoint: PublishEndpoint::Http(publish_endpoint),
         subscribe_endpoint: Some(SubscribeEndpoint::Sse {

@@ -3,7 +3,7 @@
 //! A [`System`] is started for one measurement, with an empty directory and a fixed configuration, and killed
 //! afterwards. While it runs, the load only needs to know where to publish and subscribe, and which processes to
 //! measure, so load, in-flight limit and checks are the same for all systems. Each system has a file here, and its
-//! configuration in `bench/peers`.
+//! configuration in `bench/competitors`.
 
 mod axum;
 mod baseline;
@@ -67,15 +67,15 @@ pub(crate) struct Setup {
     pub(crate) repl: PathBuf,
     /// Where data directories are created. Determines the disk that is measured.
     pub(crate) dir: PathBuf,
-    /// Where `bench/peers/install` puts systems that are not Debian packages.
+    /// Where `bench/competitors/install` puts systems that are not Debian packages.
     pub(crate) competitors_dir: PathBuf,
     /// The core that all servers are pinned to.
     pub(crate) pinned_core: Option<usize>,
     /// Whether to say when each measurement begins and ends, for `bench/profile`.
-    pub(crate) announce: bool,
+    pub(crate) profiler_markers: bool,
     /// Further flags of `repl`.
     pub(crate) flags: Vec<String>,
-    /// Limit for starting and measuring one system under one load.
+    /// Limit for starting and measuring one system under one workload.
     pub(crate) timeout: Duration,
 }
 
@@ -97,7 +97,7 @@ pub(crate) struct RunningSystem {
     /// The `repl` cluster that the system is, or uses.
     pub(crate) cluster: Option<Cluster>,
     servers: Vec<Server>,
-    announce: bool,
+    profiler_markers: bool,
     _dir: TempDir,
 }
 
@@ -158,7 +158,7 @@ impl System {
             Self::NodeRedis => "Node.js with Redis Pub/Sub, SSE by hand",
             Self::NodeRepl => "Node.js publishes to one node of repl, which its subscribers read",
             Self::Axum => "axum `Sse` over a tokio broadcast channel, TCP_NODELAY",
-            Self::Baseline => "responds, then only writes the same bytes to each socket",
+            Self::Baseline => "minimal server: acks a publish, then writes the same bytes to each socket",
             Self::Nats => "NATS core, one server, its own protocol; acknowledged by PONG",
             Self::JetstreamSync => "three servers, R3, files, `sync_interval: always`",
             Self::Jetstream => "three servers, R3, files, default `sync_interval` (2 min: not durable)",
@@ -219,7 +219,7 @@ impl System {
             Self::Etcd => etcd::REQUIRED_FILES,
         };
         let missing: Vec<_> = needs.iter().copied().filter(|name| setup.find(name).is_none()).collect();
-        let remedy = if self == Self::Mercure { "put it on PATH" } else { "run bench/peers/install" };
+        let remedy = if self == Self::Mercure { "put it on PATH" } else { "run bench/competitors/install" };
         (!missing.is_empty()).then(|| format!("no {} here: {remedy}", missing.join(", ")))
     }
 
@@ -238,7 +238,7 @@ impl System {
                 cluster.create_topics("bench", 1).await?;
                 match self {
                     Self::NodeRepl => node::start_with_repl(setup, dir.path(), cluster).await,
-                    _ => Ok(Started::repl(cluster)),
+                    _ => Ok(StartedSystem::repl(cluster)),
                 }
             }
             Self::ReplHub | Self::ReplHub3 => mercure::start_repl(setup, dir.path(), nodes, &flags).await,
@@ -246,8 +246,10 @@ impl System {
             Self::Nchan => nchan::start(setup, dir.path()).await,
             Self::Node => node::start(setup, dir.path()).await,
             Self::NodeRedis => node::start_with_redis(setup, dir.path()).await,
-            Self::Axum => Started::built_in(setup, dir.path(), "serve-axum", "0.8").await,
-            Self::Baseline => Started::built_in(setup, dir.path(), "serve-floor", env!("CARGO_PKG_VERSION")).await,
+            Self::Axum => StartedSystem::built_in(setup, dir.path(), "serve-axum", "0.8").await,
+            Self::Baseline => {
+                StartedSystem::built_in(setup, dir.path(), "serve-floor", env!("CARGO_PKG_VERSION")).await
+            }
             Self::Centrifugo => centrifugo::start(setup, dir.path()).await,
             Self::Nats => nats::start_core(setup, dir.path()).await,
             Self::JetstreamSync => nats::start_jetstream(setup, dir.path(), true).await,
@@ -255,7 +257,7 @@ impl System {
             Self::RedisStreams => redis::start(setup, dir.path()).await,
             Self::Etcd => etcd::start(setup, dir.path()).await,
         };
-        let Started { version, publish_endpoint, subscribe_endpoint, cluster, servers } =
+        let StartedSystem { version, publish_endpoint, subscribe_endpoint, cluster, servers } =
             started.with_context(|| format!("{} failed to start", self.name()))?;
         Ok(RunningSystem {
             system: self,
@@ -264,7 +266,7 @@ impl System {
             subscribe_endpoint,
             cluster,
             servers,
-            announce: setup.announce,
+            profiler_markers: setup.profiler_markers,
             _dir: dir,
         })
     }
@@ -278,7 +280,7 @@ impl Serialize for System {
 
 /// The result of starting a system.
 #[derive(Debug)]
-struct Started {
+struct StartedSystem {
     version: String,
     publish_endpoint: PublishEndpoint,
     subscribe_endpoint: Option<SubscribeEndpoint>,
@@ -286,7 +288,7 @@ struct Started {
     servers: Vec<Server>,
 }
 
-impl Started {
+impl StartedSystem {
     /// A system that is published to over HTTP, with the bare value as the body, and subscribed to over SSE.
     fn sse(version: String, address: SocketAddr, [publish, subscribe]: [&str; 2], servers: Vec<Server>) -> Self {
         let at = vec![address];
@@ -346,7 +348,7 @@ impl RunningSystem {
 
     /// Begins a measurement.
     pub(crate) async fn begin(&self) -> Result<Snapshot> {
-        if self.announce {
+        if self.profiler_markers {
             let followers = self.followers().await?;
             let name = |pid| format!("{}={pid}", if followers.contains(&pid) { "follower" } else { "server" });
             print_progress(format_args!("begin {}", self.pids().into_iter().map(name).collect::<Vec<_>>().join(" ")));
@@ -359,7 +361,7 @@ impl RunningSystem {
     /// Ends a measurement, in which an operation was done this many times.
     pub(crate) async fn end(&self, begin: Snapshot, operation: &str, count: u64) -> Result<Interval> {
         let interval = begin.until(self.snapshot().await?);
-        if self.announce {
+        if self.profiler_markers {
             print_progress(format_args!(
                 "end {operation} {} {}",
                 interval.per_second(count),
@@ -436,13 +438,13 @@ impl Setup {
             dir: env::temp_dir(),
             competitors_dir: target.join("peers"),
             pinned_core: None,
-            announce: false,
+            profiler_markers: false,
             flags: Vec::new(),
             timeout: Duration::MAX,
         }
     }
 
-    /// Finds a program or file of another system, installed by `bench/peers/install` or Debian.
+    /// Finds a program or file of another system, installed by `bench/competitors/install` or Debian.
     fn find(&self, name: &str) -> Option<PathBuf> {
         let installed = [self.competitors_dir.join("bin")];
         let path = env::var_os("PATH").unwrap_or_default();
@@ -475,7 +477,7 @@ impl Setup {
     }
 }
 
-/// The path of a file in `bench/peers`.
+/// The path of a file in `bench/competitors`.
 fn competitor_file(path: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("peers").join(path)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("competitors").join(path)
 }

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tokio::time::{Duration, sleep, timeout};
 
 use super::server::{START_TIMEOUT, Server, configure, free_address};
-use super::{Setup, Started};
+use super::{Setup, StartedSystem};
 use crate::wire::{Ack, PublishEndpoint, SUBJECT, SubscribeEndpoint, nats_request};
 
 pub(super) const REQUIRED_FILES: &[&str] = &["nats-server"];
@@ -19,11 +19,11 @@ const SERVERS: usize = 3;
 /// Timeout of an API request. Without a leader there is no response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub(super) async fn start_core(setup: &Setup, dir: &Path) -> Result<Started> {
+pub(super) async fn start_core(setup: &Setup, dir: &Path) -> Result<StartedSystem> {
     let listen = free_address()?;
     let values = [("listen", &*listen.to_string())];
-    let server = run(setup, dir, "nats", include_str!("../../peers/nats/core.conf"), &values, listen).await?;
-    Ok(Started {
+    let server = run(setup, dir, "nats", include_str!("../../competitors/nats/core.conf"), &values, listen).await?;
+    Ok(StartedSystem {
         version: setup.version("nats-server", "--version")?,
         publish_endpoint: PublishEndpoint::Nats { server: listen, ack: Ack::Received },
         subscribe_endpoint: Some(SubscribeEndpoint::Nats { server: listen }),
@@ -32,7 +32,7 @@ pub(super) async fn start_core(setup: &Setup, dir: &Path) -> Result<Started> {
     })
 }
 
-pub(super) async fn start_jetstream(setup: &Setup, dir: &Path, sync: bool) -> Result<Started> {
+pub(super) async fn start_jetstream(setup: &Setup, dir: &Path, sync: bool) -> Result<StartedSystem> {
     let mut addresses = Vec::new();
     for _ in 0..SERVERS {
         addresses.push((free_address()?, free_address()?));
@@ -50,13 +50,15 @@ pub(super) async fn start_jetstream(setup: &Setup, dir: &Path, sync: bool) -> Re
             ("route", &route.to_string()),
             ("routes", &routes.join(", ")),
         ];
-        servers.push(run(setup, dir, &name, include_str!("../../peers/nats/jetstream.conf"), &values, *listen).await?);
+        servers.push(
+            run(setup, dir, &name, include_str!("../../competitors/nats/jetstream.conf"), &values, *listen).await?,
+        );
     }
     let any = addresses.first().context("no server")?.0;
     let leader = create_stream(any).await?;
     let number: usize = leader.trim_start_matches("server-").parse().context("unknown leader")?;
     let server = addresses.get(number).context("unknown leader")?.0;
-    Ok(Started {
+    Ok(StartedSystem {
         version: setup.version("nats-server", "--version")?,
         publish_endpoint: PublishEndpoint::Nats { server, ack: Ack::Stored },
         subscribe_endpoint: None,

@@ -6,14 +6,14 @@ use std::path::Path;
 use anyhow::{Context, Result};
 
 use super::server::{Server, configure, free_address};
-use super::{Setup, Started};
+use super::{Setup, StartedSystem};
 use crate::wire::{PublishEndpoint, redis_command};
 
 pub(super) const REQUIRED_FILES: &[&str] = &["redis-server"];
 
-pub(super) async fn start(setup: &Setup, dir: &Path) -> Result<Started> {
-    let (server, address) = run(setup, dir, include_str!("../../peers/redis/streams.conf")).await?;
-    Ok(Started {
+pub(super) async fn start(setup: &Setup, dir: &Path) -> Result<StartedSystem> {
+    let (server, address) = run(setup, dir, include_str!("../../competitors/redis/streams.conf")).await?;
+    Ok(StartedSystem {
         version: version(address).await?,
         publish_endpoint: PublishEndpoint::Redis { server: address },
         subscribe_endpoint: None,

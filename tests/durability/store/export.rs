@@ -99,7 +99,7 @@ fn a_failed_export_keeps_the_old_file() {
     let dir = directory_in_memory();
     let store = store(&dir.path().join("store"), 2);
     let export = store.export(&dir.path().join("rows")).expect("exports");
-    // A directory has the temporary name of the export.
+    // Block the export's temporary path with a directory.
     fs::create_dir(dir.path().join("rows.unfinished")).expect("creates");
     assert!(matches!(store.export(&export.file), Err(StoreError::Io { .. })));
     assert!(fs::read(&export.file).expect("reads").ends_with(&export.digest));

@@ -16,7 +16,7 @@ pub(crate) enum Violation {
         nodes: [String; 2],
         topic: String,
     },
-    /// Two nodes have the same messages but a different state: idempotency keys, settings or tombstones.
+    /// Two nodes have different state digests, which also cover idempotency keys, settings and tombstones.
     DigestsDiffer {
         nodes: [String; 2],
     },
@@ -56,7 +56,7 @@ pub(crate) enum Violation {
         overtaken_by: String,
     },
     /// A node acknowledged a message while it was cut off from all others.
-    AcknowledgedAlone {
+    AckedWhileIsolated {
         node: String,
         key: String,
     },
@@ -91,7 +91,7 @@ pub(crate) fn check(history: &History) -> Vec<Violation> {
     }
     violations.extend(check_responses(history));
     violations.extend(check_real_time(history));
-    violations.extend(check_isolations(history));
+    violations.extend(check_partitions(history));
     violations.extend(check_hub(&history.hub));
     if let Some(state) = history.nodes.values().next() {
         let delivered = deliverable(history, state);
@@ -215,14 +215,14 @@ fn check_real_time(history: &History) -> Vec<Violation> {
 }
 
 /// An isolated node acknowledges nothing.
-fn check_isolations(history: &History) -> Vec<Violation> {
+fn check_partitions(history: &History) -> Vec<Violation> {
     let mut violations = Vec::new();
-    for isolation in &history.isolations {
-        let is_during_isolation = |begun, ended| isolation.begun < begun && ended < isolation.ended;
+    for partition in &history.partition_windows {
+        let is_during_partition = |begun, ended| partition.begun < begun && ended < partition.ended;
         let alone = history
             .acknowledged()
-            .filter(|(attempt, _)| attempt.node == isolation.node && is_during_isolation(attempt.begun, attempt.ended));
-        let violation = |key: &String| Violation::AcknowledgedAlone { node: isolation.node.clone(), key: key.clone() };
+            .filter(|(attempt, _)| attempt.node == partition.node && is_during_partition(attempt.begun, attempt.ended));
+        let violation = |key: &String| Violation::AckedWhileIsolated { node: partition.node.clone(), key: key.clone() };
         violations.extend(alone.map(|(attempt, _)| violation(&attempt.key)));
     }
     violations

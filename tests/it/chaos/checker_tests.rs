@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::checker::{Violation, check};
 use super::history::{
-    Attempt, History, HubHistory, Isolation, LogicalTime, Message, Outcome, Seen, StoredState, Subscriber, Update,
+    Attempt, History, HubHistory, LogicalTime, Message, Outcome, PartitionWindow, Seen, StoredState, Subscriber, Update,
 };
 
 /// `position` is the message's place in the cluster-wide order, `seq` that in its topic.
@@ -198,14 +198,16 @@ fn a_message_ordered_after_one_that_began_later_violates_real_time_order() {
 #[test]
 fn an_isolated_node_that_acknowledges_is_found() {
     let isolate = |node: &'static str, begun, ended| {
-        move |history: &mut History| history.isolations.push(Isolation { node: node.to_owned(), begun, ended })
+        move |history: &mut History| {
+            history.partition_windows.push(PartitionWindow { node: node.to_owned(), begun, ended });
+        }
     };
     check_tampered(
         isolate("one", 35, 55),
-        &[4, 5].map(|position| Violation::AcknowledgedAlone { node: "one".to_owned(), key: key(position) }),
+        &[4, 5].map(|position| Violation::AckedWhileIsolated { node: "one".to_owned(), key: key(position) }),
     );
     check_tampered(isolate("two", 35, 55), &[]);
-    // Attempts that began before the isolation or ended after it don't count.
+    // Attempts that began before the partition or ended after it don't count.
     check_tampered(isolate("one", 40, 51), &[]);
 }
 

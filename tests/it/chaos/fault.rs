@@ -3,7 +3,7 @@
 use fastrand::Rng;
 use rustix::process::Signal;
 
-use super::history::{Clock, Isolation};
+use super::history::{Clock, PartitionWindow};
 use super::load::{Load, PublishRequest, Publisher, Topics};
 use super::testbed::{NODES_MAX, Testbed, VOTERS};
 use crate::cluster::{Cluster, ClusterView};
@@ -93,7 +93,7 @@ impl Fault {
     }
 }
 
-/// Injects faults into a cluster under load, and records isolations for the checker.
+/// Injects faults into a cluster under load, and records network partitions for the checker.
 pub(super) struct Injector<'a> {
     pub(super) testbed: &'a mut Testbed,
     pub(super) load: &'a mut Load,
@@ -101,7 +101,7 @@ pub(super) struct Injector<'a> {
     pub(super) topics: &'a Topics,
     pub(super) clock: &'a Clock,
     pub(super) rng: &'a mut Rng,
-    pub(super) isolations: &'a mut Vec<Isolation>,
+    pub(super) partition_windows: &'a mut Vec<PartitionWindow>,
 }
 
 impl Injector<'_> {
@@ -156,7 +156,7 @@ impl Injector<'_> {
             Fault::GrowAndShrink => self.grow_and_shrink(leader).await,
             Fault::TransferLeader => {
                 for node in [one, other, leader] {
-                    let id = self.cluster().nodes[node].ready_info().node.to_string();
+                    let id = self.cluster().nodes[node].startup_info().node.to_string();
                     self.cluster().nodes[follower].admin(&["transfer-leader", &id]).await;
                     self.load.wait_for_acks(ACKS_DURING_FAULT).await;
                 }
@@ -214,7 +214,7 @@ impl Injector<'_> {
         let ended = self.clock.now();
         self.cluster().network().heal();
         let node = self.cluster().url(node).to_owned();
-        self.isolations.push(Isolation { node, begun, ended });
+        self.partition_windows.push(PartitionWindow { node, begun, ended });
     }
 
     async fn heal_after_acks(&mut self) {
@@ -246,7 +246,7 @@ impl Injector<'_> {
     }
 
     async fn remove(&mut self, node: usize, via: usize) {
-        let id = self.cluster().nodes[node].ready_info().node.to_string();
+        let id = self.cluster().nodes[node].startup_info().node.to_string();
         self.cluster().nodes[via].admin(&["remove", &id]).await;
         assert_eq!(self.cluster().nodes[node].wait_for_exit().await.0, Some(3));
     }

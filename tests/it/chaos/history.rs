@@ -15,7 +15,7 @@ pub(crate) struct History {
     pub(crate) bounded: BTreeSet<String>,
     /// Topics whose deletion was acknowledged, and that were not created again.
     pub(crate) deleted: BTreeSet<String>,
-    pub(crate) isolations: Vec<Isolation>,
+    pub(crate) partition_windows: Vec<PartitionWindow>,
     pub(crate) hub: HubHistory,
 }
 
@@ -96,7 +96,7 @@ pub(crate) enum Seen {
 
 /// A node was cut off from all others from `begun` to `ended`.
 #[derive(Clone, Debug)]
-pub(crate) struct Isolation {
+pub(crate) struct PartitionWindow {
     pub(crate) node: String,
     pub(crate) begun: LogicalTime,
     pub(crate) ended: LogicalTime,

@@ -15,7 +15,7 @@ const PUBLISHERS: usize = 2;
 /// Updates per publisher and round (one injected fault).
 const UPDATES_MAX: usize = 1_000;
 
-/// Holds all updates of a round, and keeps a long run from filling the disks.
+/// Retention limit: large enough for a round, small enough that a long run doesn't fill the disks.
 pub(super) const HISTORY_UPDATES: usize = PUBLISHERS * UPDATES_MAX + 1;
 
 /// Updates after which a subscriber moves to another node.

@@ -24,8 +24,8 @@ const GIVE_UP_ONE_IN: usize = 8;
 /// After one in this many messages, an acknowledged one is published again with its idempotency key.
 const REPEAT_ONE_IN: usize = 20;
 
-/// Size of a message.
-const BYTES: Range<usize> = 0..200;
+/// Padding added to each message.
+const PADDING_BYTES: Range<usize> = 0..200;
 
 /// A publisher tries another node after this time.
 pub(super) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -131,7 +131,7 @@ impl Publisher {
             let request = PublishRequest {
                 topic,
                 key: format!("{name}-{number}"),
-                bytes: self.rng.usize(BYTES),
+                bytes: self.rng.usize(PADDING_BYTES),
                 no_retry_if_unknown,
             };
             if self.publish(&request).await {

@@ -109,7 +109,7 @@ impl Run {
             topics: &topics,
             clock: &self.clock,
             rng: &mut self.rng,
-            isolations: &mut history.isolations,
+            partition_windows: &mut history.partition_windows,
         };
         injector.inject(fault).await;
         self.testbed.wait_for_recovery().await;

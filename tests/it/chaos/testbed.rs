@@ -55,7 +55,7 @@ impl Testbed {
     /// Lets every node, including the first, rejoin through the others after it lost its data.
     pub(super) fn allow_rejoining(&mut self) {
         let nodes = &mut self.cluster.nodes;
-        let peers: Vec<String> = nodes.iter().map(|node| node.ready_info().peer.clone()).collect();
+        let peers: Vec<String> = nodes.iter().map(|node| node.startup_info().peer.clone()).collect();
         for (number, node) in nodes.iter_mut().enumerate() {
             let others: Vec<String> = peers.iter().filter(|peer| **peer != peers[number]).cloned().collect();
             node.join_via(&others);
@@ -109,7 +109,8 @@ impl Testbed {
         let digests = self.digests().await;
         let mut nodes = BTreeMap::new();
         for node in &self.cluster.nodes {
-            let mut state = StoredState { digest: digests[&node.ready_info().node].clone(), ..StoredState::default() };
+            let mut state =
+                StoredState { digest: digests[&node.startup_info().node].clone(), ..StoredState::default() };
             for topic in self.topics(node.url()).await {
                 let last = load::sentinel_key(&topic);
                 let is_awaited = topics.contains(&&topic);

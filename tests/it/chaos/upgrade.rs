@@ -17,16 +17,16 @@ use crate::cluster::Cluster;
 /// restart.
 #[tokio::test]
 async fn a_rolling_upgrade_keeps_the_guarantees() {
-    let next = PathBuf::from(env!("CARGO_BIN_EXE_repl"));
-    let before = env::var_os("REPL_UPGRADE_FROM").map_or_else(|| next.clone(), PathBuf::from);
+    let new_binary = PathBuf::from(env!("CARGO_BIN_EXE_repl"));
+    let old_binary = env::var_os("REPL_UPGRADE_FROM").map_or_else(|| new_binary.clone(), PathBuf::from);
     let messages = setting("REPL_CHAOS_MESSAGES", 100).try_into().expect("a number");
     let seed = setting("REPL_CHAOS_SEED", fastrand::u64(..1_000_000));
-    print_progress(&format!("seed {seed}: from {} to {}", before.display(), next.display()));
+    print_progress(&format!("seed {seed}: from {} to {}", old_binary.display(), new_binary.display()));
 
     let mut cluster = Cluster::without_nodes(&ARGUMENTS);
     for _ in 0..VOTERS {
         let node = cluster.prepare_next();
-        cluster.nodes[node].set_program(&before);
+        cluster.nodes[node].set_program(&old_binary);
         cluster.nodes[node].start().await;
     }
     let mut testbed = Testbed::of(cluster);
@@ -34,14 +34,14 @@ async fn a_rolling_upgrade_keeps_the_guarantees() {
     testbed.wait_for_recovery().await;
     let mut run = Run::new(testbed, Rng::with_seed(seed), messages);
     for node in 0..VOTERS {
-        run.testbed.cluster.nodes[node].set_program(&next);
+        run.testbed.cluster.nodes[node].set_program(&new_binary);
         // Every node leads once, and one receives a snapshot, with each mix of builds.
         for fault in [Fault::Restart(node), Fault::TransferLeader, Fault::LoseDisk] {
             // A round injects the fault under load, and checks the guarantees.
             let (_, violations) = run.round(fault).await;
             assert!(violations.is_empty(), "seed {seed}, {fault:?} with {} nodes upgraded: {violations:#?}", node + 1);
         }
-        let all_upgraded = before == next || node + 1 == VOTERS;
+        let all_upgraded = old_binary == new_binary || node + 1 == VOTERS;
         let Cluster { client, nodes, .. } = &run.testbed.cluster;
         // A topic policy (settings for new topics) can only be set once all nodes support it.
         let policy = client.request(Method::PUT, &format!("{}/policies/orders:*", nodes[node].url())).json(&json!({}));

@@ -107,7 +107,7 @@ impl Cluster {
     /// Adds a node without starting it. The first one bootstraps the cluster, and later ones join through it. Returns its index.
     pub(crate) fn prepare_next(&mut self) -> usize {
         let number = self.nodes.len();
-        let first = self.nodes.first().map(|first| first.ready_info().peer.clone());
+        let first = self.nodes.first().map(|first| first.startup_info().peer.clone());
         let role = first.as_ref().map_or(vec!["--bootstrap"], |first| vec!["--join", first]);
         let Some(network) = &self.network else { return self.prepare(&role) };
         let (listen, peer_listen) = (network.client_address(number), network.peer_address(number));
@@ -158,9 +158,10 @@ impl Cluster {
         self.nodes.iter().map(|node| node.url().to_owned()).collect()
     }
 
-    /// The ids of all nodes, in ascending order. A joining node that misses the response skips an id.
+    /// The ids of all nodes, in ascending order. Some may be skipped: a node whose join response is lost retries, and
+    /// gets a new id.
     pub(crate) fn ids(&self) -> Vec<u64> {
-        let mut ids: Vec<u64> = self.nodes.iter().map(|node| node.ready_info().node).collect();
+        let mut ids: Vec<u64> = self.nodes.iter().map(|node| node.startup_info().node).collect();
         ids.sort_unstable();
         ids
     }
@@ -173,7 +174,7 @@ impl Cluster {
                 leaders.push(self.client.view(node.url()).await?.leader?);
             }
             let leader = *leaders.first()?;
-            let number = self.nodes.iter().position(|node| node.ready_info().node == leader)?;
+            let number = self.nodes.iter().position(|node| node.startup_info().node == leader)?;
             (leaders.iter().all(|other| *other == leader) && self.nodes[number].is_running()).then_some(number)
         });
         leader.await

@@ -45,13 +45,13 @@ pub(crate) struct Node {
     fsync_faults: Option<FsyncFaults>,
     variables: Vec<(String, String)>,
     child: Option<Child>,
-    ready_info: Option<ReadyInfo>,
+    startup_info: Option<StartupInfo>,
 }
 
 /// The content of the `--ready-file`, which a node writes once it accepts requests.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct ReadyInfo {
+pub(crate) struct StartupInfo {
     pub(crate) cluster: String,
     pub(crate) node: u64,
     pub(crate) url: String,
@@ -83,7 +83,7 @@ impl Node {
             fsync_faults: None,
             variables: Vec::new(),
             child: None,
-            ready_info: None,
+            startup_info: None,
         }
     }
 
@@ -130,22 +130,22 @@ impl Node {
     }
 
     /// Starts the process, and waits until it serves.
-    pub(crate) async fn start(&mut self) -> ReadyInfo {
+    pub(crate) async fn start(&mut self) -> StartupInfo {
         self.spawn();
         self.wait_until_serving().await
     }
 
     /// Waits until the started process serves.
-    pub(crate) async fn wait_until_serving(&mut self) -> ReadyInfo {
-        let ready_info = wait_until("the node serves", async || {
+    pub(crate) async fn wait_until_serving(&mut self) -> StartupInfo {
+        let startup_info = wait_until("the node serves", async || {
             if let Some(status) = self.exited() {
                 panic!("the node exited with {status} instead:\n{}", self.log());
             }
             serde_json::from_slice(&fs::read(self.ready_file()).ok()?).ok()
         });
-        let ready_info: ReadyInfo = ready_info.await;
-        self.ready_info = Some(ready_info.clone());
-        ready_info
+        let startup_info: StartupInfo = startup_info.await;
+        self.startup_info = Some(startup_info.clone());
+        startup_info
     }
 
     /// Starts the process. Returns whether it serves; otherwise it has exited with 1.
@@ -190,7 +190,7 @@ impl Node {
         kill_process(self.pid(), signal).expect("it is our child");
     }
 
-    /// Waits until no thread runs after a SIGSTOP. Threads that wait for the disk are stopped as soon as it answers.
+    /// Waits until no thread runs after a SIGSTOP. Threads that wait for the disk are stopped when their I/O completes.
     pub(crate) async fn wait_until_suspended(&self) {
         let tasks = format!("/proc/{}/task", self.child.as_ref().expect("it runs").id());
         let is_stopped = |task: PathBuf| {
@@ -314,12 +314,12 @@ impl Node {
     }
 
     pub(crate) fn url(&self) -> &str {
-        &self.ready_info().url
+        &self.startup_info().url
     }
 
     /// The ready file of its latest start.
-    pub(crate) fn ready_info(&self) -> &ReadyInfo {
-        self.ready_info.as_ref().expect("the node was started")
+    pub(crate) fn startup_info(&self) -> &StartupInfo {
+        self.startup_info.as_ref().expect("the node was started")
     }
 
     pub(crate) fn data_dir(&self) -> PathBuf {

@@ -190,10 +190,10 @@ async fn the_pages_of_the_http_api_and_of_metrics_are_up_to_date() {
     client.publish(node, "a", json!(1)).await;
     client.get(node, "/topics/b").await.expect(404);
     drop(Subscriber::live(client, node, "/topics/a/sse").await);
-    let connection = tokio::net::TcpStream::connect(&cluster.nodes[0].ready_info().peer).await;
+    let connection = tokio::net::TcpStream::connect(&cluster.nodes[0].startup_info().peer).await;
     connection.expect("it listens").write_all(&[0; 100]).await.expect("sent");
     let late = ["repl_http_connections_closed_total", "repl_peer_callers_turned_away_total"];
-    let text = wait_until("a closed connection and a refused caller are counted", async || {
+    let text = wait_until("a closed connection and a rejected peer connection are counted", async || {
         let response = client.send(client.request(Method::GET, &format!("{node}/metrics"))).await;
         late.iter().all(|metric| response.text.contains(metric)).then_some(response.text)
     });
@@ -204,7 +204,7 @@ fn metrics(exposition: &str) -> String {
     let mut text = page(
         "Metrics",
         "`/metrics` reports these in the OpenMetrics text format, which Prometheus reads. Counters start at 0 with the process,\n\
-         and metrics with labels appear once there is something to count. Where nodes require tokens, it takes one with `admin`,\n\
+         and metrics with labels appear once there is something to count. With authentication on, it needs an `admin` token,\n\
          and `repl_http_tokens_refused_total` counts refused tokens by `reason`.",
     );
     let mut kinds = BTreeMap::new();

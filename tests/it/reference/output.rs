@@ -61,6 +61,7 @@ async fn the_json_output_page_is_up_to_date() {
         ("topic list", &[], 0),
         ("topic show orders", &[], 0),
         ("topic set orders --max-messages 10", &[], 0),
+        // Exits once it has caught up.
         ("sub orders --from earliest --exit-at-ready", &[], 0),
         ("topic create room --presence true", &[], 0),
         ("presence room", &[], 0),
@@ -79,9 +80,9 @@ async fn the_json_output_page_is_up_to_date() {
         ("token verify wrong", &["--token-secret-file", &secret], 1),
     ];
     let mut text = page(
-        "Documents",
+        "JSON output",
         "What commands print with `--output json`: one document, or one per line for `sub` and for `pub` with several lines.\n\
-         Members keep their names and meaning, and new ones may be added. Here `…` stands for any text and `0` for any number,\n\
+         Fields keep their names and meaning, and new ones may be added. Here `…` stands for any text and `0` for any number,\n\
          and lists are cut after the first item. Errors go to standard error, with an [exit code](commands.md#exit-codes).",
     );
     for (command, extra, code) in commands {

@@ -1,4 +1,4 @@
-//! Compares measurements with the performance targets. Labels show the unscaled load, even with `--scale-down`.
+//! Compares measurements with the performance targets. Labels show the unscaled workload, even with `--scale-down`.
 
 use serde::Serialize;
 
@@ -48,8 +48,8 @@ fn paced(Measurements { paced, .. }: &Measurements) -> Vec<Target> {
     let p99 = |system| paced.median(|row| row.0.system == system, |row| ms(row.0.delivery.p99_us));
     vec![
         Target::new("paced: ack p50", ack, AtMost(1.5), " ms"),
-        Target::new("paced: CPU of a delivery", cpu(Repl), AtMost(13.0), " µs"),
-        Target::against("paced: CPU of a delivery", cpu, [Repl, Nchan], AtMost(0.75)),
+        Target::new("paced: CPU per delivery", cpu(Repl), AtMost(13.0), " µs"),
+        Target::against("paced: CPU per delivery", cpu, [Repl, Nchan], AtMost(0.75)),
         Target::against("paced: delivery p99", p99, [Repl, Nchan], AtMost(1.0)),
     ]
 }
@@ -76,7 +76,7 @@ fn saturated(
         Target::against(&what(1_000), saturated, [Repl, Nats], AtLeast(10.0)),
         Target::against("fan-out with 16 in flight: deliveries/CPU-s", low_in_flight, [Repl, Nchan], AtLeast(4.0)),
         Target::ratio(
-            "fan-out to 19,000: CPU of a delivery, against 100 subscribers",
+            "fan-out to 19,000: CPU per delivery, against 100 subscribers",
             [100, 19_000].map(by_subscribers),
             AtMost(1.25),
         ),
@@ -86,8 +86,8 @@ fn saturated(
 fn idle(Measurements { idle, .. }: &Measurements) -> Vec<Target> {
     let memory = |system| idle.median(|row| row.system == system, |row| row.pss_kib_per_subscriber);
     vec![
-        Target::new("idle: memory of a stream", memory(Repl), AtMost(3.0), " KiB"),
-        Target::new("idle: memory of a stream of the hub", memory(ReplHub), AtMost(4.0), " KiB"),
+        Target::new("idle: memory per stream", memory(Repl), AtMost(3.0), " KiB"),
+        Target::new("idle: memory per Mercure stream", memory(ReplHub), AtMost(4.0), " KiB"),
     ]
 }
 
@@ -108,28 +108,28 @@ fn durable(Measurements { publish, batches, .. }: &Measurements, options: &Optio
         Target::against("3 nodes, 64 publishers: acks/s", per_second(64), [Repl3, Etcd], AtLeast(5.0)),
         Target::ratio("3 nodes, batches of 64: acks/CPU-s, against unbatched jetstream-sync", batched, AtLeast(8.0)),
         Target::new("3 nodes, 1 publisher: ack p50", single_publisher, AtMost(0.6), " ms"),
-        Target::new("3 nodes, 1 publisher: CPU of a follower per entry", follower, AtMost(220.0), " µs"),
+        Target::new("3 nodes, 1 publisher: follower CPU per entry", follower, AtMost(220.0), " µs"),
     ]
 }
 
 fn growth(Measurements { topics, scale, .. }: &Measurements, options: &Options) -> Vec<Target> {
-    let flat = |what: &str, figure: fn(&topics::Measurement) -> Option<f64>| {
-        let figures = [100_000, 1].map(|count| topics.median(|row| row.count == options.scaled(count), figure));
-        Target::ratio(&format!("100,000 topics: {what}, against one topic"), figures, AtMost(1.25))
+    let flat = |what: &str, metric: fn(&topics::Measurement) -> Option<f64>| {
+        let values = [100_000, 1].map(|count| topics.median(|row| row.count == options.scaled(count), metric));
+        Target::ratio(&format!("100,000 topics: {what}, against one topic"), values, AtMost(1.25))
     };
-    let linear = |what: &str, figure: fn(&scale::Measurement) -> Option<f64>| {
-        let figures = [1_000_000, 100_000].map(|count| scale.median(|row| row.topics == options.scaled(count), figure));
-        Target::ratio(&format!("a million topics: {what}, against 100,000 topics"), figures, AtMost(10.0))
+    let linear = |what: &str, metric: fn(&scale::Measurement) -> Option<f64>| {
+        let values = [1_000_000, 100_000].map(|count| scale.median(|row| row.topics == options.scaled(count), metric));
+        Target::ratio(&format!("a million topics: {what}, against 100,000 topics"), values, AtMost(10.0))
     };
     let memory = topics.median(|row| row.count == options.scaled(100_000), |row| row.pss_mib);
     vec![
-        flat("CPU of a publish", |row| Some(row.server_us_per_publish)),
-        flat("CPU of a delivery", |row| row.server_us_per_delivery),
+        flat("CPU per publish", |row| Some(row.server_us_per_publish)),
+        flat("CPU per delivery", |row| row.server_us_per_delivery),
         Target::new("100,000 topics: memory", memory, AtMost(351.0), " MiB"),
         linear("start", |row| Some(row.start_seconds)),
         linear("memory", |row| Some(row.pss_mib)),
         linear("checkpoint", |row| row.checkpoint_ms),
-        linear("CPU of a publish", |row| Some(row.server_us_per_publish)),
+        linear("CPU per publish", |row| Some(row.server_us_per_publish)),
     ]
 }
 
@@ -137,11 +137,11 @@ fn recovery(Measurements { resume, failover, .. }: &Measurements) -> Vec<Target>
     let caught_up = resume.median(|_| true, |row| row.caught_up_seconds);
     let storm = resume.median(|_| true, |row| ms(row.ack.p99_us));
     let baseline = resume.median(|_| true, |row| ms(row.baseline_ack.p99_us));
-    let down = failover.median(|_| true, |row| ms(row.down.p90_us));
+    let downtime = failover.median(|_| true, |row| ms(row.downtime.p90_us));
     vec![
         Target::new("10,000 reconnect: all caught up", caught_up, AtMost(5.0), " s"),
         Target::ratio("10,000 reconnect: ack p99, against the p99 before", [storm, baseline], AtMost(3.0)),
-        Target::new("leader killed: next ack, p90", down, AtMost(1_000.0), " ms"),
+        Target::new("leader killed: next ack, p90", downtime, AtMost(1_000.0), " ms"),
     ]
 }
 
@@ -151,7 +151,7 @@ fn mercure_hub(results: &Measurements, options: &Options) -> Vec<Target> {
     let acks = |system| results.hub_publish.at(system, options.scaled(16), |row| row.acks_per_second);
     let caught_up = results.replay.median(|_| true, |row| row.caught_up_seconds);
     vec![
-        Target::against("hub, paced: CPU of a delivery", cpu, [ReplHub, Mercure], AtMost(0.6)),
+        Target::against("hub, paced: CPU per delivery", cpu, [ReplHub, Mercure], AtMost(0.6)),
         Target::against("hub, fan-out to 1,000: deliveries/CPU-s", deliveries, [ReplHub, Mercure], AtLeast(25.0)),
         Target::against("hub, 3 nodes, 16 publishers: acks/s", acks, [ReplHub3, Mercure], AtLeast(20.0)),
         Target::new("hub: caught up after 100,000 updates to other topics", caught_up, AtMost(1.0), " s"),
@@ -169,9 +169,9 @@ impl PublishRuns {
         &self,
         system: System,
         publishers: usize,
-        figure: fn(&publish::Measurement) -> F,
+        metric: fn(&publish::Measurement) -> F,
     ) -> Option<f64> {
-        self.median(|row| row.system == system && row.publishers == publishers, figure)
+        self.median(|row| row.system == system && row.publishers == publishers, metric)
     }
 }
 
@@ -181,7 +181,7 @@ pub(super) fn ms(us: u64) -> f64 {
 
 impl Target {
     fn new(what: &str, measured: Option<f64>, bound: Bound, unit: &str) -> Self {
-        // Zero means that the load was too short for anything to be counted.
+        // Zero means that the run was too short for anything to be counted.
         let measured = measured.filter(|measured| measured.is_normal());
         let (sign, limit, met) = match bound {
             AtLeast(limit) => ("≥", limit, measured.map(|measured| measured >= limit)),
@@ -195,8 +195,8 @@ impl Target {
         Self::new(what, one.zip(other).map(|(one, other)| one / other), bound, " ×")
     }
 
-    fn against(what: &str, figure: impl Fn(System) -> Option<f64>, [ours, theirs]: [System; 2], bound: Bound) -> Self {
-        Self::ratio(&format!("{what}, against {}", theirs.name()), [ours, theirs].map(figure), bound)
+    fn against(what: &str, metric: impl Fn(System) -> Option<f64>, [ours, theirs]: [System; 2], bound: Bound) -> Self {
+        Self::ratio(&format!("{what}, against {}", theirs.name()), [ours, theirs].map(metric), bound)
     }
 
     pub(super) fn table(targets: &[Self]) -> Table {

@@ -1,4 +1,4 @@
-//! The tables and plots of the performance page: few columns, and the median of each figure.
+//! The tables and plots of the performance page: few columns, and the median of each metric.
 
 use std::collections::BTreeSet;
 
@@ -41,7 +41,7 @@ pub(super) fn tables(results: &Measurements) -> Vec<(&'static str, Table)> {
         &results.failover,
         &["Leaders killed"],
         |row| vec![count(row.rounds)],
-        &[("Median ms", |row| Some(ms(row.down.p50_us))), ("Longest ms", |row| Some(ms(row.down.max_us)))],
+        &[("Median ms", |row| Some(ms(row.downtime.p50_us))), ("Longest ms", |row| Some(ms(row.downtime.max_us)))],
     );
     let scale = table(
         &results.scale,
@@ -123,24 +123,24 @@ fn publishes(runs: &PublishRuns) -> Table {
     )
 }
 
-/// One row per load; the first cells identify the load.
+/// One row per workload; the first cells identify the workload.
 fn table<P, R: Row>(
     runs: &Runs<P, R>,
     headers: &[&'static str],
-    load: fn(&R) -> Vec<String>,
+    workload: fn(&R) -> Vec<String>,
     columns: &[Column<R>],
 ) -> Table {
     let headers: Vec<_> = headers.iter().copied().chain(columns.iter().map(|(header, _)| *header)).collect();
     let line = |cells: Vec<String>| {
-        let figures = columns.iter().map(|(_, figure)| optional(runs.median(|row| load(row) == cells, figure)));
-        cells.iter().cloned().chain(figures).collect()
+        let values = columns.iter().map(|(_, metric)| optional(runs.median(|row| workload(row) == cells, metric)));
+        cells.iter().cloned().chain(values).collect()
     };
     let mut seen = BTreeSet::new();
-    Table::new(&headers, runs.rows().map(load).filter(|cells| seen.insert(cells.clone())).map(line).collect())
+    Table::new(&headers, runs.rows().map(workload).filter(|cells| seen.insert(cells.clone())).map(line).collect())
 }
 
-fn bars(figure: impl Fn(System) -> Option<f64>) -> Vec<(String, f64)> {
-    System::ALL.into_iter().filter_map(|system| Some((name(system), figure(system)?))).collect()
+fn bars(metric: impl Fn(System) -> Option<f64>) -> Vec<(String, f64)> {
+    System::ALL.into_iter().filter_map(|system| Some((name(system), metric(system)?))).collect()
 }
 
 fn name(system: System) -> String {

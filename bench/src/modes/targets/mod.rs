@@ -1,7 +1,8 @@
 //! `targets`: measures everything that has a performance target, and reports which ones are met.
 //!
-//! [`plan`] lists the loads, [`evaluate`] the targets, and [`figures`] the tables and plots. Every figure is the median
-//! of its runs. A failed measurement leaves its targets undecided, and fails the mode once all results are written.
+//! [`plan`] lists the workloads, [`evaluate`] the targets, and [`figures`] the tables and plots. Every number is
+//! the median of its runs. A failed measurement leaves its targets undecided, and fails the mode once all results are
+//! written.
 
 mod evaluate;
 mod figures;
@@ -22,9 +23,9 @@ use crate::systems::SystemsUnderTest;
 #[derive(Clone, Debug)]
 pub(crate) struct Options {
     pub(crate) under_test: SystemsUnderTest,
-    /// Time to measure each load.
+    /// Time to measure each workload.
     pub(crate) seconds: f64,
-    /// Runs of each load.
+    /// Runs of each workload.
     pub(crate) repeat: usize,
     /// Number of leaders to kill.
     pub(crate) rounds: usize,
@@ -32,7 +33,7 @@ pub(crate) struct Options {
     pub(crate) scale_divisor: usize,
 }
 
-/// Measures everything, prints the targets, and updates the page.
+/// Measures everything, prints the targets, and updates the Markdown results page.
 pub(crate) async fn run(options: &Options, output: &Output) -> Result<()> {
     let mut runner = Runner::begin(&options.under_test.setup)?;
     let results = Measurements::measure(options, &mut runner).await?;

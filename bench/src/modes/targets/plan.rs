@@ -1,4 +1,4 @@
-//! The loads that check the performance targets, and the systems that each runs against.
+//! The workloads that check the performance targets, and the systems that each runs against.
 
 use std::time::Duration;
 
@@ -22,10 +22,10 @@ const VALUE_BYTES: usize = 150;
 /// Value size for durable publishes.
 const DURABLE_VALUE_BYTES: usize = 200;
 
-/// Messages sent but not yet delivered in a saturated load.
+/// Messages sent but not yet delivered in a saturated workload.
 const IN_FLIGHT: usize = 256;
 
-/// Timeout on top of the load's duration, so that a system that hangs doesn't stop the run.
+/// Timeout on top of the workload's duration, so that a system that hangs doesn't stop the run.
 const TIMEOUT: Duration = Duration::from_secs(60);
 const SCALE_TIMEOUT: Duration = Duration::from_secs(360);
 
@@ -70,7 +70,8 @@ impl Measurements {
         };
         let mut plan = Plan { options, runner };
         Ok(Self {
-            // `ReplHub` is `repl` as a Mercure hub; a `3` means three nodes.
+            // `ReplHub` is `repl` as a Mercure hub; a `3` means three nodes. `Baseline` is a minimal server that only
+            // writes to sockets: the lower bound for the cost of a delivery.
             paced: plan.paced(pinned(&[Repl, ReplHub, Mercure, Centrifugo, Nchan, Baseline])).await,
             saturated: plan
                 .fanout(unpinned(&[Repl, Centrifugo, Nchan, Node, NodeRedis, Nats]), &[1_000], IN_FLIGHT)
@@ -100,7 +101,7 @@ impl Measurements {
 
 impl Plan<'_> {
     async fn paced(&mut self, under_test: SystemsUnderTest) -> Runs<delivery::Options, latency::Measurement> {
-        let load = delivery::Options {
+        let workload = delivery::Options {
             under_test,
             subscribers: self.options.scaled_counts(&[1_000]),
             publishers: 8,
@@ -111,11 +112,11 @@ impl Plan<'_> {
             seconds: 1.5 * self.options.seconds,
             warm_up_seconds: self.options.seconds.min(0.5),
         };
-        self.runner.measure(self.options.repeat, async || delivery::run("latency", &load).await).await
+        self.runner.measure(self.options.repeat, async || delivery::run("latency", &workload).await).await
     }
 
     async fn fanout(&mut self, under_test: SystemsUnderTest, subscribers: &[usize], in_flight: usize) -> FanoutRuns {
-        let load = delivery::Options {
+        let workload = delivery::Options {
             under_test,
             subscribers: self.options.scaled_counts(subscribers),
             publishers: 32,
@@ -125,20 +126,20 @@ impl Plan<'_> {
             seconds: self.options.seconds,
             warm_up_seconds: self.options.seconds.min(1.0),
         };
-        self.runner.measure(self.options.repeat, async || delivery::run("fanout", &load).await).await
+        self.runner.measure(self.options.repeat, async || delivery::run("fanout", &workload).await).await
     }
 
     async fn idle(&mut self, under_test: SystemsUnderTest, runs: usize) -> Runs<idle::Options, idle::Measurement> {
-        let load = idle::Options {
+        let workload = idle::Options {
             under_test,
             subscribers: self.options.scaled_counts(&[10_000]),
             seconds: self.options.seconds.min(1.0),
         };
-        self.runner.measure(runs, async || idle::run(&load).await).await
+        self.runner.measure(runs, async || idle::run(&workload).await).await
     }
 
     async fn publish(&mut self, under_test: SystemsUnderTest, publishers: &[usize], batch: usize) -> PublishRuns {
-        let load = publish::Options {
+        let workload = publish::Options {
             under_test,
             publishers: self.options.scaled_counts(publishers),
             batch,
@@ -149,18 +150,18 @@ impl Plan<'_> {
             seconds: self.options.seconds,
             warm_up_seconds: self.options.seconds.min(0.5),
         };
-        self.runner.measure(self.options.repeat, async || publish::run(&load).await).await
+        self.runner.measure(self.options.repeat, async || publish::run(&workload).await).await
     }
 
     async fn replay(&mut self, under_test: SystemsUnderTest) -> Runs<replay::Options, replay::Measurement> {
         // Updates to other topics, and updates that the subscriber has missed.
         let [others, behind] = [100_000, 100].map(|count| self.options.scaled(count));
-        let load = replay::Options { under_test, others, behind, value_bytes: DURABLE_VALUE_BYTES };
-        self.runner.measure(self.options.repeat, async || replay::run(&load).await).await
+        let workload = replay::Options { under_test, others, behind, value_bytes: DURABLE_VALUE_BYTES };
+        self.runner.measure(self.options.repeat, async || replay::run(&workload).await).await
     }
 
     async fn topics(&mut self, under_test: SystemsUnderTest) -> Runs<topics::Options, topics::Measurement> {
-        let load = topics::Options {
+        let workload = topics::Options {
             under_test,
             topics: self.options.scaled_counts(&[1, 100_000]),
             history: Vec::new(),
@@ -173,11 +174,11 @@ impl Plan<'_> {
             seconds: self.options.seconds,
             warm_up_seconds: self.options.seconds.min(1.0),
         };
-        self.runner.measure(self.options.repeat, async || topics::run(&load).await).await
+        self.runner.measure(self.options.repeat, async || topics::run(&workload).await).await
     }
 
     async fn resume(&mut self, under_test: SystemsUnderTest) -> Runs<resume::Options, resume::Measurement> {
-        let load = resume::Options {
+        let workload = resume::Options {
             under_test,
             subscribers: self.options.scaled_counts(&[10_000]),
             behind: self.options.scaled(1_000),
@@ -185,25 +186,25 @@ impl Plan<'_> {
             value_bytes: VALUE_BYTES,
             seconds: self.options.seconds,
         };
-        self.runner.measure(self.options.repeat, async || resume::run(&load).await).await
+        self.runner.measure(self.options.repeat, async || resume::run(&workload).await).await
     }
 
     async fn failover(&mut self) -> Runs<failover::Options, failover::Measurement> {
         let SystemsUnderTest { systems, setup } = self.options.selected(&[Repl3]);
-        let load = failover::Options { setup, rounds: self.options.rounds, value_bytes: VALUE_BYTES };
-        self.runner.measure(usize::from(!systems.is_empty()), async || failover::run(&load).await).await
+        let workload = failover::Options { setup, rounds: self.options.rounds, value_bytes: VALUE_BYTES };
+        self.runner.measure(usize::from(!systems.is_empty()), async || failover::run(&workload).await).await
     }
 
     async fn scale(&mut self, mut under_test: SystemsUnderTest) -> Runs<scale::Options, scale::Measurement> {
         under_test.setup.timeout = self.options.timeout(SCALE_TIMEOUT);
-        let load = scale::Options {
+        let workload = scale::Options {
             under_test,
             topics: self.options.scaled_counts(&[100_000, 1_000_000]),
             history: 10,
             value_bytes: 80,
             seconds: 2.0 * self.options.seconds,
         };
-        self.runner.measure(1, async || scale::run(&load).await).await
+        self.runner.measure(1, async || scale::run(&workload).await).await
     }
 }
 

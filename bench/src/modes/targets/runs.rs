@@ -1,4 +1,4 @@
-//! The results of one kind of load over all its runs, and the metadata that all results share.
+//! The results of one kind of workload over all its runs, and the metadata that all results share.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -13,7 +13,7 @@ use crate::print_progress;
 use crate::report::{Report, Row};
 use crate::systems::{Setup, System};
 
-/// A report with one row per load and run. `None` if no run produced a report.
+/// A report with one row per workload and run. `None` if no run produced a report.
 #[derive(Debug, Serialize)]
 pub(super) struct Runs<P, R>(Option<Report<P, R>>);
 
@@ -38,9 +38,9 @@ impl<P, R: Row> Runs<P, R> {
     pub(super) fn median<F: Into<Option<f64>>>(
         &self,
         include: impl Fn(&R) -> bool,
-        figure: impl Fn(&R) -> F,
+        metric: impl Fn(&R) -> F,
     ) -> Option<f64> {
-        median(self.rows().filter(|row| include(row)).filter_map(|row| figure(row).into()).collect())
+        median(self.rows().filter(|row| include(row)).filter_map(|row| metric(row).into()).collect())
     }
 
     /// Adds the rows of further runs.
@@ -109,10 +109,10 @@ impl fmt::Display for Runner {
     }
 }
 
-fn median(mut figures: Vec<f64>) -> Option<f64> {
-    figures.sort_by(f64::total_cmp);
-    let upper = figures.get(figures.len() / 2)?;
-    Some(upper.midpoint(*figures.get((figures.len() - 1) / 2)?))
+fn median(mut values: Vec<f64>) -> Option<f64> {
+    values.sort_by(f64::total_cmp);
+    let upper = values.get(values.len() / 2)?;
+    Some(upper.midpoint(*values.get((values.len() - 1) / 2)?))
 }
 
 #[cfg(test)]

@@ -208,7 +208,7 @@ async fn sub_exits_after_the_last_message_of_its_topic() {
     let lines = "{\"value\": 4}\n{\"value\": 2, \"end\": true}\n";
     assert_eq!(run_with_input(repl(cluster.url(0), &["pub", "answer", "--jsonl"]), lines).await.0, Some(0));
     assert_eq!(sub(&["--from", "earliest"]).await, (Some(0), "4\n2\n".to_owned()));
-    assert_eq!(sub(&[]).await, (Some(0), String::new()), "it has ended before");
+    assert_eq!(sub(&[]).await, (Some(0), String::new()), "the topic has already had its final message");
     assert_eq!(sub(&["--tail", "1", "-n", "2"]).await, (Some(1), "2\n".to_owned()), "another one won't come");
 }
 
@@ -239,7 +239,7 @@ async fn presence_is_shown_and_followed() {
     let follow = |args: &[&str]| Running::start(&mut repl(cluster.url(0), &[&["presence", "--follow"], args].concat()));
     let (room, user) = (follow(&["room"]), follow(&["--user", "bob"]));
     assert!(room.read_until("\n").starts_with("present\tada\t"));
-    assert_eq!(user.read_until("bob"), "away\tbob\n");
+    assert_eq!(user.read_until("bob"), "away\tbob\n", "bob is offline");
     let bob = subscribe("bob").await;
     assert!(room.read_until("bob").starts_with("joined\tbob\t"));
     assert!(user.read_until("bob").starts_with("online\tbob\t"));

@@ -103,7 +103,7 @@ async fn pub_asks_whether_a_value_is_the_name_of_a_file() {
 }
 
 #[tokio::test]
-async fn a_topic_moves_to_another_cluster_by_a_pipe() {
+async fn a_topic_is_copied_to_another_cluster_with_sub_and_pub() {
     let (from, to) = (Cluster::with(1, &["--auto-create"]).await, Cluster::with(1, &["--auto-create"]).await);
     let number = "{\"n\":1.00000000000000000001}";
     for args in [&[number, "--type", "paid", "--header", "by=me"][..], &["2"]] {
