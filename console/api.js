@@ -9,7 +9,7 @@ export const PAGE_NODE_URL = new URL('..', import.meta.url).href.slice(0, -1)
  * Silence after which a stream counts as broken. Nodes send a keep-alive every 15 seconds, and a status sample
  * every second on /console/feed.
  */
-const SILENCE_MS = 40_000
+const IDLE_TIMEOUT_MS = 40_000
 
 /** Timeout of a request. Longer than a node waits for a majority. */
 const REQUEST_TIMEOUT_MS = 10_000
@@ -66,18 +66,18 @@ export function topicPath(name) {
  *
  * Not an `EventSource`, which can't send a token in a header; a URL is no place for one.
  */
-export async function* events(url, {signal, silenceMs = SILENCE_MS, lastEventId} = {}) {
-  const silence = new AbortController()
+export async function* events(url, {signal, idleTimeoutMs = IDLE_TIMEOUT_MS, lastEventId} = {}) {
+  const controller = new AbortController()
   const timer = {id: 0}
   const restart = () => {
     clearTimeout(timer.id)
-    timer.id = setTimeout(() => silence.abort(), silenceMs)
+    timer.id = setTimeout(() => controller.abort(), idleTimeoutMs)
   }
   restart()
   try {
     const response = await fetch(url, {
       headers: headers(lastEventId ? {'Last-Event-ID': lastEventId} : {}),
-      signal: signal ? AbortSignal.any([signal, silence.signal]) : silence.signal,
+      signal: signal ? AbortSignal.any([signal, controller.signal]) : controller.signal,
       cache: 'no-store',
     })
     if (!response.ok) throw await errorOf(response)
@@ -96,7 +96,7 @@ export async function* events(url, {signal, silenceMs = SILENCE_MS, lastEventId}
     }
   } finally {
     clearTimeout(timer.id)
-    silence.abort()
+    controller.abort()
   }
 }
 

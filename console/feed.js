@@ -3,7 +3,7 @@
 import {PAGE_NODE_URL, RefusedError, events, session} from './api.js'
 
 /** Four missed samples: there is one each second. */
-const SILENCE_MS = 4_000
+const IDLE_TIMEOUT_MS = 4_000
 
 /** Wait after all known nodes have failed. */
 const RETRY_MS = 1_000
@@ -22,7 +22,7 @@ export async function watch(handlers) {
     let reason
     for (const url of urls) {
       try {
-        for await (const {data} of events(`${url}/console/feed`, {silenceMs: SILENCE_MS})) {
+        for await (const {data} of events(`${url}/console/feed`, {idleTimeoutMs: IDLE_TIMEOUT_MS})) {
           const sample = JSON.parse(data)
           if (!sample.history) throw new RefusedError(200, {detail: `${url} runs an older version: open its own console.`})
           session.url = url

@@ -42,20 +42,21 @@ export function form(content, buttons, action) {
 }
 
 /**
- * Opens a form in a dialog, which closes once the action has succeeded, unless there is a `done` message to show.
+ * Opens a form in a dialog, which closes once the action has succeeded, unless there is a `successMessage` to show.
  *
- * @param {{title: string, text: string, fields?: Node[], verb: string, isDanger?: boolean, action: Action, done?: string}} options
+ * @param {{title: string, text: string, fields?: Node[], submitLabel: string,
+ *   isDanger?: boolean, action: Action, successMessage?: string}} options
  */
-export function dialog({title, text, fields = [], verb, isDanger, action, done}) {
-  const buttons = [button('Cancel', () => element.close()), h('button', {class: isDanger ? 'danger' : 'primary'}, verb)]
+export function dialog({title, text, fields = [], submitLabel, isDanger, action, successMessage}) {
+  const buttons = [button('Cancel', () => element.close()), h('button', {class: isDanger ? 'danger' : 'primary'}, submitLabel)]
   const element = h('dialog', {'aria-label': title, onclose: () => element.remove()},
     h('h2', {}, title),
     form([h('p', {class: 'summary'}, text), ...fields], buttons, async () => {
       await action()
-      if (!done) return element.close()
+      if (!successMessage) return element.close()
       setChildren(buttons[0], 'Close')
       buttons[0].focus()
-      return done
+      return successMessage
     }))
   document.body.append(element)
   element.showModal()

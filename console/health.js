@@ -46,8 +46,8 @@ export function showHealth(health, title, now) {
 }
 
 /**
- * The health to show if no node responds. It links to the consoles of the other nodes: the page may not be allowed to
- * reach them, but its user is.
+ * The health to show if no node responds. It links to the consoles of the other nodes: CORS may block the page from
+ * reaching them, but the user can follow a link.
  *
  * @param {{id: number, clientUrl: string}[]} nodes @param {number} since @param {string} [cause]
  * @returns {Health}

@@ -1,12 +1,12 @@
 // Works on JSON as text, since parsing and serialising it would round large numbers.
 
-/** The members of an object by name, as text. */
-export function members(object) {
+/** The fields of an object by name, as text. */
+export function jsonFields(object) {
   const found = new Map()
   let depth = 0
   let start = 1
   let name
-  for (const {0: token, index} of tokens(object)) {
+  for (const {0: token, index} of tokenize(object)) {
     if (token === '{' || token === '[') depth++
     else if (token === ':' && depth === 1) {
       name = JSON.parse(object.slice(start, index))
@@ -20,13 +20,13 @@ export function members(object) {
   return found
 }
 
-/** Indents JSON: one member or element per line. */
-export function indented(json) {
+/** Indents JSON: one field or element per line. */
+export function prettyPrint(json) {
   let text = ''
   let depth = 0
   let opened = false
   const line = () => `\n${'  '.repeat(depth)}`
-  for (const [token] of tokens(json)) {
+  for (const [token] of tokenize(json)) {
     const closes = token === '}' || token === ']'
     if (closes) depth--
     if (opened !== closes && (opened || closes)) text += line()
@@ -40,6 +40,6 @@ export function indented(json) {
 }
 
 /** Strings, punctuation, and literals such as numbers. */
-export function tokens(json) {
+export function tokenize(json) {
   return json.matchAll(/"(?:[^"\\]|\\.)*"|[{}[\],:]|[^\s{}[\],:"]+/g)
 }

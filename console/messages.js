@@ -4,7 +4,7 @@ import {badge, button, panel, withInlineCode} from './components.js'
 import {h, setAttributes, setChildren} from './dom.js'
 import {input} from './form.js'
 import {count, dateTime, plural} from './format.js'
-import {indented, members, tokens} from './json.js'
+import {jsonFields, prettyPrint, tokenize} from './json.js'
 import {follow} from './tail.js'
 
 /** Messages loaded at first, unless there is a search. */
@@ -111,10 +111,10 @@ export function messagesPanel(name, copy) {
   function rowOf(event) {
     const {data, id, event: type} = event
     if (noticeOf(event)) return h('li', {class: 'note'}, noticeOf(event))
-    const parts = members(data)
+    const parts = jsonFields(data)
     const createdAt = JSON.parse(parts.get('createdAt'))
     const expanded = h('div')
-    const ontoggle = () => setChildren(expanded, h('pre', {}, ...coloured(indented(data))), button('Edit as new', () => copy(data)))
+    const ontoggle = () => setChildren(expanded, h('pre', {}, ...coloured(prettyPrint(data))), button('Edit as new', () => copy(data)))
     // New rows would push the selected one out of sight.
     const onfocus = () => search.isForward || setPaused(true)
     return h('li', {'data-id': id}, h('details', {ontoggle},
@@ -140,7 +140,7 @@ function moveFocus(event) {
   rows[rows.findIndex((row) => row.parentNode.contains(event.target)) + by]?.focus()
 }
 
-/** Where a stream starts for what the user typed: just before an id, at a local time, or as the node understands it. */
+/** Converts user input to a start position: just before an id, a local time, or an age. The rest is passed through. */
 function startOf(text) {
   // An id is `<epoch>-<position>`: which cluster history, and the message's offset in it.
   const [, epoch, position] = /^([0-9a-z]{8})-([1-9]\d*)$/.exec(text) ?? []
@@ -158,7 +158,7 @@ function contains(json, query) {
   // Some publishers escape slashes, and everything outside of ASCII.
   const has = (text = '') => [text, text.replace(/\\(u.{4}|.)/g, (escape) => JSON.parse(`"${escape}"`))].some((each) => each.toLowerCase().includes(query))
   if (!has(json)) return false
-  const parts = members(json)
+  const parts = jsonFields(json)
   return parts.get('id') === `"${query}"` || ['value', 'type', 'headers'].some((name) => has(parts.get(name)))
 }
 
@@ -171,7 +171,7 @@ function noticeOf({event, data}) {
 function coloured(json) {
   const marked = new DocumentFragment()
   let end = 0
-  for (const {0: token, index} of tokens(json)) {
+  for (const {0: token, index} of tokenize(json)) {
     if ('{}[],:'.includes(token)) continue
     const kind = json[index + token.length] === ':' ? 'key' : token[0] === '"' ? 'string' : 'literal'
     marked.append(json.slice(end, index), h('span', {class: kind}, token))

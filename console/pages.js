@@ -7,7 +7,7 @@ import {h, setAttributes, setChildren} from './dom.js'
  * @param {string} label What is listed.
  * @param {number} limit Rows per page.
  * @param {() => [string, object]} getRequest Returns the path and query of the request.
- * @param {(response: object, isOnly: boolean) => void} show Called with each page, and whether it is the only one.
+ * @param {(response: object, isSinglePage: boolean) => void} show Called with each page.
  */
 export function pages(label, limit, getRequest, show) {
   /** The cursors after which the pages up to this one start. */

@@ -63,25 +63,25 @@ function loader(show) {
   return () => request('GET', '/policies').then(({policies}) => show(policies), () => {})
 }
 
-function edit(policy, done, suggested) {
+function edit(policy, onSuccess, suggested) {
   const pattern = input({required: true, placeholder: 'orders:*', value: policy?.pattern ?? suggested, readonly: Boolean(policy)})
   const settings = settingsFields('policy', policy)
   dialog({
     title: policy ? 'Edit policy' : 'New policy',
     text: 'It applies to topics that are created from now on. Existing ones stay as they are.',
     fields: [field('Pattern', pattern, '* matches one level of a name, a final ** all the rest.'), settings.element],
-    verb: 'Save',
+    submitLabel: 'Save',
     async action() {
       const others = policy ? [] : (await request('GET', '/policies')).policies
       if (others.some((other) => other.pattern === pattern.value)) throw new Error('This pattern has a policy. Edit that one instead.')
-      return done(await request('PUT', pathOf(pattern.value), {body: JSON.stringify(settings.read())}))
+      return onSuccess(await request('PUT', pathOf(pattern.value), {body: JSON.stringify(settings.read())}))
     },
   })
 }
 
-function remove(pattern, done) {
-  const action = () => request('DELETE', pathOf(pattern)).then(done)
-  dialog({title: `Delete the policy for ${pattern}?`, text: 'Existing topics stay as they are.', verb: 'Delete', isDanger: true, action})
+function remove(pattern, onSuccess) {
+  const action = () => request('DELETE', pathOf(pattern)).then(onSuccess)
+  dialog({title: `Delete the policy for ${pattern}?`, text: 'Existing topics stay as they are.', submitLabel: 'Delete', isDanger: true, action})
 }
 
 function pathOf(pattern) {

@@ -16,9 +16,9 @@ function revoke(user) {
     // Tickets are short-lived read credentials, for clients that can't send a token.
     text: 'Their streams end on all nodes, and the tokens and tickets that they have are refused. Tokens issued later are valid, so stop issuing them first.',
     fields: [field('User', subject, 'The subject of their tokens.')],
-    verb: 'Revoke',
+    submitLabel: 'Revoke',
     isDanger: true,
-    done: 'Revoked.',
+    successMessage: 'Revoked.',
     async action() {
       if (await isAuthDisabled()) throw new Error('This node asks for no tokens, so there are none to revoke.')
       await request('POST', '/revocations', {body: JSON.stringify({subject: subject.value})})

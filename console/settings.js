@@ -11,7 +11,7 @@ import {SIZE, TIME, parseAmount, formatExact, plural} from './format.js'
 
 /** Settings without an example are booleans. */
 const SETTINGS = [
-  {key: 'maxMessages', label: 'Max messages', example: '1000, or 0 for none'},
+  {key: 'maxMessages', label: 'Max messages', example: '1000, or 0 to keep none'},
   {key: 'maxBytes', label: 'Max size', example: '16 MiB', units: SIZE},
   {key: 'maxAgeSeconds', label: 'Max age', example: '10 min or 7 d', units: TIME},
   {key: 'expireAfterSeconds', label: 'Deleted when idle for', example: '90 d, or never', units: TIME},
@@ -31,7 +31,7 @@ export function describeSettings(settings) {
   return SETTINGS.map((setting) => [setting.label, textOf(setting, settings)]).filter(([, text]) => text)
 }
 
-/** The same as a list. @param {Settings} settings */
+/** The settings as a definition list. @param {Settings} settings */
 export function settingsList(settings) {
   return h('dl', {class: 'facts'}, ...describeSettings(settings).map(([label, text]) => h('div', {}, h('dt', {}, label), h('dd', {}, text))))
 }

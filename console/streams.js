@@ -9,7 +9,15 @@ import {table} from './table.js'
 
 const PAGE = 50
 
-const PHASES = {waiting: 'waiting for this node', history: 'reading history', 'catching-up': 'catching up', live: 'live'}
+const PHASES = {
+  // The client has seen messages on another node that this one has yet to apply.
+  waiting: 'waiting for replication',
+  // From the client's cursor up to when it connected.
+  history: 'reading history',
+  // It was live, but fell behind.
+  'catching-up': 'catching up',
+  live: 'live',
+}
 
 /** @returns {import('./console.js').View} */
 export function streamsView() {
@@ -43,7 +51,7 @@ export function streamsView() {
     content: [
       heading('Streams', summary, filter, revokeButton()), nodes,
       h('div', {class: 'panel'}, streams.element, list.element),
-      h('small', {}, 'A stream is slow if its client reads too slowly. It delays no other.'),
+      h('small', {}, "A stream is slow if its client can't keep up. Other streams are not affected."),
     ],
     update(sample) {
       const {cluster, load, nodeLoads} = sample
@@ -66,7 +74,7 @@ function stateOf({phase, slow, blockedMs}) {
 function topicsOf({topics, match, more, watched: presenceWatches}) {
   const parts = [
     ...topics.map((name) => h('a', {href: topicHref(name)}, name)), ...match,
-    more && `${count(more)} more`, presenceWatches && `presence of ${count(presenceWatches)}`,
+    more && `${count(more)} more`, presenceWatches && plural(presenceWatches, 'presence subscription'),
   ]
   return h('p', {class: 'chips'}, ...parts.map((part) => part && h('span', {}, part)))
 }

@@ -8,14 +8,14 @@ import {Rows, h, setAttributes, setChildren} from './dom.js'
  * @property {string} name
  * @property {(item: any) => import('./components.js').Child | import('./components.js').Child[]} cell
  * @property {'number' | 'long' | 'actions'} [kind]
- * @property {(one: any, other: any) => number} [order] Makes it sortable: numbers descending, texts ascending.
+ * @property {(one: any, other: any) => number} [compare] Makes it sortable: numbers descending, texts ascending.
  */
 
 /** @param {string} label @param {Column[]} columns @param {(item: any) => unknown} keyOf */
 export function table(label, columns, keyOf) {
   let items = []
-  let sorted = columns.find(({order}) => order)
-  const heads = columns.map((column) => h('th', {scope: 'col', class: column.kind}, column.order
+  let sorted = columns.find(({compare}) => compare)
+  const heads = columns.map((column) => h('th', {scope: 'col', class: column.kind}, column.compare
     ? button(column.name, () => draw(column))
     : h('span', {class: column.kind === 'actions' && 'visually-hidden'}, column.name)))
   const body = h('tbody')
@@ -28,17 +28,17 @@ export function table(label, columns, keyOf) {
   function draw(by) {
     sorted = by
     columns.forEach((column, n) => setAttributes(heads[n], {'aria-sort': column === by && (by.kind === 'number' ? 'descending' : 'ascending')}))
-    rows.show(by ? items.toSorted(by.order) : items, keyOf)
+    rows.show(by ? items.toSorted(by.compare) : items, keyOf)
   }
 
   return {
     element: h('div', {class: 'table'}, grid, empty),
-    /** @param {any[]} newest @param {string} [none] What to say if there are none. */
-    show(newest, none) {
-      items = newest
+    /** @param {any[]} newItems @param {string} [emptyText] */
+    show(newItems, emptyText) {
+      items = newItems
       setAttributes(grid, {hidden: items.length === 0})
       setAttributes(empty, {hidden: items.length > 0})
-      setChildren(empty, none)
+      setChildren(empty, emptyText)
       draw(sorted)
     },
   }

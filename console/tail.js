@@ -1,4 +1,4 @@
-// The live messages of a topic: a stream that resumes after every break.
+// The live messages of a topic: a stream that resumes after every disconnect.
 
 import {RefusedError, events, session} from './api.js'
 

@@ -105,14 +105,14 @@ function membersPanel(path) {
   return {element: panel('Members', counter, members.element, list.element), refresh}
 }
 
-function editTopic(topic, done) {
+function editTopic(topic, onSuccess) {
   const settings = settingsFields('topic', topic)
   dialog({
     title: 'Edit settings',
     text: 'The topic keeps its newest messages within all of these limits. Lower limits delete messages permanently.',
     fields: [settings.element],
-    verb: 'Save',
-    action: () => request('PATCH', topicPath(topic.name), {body: JSON.stringify(settings.read())}).then(done),
+    submitLabel: 'Save',
+    action: () => request('PATCH', topicPath(topic.name), {body: JSON.stringify(settings.read())}).then(onSuccess),
   })
 }
 
@@ -120,7 +120,7 @@ function deleteTopic(name) {
   dialog({
     title: `Delete ${name}?`,
     text: 'Its messages will be permanently deleted on all nodes. Subscribers are notified.',
-    verb: 'Delete',
+    submitLabel: 'Delete',
     isDanger: true,
     async action() {
       await request('DELETE', topicPath(name))

@@ -18,12 +18,12 @@ const PAGE = 100
 const DEBOUNCE_MS = 200
 
 const numberColumn = (name, key, format) =>
-  ({name, kind: 'number', cell: (topic) => format(topic[key], topic), order: (one, other) => (other[key] ?? 0) - (one[key] ?? 0)})
+  ({name, kind: 'number', cell: (topic) => format(topic[key], topic), compare: (one, other) => (other[key] ?? 0) - (one[key] ?? 0)})
 
 /** @type {import('./table.js').Column[]} */
 const COLUMNS = [
   // A topic has `ended` once a final message has closed it.
-  {name: 'Topic', kind: 'long', order: (one, other) => (one.name < other.name ? -1 : 1), cell: ({name, presence, ended}) =>
+  {name: 'Topic', kind: 'long', compare: (one, other) => (one.name < other.name ? -1 : 1), cell: ({name, presence, ended}) =>
     [h('a', {href: topicHref(name)}, name), presence && badge('presence'), ended && badge('ended')]},
   numberColumn('Messages / s', 'rate', (value, {share}) => [rate(value), meter(share)]),
   numberColumn('Retained', 'messages', count),
@@ -79,13 +79,13 @@ export function topicsView() {
   }
 
   /** Pages contain no rates. They are computed from the previous load. */
-  function showPage(page, isOnly) {
+  function showPage(page, isSinglePage) {
     const at = performance.now()
     perSecond = rates(topics, page.topics, (at - pagedAt) / 1000)
     pagedAt = at
     topics = page.topics
     const all = plural(sample.topicCount, 'topic')
-    setChildren(summary, !query ? `${all}, by name.` : isOnly ? `${count(topics.length)} of ${all} begin with ${query}` : `Topics that begin with ${query}, of ${all}`)
+    setChildren(summary, !query ? `${all}, by name.` : isSinglePage ? `${count(topics.length)} of ${all} begin with ${query}` : `Topics that begin with ${query}, of ${all}`)
     draw()
   }
 
@@ -115,7 +115,7 @@ export function createTopic(suggested) {
     title: 'New topic',
     text: 'It keeps its newest messages within all of these limits. Defaults come from the policy that matches its name, or from the node.',
     fields: [field('Name', name), settings.element],
-    verb: 'Create',
+    submitLabel: 'Create',
     async action() {
       const topic = await request('POST', '/topics', {body: JSON.stringify({name: name.value, ...settings.read()})})
       location.hash = topicHref(topic.name)

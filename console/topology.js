@@ -15,7 +15,7 @@ export function isUp({state}) {
 /** A node's role while it is up, else its state; and its colour class. @returns {[string, string]} */
 export function nodeLabel({state, role}) {
   if (state === 'up') return [role, role === 'leader' ? 'accent' : '']
-  return [state === 'suspect' ? 'silent' : state, state === 'down' ? 'critical' : 'warning']
+  return [state, state === 'down' ? 'critical' : 'warning']
 }
 
 /** Nodes on a circle, ordered by id, so that they stay in place when the leader changes. */

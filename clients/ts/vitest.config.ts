@@ -6,7 +6,7 @@ export default defineConfig({
     // Nodes and browsers share two cores, so files run one after the other.
     fileParallelism: false,
     globalSetup: 'tests/support/build.ts',
-    // Longer than two waits of the tests' helpers, whose errors say what was missing.
+    // Over twice the helpers' wait timeout, so that their clearer errors come first.
     testTimeout: 300_000,
     hookTimeout: 300_000,
   },

@@ -75,7 +75,7 @@ test('a streamed LLM answer survives a reload, a killed node and a late subscrib
   await silence.filter({hasText: /^nothing new for ([5-9]|\d\d+) s$/}).waitFor()
   await page.reload()
   const [seconds] = /\d+/.exec(await silence.filter({hasText: /^nothing new/}).textContent())
-  assert.ok(seconds >= 4, `the silence began again with the reload: ${seconds} s`)
+  assert.ok(seconds >= 4, `the reload reset the idle timer: ${seconds} s`)
   await until('the text after the reload', isUpToDate)
   await saveScreenshot(page, 'answers')
   happened['the death of a node'] = true

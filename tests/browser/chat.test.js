@@ -7,7 +7,7 @@ import test from 'node:test'
 
 import {Accounts} from '../../examples/chat/server/accounts.js'
 import {createApp} from '../../examples/chat/server/app.js'
-import {Broker as Writer} from '../../examples/chat/server/broker.js'
+import {Broker as BrokerClient} from '../../examples/chat/server/broker.js'
 import {Tokens} from '../../examples/chat/server/tokens.js'
 import {Broker} from './support/broker.js'
 import {saveScreenshot} from './support/screenshot.js'
@@ -37,7 +37,7 @@ class Chat {
     await chat.waitForVoters(3)
 
     const brokers = chat.nodes.map(({url}) => url)
-    const broker = new Writer(brokers, tokens)
+    const broker = new BrokerClient(brokers, tokens)
     const server = createApp({accounts: new Accounts(join(directory, 'accounts.json')), tokens, broker, brokers})
     server.listen(0, '127.0.0.1')
     await once(server, 'listening')

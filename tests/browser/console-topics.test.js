@@ -246,8 +246,8 @@ test('JSON is indented without being changed', {skip}, async (t) => {
     String.raw`{"a":[],"b":{},"c":[1,{"d":"{\"x\":[1]}\\"}]}`, '12345678901234567890', String.raw`"\\"`, '[]', '{"a":{"a":1e400},"é":-0}',
   ]
   const shown = await page.evaluate(async (texts) => {
-    const {indented, members} = await import('/console/json.js')
-    return texts.map((text) => [text, indented(text), [...(text.startsWith('{') ? members(text) : [])]])
+    const {jsonFields, prettyPrint} = await import('/console/json.js')
+    return texts.map((text) => [text, prettyPrint(text), [...(text.startsWith('{') ? jsonFields(text) : [])]])
   }, texts)
   for (const [text, formatted] of shown) assert.equal(formatted.replaceAll(/\s/g, ''), text)
   assert.deepEqual(shown[0][1].split('\n').slice(0, 5), ['{', '  "a": [],', '  "b": {},', '  "c": [', '    1,'])

@@ -36,13 +36,13 @@ class Shop {
   }
 
   /** Makes this many changes, and waits until they are published. */
-  async work(changes) {
-    for (let n = 0; n < changes; n++) this.database.simulateChange()
+  async simulateChanges(count) {
+    for (let n = 0; n < count; n++) this.database.simulateChange()
     await Promise.all(this.#publishes.splice(0))
   }
 
   /** Waits until a page shows each order of the database in its state, and nothing else. */
-  async isShownBy(page) {
+  async waitUntilShown(page) {
     let shown
     let expected
     const isShown = async () => {
@@ -79,33 +79,33 @@ async function nodeOf(page) {
 
 test('the dashboard shows what the database has, whatever happens meanwhile', {skip}, async (t) => {
   const shop = await Shop.start(t)
-  await shop.work(60)
+  await shop.simulateChanges(60)
   const page = await browse(t, 'about:blank', {viewport: {width: 920, height: 560}})
   // The database changes after the page has got the cursor, and again before it receives the snapshot.
   await page.route('**/orders', async (route) => {
-    await shop.work(20)
+    await shop.simulateChanges(20)
     const response = await route.fetch()
-    await shop.work(20)
+    await shop.simulateChanges(20)
     await route.fulfill({response})
   })
   await page.goto(shop.url)
-  await shop.isShownBy(page)
+  await shop.waitUntilShown(page)
   await saveScreenshot(page, 'dashboard')
 
   // An old version that arrives late changes nothing. The next order proves that it has arrived.
   const [order] = shop.database.orders()
   await shop.publisher.publish({...order, version: order.version - 1, customer: 'late'})
   shop.database.buy('<b>Bobby</b> & Söhne', 'Teapot', 34)
-  await shop.isShownBy(page)
+  await shop.waitUntilShown(page)
 
   const url = await nodeOf(page)
   await shop.nodes.find((node) => node.url === url).kill()
-  await shop.work(20)
-  await shop.isShownBy(page)
+  await shop.simulateChanges(20)
+  await shop.waitUntilShown(page)
   assert.notEqual(await nodeOf(page), url)
 
   await page.reload()
-  await shop.isShownBy(page)
+  await shop.waitUntilShown(page)
 })
 
 test('the dashboard says when it is offline, and catches up', {skip}, async (t) => {
@@ -114,18 +114,18 @@ test('the dashboard says when it is offline, and catches up', {skip}, async (t) 
   await nodeOf(page)
   for (const node of shop.nodes) await node.kill()
   await page.locator('#connection[data-state=offline]').waitFor()
-  const worked = shop.work(20)
+  const published = shop.simulateChanges(20)
   await Promise.all(shop.nodes.map((node) => node.run()))
-  await worked
-  await shop.isShownBy(page)
+  await published
+  await shop.waitUntilShown(page)
   await nodeOf(page)
 })
 
 test('the dashboard is accessible in light and dark, and fits a phone', {skip}, async (t) => {
   const shop = await Shop.start(t)
-  await shop.work(60)
+  await shop.simulateChanges(60)
   const page = await browse(t, shop.url)
-  await shop.isShownBy(page)
+  await shop.waitUntilShown(page)
   await nodeOf(page)
   await page.evaluate(readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8'))
   for (const [width, height] of [[1280, 800], [360, 740]]) {

@@ -37,7 +37,7 @@ const TOUR = {
 const PAGE = MESSAGES.codeBlocks('In a browser', 'js', 'lines')
 const CLUSTER = Document.of('docs/cluster.md')
 const THREE_NODES = {
-  ...CLUSTER.codeBlocks('Start three nodes', 'sh', 'start', 'look', 'subscribe', 'kill', 'again'),
+  ...CLUSTER.codeBlocks('Start three nodes', 'sh', 'start', 'status', 'subscribe', 'kill', 'restart'),
   ...CLUSTER.codeBlocks('On several machines', 'sh', 'secret'),
   ...CLUSTER.codeBlocks('Look at it and change it', 'sh', 'admin'),
   ...CLUSTER.codeBlocks('Back up and restore', 'sh', 'backup'),
@@ -51,9 +51,9 @@ const AUTH = {
   ...ACCESS.codeBlocks('Revocations', 'sh', 'revoke'),
 }
 const SESSION = Document.of('docs/sessions.md').codeBlocks('Try it', 'sh', 'start', 'publish')
-const TLS = Document.of('docs/security.md').codeBlocks('TLS for clients', 'sh', 'serve', 'ask')
+const TLS = Document.of('docs/security.md').codeBlocks('TLS for clients', 'sh', 'serve', 'request')
 const CONFIGURED = Document.of('docs/install.md').codeBlocks('Configure', 'sh', 'commands')
-const TRIAGE = Document.of('docs/operations.md').codeBlocks('Where to look first', 'sh', 'look')
+const TRIAGE = Document.of('docs/operations.md').codeBlocks('Where to look first', 'sh', 'status')
 const PRESENCE = Document.of('docs/presence.md').codeBlocks('', 'sh', 'commands')
 const MERCURE = Document.of('docs/mercure.md')
 const HUB = {
@@ -71,7 +71,7 @@ const EXAMPLES = {
   balance: Document.of('examples/balance/README.md').codeBlocks('', 'sh', 'run'),
   answers: Document.of('examples/answers/README.md').codeBlocks('', 'sh', 'run'),
   dashboard: Document.of('examples/dashboard/README.md').codeBlocks('', 'sh', 'run'),
-  spread: {...Document.of('examples/spread/README.md').codeBlocks('', 'sh', 'run'), readyText: 'the chat is at'},
+  sharding: {...Document.of('examples/sharding/README.md').codeBlocks('', 'sh', 'run'), readyText: 'the chat is at'},
 }
 
 /** Code blocks tested elsewhere or not run: page, section (`undefined` for all), language, and where or why. */
@@ -245,14 +245,14 @@ test('the commands for a cluster do what their page says', async (t) => {
     return response?.ok && (await response.json()).nodes.map(select).sort().join()
   }
   await until('three voters', async () => (await members(ports[2], ({role}) => role)) === 'follower,follower,leader')
-  await terminal.run(adapt(THREE_NODES.look))
+  await terminal.run(adapt(THREE_NODES.status))
   const subscriber = shell(t)
   subscriber.start(adapt(THREE_NODES.subscribe))
   await until('a stream', () => subscriber.output.includes('repl.ready'))
 
   await terminal.run(adapt(THREE_NODES.kill))
   await until('both messages', () => /"value":"before".*"value":"after"/s.test(subscriber.output))
-  assert.match(await terminal.run(adapt(THREE_NODES.again)), /"value":"before".*"value":"after"/s)
+  assert.match(await terminal.run(adapt(THREE_NODES.restart)), /"value":"before".*"value":"after"/s)
 
   // The status of peers can be up to a second stale.
   await until('the second to know that the first is back', async () => (await members(ports[1], ({state}) => state)) === 'up,up,up')
@@ -291,7 +291,7 @@ test('the commands for certificates do what the page on security says', async (t
   const port = await freePorts()
   const terminal = shell(t, {REPL_LISTEN: `127.0.0.1:${port}`})
   await terminal.run(TLS.serve)
-  const result = await terminal.run(substitute(TLS.ask, {7375: port}))
+  const result = await terminal.run(substitute(TLS.request, {7375: port}))
   assert.match(result, /"ready".*TOPIC\tMESSAGES/s)
 })
 
@@ -346,7 +346,7 @@ test('the troubleshooting commands do what their page says', async (t) => {
   // Stands in for systemd.
   await terminal.run('touch repl.toml; systemctl() { :; }; journalctl() { tail -n 50 log; }')
   const replacements = {7375: port, '/var/lib/repl': 'repl-data', '/etc/repl/repl.toml': 'repl.toml'}
-  assert.match(await terminal.run(substitute(TRIAGE.look, replacements)), /1 of 1 voters.*ready.*can start with these settings/s)
+  assert.match(await terminal.run(substitute(TRIAGE.status, replacements)), /1 of 1 voters.*ready.*can start with these settings/s)
 })
 
 test("the client's five-minute tutorial makes a live page", {skip}, async (t) => {

@@ -26,15 +26,15 @@ for (const [language, missing] of Object.entries(LANGUAGES)) {
   test(`${language} signs a token, publishes idempotently, and reads live`, {skip: skip || missing, timeout}, async (t) => {
     const {workspace, page} = await setUp(t)
     const greeting = `Hello from ${language}`
-    const first = workspace.paste(program)
-    await first.shows(`"value":"${greeting}"`)
+    const first = workspace.runInTerminal(program)
+    await first.waitForOutput(`"value":"${greeting}"`)
     await first.close()
 
-    const second = workspace.paste(program)
-    await second.shows('{"cursor":')
+    const second = workspace.runInTerminal(program)
+    await second.waitForOutput('{"cursor":')
     for (const value of [LONG, 'The end']) {
-      await workspace.paste(publish(value)).succeeds()
-      await second.shows(`"value":"${value}"`)
+      await workspace.runInTerminal(publish(value)).waitForSuccess()
+      await second.waitForOutput(`"value":"${value}"`)
     }
     await page.getByText('The end').waitFor()
     assert.equal(await page.locator('pre').textContent(), `${greeting}\n${LONG}\nThe end\n`)
@@ -43,8 +43,8 @@ for (const [language, missing] of Object.entries(LANGUAGES)) {
 
 test('a generated client publishes and reads history', {skip, timeout}, async (t) => {
   const {workspace, page} = await setUp(t)
-  const terminal = workspace.paste(GENERATED.program)
-  await terminal.succeeds()
+  const terminal = workspace.runInTerminal(GENERATED.program)
+  await terminal.waitForSuccess()
   assert.match(terminal.output, /^1 Hello from a generated client$/m)
   await page.getByText('Hello from a generated client').waitFor()
 })

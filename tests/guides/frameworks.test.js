@@ -27,14 +27,14 @@ for (const [name, check] of Object.entries(FRONTENDS)) {
     const url = await workspace.serve(`${create}${write}${serve.trim()} -- --port 8000 --strictPort`, 'localhost')
     const page = await browse(t, url)
     await page.getByRole('status').getByText('live').waitFor()
-    await workspace.paste(publish).succeeds()
+    await workspace.runInTerminal(publish).waitForSuccess()
     await page.getByText('Hello from the backend').waitFor()
     await checkWindows(page, async () => {
       await broker.close()
       await page.getByRole('status').getByText('offline').waitFor()
       await workspace.startBroker(start)
     })
-    await workspace.paste(`cd live && npm run ${check}`).succeeds()
+    await workspace.runInTerminal(`cd live && npm run ${check}`).waitForSuccess()
   })
 }
 

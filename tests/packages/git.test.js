@@ -5,7 +5,7 @@ import test from 'node:test'
 
 import {REPL_BINARY} from '../browser/support/broker.js'
 import {Document, substitute} from '../browser/support/document.js'
-import {ROOT, checkClient, checkProgram, newClone, newFolder, newProject, read, serve, sh} from './support.js'
+import {ROOT, checkClient, checkBinary, newClone, newFolder, newProject, read, serve, sh} from './support.js'
 
 const GUIDE = Document.of('docs/install.md')
 const {cargo} = GUIDE.codeBlocks('Install', 'sh', 'cargo')
@@ -26,18 +26,18 @@ test('npm installs a client that receives a message', async (t) => {
   checkClient(project, await serve(t, REPL_BINARY))
 })
 
-test('cargo installs a program that serves a message', {skip: process.env.NO_CARGO}, async (t) => {
+test('cargo installs a binary that can publish and deliver a message', {skip: process.env.NO_CARGO}, async (t) => {
   // Cargo would keep its copies of the clone.
   t.after(() => sh(clone, `rm -rf "\${CARGO_HOME:-$HOME/.cargo}"/git/{db,checkouts}/${basename(clone)}-*`))
   const root = newFolder()
   const command = substitute(cargo, {'/path/to/repl': clone, '--locked': '--locked --debug'})
   const log = sh(root, `(${command}) 2>&1 | tee >(cat >&2)`, {CARGO_INSTALL_ROOT: root, CARGO_TARGET_DIR: warmTarget()})
   t.diagnostic(`crates compiled: ${log.match(/Compiling/g).length}`)
-  const program = join(root, 'bin/repl')
-  checkProgram(program, await serve(t, program))
+  const binary = join(root, 'bin/repl')
+  checkBinary(binary, await serve(t, binary))
 })
 
-/** A target directory with the dependencies that are built already. A copy, so that other suites keep their program. */
+/** A target directory with the dependencies that are built already. A copy, so that other suites keep their binary. */
 function warmTarget() {
   const target = newFolder()
   const copy = `mkdir ${target}/debug

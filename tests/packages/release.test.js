@@ -7,7 +7,7 @@ import test from 'node:test'
 
 import {REPL_BINARY} from '../browser/support/broker.js'
 import {Document} from '../browser/support/document.js'
-import {ROOT, checkClient, checkProgram, newClone, newFolder, newProject, read, serve, sh} from './support.js'
+import {ROOT, checkClient, checkBinary, newClone, newFolder, newProject, read, serve, sh} from './support.js'
 
 const {NO_DPKG, NO_GROFF} = process.env
 const {version} = JSON.parse(read(ROOT, 'package.json'))
@@ -24,11 +24,11 @@ test('every file has its checksum', () => {
   assert.deepEqual(sh(release, 'sha256sum --check SHA256SUMS').match(/^[^:\n]+/gm).sort(), files.sort())
 })
 
-test('the commands of docs/install.md install a program that serves a message', async (t) => {
+test('the commands of docs/install.md install a binary that can publish and deliver a message', async (t) => {
   const HOME = newFolder()
   sh(release, Document.of('docs/install.md').codeBlocks('Packages', 'sh', 'install').install, {HOME})
-  const program = join(HOME, '.local/bin/repl')
-  checkProgram(program, await serve(t, program))
+  const binary = join(HOME, '.local/bin/repl')
+  checkBinary(binary, await serve(t, binary))
 })
 
 test('every command has a man page with all words of its help', {skip: NO_GROFF}, () => {
@@ -53,7 +53,7 @@ test('bash completes a command, and zsh and fish have their scripts', () => {
   assert.match(read(prefix, 'share/fish/vendor_completions.d/repl.fish'), /^complete -c repl /m)
 })
 
-test('the service of the Debian package serves a message', {skip: NO_DPKG}, async (t) => {
+test('the service of the Debian package can publish and deliver a message', {skip: NO_DPKG}, async (t) => {
   const root = newFolder()
   sh(release, `dpkg-deb --raw-extract *.deb ${root}`)
   sh(root, 'md5sum --check DEBIAN/md5sums; for script in postinst prerm postrm; do sh -n DEBIAN/$script; done')
@@ -68,7 +68,7 @@ test('the service of the Debian package serves a message', {skip: NO_DPKG}, asyn
   const unit = read(root, 'usr/lib/systemd/system/repl.service')
   assert.match(read(root, 'DEBIAN/postinst'), new RegExp(`useradd .* ${/^User=(.*)/m.exec(unit)[1]}\n`))
   const start = /^ExecStart=(.*)/m.exec(unit)[1].replaceAll(' /', ` ${root}/`)
-  checkProgram(`${root}/usr/bin/repl`, await serve(t, `${root}/usr/bin/${start}`))
+  checkBinary(`${root}/usr/bin/repl`, await serve(t, `${root}/usr/bin/${start}`))
 })
 
 test('the build context of the image has everything that its Dockerfile copies', () => {

@@ -60,14 +60,14 @@ export async function serve(t, command) {
 }
 
 /**
- * Asserts that a program publishes a message, and receives it.
+ * Asserts that a binary publishes a message, and receives it.
  *
- * @param {string} program
+ * @param {string} binary
  * @param {string} url
  */
-export function checkProgram(program, url) {
+export function checkBinary(binary, url) {
   // `--exit-at-ready` exits once the subscriber has caught up.
-  const commands = `${program} pub news --text hello >&2; ${program} sub news --from earliest --exit-at-ready --output json`
+  const commands = `${binary} pub news --text hello >&2; ${binary} sub news --from earliest --exit-at-ready --output json`
   assert.equal(JSON.parse(sh(SCRATCH, commands, {REPL_SERVER: url})).value, 'hello')
 }
 
@@ -83,13 +83,13 @@ export function checkClient(project, url) {
   for (const file of read(installed, 'package.json').match(/\.\/dist\/[^"]+/g)) assert.ok(read(installed, file), file)
   assert.equal(sh(project, 'ls node_modules'), '@repl-broker\n', 'it has no dependencies')
 
-  const program = `
+  const script = `
     import {createClient} from '@repl-broker/client'
     const client = createClient({url: '${url}'})
     const received = new Promise((resolve) => client.subscribe('news', resolve, {from: 'earliest'}))
     await client.publish('news', 'hello')
     console.log((await received).value)
     client.close()`
-  writeFileSync(join(project, 'main.js'), program)
+  writeFileSync(join(project, 'main.js'), script)
   assert.equal(execFileSync('node', ['main.js'], {cwd: project, encoding: 'utf8', timeout: WAIT_TIMEOUT_MS}), 'hello\n')
 }

@@ -40,14 +40,14 @@ const CLIENTS = {
       source.onmessage = ({data}) => onValue(JSON.parse(data).value)
       source.addEventListener('repl.ready', onReady)`,
   },
-  'centrifuge (scripted server)': {
+  'centrifuge (mock server)': {
     start: centrifuge,
     bundle: `export {Centrifuge} from 'centrifuge'`,
     script: `const centrifuge = new client.Centrifuge(url.replace('http', 'ws'))
       centrifuge.newSubscription('news').on('publication', ({data}) => onValue(data)).on('subscribed', onReady).subscribe()
       centrifuge.connect()`,
   },
-  'ably (scripted server)': {
+  'ably (mock server)': {
     start: ably,
     bundle: `export {Realtime} from 'ably'`,
     script: `const {hostname, port} = new URL(url)

@@ -26,6 +26,6 @@ for (const [name, contents] of Object.entries(CLIENTS)) {
     external: ['crypto', 'node:*'],
     logLevel: 'error',
   })
-  const version = devDependencies[name.split('/modular')[0]] ?? 'here'
+  const version = devDependencies[name.split('/modular')[0]] ?? 'local'
   console.log(`${name} ${version}: ${gzipSync(outputFiles[0].contents, {level: 9}).length} bytes`)
 }

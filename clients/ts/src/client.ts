@@ -108,7 +108,7 @@ export function createClient(options: ClientOptions): Client {
 
 /** Assembles a client from its parts. */
 export function assembleClient({topics, onGap}: ClientOptions, context: Context, transport: Transport): Client {
-  const common = {source: transport, schemas: topics, onGap}
+  const subscriptionContext = {transport, schemas: topics, onGap}
   const client: Client = {
     get state() {
       return context.states.state
@@ -123,10 +123,10 @@ export function assembleClient({topics, onGap}: ClientOptions, context: Context,
     ) => {
       const hasHandler = typeof handler === 'function'
       const onMessage = hasHandler ? (handler as (message: Message) => void) : undefined
-      return subscribe(common, selection, onMessage, (hasHandler ? options : handler) ?? {}) as never
+      return subscribe(subscriptionContext, selection, onMessage, (hasHandler ? options : handler) ?? {}) as never
     },
-    presence: (topic, options) => watchTopic(common, topic, options as PresenceOptions) as never,
-    status: (users, handler, options) => watchUsers(common, [users].flat(), handler, options),
+    presence: (topic, options) => watchTopic(subscriptionContext, topic, options as PresenceOptions) as never,
+    status: (users, handler, options) => watchUsers(subscriptionContext, [users].flat(), handler, options),
     publish: async (topic, value, options) => publish(client.request, topic, client.check(topic, value), options),
     request: (init) => request(context, init),
     check(topic, value) {

@@ -19,7 +19,7 @@ export interface ConnectionSink {
 /** One HTTP stream from one node, until it breaks. */
 export interface Connection {
   /** Time since the last byte arrived. */
-  silenceMs(): number
+  idleMs(): number
   close(): void
   /**
    * Resolves when closed here. Rejects with a `RefusedError` if the node refuses the stream for good, and with an
@@ -45,11 +45,11 @@ export function connect(
   let isSilent = false
   let cancelIdleTimer: () => void
 
-  const silenceMs = (): number => (isPaused ? 0 : clock.now() - lastReadAt)
+  const idleMs = (): number => (isPaused ? 0 : clock.now() - lastReadAt)
 
   /** Closes the stream after too long a silence. */
   const checkIdle = (): void => {
-    const leftMs = (hasReceived ? KEEP_ALIVES_MISSED_MAX * keepAliveMs : timeoutMs) - silenceMs()
+    const leftMs = (hasReceived ? KEEP_ALIVES_MISSED_MAX * keepAliveMs : timeoutMs) - idleMs()
     isSilent = leftMs <= 0
     if (isSilent) close()
     else cancelIdleTimer = clock.after(leftMs, checkIdle)
@@ -116,5 +116,5 @@ export function connect(
       : new UnavailableError('timeout', 'the node does not respond')
   }
 
-  return {silenceMs, close, ended: run()}
+  return {idleMs, close, ended: run()}
 }

@@ -22,7 +22,7 @@ export interface Dispatcher {
   remove(subscriber: Subscriber): void
   has(subscriber: Subscriber): boolean
   /** Whether the stream selects exactly what these subscribers need. */
-  fits(subscribers: Iterable<Subscriber>): boolean
+  matches(subscribers: Iterable<Subscriber>): boolean
   /** Dispatches an event at position `id` to the subscribers that haven't received it. */
   dispatch(type: string, data: string, id: Cursor): void
   /** If a subscriber's queue is full, a promise that settles when all have space again. */
@@ -98,7 +98,7 @@ export function createDispatcher(): Dispatcher {
       routes.clear()
     },
     has: (subscriber) => attached.has(subscriber),
-    fits(subscribers) {
+    matches(subscribers) {
       const wanted = union(subscribers)
       return covers(selection, wanted) && covers(wanted, selection)
     },
@@ -109,6 +109,7 @@ export function createDispatcher(): Dispatcher {
         for (const subscriber of route(event.topic))
           if (advance(subscriber, id, event.topic)) runCallback(() => subscriber.message(event))
       } else if (type === 'repl.topic') {
+        // The topic was deleted.
         ended.delete(event.topic)
         for (const subscriber of route(event.topic)) {
           if (subscriber.resumeAfter && isAfter(subscriber.resumeAfter, id))

@@ -22,6 +22,7 @@ export {
   changeTopic,
   createTopic,
   deleteTopic,
+  // A topic's subscriber count.
   getOccupancy,
   getTopic,
   listTopics,

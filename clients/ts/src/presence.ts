@@ -25,14 +25,14 @@ export interface Presence<Data = unknown> extends Subscription, AsyncIterable<Re
   [Symbol.asyncIterator](): AsyncIterator<ReadonlyMap<string, Member<Data>>, void>
 }
 
-export function watchTopic(common: SubscriptionContext, topic: string, options: PresenceOptions = {}): Presence {
+export function watchTopic(context: SubscriptionContext, topic: string, options: PresenceOptions = {}): Presence {
   let members: ReadonlyMap<string, Member> = new Map()
   const isNewer = newerFilter()
   let isFirst = true
   /** For the iterator: whether there is an unread change, and how to wake it. */
   let [isUnread, wake] = [false, (): void => {}]
 
-  const subscription = subscribe(common, [], undefined, options, {
+  const subscription = subscribe(context, [], undefined, options, {
     presence: [topic],
     users: [],
     hasCallback: Object.values(options).some((option) => typeof option === 'function'),
@@ -78,13 +78,13 @@ export function watchTopic(common: SubscriptionContext, topic: string, options: 
 }
 
 export function watchUsers(
-  common: SubscriptionContext,
+  context: SubscriptionContext,
   users: readonly string[],
   handler: (status: UserStatus) => void,
   options: Pick<SubscribeOptions, 'onError' | 'signal'> = {},
 ): Subscription {
   const known = new Map(users.map((user) => [user, newerFilter()]))
-  return subscribe(common, [], undefined, options, {
+  return subscribe(context, [], undefined, options, {
     presence: [],
     users,
     hasCallback: true,

@@ -11,7 +11,7 @@ export interface Operation<T> {
   /** Waits before the next attempt; `error` is why the last one failed. Throws to give up. */
   pause(ms: number, error: ReplError): Promise<void>
   /** Nodes to try first. */
-  preferred?(): readonly string[]
+  nextNodes?(): readonly string[]
   readonly signal?: AbortSignal | undefined
 }
 
@@ -21,7 +21,7 @@ export interface Operation<T> {
  * @throws {RefusedError} Retrying can't help.
  * @throws What `pause` throws, or the signal's reason.
  */
-export async function retry<T>(context: Context, {attempt, pause, preferred, signal}: Operation<T>): Promise<T> {
+export async function retry<T>(context: Context, {attempt, pause, nextNodes, signal}: Operation<T>): Promise<T> {
   const {nodes, tokens, clock, backoffMs} = context
   let failures = 0
   let isRenewed = false
@@ -31,7 +31,7 @@ export async function retry<T>(context: Context, {attempt, pause, preferred, sig
     let token: string | undefined
     let waitMs = 0
     try {
-      const chosen = await nodes.choose(preferred?.())
+      const chosen = await nodes.choose(nextNodes?.())
       waitMs = chosen.notBefore - clock.now()
       if (waitMs <= 0) {
         token = await tokens.get()

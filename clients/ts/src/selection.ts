@@ -60,7 +60,7 @@ export function union(subscribers: Iterable<{readonly selection: Selection}>): S
   }
 }
 
-/** Subscriptions with the same key can start on one stream. After a cursor they all can: each skips duplicates. */
+/** Subscriptions with the same key can start on one stream. All cursors share a key: duplicates are skipped. */
 export function startKey(from: StartPosition): string {
   return typeof from === 'object' && 'after' in from ? 'after' : JSON.stringify(from)
 }

@@ -34,18 +34,18 @@ export interface Stream {
   /** The current or last node. */
   url: string
   /** Whether it still works but needs a replacement. */
-  isOutdated: boolean
+  mustReplace: boolean
   /** Preferred nodes for the replacement. */
-  preferred: readonly string[]
+  nextNodes: readonly string[]
   /** Whether its first connection has yet to be opened. */
   isFresh(): boolean
   /** Time since the last byte arrived. */
-  silenceMs(): number
+  idleMs(): number
   /** Adds a subscriber. On a live stream it continues from the current cursor. */
   add(subscriber: Subscriber): void
   remove(subscriber: Subscriber): void
-  /** Asks for a replacement. */
-  renew(preferred?: readonly string[]): void
+  /** Requests a replacement, and continues until it takes over. */
+  replace(nextNodes?: readonly string[]): void
   /** Takes over the subscribers of the streams that it replaces. */
   takeOver(): void
   /** Ends a wait between attempts. With `networkChanged`, also drops a connection that isn't live yet. */
@@ -106,7 +106,7 @@ export function openStream(
           const {nodes, withinMs} = parse(data) as {nodes: string[]; withinMs: number}
           context.nodes.avoid(stream.url)
           // Spread over the first third of the time. In the second half, the node closes the remaining streams.
-          cancelMove = clock.after((clock.random() * withinMs) / 3, () => stream.renew(nodes))
+          cancelMove = clock.after((clock.random() * withinMs) / 3, () => stream.replace(nodes))
         }
         if (type === 'repl.ready') setState({kind: 'live', url: stream.url})
         dispatcher.dispatch(type, data, id)
@@ -120,8 +120,8 @@ export function openStream(
 
   const attempt = async (url: string, token: string | undefined, markHealthy: () => void): Promise<void> => {
     stream.url = url
-    stream.preferred = []
-    stream.isOutdated = false
+    stream.nextNodes = []
+    stream.mustReplace = false
     // The first attempt is already in this state.
     if (attempts > 0 || stream.state.kind !== 'connecting') setState({kind: 'connecting', attempt: attempts})
     attempts++
@@ -148,7 +148,7 @@ export function openStream(
   const run = async (): Promise<void> => {
     try {
       // After a connection is closed here, open the next one, unless the stream is closed.
-      while (!signal.aborted) await retry(context, {attempt, pause, preferred: () => stream.preferred, signal})
+      while (!signal.aborted) await retry(context, {attempt, pause, nextNodes: () => stream.nextNodes, signal})
     } catch (error) {
       if (!signal.aborted) owner.refused(stream, error as RefusedError)
     }
@@ -161,10 +161,10 @@ export function openStream(
     replaces,
     state: {kind: 'connecting', attempt: 0},
     url: '',
-    isOutdated: false,
-    preferred: [],
+    mustReplace: false,
+    nextNodes: [],
     isFresh: () => !connection && !dispatcher.cursor,
-    silenceMs: () => connection?.silenceMs() ?? 0,
+    idleMs: () => connection?.idleMs() ?? 0,
     add(subscriber) {
       subscribers.add(subscriber)
       if (stream.state.kind !== 'live') return
@@ -175,9 +175,9 @@ export function openStream(
       subscribers.delete(subscriber)
       dispatcher.remove(subscriber)
     },
-    renew(preferred = []) {
-      stream.isOutdated = true
-      stream.preferred = preferred
+    replace(nextNodes = []) {
+      stream.mustReplace = true
+      stream.nextNodes = nextNodes
       owner.changed()
     },
     takeOver() {

@@ -62,10 +62,13 @@ export function createStreams(context: Context): Transport {
       successor = undefined
     }
     const live = [...streams].filter(isLive)
-    const isDue = live[1] || live.some((stream) => stream.isOutdated || !stream.dispatcher.fits(stream.subscribers))
-    if (isDue && !successor) {
+    // Several live streams are merged. A single one is replaced on request, or if its subscribers' topics changed.
+    const shouldReplace =
+      live[1] || live.some((stream) => stream.mustReplace || !stream.dispatcher.matches(stream.subscribers))
+    if (shouldReplace && !successor) {
       successor = openStream(context, owner, 'now', live)
-      successor.preferred = live.flatMap(({preferred}) => preferred)
+      // The nodes to try first, if the broker asked a stream to move.
+      successor.nextNodes = live.flatMap(({nextNodes}) => nextNodes)
     }
     update()
   }
@@ -113,7 +116,7 @@ export function createStreams(context: Context): Transport {
   const wakeUp = (networkChanged: boolean): void => {
     nodes.retryAll()
     for (const stream of all()) stream.wake(networkChanged)
-    for (const stream of streams) if (networkChanged || stream.silenceMs() > keepAliveMs) stream.renew()
+    for (const stream of streams) if (networkChanged || stream.idleMs() > keepAliveMs) stream.replace()
   }
 
   const owner: StreamOwner = {
@@ -126,11 +129,11 @@ export function createStreams(context: Context): Transport {
     },
     changed: reconcileSoon,
     refused(stream, error) {
-      // Subscribers that the current streams serve keep them: the refusal may be due to the new ones.
+      // Existing subscribers stay on their current streams: the refusal may be due to the new ones.
       const lost = subscribersOf(stream).filter(
         (subscriber) => !stream.replaces.some(({dispatcher}) => dispatcher.has(subscriber)),
       )
-      for (const replaced of stream.replaces) replaced.isOutdated = false
+      for (const replaced of stream.replaces) replaced.mustReplace = false
       for (const subscriber of lost) {
         subscriber.resumeAfter ??= stream.dispatcher.cursor
         transport.remove(subscriber)
@@ -165,7 +168,7 @@ export function createStreams(context: Context): Transport {
     },
   }
   tokens.onRenewed = () => {
-    for (const stream of streams) stream.renew()
+    for (const stream of streams) stream.replace()
   }
   return transport
 }

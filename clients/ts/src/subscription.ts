@@ -51,7 +51,7 @@ const UNREAD_MAX = 1_000
 
 /** What all subscriptions of a client share. */
 export interface SubscriptionContext {
-  readonly source: Transport
+  readonly transport: Transport
   readonly schemas: Schemas | undefined
   readonly onGap: ((gap: Gap) => void) | undefined
 }
@@ -70,7 +70,7 @@ export interface EndState {
 }
 
 export function subscribe(
-  {source: transport, schemas, onGap = warn}: SubscriptionContext,
+  {transport, schemas, onGap = warn}: SubscriptionContext,
   target: TopicSelection,
   handler: ((message: Message) => void) | undefined,
   options: SubscribeOptions,

@@ -1,6 +1,6 @@
 /**
- * Events after which connections may be dead, or possible again: the network is back, or the page was restored or
- * became visible.
+ * Events after which open connections may be dead, or reconnecting may succeed: the network is back, or the page was
+ * restored or became visible.
  */
 const CHANGES = ['online', 'pageshow', 'visibilitychange'] as const
 

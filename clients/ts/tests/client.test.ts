@@ -119,6 +119,7 @@ describe('a publish', () => {
       respond(response, request.method === 'POST' ? 201 : 200, {id: 'aaaaaaaa-1', seq: 1})
     }
     const client = connect(server)
+    // `repeated` would mean that the broker deduplicated the publish.
     expect(await client.publish('news', 1)).toEqual({id: 'aaaaaaaa-1', seq: 1, repeated: false})
     expect(server.requests.map(({request}) => request.method)).toEqual(['POST', 'POST'])
     client.close()
@@ -302,7 +303,7 @@ describe('a publish', () => {
     client.close()
   })
 
-  test('ends with its signal or at its deadline', async () => {
+  test('ends when aborted or at its deadline', async () => {
     const server = await MockServer.start()
     server.onRequest = ({response}) => respond(response, 503, {})
     const client = connect(server)
@@ -318,7 +319,7 @@ describe('a publish', () => {
     client.close()
   })
 
-  test("ends with its signal whatever it waits for, and does not count as a node's failure", async () => {
+  test('can be aborted at any stage, which does not count as a node failure', async () => {
     const neverResolved = createClient({url: () => new Promise(() => {})})
     await expect(neverResolved.publish('news', 1, {signal: AbortSignal.timeout(10)})).rejects.toMatchObject({
       name: 'TimeoutError',
@@ -475,7 +476,7 @@ describe('an async iterator', () => {
     client.close()
   })
 
-  test('can be left while it waits, and before it starts', async () => {
+  test('can be exited during a pending next(), and before the first one', async () => {
     const server = await MockServer.start()
     server.onStream = ({response}) => {
       open(response)

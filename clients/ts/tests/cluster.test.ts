@@ -51,7 +51,7 @@ const summarize = ({id, topic, value}: Message): unknown => ({id, topic, value})
 
 describe('a cluster of three', () => {
   test.skipIf(noBrowser)(
-    `gives a page in Chromium with 20 topics the exact sequence over ${KILLS} kills`,
+    `delivers 20 topics to a Chromium page in order and exactly once, across ${KILLS} kills`,
     async ({annotate}) => {
       const nodes = await startNodes()
       const writer = startClient(urls(nodes))

@@ -2,7 +2,7 @@ import {describe, expect, onTestFinished, test} from 'vitest'
 
 import type {Client, TopicSelection} from '../src/index.js'
 import {createMessageStore} from '../src/react/message-store.js'
-import {createLatest} from '../src/react/message-list.js'
+import {createLatestPerTopicList} from '../src/react/message-list.js'
 import {connect} from './support/client.js'
 import {until} from './support/cluster.js'
 import {frame, message, ready, MockServer} from './support/mock-server.js'
@@ -12,7 +12,7 @@ const end = (position: number): string => frame(position, {topic: 'news'}, 'repl
 const deleted = (position: number): string => frame(position, {topic: 'news', deleted: true}, 'repl.topic')
 const last = (position: number): string => frame(position, {topic: 'news', value: position, end: true})
 
-/** A client, and functions that write to its stream with this number once it is open. `finish` also ends it. */
+/** A client, and helpers that write to its nth stream once it is open. `finish` also ends it. */
 async function start() {
   const server = await MockServer.start()
   const client = connect(server)
@@ -82,7 +82,7 @@ describe('a deletion that a replacement stream reports', () => {
   ])('%s', async (_, history, events, rows) => {
     const {client, write} = await start()
     const seen = record(client, 'news')
-    const store = createMessageStore(client, {match: '*'}, '"now"', createLatest([]), true)
+    const store = createMessageStore(client, {match: '*'}, '"now"', createLatestPerTopicList([]), true)
     onTestFinished(store.subscribe(() => {}))
     await write(0, ready(1))
     await until('a live stream', () => client.state.kind === 'live')

@@ -3,7 +3,7 @@ import {expect, test} from 'vitest'
 import {createPollableClock} from '../src/shared/pollable-clock.js'
 import {FakeClock} from './support/clock.js'
 
-test('a timer that a browser delays is called back by the next check, once', () => {
+test('a timer that a browser delays fires once, at the next poll', () => {
   const clock = new FakeClock()
   const pollable = createPollableClock({
     now: () => clock.now(),
@@ -17,7 +17,7 @@ test('a timer that a browser delays is called back by the next check, once', () 
   pollable.after(2_000, () => called.push('later'))
   clock.advance(1_000)
   expect(called).toEqual([])
-  pollable.check()
+  pollable.fireDueTimers()
   expect(called).toEqual(['due'])
   clock.advance(120_000)
   expect(called).toEqual(['due', 'later'])

@@ -52,6 +52,7 @@ test('presence lists the members at the start, and reports who joins and leaves'
   await again.ready
   expect(ids(again.members)).toBe('ada')
   again.unsubscribe()
+  // Occupancy is a topic's subscriber count.
   expect(await getOccupancy(watcher, 'room')).toEqual({topic: 'room', streams: 1, complete: true})
   expect(await getOccupancy(watcher, 'none')).toBe(undefined)
 })

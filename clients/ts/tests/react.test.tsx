@@ -13,7 +13,7 @@ import {
 } from '../src/index.js'
 import {ReplProvider, useConnection, useTopic, useTopics} from '../src/react/index.js'
 import {createMessageStore} from '../src/react/message-store.js'
-import {createRecentList, createLatest} from '../src/react/message-list.js'
+import {createRecentList, createLatestPerTopicList} from '../src/react/message-list.js'
 import {bundle} from './support/bundle.js'
 import {Chromium, noBrowser, openScript, waitForItems} from './support/chromium.js'
 import {startNode, until} from './support/cluster.js'
@@ -171,7 +171,7 @@ test('an update does not scan all topics, and updates within a tick render once'
     return {ready: Promise.resolve(), cursor: undefined, unsubscribe() {}}
   }
   const client = {subscribe} as unknown as Client
-  const store = createMessageStore(client, {match: 'orders:*'}, '{"last":1}', createLatest([]), true)
+  const store = createMessageStore(client, {match: 'orders:*'}, '{"last":1}', createLatestPerTopicList([]), true)
   const views = new Set<unknown>()
   store.subscribe(() => views.add(store.snapshot()))
   assertMaxIterations(TOPICS, () => {
@@ -199,7 +199,7 @@ test.skipIf(noBrowser).each([false, true])(
     // Pages of another origin can't read the time of a response.
     await page.goto(`${node.url}/livez`)
     await page.evaluate('Date.now = ((now) => () => now() + 3_600_000)(Date.now)')
-    await page.addScriptTag({content: await bundle('tests/react/silence.tsx'), type: 'module'})
+    await page.addScriptTag({content: await bundle('tests/react/time-since-last-message.tsx'), type: 'module'})
     await page.waitForFunction('globalThis.start')
     await page.evaluate(`start(${JSON.stringify(node.url)}, ${isShared})`)
     await page.waitForFunction(() => {

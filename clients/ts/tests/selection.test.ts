@@ -85,7 +85,7 @@ test('presence is rebuilt from a snapshot and later deltas', () => {
   expect(shown({user: 'x', version: 8, online: false})).toMatchObject({user: 'x', online: false})
 })
 
-test('a start option with its HTTP name throws an error that gives the right name', () => {
+test('using an HTTP parameter name as an option throws, and suggests the right option', () => {
   const check = (options: object) => () => checkStartOptions(options)
   expect(check({after: 'x'})).toThrow('after: use {from: {after: …}}')
   expect(check({tail: 5})).toThrow('tail: use {from: {last: …}}')

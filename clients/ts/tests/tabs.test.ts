@@ -192,7 +192,7 @@ describe.skipIf(noBrowser)('a tab gets everything', () => {
   test.each([
     ['is frozen', false],
     ['is frozen without notice', true],
-  ])('when the tab that owns the stream %s, and so does that one when it is back', async (_, isSilent) => {
+  ])('when the tab that owns the stream %s, and the frozen tab catches up on resuming', async (_, isSilent) => {
     const {tabs, publish} = await openTwo({worker: false})
     const devTools = await tabs[0].context().newCDPSession(tabs[0])
     // Playwright emulates focus for every page, and a focused page is never frozen.

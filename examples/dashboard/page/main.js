@@ -45,7 +45,8 @@ for (const order of await getJson('/orders')) show(order)
 client.subscribe({match: 'orders:*'}, ({value}) => show(value), {
   from: {after},
   onGap({reason}) {
-    // The newest version follows a gap, unless the topic has expired (`recreated`) or the cluster is new (`epoch`).
+    // After missed messages an order's latest version still arrives, unless its topic has expired (`recreated`)
+    // or the cluster is new (`epoch`).
     if (reason === 'recreated' || reason === 'epoch') location.reload()
   },
 })

@@ -147,9 +147,8 @@ export async function startCluster(t, ...args) {
 }
 
 /**
- * Finds two free ports, for clients and for other nodes, and returns the first. For several nodes, the ports of each
- * further one are ten higher. They are below the range for outgoing connections, so they stay free while a node is
- * down.
+ * Finds two free ports, for clients and for other nodes, and returns the first. Each additional node's ports are offset
+ * by 10. They are below the ephemeral range, so they stay free while a node is down.
  */
 export async function freePorts(nodes = 1) {
   for (;;) {

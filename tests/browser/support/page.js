@@ -4,7 +4,7 @@ import {createServer} from 'node:http'
 
 import {WAIT_TIMEOUT_MS} from './until.js'
 
-/** The reason to skip tests with a browser, if there is none. */
+/** The skip reason, set when no browser is installed. */
 export const skip = process.env.NO_BROWSER || false
 
 /** Events of the broker itself. */
@@ -35,7 +35,7 @@ export async function browse(t, url, context = {}) {
 }
 
 /**
- * Opens a page from a web server on a port of its own, and so of another origin than every node.
+ * Opens a page from a web server on its own port, so it is cross-origin to every node.
  *
  * @param {{file?: URL, host?: string, query?: string}} [page] Default: an empty page on localhost.
  */

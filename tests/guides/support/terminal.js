@@ -37,14 +37,14 @@ export class Terminal {
   }
 
   /** @param {string} text */
-  async shows(text) {
+  async waitForOutput(text) {
     while (!this.output.includes(text)) {
       if (this.#isClosed) throw new Error(`ended without “${text.slice(0, 100)}”:\n${this.output}`)
       await once(this.#changes, 'change')
     }
   }
 
-  async succeeds() {
+  async waitForSuccess() {
     if ((await this.#exitCode) !== 0) throw new Error(`a command failed:\n${this.output}`)
   }
 

@@ -55,7 +55,7 @@ export class Workspace {
    *
    * @param {string} commands
    */
-  paste(commands) {
+  runInTerminal(commands) {
     const PATH = join(this.#root, 'bin') + delimiter + process.env.PATH
     const env = {...process.env, ...ENV, PATH, REPL_LISTEN: `127.0.0.1:${this.#brokerPort}`}
     const here = substitute(commands, {7375: this.#brokerPort, 8000: this.#pagePort, 'file:///path/to/repl': REPOSITORY})
@@ -66,8 +66,8 @@ export class Workspace {
 
   /** @param {string} commands The last one runs the broker. */
   async startBroker(commands) {
-    const terminal = this.paste(commands)
-    await terminal.shows(`:${this.#brokerPort}`)
+    const terminal = this.runInTerminal(commands)
+    await terminal.waitForOutput(`:${this.#brokerPort}`)
     await until('a broker', async () => (await get(`http://127.0.0.1:${this.#brokerPort}/readyz`))?.ok)
     return terminal
   }
@@ -79,8 +79,8 @@ export class Workspace {
    */
   async serve(commands, host = '127.0.0.1') {
     const url = `http://${host}:${this.#pagePort}`
-    const terminal = this.paste(commands)
-    await terminal.shows(url)
+    const terminal = this.runInTerminal(commands)
+    await terminal.waitForOutput(url)
     const response = await until('a web server', () => get(url))
     if (!response.ok) throw new Error(`${response.status} ${await response.text()}\n${terminal.output}`)
     return url

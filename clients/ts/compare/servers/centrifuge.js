@@ -6,8 +6,7 @@ const [channel, epoch] = ['news', `${process.pid}-${Date.now()}`]
 const publication = (data, offset) => ({data, offset: offset + 1})
 
 function respond(subscriber, {id, connect, subscribe}) {
-  if (connect)
-    subscriber.send(JSON.stringify({id, connect: {client: `${id}`, version: 'scripted', ping: 25, pong: true}}))
+  if (connect) subscriber.send(JSON.stringify({id, connect: {client: `${id}`, version: 'mock', ping: 25, pong: true}}))
   if (!subscribe) return
   const end = subscriber.end()
   const isKnown = subscribe.recover && subscribe.epoch === epoch

@@ -28,7 +28,7 @@ import type {
 } from '../index.js'
 import {createMessageStore, type MessageStore} from './message-store.js'
 import {createPresenceStore, type PresenceStore} from './presence-store.js'
-import {createRecentList, createLatest} from './message-list.js'
+import {createRecentList, createLatestPerTopicList} from './message-list.js'
 
 /** Maximum number of past messages that the broker returns per topic. */
 const LAST_MAX = 1_000
@@ -133,7 +133,7 @@ export interface InitialOptions<Value = unknown> extends TopicsOptions<Value> {
   readonly initial: Iterable<{readonly topic: string; readonly value: Value}>
 }
 
-/** A message, or a value from `initial`, which has only a topic. */
+/** A message, or a value from `initial`, which has only `topic` and `value`. */
 export type TopicRow<Message extends {topic: string; value: unknown}> = Pick<Message, 'topic' | 'value'> &
   Partial<Message>
 
@@ -178,7 +178,13 @@ export function useTopics(
   const [selection, start] = [JSON.stringify(topics), JSON.stringify(options.from ?? {last: 1})]
   const store: MessageStore = useMemo(
     () =>
-      createMessageStore(client, JSON.parse(selection) as TopicSelection, start, createLatest(initial, version), true),
+      createMessageStore(
+        client,
+        JSON.parse(selection) as TopicSelection,
+        start,
+        createLatestPerTopicList(initial, version),
+        true,
+      ),
     [client, selection, start],
   )
   useEffect(() => store.setOptions(options))

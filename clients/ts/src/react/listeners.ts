@@ -1,4 +1,4 @@
-/** The components that show a store. Its source is open while there are any. */
+/** A store's React subscribers. The upstream subscription stays open while there is at least one. */
 export interface Listeners {
   /** For `useSyncExternalStore`. */
   subscribe(onChange: () => void): () => void
@@ -8,17 +8,17 @@ export interface Listeners {
 
 export function createListeners(open: () => {unsubscribe(): void}): Listeners {
   const callbacks = new Set<() => void>()
-  let source: {unsubscribe(): void} | undefined
+  let upstream: {unsubscribe(): void} | undefined
   let isNotified = true
   return {
     subscribe(onChange) {
       callbacks.add(onChange)
-      source ??= open()
+      upstream ??= open()
       return () => {
         callbacks.delete(onChange)
         if (callbacks.size > 0) return
-        source?.unsubscribe()
-        source = undefined
+        upstream?.unsubscribe()
+        upstream = undefined
       }
     },
     changed() {

@@ -30,7 +30,7 @@ export function createRecentList(keep: number): MessageList {
  * The latest message of each topic, by the topic's name. A change costs a lookup; `list` copies once for all changes
  * since the last call, and compares only the names that have changed.
  */
-export function createLatest(initial: Iterable<Row>, version?: VersionOf): MessageList {
+export function createLatestPerTopicList(initial: Iterable<Row>, version?: VersionOf): MessageList {
   const rows = new Map<string, Row>()
   const changed = new Set<string>()
   let sorted: readonly Row[] = []

@@ -122,7 +122,8 @@ export function createHub(post: Post, onTabGone?: (tab: string) => void): Hub {
 
   return {
     receive(name, message) {
-      clock.check()
+      // Browsers throttle a background tab's timers, but not its messages.
+      clock.fireDueTimers()
       if (message.kind === 'hello') return onHello(name, message.options)
       const tab = tabs.get(name)
       if (!tab) return

@@ -2,7 +2,7 @@ import {assembleClient, createClient, type Client} from '../client.js'
 import {createContext} from '../context.js'
 import type {ClientOptions, SchemalessOptions} from '../options.js'
 import type {MapOf, Schemas, TopicMap} from '../topic-map.js'
-import {link} from './link.js'
+import {connectToHub} from './link.js'
 import {createHubTransport} from './remote.js'
 
 /** Options for sharing between tabs. */
@@ -36,11 +36,11 @@ export function createSharedClient(options: ClientOptions & SharedOptions): Clie
   const context = createContext(options)
   const abort = new AbortController()
   // The hub is the worker or tab that owns the shared stream.
-  const remote = createHubTransport(options, context.states, () => abort.abort())
+  const transport = createHubTransport(options, context.states, () => abort.abort())
   const hasWorker = worker && (worker !== newWorker || typeof SharedWorker === 'function')
   const createWorker = hasWorker ? () => worker(name) : undefined
-  link(remote, {name, worker: createWorker, closed: abort.signal})
-  return assembleClient(options, context, remote)
+  connectToHub(transport, {name, worker: createWorker, closed: abort.signal})
+  return assembleClient(options, context, transport)
 }
 
 function newWorker(name: string): SharedWorker {

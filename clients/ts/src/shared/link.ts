@@ -32,7 +32,7 @@ type ChannelMessage =
  * worker, or by taking the lock away from the tab that has it. A tab that is frozen or put into the back/forward cache
  * ends its session, and starts another when it is back. In each session, subscriptions resume from their own cursors.
  */
-export function link(remote: HubTransport, {name, worker, closed}: LinkOptions): void {
+export function connectToHub(remote: HubTransport, {name, worker, closed}: LinkOptions): void {
   let session = new AbortController()
 
   const stop = (): void => {

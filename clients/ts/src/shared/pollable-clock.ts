@@ -2,8 +2,7 @@ import {systemClock, type Clock} from '../clock.js'
 
 /** A clock whose timers can also be polled. */
 export interface PollableClock extends Clock {
-  /** Fires the timers that are due. */
-  check(): void
+  fireDueTimers(): void
 }
 
 /**
@@ -26,7 +25,7 @@ export function createPollableClock(clock = systemClock): PollableClock {
         cancel()
       }
     },
-    check() {
+    fireDueTimers() {
       for (const [run, at] of timers) if (at <= clock.now()) run()
     },
   }

@@ -41,7 +41,10 @@ export type ToTab =
       readonly reason?: string
     }
 
-/** A subscription's id, the kind of event (`seen`: a presence snapshot; `gap`: missed messages), and its data. */
+/**
+ * An event of one subscription. `seen`: a presence snapshot; `gap`: missed messages; `ended`: a topic's final message
+ * was published; `end`: the subscription is closed.
+ */
 export type SubscriptionEvent = readonly [
   subscriptionId: number,
   what: 'message' | 'seen' | 'gap' | 'deleted' | 'ended' | 'ready' | 'end',

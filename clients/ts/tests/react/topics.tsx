@@ -41,7 +41,7 @@ function App(props: Props) {
   return match && <Orders {...props} match={match} />
 }
 
-/** Shows the orders that match a pattern, of the broker at this address. */
+/** Connects to the broker at `url`, and renders the orders that match a pattern. */
 Object.assign(globalThis, {
   rendered,
   start(url: string, options: Props['options'] = {initial: []}) {

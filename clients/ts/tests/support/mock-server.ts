@@ -29,7 +29,7 @@ export class MockServer {
     const server = createServer(async (request, response) => {
       let body = ''
       for await (const chunk of request) body += chunk
-      const exchange = {request, response, body, url: new URL(request.url ?? '', 'http://scripted')}
+      const exchange = {request, response, body, url: new URL(request.url ?? '', 'http://mock')}
       if (exchange.url.pathname === '/sse') mock.onStream(exchange, mock.streams.push(exchange))
       else if (exchange.url.pathname === '/cluster') {
         mock.clusterRequests++

@@ -41,8 +41,8 @@ const TALK = {
 /** The topics of the channels. */
 export const CHANNELS = Object.keys(TALK).map((name) => `room:${name}`)
 
-/** Yields the scripted messages with their topics, endlessly. */
-export function* talk() {
+/** Yields the sample messages with their topics, endlessly. */
+export function* sampleMessages() {
   for (let n = 0; ; n++) {
     for (const [channel, lines] of Object.entries(TALK)) {
       const [name, text] = lines[n % lines.length]

@@ -5,7 +5,7 @@ import {join} from 'node:path'
 import {Operator} from './operator.js'
 import {MultiClusterClient} from './sharding.js'
 
-/** Clusters on this machine, which join, leave, die and come back. Each is one node; real ones have three. */
+/** Local clusters as shards, which can be added, removed, killed and restarted. Each has one node instead of three. */
 export class Demo {
   client = new MultiClusterClient({version: 0, clusters: []})
   #program

@@ -4,9 +4,9 @@ import {join} from 'node:path'
 
 import {createApp} from './app.js'
 import {Demo} from './demo.js'
-import {talk} from './people.js'
+import {sampleMessages} from './people.js'
 
-const {PORT = '8084', BROKER_PORT = '7375', PROGRAM} = process.env
+const {PORT = '8084', BROKER_PORT = '7375', PROGRAM: REPL_BINARY} = process.env
 
 const TALK_EVERY_MS = 400
 
@@ -14,7 +14,7 @@ const TALK_EVERY_MS = 400
 const RETENTION = {maxAgeSeconds: 120}
 
 const dir = mkdtempSync(join(tmpdir(), 'repl-sharding-'))
-const demo = new Demo({program: PROGRAM, port: Number(BROKER_PORT), dir, retention: RETENTION})
+const demo = new Demo({program: REPL_BINARY, port: Number(BROKER_PORT), dir, retention: RETENTION})
 
 async function stop() {
   await demo.close()
@@ -31,7 +31,7 @@ const app = createApp(demo)
 app.listen(Number(PORT), '127.0.0.1', () => {
   console.log(`the chat is at http://localhost:${app.address().port}/; q stops it`)
 })
-const lines = talk()
+const lines = sampleMessages()
 setInterval(() => {
   const {topic, value} = lines.next().value
   demo.client.publish(topic, value).catch(({message}) => console.error(`can't publish: ${message}`))

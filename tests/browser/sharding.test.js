@@ -6,11 +6,11 @@ import {tmpdir} from 'node:os'
 import {join} from 'node:path'
 import test from 'node:test'
 
-import {createApp} from '../../examples/spread/app.js'
-import {Demo} from '../../examples/spread/demo.js'
-import {Operator} from '../../examples/spread/operator.js'
-import {CHANNELS, talk} from '../../examples/spread/people.js'
-import {MultiClusterClient, newId} from '../../examples/spread/sharding.js'
+import {createApp} from '../../examples/sharding/app.js'
+import {Demo} from '../../examples/sharding/demo.js'
+import {Operator} from '../../examples/sharding/operator.js'
+import {CHANNELS, sampleMessages} from '../../examples/sharding/people.js'
+import {MultiClusterClient, newId} from '../../examples/sharding/sharding.js'
 import {freePorts, REPL_BINARY} from './support/broker.js'
 import {saveScreenshot} from './support/screenshot.js'
 import {browse, skip} from './support/page.js'
@@ -21,7 +21,7 @@ const RETENTION = {maxMessages: 1_000_000, maxAgeSeconds: 86_400}
 
 /** Starts the example, which shards channels over two clusters, and returns it with its address. */
 async function start(t) {
-  const dir = mkdtempSync(join(tmpdir(), 'repl-spread-'))
+  const dir = mkdtempSync(join(tmpdir(), 'repl-sharding-'))
   const demo = new Demo({program: REPL_BINARY, port: await freePorts(4), dir, retention: RETENTION})
   const server = createApp(demo)
   t.after(async () => {
@@ -83,7 +83,7 @@ test('everybody gets each message once while clusters join, leave, die and come 
   const {demo, url} = await start(t)
   const page = await browse(t, url, {viewport: {width: 1000, height: 720}})
   const people = [1, 2, 3].map(() => new Person(t, demo.client.clusterList))
-  const lines = talk()
+  const lines = sampleMessages()
   const talks = people.map((person) => person.talk(lines))
   const sent = () => people.flatMap((person) => person.sent)
   const cluster = (name, state) => page.locator(`#cluster-${name} .state`, {hasText: state}).waitFor()
@@ -156,7 +156,7 @@ test('an operator that has just started continues with the newest list', async (
 test('the page shows where each channel is, is accessible in light and dark, and fits a phone', {skip}, async (t) => {
   const {demo, url} = await start(t)
   const page = await browse(t, url, {viewport: {width: 1000, height: 720}})
-  const lines = talk()
+  const lines = sampleMessages()
   let count = 0
   const say = async (rounds) => {
     for (let n = 0; n < rounds * CHANNELS.length; n++, count++) {
@@ -172,7 +172,7 @@ test('the page shows where each channel is, is accessible in light and dark, and
   await page.click('#cluster-1 .power')
   await page.locator('#cluster-1 .state', {hasText: 'down'}).waitFor()
   await say(1)
-  await saveScreenshot(page, 'spread')
+  await saveScreenshot(page, 'sharding')
 
   const [topic] = CHANNELS
   const channel = page.locator(`[id='${topic}']`)

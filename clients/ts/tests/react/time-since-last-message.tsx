@@ -4,7 +4,7 @@ import {createClient} from '../../src/index.js'
 import {ReplProvider, useNow, useTopic} from '../../src/react/index.js'
 import {createSharedClient} from '../../src/shared/index.js'
 
-function Silence() {
+function TimeSinceLastMessage() {
   const last = useTopic('answer').messages.at(-1)
   const now = useNow()
   return <p id="seconds">{last && Math.floor((now - Date.parse(last.createdAt)) / 1_000)}</p>
@@ -16,7 +16,7 @@ Object.assign(globalThis, {
     const client = isShared ? createSharedClient({url, worker: false}) : createClient({url})
     createRoot(document.body).render(
       <ReplProvider client={client}>
-        <Silence />
+        <TimeSinceLastMessage />
       </ReplProvider>,
     )
   },
