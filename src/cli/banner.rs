@@ -25,7 +25,7 @@ pub fn banner(started: &StartupReport) -> String {
     };
     let (auth, header) = if *requires_auth {
         (
-            "tokens, except for what clients may do without one (repl token --help)".to_owned(),
+            "token required, except where anonymous access is allowed (repl token --help)".to_owned(),
             " -H \"Authorization: Bearer $TOKEN\"",
         )
     } else {

@@ -27,7 +27,7 @@ Signals:
 /// Settings that are accepted before and after every command: `repl --data-dir X cluster status`.
 const GLOBAL: [&str; 3] = ["admin_socket", "config", "data_dir"];
 
-const ONLY_CLIENT: Option<&str> = Some("it connects to a server as a client (--server)");
+const CLIENT_ONLY: Option<&str> = Some("it connects to a server as a client (--server)");
 
 /// Commands that don't use the global settings, so that their help doesn't list them. Those listed with a reason also
 /// reject these settings.
@@ -37,13 +37,13 @@ const WITHOUT_GLOBAL: [(&str, Option<&str>); 12] = [
     ("dev", Some("its nodes have temporary directories")),
     ("token create", Some("it only needs a key")),
     ("context", Some("it stores the addresses of servers (--server)")),
-    ("pub", ONLY_CLIENT),
-    ("sub", ONLY_CLIENT),
-    ("topic", ONLY_CLIENT),
-    ("policy", ONLY_CLIENT),
-    ("presence", ONLY_CLIENT),
-    ("top", ONLY_CLIENT),
-    ("check", ONLY_CLIENT),
+    ("pub", CLIENT_ONLY),
+    ("sub", CLIENT_ONLY),
+    ("topic", CLIENT_ONLY),
+    ("policy", CLIENT_ONLY),
+    ("presence", CLIENT_ONLY),
+    ("top", CLIENT_ONLY),
+    ("check", CLIENT_ONLY),
 ];
 
 /// The grammar of the command line.
@@ -81,8 +81,8 @@ const MISTAKEN_OPTIONS: [(&[&str], &str); 5] = [
     (&["--last"], "`repl sub` calls it --tail, such as --tail 10"),
     (
         &["--server"],
-        "pub, sub, topic, presence, top and check take it, after their name; other commands control a node on this machine \
-         (--data-dir)",
+        "pub, sub, topic, presence, top and check accept it after the subcommand; other commands control a node \
+         on this machine (--data-dir)",
     ),
     (
         &["--port", "-p"],

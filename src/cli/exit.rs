@@ -60,6 +60,7 @@ pub(super) fn code(error: &anyhow::Error) -> u8 {
         return code;
     }
     match (error.downcast_ref(), error.downcast_ref()) {
+        // The cluster has rejected this node because it is no longer a member.
         (Some(ServerError::Expelled(Expelled::Removed)), _) => REMOVED,
         (_, Some(AdminError::Unreachable { .. })) => UNREACHABLE,
         _ if is_usage_error(error) || error.is::<UsageError>() => USAGE_ERROR,

@@ -22,9 +22,11 @@ mod output;
 mod progress;
 mod ready_file;
 mod recover;
+// Commands that connect to a server as clients.
 mod remote;
 mod report;
 mod serve;
+// Notifications to systemd.
 mod service;
 mod signal;
 mod terminal;
@@ -47,7 +49,7 @@ pub fn run(
     arguments: impl IntoIterator<Item = OsString>,
     environment: impl IntoIterator<Item = (OsString, OsString)>,
 ) -> ExitCode {
-    // Without type parameters the program below is compiled once, with the library.
+    // The inner function is not generic, so it is compiled only once, with the library.
     run_with(arguments.into_iter().collect(), environment.into_iter().collect())
 }
 

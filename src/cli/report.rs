@@ -70,6 +70,7 @@ fn advice(error: &anyhow::Error) -> Option<&'static str> {
         ClientError::Problem { code, .. } if code == "presence-off" => {
             Some("`repl topic set TOPIC --presence true` turns it on.")
         }
+        // `Ended`: the server closed a stream because its token expired or was revoked.
         ClientError::Problem { .. } | ClientError::Setup(_) | ClientError::Ended(_) => None,
     }
 }

@@ -7,7 +7,7 @@ use anyhow::Context;
 use clap::ArgMatches;
 use tokio::runtime::Runtime;
 
-use super::service::Service;
+use super::service::SystemdNotifier;
 use super::signal::{self, Signals};
 use super::{banner, command, output, ready_file};
 use crate::config::{self, SETTINGS, Settings, Sources};
@@ -19,7 +19,8 @@ pub(super) fn serve(
     environment: impl IntoIterator<Item = (OsString, OsString)>,
 ) -> anyhow::Result<()> {
     let environment: Vec<_> = environment.into_iter().collect();
-    let mut service = Service::connect(&environment).context("can't reach the service manager (NOTIFY_SOCKET)")?;
+    let mut service =
+        SystemdNotifier::connect(&environment).context("can't reach the service manager (NOTIFY_SOCKET)")?;
     let config::Loaded { settings, given: sources } = config::load(command::flags(matches), environment)?;
     start_log(&settings, &sources)?;
     let secret = settings.cluster_secret()?;

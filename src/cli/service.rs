@@ -8,7 +8,7 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 
 /// The service manager, if there is one.
 #[derive(Debug, Default)]
-pub(super) struct Service {
+pub(super) struct SystemdNotifier {
     socket: Option<UnixDatagram>,
     /// Whether it expects watchdog pings (`WatchdogSec=`).
     watchdog: bool,
@@ -16,7 +16,7 @@ pub(super) struct Service {
     status: String,
 }
 
-impl Service {
+impl SystemdNotifier {
     /// Connects to the service manager that the environment names.
     pub(super) fn connect(environment: &[(OsString, OsString)]) -> io::Result<Self> {
         let variable = |name: &str| environment.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_os_str());

@@ -92,7 +92,7 @@ fn create(matches: &ArgMatches) -> anyhow::Result<String> {
     };
     let key = key.with_context(|| format!("can't use {}", path.display()))?;
     let now = Timestamp::now();
-    let ttl: Duration = matches.get_one("expires-in").copied().context("there is a default")?;
+    let ttl: Duration = matches.get_one("expires-in").copied().context("--expires-in has a default")?;
     let max_lifetime = TokenPolicy::default().life_max;
     if ttl > max_lifetime {
         let why = ClaimError::TooLong { max: max_lifetime };

@@ -31,6 +31,7 @@ pub use self::server::{Server, ServerError};
 pub use self::status_stream::{StatusEvent, StatusStream};
 pub use self::subscription::{Event, Message, Subscription};
 use crate::proxy;
+// Why a TLS handshake failed.
 pub use crate::tls::TlsFault;
 
 /// The largest responses are those to batches: 4 MiB, and the metadata of each message.
@@ -55,8 +56,8 @@ pub struct Options {
     pub token: Option<String>,
     /// CA certificates (PEM) to trust in addition to the system's.
     pub authorities: Vec<u8>,
-    /// The retry timeout: how long to retry a request, and to try to connect a stream. By default, one attempt per
-    /// server to connect at the start, and later 30 s for a request and no limit for a stream.
+    /// The retry timeout: how long to retry a request, and to try to connect a stream. By default, each server is tried
+    /// once until the first connection succeeds; after that, requests are retried for 30 s and streams forever.
     pub patience: Option<Duration>,
 }
 

@@ -3,7 +3,7 @@
 use std::mem;
 use std::time::Duration;
 
-/// Larger than any event of a node.
+/// Larger than any event that a node sends.
 const EVENT_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 #[derive(Clone, Debug, PartialEq, Eq)]

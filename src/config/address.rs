@@ -284,7 +284,7 @@ impl ParseValue for CorsOrigin {
 fn is_app_origin(text: &str) -> bool {
     let Some((scheme, host)) = text.split_once("://") else { return false };
     let is_misspelt = ["http", "https"].iter().any(|web| strsim::jaro_winkler(scheme, web) >= SIMILARITY_MIN);
-    // Pages of special schemes have the origin of a web page, or none.
+    // The URL standard's special schemes (http, ws, ftp, file and so on) are never app origins.
     let has_app_scheme = Url::parse(text).is_ok_and(|url| !url.is_special());
     let in_host = |byte: u8| byte.is_ascii_alphanumeric() || b"-._:".contains(&byte);
     has_app_scheme && !is_misspelt && !host.is_empty() && host.bytes().all(in_host)

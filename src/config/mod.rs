@@ -32,6 +32,7 @@ pub use address::{
 pub use error::ConfigError;
 pub use schema::{Fallback, Kind, Setting};
 pub use secret::{ClusterSecret, SecretError};
+// `reachable` maps a wildcard listen address to loopback.
 pub use settings::{CONFIG, SETTINGS, Settings, reachable};
 pub use sources::{Origin, Sources};
 pub use template::template;
@@ -41,6 +42,7 @@ pub use types::{LogFormat, Size, duration, size};
 #[derive(Debug)]
 pub struct Loaded {
     pub settings: Settings,
+    /// Where each value came from.
     pub given: Sources,
 }
 

@@ -11,6 +11,7 @@ pub struct Setting {
     /// The heading in the help. [`Self::HIDDEN`] is not listed.
     pub group: &'static str,
     pub kind: Kind,
+    /// The default value.
     pub fallback: Fallback,
     pub min: Option<&'static str>,
     pub max: Option<&'static str>,

@@ -44,7 +44,7 @@ impl ClusterSecret {
     /// 128 bits if they are random, which can't be guessed.
     pub const LEN_BYTES_MIN: usize = 16;
 
-    /// Longer than any key, and small enough that a wrong path doesn't fill the memory.
+    /// Longer than any key: a larger file must be the wrong one.
     pub const LEN_BYTES_MAX: usize = 4096;
 
     /// Reads a secret without surrounding whitespace, since editors add a line feed. If every user of the machine can read

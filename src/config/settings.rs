@@ -35,8 +35,8 @@ settings! {
         advertise: Option<Advertised> = Unset("the address of --listen");
         /// Host and port at which other nodes reach this node, if they differ from --peer-listen.
         advertise_peer: Option<PeerAddress> = Unset("the address of --peer-listen");
-        /// TLS certificate to show to clients, in PEM, followed by its intermediate certificates. Clients can then connect
-        /// over TLS only.
+        /// TLS certificate to present to clients, in PEM, followed by its intermediate certificates. Clients can then
+        /// connect over TLS only.
         tls_cert: Option<PathBuf> = Unset("none: no TLS");
         /// Private key of --tls-cert, in PEM. Both files are reloaded when they change, and on SIGHUP.
         tls_key: Option<PathBuf> = Unset("none");
@@ -109,8 +109,8 @@ settings! {
         learner: bool = Unset("off");
         /// File with the secret that nodes authenticate each other with: at least 16 bytes, the same on every node.
         cluster_secret_file: Option<PathBuf> = Unset("none: peers on loopback only");
-        /// TLS certificate to show to other nodes, in PEM, valid for the address that they connect to. Nodes then use TLS
-        /// between each other, and need no secret.
+        /// TLS certificate to present to other nodes, in PEM, valid for the address that they connect to. Nodes then
+        /// use TLS between each other, and need no secret.
         peer_tls_cert: Option<PathBuf> = Unset("none: no TLS between nodes");
         /// Private key of --peer-tls-cert, in PEM.
         peer_tls_key: Option<PathBuf> = Unset("none");
@@ -123,8 +123,8 @@ settings! {
         // are two brokers. A service file names a path anyway.
         /// Directory for the data of this node. Created if it doesn't exist.
         data_dir: PathBuf = Value("./repl-data");
-        /// Save the state, and delete the log before it, once the log has grown by this much. Saving takes up to fifteen times as
-        /// much memory.
+        /// Save the state, and delete the log before it, once the log has grown by this much. A checkpoint can use up
+        /// to 15 times this size in memory.
         checkpoint_bytes: Size = Value("16MiB"), from "1KiB";
         /// Save the state after this time, even if the log has grown by less.
         checkpoint_interval: Duration = Value("1m"), from "100ms";
@@ -197,7 +197,7 @@ settings! {
         log_level: String = Value("info");
         /// OpenTelemetry collector to send traces to, by OTLP over HTTP.
         otlp_endpoint: Option<CollectorUrl> = Unset("none: nothing is recorded");
-        /// Share of requests to trace. Does not apply to requests whose caller has already decided.
+        /// Share of requests to trace. Does not apply to requests whose traceparent carries a sampling decision.
         trace_ratio: f64 = Value("1"), from "0", to "1";
     }
     Setting::HIDDEN => {
@@ -205,7 +205,7 @@ settings! {
         heartbeat: Duration = Value("60ms"), from "10ms";
         /// How often files that may change, such as certificates, are checked.
         reload_interval: Duration = Value("10s"), from "10ms";
-        /// A node calls an election when it has had no contact with a leader for about two to three times as long.
+        /// A node calls an election after about two to three times this value without contact with a leader.
         election_timeout: Duration = Value("200ms"), from "30ms";
     }
 }

@@ -12,7 +12,7 @@ use crate::domain::Retention;
 fn try_load(file: &str, args: &str) -> Result<Loaded, String> {
     let mut path = tempfile::NamedTempFile::new().expect("a temporary file");
     path.write_all(file.as_bytes()).expect("written");
-    let path_text = path.path().to_str().expect("a path of ASCII");
+    let path_text = path.path().to_str().expect("an ASCII path");
     let mut flags = vec![(&CONFIG, vec![path_text.to_owned()])];
     let mut environment = Vec::new();
     for arg in args.split_whitespace() {
@@ -196,7 +196,7 @@ fn the_template_shows_the_defaults() {
 fn all_errors_are_reported_at_once() {
     let mut file = tempfile::NamedTempFile::new().expect("a temporary file");
     file.write_all(b"lisen = 'a'\nkeep-alive = 1.5\nmax-messages = 'many'\n").expect("written");
-    let path = file.path().to_str().expect("a path of ASCII").to_owned();
+    let path = file.path().to_str().expect("an ASCII path").to_owned();
     let environment = ["REPL_WIBBLE", "REPL_MAX_BYTES"].map(|name| (name.into(), "x".into()));
     let errors = load_reporting_all_errors([(&CONFIG, vec![path.clone()])], environment).expect_err("wrong");
     let errors: Vec<String> = errors.iter().map(|error| error.to_string().replace(&path, "repl.toml")).collect();
@@ -223,7 +223,7 @@ fn a_node_either_creates_a_cluster_or_joins_one() {
 }
 
 #[test]
-fn a_node_that_creates_a_cluster_with_others_needs_their_addresses_and_a_vote() {
+fn bootstrap_expect_requires_join_and_conflicts_with_learner() {
     check_refused("", "--bootstrap-expect=3", "--bootstrap-expect also needs --join");
     check_refused(
         "",

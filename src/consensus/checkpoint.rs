@@ -1,7 +1,7 @@
 //! Checkpoints move the retained messages from memory into the on-disk store (sled).
 //!
 //! A checkpoint is one atomic write of the rows (key-value records) that changed since the last one. Applying continues
-//! meanwhile: the state machine quickly freezes these rows and starts a new generation.
+//! meanwhile: the state machine quickly freezes these rows and collects further changes separately.
 
 use std::time::Duration;
 

@@ -69,7 +69,7 @@ impl Consensus {
             if is_full {
                 let error = log.borrow_and_update().clone();
                 let error = error.unwrap_or_else(|| "can't write a checkpoint".to_owned());
-                error!(error, "disk full, not taking part until space is free");
+                error!(error, "disk full, suspending Raft participation until space is freed");
                 self.transfer_leadership().await;
             } else {
                 info!("disk space is free again");

@@ -25,7 +25,7 @@ use super::replica::Replica;
 use crate::domain::{ClockOffset, NodeId, Timestamp};
 use crate::state::Machine;
 
-/// A jump is accepted after this fraction of its length: a machine that was suspended for a night keeps the old time for
+/// A jump is accepted after this fraction of its length: a VM that was paused for a night keeps the old time for
 /// five more minutes, and a clock that is a year ahead for an hour has no effect.
 const JUMP_DELAY_DIVISOR: u32 = 100;
 
@@ -36,7 +36,7 @@ pub(crate) struct LogClock {
     clocks: Arc<Mutex<Clocks>>,
 }
 
-/// The clocks of the nodes. Each is stored as the time that it showed when this machine was started, which changes only if a
+/// The clocks of the nodes. Each is stored as its wall time minus this machine's uptime, which changes only if a
 /// clock is set.
 #[derive(Debug)]
 struct Clocks {
@@ -127,7 +127,7 @@ impl LogClock {
         let had_warned = std::mem::replace(&mut clocks.has_warned, offset.is_large());
         drop(clocks);
         match (had_warned, offset.is_large()) {
-            (false, true) => warn!("this machine's clock is {offset}, which is used for message timestamps and expiry"),
+            (false, true) => warn!("this machine's clock is {offset}; timestamps and expiry use cluster time"),
             (true, false) => info!("this machine's clock is back in sync with the cluster"),
             (false, false) | (true, true) => {}
         }

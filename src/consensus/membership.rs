@@ -101,7 +101,9 @@ impl Consensus {
         }
         let change = match known {
             Some(known) if known.has_same_addresses(&member) => return AnnounceReply::Done,
-            Some(_) if seems_to_replace(&members, node, &member) => return AnnounceReply::NotLeader { leader: None },
+            Some(_) if learner_address_conflicts(&members, node, &member) => {
+                return AnnounceReply::NotLeader { leader: None };
+            }
             Some(known) => {
                 // An operator may have promoted it since it joined.
                 member.set_permanent_learner(known.is_permanent_learner());
@@ -194,7 +196,7 @@ pub(super) async fn find_duplicate(peers: &Peers, node: NodeId, before: &str, no
 
 /// Whether a learner has moved to an address at which another member is still listed. It waits until that one has announced its
 /// own: two members at one address mean that the learner [replaces](promotion) the other.
-fn seems_to_replace(members: &Membership, node: NodeId, now: &ClusterNode) -> bool {
+fn learner_address_conflicts(members: &Membership, node: NodeId, now: &ClusterNode) -> bool {
     members.learner_ids().any(|learner| learner == node)
         && members.nodes().any(|(other, member)| *other != node && member.peer == now.peer)
 }
@@ -312,10 +314,11 @@ mod tests {
         let member = |peer: &str| ClusterNode { peer: peer.to_owned(), ..ClusterNode::default() };
         let nodes = [(1, "a"), (2, "b"), (3, "c")].map(|(node, peer)| (NodeId::new(node), member(peer)));
         let members = Membership::new(vec![ids([1, 2])], BTreeMap::from(nodes)).expect("valid");
-        let seems_to_replace = |node, peer| seems_to_replace(&members, NodeId::new(node), &member(peer));
-        assert!(seems_to_replace(3, "a"));
-        assert!(!seems_to_replace(3, "d") && !seems_to_replace(3, "c"));
-        assert!(!seems_to_replace(2, "a"), "voters may swap their addresses");
+        let learner_address_conflicts =
+            |node, peer| learner_address_conflicts(&members, NodeId::new(node), &member(peer));
+        assert!(learner_address_conflicts(3, "a"));
+        assert!(!learner_address_conflicts(3, "d") && !learner_address_conflicts(3, "c"));
+        assert!(!learner_address_conflicts(2, "a"), "voters may swap their addresses");
     }
 
     #[test]

@@ -88,6 +88,7 @@ use self::snapshot::SnapshotExports;
 use self::state_machine::StateMachine;
 pub use self::types::{ClusterNode, ProposeError, Proposed};
 use self::types::{LogId, Raft, TypeConfig};
+// Why the cluster rejects a node.
 pub use self::wire::Expelled;
 use self::wire::SnapshotOffer;
 use crate::broker::Producer;
@@ -294,7 +295,7 @@ impl Consensus {
     /// Commit latency: the time from a command's arrival at the leader until it was applied.
     #[must_use]
     pub fn commits(&self) -> DurationHistogram {
-        self.inner.proposer.commits().clone()
+        self.inner.proposer.commit_latency().clone()
     }
 
     #[must_use]
@@ -324,7 +325,8 @@ impl Consensus {
         &self.inner.peers
     }
 
-    /// Every member with its role. None is the leader unless this node is [in contact with it](Self::has_leader_contact).
+    /// Every member with its role. No member is reported as leader unless this node is
+    /// [in contact with it](Self::has_leader_contact).
     #[must_use]
     pub fn members_with_roles(&self) -> Vec<(NodeId, ClusterNode, Role)> {
         let metrics = self.inner.raft.metrics();

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use crate::domain::NodeId;
 use crate::rpc::{Channel, Endpoint, Peer, Target};
 
-/// Connections kept. Far more than a cluster needs; beyond this, all are dropped, also those to former addresses.
+/// Far more than a cluster needs. Beyond this the cache is cleared, which drops connections to stale addresses.
 const CONNECTIONS_MAX: usize = 256;
 
 /// The address, the node expected there, and the channel.

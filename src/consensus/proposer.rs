@@ -23,7 +23,7 @@ const ENTRIES_IN_FLIGHT: usize = 2;
 #[derive(Clone, Debug)]
 pub(super) struct Proposer {
     batcher: Batcher<()>,
-    commits: DurationHistogram,
+    commit_latency: DurationHistogram,
     /// Each proposal holds a read lock until it is applied; [`Self::pause`] takes the write lock.
     gate: Arc<RwLock<()>>,
 }
@@ -50,7 +50,7 @@ impl Proposer {
             }
         };
         let (batcher, batching) = Batcher::new(ENTRIES_IN_FLIGHT, propose);
-        (Self { batcher, commits: DurationHistogram::default(), gate }, batching)
+        (Self { batcher, commit_latency: DurationHistogram::default(), gate }, batching)
     }
 
     /// Waits until all pending proposals are applied here. Further proposals wait until the guard is dropped.
@@ -63,14 +63,14 @@ impl Proposer {
         let started = Instant::now();
         let proposed = self.batcher.propose(commands, ()).await;
         if proposed.is_ok() {
-            self.commits.record(started.elapsed());
+            self.commit_latency.record(started.elapsed());
         }
         proposed
     }
 
     /// Time from [`Self::propose`] until commands were applied.
-    pub(super) fn commits(&self) -> &DurationHistogram {
-        &self.commits
+    pub(super) fn commit_latency(&self) -> &DurationHistogram {
+        &self.commit_latency
     }
 }
 

@@ -56,8 +56,8 @@ impl Consensus {
     }
 
     /// Receives the appends of one connection.
-    pub(crate) fn appends(&self) -> Appends {
-        Appends { consensus: self.clone(), session: None }
+    pub(crate) fn appends(&self) -> AppendPipeline {
+        AppendPipeline { consensus: self.clone(), session: None }
     }
 
     /// Records that the leader has sent an append, unless it was refused: then it may come from a former leader.
@@ -106,7 +106,7 @@ fn reply<T: Serialize, E>(result: Result<T, E>) -> Option<Bytes> {
 /// A *session* is a run of consecutive appends. It ends with the first one that openraft refuses; the rest of it is
 /// dropped, and the leader starts a new session.
 #[derive(Debug)]
-pub(crate) struct Appends {
+pub(crate) struct AppendPipeline {
     consensus: Consensus,
     session: Option<Session>,
 }
@@ -119,7 +119,7 @@ struct Session {
     repliers: Arc<Mutex<VecDeque<Replier>>>,
 }
 
-impl Appends {
+impl AppendPipeline {
     /// Queues an append, which is answered once it is flushed. `None` if the body can't be decoded.
     pub(crate) async fn push(&mut self, request: Request) -> Option<()> {
         let (number, append) = wire::decode_append(request.payload).ok()?;
@@ -256,10 +256,10 @@ mod tests {
         // Any command will do: a tick only expires old data.
         let mut propose = Box::pin(consensus.propose(vec![Command::Tick.encode()]));
         let paused = consensus.inner.proposer.pause().await;
-        let applied = consensus.leadership().last;
+        let last_log_index = consensus.leadership().last;
         assert!(poll!(&mut propose).is_pending());
         drop(paused);
         tokio::time::timeout(TEST_TIMEOUT, propose).await.expect("within 10 s").expect("it is the leader");
-        assert!(consensus.leadership().last > applied);
+        assert!(consensus.leadership().last > last_log_index);
     }
 }

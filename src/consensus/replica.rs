@@ -51,7 +51,7 @@ struct Inner {
     store_lock: Mutex<()>,
     progress: watch::Sender<Progress>,
     /// Changes when tokens are revoked: [`Machine::revocations`].
-    revocations: watch::Sender<u64>,
+    revocation_version: watch::Sender<u64>,
     last_revocation: RwLock<Instant>,
 }
 
@@ -81,7 +81,7 @@ impl Replica {
             index: checkpoint_meta.applied.map(|applied| LogIndex::new(applied.index)),
             position: machine.position(),
         });
-        let revocations = watch::Sender::new(machine.revocations());
+        let revocation_version = watch::Sender::new(machine.revocations());
         let state = State::new(machine, &checkpoint_meta);
         let inner = Inner {
             state: RwLock::new(state),
@@ -91,7 +91,7 @@ impl Replica {
             disk_space: DiskSpace::default(),
             store_lock: Mutex::new(()),
             progress,
-            revocations,
+            revocation_version,
             last_revocation: RwLock::new(Instant::now()),
         };
         Self { inner: Arc::new(inner) }
@@ -117,7 +117,7 @@ impl Replica {
     /// Watches token revocations. Updated before later messages reach any subscriber.
     #[must_use]
     pub fn revocations(&self) -> watch::Receiver<u64> {
-        self.inner.revocations.subscribe()
+        self.inner.revocation_version.subscribe()
     }
 
     /// When this node last applied a revocation, or was started.
@@ -183,12 +183,12 @@ impl Replica {
         }
 
         let mut events: Vec<Event> = Vec::new();
-        let (outcomes, revocations) = self.write_state(|state| {
+        let (outcomes, revocation_version) = self.write_state(|state| {
             let apply = |(log_id, change)| state.apply(log_id, change, &mut events);
             (decoded.into_iter().map(apply).collect(), state.machine.revocations())
         });
-        if *self.inner.revocations.borrow() != revocations {
-            self.announce_revocations(revocations);
+        if *self.inner.revocation_version.borrow() != revocation_version {
+            self.announce_revocations(revocation_version);
         }
         Ok((outcomes, events))
     }
@@ -210,9 +210,9 @@ impl Replica {
         self.announce_revocations(self.read(Machine::revocations));
     }
 
-    fn announce_revocations(&self, revocations: u64) {
+    fn announce_revocations(&self, revocation_version: u64) {
         *self.inner.last_revocation.write().expect(LOCK) = Instant::now();
-        self.inner.revocations.send_replace(revocations);
+        self.inner.revocation_version.send_replace(revocation_version);
     }
 }
 

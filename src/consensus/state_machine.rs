@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn followers_are_offered_the_current_snapshot_as_long_as_the_log_continues_it() {
+    async fn followers_are_offered_the_current_snapshot_while_the_log_has_the_entries_after_it() {
         let mut fixture = Fixture::new();
         let first = fixture.apply().await;
         fixture.machine.get_snapshot_builder().await.build_snapshot().await.expect("built");

@@ -120,8 +120,8 @@ pub(crate) enum AnnounceReply {
 pub enum Expelled {
     /// An operator has removed it, or another node has replaced it. Its id is never reused.
     #[error(
-        "this node was removed from its cluster. The others have what it has acknowledged; to add it again, start it with an \
-         empty data directory, so that it joins under a new id"
+        "this node was removed from its cluster. All writes it acknowledged are on the remaining nodes; to add it \
+         again, start it with an empty data directory, so that it joins under a new id"
     )]
     Removed,
     /// Duplicate node id: another process runs under it.
@@ -211,7 +211,7 @@ mod tests {
 
     /// An authenticated node can be of another version, or broken.
     #[test]
-    fn fuzz_requests_of_consensus() {
+    fn fuzz_consensus_requests() {
         let corpus = [
             encode(&Announce { node: NodeId::new(2), member: ClusterNode::default() }),
             encode(&ReadSnapshot { digest: [7; 32], offset: 9 }),

@@ -18,11 +18,14 @@ pub(crate) enum FindingCode {
     NoQuorum,
     NoLeader,
     NodeDown,
-    NodeCutOff,
+    #[serde(rename = "node_cut_off")]
+    NodePartitioned,
     DiskFull,
-    NodeLags,
+    #[serde(rename = "node_lags")]
+    NodeLagging,
     CertificateExpired,
-    CertificateExpires,
+    #[serde(rename = "certificate_expires")]
+    CertificateExpiring,
     ConnectionLimit,
     IssuerUnreachable,
     AuthUnreachable,
@@ -45,11 +48,11 @@ impl FindingCode {
     /// The section of `docs/operations.md`.
     fn section(self) -> &'static str {
         match self {
-            Self::NoQuorum | Self::NoLeader | Self::NodeCutOff => "no-leader",
+            Self::NoQuorum | Self::NoLeader | Self::NodePartitioned => "no-leader",
             Self::NodeDown => "a-node-does-not-answer",
             Self::DiskFull => "the-disk-is-full-or-fails",
-            Self::NodeLags => "a-node-is-behind",
-            Self::CertificateExpired | Self::CertificateExpires => "a-certificate-expires",
+            Self::NodeLagging => "a-node-is-behind",
+            Self::CertificateExpired | Self::CertificateExpiring => "a-certificate-expires",
             Self::ConnectionLimit => "connections-are-turned-away",
             Self::IssuerUnreachable | Self::AuthUnreachable => "the-token-issuer-or-the-auth-url-is-down",
             Self::ClockSkew => "a-clock-is-wrong",
@@ -134,15 +137,15 @@ impl Finding {
         Self { cause: cause.cloned(), ..Self::new(FindingCode::NodeDown, Some(node.id), text, &advice) }
     }
 
-    pub(super) fn node_cut_off(node: &ObservedNode) -> Self {
-        let text = format!("Node {node} is running, but takes no entries from the leader.");
-        Self::new(FindingCode::NodeCutOff, Some(node.id), text, "Check the network between the two, and its disk.")
+    pub(super) fn node_partitioned(node: &ObservedNode) -> Self {
+        let text = format!("Node {node} is running, but is not replicating from the leader.");
+        Self::new(FindingCode::NodePartitioned, Some(node.id), text, "Check the network between the two, and its disk.")
     }
 
-    pub(crate) fn node_lags(node: NodeId, messages: u64) -> Self {
+    pub(crate) fn node_lagging(node: NodeId, messages: u64) -> Self {
         let text = format!("Node {node} is {messages} {} behind.", if messages == 1 { "message" } else { "messages" });
         let advice = "After a start it catches up by itself. Otherwise check its disk, CPU and network.";
-        Self::new(FindingCode::NodeLags, Some(node), text, advice)
+        Self::new(FindingCode::NodeLagging, Some(node), text, advice)
     }
 
     pub(crate) fn disk_full(node: NodeId) -> Self {
@@ -159,10 +162,10 @@ impl Finding {
     pub(crate) fn certificate(node: NodeId, setting: &str, expires: Timestamp, now: Timestamp) -> Option<Self> {
         let (code, verb) = match expires.since(now) {
             Duration::ZERO => (FindingCode::CertificateExpired, "expired"),
-            left if left.as_secs() < CERTIFICATE_WARNING_DAYS * 86_400 => (FindingCode::CertificateExpires, "expires"),
+            left if left.as_secs() < CERTIFICATE_WARNING_DAYS * 86_400 => (FindingCode::CertificateExpiring, "expires"),
             _ => return None,
         };
-        let text = format!("The certificate of node {node} ({setting}) {verb} at {}.", to_the_second(expires));
+        let text = format!("The certificate of node {node} ({setting}) {verb} at {}.", format_rfc3339_seconds(expires));
         Some(Self::new(code, Some(node), text, "Renew it: the node reloads the files without a restart."))
     }
 
@@ -195,10 +198,10 @@ impl Finding {
         let id = node.id;
         Some(match self.code {
             FindingCode::NodeDown => format!("Node {node} is back"),
-            FindingCode::NodeCutOff => format!("Node {id} is in contact with the leader again"),
+            FindingCode::NodePartitioned => format!("Node {id} is in contact with the leader again"),
             FindingCode::DiskFull => format!("Node {id} has disk space again"),
-            FindingCode::NodeLags => format!("Node {id} has caught up"),
-            FindingCode::CertificateExpired | FindingCode::CertificateExpires => {
+            FindingCode::NodeLagging => format!("Node {id} has caught up"),
+            FindingCode::CertificateExpired | FindingCode::CertificateExpiring => {
                 format!("Node {id} has a new certificate")
             }
             FindingCode::ConnectionLimit => format!("Node {id} no longer refuses streams"),
@@ -237,6 +240,6 @@ impl Finding {
 }
 
 /// RFC 3339 without fractional seconds.
-pub(super) fn to_the_second(time: Timestamp) -> String {
+pub(super) fn format_rfc3339_seconds(time: Timestamp) -> String {
     jiff::Timestamp::from_second((time.as_millis() / 1_000).cast_signed()).unwrap_or_default().to_string()
 }

@@ -119,7 +119,7 @@ impl LoadHistory {
     }
 
     /// The position of the newest message one [`POINT_INTERVAL`] ago. A node that has not reached it is lagging.
-    pub(crate) fn overdue_position(&self) -> u64 {
+    pub(crate) fn lag_threshold_position(&self) -> u64 {
         let oldest = self.samples.front().filter(|_| self.samples.len() > SAMPLES_PER_POINT);
         oldest.into_iter().flat_map(Sample::values).map(|counters| counters.position).max().unwrap_or_default()
     }
@@ -238,6 +238,6 @@ mod tests {
 
     #[test]
     fn messages_are_overdue_after_five_seconds() {
-        assert_eq!([5, 6, 10].map(|seconds| history(seconds, |_| 0).overdue_position()), [0, 20, 100]);
+        assert_eq!([5, 6, 10].map(|seconds| history(seconds, |_| 0).lag_threshold_position()), [0, 20, 100]);
     }
 }

@@ -4,12 +4,12 @@
 //! metrics and the CLI show its result. It is pure: the node supplies its [`Observations`] and the time.
 //!
 //! ```text
-//! Observations → Health ─→ Journal: what has changed, for the log and the console
+//! Observations → Health ─→ EventLog: what has changed, for the log and the console
 //! Counters of all nodes → Load → LoadHistory: the last hour
 //! ```
 
+mod event_log;
 mod finding;
-mod journal;
 mod load;
 mod observations;
 #[cfg(test)]
@@ -20,8 +20,8 @@ use std::cmp::Reverse;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+pub(crate) use self::event_log::{Event, EventLog};
 pub(crate) use self::finding::{CERTIFICATE_WARNING_DAYS, Finding, FindingCode};
-pub(crate) use self::journal::{Event, Journal};
 pub(crate) use self::load::{Counters, Load, LoadHistory, POINT_INTERVAL, Point, SAMPLE_INTERVAL};
 pub(crate) use self::observations::{DownReason, Observations, ObservedNode};
 
@@ -96,8 +96,8 @@ fn findings_of(node: &ObservedNode, writable: bool) -> Vec<Finding> {
     }
     // Report only the root cause: a node with a full disk also loses the leader, and lags.
     let should_keep_up = writable && node.is_available();
-    let partitioned = (!node.has_leader_contact).then(|| Finding::node_cut_off(node));
-    let lags = node.lag.map(|lag| Finding::node_lags(node.id, lag));
+    let partitioned = (!node.has_leader_contact).then(|| Finding::node_partitioned(node));
+    let lags = node.lag.map(|lag| Finding::node_lagging(node.id, lag));
     let replication = partitioned.into_iter().chain(lags).filter(|_| should_keep_up);
     let clock = node.clock_offset.filter(|offset| offset.is_large()).map(|offset| Finding::clock_skew(node.id, offset));
     node.findings.iter().cloned().chain(replication).chain(clock).collect()

@@ -27,12 +27,12 @@ fn observations(nodes: &str, writable: bool) -> Observations {
 
 /// The events of a cluster that is in each state for some seconds.
 fn events(states: &[(&str, bool, usize)]) -> Vec<String> {
-    let mut journal = Journal::default();
+    let mut event_log = EventLog::default();
     let seconds = states.iter().flat_map(|(nodes, writable, seconds)| vec![observations(nodes, *writable); *seconds]);
     for (second, observations) in (0..).zip(seconds) {
-        journal.update(&observations, &Health::of(&observations), Timestamp::from_millis(second * 1_000));
+        event_log.update(&observations, &Health::of(&observations), Timestamp::from_millis(second * 1_000));
     }
-    journal.events(Timestamp::default()).into_iter().map(|event| event.text).collect()
+    event_log.events(Timestamp::default()).into_iter().map(|event| event.text).collect()
 }
 
 #[test]
@@ -69,7 +69,7 @@ fn each_fault_is_one_event_when_it_begins_and_one_when_it_ends() {
     let expected = [
         "Node 3 (n3) is down. Writes work. Can't lose another node.",
         "Node 2 (n2) is down.",
-        "Nothing can be written since 1970-01-01T00:01:00Z. 1 of 3 voters are up, but writes need 2.",
+        "Writes have been unavailable since 1970-01-01T00:01:00Z. 1 of 3 voters are up, but writes need 2.",
         "Node 2 (n2) is back, after 10m.",
         "Writes work again, after 10m 2s.",
         "Node 3 (n3) was removed from the cluster.",
@@ -83,7 +83,7 @@ fn an_election_or_a_late_reply_causes_no_event() {
 }
 
 #[test]
-fn a_fault_is_not_over_because_its_node_went_down() {
+fn a_fault_stays_open_while_its_node_is_down() {
     let events = events(&[("uub", true, 5), ("uud", true, 5), ("uub", true, 5), ("uuu", true, 1)]);
     assert_eq!(events[2..], ["Node 3 (n3) is back, after 5s.", "Node 3 has caught up, after 15s."]);
 }

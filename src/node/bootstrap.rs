@@ -58,7 +58,7 @@ struct Inner {
     /// The number of nodes that bootstrap a cluster; `None` if this node only joins one.
     expected: Option<usize>,
     /// Whether to respond to other nodes.
-    open: watch::Sender<bool>,
+    enabled: watch::Sender<bool>,
     state: Mutex<State>,
 }
 
@@ -92,20 +92,20 @@ impl Bootstrap {
             member: settings.member.clone(),
             instance: *Uuid::new_v4().as_bytes(),
             expected: settings.expected,
-            open: watch::Sender::new(false),
+            enabled: watch::Sender::new(false),
             state: Mutex::default(),
         };
         Self { inner: Arc::new(inner) }
     }
 
     /// Waits until it is known that this node belongs to no cluster, so that it can respond to others.
-    pub async fn wait_until_open(&self) {
+    pub async fn wait_until_enabled(&self) {
         // The sender lives as long as `self`.
-        let _ = self.inner.open.subscribe().wait_for(|open| *open).await;
+        let _ = self.inner.enabled.subscribe().wait_for(|enabled| *enabled).await;
     }
 
-    pub(super) fn open(&self) {
-        self.inner.open.send_replace(true);
+    pub(super) fn enable(&self) {
+        self.inner.enabled.send_replace(true);
     }
 
     /// From now on, tells other nodes that this one belongs to a cluster.
@@ -376,7 +376,7 @@ mod tests {
             member: member("b"),
             instance: [2; 16],
             expected: Some(3),
-            open: watch::Sender::new(true),
+            enabled: watch::Sender::new(true),
             state: Mutex::default(),
         };
         let bootstrap = Bootstrap { inner: Arc::new(inner) };

@@ -11,7 +11,7 @@ use crate::domain::{Message, Position, TopicName};
 use crate::state::{CodecError, HistoryRange, MessageSource, PageLimit, TopicId, rows};
 use crate::storage::{Store, StoreError};
 
-/// Keeps a page of large messages from reaching 64 MiB.
+/// Size limit of a page. Without it, a full page of large messages could reach 64 MiB.
 const PAGE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
 /// Which messages of a topic to read.
@@ -89,7 +89,7 @@ fn in_memory(source: MessageSource) -> Option<Arc<Message>> {
 
 fn read(store: &Store, sources: Vec<MessageSource>) -> Result<Vec<Arc<Message>>, ReadError> {
     let mut messages = Vec::with_capacity(sources.len());
-    // For each topic, the messages of the last row that were not returned yet.
+    // For each topic, the messages of the last row (key-value record in the store) that were not returned yet.
     let mut rows: BTreeMap<TopicId, BTreeMap<Position, Message>> = BTreeMap::new();
     for source in sources {
         match source {

@@ -70,7 +70,7 @@ impl Node {
         let consensus = &self.inner.consensus;
         let announce = Announce { node: consensus.node(), member: consensus.member().clone() };
         if consensus.is_leader() && consensus.has_leader_contact() {
-            return self.stop_if_expelled(consensus.announce(announce).await);
+            return self.stop_if_rejected(consensus.announce(announce).await);
         }
         let leader = consensus.leader().map(|(_, member)| member.peer);
         let mut addresses = resolve(&self.inner.settings.join).await;
@@ -82,10 +82,10 @@ impl Node {
                 Ok(AnnounceReply::NotLeader { leader: None }) => {}
                 Ok(AnnounceReply::NotLeader { leader: Some(leader) }) => {
                     if let Ok(reply) = ask(&leader).await {
-                        return self.stop_if_expelled(reply);
+                        return self.stop_if_rejected(reply);
                     }
                 }
-                Ok(reply) => return self.stop_if_expelled(reply),
+                Ok(reply) => return self.stop_if_rejected(reply),
                 Err(error) => {
                     if throttle.as_mut().is_some_and(|throttle| throttle.allows(address, &error)) {
                         warn!(peer = address, error, "can't announce this node's address yet, retrying");
@@ -96,7 +96,7 @@ impl Node {
     }
 
     /// Stops this node if it was removed from the cluster, or another process runs under its id.
-    fn stop_if_expelled(&self, reply: AnnounceReply) {
+    fn stop_if_rejected(&self, reply: AnnounceReply) {
         match reply {
             AnnounceReply::Expelled(reason) => {
                 let _ = self.inner.expelled.set(reason);

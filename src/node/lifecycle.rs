@@ -145,7 +145,7 @@ impl Node {
                 let identity = if settings.join.is_empty() {
                     Identity { cluster: Uuid::new_v4(), node: FIRST_NODE }
                 } else {
-                    bootstrap.open();
+                    bootstrap.enable();
                     let identity = bootstrap_or_join(&settings, &bootstrap, &unidentified, dir.plan_file());
                     stop.run_until_cancelled(identity).await.ok_or(NodeError::Stopped)??
                 };
@@ -214,6 +214,7 @@ impl Node {
             dir,
             serving,
             drain: Drain::default(),
+            // Moves SSE clients to other nodes.
             migrations: StreamMigrations::default(),
             expelled: OnceLock::new(),
             tasks,

@@ -80,6 +80,7 @@ pub use self::topics::{SubscriberCount, TopicView};
 pub use self::verify::{Difference, Verification};
 pub use self::write::{Created, Stored, WriteError};
 use crate::broker::{Broker, BrokerStats};
+// `Expelled` is the reason why the cluster rejects a node.
 pub use crate::consensus::{
     AdminCommand, AdminCommandRefused, BackupSummary, CheckpointOptions, ClusterNode, Expelled, Fault, NewClusterError,
     RecoveryPoint, Role, SnapshotError, StartError, Timing, VOTERS_MAX, inspect_backup,
@@ -286,9 +287,9 @@ pub type Occupancy = SubscriberCount;
 pub type Counts = NodeMetrics;
 
 impl Bootstrap {
-    #[deprecated(note = "renamed to `wait_until_open`")]
+    #[deprecated(note = "renamed to `wait_until_enabled`")]
     pub async fn opened(&self) {
-        self.wait_until_open().await;
+        self.wait_until_enabled().await;
     }
 }
 

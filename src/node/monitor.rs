@@ -16,7 +16,7 @@ use crate::consensus::Peers;
 use crate::consensus::wire::{self, kind};
 use crate::domain::{NodeId, Timestamp};
 use crate::health::{
-    Counters, DownReason, Event, Finding, Health, Journal, LoadHistory, Observations, ObservedNode, SAMPLE_INTERVAL,
+    Counters, DownReason, Event, EventLog, Finding, Health, LoadHistory, Observations, ObservedNode, SAMPLE_INTERVAL,
     Severity,
 };
 use crate::rpc::{Channel, Endpoint};
@@ -67,7 +67,7 @@ struct State {
     running: BTreeMap<NodeId, Instant>,
     /// Removed nodes that have tried to come back, and when.
     returned: BTreeMap<NodeId, (Instant, Finding)>,
-    journal: Journal,
+    event_log: EventLog,
     history: LoadHistory,
 }
 
@@ -83,15 +83,15 @@ impl Node {
         let mut health = Health::of(&self.observations(view.clone()));
         let state = self.inner.monitor.lock();
         for finding in &mut health.findings {
-            finding.since = state.journal.since(finding).map(Timestamp::as_millis);
+            finding.since = state.event_log.since(finding).map(Timestamp::as_millis);
         }
         health
     }
 
     /// Reads the load history and the event log that [`Self::monitor`] has recorded.
-    pub(crate) fn with_health_history<T>(&self, read: impl FnOnce(&LoadHistory, &Journal) -> T) -> T {
+    pub(crate) fn with_health_history<T>(&self, read: impl FnOnce(&LoadHistory, &EventLog) -> T) -> T {
         let state = self.inner.monitor.lock();
-        read(&state.history, &state.journal)
+        read(&state.history, &state.event_log)
     }
 
     /// Takes a sample every second, until the node begins to stop. `check_server` adds what only the server knows.
@@ -138,7 +138,7 @@ impl Node {
 
     /// Logs an event, and keeps it for the web console.
     pub(super) fn record_event(&self, text: String) {
-        let event = self.inner.monitor.lock().journal.record(text, None, Timestamp::now());
+        let event = self.inner.monitor.lock().event_log.record(text, None, Timestamp::now());
         log(&event);
     }
 
@@ -192,6 +192,7 @@ impl Node {
             (consensus.leadership(), consensus.has_leader_contact(), consensus.is_leader());
         let in_a_row = |holds: bool, samples: u32| if holds { samples.saturating_add(1) } else { 0 };
         let mut state = self.inner.monitor.lock();
+        // The last log entry is uncommitted, and the commit index has not advanced.
         let is_stalled = is_leader && leadership.last > leadership.committed && state.committed == leadership.committed;
         state.stalled_samples = in_a_row(is_stalled, state.stalled_samples);
         state.leaderless_samples = in_a_row(!has_leader_contact, state.leaderless_samples);
@@ -217,15 +218,15 @@ impl Node {
             let is_down = observations.nodes.iter().any(|member| member.id == *node && member.down_reason.is_some());
             !is_down && at.elapsed() < REMOVAL_GRACE
         });
-        let events = state.journal.update(&observations, &health, now);
-        let status = state.journal.status();
+        let events = state.event_log.update(&observations, &health, now);
+        let status = state.event_log.status();
         state.history.add(counters, status, now);
         events
     }
 
     fn observations(&self, view: ClusterView) -> Observations {
         // The offset of the newest message a few seconds ago.
-        let overdue = self.inner.monitor.lock().history.overdue_position();
+        let lag_threshold = self.inner.monitor.lock().history.lag_threshold_position();
         let observe = |node: NodeView| {
             let report = self.report_of(node.id);
             ObservedNode {
@@ -235,7 +236,7 @@ impl Node {
                 is_draining: node.state == NodeState::Draining,
                 down_reason: (!node.state.is_reachable()).then(|| self.inner.peer_health.down_reason(node.id)),
                 has_leader_contact: !report.leaderless,
-                lag: node.lag.filter(|lag| *lag > 0 && node.applied.get() < overdue),
+                lag: node.lag.filter(|lag| *lag > 0 && node.applied.get() < lag_threshold),
                 clock_offset: node.clock_offset,
                 findings: report.findings.clone(),
             }

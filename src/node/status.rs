@@ -122,7 +122,7 @@ impl ClusterView {
         self.nodes.iter().filter(|node| node.role != Role::Learner)
     }
 
-    /// If a majority of the voters can't respond: the number of voters, and those that don't respond.
+    /// If too few voters respond for a quorum: the number of voters, and those that don't respond.
     pub(super) fn lost_majority(&self) -> Option<(usize, Vec<NodeId>)> {
         let voters = self.voters().count();
         let missing: Vec<NodeId> =
@@ -359,6 +359,7 @@ impl Node {
             last_contact.retain(is_member);
             for (id, member, _) in members.into_iter().filter(|(id, ..)| *id != consensus.node()) {
                 let reply = peers.nodes.entry(id).or_insert_with(|| LastReply::new(now, None));
+                // `stalled_term` is set by a leader that can't commit.
                 let is_stalled = reply.down_reason.is_none()
                     && reply.report.as_ref().is_some_and(|report| report.stalled_term.is_some());
                 if poll_all || reply.status.is_none() || is_stalled {

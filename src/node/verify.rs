@@ -102,7 +102,7 @@ impl Node {
     ) -> Option<DigestReply> {
         let request = DigestRequest { entry, scope };
         if *node == self.inner.consensus.node() {
-            return timeout(DIGEST_TIMEOUT, self.inspect(request)).await.ok()?;
+            return timeout(DIGEST_TIMEOUT, self.local_digests(request)).await.ok()?;
         }
         // Sent in the same traffic class as forwarded writes.
         let peer = self.inner.consensus.peers().connect(&member.peer, Some(*node), Channel::Forward);
@@ -111,7 +111,7 @@ impl Node {
     }
 
     /// The requested digests of this node's state, as of the marker.
-    pub(crate) async fn inspect(&self, DigestRequest { entry, scope }: DigestRequest) -> Option<DigestReply> {
+    pub(crate) async fn local_digests(&self, DigestRequest { entry, scope }: DigestRequest) -> Option<DigestReply> {
         self.wait_until_applied(Some(entry)).await;
         self.inner.consensus.replica().read(|machine| {
             let checkpoint = machine.digest_checkpoint(entry)?;

@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn the_reasons_of_a_refusal_keep_their_numbers() {
+    fn propose_error_discriminants_are_stable() {
         let errors = [ProposeError::NotLeader, ProposeError::Unknown, ProposeError::Stopping];
         assert_eq!(errors.map(|error| encode(&ProposeReply::Err(error)).to_vec()), [[1, 0], [1, 1], [1, 2]]);
     }

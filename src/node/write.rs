@@ -260,6 +260,7 @@ impl Node {
     ) -> Result<Reply, WriteError> {
         let started = Instant::now();
         let unknown = || WriteError::Unknown { waited: started.elapsed() };
+        // A command in a newer format version must be supported by every node.
         if command.format() > self.inner.consensus.replica().read(Machine::format) {
             let nodes = Box::pin(self.nodes_not_supporting(command.format(), deadline)).await;
             if !nodes.is_empty() {

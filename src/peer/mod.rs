@@ -41,8 +41,8 @@ const REFUSED_LOG_INTERVAL: Duration = Duration::from_secs(5);
 /// Serves other nodes while this one belongs to no cluster: they can't join it, but may bootstrap a cluster with it.
 /// Never returns.
 pub async fn serve_bootstrap(listener: &TcpListener, bootstrap: &Bootstrap, endpoint: &Endpoint) -> Infallible {
-    // Bootstrapping opens once this node is known to have no cluster.
-    bootstrap.wait_until_open().await;
+    // Bootstrapping is enabled once this node is known to have no cluster.
+    bootstrap.wait_until_enabled().await;
     let unauthenticated = Arc::new(UnauthenticatedPeers::default());
     loop {
         let (stream, address) = match listener.accept().await {
@@ -200,7 +200,7 @@ impl Service {
                 Some(wire::encode(&self.node.execute_locally(wire::decode(payload).ok()?).await))
             }
             (_, kind::STATE_DIGEST) => {
-                let digests = timeout_at(deadline, self.node.inspect(wire::decode(payload).ok()?)).await.ok()?;
+                let digests = timeout_at(deadline, self.node.local_digests(wire::decode(payload).ok()?)).await.ok()?;
                 Some(wire::encode(&digests))
             }
             (_, kind::READ_INDEX) => Some(wire::encode(&self.consensus.read_index().await)),

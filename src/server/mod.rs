@@ -7,6 +7,7 @@
 mod admin;
 mod descriptors;
 mod health_checks;
+// Setup of the Mercure hub.
 mod hub;
 mod keys;
 mod options;
@@ -43,6 +44,7 @@ use crate::http::{self, Api, App, Metrics, OriginError, StartupGate};
 use crate::logging;
 use crate::mercure;
 use crate::node::{self, Bootstrap, ClusterNode, ClusterView, Fault, Node, NodeError, Role, StartError};
+// `Expelled` is the reason why the cluster rejects a node.
 pub use crate::node::{
     BackupSummary, DisasterRecoveryError, Expelled, NewClusterError, RecoveryPoint, force_new_cluster, inspect_backup,
     restore_backup,
@@ -241,6 +243,7 @@ pub async fn run(
             tasks.spawn(peer::serve(peers, node.clone(), node.endpoint().clone(), peer_metrics));
             if let Some(hub) = hub {
                 info!("the Mercure hub is at {}{}, with keys of its own", member.client, mercure::PATH);
+                // Configures the internal topic that stores all Mercure updates.
                 tasks.spawn(stopping.clone().run_until_cancelled_owned(node.clone().configure_hub(hub.topic)));
             }
             let api = Api::new(app);

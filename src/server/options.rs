@@ -98,6 +98,7 @@ pub(super) fn node_settings(
         },
         presence_grace: settings.presence_grace,
         keep_alive: settings.keep_alive,
+        // How long streams have to move to another node.
         move_window: settings.drain_window,
         connections: Connections::new(move || metrics.connections()),
         fan_out,
@@ -108,7 +109,7 @@ pub(super) fn node_settings(
 fn seed(target: &JoinTarget) -> Seed {
     match target {
         JoinTarget::Peer(peer) => Seed::Address(peer.with_port(Settings::PEER_PORT)),
-        JoinTarget::Service(name) => Seed::Service(name.clone()),
+        JoinTarget::Service(srv_name) => Seed::Service(srv_name.clone()),
     }
 }
 

@@ -125,11 +125,12 @@ mod tests {
     fn cluster(states: &[&str]) -> Value {
         let node = |(number, state): (usize, &&str)| {
             let lag = (*state == "up").then_some(0);
-            let silent_ms = (*state == "down").then_some(125_000);
+            let since_contact_ms = (*state == "down").then_some(125_000);
             let role = if number == 0 { "leader" } else { "follower" };
             json!({
                 "id": number + 1, "role": role, "clientUrl": "http://a:7375", "peerAddr": "a:7376", "state": state,
-                "silentMs": silent_ms, "lag": lag, "connections": 12, "version": if lag.is_some() { "1.2.3" } else { "" },
+                "silentMs": since_contact_ms, "lag": lag, "connections": 12,
+                "version": if lag.is_some() { "1.2.3" } else { "" },
             })
         };
         let nodes: Vec<Value> = states.iter().enumerate().map(node).collect();

@@ -62,7 +62,7 @@ pub(super) fn run(
     let path = path.ok_or_else(|| UsageError::new("can't store contexts: neither XDG_CONFIG_HOME nor HOME is set"))?;
     let (command, matches) = matches.subcommand().context("a command is required")?;
     let name = matches.try_get_one::<String>("name").ok().flatten();
-    let required = name.map(String::as_str).context("it is required");
+    let required = name.map(String::as_str).context("a context name is required");
     let text = match command {
         "add" => {
             let (name, context) = (validate_name(required?)?, from_arguments(matches)?);
@@ -155,8 +155,8 @@ fn list(contexts: &Contexts, matches: &ArgMatches) -> String {
     let documents: Vec<Value> = all.iter().map(|(name, context)| document(contexts, name, context)).collect();
     let text = || {
         let row = |(name, context): (&String, &Context)| {
-            let used = if contexts.current.as_ref() == Some(name) { "*" } else { "" };
-            [used.to_owned(), name.clone(), context.servers.join(","), token(context)]
+            let marker = if contexts.current.as_ref() == Some(name) { "*" } else { "" };
+            [marker.to_owned(), name.clone(), context.servers.join(","), token(context)]
         };
         columns::table(&columns::rows(["USED", "NAME", "SERVERS", "TOKEN"], all.iter().map(row)))
     };

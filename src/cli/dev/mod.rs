@@ -3,6 +3,7 @@
 //! The nodes are normal processes with fixed ports, so that a killed node can be restarted at the same address. Events are
 //! printed, one per line. Keys kill, restart and add nodes.
 
+// Setup of the Mercure hub.
 mod hub;
 mod keys;
 mod node;
@@ -57,7 +58,7 @@ pub(super) fn command() -> Command {
                 .default_value("7375")
                 .value_parser(value_parser!(u16).range(1..=i64::from(u16::MAX - NODES_MAX * PORT_STEP))),
         )
-        .arg(switch("mercure", "Be a Mercure hub with a new secret, and print what an application's .env needs"))
+        .arg(switch("mercure", "Run as a Mercure hub with a new secret, and print what an application's .env needs"))
         .arg(Arg::new("options").value_name("OPTIONS").help("Options for every node").num_args(0..).last(true))
 }
 
@@ -67,7 +68,7 @@ enum Event {
         node: u16,
         text: String,
     },
-    /// A node has logged an event of the cluster.
+    /// A node has logged a cluster health event.
     Health {
         node: u16,
         text: String,

@@ -110,7 +110,7 @@ impl Drop for Node {
 /// The event to show for a log line, if any.
 fn event(node: u16, line: &str) -> Option<Event> {
     let entry: Value = serde_json::from_str(line).unwrap_or_default();
-    // That module logs changes in the cluster's health.
+    // The `monitor` module logs changes in the cluster's health.
     if entry["target"].as_str().is_some_and(|module| module.ends_with("::monitor")) {
         return Some(Event::Health { node, text: entry["message"].as_str()?.to_owned() });
     }

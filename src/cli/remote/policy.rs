@@ -33,7 +33,7 @@ pub(super) fn command() -> Command {
 pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result<String> {
     let (command, matches) = matches.subcommand().context("a command is required")?;
     let route = || -> anyhow::Result<String> {
-        let pattern = matches.get_one::<String>("pattern").context("it is required")?;
+        let pattern = matches.get_one::<String>("pattern").context("a pattern is required")?;
         Ok(format!("/policies/{}", encoded(pattern)))
     };
     let policy = match command {

@@ -81,7 +81,7 @@ fn describe(status: &Value) -> String {
     let topics = status["topics"].as_array().map(Vec::as_slice).unwrap_or_default();
     let rows = topics.iter().map(|topic| [text(topic, "topic"), text(topic, "since")]);
     let table = columns::table(&columns::rows(["TOPIC", "SINCE"], rows));
-    format!("{user} is online since {}\n\n{table}", text(status, "since"))
+    format!("{user} has been online since {}\n\n{table}", text(status, "since"))
 }
 
 /// Prints changes until standard output is closed.

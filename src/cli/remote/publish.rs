@@ -77,7 +77,7 @@ pub(super) fn command() -> Command {
 }
 
 pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result<String> {
-    let route = route(matches.get_one::<String>("topic").context("it is required")?);
+    let route = route(matches.get_one::<String>("topic").context("a topic is required")?);
     let template = Template::new(matches)?;
     if template.mode == InputMode::Whole {
         let value = matches.get_one::<String>("value");

@@ -47,11 +47,12 @@ pub(super) fn options(
     let ca_certificates = file("ca-file").or(ca_file.as_deref()).map(read_ca_certificates).transpose()?;
     let parse =
         |text: &String| Server::parse(text.trim()).map_err(|error| UsageError::new(format!("{text:?} {error}")));
+    let retry_timeout = matches.get_one("retry-timeout").copied();
     Ok(Options {
         servers: servers.iter().map(parse).collect::<Result<_, _>>()?,
         token: token.map(|token| text::unquoted(&token).to_owned()),
         authorities: ca_certificates.unwrap_or_default(),
-        patience: matches.get_one("retry-timeout").copied(),
+        patience: retry_timeout,
     })
 }
 

@@ -44,7 +44,7 @@ pub(super) fn command() -> Command {
 
 pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result<String> {
     let (command, matches) = matches.subcommand().context("a command is required")?;
-    let name = || matches.get_one::<String>("name").context("it is required");
+    let name = || matches.get_one::<String>("name").context("a topic is required");
     if let Ok(Some(pattern)) = matches.try_get_one::<String>("match") {
         return bulk_edit(command, pattern, matches, client).await;
     }

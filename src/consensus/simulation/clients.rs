@@ -153,8 +153,8 @@ pub(super) struct SimSubscriber {
     pub(super) net: SimNetwork,
     pub(super) rng: fastrand::Rng,
     pub(super) topics: BTreeSet<String>,
-    /// Number of final messages that it has to see.
-    pub(super) final_messages: usize,
+    /// Number of sentinel messages (keys `last-*`) to wait for.
+    pub(super) sentinel_count: usize,
 }
 
 impl SimSubscriber {
@@ -163,7 +163,7 @@ impl SimSubscriber {
         let selection = Selection { topics, patterns: BTreeSet::new() };
         let (mut cursor, mut seen) = (Position::ZERO, Vec::new());
         let is_last = |seen: &&Message| seen.key.starts_with("last-");
-        while seen.iter().filter(is_last).count() < self.final_messages {
+        while seen.iter().filter(is_last).count() < self.sentinel_count {
             let node = self.rng.choice(self.net.desired_members()).expect("a node");
             match self.net.process(node) {
                 Some(process) => self.stream(node, &process, &selection, &mut cursor, &mut seen).await,

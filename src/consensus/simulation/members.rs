@@ -16,7 +16,7 @@ use crate::domain::NodeId;
 /// How often a leader compares the members with the desired ones.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// A node with a unique address: a node that reuses a member's address replaces that member.
+/// Gives each node its own address, because reusing a member's address replaces that member.
 pub(super) fn member(node: NodeId) -> ClusterNode {
     ClusterNode { peer: node.to_string(), ..ClusterNode::default() }
 }

@@ -65,7 +65,7 @@ const CHILD: &str = "consensus::simulation::one_seed";
 /// lie about fsync; whether the nodes are on different continents.
 const SEED: &str = "SIMULATION_SEED";
 const SECONDS: &str = "SIMULATION_SECONDS";
-const DISKS_LIE: &str = "SIMULATION_DISKS_LIE";
+const IGNORE_FSYNC: &str = "SIMULATION_DISKS_LIE";
 const HIGH_LATENCY: &str = "SIMULATION_HIGH_LATENCY";
 
 /// An empty directory for a child process. If it made its own, processes with the same seed would choose the same name, and
@@ -79,8 +79,8 @@ fn setting(name: &str) -> Option<u64> {
 /// Runs the simulation. Returns the recorded history, and how many nodes have joined or left.
 async fn simulate(seed: u64, seconds: u64, dir: PathBuf) -> (History, usize) {
     let mut rng = fastrand::Rng::with_seed(seed);
-    let [disks_lie, high_latency] = [DISKS_LIE, HIGH_LATENCY].map(|name| setting(name).is_some());
-    let mut world = World::new(rng.u64(..), disks_lie, high_latency, dir);
+    let [disks_ignore_fsync, high_latency] = [IGNORE_FSYNC, HIGH_LATENCY].map(|name| setting(name).is_some());
+    let mut world = World::new(rng.u64(..), disks_ignore_fsync, high_latency, dir);
     if high_latency {
         // As real nodes do once they have measured it.
         set_timeout_scale(timeout_scale_for(1, ROUND_TRIP, Timing::default().heartbeat));
@@ -98,9 +98,9 @@ async fn simulate(seed: u64, seconds: u64, dir: PathBuf) -> (History, usize) {
     let subscribers: Vec<_> = (0..SUBSCRIBERS)
         .map(|number| {
             let topics: BTreeSet<String> = topics[..1 + number % topics.len()].iter().cloned().collect();
-            let (net, final_messages) = (world.net.clone(), topics.len());
+            let (net, sentinel_count) = (world.net.clone(), topics.len());
             tokio::spawn(
-                SimSubscriber { net, rng: rng.fork(), topics, final_messages }.run(format!("subscriber {number}")),
+                SimSubscriber { net, rng: rng.fork(), topics, sentinel_count }.run(format!("subscriber {number}")),
             )
         })
         .collect();
@@ -219,7 +219,7 @@ async fn stored_state(world: &World, node: NodeId, topics: &[String], checksum_e
     let digest = process
         .replica
         .read(|machine| machine.digest_checkpoint(checksum_entry).map(|recorded| format!("{:?}", recorded.digest)));
-    StoredState { topics: topics.iter().map(messages_of).collect(), digest: digest.expect("it is remembered") }
+    StoredState { topics: topics.iter().map(messages_of).collect(), digest: digest.expect("the digest was recorded") }
 }
 
 /// Runs one seed in a child process. Does nothing in the parent.
@@ -337,7 +337,8 @@ fn nodes_on_different_continents_elect_leaders_and_keep_the_guarantees() {
 fn a_lying_disk_is_detected() {
     let dir = tempfile::tempdir().expect("a directory");
     let Some(library) = build_preload_library(dir.path()) else { return };
-    let broken =
-        |seed| run(&library, seed, RUN_SECS, &[DISKS_LIE]).is_err_and(|error| error.contains(" violations, including"));
+    let broken = |seed| {
+        run(&library, seed, RUN_SECS, &[IGNORE_FSYNC]).is_err_and(|error| error.contains(" violations, including"))
+    };
     assert!((1..=5).any(broken), "disks that forget what they have acknowledged go unnoticed");
 }

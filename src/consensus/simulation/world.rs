@@ -64,7 +64,7 @@ pub(super) enum WriteResult {
 pub(super) struct World {
     pub(super) net: SimNetwork,
     seed: u64,
-    disks_lie: bool,
+    disks_ignore_fsync: bool,
     /// The disk of every node that ever existed.
     disks: BTreeMap<NodeId, Disk>,
     /// Directory of the checkpoint stores, which stay empty.
@@ -74,8 +74,15 @@ pub(super) struct World {
 
 impl World {
     /// Needs an empty directory.
-    pub(super) fn new(seed: u64, disks_lie: bool, high_latency: bool, dir: PathBuf) -> Self {
-        Self { net: SimNetwork::new(seed, high_latency), seed, disks_lie, disks: BTreeMap::new(), dir, incarnations: 0 }
+    pub(super) fn new(seed: u64, disks_ignore_fsync: bool, high_latency: bool, dir: PathBuf) -> Self {
+        Self {
+            net: SimNetwork::new(seed, high_latency),
+            seed,
+            disks_ignore_fsync,
+            disks: BTreeMap::new(),
+            dir,
+            incarnations: 0,
+        }
     }
 
     pub(super) async fn bootstrap(&mut self) {
@@ -101,7 +108,7 @@ impl World {
         let machine = StateMachine::new(replica.clone(), exports, NO_CHECKPOINTS, producer, dir);
         let config = options::config(Uuid::from_u128(7), Timing::default()).expect("a valid config");
         let network = Network { net: self.net.clone(), own: node };
-        let disk = self.disks.entry(node).or_insert_with(|| Disk::new(self.seed ^ node.get(), self.disks_lie));
+        let disk = self.disks.entry(node).or_insert_with(|| Disk::new(self.seed ^ node.get(), self.disks_ignore_fsync));
         let log = disk.open();
         let raft = Raft::new(node, Arc::new(config), network, log, machine).await.expect("the log is whole");
         raft.runtime_config().elect(true);

@@ -89,8 +89,8 @@ impl Stream {
         if !sent.is_empty() {
             self.history_bytes += page.as_ref().len() as u64;
             self.pending.push_back(page);
-            // When thousands of streams replay at once, a thread with a publish would otherwise wait for the end of this
-            // thread's time slice, which takes milliseconds.
+            // When thousands of streams replay at once, a thread handling a publish would otherwise wait for the end
+            // of this thread's time slice, which takes milliseconds.
             std::thread::yield_now();
         }
         self.position = last;

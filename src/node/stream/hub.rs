@@ -20,7 +20,7 @@ pub(crate) struct HubStreamRequest {
     pub(crate) auth: Option<StreamAuth>,
     /// Listed as active subscriptions while the stream is open.
     pub(crate) subscriptions: Vec<PresenceUser>,
-    /// Some Mercure clients hand events of every type to the application, so these are sent only on request.
+    /// Some Mercure clients pass every event to the application, so the broker's own (`repl.*`) are opt-in.
     pub(crate) control_events: bool,
     pub(crate) address: Option<SocketAddr>,
 }
@@ -39,7 +39,8 @@ impl Node {
         self.check_serving()?;
         let HubStreamRequest { filter, start, auth, subscriptions, control_events, address } = request;
         let (subscription, filter) = self.inner.broker.subscribe_filtered(filter);
-        let hub = HubStream { filter, control_events, _subscriptions: self.join_hub(subscriptions) };
+        let hub =
+            HubStream { filter, control_events, _subscriptions: self.register_active_subscriptions(subscriptions) };
         let request = StreamRequest {
             selection: Selection::topic(TopicName::hub()),
             format: PayloadFormat::Value,

@@ -33,11 +33,11 @@ pub(in crate::node) struct StreamRegistry {
 #[derive(Debug, Default)]
 struct Entries {
     newest: u64,
-    records: BTreeMap<u64, Arc<StreamRecord>>,
+    records: BTreeMap<u64, Arc<TrackedStream>>,
 }
 
 #[derive(Debug)]
-pub(super) struct StreamRecord {
+pub(super) struct TrackedStream {
     metadata: StreamMetadata,
     since: Timestamp,
     opened: Instant,
@@ -132,7 +132,7 @@ impl Node {
 impl StreamRegistry {
     /// Registers a stream until the result is dropped.
     pub(super) fn register(self: &Arc<Self>, metadata: StreamMetadata, position: Position) -> Registration {
-        let record = Arc::new(StreamRecord {
+        let record = Arc::new(TrackedStream {
             metadata,
             since: Timestamp::now(),
             opened: Instant::now(),
@@ -166,7 +166,7 @@ impl StreamRegistry {
         StreamStats { resumed_whole: resumed_without_gap, resumed_with_gap, slow }
     }
 
-    fn after(&self, id: u64) -> Vec<(u64, Arc<StreamRecord>)> {
+    fn after(&self, id: u64) -> Vec<(u64, Arc<TrackedStream>)> {
         let entries = self.lock();
         let later = entries.records.range((Bound::Excluded(id), Bound::Unbounded)).take(LOOKUPS_PER_LOCK_MAX);
         later.map(|(id, record)| (*id, Arc::clone(record))).collect()
@@ -177,7 +177,7 @@ impl StreamRegistry {
     }
 }
 
-impl StreamRecord {
+impl TrackedStream {
     /// Counts `bytes` of events, up to `position`.
     pub(super) fn count_sent(&self, bytes: usize, position: Position) {
         self.position.store(position.get(), Ordering::Relaxed);
@@ -214,7 +214,7 @@ impl StreamPhase {
 pub(super) struct Registration {
     registry: Arc<StreamRegistry>,
     id: u64,
-    pub(super) record: Arc<StreamRecord>,
+    pub(super) record: Arc<TrackedStream>,
 }
 
 impl Registration {
@@ -227,7 +227,7 @@ impl Registration {
     /// Records that `bytes` of events, up to `position`, were handed to the connection.
     pub(super) fn record_sent(&self, bytes: usize, position: Position, now: Instant) {
         self.record.count_sent(bytes, position);
-        let StreamRecord { opened, pending_since_ms, .. } = &*self.record;
+        let TrackedStream { opened, pending_since_ms, .. } = &*self.record;
         let ms = u64::try_from(now.duration_since(*opened).as_millis()).unwrap_or(u64::MAX);
         pending_since_ms.store(ms.saturating_add(1), Ordering::Relaxed);
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 use super::auth::AuthCheck;
-use super::registry::StreamRecord;
+use super::registry::TrackedStream;
 use crate::broker::{Chunk, Sink};
 use crate::domain::Position;
 
@@ -14,7 +14,7 @@ pub(super) struct StreamSink {
     pub(super) connection: Arc<dyn Sink>,
     pub(super) auth: Option<AuthCheck>,
     /// The stream's statistics: bytes sent, and the message offset (position) reached.
-    pub(super) record: Arc<StreamRecord>,
+    pub(super) record: Arc<TrackedStream>,
 }
 
 impl Sink for StreamSink {

@@ -84,8 +84,8 @@ struct Report {
 async fn inspect(matches: &ArgMatches, options: Options) -> anyhow::Result<Report> {
     let number = |name: &str| matches.get_one::<u64>(name).copied();
     let overrides = [
-        (matches.value_source("lag-warning") == Some(ValueSource::CommandLine), FindingCode::NodeLags),
-        (number("certificate-warning") < Some(CERTIFICATE_WARNING_DAYS), FindingCode::CertificateExpires),
+        (matches.value_source("lag-warning") == Some(ValueSource::CommandLine), FindingCode::NodeLagging),
+        (number("certificate-warning") < Some(CERTIFICATE_WARNING_DAYS), FindingCode::CertificateExpiring),
     ];
     let mut thresholds = Thresholds {
         overridden: overrides.into_iter().filter_map(|(applies, code)| applies.then_some(code)).collect(),
@@ -138,7 +138,7 @@ async fn inspect(matches: &ArgMatches, options: Options) -> anyhow::Result<Repor
     for ((client, response), presented) in clients.iter().zip(&ready).zip(&presented) {
         let server = client.server();
         let expiring = certificates::check(&server, *presented, thresholds.certificate_days, now);
-        thresholds.overridden.extend((!expiring.is_empty()).then_some(FindingCode::CertificateExpires));
+        thresholds.overridden.extend((!expiring.is_empty()).then_some(FindingCode::CertificateExpiring));
         findings.extend(expiring);
         let error = response.as_ref().err();
         findings.extend(error.and_then(|error| check_error(&server, error, level, &cluster, &thresholds)));
@@ -223,7 +223,7 @@ impl Report {
             }
             _ => texts.join("; "),
         };
-        // Monitors take everything after a bar as measurements.
+        // Monitoring systems parse everything after a pipe as performance data.
         let texts = texts.replace('|', "/").replace('\n', " ");
         format!("{}: {texts}{bar}{}\n", self.level().name().to_uppercase(), measured.join(" "))
     }

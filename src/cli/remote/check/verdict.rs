@@ -69,7 +69,7 @@ pub(super) fn check_cluster(cluster: &Value, thresholds: &Thresholds) -> Vec<Fin
     let down = nodes(cluster).filter(|node| !responds(node)).count() as u64;
     let lagging = |node: &Value| {
         let lag = node["lag"].as_u64()?;
-        let finding = HealthFinding::node_lags(NodeId::new(node["id"].as_u64()?), lag);
+        let finding = HealthFinding::node_lagging(NodeId::new(node["id"].as_u64()?), lag);
         Some((level(lag, thresholds.lag_warning, thresholds.lag_critical)?, finding))
     };
     let lagging: Vec<(Level, HealthFinding)> = nodes(cluster).filter_map(lagging).collect();
@@ -78,7 +78,7 @@ pub(super) fn check_cluster(cluster: &Value, thresholds: &Thresholds) -> Vec<Fin
         FindingCode::NodeDown if health.has(FindingCode::NoQuorum) && finding.cause.is_none() => None,
         FindingCode::NodeDown => level(down, thresholds.down_warning, thresholds.down_critical),
         code if thresholds.overridden.contains(&code) => None,
-        FindingCode::NodeLags if lagging.iter().any(|(_, other)| other.node == finding.node) => None,
+        FindingCode::NodeLagging if lagging.iter().any(|(_, other)| other.node == finding.node) => None,
         _ => Some(if finding.status == Severity::Critical { Level::Critical } else { Level::Warning }),
     };
     let reported = health.findings.iter().filter_map(|finding| Some(Finding::new(level_of(finding)?, finding.line())));

@@ -18,7 +18,7 @@ pub(super) struct Node {
     /// The state as text, with how long the node has been down.
     pub(super) health: String,
     /// Time since its last response, if it doesn't respond.
-    pub(super) silent_ms: Option<u64>,
+    pub(super) since_contact_ms: Option<u64>,
     pub(super) lag: Option<u64>,
     /// CPU usage, from 0 to 1.
     pub(super) cpu: Option<f64>,
@@ -125,7 +125,7 @@ impl Load {
                 role: text("role"),
                 state: text("state"),
                 health: state(node),
-                silent_ms: node["silentMs"].as_u64(),
+                since_contact_ms: node["silentMs"].as_u64(),
                 lag,
                 // Out of date if the node doesn't respond, in which case it has no lag.
                 cpu: node["cpu"].as_f64().filter(|_| lag.is_some()),
@@ -162,13 +162,14 @@ impl Load {
         topics
     }
 
-    pub(super) fn document(&self, sort: Sort, topics_max: usize) -> Value {
+    pub(super) fn to_json(&self, sort: Sort, topics_max: usize) -> Value {
         let nodes: Vec<Value> = self
             .nodes()
             .into_iter()
-            .map(|Node { id, role, state, health: _, silent_ms, lag, cpu, connections, rate, url }| {
+            .map(|Node { id, role, state, health: _, since_contact_ms, lag, cpu, connections, rate, url }| {
                 json!({
-                    "id": id, "role": role, "state": state, "silentMs": silent_ms, "lag": lag, "cpu": cpu, "connections": connections,
+                    "id": id, "role": role, "state": state, "silentMs": since_contact_ms, "lag": lag, "cpu": cpu,
+                    "connections": connections,
                     "messagesPerSecond": rate, "clientUrl": url,
                 })
             })

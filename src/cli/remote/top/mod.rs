@@ -49,7 +49,7 @@ pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result
         let load = sample_twice(client).await?;
         let topics_max = matches.get_one::<u32>("topics").copied().unwrap_or(u32::MAX);
         let (sort, topics_max) = (load::Sort::default(), usize::try_from(topics_max).unwrap_or(usize::MAX));
-        let document = load.document(sort, topics_max);
+        let document = load.to_json(sort, topics_max);
         return Ok(output::choose(matches, &document, || render::text(&load, sort, topics_max)));
     }
     // Dropped last, so that the shell doesn't receive keys pressed on this screen.

@@ -6,7 +6,7 @@ use std::mem;
 use jiff::SignedDuration;
 use serde::Serialize;
 
-use super::finding::{Key, to_the_second};
+use super::finding::{Key, format_rfc3339_seconds};
 use super::{Finding, FindingCode, Health, Observations, ObservedNode, Severity};
 use crate::domain::Timestamp;
 
@@ -34,7 +34,7 @@ pub(crate) struct Event {
 
 /// Turns successive health checks into events, and keeps the most recent ones.
 #[derive(Debug, Default)]
-pub(crate) struct Journal {
+pub(crate) struct EventLog {
     events: VecDeque<Event>,
     open: BTreeMap<Key, OpenFinding>,
     outage: Option<Outage>,
@@ -57,7 +57,7 @@ struct Outage {
     is_recorded: bool,
 }
 
-impl Journal {
+impl EventLog {
     /// Takes this node's observations and their evaluation. Returns the new events.
     pub(crate) fn update(&mut self, observations: &Observations, health: &Health, now: Timestamp) -> Vec<Event> {
         let notices = [self.update_members(observations), self.close(observations, health, now)].concat();
@@ -111,12 +111,12 @@ impl Journal {
         let has = |key: Key| health.findings.iter().any(|finding| finding.key() == key);
         self.open.retain(|&(code, id), open| {
             let node = observations.nodes.iter().find(|node| Some(node.id.get()) == id);
-            if code == FindingCode::CertificateExpires && has((FindingCode::CertificateExpired, id)) {
+            if code == FindingCode::CertificateExpiring && has((FindingCode::CertificateExpired, id)) {
                 return false;
             }
             // A finding that is masked by a worse one is not resolved.
             let is_hidden = node.is_some_and(|node| match code {
-                FindingCode::NodeLags | FindingCode::NodeCutOff => {
+                FindingCode::NodeLagging | FindingCode::NodePartitioned => {
                     !(health.writable && node.is_available() && node.has_leader_contact)
                 }
                 _ => node.down_reason.is_some(),
@@ -153,11 +153,11 @@ impl Journal {
         }
         open.is_recorded = true;
         let reduces_redundancy =
-            matches!(finding.code, FindingCode::NodeDown | FindingCode::NodeCutOff | FindingCode::DiskFull);
+            matches!(finding.code, FindingCode::NodeDown | FindingCode::NodePartitioned | FindingCode::DiskFull);
         let text = match outage {
             Some(outage) => {
                 outage.is_recorded = true;
-                format!("Nothing can be written since {}. {}", to_the_second(outage.since), finding.text)
+                format!("Writes have been unavailable since {}. {}", format_rfc3339_seconds(outage.since), finding.text)
             }
             None if reduces_redundancy && health.writable => format!("{} {}", finding.text, health.summary),
             None => finding.text.clone(),
