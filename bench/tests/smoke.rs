@@ -284,6 +284,6 @@ fn systems_that_are_not_installed_are_skipped_with_a_reason() {
     assert!(status.success());
     let report: Value = serde_json::from_slice(&stdout).expect("JSON");
     assert_eq!(report["rows"], json!([]));
-    assert_eq!(report["skipped"], json!({"nats": "no nats-server here: run bench/competitors/install"}));
+    assert_eq!(report["skipped"], json!({"nats": "no nats-server here: run bench/peers/install"}));
     assert!(String::from_utf8_lossy(&stderr).contains("nats is skipped: no nats-server"));
 }

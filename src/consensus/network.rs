@@ -227,7 +227,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
             })
             .map(move |sent| async move {
                 let error = |error: CallError| this.error(&error, RPCTypes::AppendEntries, APPEND_TIMEOUT);
-                let reply = sent.map_err(error)?.answer().await.map_err(error)?;
+                let reply = sent.map_err(error)?.response().await.map_err(error)?;
                 wire::decode::<AppendReply>(&reply).map_err(|error| NetworkError::new(&error).into())
             })
             .buffered(APPENDS_IN_FLIGHT);

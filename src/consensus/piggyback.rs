@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout};
 /// How long an empty append waits for an entry. The timer may add another millisecond.
 const HOLD_MAX: Duration = Duration::from_millis(1);
 
-/// Nothing is held back for this long after a forwarded write. Beside a commit that takes longer, the delay is negligible.
+/// Nothing is held back for this long after a forwarded write. If a commit takes longer, the delay is negligible.
 const PAUSE: Duration = Duration::from_millis(100);
 
 const LOCK: &str = "nothing panics under this lock";

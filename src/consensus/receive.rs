@@ -150,7 +150,7 @@ impl Session {
             while let Some(Ok(reply)) = replies.next().await {
                 consensus.record_append(&reply);
                 let Some(replier) = waiting.lock().expect(LOCK).pop_front() else { return };
-                let _ = replier.answer(wire::encode(&reply));
+                let _ = replier.respond(wire::encode(&reply));
             }
             waiting.lock().expect(LOCK).clear();
         });

@@ -257,7 +257,7 @@ mod tests {
             let mut connection = Connection::accept(&local, stream, |_| None).await.expect("a peer");
             while let Some(request) = connection.next_request().await {
                 let chunk = exports.read(&codec::decode(&request.payload).expect("a request")).await.expect("readable");
-                request.replier.answer(codec::encode(&chunk)).expect("within the size limit");
+                request.replier.respond(codec::encode(&chunk)).expect("within the size limit");
             }
         });
         Peer::new(endpoint, Target::new(address, None, Channel::Snapshot))

@@ -91,7 +91,7 @@ impl<T> FilterIndex<T> {
     }
 
     /// The values of the filters that [include](StreamFilter::includes) an update, each once.
-    pub(crate) fn including(&self, update: &Envelope) -> impl Iterator<Item = &T> {
+    pub(crate) fn matching(&self, update: &Envelope) -> impl Iterator<Item = &T> {
         let topics: Vec<Topic<'_>> = update.topics().collect();
         let subscribed = self.subscribed.matching(&topics);
         let ids = if update.is_private() {

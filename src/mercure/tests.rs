@@ -191,7 +191,7 @@ proptest! {
                 expected.insert(first);
             }
         }
-        let mut found: Vec<_> = index.including(&update).copied().collect();
+        let mut found: Vec<_> = index.matching(&update).copied().collect();
         found.sort_unstable();
         prop_assert_eq!(found, Vec::from_iter(expected));
     }

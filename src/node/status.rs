@@ -375,7 +375,7 @@ impl Node {
         let peer = consensus.peers().connect(&member.peer, Some(id), Channel::Control);
         let (health, own) = (&self.inner.peer_health, self.cursor().position);
         let newest = health.peers.lock().expect(LOCK).newest().max(own);
-        let response = async { peer.send(kind::STATUS, Bytes::new(), POLL_TIMEOUT).await?.timed_answer().await };
+        let response = async { peer.send(kind::STATUS, Bytes::new(), POLL_TIMEOUT).await?.response_with_rtt().await };
         let (reply, round_trip) = match response.await {
             Ok(response) => response,
             Err(error) => return health.record_down_reason(id, down_reason(&error)),

@@ -78,7 +78,7 @@ async fn serve_bootstrap_peer(mut connection: Connection, bootstrap: &Bootstrap)
             _ => None,
         };
         if let Some(response) = response {
-            let _ = request.replier.answer(response);
+            let _ = request.replier.respond(response);
         }
     }
 }
@@ -170,7 +170,7 @@ impl Service {
                 let Request { kind, payload, deadline, replier } = request;
                 if let Some(response) = service.handle_request(channel, kind, &payload, deadline).await {
                     // If it is too large, the caller learns that there is no response.
-                    let _ = replier.answer(response);
+                    let _ = replier.respond(response);
                 }
             });
         }

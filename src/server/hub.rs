@@ -42,7 +42,7 @@ pub(super) fn load(settings: &Settings) -> Result<Option<Loaded>, KeysError> {
         anonymous: settings.mercure_anonymous,
         cookie: settings.mercure_cookie.clone(),
         // The broker topic that stores all updates. Its presence list holds the active subscriptions.
-        topic: TopicSettings { retention, presence: settings.mercure_subscriptions },
+        storage_settings: TopicSettings { retention, presence: settings.mercure_subscriptions },
     };
     Ok(Some((Arc::new(hub), [publishers, subscribers])))
 }

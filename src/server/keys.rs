@@ -197,7 +197,7 @@ impl Keys {
     ) -> impl Future<Output = ()> {
         // Done outside the future, so that it happens before the first request.
         if self.url.is_some() {
-            verifier.expect_new_keys();
+            verifier.enable_jwks_refresh();
         }
         self.reload_loop(verifier, interval, reload)
     }

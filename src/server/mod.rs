@@ -244,7 +244,7 @@ pub async fn run(
             if let Some(hub) = hub {
                 info!("the Mercure hub is at {}{}, with keys of its own", member.client, mercure::PATH);
                 // Configures the internal topic that stores all Mercure updates.
-                tasks.spawn(stopping.clone().run_until_cancelled_owned(node.clone().configure_hub(hub.topic)));
+                tasks.spawn(stopping.clone().run_until_cancelled_owned(node.clone().configure_hub(hub.storage_settings)));
             }
             let api = Api::new(app);
             gate.open(api.clone());

@@ -50,7 +50,7 @@ test('a killed follower is amber, a killed majority is red, and both stay in the
   await Promise.all([first.run(), second.run()])
   await page.goto(`${leader.url}/console`)
   await expectBanner(page, GREEN, HEALTHY)
-  for (const event of [`${first.name} is down`, 'Nothing can be written', 'Writes work again']) await expectEvent(page, event)
+  for (const event of [`${first.name} is down`, 'Writes have been unavailable', 'Writes work again']) await expectEvent(page, event)
   await page.locator('.timeline .band.critical').first().waitFor()
 })
 

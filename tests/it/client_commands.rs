@@ -231,7 +231,7 @@ async fn presence_is_shown_and_followed() {
     let (_, roster) = execute(&["presence", "room", "--output", "json"]).await;
     assert!(roster.contains(r#""count":1"#) && roster.contains(r#""id":"ada""#), "{roster}");
     let (_, status) = execute(&["presence", "--user", "ada"]).await;
-    assert!(status.starts_with("ada is online since ") && status.contains("\nroom\t"), "{status}");
+    assert!(status.starts_with("ada has been online since ") && status.contains("\nroom\t"), "{status}");
     assert_eq!(execute(&["presence", "--user", "bob"]).await, (Some(0), "bob is offline\n".to_owned()));
     let (_, status) = execute(&["presence", "--user", "bob", "--output", "json"]).await;
     assert_eq!(status, "{\"id\":\"bob\",\"online\":false,\"topics\":[]}\n");

@@ -136,7 +136,7 @@ async fn an_invalid_backup_is_refused_and_nothing_is_changed() {
         }
         assert!(!target.exists(), "{why}");
     };
-    refused(b"#!/bin/sh\necho hello, this is something else\n", "it has another file format");
+    refused(b"#!/bin/sh\necho hello, this is something else\n", "its file format is not recognized");
     refused(b"", "it is incomplete");
     refused(&intact[..intact.len() - 1], "it is incomplete");
     refused(&intact[..intact.len() / 2], &format!("error: {path} is not a complete backup or snapshot"));

@@ -152,7 +152,7 @@ async fn settings_and_keys_may_have_a_byte_order_mark() {
         let (code, _, error) = checks(&[setting, &folder.write("marked", with_bom(&text))]).await;
         assert_eq!((code, error.as_str()), (Some(0), ""), "{setting}");
         let (code, _, error) = checks(&[setting, &folder.write("wide", utf_16(&text))]).await;
-        assert!(code == Some(2) && error.contains("this is UTF-16: save it as UTF-8"), "{setting}: {error}");
+        assert!(code == Some(2) && error.contains("the text is UTF-16: save it as UTF-8"), "{setting}: {error}");
     }
     let Files { certificate, key } = TestCa::new().issue(folder.0.path(), "node", &["localhost"]);
     let [certificate, key] = [("certificate", certificate), ("key", key)]
@@ -176,7 +176,7 @@ async fn a_token_may_have_a_byte_order_mark_or_quotes() {
         assert_eq!((code, error.as_str()), (Some(0), ""));
     }
     assert_eq!(run(&list, &[("REPL_TOKEN", &format!("'{token}'"))]).await.0, Some(0));
-    for (content, cause) in [("", "this is empty"), ("two words", "does not contain a token")] {
+    for (content, cause) in [("", "the file is empty"), ("two words", "does not contain a token")] {
         let file = folder.write("token", content);
         let (code, _, error) = run(&[&list[..], &["--token-file", &file]].concat(), &[]).await;
         assert!(code != Some(0) && error.contains(cause), "{error}");

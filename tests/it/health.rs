@@ -122,7 +122,7 @@ async fn a_killed_follower_is_a_warning_and_a_killed_majority_is_critical() {
     at(&cluster, leader).wait_for_recovery("Writes work again, after ").await;
     at(&cluster, leader).wait_for_recovery(&format!("{} is back, after ", name(&cluster, first))).await;
     let log = at(&cluster, leader).log();
-    assert!(log.contains("Nothing can be written since 20") && !log.contains("channel"), "{log}");
+    assert!(log.contains("Writes have been unavailable since 20") && !log.contains("channel"), "{log}");
     assert_eq!(log.matches(&down).count(), 1, "{log}");
 }
 

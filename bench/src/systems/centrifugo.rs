@@ -19,7 +19,7 @@ pub(super) async fn start(setup: &Setup, dir: &Path) -> Result<StartedSystem> {
     let file = dir.join("config.toml");
     configure(
         &file,
-        include_str!("../../competitors/centrifugo/config.toml"),
+        include_str!("../../peers/centrifugo/config.toml"),
         &[("port", &address.port().to_string())],
     )?;
     let mut command = setup.program("centrifugo")?;

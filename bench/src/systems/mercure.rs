@@ -39,7 +39,7 @@ pub(super) async fn start_reference(setup: &Setup, dir: &Path) -> Result<Started
     let address = free_address()?;
     let file = dir.join("Caddyfile");
     let values = [("listen", &*address.to_string()), ("secret", SECRET), ("dir", &dir.to_string_lossy())];
-    configure(&file, include_str!("../../competitors/mercure/Caddyfile"), &values)?;
+    configure(&file, include_str!("../../peers/mercure/Caddyfile"), &values)?;
     let mut command = setup.program("mercure")?;
     // Otherwise Caddy writes to the user's home directory.
     command.env("XDG_DATA_HOME", dir).env("XDG_CONFIG_HOME", dir);

@@ -3,7 +3,7 @@
 //! A [`System`] is started for one measurement, with an empty directory and a fixed configuration, and killed
 //! afterwards. While it runs, the load only needs to know where to publish and subscribe, and which processes to
 //! measure, so load, in-flight limit and checks are the same for all systems. Each system has a file here, and its
-//! configuration in `bench/competitors`.
+//! configuration in `bench/peers`.
 
 mod axum;
 mod baseline;
@@ -67,7 +67,7 @@ pub(crate) struct Setup {
     pub(crate) repl: PathBuf,
     /// Where data directories are created. Determines the disk that is measured.
     pub(crate) dir: PathBuf,
-    /// Where `bench/competitors/install` puts systems that are not Debian packages.
+    /// Where `bench/peers/install` puts systems that are not Debian packages.
     pub(crate) competitors_dir: PathBuf,
     /// The core that all servers are pinned to.
     pub(crate) pinned_core: Option<usize>,
@@ -219,7 +219,7 @@ impl System {
             Self::Etcd => etcd::REQUIRED_FILES,
         };
         let missing: Vec<_> = needs.iter().copied().filter(|name| setup.find(name).is_none()).collect();
-        let remedy = if self == Self::Mercure { "put it on PATH" } else { "run bench/competitors/install" };
+        let remedy = if self == Self::Mercure { "put it on PATH" } else { "run bench/peers/install" };
         (!missing.is_empty()).then(|| format!("no {} here: {remedy}", missing.join(", ")))
     }
 
@@ -444,7 +444,7 @@ impl Setup {
         }
     }
 
-    /// Finds a program or file of another system, installed by `bench/competitors/install` or Debian.
+    /// Finds a program or file of another system, installed by `bench/peers/install` or Debian.
     fn find(&self, name: &str) -> Option<PathBuf> {
         let installed = [self.competitors_dir.join("bin")];
         let path = env::var_os("PATH").unwrap_or_default();
@@ -477,7 +477,7 @@ impl Setup {
     }
 }
 
-/// The path of a file in `bench/competitors`.
+/// The path of a file in `bench/peers`.
 fn competitor_file(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("competitors").join(path)
 }

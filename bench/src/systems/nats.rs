@@ -22,7 +22,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) async fn start_core(setup: &Setup, dir: &Path) -> Result<StartedSystem> {
     let listen = free_address()?;
     let values = [("listen", &*listen.to_string())];
-    let server = run(setup, dir, "nats", include_str!("../../competitors/nats/core.conf"), &values, listen).await?;
+    let server = run(setup, dir, "nats", include_str!("../../peers/nats/core.conf"), &values, listen).await?;
     Ok(StartedSystem {
         version: setup.version("nats-server", "--version")?,
         publish_endpoint: PublishEndpoint::Nats { server: listen, ack: Ack::Received },
@@ -51,7 +51,7 @@ pub(super) async fn start_jetstream(setup: &Setup, dir: &Path, sync: bool) -> Re
             ("routes", &routes.join(", ")),
         ];
         servers.push(
-            run(setup, dir, &name, include_str!("../../competitors/nats/jetstream.conf"), &values, *listen).await?,
+            run(setup, dir, &name, include_str!("../../peers/nats/jetstream.conf"), &values, *listen).await?,
         );
     }
     let any = addresses.first().context("no server")?.0;

@@ -19,7 +19,7 @@ pub(super) async fn start(setup: &Setup, dir: &Path) -> Result<StartedSystem> {
         ("listen", &address.to_string()),
         ("user", if rustix::process::geteuid().is_root() { "user root;" } else { "" }),
     ];
-    configure(&file, include_str!("../../competitors/nchan/nginx.conf"), &values)?;
+    configure(&file, include_str!("../../peers/nchan/nginx.conf"), &values)?;
     fs::create_dir(dir.join("logs")).context("can't create the log directory")?;
     let mut command = setup.program("nginx")?;
     command.arg("-p").arg(dir).arg("-c").arg(&file);

@@ -19,7 +19,7 @@ pub(super) async fn start(setup: &Setup, dir: &Path) -> Result<StartedSystem> {
 }
 
 pub(super) async fn start_with_redis(setup: &Setup, dir: &Path) -> Result<StartedSystem> {
-    let (redis, redis_address) = redis::run(setup, dir, include_str!("../../competitors/redis/pubsub.conf")).await?;
+    let (redis, redis_address) = redis::run(setup, dir, include_str!("../../peers/redis/pubsub.conf")).await?;
     let (server, address) = run(setup, dir, "with-redis.js", &format!("redis://{redis_address}")).await?;
     started(setup, address, vec![server, redis])
 }

@@ -12,7 +12,7 @@ use crate::wire::{PublishEndpoint, redis_command};
 pub(super) const REQUIRED_FILES: &[&str] = &["redis-server"];
 
 pub(super) async fn start(setup: &Setup, dir: &Path) -> Result<StartedSystem> {
-    let (server, address) = run(setup, dir, include_str!("../../competitors/redis/streams.conf")).await?;
+    let (server, address) = run(setup, dir, include_str!("../../peers/redis/streams.conf")).await?;
     Ok(StartedSystem {
         version: version(address).await?,
         publish_endpoint: PublishEndpoint::Redis { server: address },
