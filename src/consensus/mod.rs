@@ -33,6 +33,7 @@ mod options;
 mod peers;
 mod piggyback;
 mod proposer;
+mod read_index;
 mod receive;
 mod recovery;
 mod replica;
@@ -42,6 +43,8 @@ mod runtime;
 mod simulation;
 mod snapshot;
 mod state_machine;
+#[cfg(test)]
+mod testing;
 mod types;
 pub(crate) mod wire;
 
@@ -53,7 +56,6 @@ use std::time::Duration;
 
 use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
-use openraft::type_config::TypeConfigExt;
 use thiserror::Error;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -67,7 +69,6 @@ pub use self::checkpoint::CheckpointOptions;
 pub use self::codec::CodecError;
 pub use self::compaction::CompactionError;
 pub use self::leadership::Leadership;
-use self::leadership::MAJORITY_TIMEOUT;
 pub(crate) use self::log_clock::LogClock;
 use self::log_storage::LogStorage;
 pub use self::membership::VOTERS_MAX;
@@ -79,6 +80,7 @@ pub use self::options::{Options, Timing};
 pub use self::peers::Peers;
 use self::piggyback::Piggyback;
 use self::proposer::Proposer;
+use self::read_index::FollowerAcks;
 pub use self::recovery::{Recovered, RecoveryError, recover};
 pub use self::replica::{CheckpointError, Progress, Replica};
 use self::round_trips::RoundTrips;
@@ -87,7 +89,7 @@ pub use self::snapshot::SnapshotError;
 use self::snapshot::SnapshotExports;
 use self::state_machine::StateMachine;
 pub use self::types::{ClusterNode, ProposeError, Proposed};
-use self::types::{LogId, Raft, TypeConfig};
+use self::types::{LogId, Raft};
 // Why the cluster rejects a node.
 pub use self::wire::Expelled;
 use self::wire::SnapshotOffer;
@@ -140,6 +142,7 @@ struct Inner {
     proposer: Proposer,
     /// Lets the commit index travel with the next entry.
     piggyback: Piggyback,
+    follower_acks: FollowerAcks,
     exports: SnapshotExports,
     peers: Peers,
     log: Log,
@@ -199,12 +202,13 @@ impl Consensus {
         let replica = Replica::new(machine, checkpoint_meta, store);
         let exports = SnapshotExports::open(export_dir).map_err(StartError::Exports)?;
         let clock = LogClock::new(replica.clone());
-        let piggyback = Piggyback::default();
+        let (piggyback, follower_acks) = (Piggyback::default(), FollowerAcks::default());
         let network = Network {
             peers: peers.clone(),
             replica: replica.clone(),
             clock: clock.clone(),
             piggyback: piggyback.clone(),
+            follower_acks: follower_acks.clone(),
             exports: exports.clone(),
             own_address: member.peer.clone(),
         };
@@ -234,6 +238,7 @@ impl Consensus {
             clock,
             proposer,
             piggyback,
+            follower_acks,
             exports: exports.clone(),
             peers,
             log: log.clone(),
@@ -347,13 +352,6 @@ impl Consensus {
         // one never is.
         let on_disk = self.inner.log.state().last().map(LogIndex::get);
         self.wait(|now| now.stopped || (now.committed.is_some() && now.committed >= on_disk.min(now.last))).await;
-    }
-
-    /// The applied index for a linearizable read, if a majority confirms that this node is the leader.
-    pub async fn read_index(&self) -> Option<Progress> {
-        let confirmed = self.inner.raft.ensure_linearizable(openraft::ReadPolicy::ReadIndex);
-        TypeConfig::timeout(MAJORITY_TIMEOUT, confirmed).await.ok()?.ok()?;
-        Some(*self.progress().borrow())
     }
 
     /// Watches this node's applied index and message position (cluster-wide sequence number).

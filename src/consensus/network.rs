@@ -13,16 +13,18 @@ use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError
 use openraft::network::v2::RaftNetworkV2;
 use openraft::network::{RPCOption, RPCTypes, RaftNetworkFactory};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError, StreamAppendResult,
+    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::TypeConfigExt;
 use openraft::{OptionalSend, StorageError};
 use serde::de::DeserializeOwned;
+use tokio::time::Instant;
 
 use super::log_clock::LogClock;
 use super::peers::Peers;
 use super::piggyback::Piggyback;
+use super::read_index::FollowerAcks;
 use super::replica::Replica;
 use super::runtime::scale_timeout;
 use super::snapshot::{SnapshotError, SnapshotExports};
@@ -59,6 +61,7 @@ pub(super) struct Network {
     pub(super) clock: LogClock,
     /// Lets the commit index travel with the next entry.
     pub(super) piggyback: Piggyback,
+    pub(super) follower_acks: FollowerAcks,
     pub(super) exports: SnapshotExports,
     /// The address at which others read this node's snapshots.
     pub(super) own_address: String,
@@ -204,8 +207,8 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         Ok(match reply {
             Ok(matching) if matching == last => AppendEntriesResponse::Success,
             Ok(matching) => AppendEntriesResponse::PartialSuccess(matching),
-            Err(openraft::raft::StreamAppendError::Conflict(_)) => AppendEntriesResponse::Conflict,
-            Err(openraft::raft::StreamAppendError::HigherVote(vote)) => AppendEntriesResponse::HigherVote(vote),
+            Err(StreamAppendError::Conflict(_)) => AppendEntriesResponse::Conflict,
+            Err(StreamAppendError::HigherVote(vote)) => AppendEntriesResponse::HigherVote(vote),
         })
     }
 
@@ -219,16 +222,26 @@ impl RaftNetworkV2<TypeConfig> for Connection {
     {
         let session = self.network.peers.next_session();
         let (this, peer) = (&*self, self.peer());
-        let replies = this.network.piggyback.filter(input, |request| request.entries.is_empty())
+        let replies = this
+            .network
+            .piggyback
+            .filter(input, |request| request.entries.is_empty())
             // Queued one after another, so that they arrive in order; the responses are awaited concurrently.
             .then(move |request| {
-                let peer = peer.clone();
-                async move { peer.send(kind::APPEND, this.encode_missing(session, request).await, APPEND_TIMEOUT).await }
+                let (peer, term, sent_at) = (peer.clone(), request.vote.leader_id.term, Instant::now());
+                async move {
+                    let request = this.encode_missing(session, request).await;
+                    (peer.send(kind::APPEND, request, APPEND_TIMEOUT).await, term, sent_at)
+                }
             })
-            .map(move |sent| async move {
+            .map(move |(sent, term, sent_at)| async move {
                 let error = |error: CallError| this.error(&error, RPCTypes::AppendEntries, APPEND_TIMEOUT);
                 let reply = sent.map_err(error)?.response().await.map_err(error)?;
-                wire::decode::<AppendReply>(&reply).map_err(|error| NetworkError::new(&error).into())
+                let reply: AppendReply = wire::decode(&reply).map_err(|error| NetworkError::new(&error))?;
+                if let Ok(_) | Err(StreamAppendError::Conflict(_)) = reply {
+                    this.network.follower_acks.record(this.target, term, sent_at);
+                }
+                Ok(reply)
             })
             .buffered(APPENDS_IN_FLIGHT);
         async move { Ok(replies.boxed()) }.boxed()
@@ -284,22 +297,18 @@ impl RaftNetworkV2<TypeConfig> for Connection {
 #[cfg(test)]
 mod tests {
     use tokio::net::TcpListener;
-    use uuid::Uuid;
 
     use super::super::replica::StoreMetadata;
+    use super::super::testing::endpoint;
     use super::*;
-    use crate::rpc::{self, Endpoint};
+    use crate::rpc;
     use crate::state::Machine;
     use crate::storage::Store;
 
     #[tokio::test]
     async fn a_vote_does_not_wait_behind_entries() {
         let dir = tempfile::tempdir().expect("a directory");
-        let [own, other] = [1, 2].map(|node| Endpoint {
-            cluster: Some(Uuid::from_u128(7)),
-            node: Some(NodeId::new(node)),
-            ..Endpoint::default()
-        });
+        let [own, other] = [1, 2].map(endpoint);
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let member = ClusterNode { peer: listener.local_addr().expect("bound").to_string(), ..ClusterNode::default() };
         let store = Store::open(&dir.path().join("state")).expect("an empty store");
@@ -310,6 +319,7 @@ mod tests {
             replica,
             exports: SnapshotExports::open(dir.path().join("export")).expect("an empty directory"),
             piggyback: Piggyback::default(),
+            follower_acks: FollowerAcks::default(),
             own_address: String::new(),
         };
         // openraft sends votes through the client that it uses for entries.

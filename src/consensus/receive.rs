@@ -160,56 +160,15 @@ impl Session {
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
-    use std::time::Duration;
-
     use futures_util::poll;
-    use tokio_util::sync::CancellationToken;
-    use tokio_util::task::TaskTracker;
-    use uuid::Uuid;
 
+    use super::super::Timing;
+    use super::super::testing::{TEST_TIMEOUT, start_first_node};
     use super::super::types::{LogId, Vote};
     use super::super::wire::SnapshotOffer;
-    use super::super::{CheckpointOptions, ClusterNode, Options, Peers, Timing, recover};
     use super::*;
-    use crate::broker::{Broker, BrokerOptions};
-    use crate::domain::{Epoch, NodeId};
-    use crate::rpc::Endpoint;
-    use crate::state::{Command, DedupWindow, Quotas};
-    use crate::storage::{Log, LogOptions};
-
-    /// Far longer than anything here takes.
-    const TEST_TIMEOUT: Duration = Duration::from_secs(10);
-
-    /// A cluster of one node, once it is the leader.
-    async fn single_node(dir: &Path) -> Consensus {
-        let peers = Peers::new(Endpoint::default());
-        let incoming_dir = dir.join("incoming");
-        let log = Log::open(&dir.join("log"), LogOptions::default()).expect("an empty log");
-        let recovered = recover(log, &dir.join("state"), &incoming_dir, &peers, &[]).await.expect("an empty store");
-        // The epoch identifies the cluster's history in SSE event ids.
-        let (_, producer, _) = Broker::new(Epoch::from_seed([7; 16]), BrokerOptions::default());
-        let options = Options {
-            cluster: Uuid::from_u128(7),
-            node: NodeId::new(1),
-            member: ClusterNode::default(),
-            peers,
-            timing: Timing::default(),
-            key_window: DedupWindow::default(),
-            quotas: Quotas::default(),
-            checkpoint: CheckpointOptions::default(),
-            export_dir: dir.join("export"),
-            incoming_dir,
-        };
-        let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
-        let initial_members = [(NodeId::new(1), ClusterNode::default())].into();
-        let consensus = Consensus::start(options, recovered, producer, Some(initial_members), &tasks, stop)
-            .await
-            .expect("it starts");
-        let elected = consensus.wait(|now| now.leader == Some(NodeId::new(1)));
-        assert!(tokio::time::timeout(TEST_TIMEOUT, elected).await.expect("within 10 s"));
-        consensus
-    }
+    use crate::domain::NodeId;
+    use crate::state::Command;
 
     /// The vote of another node that is the leader in this term.
     fn vote(term: u64) -> Vote {
@@ -219,7 +178,7 @@ mod tests {
     #[tokio::test]
     async fn a_snapshot_of_applied_entries_is_not_fetched() {
         let dir = tempfile::tempdir().expect("a directory");
-        let consensus = single_node(dir.path()).await;
+        let consensus = start_first_node(dir.path(), Timing::default(), None).await;
         let applied: Option<LogId> = consensus.inner.replica.read_state(|state| state.applied);
         let meta = super::super::types::SnapshotMeta { last_log_id: applied, ..Default::default() };
         let offer = SnapshotOffer { meta, bytes: 1_000_000, digest: [7; 32] };
@@ -233,7 +192,7 @@ mod tests {
     #[tokio::test]
     async fn only_an_accepted_append_counts_as_contact_with_the_leader() {
         let dir = tempfile::tempdir().expect("a directory");
-        let consensus = single_node(dir.path()).await;
+        let consensus = start_first_node(dir.path(), Timing::default(), None).await;
         let append = async |term: u64| {
             let (entries, prev_log_id, leader_commit) = (Vec::new(), None, None);
             let request = AppendEntriesRequest { vote: vote(term), prev_log_id, entries, leader_commit };
@@ -252,14 +211,14 @@ mod tests {
     #[tokio::test]
     async fn proposals_wait_while_a_successor_catches_up() {
         let dir = tempfile::tempdir().expect("a directory");
-        let consensus = single_node(dir.path()).await;
+        let consensus = start_first_node(dir.path(), Timing::default(), None).await;
         // Any command will do: a tick only expires old data.
         let mut propose = Box::pin(consensus.propose(vec![Command::Tick.encode()]));
         let paused = consensus.inner.proposer.pause().await;
         let last_log_index = consensus.leadership().last;
         assert!(poll!(&mut propose).is_pending());
         drop(paused);
-        tokio::time::timeout(TEST_TIMEOUT, propose).await.expect("within 10 s").expect("it is the leader");
+        tokio::time::timeout(TEST_TIMEOUT, propose).await.expect("in time").expect("it is the leader");
         assert!(consensus.leadership().last > last_log_index);
     }
 }

@@ -1,0 +1,53 @@
+//! Starts consensus for unit tests.
+
+use std::path::Path;
+use std::time::Duration;
+
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use uuid::Uuid;
+
+use super::{CheckpointOptions, ClusterNode, Consensus, Options, Peers, Timing, recover};
+use crate::broker::{Broker, BrokerOptions};
+use crate::domain::{Epoch, NodeId};
+use crate::rpc::Endpoint;
+use crate::state::{DedupWindow, Quotas};
+use crate::storage::{Log, LogOptions};
+
+/// Far longer than any of these tests takes.
+pub(super) const TEST_TIMEOUT: Duration = Duration::from_secs(30);
+
+const CLUSTER: Uuid = Uuid::from_u128(7);
+
+/// The identity of a node on its connections.
+pub(super) fn endpoint(node: u64) -> Endpoint {
+    Endpoint { cluster: Some(CLUSTER), node: Some(NodeId::new(node)), ..Endpoint::default() }
+}
+
+/// Node 1 of a new cluster of one or two voters, once it is the leader.
+pub(super) async fn start_first_node(dir: &Path, timing: Timing, second: Option<ClusterNode>) -> Consensus {
+    let (node, peers, incoming_dir) = (NodeId::new(1), Peers::new(endpoint(1)), dir.join("incoming"));
+    let log = Log::open(&dir.join("log"), LogOptions::default()).expect("an empty log");
+    let recovered = recover(log, &dir.join("state"), &incoming_dir, &peers, &[]).await.expect("an empty store");
+    // The epoch identifies the cluster's history in SSE event ids.
+    let (_, producer, _) = Broker::new(Epoch::from_seed([7; 16]), BrokerOptions::default());
+    let options = Options {
+        cluster: CLUSTER,
+        node,
+        member: ClusterNode::default(),
+        peers,
+        timing,
+        key_window: DedupWindow::default(),
+        quotas: Quotas::default(),
+        checkpoint: CheckpointOptions::default(),
+        export_dir: dir.join("export"),
+        incoming_dir,
+    };
+    let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
+    let voters = (1..).map(NodeId::new).zip([ClusterNode::default()].into_iter().chain(second)).collect();
+    let consensus =
+        Consensus::start(options, recovered, producer, Some(voters), &tasks, stop).await.expect("it starts");
+    assert!(timeout(TEST_TIMEOUT, consensus.wait(|now| now.leader == Some(node))).await.expect("it is elected"));
+    consensus
+}
