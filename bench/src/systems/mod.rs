@@ -479,5 +479,5 @@ impl Setup {
 
 /// The path of a file in `bench/peers`.
 fn competitor_file(path: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("competitors").join(path)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("peers").join(path)
 }
