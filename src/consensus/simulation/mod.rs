@@ -36,7 +36,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::checker::check;
 use self::clients::{Publisher, Recorder, SimSubscriber, churn_topics, retained};
-use self::history::{History, Isolation, StoredState};
+use self::history::{History, PartitionWindow, StoredState};
 use self::world::{World, WriteResult};
 use super::options::Timing;
 use super::round_trips::timeout_scale_for;
@@ -105,7 +105,7 @@ async fn simulate(seed: u64, seconds: u64, dir: PathBuf) -> (History, usize) {
         })
         .collect();
 
-    let mut isolations = Vec::new();
+    let mut partition_windows = Vec::new();
     let end = Instant::now() + Duration::from_secs(seconds);
     while Instant::now() < end {
         sleep(Duration::from_millis(rng.u64(200..3_000))).await;
@@ -125,7 +125,7 @@ async fn simulate(seed: u64, seconds: u64, dir: PathBuf) -> (History, usize) {
                 world.net.isolate(one);
                 let begun = record.clock.now();
                 sleep(duration).await;
-                isolations.push(Isolation { node: one.to_string(), begun, ended: record.clock.now() });
+                partition_windows.push(PartitionWindow { node: one.to_string(), begun, ended: record.clock.now() });
                 world.net.heal();
             }
             4 => {
@@ -165,7 +165,7 @@ async fn simulate(seed: u64, seconds: u64, dir: PathBuf) -> (History, usize) {
     for topic in &topics {
         last.publish(topic, &format!("last-{topic}"), false).await;
     }
-    let mut history = History { isolations, ..History::default() };
+    let mut history = History { partition_windows, ..History::default() };
     for subscriber in subscribers {
         history.subscribers.push(subscriber.await.expect("no panic"));
     }
