@@ -3,9 +3,11 @@
 use axum::http::HeaderValue;
 
 use super::*;
+use crate::broker::PayloadFormat;
+use crate::domain::{Cursor, Position, Selection, Timestamp, TokenIdentity};
 use crate::http::StreamLimit;
 use crate::http::routes::subscribe::{OpenError, stream_response};
-use crate::node::NotReady;
+use crate::node::{NotReady, PresenceTargets, Start, StreamAuth, StreamRequest};
 
 /// Opens a stream and checks its head and its first bytes.
 async fn open(api: &Api, path: &str, last_event_id: Option<&str>) -> Body {
@@ -333,4 +335,26 @@ async fn a_stream_after_the_current_cursor_has_what_comes_next() {
     let mut stream = open(&api, &path, None).await;
     let text = read_until(&mut stream, "\"next\"").await;
     assert!(!text.contains("before"), "{text}");
+}
+
+#[tokio::test]
+async fn a_node_that_lags_behind_a_cursor_never_sends_an_earlier_id() {
+    let node = app(Options::default()).await.node;
+    let ahead = Cursor { position: Position::new(50), ..node.cursor() };
+    let expired_token = StreamAuth { bearer: TokenIdentity::default(), expires_at: Timestamp::from_millis(0) };
+    let (topics, presence_user) = (Selection::default(), None);
+    let request = StreamRequest {
+        selection: topics,
+        format: PayloadFormat::Value,
+        start: Start::Cursor(ahead),
+        tail: None,
+        lease: Some(expired_token),
+        reader: presence_user,
+        watched: PresenceTargets::default(),
+        history_bytes_max: u64::MAX,
+        address: None,
+    };
+    let event = node.stream(request).expect("a stream").next().await.expect("the event that reports the expiry");
+    let event = String::from_utf8_lossy(event.as_ref());
+    assert!(event.starts_with(&format!("event: repl.auth\nid: {ahead}\n")), "{event}");
 }

@@ -142,7 +142,6 @@ pub struct Stream {
 enum Phase {
     /// Until this node has applied the message that the client has seen.
     Waiting {
-        seen: Position,
         since: Instant,
     },
     /// Replays stored messages up to where live delivery begins.
@@ -315,10 +314,12 @@ impl Stream {
                 self.start_before_first(from);
                 self.announce_gap(cursor, GapReason::Epoch, &[], None);
             }
-            Start::Cursor(Cursor { position, .. }) if position > from => {
-                self.phase = Phase::Waiting { seen: position, since: Instant::now() };
+            Start::Cursor(Cursor { position, .. }) => {
+                self.position = position;
+                if position > from {
+                    self.phase = Phase::Waiting { since: Instant::now() };
+                }
             }
-            Start::Cursor(Cursor { position, .. }) => self.position = position,
         }
     }
 
@@ -427,7 +428,8 @@ impl Stream {
     }
 
     async fn wait(&mut self) -> Result<(), ReadError> {
-        let Phase::Waiting { seen, since } = self.phase else { return Ok(()) };
+        let Phase::Waiting { since } = self.phase else { return Ok(()) };
+        let seen = self.position;
         let mut progress = self.node.inner.consensus.progress();
         let caught_up = async {
             // The sender lives as long as the node.
@@ -435,7 +437,6 @@ impl Stream {
         };
         tokio::select! {
             () = caught_up => {
-                self.position = seen;
                 let upto = self.subscription.resubscribe();
                 self.phase = Phase::History { upto, gap_reason: GapReason::Retention };
             }
@@ -443,12 +444,12 @@ impl Stream {
                 if let Some(committed) = self.node.fetch_commit_progress().await && committed.position < seen {
                     // The cursor is from before the cluster was lost and restored.
                     warn!(position = seen.get(), "a client's cursor is ahead of the cluster");
-                    let cursor = Cursor { epoch: self.node.epoch(), position: seen };
+                    let cursor = self.cursor();
                     self.position = self.subscription.resubscribe();
                     self.announce_gap(cursor, GapReason::Epoch, &[], None);
                     self.phase = Phase::History { upto: self.position, gap_reason: GapReason::Retention };
                 } else {
-                    self.phase = Phase::Waiting { seen, since: Instant::now() };
+                    self.phase = Phase::Waiting { since: Instant::now() };
                 }
             }
             () = self.timer.as_mut() => self.keep_alive(),
