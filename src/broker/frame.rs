@@ -220,7 +220,7 @@ fn as_text<S: serde::Serializer>(cursor: &Cursor, serializer: S) -> Result<S::Ok
 }
 
 #[deprecated(note = "renamed to `PayloadFormat`")]
-pub type Format = PayloadFormat;
+pub use self::PayloadFormat as Format;
 
 #[cfg(test)]
 mod tests {

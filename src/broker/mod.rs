@@ -230,7 +230,7 @@ impl ChunkBuffer {
 pub type Feed = Producer;
 
 #[deprecated(note = "renamed to `PayloadFormat`")]
-pub type Format = PayloadFormat;
+pub use self::PayloadFormat as Format;
 
 impl Broker {
     #[deprecated(note = "renamed to `delivery_latency`")]

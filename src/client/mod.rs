@@ -260,10 +260,10 @@ async fn read_body(server: &Server, mut response: Response) -> Result<Vec<u8>, C
 }
 
 #[deprecated(note = "renamed to `Idempotent`")]
-pub type Twice = Idempotent;
+pub use self::Idempotent as Twice;
 
 #[deprecated(note = "renamed to `StatusEvent`")]
-pub type Told = StatusEvent;
+pub use self::StatusEvent as Told;
 
 #[deprecated(note = "renamed to `StatusStream`")]
 pub type Feed<'a> = StatusStream<'a>;

@@ -409,13 +409,13 @@ const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(60);
 #[deprecated(note = "renamed to `ClusterNode`")]
 pub type Member = ClusterNode;
 #[deprecated(note = "renamed to `AdminCommand`")]
-pub type Order = AdminCommand;
+pub use self::AdminCommand as Order;
 #[deprecated(note = "renamed to `AdminCommandRefused`")]
-pub type OrderRefused = AdminCommandRefused;
+pub use self::AdminCommandRefused as OrderRefused;
 #[deprecated(note = "renamed to `RecoveryPoint`")]
 pub type Refounded = RecoveryPoint;
 #[deprecated(note = "renamed to `NewClusterError`")]
-pub type RefoundError = NewClusterError;
+pub use self::NewClusterError as RefoundError;
 #[deprecated(note = "an internal detail of batching: waits for more requests to coalesce")]
 pub use self::batcher::coalesce as until_no_more_come;
 #[deprecated(note = "renamed to `force_new_cluster`")]

@@ -224,14 +224,14 @@ impl Node {
 pub type Meeting = Bootstrap;
 // Now `BackupSummary`, `ClusterNode`, `AdminCommand`, `AdminCommandRefused`, `NewClusterError`, `RecoveryPoint` and
 // `inspect_backup`.
+#[deprecated(note = "renamed to `AdminCommandError`")]
+pub use self::AdminCommandError as OrderError;
+#[deprecated(note = "renamed to `DisasterRecoveryError`")]
+pub use self::DisasterRecoveryError as DisasterError;
 #[allow(deprecated, reason = "the old names keep working")]
 pub use crate::consensus::{
     Contents, Member, Order, OrderRefused, RefoundError, Refounded, contents as backup_contents,
 };
-#[deprecated(note = "renamed to `AdminCommandError`")]
-pub type OrderError = AdminCommandError;
-#[deprecated(note = "renamed to `DisasterRecoveryError`")]
-pub type DisasterError = DisasterRecoveryError;
 #[deprecated(note = "renamed to `StreamMetadata`")]
 pub type Profile = StreamMetadata;
 

@@ -46,7 +46,7 @@ pub use secret::{Secret, SecretError};
 pub use server::{Connection, Replier, Request, ResponseTooLarge};
 
 #[deprecated(note = "renamed to `Channel`")]
-pub type Lane = Channel;
+pub use self::Channel as Lane;
 #[deprecated(note = "renamed to `HEARTBEAT_INTERVAL`")]
 pub const PULSE: std::time::Duration = HEARTBEAT_INTERVAL;
 

@@ -244,7 +244,9 @@ pub async fn run(
             if let Some(hub) = hub {
                 info!("the Mercure hub is at {}{}, with keys of its own", member.client, mercure::PATH);
                 // Configures the internal topic that stores all Mercure updates.
-                tasks.spawn(stopping.clone().run_until_cancelled_owned(node.clone().configure_hub(hub.storage_settings)));
+                tasks.spawn(
+                    stopping.clone().run_until_cancelled_owned(node.clone().configure_hub(hub.storage_settings)),
+                );
             }
             let api = Api::new(app);
             gate.open(api.clone());
@@ -418,7 +420,7 @@ pub use crate::node::{Contents, DisasterError, RefoundError, Refounded, backup_c
 pub type Started = StartupReport;
 
 #[deprecated(note = "renamed to `ServerEvent`")]
-pub type News<'a> = ServerEvent<'a>;
+pub use self::ServerEvent as News;
 
 /// # Errors
 /// As [`token_verifier`].

@@ -149,7 +149,7 @@ impl Machine {
 pub type KeyWindow = DedupWindow;
 
 #[deprecated(note = "renamed to `MessageSource`")]
-pub type Slot = MessageSource;
+pub use self::MessageSource as Slot;
 
 #[deprecated(note = "renamed to `Inconsistency`")]
 pub use self::Inconsistency as Contradiction;
