@@ -17,11 +17,7 @@ const SUBSCRIBE: &str = "/connection/uni_sse?cf_connect=%7B%22subs%22%3A%7B%22be
 pub(super) async fn start(setup: &Setup, dir: &Path) -> Result<StartedSystem> {
     let address = free_address()?;
     let file = dir.join("config.toml");
-    configure(
-        &file,
-        include_str!("../../peers/centrifugo/config.toml"),
-        &[("port", &address.port().to_string())],
-    )?;
+    configure(&file, include_str!("../../peers/centrifugo/config.toml"), &[("port", &address.port().to_string())])?;
     let mut command = setup.program("centrifugo")?;
     command.arg("--config").arg(&file);
     let mut server = Server::start(command, &dir.join("log"))?;

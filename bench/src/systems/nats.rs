@@ -50,9 +50,7 @@ pub(super) async fn start_jetstream(setup: &Setup, dir: &Path, sync: bool) -> Re
             ("route", &route.to_string()),
             ("routes", &routes.join(", ")),
         ];
-        servers.push(
-            run(setup, dir, &name, include_str!("../../peers/nats/jetstream.conf"), &values, *listen).await?,
-        );
+        servers.push(run(setup, dir, &name, include_str!("../../peers/nats/jetstream.conf"), &values, *listen).await?);
     }
     let any = addresses.first().context("no server")?.0;
     let leader = create_stream(any).await?;
