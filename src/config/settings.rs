@@ -176,7 +176,8 @@ settings! {
         max_creation_rate: u64 = Value("1000"), from "1", to "1000000";
         /// Maximum number of topics in the cluster. The leader's setting applies.
         max_topics: u64 = Value("100000"), from "1";
-        /// Maximum number of stream tickets per user (the token's subject). The leader's setting applies.
+        /// Maximum number of stream tickets (credentials for a stream's URL) per user (the token's subject).
+        /// The leader's setting applies.
         max_tickets_per_subject: u64 = Value("1000"), from "1";
         /// Maximum number of streams on this node per user (the token's subject; without a token, the IP address).
         max_streams_per_subject: u64 = Value("1000"), from "1";

@@ -90,7 +90,7 @@ catalogue! {
     InvalidQuery: BAD_REQUEST, "invalid-query", "Invalid query";
     /// The Mercure hub got a scheme other than `Bearer`, or its cookie from a page of another origin.
     /// Send `Authorization: Bearer …`, or allow the page's origin with `--cors-origin`.
-    InvalidRequest: BAD_REQUEST, "invalid-request", "Unsupported authentication method";
+    InvalidRequest: BAD_REQUEST, "invalid-request", "The hub does not accept a token sent this way";
     /// A client without TLS connected to a port that requires it.
     /// Use `https` in the URL.
     TlsRequired: BAD_REQUEST, "tls-required", "The port requires TLS";
@@ -153,7 +153,7 @@ catalogue! {
     NotVoter: CONFLICT, "not-voter", "The node is not a voter";
     /// The cursor is from before the cluster was restored or recovered.
     /// Read without a cursor, or from `earliest`.
-    ForeignCursor: GONE, "foreign-cursor", "The cursor predates a restore or recovery";
+    ForeignCursor: GONE, "foreign-cursor", "The cursor is from another cluster, or from before a recovery";
     /// The message was first sent so long ago (`ageMs`) that its idempotency key may have expired.
     /// Check the topic before you send it with a new key. See `--key-max-age` and `--key-max-count`.
     KeyForgotten: GONE, "key-forgotten", "The idempotency key may have expired";

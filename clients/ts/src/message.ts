@@ -34,7 +34,7 @@ export interface Gap {
   readonly firstAvailable: Cursor
   /**
    * `retention`: the messages expired. `overrun`: they expired before the subscriber got to them. `epoch`: the cursor
-   * is from another cluster, or from before a forced recovery. `recreated`: the topic was deleted and created again.
+   * is from another cluster, or from before a disaster recovery. `recreated`: the topic was deleted and created again.
    */
   readonly reason: 'retention' | 'overrun' | 'epoch' | 'recreated'
   /** The topics affected; empty if it could be any. */

@@ -99,7 +99,7 @@ export function watchUsers(
 
 /**
  * Skips outdated snapshots: the stream may have moved to a node that lags behind and will catch up. Versions start
- * again in a new epoch (after a forced recovery).
+ * again in a new epoch (after the cluster was rebuilt from a backup or a surviving node).
  */
 function newerFilter(): (snapshot: PresenceSnapshot) => boolean {
   let seen: {readonly version: number; readonly at: Cursor} | undefined

@@ -111,7 +111,7 @@ fn problems(operation: &str) -> Option<Vec<Code>> {
             let own = [Code::InvalidQuery, Code::PublishRate, Code::TopicEnded, Code::NotUpgraded];
             [TOPIC, BODY, WRITE, CREATION, &idempotency, &own].concat()
         }
-        // A foreign cursor predates a restore or recovery of the cluster.
+        // A foreign cursor is from another cluster, or from before a disaster recovery.
         "readMessages" => [TOPIC, &[Code::InvalidQuery, Code::InvalidCursor, Code::ForeignCursor]].concat(),
         "listMembers" => [TOPIC, &[Code::InvalidQuery, Code::InvalidUser, Code::PresenceOff]].concat(),
         "getUserPresence" => vec![Code::InvalidUser],

@@ -66,7 +66,7 @@ export function respond(
   response.end(status === 204 ? undefined : JSON.stringify(body))
 }
 
-/** Formats an SSE event as the broker does. `position` is its global offset; `epoch` changes on a forced recovery. */
+/** Formats an SSE event as the broker does. `position` is its global offset; `epoch` changes on a cluster restore. */
 export function frame(position: number, data: object, type?: string, epoch = 'aaaaaaaa'): string {
   return `${type ? `event: ${type}\n` : ''}id: ${epoch}-${position}\ndata: ${JSON.stringify(data)}\n\n`
 }
