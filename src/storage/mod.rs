@@ -15,13 +15,5 @@ pub use store::{
     Change, Export, KEY_BYTES_MAX, Row, Rows, Store, StoreError, VALUE_BYTES_MAX, exported_rows, verify_export,
 };
 
-impl Store {
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `open_with_sync_hook`")]
-    pub fn open_told(dir: &std::path::Path, synced: impl Fn() + Send + Sync + 'static) -> Result<Self, StoreError> {
-        Self::open_with_sync_hook(dir, synced)
-    }
-}
-
 #[deprecated(note = "renamed to `BootstrapPlanFile`")]
 pub type PlanFile = BootstrapPlanFile;

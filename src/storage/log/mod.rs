@@ -83,7 +83,7 @@ pub struct LogOptions {
 impl Default for LogOptions {
     /// 32 MiB each. Recovery holds one segment in memory at a time.
     fn default() -> Self {
-        Self { segment_bytes: 32 * 1024 * 1024, cache_bytes: 32 * 1024 * 1024, sync: writer::sync_data }
+        Self { segment_bytes: 32 * 1024 * 1024, cache_bytes: 32 * 1024 * 1024, sync: File::sync_data }
     }
 }
 

@@ -120,7 +120,7 @@ struct Scan {
     end: usize,
     /// How much of the segment is known to have been on disk.
     synced_len: usize,
-    /// Where the body begins.
+    /// Where new records begin, after those that repeat the state of earlier segments.
     body: usize,
 }
 

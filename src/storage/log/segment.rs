@@ -177,7 +177,6 @@ fn damaged(path: &Path, offset: u64, what: &'static str) -> LogError {
     LogError::Damaged { file: path.to_path_buf(), offset, what }
 }
 
-/// The path of a segment.
 pub(super) fn path(dir: &Path, number: u64) -> PathBuf {
     dir.join(format!("{number:016}{SUFFIX}"))
 }

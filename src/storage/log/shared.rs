@@ -68,7 +68,6 @@ pub(super) struct Batch {
 /// A written batch.
 pub(super) struct Written<'a> {
     pub(super) records: &'a [Record],
-    /// The locations of the records.
     pub(super) locations: &'a [Location],
     /// How long the fsync took, if there was one.
     pub(super) fsync: Option<Duration>,
@@ -247,7 +246,6 @@ impl Shared {
         (!batch.records.is_empty() || !batch.waiting.is_empty()).then_some(batch)
     }
 
-    /// Records what was written.
     pub(super) fn record_written(&self, written: &Written<'_>) {
         let mut state = self.lock();
         let state = &mut *state;

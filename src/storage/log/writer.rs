@@ -1,7 +1,6 @@
 //! The writer thread.
 
 use std::collections::VecDeque;
-use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
@@ -184,9 +183,4 @@ impl Drop for Writer {
             self.fail(io::Error::other("the log's writer panicked"));
         }
     }
-}
-
-/// Syncs the content of a file and the metadata that is needed to read it, such as its length.
-pub(super) fn sync_data(file: &File) -> io::Result<()> {
-    file.sync_data()
 }

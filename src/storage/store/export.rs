@@ -1,4 +1,4 @@
-//! Exports: all rows of a store in one file, for backups and for other nodes.
+//! Exports: all rows (key-value pairs) of a store in one file, for backups and for other nodes.
 //!
 //! ```text
 //! "REPLROWS"  version u32

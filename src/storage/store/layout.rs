@@ -1,4 +1,4 @@
-//! The layout of rows in sled, and the checksum of all rows.
+//! The layout of rows (key-value pairs) in sled, and the checksum of all rows.
 //!
 //! ```text
 //! HEADER key          → crc32c u32 · value length u32 · the first 4 KiB of the value

@@ -258,7 +258,6 @@ impl Store {
     /// [`StoreError::Damaged`], [`StoreError::Replaced`], [`StoreError::Io`].
     pub fn export(&self, file: &Path) -> Result<Export, StoreError> {
         let _commits_wait = self.write()?;
-        let failed = || StoreError::io("cannot export to", file);
         let written = write_atomically(file, |out| {
             let mut writer = Writer::new(out)?;
             for row in self.all() {
@@ -269,7 +268,7 @@ impl Store {
         });
         written.map_err(|error| match error {
             ExportError::Store(error) => error,
-            ExportError::Io(error) => failed()(error),
+            ExportError::Io(error) => StoreError::io("cannot export to", file)(error),
         })
     }
 
@@ -286,15 +285,10 @@ impl Store {
         let directory = &self.inner.directory;
         let staging = directory.reset_staging()?;
         let generation = self.inner.generation + 1;
-        let filled = fill(&staging, file);
-        let (mut database, checksum) = match filled {
-            Ok(filled) => filled,
-            Err(error) => {
-                // If this fails, the leftovers only cost disk space until the next import or start.
-                let _ = directory.reset_staging();
-                return Err(error);
-            }
-        };
+        let (mut database, checksum) = fill(&staging, file).inspect_err(|_| {
+            // If this fails, the leftovers only cost disk space until the next import or start.
+            let _ = directory.reset_staging();
+        })?;
         *writer = WriteState::Failed;
         directory.install(generation)?;
         database.moved_to(directory.database_path(generation));
@@ -366,5 +360,11 @@ impl Store {
     #[deprecated(note = "renamed to `quarantine`")]
     pub fn set_aside(dir: &Path) -> Result<PathBuf, StoreError> {
         Self::quarantine(dir)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `open_with_sync_hook`")]
+    pub fn open_told(dir: &Path, synced: impl Fn() + Send + Sync + 'static) -> Result<Self, StoreError> {
+        Self::open_with_sync_hook(dir, synced)
     }
 }

@@ -49,6 +49,16 @@ fn small() -> LogOptions {
     LogOptions { segment_bytes: 4096, cache_bytes: 1024, ..LogOptions::default() }
 }
 
+fn new_log(options: LogOptions) -> (TempDir, Log) {
+    let dir = TempDir::new().expect("a directory");
+    let log = Log::open(dir.path(), options).expect("a new log");
+    (dir, log)
+}
+
+fn reopen(dir: &TempDir) -> Log {
+    Log::open(dir.path(), small()).expect("reopens")
+}
+
 /// The segments in a directory, sorted.
 fn segments(dir: &TempDir) -> Vec<PathBuf> {
     let mut paths: Vec<_> =
@@ -64,8 +74,7 @@ fn length(path: &PathBuf) -> u64 {
 
 /// A directory with several segments of entries 0 to 99, none purged.
 fn hundred_entries() -> TempDir {
-    let dir = TempDir::new().expect("a directory");
-    let log = Log::open(dir.path(), small()).expect("a new log");
+    let (dir, log) = new_log(small());
     for i in 0..100 {
         append(&log, i..i + 1, 256);
     }
@@ -111,9 +120,7 @@ impl Gate {
 #[test]
 fn entries_can_be_read_before_they_are_durable() {
     static GATE: Gate = Gate::open();
-    let options = LogOptions { sync: |_| GATE.pass(), ..small() };
-    let dir = TempDir::new().expect("a directory");
-    let log = Log::open(dir.path(), options).expect("a new log");
+    let (_dir, log) = new_log(LogOptions { sync: |_| GATE.pass(), ..small() });
     GATE.permit(0);
     let (sender, receiver) = mpsc::channel();
     log.append(entries(0..20, 256), move |_| sender.send(()).expect("the receiver is alive"));
@@ -130,8 +137,7 @@ fn entries_can_be_read_before_they_are_durable() {
 #[test]
 fn entries_stay_in_memory_until_they_are_durable() {
     static GATE: Gate = Gate::open();
-    let dir = TempDir::new().expect("a directory");
-    let log = Log::open(dir.path(), LogOptions { sync: |_| GATE.pass(), ..small() }).expect("a new log");
+    let (_dir, log) = new_log(LogOptions { sync: |_| GATE.pass(), ..small() });
     GATE.permit(0);
     log.append(entries(0..20, 256), |_| {});
     GATE.wait_for_arrival(1);
@@ -146,9 +152,7 @@ fn entries_stay_in_memory_until_they_are_durable() {
 #[test]
 fn a_segment_is_synced_before_the_next_one_begins() {
     static GATE: Gate = Gate::open();
-    let options = LogOptions { segment_bytes: 512 * 1024, sync: |_| GATE.pass(), ..small() };
-    let dir = TempDir::new().expect("a directory");
-    let log = Log::open(dir.path(), options).expect("a new log");
+    let (dir, log) = new_log(LogOptions { segment_bytes: 512 * 1024, sync: |_| GATE.pass(), ..small() });
     GATE.permit(0);
     let before = segments(&dir);
     // Needs several writes. The first has no sync of its own, and fills the segment.
@@ -161,9 +165,7 @@ fn a_segment_is_synced_before_the_next_one_begins() {
 #[test]
 fn changes_queued_during_an_fsync_share_the_next_one() {
     static GATE: Gate = Gate::open();
-    let options = LogOptions { sync: |_| GATE.pass(), ..LogOptions::default() };
-    let dir = TempDir::new().expect("a directory");
-    let log = Log::open(dir.path(), options).expect("a new log");
+    let (_dir, log) = new_log(LogOptions { sync: |_| GATE.pass(), ..LogOptions::default() });
     GATE.permit(0);
     let (sender, receiver) = mpsc::channel();
     for i in 0..100 {
@@ -182,8 +184,7 @@ fn changes_queued_during_an_fsync_share_the_next_one() {
 
 #[test]
 fn an_append_that_needs_several_writes_has_one_fsync() {
-    let dir = TempDir::new().expect("a directory");
-    let log = Log::open(dir.path(), LogOptions::default()).expect("a new log");
+    let (_dir, log) = new_log(LogOptions::default());
     append(&log, 0..100, 64 * 1024);
     assert_eq!(log.metrics().fsyncs.count(), 1);
 }
@@ -195,14 +196,13 @@ fn a_committed_id_is_kept_without_an_fsync() {
         SYNCS.fetch_add(1, Ordering::SeqCst);
         Ok(())
     };
-    let dir = TempDir::new().expect("a directory");
-    let log = Log::open(dir.path(), LogOptions { sync, ..small() }).expect("a new log");
+    let (dir, log) = new_log(LogOptions { sync, ..small() });
     for id in ["1", "2", "3"] {
         log.save_committed(id.into());
     }
     drop(log);
     assert_eq!(SYNCS.load(Ordering::SeqCst), 0);
-    let log = Log::open(dir.path(), small()).expect("reopens");
+    let log = reopen(&dir);
     assert_eq!(log.state().committed, Some("3".into()));
 }
 
@@ -216,8 +216,7 @@ fn after_a_failed_fsync_all_callers_get_the_error_and_it_is_not_retried() {
         },
         ..small()
     };
-    let dir = TempDir::new().expect("a directory");
-    let log = Log::open(dir.path(), options).expect("a new log");
+    let (_dir, log) = new_log(options);
     let (sender, receiver) = mpsc::channel();
     GATE.permit(0);
     for i in 0..3 {
@@ -240,8 +239,7 @@ fn after_a_failed_fsync_all_callers_get_the_error_and_it_is_not_retried() {
 #[test]
 fn if_a_callback_panics_the_log_fails_and_all_callers_get_an_error() {
     static GATE: Gate = Gate::open();
-    let dir = TempDir::new().expect("a directory");
-    let log = Log::open(dir.path(), LogOptions { sync: |_| GATE.pass(), ..small() }).expect("a new log");
+    let (_dir, log) = new_log(LogOptions { sync: |_| GATE.pass(), ..small() });
     GATE.permit(0);
     log.append(entries(0..1, 16), |_| {});
     GATE.wait_for_arrival(1);
@@ -257,8 +255,7 @@ fn if_a_callback_panics_the_log_fails_and_all_callers_get_an_error() {
 
 #[test]
 fn changes_that_would_leave_a_hole_are_refused() {
-    let dir = TempDir::new().expect("a directory");
-    let log = Log::open(dir.path(), small()).expect("a new log");
+    let (_dir, log) = new_log(small());
     append(&log, 0..10, 16);
     wait_for_callback(|done| log.purge(index(4), Bytes::from_static(b"log id"), done)).expect("durable");
     let before = (log.state(), read_all(&log));
@@ -281,7 +278,7 @@ fn changes_that_would_leave_a_hole_are_refused() {
 #[test]
 fn a_read_stops_at_its_limit_but_returns_at_least_one_entry() {
     let dir = hundred_entries();
-    let log = Log::open(dir.path(), small()).expect("reopens");
+    let log = reopen(&dir);
     let check = |from, to, max_bytes, expected: std::ops::Range<u64>| {
         let found = log.read(index(from), index(to), max_bytes).expect("readable");
         assert_eq!(found, entries(expected, 256), "{from}..{to} within {max_bytes:?}");
@@ -297,8 +294,7 @@ fn a_read_stops_at_its_limit_but_returns_at_least_one_entry() {
 
 #[test]
 fn purged_segments_are_deleted() {
-    let dir = TempDir::new().expect("a directory");
-    let log = Log::open(dir.path(), small()).expect("a new log");
+    let (dir, log) = new_log(small());
     for i in 0..500 {
         append(&log, i..i + 1, 256);
         if i % 10 == 9 {
@@ -313,7 +309,7 @@ fn purged_segments_are_deleted() {
     let disk_bytes = log.metrics().disk_bytes;
     drop(log);
     assert_eq!(segments(&dir).iter().map(length).sum::<u64>(), disk_bytes, "no preallocated space is left");
-    let log = Log::open(dir.path(), small()).expect("reopens");
+    let log = reopen(&dir);
     assert_eq!(read_all(&log), entries(495..500, 256));
     assert_eq!(log.state().purged, Some((index(494), Bytes::from_static(b"log id"))));
 }
@@ -321,33 +317,30 @@ fn purged_segments_are_deleted() {
 #[test]
 fn a_log_purged_beyond_its_end_continues_after_the_purge() {
     let dir = hundred_entries();
-    let log = Log::open(dir.path(), small()).expect("reopens");
+    let log = reopen(&dir);
     wait_for_callback(|done| log.purge(index(1000), Bytes::from_static(b"log id"), done)).expect("durable");
     assert_eq!((read_all(&log), log.state().last()), (Vec::new(), None));
     append(&log, 1001..1003, 16);
     drop(log);
     assert_eq!(segments(&dir).len(), 1, "the others were purged");
-    let log = Log::open(dir.path(), small()).expect("reopens");
-    assert_eq!(read_all(&log), entries(1001..1003, 16));
+    assert_eq!(read_all(&reopen(&dir)), entries(1001..1003, 16));
 }
 
 #[test]
 fn a_truncation_is_recovered_after_its_segments_are_deleted() {
     let dir = hundred_entries();
-    let log = Log::open(dir.path(), small()).expect("reopens");
+    let log = reopen(&dir);
     wait_for_callback(|done| log.truncate_from(index(10), done)).expect("durable");
     append(&log, 10..12, 200);
     wait_for_callback(|done| log.purge(index(9), Bytes::from_static(b"log id"), done)).expect("durable");
     drop(log);
     assert!(segments(&dir).len() < 3, "truncated entries are deleted too");
-    let log = Log::open(dir.path(), small()).expect("reopens");
-    assert_eq!(read_all(&log), entries(10..12, 200));
+    assert_eq!(read_all(&reopen(&dir)), entries(10..12, 200));
 }
 
 #[test]
 fn a_callback_may_drop_the_last_handle() {
-    let dir = TempDir::new().expect("a directory");
-    let log = Log::open(dir.path(), small()).expect("a new log");
+    let (_dir, log) = new_log(small());
     let last = log.clone();
     let (sender, receiver) = mpsc::channel();
     let (go, gone) = mpsc::channel();
@@ -364,7 +357,7 @@ fn a_callback_may_drop_the_last_handle() {
 #[test]
 fn reading_a_damaged_entry_is_an_error() {
     let dir = hundred_entries();
-    let log = Log::open(dir.path(), small()).expect("reopens");
+    let log = reopen(&dir);
     let file = fs::OpenOptions::new().write(true).open(&segments(&dir)[0]).expect("a segment");
     file.write_all_at(b"x", 1000).expect("written");
     let error = log.read(index(0), index(10), None).expect_err("damaged");

@@ -59,8 +59,7 @@ fn a_segment_cut_off_after_a_record_is_refused() {
 
 #[test]
 fn a_segment_with_an_incomplete_preamble_is_refused() {
-    let dir = TempDir::new().expect("a directory");
-    let log = Log::open(dir.path(), LogOptions { segment_bytes: 1, ..small() }).expect("a new log");
+    let (dir, log) = new_log(LogOptions { segment_bytes: 1, ..small() });
     wait_for_callback(|done| log.save_vote(Bytes::from_static(b"vote"), done)).expect("durable");
     wait_for_callback(|done| log.purge(index(9), Bytes::from_static(b"log id"), done)).expect("durable");
     append(&log, 10..11, 256);
@@ -79,7 +78,7 @@ fn an_unfinished_segment_is_ignored() {
     let dir = hundred_entries();
     let next = segments(&dir).len() + 1;
     fs::write(dir.path().join(format!("{next:016}.new")), b"half of a hea").expect("written");
-    let log = Log::open(dir.path(), small()).expect("reopens");
+    let log = reopen(&dir);
     for i in 100..150 {
         append(&log, i..i + 1, 256);
     }
@@ -89,8 +88,7 @@ fn an_unfinished_segment_is_ignored() {
 /// A log of one segment whose last write has the entries 10 to 14, and the offset of entry 11. The watermark (the file
 /// with the last fsynced offset) doesn't include that write, as after a power cut.
 fn log_with_unsynced_write() -> (TempDir, u64) {
-    let dir = TempDir::new().expect("a directory");
-    let log = Log::open(dir.path(), LogOptions::default()).expect("a new log");
+    let (dir, log) = new_log(LogOptions::default());
     append(&log, 0..10, 256);
     let offset = without_watermark_update(&dir, || {
         append(&log, 10..15, 256);
@@ -115,19 +113,17 @@ fn without_watermark_update<T>(dir: &TempDir, write: impl FnOnce() -> T) -> T {
 fn a_torn_write_is_cut_off_with_the_intact_records_that_follow() {
     let (dir, tear) = log_with_unsynced_write();
     patch(&segments(&dir)[0], tear, &[0; 256]);
-    let log = Log::open(dir.path(), small()).expect("reopens");
+    let log = reopen(&dir);
     assert_eq!(read_all(&log), entries(0..11, 256));
     // The same length as the torn record: the intact ones after it must not reappear.
     append(&log, 11..12, 256);
     drop(log);
-    let log = Log::open(dir.path(), small()).expect("reopens");
-    assert_eq!(read_all(&log), entries(0..12, 256));
+    assert_eq!(read_all(&reopen(&dir)), entries(0..12, 256));
 }
 
 #[test]
 fn small_writes_go_to_preallocated_space() {
-    let dir = TempDir::new().expect("a directory");
-    let log = Log::open(dir.path(), LogOptions::default()).expect("a new log");
+    let (dir, log) = new_log(LogOptions::default());
     let path = &segments(&dir)[0];
     append(&log, 0..1, 256);
     let preallocated = length(path);
@@ -156,11 +152,11 @@ fn after_a_crash_preallocated_space_is_cut_off_with_a_torn_write_in_it() {
         let (path, end) = (&segments(&dir)[0], log.metrics().disk_bytes);
         assert!(length(path) > end);
         patch(path, end + 300, torn);
-        let log = Log::open(dir.path(), small()).expect("reopens");
+        let log = reopen(&dir);
         assert_eq!((read_all(&log), length(path)), (entries(0..10, 256), end));
         append(&log, 10..12, 256);
         drop(log);
-        assert_eq!(read_all(&Log::open(dir.path(), small()).expect("reopens")), entries(0..12, 256));
+        assert_eq!(read_all(&reopen(&dir)), entries(0..12, 256));
     };
     crashed(b"");
     crashed(b"a part of the next write");
@@ -178,8 +174,7 @@ fn a_torn_record_is_damage_if_a_later_write_proves_that_it_was_on_disk() {
 
 #[test]
 fn recovery_ignores_a_forged_record_in_a_payload() {
-    let dir = TempDir::new().expect("a directory");
-    let log = Log::open(dir.path(), LogOptions::default()).expect("a new log");
+    let (dir, log) = new_log(LogOptions::default());
     append(&log, 0..10, 256);
     let end = log.metrics().disk_bytes;
     // A publisher who knows the format and the offset, but not the segment's salt, could send this.
@@ -218,8 +213,7 @@ fn a_missing_newest_segment_is_detected() {
 
 #[test]
 fn a_torn_record_is_damage_if_the_watermark_covers_it() {
-    let dir = TempDir::new().expect("a directory");
-    let log = Log::open(dir.path(), LogOptions::default()).expect("a new log");
+    let (dir, log) = new_log(LogOptions::default());
     append(&log, 0..10, 256);
     drop(log);
     let path = &segments(&dir)[0];
@@ -231,7 +225,7 @@ fn a_torn_record_is_damage_if_the_watermark_covers_it() {
     patch(path, whole.len() as u64 - 1, &[0]);
     assert_open_fails(&dir, "0000000000000001.seg is damaged at byte ");
     fs::write(path, whole).expect("written");
-    assert_eq!(read_all(&Log::open(dir.path(), small()).expect("reopens")), entries(0..10, 256));
+    assert_eq!(read_all(&reopen(&dir)), entries(0..10, 256));
 }
 
 #[test]
@@ -245,5 +239,5 @@ fn a_missing_watermark_is_detected() {
     let dir = TempDir::new().expect("a directory");
     drop(Log::open(dir.path(), small()).expect("a new log"));
     fs::remove_file(WatermarkFile::path(dir.path())).expect("removed");
-    append(&Log::open(dir.path(), small()).expect("reopens"), 0..1, 256);
+    append(&reopen(&dir), 0..1, 256);
 }
