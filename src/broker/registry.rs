@@ -61,7 +61,7 @@ pub(super) struct Routed<'a> {
     pub(super) position: Position,
 }
 
-/// What to do when the state was replaced.
+/// What to do when a snapshot has replaced the state.
 #[derive(Debug)]
 pub(super) struct Reset {
     /// Everything up to here is evicted.
@@ -179,7 +179,6 @@ impl Registry {
                 Event::Published(message) => Cow::Borrowed(&message.topic),
                 Event::Presence { topic, .. } => Cow::Owned(topic.presence()),
                 // A user went online or offline. Like presence, this goes to an internal topic.
-                // A user came online or went offline.
                 Event::Status { user, .. } => Cow::Owned(TopicName::status_of(user)),
             };
             *head = StartPoint { serial: head.serial.next(), position: event.position() };
@@ -190,12 +189,8 @@ impl Registry {
                 if !filters.is_empty()
                     && let Some(update) = Envelope::of(message)
                 {
-                    appends.extend(filters.matching(&update).cloned().map(|log| Append {
-                        log,
-                        serial,
-                        position,
-                        event,
-                    }));
+                    let logs = filters.matching(&update).cloned();
+                    appends.extend(logs.map(|log| Append { log, serial, position, event }));
                 }
                 continue;
             }
@@ -215,7 +210,7 @@ impl Registry {
         Routed { appends, retired: state.take_retired(), position: state.head.position }
     }
 
-    /// Jumps to a position: the state was replaced.
+    /// Jumps to a position, after recovery or when a snapshot has replaced the state.
     pub(super) fn reset(&self, position: Position, wake: &mut Vec<Waker>) -> Reset {
         let mut state = self.lock();
         let State { head, full, value, filters } = &mut *state;

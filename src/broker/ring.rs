@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use super::batch::{Batch, BatchSlice, Copied, FrameInfo, OpenBatch, Serial};
 use super::chunk::ChunkBuffer;
 
-/// Frames by serial number: sealed batches (immutable, flushed to subscribers), then pending frames.
+/// Frames by node-local serial number: sealed batches (immutable, flushed to subscribers), then pending frames.
 #[derive(Debug, Default)]
 pub(super) struct Ring {
     sealed: VecDeque<Batch>,

@@ -95,7 +95,7 @@ pub(super) struct GroupMembership {
 }
 
 impl GroupMembership {
-    /// Joins the newest group of a log, or starts one. `None` if a flush has woken the member in the meantime.
+    /// Joins the newest group of a log, or starts one. `None` if a new batch has woken the member in the meantime.
     pub(super) fn join(log: &Arc<TopicLog>, shared: &Arc<BrokerShared>, member: GroupMember) -> Option<Self> {
         let mut joinable = log.joinable_group().0.lock().expect(LOCK);
         if let Some(group) = joinable.upgrade() {

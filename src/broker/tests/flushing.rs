@@ -1,8 +1,6 @@
 //! When topic logs are flushed. A *round* is one flush cycle: it lasts until all subscribers have written the batch.
 //! A *log* is the in-memory buffer of a topic's latest events, kept while the topic has subscribers.
 
-use std::time::Duration;
-
 use super::*;
 
 #[test]
@@ -26,17 +24,13 @@ fn a_burst_becomes_few_batches_however_many_messages_and_subscribers_there_are()
         let mut fixture = Fixture::new();
         let mut subscriptions: Vec<_> = (0..50).map(|_| fixture.subscribe(selection)).collect();
         fixture.publish(&["a"]);
-        for subscription in &mut subscriptions {
-            drain(subscription);
-        }
+        drain_all(&mut subscriptions);
         let before = fixture.broker.stats().batches;
         for _ in 0..200 {
             fixture.publish(&["a"]);
         }
         for _ in 0..2 {
-            subscriptions.iter_mut().for_each(|subscription| {
-                drain(subscription);
-            });
+            drain_all(&mut subscriptions);
         }
         let stats = fixture.broker.stats();
         assert_eq!((stats.batches - before, stats.delivered_frames), (2, 50 * 201), "{selection}");
@@ -49,9 +43,7 @@ fn a_subscriber_that_is_ready_for_more_gets_nothing_until_the_others_are() {
     let mut quick = fixture.subscribe("a");
     let mut slow = fixture.subscribe("a");
     let mut multi_topic = fixture.subscribe("a b");
-    for subscription in [&mut quick, &mut slow, &mut multi_topic] {
-        drain(subscription);
-    }
+    drain_all([&mut quick, &mut slow, &mut multi_topic]);
     fixture.publish(&["a"]);
     assert_eq!(drain(&mut quick), ["1"]);
     for _ in 0..3 {
@@ -182,8 +174,7 @@ fn a_subscriber_that_leaves_does_not_delay_the_round() {
         let mut fixture = Fixture::new();
         let wakes = Arc::new(WakeCounter::default());
         let mut stays = fixture.subscribe("a");
-        let mut leaves = fixture.subscribe(leaving);
-        drain(&mut leaves);
+        let leaves = fixture.subscribe_and_drain(leaving);
         drain(&mut stays);
         fixture.publish(&["a"]);
         assert_eq!(drain(&mut stays), ["1"]);
@@ -199,8 +190,7 @@ fn a_subscriber_that_leaves_does_not_delay_the_round() {
 #[test]
 fn events_delivered_together_form_one_batch_up_to_the_size_limit() {
     let mut fixture = Fixture::with(BrokerOptions { batch_bytes_max: 4_000, ..without_delays() });
-    let mut subscription = fixture.subscribe("a");
-    drain(&mut subscription);
+    let mut subscription = fixture.subscribe_and_drain("a");
     fixture.publish(&["a"; 5]);
     assert_eq!(fixture.broker.stats().batches, 1);
     assert_eq!(drain(&mut subscription), ["1", "2", "3", "4", "5"]);
@@ -220,10 +210,8 @@ fn events_delivered_together_form_one_batch_up_to_the_size_limit() {
 #[test]
 fn too_many_pending_bytes_force_a_flush() {
     let mut fixture = Fixture::with(BrokerOptions { ring_bytes_max: 10_000, ..without_delays() });
-    let mut waits = fixture.subscribe("a");
-    let mut stalled = fixture.subscribe("a");
-    drain(&mut waits);
-    drain(&mut stalled);
+    let mut waits = fixture.subscribe_and_drain("a");
+    let _stalled = fixture.subscribe_and_drain("a");
     fixture.publish(&["a"]);
     assert_eq!(drain(&mut waits), ["1"]);
     for _ in 0..10 {

@@ -59,6 +59,13 @@ impl Fixture {
         self.broker.subscribe(select(selection), PayloadFormat::Full)
     }
 
+    /// A subscription that has been polled, so that it waits for the next message.
+    fn subscribe_and_drain(&self, selection: &str) -> Subscription {
+        let mut subscription = self.subscribe(selection);
+        drain(&mut subscription);
+        subscription
+    }
+
     fn buffered_bytes(&self) -> u64 {
         self.broker.stats().kept_bytes
     }
@@ -149,7 +156,12 @@ fn drain(subscription: &mut Subscription) -> Vec<String> {
     all
 }
 
-/// A waker that counts.
+fn drain_all<'a>(subscriptions: impl IntoIterator<Item = &'a mut Subscription>) {
+    for subscription in subscriptions {
+        drain(subscription);
+    }
+}
+
 #[derive(Default)]
 struct WakeCounter(AtomicUsize);
 

@@ -1,8 +1,6 @@
 //! A subscription sees exactly what it selected, in whatever order things happen.
 //! A *position* is a message's offset over all topics; `logs` counts the in-memory topic buffers.
 
-use std::time::Duration;
-
 use proptest::prelude::*;
 
 use super::*;
@@ -26,7 +24,7 @@ enum Step {
     Pause,
     /// A millisecond.
     Tick,
-    /// The state was replaced.
+    /// A snapshot has replaced the state.
     Reset,
 }
 

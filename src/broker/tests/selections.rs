@@ -11,8 +11,7 @@ fn a_topic_created_later_is_found_by_name_and_by_pattern() {
     let mut by_names = fixture.subscribe("orders:1 orders:2");
     let mut by_pattern = fixture.subscribe("orders:*");
     let mut other = fixture.subscribe("invoices:*");
-    let created = fixture.created("orders:1");
-    fixture.producer.deliver(&[created]);
+    fixture.producer.deliver(&[fixture.created("orders:1")]);
     assert_eq!(fixture.broker.subscribers(&name("orders:1")), 3);
     for subscription in [&mut by_name, &mut by_names, &mut by_pattern, &mut other] {
         assert_eq!(drain(subscription), Vec::<String>::new());
@@ -27,11 +26,9 @@ fn a_topic_created_later_is_found_by_name_and_by_pattern() {
 #[test]
 fn a_later_pattern_finds_existing_topics() {
     let mut fixture = Fixture::new();
-    let mut early = fixture.subscribe("a:*");
-    drain(&mut early);
+    let mut early = fixture.subscribe_and_drain("a:*");
     fixture.publish(&["a:1", "b:1"]);
-    let mut late = fixture.subscribe("b:* a:1 a:*");
-    drain(&mut late);
+    let mut late = fixture.subscribe_and_drain("b:* a:1 a:*");
     fixture.publish(&["a:1", "b:1", "a:2"]);
     assert_eq!(drain(&mut late), ["3", "4", "5"]);
     assert_eq!(drain(&mut early), ["1", "3", "5"]);
@@ -40,8 +37,7 @@ fn a_later_pattern_finds_existing_topics() {
 #[test]
 fn name_and_pattern_for_one_topic_deliver_it_once() {
     let mut fixture = Fixture::new();
-    let mut subscription = fixture.subscribe("a * ** b:*");
-    drain(&mut subscription);
+    let mut subscription = fixture.subscribe_and_drain("a * ** b:*");
     fixture.publish(&["a", "b:1"]);
     assert_eq!(drain(&mut subscription), ["1", "2"]);
     assert_eq!(fixture.broker.subscribers(&name("a")), 1);
@@ -68,14 +64,10 @@ fn each_payload_format_has_its_own_frames() {
 fn subscribers_see_the_deletion_of_a_topic_and_its_messages_once_it_is_recreated() {
     let mut fixture = Fixture::new();
     let mut subscriptions = ["a", "a b", "*", "a *"].map(|selection| fixture.subscribe(selection));
-    subscriptions.iter_mut().for_each(|subscription| {
-        drain(subscription);
-    });
+    drain_all(&mut subscriptions);
     fixture.publish(&["a"]);
-    let deleted = fixture.deleted("a");
-    fixture.producer.deliver(&[deleted]);
-    let created = fixture.created("a");
-    fixture.producer.deliver(&[created]);
+    fixture.producer.deliver(&[fixture.deleted("a")]);
+    fixture.producer.deliver(&[fixture.created("a")]);
     fixture.publish(&["a"]);
     for _ in 0..2 {
         for subscription in &mut subscriptions {
@@ -92,10 +84,8 @@ fn subscribers_see_the_deletion_of_a_topic_and_its_messages_once_it_is_recreated
 #[test]
 fn a_pattern_sees_the_deletion_of_a_topic_without_messages() {
     let mut fixture = Fixture::new();
-    let mut subscription = fixture.subscribe("*");
-    drain(&mut subscription);
-    let deleted = fixture.deleted("old");
-    fixture.producer.deliver(&[deleted]);
+    let mut subscription = fixture.subscribe_and_drain("*");
+    fixture.producer.deliver(&[fixture.deleted("old")]);
     assert_eq!(drain(&mut subscription), ["0!"]);
 }
 
@@ -109,8 +99,7 @@ fn a_pattern_does_not_collect_short_lived_topics() {
         let named = (number % 2 == 0).then(|| fixture.subscribe(&topic));
         drain(&mut subscription);
         fixture.publish(&[&topic]);
-        let deleted = fixture.deleted(&topic);
-        fixture.producer.deliver(&[deleted]);
+        fixture.producer.deliver(&[fixture.deleted(&topic)]);
         drop(named);
         assert_eq!(drain(&mut subscription).len(), 2);
     }
@@ -127,9 +116,7 @@ fn a_subscription_that_is_dropped_leaves_nothing_behind() {
     let selections = ["a", "a b", "*", "a *", "**"];
     for mid_write in [false, true] {
         let mut subscriptions = selections.map(|selection| fixture.subscribe(selection));
-        subscriptions.iter_mut().for_each(|subscription| {
-            drain(subscription);
-        });
+        drain_all(&mut subscriptions);
         fixture.publish(&["a", "b", "c"]);
         if mid_write {
             subscriptions.iter_mut().for_each(|subscription| {

@@ -12,10 +12,8 @@ async fn a_stalled_subscriber_falls_behind_and_the_others_get_everything() {
     for selection in ["a", "a b", "*"] {
         let mut fixture = Fixture::with(small());
         fixture.run_timer();
-        let mut stalled = fixture.subscribe(selection);
-        let mut active = fixture.subscribe(selection);
-        drain(&mut stalled);
-        drain(&mut active);
+        let mut stalled = fixture.subscribe_and_drain(selection);
+        let mut active = fixture.subscribe_and_drain(selection);
 
         let mut got = Vec::new();
         for _ in 0..100 {
@@ -50,9 +48,7 @@ fn nothing_is_kept_once_all_subscribers_have_taken_everything() {
     for round in 0..3 {
         fixture.publish(&["a", "b", "a"]);
         for _ in 0..2 {
-            subscriptions.iter_mut().for_each(|subscription| {
-                drain(subscription);
-            });
+            drain_all(&mut subscriptions);
         }
         assert_eq!(fixture.buffered_bytes(), 0, "round {round}");
     }
@@ -81,8 +77,7 @@ async fn frames_that_were_all_read_while_pending_are_not_kept() {
 fn a_subscriber_that_only_missed_a_flush_catches_up_without_history() {
     let mut fixture = Fixture::new();
     let mut late = fixture.subscribe("a");
-    let mut active = fixture.subscribe("a");
-    drain(&mut active);
+    let mut active = fixture.subscribe_and_drain("a");
     for _ in 0..3 {
         fixture.publish(&["a", "a"]);
         drain(&mut active);
@@ -100,9 +95,7 @@ async fn many_topics_with_one_stalled_subscriber_each_stay_within_the_budget() {
     let topics: Vec<_> = (0..100).map(|number| format!("t{number}")).collect();
     let mut stalled: Vec<_> = topics.iter().map(|topic| fixture.subscribe(topic)).collect();
     let mut active = fixture.subscribe("**");
-    stalled.iter_mut().for_each(|subscription| {
-        drain(subscription);
-    });
+    drain_all(&mut stalled);
     drain(&mut active);
     let mut got = 0;
     for _ in 0..5 {
@@ -125,9 +118,7 @@ fn a_reset_makes_every_subscription_fall_behind() {
     let mut fixture = Fixture::new();
     let wakes = Arc::new(WakeCounter::default());
     let mut subscriptions = ["a", "a b", "*", "x:*", "a *"].map(|selection| fixture.subscribe(selection));
-    subscriptions.iter_mut().for_each(|subscription| {
-        drain(subscription);
-    });
+    drain_all(&mut subscriptions);
     fixture.publish(&["a"]);
     // Three take the message, and one doesn't match it: these four wait. The fifth leaves it unread.
     for subscription in &mut subscriptions[..3] {
@@ -167,8 +158,7 @@ fn an_idle_subscription_has_a_resume_position_only_when_it_is_caught_up() {
     let mut fixture = Fixture::new();
     let mut busy = fixture.subscribe("a");
     for selection in ["a", "a b", "a:*", "*"] {
-        let mut subscription = fixture.subscribe(selection);
-        drain(&mut subscription);
+        let mut subscription = fixture.subscribe_and_drain(selection);
         drain(&mut busy);
         fixture.publish(&["other:1"]);
         assert_eq!(subscription.resume_position(), Some(Position::new(fixture.last)), "{selection}");

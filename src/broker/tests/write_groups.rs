@@ -4,7 +4,6 @@
 
 use std::sync::Mutex;
 use std::sync::atomic::AtomicBool;
-use std::time::Duration;
 
 use fastrand::Rng;
 use tokio::sync::Notify;
