@@ -98,8 +98,7 @@ fn fuzz_tokens() {
             [format!(r#"{{"alg":"{algorithm}","kid":"a"}}"#), format!(r#"{{"exp":{NOW_SECONDS}}}"#), "x".repeat(64)];
         parts.map(|part| BASE64_URL_SAFE_NO_PAD.encode(part)).join(".").into_bytes()
     };
-    let valid =
-        sign(&Header::default(), &json!({ "exp": NOW_SECONDS + 9, "repl": { "publish": ["a:**"], "data": {} } }));
+    let valid = sign(&json!({ "exp": NOW_SECONDS + 9, "repl": { "publish": ["a:**"], "data": {} } }));
     let tokens = vec![badly_signed("EdDSA"), badly_signed("ES256"), valid.into_bytes()];
     let verifier = hmac_verifier();
     Target::new("tokens", tokens).run(|input| {
@@ -126,13 +125,17 @@ fn fuzz_tokens() {
 }
 
 /// Signs any claims with the secret.
-fn sign(header: &Header, claims: &Value) -> String {
+fn sign(claims: &Value) -> String {
+    sign_with(&Header::default(), claims)
+}
+
+fn sign_with(header: &Header, claims: &Value) -> String {
     jsonwebtoken::encode(header, claims, &EncodingKey::from_secret(SECRET)).expect("signed")
 }
 
 /// Verifies a token with these claims, signed with the secret.
 fn verify(claims: &Value) -> Result<(), TokenError> {
-    hmac_verifier().verify(&sign(&Header::default(), claims), now()).map(|_| ())
+    hmac_verifier().verify(&sign(claims), now()).map(|_| ())
 }
 
 #[test]
@@ -169,14 +172,14 @@ fn a_public_key_is_not_a_secret_and_a_token_does_not_choose_its_algorithm() {
         assert_eq!(KeySet::secret(secret).map(|_| ()), Err(KeyError::NotSecret));
     }
     // `{"alg":"none"}` and `{"alg":"NONE","typ":"JWT"}`, with and without a signature.
-    let payload = sign(&Header::default(), &claims).split('.').nth(1).expect("claims").to_owned();
+    let payload = sign(&claims).split('.').nth(1).expect("claims").to_owned();
     for header in ["eyJhbGciOiJub25lIn0", "eyJhbGciOiJOT05FIiwidHlwIjoiSldUIn0"] {
         for signature in ["", "AAAA"] {
             let unsigned = format!("{header}.{payload}.{signature}");
             assert_eq!(hmac_verifier().verify(&unsigned, now()), Err(TokenError::Algorithm));
         }
     }
-    let longer = sign(&Header::new(Algorithm::HS512), &claims);
+    let longer = sign_with(&Header::new(Algorithm::HS512), &claims);
     assert_eq!(hmac_verifier().verify(&longer, now()), Err(TokenError::Algorithm));
     // Keys that the header names are ignored.
     let mut header = Header { kid: Some("mine".to_owned()), ..Header::default() };
@@ -184,7 +187,7 @@ fn a_public_key_is_not_a_secret_and_a_token_does_not_choose_its_algorithm() {
     let other = jsonwebtoken::encode(&header, &claims, &EncodingKey::from_secret(b"mine")).expect("signed");
     assert_eq!(hmac_verifier().verify(&other, now()), Err(TokenError::Signature));
     header.crit = Some(vec!["b64".to_owned()]);
-    assert_eq!(hmac_verifier().verify(&sign(&header, &claims), now()), Err(TokenError::Critical));
+    assert_eq!(hmac_verifier().verify(&sign_with(&header, &claims), now()), Err(TokenError::Critical));
 }
 
 #[test]
@@ -210,7 +213,7 @@ fn with_inboxes_users_write_to_all_and_read_their_own() {
     let policy = TokenPolicy { inboxes: true, ..TokenPolicy::default() };
     let verifier = TokenVerifier::new(KeySet::secret(SECRET).expect("a secret"), policy, Rights::default());
     let rights = |claims: Value| {
-        let principal = verifier.verify(&sign(&Header::default(), &claims), now()).expect("accepted");
+        let principal = verifier.verify(&sign(&claims), now()).expect("accepted");
         let Rights { publish, subscribe, .. } = &principal.rights;
         [publish, subscribe].map(|patterns| patterns.iter().map(Pattern::to_string).collect::<Vec<_>>())
     };
@@ -233,7 +236,7 @@ fn a_wrong_audience_or_issuer_is_refused() {
     let verifier = TokenVerifier::new(KeySet::secret(SECRET).expect("a secret"), policy, Rights::default());
     let check = |aud: Value, iss: Value| {
         let claims = json!({ "exp": NOW_SECONDS + 60, "aud": aud, "iss": iss });
-        verifier.verify(&sign(&Header::default(), &claims), now()).map(|_| ())
+        verifier.verify(&sign(&claims), now()).map(|_| ())
     };
     let (ours, theirs) = (json!("https://id.example"), json!("https://evil.example"));
     assert_eq!(check(json!("repl"), ours.clone()), Ok(()));
@@ -264,7 +267,7 @@ fn a_token_with_an_invalid_claim_is_refused() {
 
 #[test]
 fn changed_and_malformed_tokens_are_refused() {
-    let token = sign(&Header::default(), &json!({ "exp": NOW_SECONDS + 60, "sub": "ada" }));
+    let token = sign(&json!({ "exp": NOW_SECONDS + 60, "sub": "ada" }));
     let verifier = hmac_verifier();
     verifier.verify(&token, now()).expect("a token");
     let signature_at = token.rfind('.').expect("three parts") + 1;
@@ -284,7 +287,7 @@ fn changed_and_malformed_tokens_are_refused() {
 #[test]
 fn a_cached_token_expires_and_is_dropped_with_its_key() {
     let verifier = hmac_verifier();
-    let token = sign(&Header::default(), &json!({ "exp": NOW_SECONDS + 60 }));
+    let token = sign(&json!({ "exp": NOW_SECONDS + 60 }));
     let later = |seconds: u64| Timestamp::from_millis((NOW_SECONDS + seconds) * 1_000);
     verifier.verify(&token, now()).expect("a token");
     verifier.verify(&token, later(59)).expect("cached");
@@ -359,7 +362,7 @@ fn invalid_keys_are_refused_with_a_reason() {
 #[test]
 fn debug_output_has_no_keys_and_tokens() {
     let verifier = hmac_verifier();
-    let token = sign(&Header::default(), &json!({ "exp": NOW_SECONDS + 60, "sub": "ada" }));
+    let token = sign(&json!({ "exp": NOW_SECONDS + 60, "sub": "ada" }));
     verifier.verify(&token, now()).expect("a token");
     let shown = format!("{verifier:?} {:?}", SigningKey::from_secret(SECRET));
     assert!(!shown.contains("padded") && !shown.contains(&token[40..]), "{shown}");
@@ -391,10 +394,7 @@ fn an_unknown_key_is_retryable_until_a_later_fetch_does_not_find_it() {
     verifier.set_keys(new.keys());
     assert_eq!(verify(&token, 101), Ok(()));
     // Secrets are never fetched.
-    assert_eq!(
-        verify(&sign(&Header::default(), &json!({ "exp": NOW_SECONDS + 60 })), 101),
-        Err(TokenError::UnknownKey)
-    );
+    assert_eq!(verify(&sign(&json!({ "exp": NOW_SECONDS + 60 })), 101), Err(TokenError::UnknownKey));
 }
 
 #[test]

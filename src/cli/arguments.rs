@@ -1,12 +1,17 @@
-//! Common kinds of arguments, and the files that they name.
+//! Common kinds of commands and arguments, and the files that they name.
 
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use clap::{Arg, ArgAction, value_parser};
+use clap::{Arg, ArgAction, Command, value_parser};
 
 use crate::text;
+
+/// A command that only groups subcommands.
+pub(super) fn command_group(name: &'static str, about: &'static str) -> Command {
+    Command::new(name).about(about).subcommand_required(true).arg_required_else_help(true)
+}
 
 /// `--name`
 pub(super) fn switch(name: &'static str, help: &'static str) -> Arg {

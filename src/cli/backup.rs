@@ -11,11 +11,11 @@ use clap::{Arg, ArgMatches, Command, value_parser};
 use serde_json::json;
 
 use super::admin::Admin;
-use super::arguments::switch;
+use super::arguments::{command_group, switch};
 use super::exit::UsageError;
 use super::output::{self, CommandOutput, pluralize};
 use super::progress::Progress;
-use super::{command, exit};
+use super::{EnvVars, command, exit};
 use crate::config;
 use crate::server::{self, BackupSummary};
 
@@ -29,11 +29,8 @@ pub(super) fn command() -> Command {
     let file = |help: &'static str| {
         Arg::new("file").value_name("FILE").help(help).required(true).value_parser(value_parser!(PathBuf))
     };
-    Command::new("backup")
-        .about("Save, check and restore the data of a cluster")
+    command_group("backup", "Save, check and restore the data of a cluster")
         .after_help(format!("{AFTER_HELP}\n\n{}", exit::help(&[exit::UNREACHABLE])))
-        .subcommand_required(true)
-        .arg_required_else_help(true)
         .subcommand(
             Command::new("save")
                 .about("Save the data of a running node (--data-dir)")
@@ -49,10 +46,7 @@ pub(super) fn command() -> Command {
         .mut_subcommands(|command| command.arg(output::argument()))
 }
 
-pub(super) fn run(
-    matches: &ArgMatches,
-    environment: impl IntoIterator<Item = (OsString, OsString)>,
-) -> anyhow::Result<CommandOutput> {
+pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<CommandOutput> {
     let (name, matches) = matches.subcommand().context("a command is required")?;
     let settings = config::load(command::flags(matches), environment)?.settings;
     let file: &PathBuf = matches.get_one("file").context("a file is required")?;
@@ -64,6 +58,7 @@ pub(super) fn run(
         });
         output::choose(matches, &document, || text).into()
     };
+    let path = file.display();
     match name {
         "save" if file == Path::new("-") => {
             let mut out = io::stdout().lock();
@@ -76,17 +71,15 @@ pub(super) fn run(
         }
         // Replacing /dev/null with a file would break it for everybody.
         "save" if file.exists() && !file.is_file() => {
-            let path = file.display();
-            Err(UsageError::new(format!("{path} is not a regular file: choose another name, or - for standard output"))
-                .into())
+            bail!(UsageError::new(format!(
+                "{path} is not a regular file: choose another name, or - for standard output"
+            )))
         }
         "save" if file.exists() && !matches.get_flag("force") => {
-            let path = file.display();
-            Err(UsageError::new(format!("{path} already exists: choose another name, or use --force to replace it"))
-                .into())
+            bail!(UsageError::new(format!("{path} already exists: choose another name, or use --force to replace it")))
         }
         "save" => {
-            let summary = save(&admin()?, file).with_context(|| format!("can't write {}", file.display()))?;
+            let summary = save(&admin()?, file).with_context(|| format!("can't write {path}"))?;
             Ok(done(&summary, format!("saved {}\n", describe(&summary))))
         }
         "restore" => {

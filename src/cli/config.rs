@@ -1,15 +1,14 @@
 //! `repl config`: shows and checks the settings of a node.
 
-use std::ffi::OsString;
 use std::io::{self, Write};
 
 use anyhow::Context;
 use clap::{ArgMatches, Command};
 use serde_json::{Value, json};
 
-use super::arguments::switch;
+use super::arguments::{command_group, switch};
 use super::output::{self, CommandOutput};
-use super::{columns, command, exit, report, serve};
+use super::{EnvVars, columns, command, exit, report, serve};
 use crate::config::{self, CONFIG, ConfigError, Kind, Loaded, Origin, SETTINGS, Setting, Sources};
 use crate::server;
 
@@ -22,11 +21,8 @@ Examples:
   repl config show --origin --config repl.toml    # all values, and where they come from";
 
 pub(super) fn command() -> Command {
-    Command::new("config")
-        .about("Show and check the settings of a node, or create a configuration file")
+    command_group("config", "Show and check the settings of a node, or create a configuration file")
         .after_help(format!("{AFTER_HELP}\n\n{}", exit::help(&[])))
-        .subcommand_required(true)
-        .arg_required_else_help(true)
         .subcommand(
             Command::new("show")
                 .about("Show the value of each setting")
@@ -45,10 +41,7 @@ pub(super) fn command() -> Command {
         )
 }
 
-pub(super) fn run(
-    matches: &ArgMatches,
-    environment: impl IntoIterator<Item = (OsString, OsString)>,
-) -> anyhow::Result<CommandOutput> {
+pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<CommandOutput> {
     let (name, matches) = matches.subcommand().context("a command is required")?;
     if name == "defaults" {
         return Ok(config::template().into());

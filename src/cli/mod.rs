@@ -44,6 +44,8 @@ use self::exit::UsageError;
 use self::output::CommandOutput;
 use crate::logging;
 
+type EnvVars = Vec<(OsString, OsString)>;
+
 /// Runs the program. `arguments` start with its name.
 pub fn run(
     arguments: impl IntoIterator<Item = OsString>,
@@ -53,7 +55,7 @@ pub fn run(
     run_with(arguments.into_iter().collect(), environment.into_iter().collect())
 }
 
-fn run_with(arguments: Vec<OsString>, environment: Vec<(OsString, OsString)>) -> ExitCode {
+fn run_with(arguments: Vec<OsString>, environment: EnvVars) -> ExitCode {
     let is_check = arguments.get(1).is_some_and(|name| name == "check");
     let matches = match command::command().try_get_matches_from(arguments) {
         Ok(matches) => matches,

@@ -1,12 +1,11 @@
 //! `repl recover`: continues with one node after the majority is lost.
 
-use std::ffi::OsString;
-
-use clap::{Arg, ArgAction, ArgMatches, Command};
+use clap::{ArgMatches, Command};
 use serde_json::json;
 
+use super::arguments::switch;
 use super::output::{self, CommandOutput};
-use super::{command, exit};
+use super::{EnvVars, command, exit};
 use crate::config;
 use crate::server::{self, RecoveryPoint};
 
@@ -22,19 +21,10 @@ pub(super) fn command() -> Command {
         .after_help(format!("{AFTER_HELP}\n\n{}", exit::help(&[])))
         .arg(output::argument())
         .arg_required_else_help(true)
-        .arg(
-            Arg::new("force")
-                .long("force-new-cluster")
-                .help("Create a new cluster from the data of this node")
-                .required(true)
-                .action(ArgAction::SetTrue),
-        )
+        .arg(switch("force-new-cluster", "Create a new cluster from the data of this node").required(true))
 }
 
-pub(super) fn run(
-    matches: &ArgMatches,
-    environment: impl IntoIterator<Item = (OsString, OsString)>,
-) -> anyhow::Result<CommandOutput> {
+pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<CommandOutput> {
     let settings = config::load(command::flags(matches), environment)?.settings;
     let data_dir = settings.data_dir.display();
     // `founded`: whether a new cluster was created.

@@ -1,6 +1,5 @@
 //! Runs a node until a signal stops it.
 
-use std::ffi::OsString;
 use std::io;
 
 use anyhow::Context;
@@ -9,20 +8,16 @@ use tokio::runtime::Runtime;
 
 use super::service::SystemdNotifier;
 use super::signal::{self, Signals};
-use super::{banner, command, output, ready_file};
+use super::{EnvVars, banner, command, output, ready_file};
 use crate::config::{self, SETTINGS, Settings, Sources};
 use crate::logging::{self, LoggingError};
 use crate::server::{self, ServerEvent};
 
-pub(super) fn serve(
-    matches: &ArgMatches,
-    environment: impl IntoIterator<Item = (OsString, OsString)>,
-) -> anyhow::Result<()> {
-    let environment: Vec<_> = environment.into_iter().collect();
+pub(super) fn serve(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<()> {
     let mut service =
         SystemdNotifier::connect(&environment).context("can't reach the service manager (NOTIFY_SOCKET)")?;
     let config::Loaded { settings, given: sources } = config::load(command::flags(matches), environment)?;
-    start_log(&settings, &sources)?;
+    logging::init(settings.log_format, &settings.log_level).map_err(|error| log_error(error, &settings, &sources))?;
     let secret = settings.cluster_secret()?;
     // Tells other programs that the node is ready, and at which addresses.
     let ready_file = settings.ready_file.clone();
@@ -55,10 +50,6 @@ pub(super) fn serve(
     runtime.shutdown_background();
     fan_out.shutdown_background();
     Ok(served?)
-}
-
-fn start_log(settings: &Settings, sources: &Sources) -> anyhow::Result<()> {
-    logging::init(settings.log_format, &settings.log_level).map_err(|error| log_error(error, settings, sources))
 }
 
 pub(super) fn check_log(settings: &Settings, sources: &Sources) -> anyhow::Result<()> {

@@ -1,6 +1,5 @@
 //! `repl token`: creates and verifies tokens. Applications usually create them with a JWT library instead.
 
-use std::ffi::OsString;
 use std::fmt::Write;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -10,9 +9,9 @@ use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command};
 use serde_json::{Value, json};
 use tokio::runtime::Builder;
 
-use super::arguments::{file, option, read_file, read_token, switch};
+use super::arguments::{command_group, file, option, read_file, read_token, switch};
 use super::output::{self, CommandOutput};
-use super::{command, exit, report};
+use super::{EnvVars, command, exit, report};
 use crate::auth::{ClaimError, NewToken, Principal, SigningKey, TokenPolicy};
 use crate::config;
 use crate::domain::{JsonText, MemberData, Pattern, Timestamp, TokenIdentity};
@@ -39,11 +38,8 @@ pub(super) fn command() -> Command {
     };
     let ttl = |text: &str| config::duration(text).context("is not a duration with its unit, such as 15m or 1h");
     let data = |text: &str| anyhow::Ok(MemberData::new(JsonText::parse(text)?)?);
-    Command::new("token")
-        .about("Create and verify tokens")
+    command_group("token", "Create and verify tokens")
         .after_help(format!("{AFTER_HELP}\n\n{}", exit::help(&[])))
-        .subcommand_required(true)
-        .arg_required_else_help(true)
         .subcommand(
             Command::new("create")
                 .about("Create a token, and print it")
@@ -72,10 +68,7 @@ pub(super) fn command() -> Command {
         )
 }
 
-pub(super) fn run(
-    matches: &ArgMatches,
-    environment: impl IntoIterator<Item = (OsString, OsString)>,
-) -> anyhow::Result<CommandOutput> {
+pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<CommandOutput> {
     match matches.subcommand().context("a command is required")? {
         ("create", matches) => create(matches).map(CommandOutput::from),
         (_, matches) => verify(matches, environment),
@@ -117,10 +110,7 @@ fn create(matches: &ArgMatches) -> anyhow::Result<String> {
     Ok(token + "\n")
 }
 
-fn verify(
-    matches: &ArgMatches,
-    environment: impl IntoIterator<Item = (OsString, OsString)>,
-) -> anyhow::Result<CommandOutput> {
+fn verify(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<CommandOutput> {
     let settings = config::load(command::flags(matches), environment)?.settings;
     let mut token = matches.get_one::<String>("token").cloned().unwrap_or_default();
     if token.is_empty() {
@@ -137,9 +127,8 @@ fn verify(
     }
 }
 
-fn document(principal: &Principal) -> Value {
+fn document(Principal { bearer: identity, expires_at, rights, data }: &Principal) -> Value {
     // `ticket` is only set for a stream ticket, a short-lived stand-in for a token.
-    let Principal { bearer: identity, expires_at, rights, data } = principal;
     let TokenIdentity { subject, token: token_id, issued_at, ticket: _ } = identity;
     let patterns = |patterns: &[Pattern]| patterns.iter().map(Pattern::as_str).collect::<Value>();
     let time = |time: &Option<Timestamp>| time.map(|time| time.to_string());
@@ -158,8 +147,7 @@ fn document(principal: &Principal) -> Value {
     })
 }
 
-fn describe(principal: &Principal) -> String {
-    let Principal { bearer: identity, expires_at, rights, data } = principal;
+fn describe(Principal { bearer: identity, expires_at, rights, data }: &Principal) -> String {
     let TokenIdentity { subject, token: token_id, issued_at, ticket: _ } = identity;
     let mut text = "accepted\n".to_owned();
     let mut line = |name: &str, value: Option<String>| {

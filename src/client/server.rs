@@ -28,7 +28,7 @@ impl Server {
 
     /// The URL of a route. The server's address may have a path of its own.
     pub(super) fn url(&self, route: &str) -> String {
-        format!("{}{route}", self.0.as_str().trim_end_matches('/'))
+        format!("{self}{route}")
     }
 }
 

@@ -18,7 +18,6 @@ const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 /// A server that is silent for longer is considered dead. By default it sends a heartbeat every 15 s.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(45);
 
-/// A message.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Message {

@@ -17,18 +17,18 @@ pub(super) fn check(settings: &Settings, sources: &Sources) -> Result<(), Config
         let setting = setting(field);
         sources.origin(setting).name(setting)
     };
+    // `Alone`: a setting lacks another one that it requires.
+    let requires = |given, missing| Err(ConfigError::Alone { name: name(given), missing: setting(missing).flag() });
     if settings.bootstrap && !settings.join.is_empty() {
         return Err(ConfigError::BootstrapAndJoin { bootstrap: name("bootstrap"), join: name("join") });
     }
     if settings.bootstrap_expect.is_some() {
-        let expect = || name("bootstrap_expect");
         if settings.join.is_empty() {
-            // `Alone`: a setting lacks another one that it requires.
-            return Err(ConfigError::Alone { name: expect(), missing: setting("join").flag() });
+            return requires("bootstrap_expect", "join");
         }
         if settings.learner {
             // The nodes that bootstrap a cluster are all voters.
-            return Err(ConfigError::ExpectedLearner { expect: expect(), learner: name("learner") });
+            return Err(ConfigError::ExpectedLearner { expect: name("bootstrap_expect"), learner: name("learner") });
         }
     }
 
@@ -39,12 +39,11 @@ pub(super) fn check(settings: &Settings, sources: &Sources) -> Result<(), Config
         let given = files.iter().find(|(_, file)| file.is_some());
         let missing = files.iter().find(|(_, file)| file.is_none());
         if let (Some((given, _)), Some((missing, _))) = (given, missing) {
-            return Err(ConfigError::Alone { name: name(given), missing: setting(missing).flag() });
+            return requires(given, missing);
         }
     }
 
     let has_subscriber_key = !settings.mercure_subscriber_key_file.is_empty();
-    let requires = |given, missing| Err(ConfigError::Alone { name: name(given), missing: setting(missing).flag() });
     if has_subscriber_key && !settings.is_mercure_enabled() {
         return requires("mercure_subscriber_key_file", "mercure_publisher_key_file");
     }

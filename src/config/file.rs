@@ -50,12 +50,7 @@ fn parse(path: &Path, text: &str, errors: &mut Vec<ConfigError>) -> Result<Vec<E
 fn raw_values(value: &DeValue<'_>) -> Option<Vec<String>> {
     match value {
         DeValue::Array(items) => items.iter().map(|item| scalar(item.get_ref())).collect(),
-        DeValue::String(_)
-        | DeValue::Integer(_)
-        | DeValue::Float(_)
-        | DeValue::Boolean(_)
-        | DeValue::Datetime(_)
-        | DeValue::Table(_) => scalar(value).map(|text| vec![text]),
+        value => scalar(value).map(|text| vec![text]),
     }
 }
 

@@ -30,8 +30,13 @@ fn settings(file: &str, args: &str) -> Settings {
 }
 
 #[track_caller]
-fn check_refused(file: &str, args: &str, expected: &str) {
-    assert_eq!(try_load(file, args).expect_err(args), expected);
+fn check_refused(args: &str, expected: &str) {
+    assert_eq!(try_load("", args).expect_err(args), expected);
+}
+
+#[track_caller]
+fn check_file_refused(file: &str, expected: &str) {
+    assert_eq!(try_load(file, "").expect_err(file), expected);
 }
 
 #[test]
@@ -40,7 +45,7 @@ fn a_public_mercure_hub_requires_tokens_for_the_rest_of_the_api() {
     assert!(!settings("", hub).requires_auth());
     assert!(settings("", &format!("{hub} --listen=0.0.0.0:7375")).requires_auth());
     let alone = "--mercure-publisher-key-file also needs --mercure-subscriber-key-file";
-    check_refused("", "--mercure-publisher-key-file=key", alone);
+    check_refused("--mercure-publisher-key-file=key", alone);
 }
 
 #[test]
@@ -127,17 +132,15 @@ fn retention_is_never_shorter_than_was_asked() {
 
 #[test]
 fn an_unknown_name_is_refused_with_a_suggestion() {
-    check_refused("\nlisen = 'a'\n", "", "repl.toml, line 2: unknown setting `lisen`: did you mean `listen`?");
-    check_refused("data_dir = 'a'", "", "repl.toml, line 1: unknown setting `data_dir`: did you mean `data-dir`?");
-    check_refused("[server]\n", "", "repl.toml, line 1: unknown setting `server`: see `repl --help` for all settings");
-    check_refused(
+    check_file_refused("\nlisen = 'a'\n", "repl.toml, line 2: unknown setting `lisen`: did you mean `listen`?");
+    check_file_refused("data_dir = 'a'", "repl.toml, line 1: unknown setting `data_dir`: did you mean `data-dir`?");
+    check_file_refused("[server]\n", "repl.toml, line 1: unknown setting `server`: see `repl --help` for all settings");
+    check_file_refused(
         "config = 'a'",
-        "",
         "repl.toml, line 1: unknown setting `config`: a configuration file can't include another one",
     );
-    check_refused("", "REPL_DATADIR=a", "unknown setting REPL_DATADIR in the environment: did you mean REPL_DATA_DIR?");
+    check_refused("REPL_DATADIR=a", "unknown setting REPL_DATADIR in the environment: did you mean REPL_DATA_DIR?");
     check_refused(
-        "",
         "REPL_WIBBLE=a",
         "unknown setting REPL_WIBBLE in the environment: see `repl --help` for all settings",
     );
@@ -145,34 +148,30 @@ fn an_unknown_name_is_refused_with_a_suggestion() {
 
 #[test]
 fn an_invalid_value_is_refused_with_its_location() {
-    check_refused(
+    check_file_refused(
         "max-messages = 1\nlisten = 'nowhere'\n",
-        "",
         "repl.toml, line 2: `listen`: `nowhere` is not an IP address and a port, such as 127.0.0.1:7375, 0.0.0.0:7375 or \
          [::1]:7375",
     );
-    check_refused("", "REPL_MAX_MESSAGES=-1", "REPL_MAX_MESSAGES: `-1` is not a whole number, 0 or more");
+    check_refused("REPL_MAX_MESSAGES=-1", "REPL_MAX_MESSAGES: `-1` is not a whole number, 0 or more");
     check_refused(
-        "",
         "--keep-alive=15",
         "--keep-alive: `15` is not a duration with its unit, such as 500ms, 15s, 10m, 24h, 7d or 1h30m",
     );
-    check_refused("", "--message-bytes-max=2MiB", "--message-bytes-max: `2MiB` is too large: the maximum is 1MiB");
-    check_refused("", "--trace-ratio=1.5", "--trace-ratio: `1.5` is too large: the maximum is 1");
-    check_refused("", "--trace-ratio=NaN", "--trace-ratio: `NaN` is not a number, such as 0.01");
-    check_refused("", "--max-connections=0", "--max-connections: `0` is too small: the minimum is 1");
-    check_refused("", "--insecure=maybe", "--insecure: `maybe` is neither true nor false");
-    check_refused(
+    check_refused("--message-bytes-max=2MiB", "--message-bytes-max: `2MiB` is too large: the maximum is 1MiB");
+    check_refused("--trace-ratio=1.5", "--trace-ratio: `1.5` is too large: the maximum is 1");
+    check_refused("--trace-ratio=NaN", "--trace-ratio: `NaN` is not a number, such as 0.01");
+    check_refused("--max-connections=0", "--max-connections: `0` is too small: the minimum is 1");
+    check_refused("--insecure=maybe", "--insecure: `maybe` is neither true nor false");
+    check_file_refused(
         "listen = ['127.0.0.1:1', '127.0.0.1:2']\n",
-        "",
         "repl.toml, line 1: `listen`: `127.0.0.1:2` is one value too many: only one is allowed",
     );
-    check_refused(
+    check_file_refused(
         "keep-alive = 2026-11-22\n",
-        "",
         "repl.toml, line 1: `keep-alive` is a datetime, not a string, a number, true, false, or a list of them",
     );
-    check_refused("a = 1\na = 2\n", "", "repl.toml, line 2: invalid TOML: duplicate key");
+    check_file_refused("a = 1\na = 2\n", "repl.toml, line 2: invalid TOML: duplicate key");
 }
 
 #[test]
@@ -215,7 +214,6 @@ fn a_missing_file_is_refused() {
 #[test]
 fn a_node_either_creates_a_cluster_or_joins_one() {
     check_refused(
-        "",
         "REPL_BOOTSTRAP=1 --join=localhost",
         "REPL_BOOTSTRAP creates a cluster, but --join joins one: use --bootstrap on the first node only, and --join on the \
          others",
@@ -224,24 +222,18 @@ fn a_node_either_creates_a_cluster_or_joins_one() {
 
 #[test]
 fn bootstrap_expect_requires_join_and_conflicts_with_learner() {
-    check_refused("", "--bootstrap-expect=3", "--bootstrap-expect also needs --join");
+    check_refused("--bootstrap-expect=3", "--bootstrap-expect also needs --join");
     check_refused(
-        "",
         "--bootstrap-expect=3 --join=localhost REPL_LEARNER=1",
         "--bootstrap-expect creates a cluster of voters, but REPL_LEARNER makes this node a learner: leave out one of them",
     );
-    check_refused(
-        "",
-        "--bootstrap-expect=1 --join=localhost",
-        "--bootstrap-expect: `1` is too small: the minimum is 2",
-    );
+    check_refused("--bootstrap-expect=1 --join=localhost", "--bootstrap-expect: `1` is too small: the minimum is 2");
     assert_eq!(settings("", "--bootstrap-expect=3 --join=localhost").bootstrap_expect, Some(3));
 }
 
 #[test]
 fn clients_from_other_machines_need_tokens_or_insecure() {
     check_refused(
-        "",
         "REPL_LISTEN=0.0.0.0:7375",
         "REPL_LISTEN: 0.0.0.0:7375 is reachable from other machines, but clients are not authenticated: require \
          tokens (--token-key-file), listen on loopback, or use --insecure to let everyone who reaches that address publish and read",
@@ -255,18 +247,14 @@ fn clients_from_other_machines_need_tokens_or_insecure() {
 
 #[test]
 fn a_certificate_needs_its_key() {
-    let expected = "--tls-cert also needs --tls-key";
-    check_refused("", "--tls-cert=c", expected);
-    let expected = "repl.toml, line 1: `tls-key` also needs --tls-cert";
-    check_refused("tls-key = 'k'", "", expected);
-    let expected = "--peer-tls-cert also needs --peer-tls-ca";
-    check_refused("", "--peer-tls-cert=c --peer-tls-key=k", expected);
+    check_refused("--tls-cert=c", "--tls-cert also needs --tls-key");
+    check_file_refused("tls-key = 'k'", "repl.toml, line 1: `tls-key` also needs --tls-cert");
+    check_refused("--peer-tls-cert=c --peer-tls-key=k", "--peer-tls-cert also needs --peer-tls-ca");
 }
 
 #[test]
 fn peers_from_other_machines_need_a_secret() {
     check_refused(
-        "",
         "--peer-listen=10.0.0.5:7376 --insecure=true",
         "--peer-listen: 10.0.0.5:7376 is reachable from other machines: give every node the same --cluster-secret-file \
          (create one with `openssl rand -hex 32`) or a certificate (--peer-tls-cert), or listen for peers on loopback",
@@ -277,7 +265,6 @@ fn peers_from_other_machines_need_a_secret() {
 #[test]
 fn an_unreachable_node_can_not_join_another_machine() {
     check_refused(
-        "",
         "--join=node1",
         "--join: node1 is another machine, which can't reach this node at 127.0.0.1:7376: give every node the same \
          --cluster-secret-file or a certificate, and set --peer-listen to an address that the others reach",
@@ -291,12 +278,10 @@ fn an_unreachable_node_can_not_join_another_machine() {
 fn a_cluster_node_that_listens_on_all_addresses_advertises_one() {
     let everywhere = "--listen=0.0.0.0:7375 --insecure=true --cluster-secret-file=s";
     check_refused(
-        "",
         everywhere,
         "--listen: 0.0.0.0:7375 means every address of this machine: set --advertise to the one that others connect to",
     );
     check_refused(
-        "",
         &format!("{everywhere} --advertise=node1"),
         "--listen: 0.0.0.0:7376 means every address of this machine: set --advertise-peer to the one that others \
          connect to",
@@ -307,7 +292,6 @@ fn a_cluster_node_that_listens_on_all_addresses_advertises_one() {
 #[test]
 fn peers_have_a_port_of_their_own() {
     check_refused(
-        "",
         "--peer-listen=127.0.0.1:7375",
         "--peer-listen: 127.0.0.1:7375 is already used for clients: choose another port for peers",
     );
@@ -316,7 +300,6 @@ fn peers_have_a_port_of_their_own() {
 #[test]
 fn an_election_waits_for_more_than_one_late_heartbeat() {
     check_refused(
-        "",
         "--heartbeat=1s",
         "the default of --election-timeout must be at least three times --heartbeat, or a single late heartbeat causes an election",
     );

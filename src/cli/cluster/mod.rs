@@ -8,16 +8,14 @@ mod table;
 
 pub(super) use table::state;
 
-use std::ffi::OsString;
-
 use anyhow::Context;
 use clap::{Arg, ArgMatches, Command, value_parser};
 use serde_json::{Value, json};
 
 use super::admin::{Admin, ResponseBody};
-use super::arguments::switch;
+use super::arguments::{command_group, switch};
 use super::output::{self, CommandOutput};
-use super::{command, exit};
+use super::{EnvVars, command, exit};
 use crate::config;
 
 const AFTER_HELP: &str = "\
@@ -25,11 +23,8 @@ The commands connect to a node on this machine, through the socket in its --data
 
 pub(super) fn command() -> Command {
     let node = |help: &'static str| Arg::new("node").value_name("NODE").help(help).value_parser(value_parser!(u64));
-    Command::new("cluster")
-        .about("Show and change a cluster, through one of its nodes")
+    command_group("cluster", "Show and change a cluster, through one of its nodes")
         .after_help(format!("{AFTER_HELP}\n\n{}", exit::help(&[exit::UNREACHABLE])))
-        .subcommand_required(true)
-        .arg_required_else_help(true)
         .subcommand(Command::new("status").about("Show the nodes and their state"))
         .subcommand(Command::new("verify").about("Check that all nodes have the same data"))
         .subcommand(
@@ -60,10 +55,7 @@ pub(super) fn command() -> Command {
         .mut_subcommands(|command| command.arg(output::argument()))
 }
 
-pub(super) fn run(
-    matches: &ArgMatches,
-    environment: impl IntoIterator<Item = (OsString, OsString)>,
-) -> anyhow::Result<CommandOutput> {
+pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<CommandOutput> {
     let (name, matches) = matches.subcommand().context("a command is required")?;
     let settings = config::load(command::flags(matches), environment)?.settings;
     let admin = Admin::new(settings.admin_socket_path())?;

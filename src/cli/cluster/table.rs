@@ -24,7 +24,7 @@ pub(super) fn table(cluster: &Value) -> String {
 }
 
 fn rows(cluster: &Value) -> Vec<[String; COLUMNS.len()]> {
-    let rows = nodes(cluster).iter().map(|node| COLUMNS.map(|(_, name)| node_cell(node, name)));
+    let rows = health::nodes(cluster).map(|node| COLUMNS.map(|(_, name)| node_cell(node, name)));
     columns::rows(COLUMNS.map(|(heading, _)| heading), rows)
 }
 
@@ -62,13 +62,11 @@ fn age(seconds: u64) -> String {
 /// # Errors
 /// The nodes have different data, or not all could be compared.
 pub(super) fn verdict(verification: &Value) -> anyhow::Result<String> {
-    let nodes = nodes(verification);
     // A Raft index. `position` below is a message's cluster-wide number.
     let entry = &verification["entry"];
     let mut text = String::new();
-    for node in nodes {
-        let digest = &node["digest"];
-        let digest = digest.as_str().unwrap_or("not compared: no response, or too far behind");
+    for node in health::nodes(verification) {
+        let digest = node["digest"].as_str().unwrap_or("not compared: no response, or too far behind");
         let _ = writeln!(text, "node {}  {digest}", node["id"]);
     }
     let difference = &verification["difference"];
@@ -88,8 +86,7 @@ pub(super) fn verdict(verification: &Value) -> anyhow::Result<String> {
 
 /// How to start another node of this cluster, and whether it will vote.
 pub(super) fn how_to_join(cluster: &Value, learner: bool) -> (Value, String) {
-    let nodes = nodes(cluster);
-    let own = nodes.iter().find(|node| node["id"] == cluster["node"]);
+    let own = health::nodes(cluster).find(|node| node["id"] == cluster["node"]);
     let peer = own.map(|node| cell(&node["peerAddr"])).unwrap_or_default();
     let voters = health::voters(cluster).count();
     let role = match (learner, voters) {
@@ -103,10 +100,6 @@ pub(super) fn how_to_join(cluster: &Value, learner: bool) -> (Value, String) {
          {line}\n\n{role} You can always start the node like this: --join has no effect once it has joined.\n"
     );
     (json!({ "command": line, "votes": !learner && voters < 5 }), text)
-}
-
-fn nodes(cluster: &Value) -> &[Value] {
-    cluster["nodes"].as_array().map(Vec::as_slice).unwrap_or_default()
 }
 
 fn cell(value: &Value) -> String {

@@ -2,7 +2,6 @@
 
 mod file;
 
-use std::ffi::OsString;
 use std::path::PathBuf;
 
 use anyhow::Context as _;
@@ -10,10 +9,10 @@ use clap::{Arg, ArgMatches, Command};
 use serde_json::{Value, json};
 
 pub(super) use self::file::{Context, Contexts, Environment, path};
-use super::arguments::{read_file, read_token, switch};
+use super::arguments::{command_group, read_file, read_token, switch};
 use super::exit::UsageError;
 use super::output::{self, CommandOutput};
-use super::{columns, exit, remote};
+use super::{EnvVars, columns, exit, remote};
 use crate::client::Server;
 
 const AFTER_HELP: &str = "\
@@ -28,11 +27,8 @@ Examples:
 
 pub(super) fn command() -> Command {
     let name = || Arg::new("name").value_name("NAME").help("Name of the context");
-    Command::new("context")
-        .about("Store the servers and the token of a cluster under a name")
+    command_group("context", "Store the servers and the token of a cluster under a name")
         .after_help(format!("{AFTER_HELP}\n\n{}", exit::help(&[])))
-        .subcommand_required(true)
-        .arg_required_else_help(true)
         .subcommand(
             Command::new("add")
                 .about("Add a context. The first one is used by default")
@@ -54,10 +50,7 @@ pub(super) fn command() -> Command {
         .subcommand(Command::new("remove").about("Remove a context").arg(name().required(true)))
 }
 
-pub(super) fn run(
-    matches: &ArgMatches,
-    environment: impl IntoIterator<Item = (OsString, OsString)>,
-) -> anyhow::Result<CommandOutput> {
+pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<CommandOutput> {
     let path = path(&environment.into_iter().collect());
     let path = path.ok_or_else(|| UsageError::new("can't store contexts: neither XDG_CONFIG_HOME nor HOME is set"))?;
     let (command, matches) = matches.subcommand().context("a command is required")?;

@@ -11,7 +11,6 @@ mod target;
 mod top;
 mod topic;
 
-use std::ffi::OsString;
 use std::fmt::Display;
 use std::time::Duration;
 
@@ -21,8 +20,8 @@ use thiserror::Error;
 use tokio::runtime::Builder;
 
 use super::arguments::{file, option};
-use super::exit;
 use super::output::CommandOutput;
+use super::{EnvVars, exit};
 use crate::client::{Client, ClientError};
 use crate::config;
 
@@ -61,12 +60,8 @@ fn with_common_options(command: Command, codes: &str) -> Command {
     let after = command.get_after_help().map(|text| format!("{text}\n\n")).unwrap_or_default() + codes;
     let command = command.after_help(after);
     let global = |argument: Arg| argument.global(true).help_heading("Server");
-    let context = option(
-        "context",
-        "NAME",
-        "Context with the servers and the token to use (see `repl context`)\n[env: REPL_CONTEXT]",
-    )
-    .conflicts_with("server");
+    let help = "Context with the servers and the token to use (see `repl context`)\n[env: REPL_CONTEXT]";
+    let context = option("context", "NAME", help).conflicts_with("server");
     let help = "How long to retry a request while no server can process it\n\
                 [default: 30s, but one attempt per server if none responds at the start]";
     let retry_timeout = option("retry-timeout", "TIME", help).alias("patience").value_parser(duration);
@@ -74,15 +69,9 @@ fn with_common_options(command: Command, codes: &str) -> Command {
 }
 
 pub(super) fn server_argument() -> Arg {
-    Arg::new("server")
-        .long("server")
-        .value_name("URL…")
-        .help(
-            "Server of the cluster. If there are several, each is used when the one before it fails\n\
-             [env: REPL_SERVER] [default: the context in use, or http://127.0.0.1:7375]",
-        )
-        .action(ArgAction::Append)
-        .value_delimiter(',')
+    let help = "Server of the cluster. If there are several, each is used when the one before it fails\n\
+                [env: REPL_SERVER] [default: the context in use, or http://127.0.0.1:7375]";
+    option("server", "URL…", help).action(ArgAction::Append).value_delimiter(',')
 }
 
 pub(super) fn token_file_argument() -> Arg {
@@ -94,11 +83,7 @@ pub(super) fn ca_file_argument() -> Arg {
 }
 
 /// Runs the command `name`.
-pub(super) fn run(
-    name: &str,
-    matches: &ArgMatches,
-    environment: impl IntoIterator<Item = (OsString, OsString)>,
-) -> anyhow::Result<CommandOutput> {
+pub(super) fn run(name: &str, matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<CommandOutput> {
     let options = target::options(matches, environment);
     if name == "check" {
         return Ok(check::run(matches, options));

@@ -7,7 +7,7 @@ use clap::{Arg, ArgMatches, Command, value_parser};
 use serde_json::Value;
 
 use super::{encoded, settings};
-use crate::cli::arguments::option;
+use crate::cli::arguments::{command_group, option};
 use crate::cli::{columns, output};
 use crate::client::{Client, Idempotent, Method};
 
@@ -15,10 +15,7 @@ pub(super) fn command() -> Command {
     let pattern = || Arg::new("pattern").value_name("PATTERN").required(true).help("Topics, such as `orders:*`");
     let auto_create =
         option("auto-create", "BOOL", "Whether a publish creates a topic").value_parser(value_parser!(bool));
-    Command::new("policy")
-        .about("Manage policies: default settings for new topics, by pattern")
-        .subcommand_required(true)
-        .arg_required_else_help(true)
+    command_group("policy", "Manage policies: default settings for new topics, by pattern")
         .subcommand(Command::new("list").about("List all policies").arg(output::argument()))
         .subcommand(settings::add(
             Command::new("set")

@@ -108,8 +108,7 @@ pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result
         let stored = stored.with_context(|| match published {
             0 => "nothing was published".to_owned(),
             _ => format!("only {} published", pluralize(published, "message")),
-        });
-        let stored = stored?;
+        })?;
         published += messages;
         if is_json(matches) {
             let mut out = io::stdout().lock();

@@ -60,11 +60,8 @@ pub(super) fn command() -> Command {
                 .value_parser(value_parser!(u64).range(1..=1_000)),
         )
         .arg(
-            Arg::new("count")
+            option("count", "NUMBER", "Exit after this number of messages")
                 .short('n')
-                .long("count")
-                .value_name("NUMBER")
-                .help("Exit after this number of messages")
                 .value_parser(value_parser!(u64).range(1..)),
         )
         .arg(switch("exit-at-ready", "Exit after all stored messages have arrived"))

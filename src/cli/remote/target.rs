@@ -1,10 +1,11 @@
 //! The servers and the token to use: from options, variables, or a saved context (`repl context`).
 
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
 use clap::ArgMatches;
 
+use crate::cli::EnvVars;
 use crate::cli::arguments::read_file;
 use crate::cli::context::{self, Context, Contexts, Environment};
 use crate::cli::exit::UsageError;
@@ -18,10 +19,7 @@ const DEFAULT_SERVER: &str = "http://127.0.0.1:7375";
 const CERTIFICATE: &[u8] = b"-----BEGIN CERTIFICATE-----";
 
 /// The client's options.
-pub(super) fn options(
-    matches: &ArgMatches,
-    environment: impl IntoIterator<Item = (OsString, OsString)>,
-) -> anyhow::Result<Options> {
+pub(super) fn options(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<Options> {
     let environment: Environment = environment.into_iter().collect();
     let flag = |name: &str| matches.get_one::<String>(name).map(String::as_str);
     let file = |name: &str| matches.get_one::<PathBuf>(name).map(PathBuf::as_path);

@@ -7,7 +7,7 @@ use clap::{Arg, ArgMatches, Command};
 use serde_json::{Value, json};
 
 use super::{route, settings};
-use crate::cli::arguments::option;
+use crate::cli::arguments::{command_group, option};
 use crate::cli::report::notice;
 use crate::cli::{columns, output};
 use crate::client::{Client, Idempotent, Method};
@@ -18,10 +18,7 @@ pub(super) fn command() -> Command {
         let pattern = option("match", "PATTERN", help).conflicts_with("name");
         command.arg(name().required(false).required_unless_present("match")).arg(pattern)
     };
-    Command::new("topic")
-        .about("List, create, change and delete topics")
-        .subcommand_required(true)
-        .arg_required_else_help(true)
+    command_group("topic", "List, create, change and delete topics")
         .subcommand(
             Command::new("list")
                 .about("List the topics that you have access to")

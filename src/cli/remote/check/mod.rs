@@ -5,13 +5,14 @@ mod verdict;
 
 use anyhow::bail;
 use clap::parser::ValueSource;
-use clap::{Arg, ArgMatches, Command, value_parser};
+use clap::{ArgMatches, Command, value_parser};
 use futures_util::future::join_all;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use tokio::runtime::Builder;
 
 use self::verdict::{Finding, Level, Thresholds, check_cluster};
+use crate::cli::arguments::option;
 use crate::cli::health;
 use crate::cli::output::{self, CommandOutput};
 use crate::client::{Certificates, Client, ClientError, Options, Server, TlsFault};
@@ -39,9 +40,7 @@ Examples:
   repl check --nodes 3 --lag-critical 100000 --token-file /etc/monitor/token";
 
 pub(super) fn command() -> Command {
-    let number = |name: &'static str, help: &'static str| {
-        Arg::new(name).long(name).value_name("NUMBER").help(help).value_parser(value_parser!(u64))
-    };
+    let number = |name, help| option(name, "NUMBER", help).value_parser(value_parser!(u64));
     Command::new("check")
         .about("Check the health of the cluster, for monitors")
         .after_help(AFTER_HELP)
@@ -76,7 +75,9 @@ pub(super) fn run(matches: &ArgMatches, options: anyhow::Result<Options>) -> Com
 struct Report {
     /// `None` if no server has responded.
     health: Option<Health>,
+    /// Detected problems.
     findings: Vec<Finding>,
+    /// The performance data for monitors.
     measured: Value,
     thresholds: Thresholds,
 }

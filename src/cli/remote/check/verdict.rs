@@ -88,16 +88,12 @@ pub(super) fn check_cluster(cluster: &Value, thresholds: &Thresholds) -> Vec<Fin
     reported.chain(lagging).chain(too_few.map(|text| Finding::new(Level::Warning, text))).collect()
 }
 
-/// Whether there are not enough voters to write.
-fn lacks_majority(cluster: &Value) -> bool {
-    health::of(cluster).has(FindingCode::NoQuorum)
-}
-
 /// Whether the findings on the cluster already report that the node with this URL is down.
 pub(super) fn reports_down(cluster: &Value, thresholds: &Thresholds, url: &str) -> bool {
     let down = || nodes(cluster).filter(|node| !responds(node));
     let is_reported = level(down().count() as u64, thresholds.down_warning, thresholds.down_critical).is_some();
-    (is_reported || lacks_majority(cluster)) && down().any(|node| node["clientUrl"] == url)
+    let lacks_majority = health::of(cluster).has(FindingCode::NoQuorum);
+    (is_reported || lacks_majority) && down().any(|node| node["clientUrl"] == url)
 }
 
 /// Whether this is a valid response of `/cluster`.

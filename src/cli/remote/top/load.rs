@@ -1,4 +1,4 @@
-//! The load of the cluster, computed from the last two samples of a server.
+//! The load of the cluster, computed from the last two status samples that a server sent.
 
 use serde_json::{Value, json};
 

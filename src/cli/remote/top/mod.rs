@@ -80,7 +80,6 @@ fn discover_servers(client: &Client, sample: &Value) {
     client.add_servers(urls.filter_map(|url| Server::parse(url).ok()));
 }
 
-/// The live screen.
 struct LiveScreen<'a> {
     client: &'a Client,
     screen: Screen,

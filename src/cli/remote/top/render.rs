@@ -24,11 +24,10 @@ pub(super) fn screen(load: &Load, view: &View, (width, height): (usize, usize)) 
     lines.extend(summary(load));
     lines.push(String::new());
     let nodes = load.nodes();
-    let is_healthy = |node: &Node| node.state == "up";
     for (number, line) in columns::aligned(&node_rows(&nodes)).lines().enumerate() {
         let style = match number.checked_sub(1).and_then(|number| nodes.get(number)) {
             None => REVERSE,
-            Some(node) if is_healthy(node) => "",
+            Some(node) if node.state == "up" => "",
             Some(_) => BOLD,
         };
         lines.push(styled(style, line, width));
