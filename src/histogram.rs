@@ -27,7 +27,6 @@ impl Default for Counts {
 }
 
 impl DurationHistogram {
-    /// Counts a duration.
     pub fn record(&self, took: Duration) {
         self.record_many(took, 1);
     }

@@ -145,7 +145,6 @@ impl Span {
         CURRENT.scope(Current { context: self.context, tracer }, work)
     }
 
-    /// Adds an attribute.
     pub fn set_attribute(&mut self, name: &'static str, value: impl Into<Value>) {
         if let Some(recording) = &mut self.recording {
             recording.record.attributes.push((name, value.into()));

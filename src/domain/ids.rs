@@ -10,19 +10,16 @@ macro_rules! number {
         pub struct $name(u64);
 
         impl $name {
-            /// Wraps a number.
             #[must_use]
             pub const fn new(value: u64) -> Self {
                 Self(value)
             }
 
-            /// The number.
             #[must_use]
             pub const fn get(self) -> u64 {
                 self.0
             }
 
-            /// The next number.
             #[must_use]
             pub const fn next(self) -> Self {
                 Self(self.0 + 1)

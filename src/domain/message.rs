@@ -86,7 +86,6 @@ const LEFT: &str = r#"{"presence":"left"}"#;
 pub enum HeadersError {
     #[error("headers must be an object whose values are strings")]
     NotStrings,
-    /// Not JSON.
     #[error(transparent)]
     Json(#[from] JsonError),
 }

@@ -52,7 +52,6 @@ impl Pattern {
         &self.0
     }
 
-    /// Whether the pattern matches this name.
     #[must_use]
     pub fn matches(&self, name: &TopicName) -> bool {
         !name.is_internal() && self.matches_text(name.as_str())
@@ -123,13 +122,11 @@ impl Selection {
         Self { topics: BTreeSet::from([name]), patterns: BTreeSet::new() }
     }
 
-    /// Whether a topic is selected.
     #[must_use]
     pub fn contains(&self, name: &TopicName) -> bool {
         self.topics.contains(name) || self.patterns.iter().any(|pattern| pattern.matches(name))
     }
 
-    /// Whether nothing is selected.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.topics.is_empty() && self.patterns.is_empty()

@@ -46,7 +46,6 @@ pub enum TopicNameError {
 }
 
 impl TopicName {
-    /// In bytes.
     pub const LEN_BYTES_MAX: usize = 255;
 
     /// # Errors

@@ -1,4 +1,4 @@
-//! Short-lived stream tickets, and revocations of tokens and tickets.
+//! Tickets (short-lived credentials for streams), and revocations of tokens and tickets.
 
 use serde::{Deserialize, Serialize};
 

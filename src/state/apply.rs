@@ -119,6 +119,7 @@ impl Machine {
     }
 
     fn create(&mut self, name: &TopicName, new: NewTopic, events: &mut Vec<Event>) -> &Topic {
+        // Where deleted topics of the same name ended, to tell resuming clients what they missed.
         let predecessor_offsets = self.tombstones.take_last_offsets(name);
         // `position` is the cluster-wide offset of the newest message.
         events.push(Event::TopicCreated { name: name.clone(), position: self.position });

@@ -62,10 +62,6 @@ impl Machine {
             let evicted = frozen.evicted.contains(&topic.id).then_some(deletion);
             ChangedTopic { id: topic.id, row: row(topic), lifetime: topic.lifetime(), evicted, keys }
         });
-        let tombstones = self.tombstones.rows.take_changes();
-        let tickets = self.access.tickets.rows.take_changes();
-        let revocations = self.access.revocations.rows.take_changes();
-        let members = self.presence.rows.take_changes();
         Some(Checkpoint {
             format: self.format,
             meta: self.meta(),
@@ -73,10 +69,10 @@ impl Machine {
             topics,
             deleted,
             messages: frozen.messages,
-            tombstones,
-            tickets,
-            revocations,
-            members,
+            tombstones: self.tombstones.rows.take_changes(),
+            tickets: self.access.tickets.rows.take_changes(),
+            revocations: self.access.revocations.rows.take_changes(),
+            members: self.presence.rows.take_changes(),
             policies: self.policies.0.take_changes(),
         })
     }
@@ -132,14 +128,13 @@ impl Machine {
     }
 }
 
-/// The row of a topic.
 pub(super) fn row(topic: &Topic) -> TopicRow {
     let (seqs, keys) = (topic.retained.numbers(), topic.keys.retained());
     TopicRow {
         name: topic.name.clone(),
         settings: topic.settings(),
         created_at: topic.created_at,
-        // Inherited from deleted topics of the same name.
+        // Where deleted topics of the same name ended, to tell resuming clients what they missed.
         predecessor_offsets: topic.predecessor_offsets,
         evicted: topic.evicted,
         last_position: topic.last_position,

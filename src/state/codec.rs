@@ -24,7 +24,11 @@ pub(super) fn encode<T: Serialize>(version: u8, value: &T) -> Vec<u8> {
 
 /// Reads what [`encode`] has written.
 pub(super) fn decode<T: DeserializeOwned>(version: u8, bytes: &[u8]) -> Result<T, CodecError> {
-    decode_unversioned(versioned(version, bytes)?)
+    match bytes.split_first() {
+        Some((&found, body)) if found == version => decode_unversioned(body),
+        Some((&found, _)) => Err(CodecError::Version { found, expected: version }),
+        None => Err(CodecError::Empty),
+    }
 }
 
 /// For the records of a checkpoint, which stores its version only once.
@@ -54,15 +58,6 @@ pub(super) fn decode_extended<T: DeserializeOwned, U: DeserializeOwned + Default
 
 pub(super) fn append<T: Serialize>(bytes: Vec<u8>, value: &T) -> Vec<u8> {
     postcard::to_extend(value, bytes).expect("our types can be serialised, and a vector can grow")
-}
-
-/// The bytes after the version.
-pub(super) fn versioned(version: u8, bytes: &[u8]) -> Result<&[u8], CodecError> {
-    match bytes.split_first() {
-        Some((&found, body)) if found == version => Ok(body),
-        Some((&found, _)) => Err(CodecError::Version { found, expected: version }),
-        None => Err(CodecError::Empty),
-    }
 }
 
 /// Reads a value, and returns the bytes after it.

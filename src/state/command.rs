@@ -43,7 +43,7 @@ pub enum Command {
     Tick,
     /// Records a [hash of the state](super::DigestCheckpoint) on each node, to compare the nodes at this entry.
     Mark,
-    /// Creates a short-lived stream ticket, or replaces the one with this id.
+    /// Creates a ticket (a short-lived credential for streams), or replaces the one with this id.
     CreateTicket {
         id: TicketId,
         ticket: Ticket,

@@ -12,11 +12,9 @@ use std::collections::{BTreeSet, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
-use super::Machine;
-use super::checkpoint;
-use super::codec;
 use super::rows::{self, RowKey};
 use super::topic::{Topic, TopicId};
+use super::{Machine, checkpoint, codec};
 use crate::domain::{EventType, LogIndex, Message, Position, TopicName};
 
 /// The digest of one item, or the sum of many.

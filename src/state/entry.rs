@@ -205,7 +205,6 @@ mod tests {
 
     #[test]
     fn an_entry_has_the_lowest_format_version_that_its_commands_need() {
-        let Entry { time, key_window: dedup_window, quotas, mut commands } = entry();
         // Defaults for new topics.
         let policy =
             TopicPolicy { expiry: Expiry::AfterSeconds(60), auto_create: Some(true), ..TopicPolicy::default() };
@@ -231,8 +230,8 @@ mod tests {
                 "070e01610000000000"
             ]
         );
-        commands.extend(added);
-        let entry = Entry { time, key_window: dedup_window, quotas, commands };
+        let mut entry = entry();
+        entry.commands.extend(added);
         assert_eq!(entry.encode().first(), Some(&7));
         assert_eq!(Entry::decode(&entry.encode()), Ok(entry));
     }

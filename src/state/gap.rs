@@ -78,6 +78,7 @@ impl Machine {
     }
 
     fn gap_in(topic: &Topic, cursor: Position) -> Option<Gap> {
+        // `predecessor_offsets` mark where deleted topics of the same name ended.
         let Gap { deleted, missed } = topic.predecessor_offsets.gap(cursor);
         // If it is uncertain whether an earlier topic had this name, report only the missed messages.
         let deleted = deleted && topic.predecessor_offsets.deleted_at.is_some();

@@ -96,6 +96,9 @@ pub type Member = PresentUser;
 #[deprecated(note = "renamed to `PresenceEntry`")]
 pub type Attendee = PresenceEntry;
 
+#[deprecated(note = "renamed to `Gap`")]
+pub type Hole = Gap;
+
 impl Machine {
     #[deprecated(note = "renamed to `nodes_with_presence`")]
     pub fn attended_nodes(&self) -> impl Iterator<Item = NodeId> {
@@ -123,12 +126,7 @@ impl Machine {
     pub fn marked(&self, entry: LogIndex) -> Option<&DigestCheckpoint> {
         self.digest_checkpoint(entry)
     }
-}
 
-#[deprecated(note = "renamed to `Gap`")]
-pub type Hole = Gap;
-
-impl Machine {
     #[deprecated(note = "renamed to `gap`")]
     #[must_use]
     pub fn hole(&self, name: &TopicName, cursor: Position) -> Option<Gap> {

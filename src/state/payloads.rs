@@ -13,7 +13,7 @@ use crate::domain::{Message, Position};
 pub(super) struct Memtable {
     /// The last position before this memtable.
     after: Position,
-    slots: Vec<Option<(TopicId, Arc<Message>)>>,
+    by_position: Vec<Option<(TopicId, Arc<Message>)>>,
     messages: usize,
     bytes: u64,
 }
@@ -26,7 +26,7 @@ impl Memtable {
     /// The messages by topic, in order.
     pub(super) fn by_topic(&self) -> BTreeMap<TopicId, Vec<&Message>> {
         let mut topics: BTreeMap<_, Vec<&Message>> = BTreeMap::new();
-        for (topic, message) in self.slots.iter().flatten() {
+        for (topic, message) in self.by_position.iter().flatten() {
             topics.entry(*topic).or_default().push(message);
         }
         topics
@@ -41,21 +41,21 @@ impl Memtable {
     }
 
     fn get(&self, position: Position) -> Option<&Arc<Message>> {
-        let (_, message) = self.slots.get(self.index(position)?)?.as_ref()?;
+        let (_, message) = self.by_position.get(self.index(position)?)?.as_ref()?;
         Some(message)
     }
 
     fn push(&mut self, topic: TopicId, message: Arc<Message>) {
-        debug_assert_eq!(self.index(message.position), Some(self.slots.len()), "positions are dense");
+        debug_assert_eq!(self.index(message.position), Some(self.by_position.len()), "positions are dense");
         self.messages += 1;
         self.bytes += message.size_bytes() as u64;
-        self.slots.push(Some((topic, message)));
+        self.by_position.push(Some((topic, message)));
     }
 
     /// Frees a message. `false` if it belongs to an older memtable.
     fn remove(&mut self, position: Position) -> bool {
         let Some(index) = self.index(position) else { return false };
-        if let Some((_, message)) = self.slots.get_mut(index).and_then(Option::take) {
+        if let Some((_, message)) = self.by_position.get_mut(index).and_then(Option::take) {
             self.messages -= 1;
             self.bytes -= message.size_bytes() as u64;
         }

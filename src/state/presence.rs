@@ -138,15 +138,6 @@ impl Presence {
         self.rosters.get(&topic)?.get(user).copied()
     }
 
-    fn get(&self, topic: TopicId, user: &UserId) -> Option<&MemberRow> {
-        self.rows.get(self.row_id(topic, user)?)
-    }
-
-    fn members(&self, topic: TopicId) -> usize {
-        self.rosters.get(&topic).map_or(0, BTreeMap::len)
-    }
-
-    /// When a user came online.
     fn online_since(&self, user: &UserId) -> Option<Timestamp> {
         let row_id = self.users.get(user)?.first()?;
         Some(self.rows.get(*row_id)?.online_since)
@@ -178,7 +169,8 @@ impl Presence {
         }
         let user_memberships = self.users.get(&user).map_or(0, BTreeSet::len);
         let members_max = if name.is_hub() { HUB_MEMBERS_MAX } else { MEMBERS_PER_TOPIC_MAX };
-        let is_full = self.members(topic) >= members_max || self.rows.len() >= MEMBERS_MAX;
+        let members = self.rosters.get(&topic).map_or(0, BTreeMap::len);
+        let is_full = members >= members_max || self.rows.len() >= MEMBERS_MAX;
         if is_full || user_memberships >= MEMBERSHIPS_PER_USER_MAX {
             return false;
         }
@@ -360,7 +352,6 @@ impl Machine {
         Some(Roster { version, count: roster.len(), members: members.collect() })
     }
 
-    /// When a user came online.
     #[must_use]
     pub fn online_since(&self, user: &UserId) -> Option<Timestamp> {
         self.presence.online_since(user)
@@ -386,7 +377,8 @@ impl Machine {
     /// The data of a user who reads a topic through a node. `None` if the user isn't known to do so.
     #[must_use]
     pub fn presence_entry(&self, topic: &TopicName, user: &UserId, node: NodeId) -> Option<Option<&MemberData>> {
-        let row = self.presence.get(self.topics.get(topic)?.id, user)?;
+        let row_id = self.presence.row_id(self.topics.get(topic)?.id, user)?;
+        let row = self.presence.rows.get(row_id)?;
         row.nodes.contains(&node).then_some(row.data.as_ref())
     }
 

@@ -163,7 +163,7 @@ impl MachineBuilder {
 
     fn topic(&mut self, id: TopicId, row: TopicRow, lifetime: TopicLifetime) -> Result<(), Inconsistency> {
         let new = NewTopic { settings: row.settings, expiry: lifetime.expiry };
-        // Its predecessors are deleted topics of the same name.
+        // `predecessor_offsets` mark where deleted topics of the same name ended.
         let mut topic = Topic::new(id, row.name.clone(), new, row.created_at, row.predecessor_offsets);
         topic.expiry_set_at = lifetime.expiry_set_at;
         topic.closed = lifetime.closed;
@@ -198,9 +198,7 @@ impl MachineBuilder {
         if number < row.first_key {
             return Ok(());
         }
-        if number != topic.keys.retained().end || number >= row.next_key {
-            return Err(Inconsistency::Keys(id));
-        }
+        check(number == topic.keys.retained().end && number < row.next_key, Inconsistency::Keys(id))?;
         topic.keys.restore(record);
         Ok(())
     }

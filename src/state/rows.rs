@@ -15,7 +15,8 @@
 //! | policy    | `09` number                   | pattern, defaults for new topics                               |
 //! | –         | [`RESERVED_CONSENSUS`] …      | reserved for consensus; opaque here                            |
 //!
-//! A position is a message's cluster-wide offset, a seq its offset within the topic.
+//! A position is a message's cluster-wide offset, a seq its offset within the topic. A ticket is a short-lived
+//! credential for streams.
 //!
 //! Fields are written in the order of the structs and functions below. `PolicyCounters` and `TopicLifetime` came with
 //! format version 7, and are left out if they have their default values. Messages and idempotency keys are
@@ -140,7 +141,6 @@ pub(super) fn unpack_idempotency_keys(first: u64, value: &[u8]) -> Result<Vec<(u
     Ok(packing::unpack(first, value)?.into_iter().map(record).collect())
 }
 
-/// A row's key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RowKey {
     Meta,
@@ -246,7 +246,7 @@ pub(super) struct TopicRow {
     pub(super) name: TopicName,
     pub(super) settings: TopicSettings,
     pub(super) created_at: Timestamp,
-    /// Inherited from deleted topics of the same name.
+    /// Where deleted topics of the same name ended, to tell resuming clients what they missed.
     pub(super) predecessor_offsets: LastOffsets,
     pub(super) evicted: Evicted,
     pub(super) last_position: Position,

@@ -114,7 +114,7 @@ pub(super) struct Topic {
     /// Whether a final message has closed the topic.
     pub(super) closed: bool,
     pub(super) created_at: Timestamp,
-    /// Inherited from deleted topics of the same name.
+    /// Where deleted topics of the same name ended, to tell resuming clients what they missed.
     pub(super) predecessor_offsets: LastOffsets,
     pub(super) evicted: Evicted,
     pub(super) last_position: Position,

@@ -1,14 +1,11 @@
 //! Finding where two nodes differ, from the state hashes (digests) that `Command::Mark` records.
 
 use super::replica::Replica;
+use super::{entry_at, name};
 use crate::domain::{
-    Headers, IdempotencyKey, JsonText, LogIndex, NewMessage, Position, Retention, Timestamp, TopicName, TopicSettings,
+    Headers, IdempotencyKey, JsonText, LogIndex, NewMessage, Position, Retention, TopicName, TopicSettings,
 };
-use crate::state::{Command, DedupWindow, DigestCheckpoint, Entry, Quotas};
-
-fn name(name: &str) -> TopicName {
-    TopicName::parse(name).expect("a name")
-}
+use crate::state::{Command, DigestCheckpoint};
 
 fn publish(topic: &str, value: &str, key: Option<&str>) -> Command {
     let key = key.map(|key| IdempotencyKey::parse(key).expect("a key"));
@@ -19,13 +16,7 @@ fn publish(topic: &str, value: &str, key: Option<&str>) -> Command {
 fn replica(commands: &[Command]) -> Replica {
     let mut replica = Replica::default();
     for command in commands {
-        let commands = vec![command.clone()];
-        replica.apply(&Entry {
-            time: Timestamp::from_millis(7),
-            key_window: DedupWindow::default(),
-            quotas: Quotas::default(),
-            commands,
-        });
+        replica.apply(&entry_at(7, vec![command.clone()]));
     }
     replica
 }

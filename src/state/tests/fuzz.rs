@@ -2,23 +2,18 @@
 
 use std::convert::Infallible;
 
-use super::restore::rows;
-use crate::domain::{NodeId, Timestamp};
+use super::entry_at;
+use super::restore::{commands, rows};
+use crate::domain::NodeId;
 use crate::fuzz::Target;
 use crate::state::codec::encode_unversioned;
-use crate::state::{
-    Command, DedupWindow, EncodedCommand, Entry, Machine, Quotas, Refusal, Reply, decode_outcome, encode_outcome,
-};
+use crate::state::{EncodedCommand, Entry, Machine, Refusal, Reply, decode_outcome, encode_outcome};
 
 #[test]
 fn fuzz_entries() {
-    let entry = |commands: Vec<Command>| {
-        let (dedup_window, quotas) = (DedupWindow::default(), Quotas::default());
-        Entry { time: Timestamp::from_millis(7), key_window: dedup_window, quotas, commands }
-    };
-    let commands = super::restore::commands();
-    let mut corpus: Vec<_> = commands.iter().map(|command| entry(vec![command.clone()]).encode().to_vec()).collect();
-    corpus.push(entry(commands).encode().to_vec());
+    let encode = |commands| entry_at(7, commands).encode().to_vec();
+    let mut corpus: Vec<_> = commands().into_iter().map(|command| encode(vec![command])).collect();
+    corpus.push(encode(commands()));
     // Entries that can be decoded are applied too, which keeps messages in memory.
     Target {
         alloc_base_bytes: 1 << 20,
@@ -37,8 +32,7 @@ fn fuzz_entries() {
 
 #[test]
 fn fuzz_commands_and_outcomes() {
-    let mut corpus: Vec<_> =
-        super::restore::commands().iter().map(|command| command.encode().as_bytes().to_vec()).collect();
+    let mut corpus: Vec<_> = commands().iter().map(|command| command.encode().as_bytes().to_vec()).collect();
     corpus.extend(
         [Ok(Reply::NodeAllotted(NodeId::new(3))), Err(Refusal::TopicsFull)].map(|outcome| encode_outcome(&outcome)),
     );

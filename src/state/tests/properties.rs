@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use proptest::prelude::*;
 
+use super::entry_at;
 use super::replica::{Replica, Rows};
 use crate::domain::{
     Expiry, Headers, IdempotencyKey, JsonText, MemberData, Message, NewMessage, NodeId, Pattern, Position, Retention,
@@ -104,7 +105,7 @@ fn revocation_target() -> impl Strategy<Value = RevocationTarget> {
 const NAMES: [&str; 3] = ["a", "a:1", "b"];
 
 fn name() -> impl Strategy<Value = TopicName> {
-    prop::sample::select(&NAMES).prop_map(|name| TopicName::parse(name).expect("a name"))
+    prop::sample::select(&NAMES).prop_map(super::name)
 }
 
 fn pattern() -> impl Strategy<Value = Pattern> {
@@ -241,8 +242,7 @@ fn check(replica: &Replica, model: &Model, published_before_this_entry: usize) {
     let machine = &replica.machine;
     assert_eq!(machine.position().get(), model.published.len() as u64);
     let mut retained: Vec<Arc<Message>> = Vec::new();
-    for name in NAMES {
-        let name = TopicName::parse(name).expect("a name");
+    for name in NAMES.map(super::name) {
         let range = HistoryRange { after: Position::ZERO, before: None, reverse: false };
         let sources = machine.history(&name, range, NO_LIMIT).map(|Page { slots: sources, .. }| sources);
         let info = machine.topic(&name);
@@ -251,20 +251,19 @@ fn check(replica: &Replica, model: &Model, published_before_this_entry: usize) {
         let kept: Vec<Arc<Message>> = sources.iter().flatten().map(|source| replica.fetch(source)).collect();
 
         if let Some(info) = info {
+            let Retention { max_messages, max_bytes, max_age_seconds } = info.settings.retention;
             let newest: Vec<_> = model.messages_of(&name).into_iter().rev().take(kept.len()).rev().cloned().collect();
             assert_eq!(kept, newest, "a topic retains its newest messages, unchanged");
             let bytes: u64 = kept.iter().map(|message| message.size_bytes() as u64).sum();
             assert_eq!((info.messages, info.bytes), (kept.len() as u64, bytes));
             assert_eq!(info.next_seq.get(), model.messages_of(&name).len() as u64 + 1);
-            assert!(
-                info.messages <= info.settings.retention.max_messages && bytes <= info.settings.retention.max_bytes
-            );
+            assert!(info.messages <= max_messages && bytes <= max_bytes);
             for message in kept.iter().filter(|message| message.position.get() <= published_before_this_entry as u64) {
                 let age_ms = machine.time().as_millis() - message.created_at.as_millis();
-                assert!(age_ms / 1_000 < info.settings.retention.max_age_seconds, "retained beyond its age");
+                assert!(age_ms / 1_000 < max_age_seconds, "retained beyond its age");
             }
             for message in &kept {
-                let age_ms = info.settings.retention.max_age_seconds.saturating_mul(1_000);
+                let age_ms = max_age_seconds.saturating_mul(1_000);
                 let expires_ms = message.created_at.as_millis().saturating_add(age_ms);
                 let next = machine.next_expiry();
                 assert!(
@@ -294,7 +293,8 @@ fn check(replica: &Replica, model: &Model, published_before_this_entry: usize) {
     retained.sort_by_key(|message| message.position);
     let everything = Selection { patterns: [Pattern::parse("**").expect("a pattern")].into(), ..Selection::default() };
     let read = machine.read(&everything, Position::ZERO, machine.position(), NO_LIMIT);
-    assert_eq!(read.slots.iter().map(|source| replica.fetch(source)).collect::<Vec<_>>(), retained);
+    let Page { slots: sources, .. } = &read;
+    assert_eq!(sources.iter().map(|source| replica.fetch(source)).collect::<Vec<_>>(), retained);
     let refs = machine.locate(&everything, Position::ZERO, machine.position());
     assert_eq!(machine.read_refs(&refs, NO_LIMIT), read);
     for time in retained.iter().map(|message| message.created_at) {
@@ -306,8 +306,7 @@ fn check(replica: &Replica, model: &Model, published_before_this_entry: usize) {
 /// Checks that the events are enough to know all members.
 fn check_presence(machine: &Machine, model: &Model) {
     let mut online: BTreeSet<UserId> = BTreeSet::new();
-    for name in NAMES {
-        let name = TopicName::parse(name).expect("a name");
+    for name in NAMES.map(super::name) {
         let roster = machine.roster(&name, None, usize::MAX);
         let has_presence = machine.topic(&name).is_some_and(|info| info.settings.presence);
         assert_eq!(roster.is_some(), has_presence);
@@ -333,8 +332,7 @@ fn check_presence(machine: &Machine, model: &Model) {
 
 fn records_after_checkpoint(mut replica: Replica) -> Rows {
     replica.end_checkpoint();
-    replica.begin_checkpoint();
-    replica.end_checkpoint();
+    replica.checkpoint();
     replica.records()
 }
 
@@ -360,9 +358,7 @@ proptest! {
             }
             prop_assert_eq!(restarted.machine.next_expiry(), uninterrupted.machine.next_expiry());
         }
-        let (dedup_window, quotas) = (DedupWindow::default(), Quotas::default());
-        let take_digest =
-            Entry { time: Timestamp::default(), key_window: dedup_window, quotas, commands: vec![Command::Mark] };
+        let take_digest = entry_at(0, vec![Command::Mark]);
         uninterrupted.apply(&take_digest);
         restarted.apply(&take_digest);
         let entry = uninterrupted.machine.applied();
@@ -381,9 +377,7 @@ proptest! {
         for (messages, restart) in batches {
             let publish =
                 Command::Publish { topic: topic.clone(), messages: messages.clone(), create: Some(TopicSettings::default()) };
-            let (dedup_window, quotas) = (DedupWindow::default(), Quotas::default());
-            let entry = Entry { time: Timestamp::default(), key_window: dedup_window, quotas, commands: vec![publish] };
-            let (outcomes, events) = replica.apply(&entry);
+            let (outcomes, events) = replica.apply(&entry_at(0, vec![publish]));
             let mut stored = events.into_iter().filter_map(|event| match event {
                 Event::Published(message) => Some(message),
                 Event::TopicCreated { .. }
@@ -407,8 +401,7 @@ proptest! {
             }
             prop_assert_eq!(stored.next(), None);
             if restart {
-                replica.begin_checkpoint();
-                replica.end_checkpoint();
+                replica.checkpoint();
                 replica.restart();
             }
         }
@@ -420,29 +413,22 @@ fn expiry_work_is_bounded_and_continues_with_the_next_entry() {
     let name = |number: usize| TopicName::parse(&format!("t{number}")).expect("a name");
     let message = NewMessage::new(JsonText::parse("1").expect("JSON"), Headers::default(), None, None);
     let retention = Retention { max_age_seconds: 1, max_messages: u64::MAX, ..Retention::default() };
-    let entry = |millis: u64, commands: Vec<Command>| Entry {
-        time: Timestamp::from_millis(millis),
-        key_window: DedupWindow::default(),
-        quotas: Quotas::default(),
-        commands,
-    };
     let publish = |number: usize| Command::Publish {
         topic: name(number),
         messages: vec![message.clone(); EXPIRY_STEPS_PER_ENTRY_MAX / 2],
         create: Some(retention.into()),
     };
     let mut replica = Replica::default();
-    replica.apply(&entry(0, (0..4).map(publish).collect()));
+    replica.apply(&entry_at(0, (0..4).map(publish).collect()));
 
     let left = |replica: &Replica| -> u64 {
         (0..4).filter_map(|number| replica.machine.topic(&name(number))).map(|info| info.messages).sum()
     };
     let mut remaining = vec![left(&replica)];
     while replica.machine.next_expiry().is_some() {
-        replica.apply(&entry(1_000, vec![Command::Tick]));
+        replica.apply(&entry_at(1_000, vec![Command::Tick]));
         remaining.push(left(&replica));
-        replica.begin_checkpoint();
-        replica.end_checkpoint();
+        replica.checkpoint();
         replica.restart();
     }
     let steps_max = EXPIRY_STEPS_PER_ENTRY_MAX as u64;
@@ -453,12 +439,6 @@ fn expiry_work_is_bounded_and_continues_with_the_next_entry() {
 
 #[test]
 fn the_number_of_members_is_limited_by_topic_and_by_user() {
-    let entry = |commands| Entry {
-        time: Timestamp::default(),
-        key_window: DedupWindow::default(),
-        quotas: Quotas::default(),
-        commands,
-    };
     let settings = SettingsChange { presence: Some(true), ..SettingsChange::default() };
     let topic = |number: usize| TopicName::parse(&format!("room:{number}")).expect("a name");
     let create = |number| Command::CreateTopic { name: topic(number), settings, default: TopicSettings::default() };
@@ -468,9 +448,9 @@ fn the_number_of_members_is_limited_by_topic_and_by_user() {
         data: None,
     };
     let mut replica = Replica::default();
-    replica.apply(&entry((0..=MEMBERSHIPS_PER_USER_MAX).map(create).collect()));
+    replica.apply(&entry_at(0, (0..=MEMBERSHIPS_PER_USER_MAX).map(create).collect()));
     let mut join_all = |joined| {
-        let (outcomes, _) = replica.apply(&entry(vec![Command::update_presence(NodeId::new(1), joined, vec![])]));
+        let (outcomes, _) = replica.apply(&entry_at(0, vec![Command::update_presence(NodeId::new(1), joined, vec![])]));
         let skipped = outcomes.into_iter().map(|outcome| match outcome {
             // The reply to a presence update.
             Ok(Reply::Attended { passed_over: skipped }) => skipped,

@@ -5,12 +5,15 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use crate::domain::{LogIndex, Message};
-use crate::state::keys::IdempotencyRecord;
 use crate::state::rows::{self, RowChange, RowKey, TopicRow};
-use crate::state::{Checkpoint, Entry, Event, Machine, MessageSource, Outcome};
+use crate::state::{Checkpoint, Entry, Event, Machine, MessageSource, Outcome, RestoreError};
 
 /// The key-value records of the checkpoint store.
 pub(super) type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
+
+pub(super) fn restore(rows: Rows) -> Result<Machine, RestoreError<Infallible>> {
+    Machine::restore(rows.into_iter().map(Ok))
+}
 
 #[derive(Default)]
 pub(super) struct Replica {
@@ -32,6 +35,11 @@ impl Replica {
         let index = LogIndex::new(at as u64 + 1);
         let outcomes = self.machine.apply(index, self.log[at].clone(), &mut events);
         (outcomes, events)
+    }
+
+    pub(super) fn checkpoint(&mut self) {
+        self.begin_checkpoint();
+        self.end_checkpoint();
     }
 
     pub(super) fn begin_checkpoint(&mut self) {
@@ -60,15 +68,10 @@ impl Replica {
     /// Crashes, then restarts from the store and the log.
     pub(super) fn restart(&mut self) {
         self.checkpoint = None;
-        self.machine = Machine::restore(self.rows()).expect("the rows of a checkpoint");
+        self.machine = restore(self.rows.clone()).expect("the rows of a checkpoint");
         for at in usize::try_from(self.machine.applied().get()).expect("a short log")..self.log.len() {
             self.replay(at);
         }
-    }
-
-    /// The rows as a store returns them.
-    pub(super) fn rows(&self) -> impl Iterator<Item = Result<(Vec<u8>, Vec<u8>), Infallible>> {
-        self.rows.clone().into_iter().map(Ok)
     }
 
     /// The rows, split into one per record, so that comparisons don't depend on how records were packed. Fails
@@ -85,16 +88,16 @@ impl Replica {
                     let TopicRow { name, evicted, .. } = topic(id);
                     let mut messages = rows::decode_messages(&name, key, value).expect("a row of messages");
                     messages.retain(|message| message.position > evicted.position);
-                    let record = |message: Message| (RowKey::Messages(id, message.position), format!("{message:?}"));
-                    all.extend(messages.into_iter().map(record).map(|(key, text)| (key.encode(), text.into())));
+                    for message in messages {
+                        all.insert(RowKey::Messages(id, message.position).encode(), format!("{message:?}").into());
+                    }
                 }
                 RowKey::IdempotencyKeys(id, first) => {
                     let mut records = rows::unpack_idempotency_keys(first, value).expect("a row of idempotency keys");
                     records.retain(|(number, _)| *number >= topic(id).first_key);
-                    let record = |(number, record): (u64, IdempotencyRecord)| {
-                        (RowKey::IdempotencyKeys(id, number), format!("{record:?}"))
-                    };
-                    all.extend(records.into_iter().map(record).map(|(key, text)| (key.encode(), text.into())));
+                    for (number, record) in records {
+                        all.insert(RowKey::IdempotencyKeys(id, number).encode(), format!("{record:?}").into());
+                    }
                 }
                 _ => drop(all.insert(key.clone(), value.clone())),
             }

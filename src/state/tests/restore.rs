@@ -1,22 +1,15 @@
 //! Restoring from a damaged or foreign store gives a specific error: never a panic, never an incomplete state machine.
 
-use std::convert::Infallible;
-
 use proptest::prelude::*;
 
-use super::replica::{Replica, Rows};
+use super::replica::{Replica, Rows, restore};
+use super::{entry_at, name};
 use crate::domain::{
     Headers, IdempotencyKey, JsonText, LogIndex, NewMessage, NodeId, Pattern, RevocationTarget, TicketId, Timestamp,
-    TokenIdentity, TopicName, TopicPolicy, TopicSettings, UserId,
+    TokenIdentity, TopicPolicy, TopicSettings, UserId,
 };
 use crate::state::rows::{self, RESERVED_CONSENSUS, RowKey};
-use crate::state::{
-    CodecError, Command, DedupWindow, Entry, Inconsistency, Machine, PresenceEntry, Quotas, RestoreError, Ticket,
-};
-
-fn name(name: &str) -> TopicName {
-    TopicName::parse(name).expect("a name")
-}
+use crate::state::{CodecError, Command, Inconsistency, Machine, PresenceEntry, RestoreError, Ticket};
 
 /// Commands that produce rows (the store's key-value records) of every kind.
 pub(super) fn commands() -> Vec<Command> {
@@ -54,19 +47,9 @@ pub(super) fn commands() -> Vec<Command> {
 /// Rows of every kind.
 pub(super) fn rows() -> Rows {
     let mut replica = Replica::default();
-    replica.apply(&Entry {
-        time: Timestamp::from_millis(7),
-        key_window: DedupWindow::default(),
-        quotas: Quotas::default(),
-        commands: commands(),
-    });
-    replica.begin_checkpoint();
-    replica.end_checkpoint();
+    replica.apply(&entry_at(7, commands()));
+    replica.checkpoint();
     replica.rows
-}
-
-fn restore(rows: Rows) -> Result<Machine, RestoreError<Infallible>> {
-    Machine::restore(rows.into_iter().map(Ok))
 }
 
 #[test]
@@ -147,12 +130,10 @@ fn rows_of_the_previous_version_can_be_read() {
     }
     rows.get_mut([1].as_slice()).expect("the meta row")[0] = 5;
     let restored = restore(rows).expect("rows of a supported version");
-    let (restored, expected) = [restored, expected]
-        .map(|mut machine| {
-            machine.record_digest();
-            machine.digest_checkpoint(machine.applied()).cloned().expect("just taken")
-        })
-        .into();
+    let [restored, expected] = [restored, expected].map(|mut machine| {
+        machine.record_digest();
+        machine.digest_checkpoint(machine.applied()).cloned().expect("just taken")
+    });
     assert_eq!(restored, expected);
 }
 

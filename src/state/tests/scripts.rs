@@ -81,16 +81,14 @@ impl goldenscript::Runner for Runner {
             }
             "create-and-delete" => {
                 let (prefix, count) = (args.topic()?, args.number("count")?);
+                let (settings, default) = (SettingsChange::default(), TopicSettings::default());
                 for number in 0..count {
                     let name = TopicName::parse(&format!("{prefix}{number}"))?;
-                    self.apply(create(name.clone(), SettingsChange::default()))?;
+                    self.apply(Command::CreateTopic { name: name.clone(), settings, default })?;
                     self.apply(Command::DeleteTopic { name })?;
                 }
             }
-            "checkpoint" => {
-                self.replica.begin_checkpoint();
-                self.replica.end_checkpoint();
-            }
+            "checkpoint" => self.replica.checkpoint(),
             "begin-checkpoint" => self.replica.begin_checkpoint(),
             "end-checkpoint" => self.replica.end_checkpoint(),
             "restart" => self.replica.restart(),
@@ -263,17 +261,16 @@ impl Runner {
 
     fn apply(&mut self, command: Command) -> Fallible {
         let time = Timestamp::from_millis(self.clock_ms);
-        let Self { window: dedup_window, quotas, .. } = *self;
-        let (outcomes, events) =
-            self.replica.apply(&Entry { time, key_window: dedup_window, quotas, commands: vec![command] });
+        let entry = Entry { time, key_window: self.window, quotas: self.quotas, commands: vec![command] };
+        let (outcomes, events) = self.replica.apply(&entry);
         let applied = self.replica.machine.applied();
         let outcomes = outcomes.iter().map(|outcome| format!("{applied} {}", describe_outcome(outcome)));
         let events = events.iter().map(|event| format!("  → {}", describe_event(event)));
         Ok(lines(outcomes.chain(events)))
     }
 
-    fn describe_page(&self, page: &Page) -> String {
-        let sources = page.slots.iter().map(|source| {
+    fn describe_page(&self, Page { slots: sources, more }: &Page) -> String {
+        let sources = sources.iter().map(|source| {
             let place = match source {
                 MessageSource::Memory(_) => "memory",
                 MessageSource::Stored { .. } => "store",
@@ -282,7 +279,7 @@ impl Runner {
             let (position, topic, seq, value) = (message.position, &message.topic, message.seq, message.value.as_str());
             format!("{position} {topic}#{seq} {value} ({place})")
         });
-        lines(sources.chain(page.more.then(|| "and more".into())))
+        lines(sources.chain(more.then(|| "and more".into())))
     }
 }
 
@@ -291,11 +288,7 @@ struct Args<'a>(&'a [Argument]);
 
 impl Args<'_> {
     fn topic(&mut self) -> Fallible<TopicName> {
-        let Some((Argument::Positional(name), rest)) = self.0.split_first() else {
-            return Err("the topic is missing".into());
-        };
-        self.0 = rest;
-        Ok(TopicName::parse(name)?)
+        Ok(TopicName::parse(&self.text()?)?)
     }
 
     fn text(&mut self) -> Fallible {
@@ -376,10 +369,6 @@ impl Args<'_> {
     }
 }
 
-fn create(name: TopicName, settings: SettingsChange) -> Command {
-    Command::CreateTopic { name, settings, default: TopicSettings::default() }
-}
-
 fn message(arg: &Argument) -> Fallible<NewMessage> {
     let (key, value) = match arg {
         Argument::KeyValue(key, value) => (Some(IdempotencyKey::parse(key)?), value),
@@ -419,18 +408,7 @@ fn describe_outcome(outcome: &Outcome) -> String {
             retention.max_age_seconds,
             if *presence { ", presence" } else { "" }
         ),
-        Err(
-            refusal @ (Refusal::TopicNotFound
-            | Refusal::KeyReused { .. }
-            | Refusal::TicketsFull
-            | Refusal::RevocationsFull
-            | Refusal::Revoked
-            | Refusal::TopicsFull
-            | Refusal::TopicEnded
-            | Refusal::SubjectTicketsFull
-            | Refusal::PolicyNotFound
-            | Refusal::PoliciesFull),
-        ) => format!("refused: {refusal}"),
+        Err(refusal) => format!("refused: {refusal}"),
     }
 }
 
