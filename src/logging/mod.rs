@@ -177,27 +177,20 @@ mod tests {
     /// The lines that `act` logs.
     fn logged(filter: &str, act: impl FnOnce()) -> Vec<serde_json::Value> {
         let lines = Lines::default();
-        subscriber::with_default(json(parse_filter(filter).expect(filter), lines.writer()), act);
+        subscriber::with_default(json(parse_filter(filter).expect(filter), Mutex::new(lines.clone())), act);
         lines.text().lines().map(|line| serde_json::from_str(line).expect("JSON")).collect()
     }
 
-    #[derive(Default)]
+    #[derive(Clone, Default)]
     struct Lines(Arc<Mutex<Vec<u8>>>);
 
     impl Lines {
-        fn writer(&self) -> impl for<'a> MakeWriter<'a> + Send + Sync + 'static {
-            let written = Arc::clone(&self.0);
-            move || Writer(Arc::clone(&written))
-        }
-
         fn text(&self) -> String {
             String::from_utf8(self.0.lock().expect("no panic").clone()).expect("UTF-8")
         }
     }
 
-    struct Writer(Arc<Mutex<Vec<u8>>>);
-
-    impl io::Write for Writer {
+    impl io::Write for Lines {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
             self.0.lock().expect("no panic").extend(bytes);
             Ok(bytes.len())
@@ -240,7 +233,7 @@ mod tests {
 
         for ansi in [false, true] {
             let lines = Lines::default();
-            let subscriber = text(parse_filter("info").expect("a level"), lines.writer(), ansi);
+            let subscriber = text(parse_filter("info").expect("a level"), Mutex::new(lines.clone()), ansi);
             let trace = subscriber::with_default(subscriber, log_in_request);
             let text = lines.text();
             assert!(text.ends_with(&format!(" trace_id={trace}\n")) && text.contains("refused"), "{text}");

@@ -110,10 +110,10 @@ mod tests {
 
     /// Nodes that are up, from connections, cores and CPU usage.
     fn nodes(loads: &[(u64, u32, f64)]) -> Vec<NodeView> {
-        let view = |(id, (connections, cores, cpu)): (u64, &(u64, u32, f64))| NodeView {
-            connections: *connections,
-            cores: *cores,
-            cpu: Some(*cpu),
+        let view = |(id, &(connections, cores, cpu)): (u64, &(u64, u32, f64))| NodeView {
+            connections,
+            cores,
+            cpu: Some(cpu),
             ..node(id, NodeState::Up)
         };
         (1..).zip(loads).map(view).collect()

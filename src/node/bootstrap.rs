@@ -298,10 +298,7 @@ impl Bootstrap {
     /// Whether to promise to take part in a plan. Its coordinator may replace an earlier plan of its own.
     fn may_promise(&self, state: &State, plan: &Plan, coordinator: &BootstrapPeer) -> bool {
         let own = |voter: &ClusterNode| *voter == self.inner.member;
-        let is_free = match &state.promise {
-            Some((promise, _)) => promise.coordinator() == plan.coordinator(),
-            None => true,
-        };
+        let is_free = state.promise.as_ref().is_none_or(|(promise, _)| promise.coordinator() == plan.coordinator());
         is_free
             && plan.coordinator() == Some(coordinator.member.peer.as_str())
             && coordinator.member != self.inner.member
@@ -372,21 +369,19 @@ mod tests {
 
     /// The node `b`, which keeps its promises in `dir`.
     fn node(dir: &DataDir) -> Bootstrap {
+        let promise = read_plan(&dir.plan_file()).expect("readable").map(|plan| (plan, None));
         let inner = Inner {
             member: member("b"),
             instance: [2; 16],
             expected: Some(3),
             enabled: watch::Sender::new(true),
-            state: Mutex::default(),
+            state: Mutex::new(State { file: Some(dir.plan_file()), promise, ..State::default() }),
         };
-        let bootstrap = Bootstrap { inner: Arc::new(inner) };
-        let promise = read_plan(&dir.plan_file()).expect("readable").map(|plan| (plan, None));
-        *bootstrap.state() = State { file: Some(dir.plan_file()), promise, ..State::default() };
-        bootstrap
+        Bootstrap { inner: Arc::new(inner) }
     }
 
-    fn responses<const N: usize>(new_nodes: [BootstrapPeer; N]) -> Responses {
-        let new_nodes = new_nodes.map(|new_node| (new_node.member.peer.clone(), new_node)).into();
+    fn responses<const N: usize>(peers: [&str; N]) -> Responses {
+        let new_nodes = peers.map(|peer| (peer.to_owned(), new_node(peer, None))).into();
         Responses { new_nodes, ..Responses::default() }
     }
 
@@ -406,8 +401,7 @@ mod tests {
         let bootstrap = node(&dir);
         let (first, second) = (plan(1, ["a", "b", "c"]), plan(2, ["aa", "b", "c"]));
         assert!(!promises(&bootstrap, "a", &first), "it has not seen the other voters");
-        let here = ["a", "aa", "c", "d"].map(|peer| new_node(peer, None));
-        bootstrap.evaluate(&responses(here), Instant::now());
+        bootstrap.evaluate(&responses(["a", "aa", "c", "d"]), Instant::now());
         assert!(!promises(&bootstrap, "c", &first), "the coordinator has to ask");
         assert!(!promises(&bootstrap, "a", &plan(1, ["a", "c", "d"])), "it is not a voter");
         assert!(!promises(&bootstrap, "a", &plan(1, ["a", "b"])), "it expects three nodes");
@@ -419,10 +413,7 @@ mod tests {
 
         drop(bootstrap);
         let bootstrap = node(&dir);
-        bootstrap.evaluate(
-            &responses(["a", "aa", "c"].map(|peer| new_node(peer, None))),
-            Instant::now() - JOIN_RETRY_INTERVAL,
-        );
+        bootstrap.evaluate(&responses(["a", "aa", "c"]), Instant::now() - JOIN_RETRY_INTERVAL);
         assert_eq!(read_plan(&dir.plan_file()).expect("readable"), Some(renewed));
     }
 
@@ -432,22 +423,21 @@ mod tests {
         let dir = DataDir::open(temporary.path()).expect("ours");
         let bootstrap = node(&dir);
         let (first, second) = (plan(1, ["a", "b", "c"]), plan(2, ["aa", "b", "c"]));
-        let here = || ["a", "aa", "c"].map(|peer| new_node(peer, None));
+        let here = || responses(["a", "aa", "c"]);
         let before = Instant::now();
-        bootstrap.evaluate(&responses(here()), before);
+        bootstrap.evaluate(&here(), before);
         assert!(promises(&bootstrap, "a", &first));
 
-        bootstrap.evaluate(&responses(here()), before);
+        bootstrap.evaluate(&here(), before);
         assert!(!promises(&bootstrap, "aa", &second), "its coordinator was asked before the promise");
         let mut collects = here();
-        collects[0].plan = Some(first.clone());
-        bootstrap.evaluate(&responses(collects), Instant::now() + JOIN_RETRY_INTERVAL);
+        collects.new_nodes.insert("a".to_owned(), new_node("a", Some(&first)));
+        bootstrap.evaluate(&collects, Instant::now() + JOIN_RETRY_INTERVAL);
         assert!(!promises(&bootstrap, "aa", &second), "its coordinator is still collecting");
-        bootstrap
-            .evaluate(&responses([new_node("aa", None), new_node("c", None)]), Instant::now() + JOIN_RETRY_INTERVAL);
+        bootstrap.evaluate(&responses(["aa", "c"]), Instant::now() + JOIN_RETRY_INTERVAL);
         assert!(!promises(&bootstrap, "aa", &second), "its coordinator is silent");
         let existing = Responses { clusters: [first.cluster].into(), ..Responses::default() };
-        bootstrap.evaluate(&responses(here()), Instant::now() + JOIN_RETRY_INTERVAL);
+        bootstrap.evaluate(&here(), Instant::now() + JOIN_RETRY_INTERVAL);
         assert!(promises(&bootstrap, "aa", &second));
 
         assert_eq!(bootstrap.evaluate(&existing, Instant::now()), None, "another cluster");
@@ -462,14 +452,13 @@ mod tests {
         let temporary = tempfile::tempdir().expect("a directory");
         let dir = DataDir::open(temporary.path()).expect("ours");
         let bootstrap = node(&dir);
-        let here = |peers: [&str; 2]| responses(peers.map(|peer| new_node(peer, None)));
-        assert_eq!(bootstrap.make_plan(&here(["a", "c"]), 3), None);
-        assert_eq!(bootstrap.make_plan(&responses([new_node("c", None)]), 3), None);
-        let own = bootstrap.make_plan(&here(["d", "c"]), 3).expect("it has the lowest address");
+        assert_eq!(bootstrap.make_plan(&responses(["a", "c"]), 3), None);
+        assert_eq!(bootstrap.make_plan(&responses(["c"]), 3), None);
+        let own = bootstrap.make_plan(&responses(["d", "c"]), 3).expect("it has the lowest address");
         let peers: Vec<_> = own.voters.iter().map(|voter| voter.peer.as_str()).collect();
         assert_eq!(peers, ["b", "c", "d"]);
 
-        bootstrap.evaluate(&here(["a", "c"]), Instant::now());
+        bootstrap.evaluate(&responses(["a", "c"]), Instant::now());
         assert!(promises(&bootstrap, "a", &plan(1, ["a", "b", "c"])));
         assert!(!bootstrap.decide(&own));
     }

@@ -58,10 +58,7 @@ impl Node {
                 let throttle = (!announced).then_some(&mut throttle);
                 self.announce_once(&known, throttle).await;
             }
-            tokio::select! {
-                () = sleep(JOIN_RETRY_INTERVAL) => {}
-                () = self.inner.stop.cancelled() => {}
-            }
+            self.inner.stop.run_until_cancelled(sleep(JOIN_RETRY_INTERVAL)).await;
         }
     }
 

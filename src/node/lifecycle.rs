@@ -6,7 +6,6 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use thiserror::Error;
-use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, error, info};
@@ -22,7 +21,7 @@ use super::presence::LocalPresence;
 use super::seeds::resolve;
 use super::status::PeerHealth;
 use super::stream::FrameCache;
-use super::{Inner, Node, Role, Settings};
+use super::{Inner, Node, Role, Settings, ticker};
 use crate::broker::{Broker, BrokerOptions};
 use crate::consensus::{
     CheckpointOptions, ClusterNode, Consensus, Expelled, Fault, Leadership, Options, Peers, RecoveryError, StartError,
@@ -197,7 +196,6 @@ impl Node {
         dir.plan_file().remove()?;
         let (forwarder, forwarding) = Forwarder::new(consensus.clone());
         tasks.spawn(stop.clone().run_until_cancelled_owned(forwarding));
-        let serving = CancellationToken::new();
         let inner = Inner {
             streams: Arc::default(),
             frame_cache: FrameCache::default(),
@@ -212,7 +210,7 @@ impl Node {
             presence_reports: Default::default(),
             mercure_index: Default::default(),
             dir,
-            serving,
+            serving: CancellationToken::new(),
             drain: Drain::default(),
             // Moves SSE clients to other nodes.
             migrations: StreamMigrations::default(),
@@ -307,12 +305,9 @@ impl Node {
             let mut progress = self.inner.consensus.progress();
             let _ = progress.wait_for(|progress| progress.index.map(|index| index.get()) >= committed).await;
         };
-        tokio::select! {
-            () = caught_up => {
-                info!(node = self.inner.consensus.node().get(), "serving");
-                self.inner.serving.cancel();
-            }
-            () = self.inner.stop.cancelled() => {}
+        if self.inner.stop.run_until_cancelled(caught_up).await.is_some() {
+            info!(node = self.inner.consensus.node().get(), "serving");
+            self.inner.serving.cancel();
         }
     }
 
@@ -320,13 +315,8 @@ impl Node {
     /// expired.
     async fn tick(self) {
         let consensus = &self.inner.consensus;
-        let mut ticks = interval(TICK_INTERVAL);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        loop {
-            tokio::select! {
-                _ = ticks.tick() => {}
-                () = self.inner.stop.cancelled() => return,
-            }
+        let mut ticks = ticker(TICK_INTERVAL);
+        while self.inner.stop.run_until_cancelled(ticks.tick()).await.is_some() {
             // Read on every node, even if nothing expires: this is how jumps of the system clock are detected.
             let now = consensus.clock().now();
             let due = consensus.replica().read(Machine::next_expiry).is_some_and(|at| at <= now);
@@ -384,16 +374,12 @@ impl Node {
                 known = now;
             }
         };
-        tokio::select! {
-            () = watch => {
-                if !self.inner.stop.is_cancelled() {
-                    let fault = self.fault();
-                    let error = fault.as_ref().map(|fault| fault as &dyn std::error::Error);
-                    error!(error, "disk or consensus failed, stopping");
-                    self.inner.stop.cancel();
-                }
-            }
-            () = self.inner.stop.cancelled() => {}
+        self.inner.stop.run_until_cancelled(watch).await;
+        if !self.inner.stop.is_cancelled() {
+            let fault = self.fault();
+            let error = fault.as_ref().map(|fault| fault as &dyn std::error::Error);
+            error!(error, "disk or consensus failed, stopping");
+            self.inner.stop.cancel();
         }
     }
 }

@@ -22,7 +22,7 @@ pub(super) struct StreamMigration {
     nodes: Vec<String>,
     /// The fraction of all streams to move.
     share: f64,
-    window: Duration,
+    pub(super) window: Duration,
     begun: Instant,
 }
 
@@ -32,10 +32,6 @@ impl StreamMigration {
         let mut nodes = self.nodes.clone();
         fastrand::shuffle(&mut nodes);
         nodes
-    }
-
-    pub(super) fn window(&self) -> Duration {
-        self.window
     }
 
     /// When to close a stream that is still open.

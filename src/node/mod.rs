@@ -52,6 +52,7 @@ mod write;
 use std::sync::{Arc, OnceLock};
 
 use tokio::sync::{Mutex, watch};
+use tokio::time::{Duration, Interval, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -220,20 +221,39 @@ impl Node {
     }
 }
 
+/// An interval that doesn't make up for missed ticks with a burst.
+fn ticker(period: Duration) -> Interval {
+    let mut ticks = interval(period);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    ticks
+}
+
 #[deprecated(note = "renamed to `Bootstrap`")]
 pub type Meeting = Bootstrap;
-// Now `BackupSummary`, `ClusterNode`, `AdminCommand`, `AdminCommandRefused`, `NewClusterError`, `RecoveryPoint` and
-// `inspect_backup`.
+#[deprecated(note = "renamed to `StreamMetadata`")]
+pub type Profile = StreamMetadata;
+#[deprecated(note = "renamed to `StreamAuth`")]
+pub type Lease = StreamAuth;
+#[deprecated(note = "renamed to `PresenceTargets`")]
+pub type Watched = PresenceTargets;
+#[deprecated(note = "renamed to `PresenceUser`")]
+pub type Reader = PresenceUser;
+#[deprecated(note = "renamed to `TopicDefaults`")]
+pub type NewTopics = TopicDefaults;
+#[deprecated(note = "renamed to `SubscriberCount`")]
+pub type Occupancy = SubscriberCount;
+#[deprecated(note = "renamed to `NodeMetrics`")]
+pub type Counts = NodeMetrics;
 #[deprecated(note = "renamed to `AdminCommandError`")]
 pub use self::AdminCommandError as OrderError;
 #[deprecated(note = "renamed to `DisasterRecoveryError`")]
 pub use self::DisasterRecoveryError as DisasterError;
+// Now `BackupSummary`, `ClusterNode`, `AdminCommand`, `AdminCommandRefused`, `NewClusterError`, `RecoveryPoint` and
+// `inspect_backup`.
 #[allow(deprecated, reason = "the old names keep working")]
 pub use crate::consensus::{
     Contents, Member, Order, OrderRefused, RefoundError, Refounded, contents as backup_contents,
 };
-#[deprecated(note = "renamed to `StreamMetadata`")]
-pub type Profile = StreamMetadata;
 
 impl Node {
     #[deprecated(note = "renamed to `wait_until_serving`")]
@@ -262,15 +282,6 @@ impl Settings {
     }
 }
 
-#[deprecated(note = "renamed to `StreamAuth`")]
-pub type Lease = StreamAuth;
-
-#[deprecated(note = "renamed to `PresenceTargets`")]
-pub type Watched = PresenceTargets;
-
-#[deprecated(note = "renamed to `PresenceUser`")]
-pub type Reader = PresenceUser;
-
 impl Stream {
     #[deprecated(note = "renamed to `reached_replay_limit`")]
     #[must_use]
@@ -278,13 +289,6 @@ impl Stream {
         self.reached_replay_limit()
     }
 }
-
-#[deprecated(note = "renamed to `TopicDefaults`")]
-pub type NewTopics = TopicDefaults;
-#[deprecated(note = "renamed to `SubscriberCount`")]
-pub type Occupancy = SubscriberCount;
-#[deprecated(note = "renamed to `NodeMetrics`")]
-pub type Counts = NodeMetrics;
 
 impl Bootstrap {
     #[deprecated(note = "renamed to `wait_until_enabled`")]

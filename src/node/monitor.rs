@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
 use super::wire::Failed;
-use super::{ClusterView, Fault, Node, NodeState, NodeView, Role};
+use super::{ClusterView, Fault, Node, NodeState, NodeView, Role, ticker};
 use crate::consensus::Peers;
 use crate::consensus::wire::{self, kind};
 use crate::domain::{NodeId, Timestamp};
@@ -46,6 +46,7 @@ pub(super) struct HealthReport {
     leaderless: bool,
     /// The term in which it is the leader without being able to commit.
     pub(super) stalled_term: Option<u64>,
+    /// Problems that it has detected.
     findings: Vec<Finding>,
     /// `None` while it replays its log.
     counters: Option<Counters>,
@@ -96,8 +97,7 @@ impl Node {
 
     /// Takes a sample every second, until the node begins to stop. `check_server` adds what only the server knows.
     pub(crate) async fn monitor(self, mut check_server: impl FnMut() -> (Counters, Vec<Finding>)) {
-        let (started, mut ticks) = (Instant::now(), interval(SAMPLE_INTERVAL));
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let (started, mut ticks) = (Instant::now(), ticker(SAMPLE_INTERVAL));
         while self.inner.stop.run_until_cancelled(ticks.tick()).await.is_some() && !self.is_stopping() {
             let (counters, findings) = check_server();
             let uptime_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);

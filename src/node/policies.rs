@@ -30,7 +30,7 @@ impl Node {
         }
     }
 
-    /// Never retried after an unknown outcome: that could delete a new policy.
+    /// Deletes a policy. Never retried after an unknown outcome: that could delete a new policy.
     ///
     /// # Errors
     /// Refused if there is no such policy; see [`WriteError`] for the rest.

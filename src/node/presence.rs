@@ -14,11 +14,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::Instant;
 use tracing::{info, warn};
 
 use super::status::DOWN_AFTER;
-use super::{Node, WriteError};
+use super::{Node, WriteError, ticker};
 use crate::domain::{MemberData, NodeId, Timestamp, TopicName, UserId};
 use crate::state::{Command, Machine, PresenceEntry, Reply, Roster, UserStatus};
 
@@ -211,14 +211,9 @@ impl Node {
             return;
         }
         let (replica, id) = (self.inner.consensus.replica(), self.inner.consensus.node());
-        let mut ticks = interval(REPORT_INTERVAL);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticks = ticker(REPORT_INTERVAL);
         let mut compared: Option<(u64, Instant)> = None;
-        loop {
-            tokio::select! {
-                _ = ticks.tick() => {}
-                () = self.inner.stop.cancelled() => return,
-            }
+        while self.inner.stop.run_until_cancelled(ticks.tick()).await.is_some() {
             let now = Instant::now();
             // Increases when presence is enabled on a topic, or cleared for a node.
             let resets = replica.read(Machine::presence_resets);
@@ -270,13 +265,8 @@ impl Node {
         let lost_after = self.inner.settings.presence_grace.max(DOWN_AFTER);
         // Nodes removed from the cluster aren't polled, so their timeout starts when this task first notices them.
         let mut removed: BTreeMap<NodeId, Instant> = BTreeMap::new();
-        let mut ticks = interval(LOST_NODES_INTERVAL);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        loop {
-            tokio::select! {
-                _ = ticks.tick() => {}
-                () = self.inner.stop.cancelled() => return,
-            }
+        let mut ticks = ticker(LOST_NODES_INTERVAL);
+        while self.inner.stop.run_until_cancelled(ticks.tick()).await.is_some() {
             if !consensus.is_leader() {
                 continue;
             }

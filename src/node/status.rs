@@ -4,17 +4,17 @@
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
+use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
-use super::Node;
 use super::cpu::{CpuMeter, cores};
 use super::monitor::HealthReport;
+use super::{Node, ticker};
 use crate::consensus::wire::{self, kind};
 use crate::consensus::{ClusterNode, Role};
 use crate::domain::{ClockOffset, NodeId, Position, Timestamp};
@@ -40,7 +40,7 @@ const SUSPECT_AFTER: Duration = Duration::from_millis(2_200);
 pub(super) const DOWN_AFTER: Duration = Duration::from_secs(3);
 
 /// What a node reports about itself.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Status {
     /// The cluster-wide offset of the last message applied.
     position: Position,
@@ -196,17 +196,12 @@ impl LastReply {
 impl PeerHealth {
     /// `None` if the node's version sends none.
     pub(super) fn report(&self, node: NodeId) -> Option<Arc<HealthReport>> {
-        self.peers
-            .lock()
-            .expect(LOCK)
-            .nodes
-            .get(&node)
-            .map_or_else(|| Some(Arc::default()), |reply| reply.report.clone())
+        self.peers().nodes.get(&node).map_or_else(|| Some(Arc::default()), |reply| reply.report.clone())
     }
 
     /// Why a node doesn't respond.
     pub(super) fn down_reason(&self, node: NodeId) -> DownReason {
-        let known = self.peers.lock().expect(LOCK).nodes.get(&node).and_then(|reply| reply.down_reason.clone());
+        let known = self.peers().nodes.get(&node).and_then(|reply| reply.down_reason.clone());
         match known.unwrap_or(DownReason::Unreachable(None)) {
             DownReason::Unreachable(_) if self.silence(node).is_none_or(|silence| silence < POLL_INTERVAL) => {
                 DownReason::Slow
@@ -217,7 +212,7 @@ impl PeerHealth {
 
     /// A fatal error is kept until the node responds again.
     pub(super) fn record_down_reason(&self, node: NodeId, down_reason: DownReason) {
-        if let Some(reply) = self.peers.lock().expect(LOCK).nodes.get_mut(&node)
+        if let Some(reply) = self.peers().nodes.get_mut(&node)
             && !matches!(reply.down_reason, Some(DownReason::Failed(_)))
         {
             reply.down_reason = Some(down_reason);
@@ -226,8 +221,12 @@ impl PeerHealth {
 
     /// The time since a node last sent any traffic. `None` for nodes outside the cluster.
     pub(super) fn silence(&self, node: NodeId) -> Option<Duration> {
-        let peers = self.peers.lock().expect(LOCK);
+        let peers = self.peers();
         peers.nodes.get(&node).map(|reply| peers.now().duration_since(reply.last_contact))
+    }
+
+    fn peers(&self) -> MutexGuard<'_, PeerReplies> {
+        self.peers.lock().expect(LOCK)
     }
 }
 
@@ -238,7 +237,7 @@ impl Node {
         let consensus = &self.inner.consensus;
         let members = consensus.members_with_roles();
         let leader = members.iter().find(|(.., role)| *role == Role::Leader).map(|(id, ..)| *id);
-        let peers = self.inner.peer_health.peers.lock().expect(LOCK).clone();
+        let peers = self.inner.peer_health.peers().clone();
         let (replies, now) = (&peers.nodes, peers.now());
         let own = self.status();
         let view = |(id, member, role): (NodeId, ClusterNode, Role)| {
@@ -290,7 +289,6 @@ impl Node {
         down.len() >= up.len()
     }
 
-    /// What this node reports about itself.
     pub(crate) fn status(&self) -> Status {
         Status {
             position: self.inner.consensus.progress().borrow().position,
@@ -318,7 +316,7 @@ impl Node {
         loop {
             let members = self.inner.consensus.members_with_roles().into_iter().map(|(id, ..)| id);
             let others = members.filter(|id| *id != self.inner.consensus.node());
-            let peers = self.inner.peer_health.peers.lock().expect(LOCK).clone();
+            let peers = self.inner.peer_health.peers().clone();
             let readable = |id: &NodeId| Some(peers.nodes.get(id)?.status.as_ref()?.format >= format.get());
             let (known, silent): (Vec<NodeId>, Vec<NodeId>) = others.partition(|id| readable(id).is_some());
             let older: Vec<NodeId> = known.into_iter().filter(|id| readable(id) == Some(false)).collect();
@@ -335,14 +333,9 @@ impl Node {
 
     /// Asks the other nodes for their status until this one stops.
     pub(super) async fn poll_peers(self) {
-        let mut ticks = interval(FAST_POLL_INTERVAL);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticks = ticker(FAST_POLL_INTERVAL);
         let mut polled: Option<Instant> = None;
-        loop {
-            tokio::select! {
-                _ = ticks.tick() => {}
-                () = self.inner.stop.cancelled() => return,
-            }
+        while self.inner.stop.run_until_cancelled(ticks.tick()).await.is_some() {
             let (consensus, health) = (&self.inner.consensus, &self.inner.peer_health);
             let now = Instant::now();
             let poll_all = polled.is_none_or(|polled| now.duration_since(polled) >= POLL_INTERVAL);
@@ -351,7 +344,7 @@ impl Node {
                 health.own_cpu.lock().expect(LOCK).measure();
             }
             let members = consensus.members_with_roles();
-            let (last_contact, mut peers) = (&consensus.peers().local().last_contact, health.peers.lock().expect(LOCK));
+            let (last_contact, mut peers) = (&consensus.peers().local().last_contact, health.peers());
             peers.tick(|node| last_contact.last(node));
             let is_member = |id| members.iter().any(|(member, ..)| *member == id);
             peers.nodes.retain(|id, _| is_member(*id));
@@ -374,7 +367,7 @@ impl Node {
         // Uses the connection for votes and heartbeats, which keeps it open for elections and measures its latency.
         let peer = consensus.peers().connect(&member.peer, Some(id), Channel::Control);
         let (health, own) = (&self.inner.peer_health, self.cursor().position);
-        let newest = health.peers.lock().expect(LOCK).newest().max(own);
+        let newest = health.peers().newest().max(own);
         let response = async { peer.send(kind::STATUS, Bytes::new(), POLL_TIMEOUT).await?.response_with_rtt().await };
         let (reply, round_trip) = match response.await {
             Ok(response) => response,
@@ -387,7 +380,7 @@ impl Node {
         let report = wire::decode::<String>(rest).ok().and_then(|json| serde_json::from_str(&json).ok());
         let (report, status) = (report.map(Arc::new), Some(Status { format, ..status }));
         let reply = LastReply { report, newest, ..LastReply::new(Instant::now(), status) };
-        health.peers.lock().expect(LOCK).nodes.insert(id, reply);
+        health.peers().nodes.insert(id, reply);
         consensus.record_round_trip(id, round_trip);
     }
 }
@@ -457,13 +450,11 @@ mod tests {
     /// The silence of another node when this one has not ticked for a while: before its next tick and after it.
     async fn silence_after(pause: Duration) -> [Duration; 2] {
         let (health, node) = (PeerHealth::default(), NodeId::new(2));
-        let peers = || health.peers.lock().expect(LOCK);
-        peers().tick(|_| None);
-        let now = Instant::now();
-        peers().nodes.insert(node, LastReply::new(now, None));
+        health.peers().tick(|_| None);
+        health.peers().nodes.insert(node, LastReply::new(Instant::now(), None));
         advance(pause).await;
         let before = health.silence(node).expect("it is known");
-        peers().tick(|_| None);
+        health.peers().tick(|_| None);
         [before, health.silence(node).expect("it is known")]
     }
 
@@ -477,26 +468,17 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_node_that_misses_polls_is_not_silent_while_it_sends_other_traffic() {
         let (health, node) = (PeerHealth::default(), NodeId::new(2));
-        let now = Instant::now();
-        health.peers.lock().expect(LOCK).nodes.insert(node, LastReply::new(now, None));
+        health.peers().nodes.insert(node, LastReply::new(Instant::now(), None));
         for _ in 0..60 {
             advance(POLL_INTERVAL).await;
-            health.peers.lock().expect(LOCK).tick(|_| Some(Instant::now()));
+            health.peers().tick(|_| Some(Instant::now()));
         }
         assert_eq!(health.silence(node), Some(Duration::ZERO));
     }
 
     #[test]
     fn a_node_that_falls_silent_is_suspect_then_down() {
-        let status = |draining| Status {
-            position: Position::default(),
-            cpu: None,
-            cores: 2,
-            connections: 0,
-            version: String::new(),
-            draining,
-            format: 0,
-        };
+        let status = |draining| Status { draining, ..Status::default() };
         let at = Instant::now();
         let after = |age_ms, status| state(Some(&LastReply::new(at, status)), at + Duration::from_millis(age_ms));
         let states = [0, 2_100, 2_300, 2_900, 3_000].map(|age_ms| after(age_ms, Some(status(false))));

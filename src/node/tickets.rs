@@ -19,7 +19,7 @@ impl Node {
         expires_at: Timestamp,
         deadline: Instant,
     ) -> Result<(), WriteError> {
-        // Log time is the clock of the replicated log, which may differ from this machine's.
+        // Log time (the leader's timestamps on entries) may differ from this machine's clock.
         let ticket = Ticket { bearer: self.with_log_time(&ticket.bearer), ..ticket };
         let expires_at = self.inner.consensus.clock().to_log_time(expires_at);
         // Idempotent, so it may be retried.
@@ -71,9 +71,8 @@ impl Node {
         replica.read(|machine| machine.is_revoked(&identity))
     }
 
-    /// While log time (the leader's timestamps on entries) is ahead, revocations are dated in the future, and would
-    /// lock out users who sign in after them. So a token issued after the last revocation gets the current log time as
-    /// its issue time.
+    /// While log time is ahead, revocations are dated in the future, and would lock out users who sign in after them.
+    /// So a token issued after the last revocation gets the current log time as its issue time.
     fn with_log_time(&self, identity: &TokenIdentity) -> TokenIdentity {
         let (consensus, now) = (&self.inner.consensus, Timestamp::now());
         let last_revocation = now.minus(consensus.replica().last_revocation().elapsed());

@@ -63,7 +63,7 @@ enum FetchError {
 }
 
 /// The sources of keys, and what was last loaded from them.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Keys {
     files: Vec<KeyFile>,
     file_contents: Vec<Vec<u8>>,
@@ -107,7 +107,8 @@ pub(super) async fn load(settings: &Settings) -> Result<Option<(Arc<TokenVerifie
     if !settings.requires_auth() {
         return Ok(None);
     }
-    let keys = Keys::load(settings).await?;
+    let mut keys = Keys { url: settings.token_jwks_url.clone(), ..Keys::from_files(key_files(settings))? };
+    keys.refresh().await;
     let token_rules = TokenPolicy {
         audience: settings.token_audience.clone(),
         issuer: settings.token_issuer.clone(),
@@ -127,27 +128,13 @@ impl Keys {
     fn from_files(files: Vec<KeyFile>) -> Result<Self, KeysError> {
         let file_contents = read(&files)?;
         let file_keys = parse(&files, &file_contents)?;
-        Ok(Self {
-            files,
-            file_contents,
-            file_keys,
-            url: None,
-            url_content: Vec::new(),
-            url_keys: KeySet::default(),
-            issuer_error: watch::Sender::default(),
-        })
+        Ok(Self { files, file_contents, file_keys, ..Self::default() })
     }
 
     /// Keys of the Mercure hub. Each file holds a secret or public keys.
     pub(super) fn for_hub(paths: &[PathBuf], setting: &'static str) -> Result<Self, KeysError> {
         let file = |path: &PathBuf| KeyFile { path: path.clone(), setting, parse: KeySet::secret_or_keys };
         Self::from_files(paths.iter().map(file).collect())
-    }
-
-    async fn load(settings: &Settings) -> Result<Self, KeysError> {
-        let mut keys = Self { url: settings.token_jwks_url.clone(), ..Self::from_files(key_files(settings))? };
-        keys.refresh().await;
-        Ok(keys)
     }
 
     pub(super) fn all(&self) -> Result<KeySet, KeyError> {
@@ -177,8 +164,7 @@ impl Keys {
     }
 
     /// Parses and stores the contents of the key files. Returns whether they have changed.
-    fn update_files(&mut self, contents: Result<Vec<Vec<u8>>, KeysError>) -> Result<bool, KeysError> {
-        let contents = contents?;
+    fn update_files(&mut self, contents: Vec<Vec<u8>>) -> Result<bool, KeysError> {
         if contents == self.file_contents {
             return Ok(false);
         }
@@ -218,7 +204,7 @@ impl Keys {
             let triggered = timeout(interval, triggered).await.is_ok();
             let files = self.files.clone();
             let contents = tokio::task::spawn_blocking(move || read(&files)).await.expect("reading never panics");
-            let read = self.update_files(contents);
+            let read = contents.and_then(|contents| self.update_files(contents));
             // After a failed fetch, retry on every iteration.
             let is_due = triggered || self.issuer_error.borrow().is_some() || fetched_at.elapsed() >= FETCH_INTERVAL;
             let requested_keys = is_due.then(|| verifier.begin_fetch());

@@ -193,8 +193,8 @@ pub async fn run(
         fan_out.clone(),
     ));
     let (tracer, exporter) = otlp::prepare(&settings, &mut registry).map_err(ServerError::Traces)?;
-    registry.register_collector(Box::new(CertificateCollector::new(tls.clone(), peer_tls.clone())));
-    registry.register_collector(Box::new(TokenCollector::new(auth.clone())));
+    registry.register_collector(Box::new(CertificateCollector { clients: tls.clone(), peers: peer_tls.clone() }));
+    registry.register_collector(Box::new(TokenCollector(auth.clone())));
     let health_checks = HealthChecks {
         metrics: metrics.clone(),
         client_tls: tls.clone(),
@@ -236,7 +236,7 @@ pub async fn run(
     // `node` is kept until the end: it locks the data directory, to which other tasks still write.
     let (node, outcome) = match node {
         Ok(node) => {
-            registry.register_collector(Box::new(NodeCollector::new(node.clone())));
+            registry.register_collector(Box::new(NodeCollector(node.clone())));
             tasks.spawn(health_checks.run(node.clone()));
             exporting = exporter.map(|exporter| exporter.start(&node.cluster()));
             let app = App { node: node.clone(), options, metrics, registry, stop: stopping.clone() };
@@ -244,9 +244,8 @@ pub async fn run(
             if let Some(hub) = hub {
                 info!("the Mercure hub is at {}{}, with keys of its own", member.client, mercure::PATH);
                 // Configures the internal topic that stores all Mercure updates.
-                tasks.spawn(
-                    stopping.clone().run_until_cancelled_owned(node.clone().configure_hub(hub.storage_settings)),
-                );
+                let configure = node.clone().configure_hub(hub.storage_settings);
+                tasks.spawn(stopping.clone().run_until_cancelled_owned(configure));
             }
             let api = Api::new(app);
             gate.open(api.clone());
@@ -302,13 +301,11 @@ pub fn check(settings: &Settings, secret: Option<&ClusterSecret>) -> Result<(), 
 /// Waits for a step of the shutdown, and logs `what` it is if that takes a while.
 async fn wait_for<T>(what: &str, end: impl Future<Output = T>) -> T {
     let mut end = pin!(end);
-    match timeout(SLOW_STOP_LOG_AFTER, &mut end).await {
-        Ok(ended) => ended,
-        Err(_) => {
-            info!("stopping: waiting for {what}");
-            end.await
-        }
+    if let Ok(ended) = timeout(SLOW_STOP_LOG_AFTER, &mut end).await {
+        return ended;
     }
+    info!("stopping: waiting for {what}");
+    end.await
 }
 
 fn hint(error: &io::Error) -> &'static str {

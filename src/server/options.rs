@@ -43,7 +43,7 @@ pub(super) fn http_options(
         forward_auth,
         // The caller adds the Mercure hub.
         hub: None,
-        message_bytes_max: usize::try_from(settings.message_bytes_max.bytes()).unwrap_or(usize::MAX),
+        message_bytes_max: count(settings.message_bytes_max.bytes()),
         publish_rates: settings.max_publish_rate.map(|max| RateLimiter::for_publishes(rate(max))).unwrap_or_default(),
         // For creating topics and tickets (short-lived stream credentials).
         creation_rates: RateLimiter::for_creations(rate(settings.max_creation_rate)),

@@ -19,29 +19,22 @@ use crate::node::{ClusterView, Node, NodeMetrics};
 use crate::tls::{Acceptor, MutualTls};
 
 #[derive(Debug)]
-pub(super) struct NodeCollector {
-    node: Node,
-}
-
-impl NodeCollector {
-    pub(super) fn new(node: Node) -> Self {
-        Self { node }
-    }
-}
+pub(super) struct NodeCollector(pub(super) Node);
 
 impl Collector for NodeCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let metrics = self.node.counts();
+        let Self(node) = self;
+        let metrics = node.counts();
         let mut out = Scrape(&mut encoder);
         raft(&metrics, &mut out)?;
         clock(&metrics, &mut out)?;
-        let view = self.node.cluster();
+        let view = node.cluster();
         members(&view, &mut out)?;
-        health(&self.node.health(&view), &mut out)?;
+        health(&node.health(&view), &mut out)?;
         log(&metrics, &mut out)?;
         broker(&metrics, &mut out)?;
         streams(&metrics, &mut out)?;
-        let dropped = self.node.endpoint().given_up.load(Ordering::Relaxed);
+        let dropped = node.endpoint().given_up.load(Ordering::Relaxed);
         let help = "Connections from other nodes that were dropped as broken";
         out.counter("peer_connections_given_up", help, None, dropped)
     }
@@ -50,14 +43,8 @@ impl Collector for NodeCollector {
 /// Expiry times of the node's certificates.
 #[derive(Debug)]
 pub(super) struct CertificateCollector {
-    clients: Option<Acceptor>,
-    peers: Option<MutualTls>,
-}
-
-impl CertificateCollector {
-    pub(super) fn new(clients: Option<Acceptor>, peers: Option<MutualTls>) -> Self {
-        Self { clients, peers }
-    }
+    pub(super) clients: Option<Acceptor>,
+    pub(super) peers: Option<MutualTls>,
 }
 
 impl Collector for CertificateCollector {
@@ -80,19 +67,11 @@ impl Collector for CertificateCollector {
 
 /// Counts tokens accepted without an audience check, which may be meant for another application.
 #[derive(Debug)]
-pub(super) struct TokenCollector {
-    auth: Option<Arc<TokenVerifier>>,
-}
-
-impl TokenCollector {
-    pub(super) fn new(auth: Option<Arc<TokenVerifier>>) -> Self {
-        Self { auth }
-    }
-}
+pub(super) struct TokenCollector(pub(super) Option<Arc<TokenVerifier>>);
 
 impl Collector for TokenCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let count = self.auth.as_ref().map_or(0, |auth| auth.unchecked_audiences());
+        let count = self.0.as_ref().map_or(0, |auth| auth.unchecked_audiences());
         let help = "Tokens accepted that name an audience (aud), while --token-audience is not set";
         Scrape(&mut encoder).counter("http_tokens_with_unchecked_audience", help, None, count)
     }
@@ -157,11 +136,8 @@ fn log(metrics: &NodeMetrics, out: &mut Scrape<'_, '_>) -> fmt::Result {
 fn broker(metrics: &NodeMetrics, out: &mut Scrape<'_, '_>) -> fmt::Result {
     let broker = &metrics.broker;
     out.gauge("subscriptions", "Subscriptions", broker.subscriptions)?;
-    out.gauge(
-        "fanout_kept_bytes",
-        "Size of the batches kept for subscriptions that have not read them yet",
-        broker.kept_bytes,
-    )?;
+    let help = "Size of the batches kept for subscriptions that have not read them yet";
+    out.gauge("fanout_kept_bytes", help, broker.kept_bytes)?;
     out.counter("fanout_batches", "Batches created for subscribers", None, broker.batches)?;
     out.counter("fanout_frames", "Events in batches created for subscribers", None, broker.frames)?;
     let help = "Batches flushed by a timeout or the size limit while some subscribers were still writing";
@@ -230,12 +206,8 @@ impl Scrape<'_, '_> {
         encoder.encode_histogram::<NoLabelSet>(durations.total().as_secs_f64(), count, &buckets, None)
     }
 
-    fn counter<N>(&mut self, name: &str, help: &str, unit: Option<&Unit>, value: N) -> fmt::Result
-    where
-        ConstCounter<N>: EncodeMetric,
-    {
-        let counter = ConstCounter::new(value);
+    fn counter(&mut self, name: &str, help: &str, unit: Option<&Unit>, value: u64) -> fmt::Result {
         let encoder = self.0.encode_descriptor(name, help, unit, MetricType::Counter)?;
-        counter.encode(encoder)
+        ConstCounter::new(value).encode(encoder)
     }
 }

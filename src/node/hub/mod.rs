@@ -5,13 +5,13 @@ mod index;
 use std::error::Error;
 use std::time::Duration;
 
-use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
+use tokio::time::{Instant, timeout};
 use tracing::error;
 
 pub(super) use self::index::UpdateIndex;
 use super::presence::PresenceGuard;
 use super::stream::LEADER_TIMEOUT;
-use super::{Node, PresenceUser, ReadError, Start, Stored, WriteError};
+use super::{Node, PresenceUser, ReadError, Start, Stored, WriteError, ticker};
 use crate::domain::{
     Cursor, MemberData, NewMessage, Position, Retention, RetentionChange, SettingsChange, TopicName, TopicSettings,
     UserId,
@@ -100,8 +100,7 @@ impl Node {
         let [max_messages, max_bytes, max_age_seconds] = [max_messages, max_bytes, max_age_seconds].map(Some);
         let retention = RetentionChange { max_messages, max_bytes, max_age_seconds };
         let change = SettingsChange { retention, presence: Some(settings.presence) };
-        let mut ticks = interval(SETTINGS_INTERVAL);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticks = ticker(SETTINGS_INTERVAL);
         loop {
             ticks.tick().await;
             let name = TopicName::hub();

@@ -70,6 +70,7 @@ impl Stream {
     pub(super) fn announce_presence(&mut self) {
         let Some(presence_targets) = self.presence_targets.take() else { return };
         for topic in &presence_targets.topics {
+            // The topic's presence members.
             let roster = self.node.roster(topic, None, usize::MAX).unwrap_or_default();
             self.push_control(&Control::roster(topic, &roster));
         }
@@ -144,7 +145,7 @@ impl Stream {
     /// Sends a move event if this stream is being migrated to another node. Returns whether it did.
     pub(super) fn announce_move(&mut self) -> bool {
         let Some(migration) = self.migration.take(&self.node.inner.migrations) else { return false };
-        let within_ms = u64::try_from(migration.window().as_millis()).unwrap_or(u64::MAX);
+        let within_ms = u64::try_from(migration.window.as_millis()).unwrap_or(u64::MAX);
         self.push_control(&Control::Move { nodes: &migration.nodes(), within_ms });
         self.end = Some(migration.end());
         self.reset_timer();

@@ -105,8 +105,8 @@ pub struct Stream {
     tails: Option<BTreeMap<TopicName, Position>>,
     /// In the history phase: the locations of the next messages to send, as far as they have been looked up.
     backlog: VecDeque<MessageRef>,
-    /// Gaps not to report again: those reported since the stream was last live and, initially, those before its
-    /// starting point.
+    /// Gaps (missed messages) not to report again: those reported since the stream was last live and, initially,
+    /// those before its starting point.
     announced: BTreeMap<TopicName, Gap>,
     /// The same for deleted topics that a pattern may have matched, but whose names are no longer stored.
     unknown_topic_gaps_announced: bool,
@@ -221,9 +221,7 @@ impl Node {
             registration,
             auth: auth.map(|auth| Box::new(ActiveAuth::new(self, auth))),
             _presence: presence,
-            presence_targets: Some(presence_targets)
-                .filter(|presence_targets| !presence_targets.is_empty())
-                .map(Box::new),
+            presence_targets: (!presence_targets.is_empty()).then(|| Box::new(presence_targets)),
             hub,
             ends_with_topic: false,
             end: None,
@@ -260,15 +258,13 @@ impl Node {
     /// Asks the leader how far the log is committed.
     pub(super) async fn fetch_commit_progress(&self) -> Option<Progress> {
         let consensus = &self.inner.consensus;
-        match consensus.leader() {
-            Some((leader, _)) if leader == consensus.node() => consensus.read_index().await,
-            Some((leader, member)) => {
-                let peer = consensus.peers().connect(&member.peer, Some(leader), Channel::Status);
-                let reply = peer.call(kind::READ_INDEX, Bytes::new(), LEADER_TIMEOUT).await.ok()?;
-                wire::decode::<Option<Progress>>(&reply).ok()?
-            }
-            None => None,
+        let (leader, member) = consensus.leader()?;
+        if leader == consensus.node() {
+            return consensus.read_index().await;
         }
+        let peer = consensus.peers().connect(&member.peer, Some(leader), Channel::Status);
+        let reply = peer.call(kind::READ_INDEX, Bytes::new(), LEADER_TIMEOUT).await.ok()?;
+        wire::decode::<Option<Progress>>(&reply).ok()?
     }
 }
 
