@@ -64,7 +64,9 @@ pub(super) fn encode_entry(entry: &RaftEntry) -> Bytes {
 /// # Errors
 /// The bytes are not an entry. Their checksum was right, so another version of the program wrote them.
 pub(super) fn decode_entry(index: u64, bytes: &Bytes) -> io::Result<RaftEntry> {
-    let log_id = decode_log_id(index, bytes)?;
+    let term = bytes.get(1..HEADER_LEN).and_then(|term| <[u8; 8]>::try_from(term).ok());
+    let term = term.ok_or_else(|| io::Error::other(format!("entry {index} is too short")))?;
+    let log_id = LogId { leader_id: u64::from_be_bytes(term).into(), index };
     let payload = bytes.slice(HEADER_LEN..);
     let payload = match bytes.first() {
         Some(&BLANK) => EntryPayload::Blank,
@@ -73,14 +75,4 @@ pub(super) fn decode_entry(index: u64, bytes: &Bytes) -> io::Result<RaftEntry> {
         _ => return Err(io::Error::other(format!("entry {index} is of a kind that this version doesn't know"))),
     };
     Ok(RaftEntry::new(log_id, payload))
-}
-
-/// Reads only the log id.
-///
-/// # Errors
-/// Too short to be an entry.
-pub(super) fn decode_log_id(index: u64, bytes: &Bytes) -> io::Result<LogId> {
-    let term = bytes.get(1..HEADER_LEN).and_then(|term| <[u8; 8]>::try_from(term).ok());
-    let term = term.ok_or_else(|| io::Error::other(format!("entry {index} is too short")))?;
-    Ok(openraft::LogId { leader_id: u64::from_be_bytes(term).into(), index })
 }

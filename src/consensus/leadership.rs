@@ -70,9 +70,7 @@ impl Consensus {
 
     #[must_use]
     pub fn leadership(&self) -> Leadership {
-        let metrics = self.inner.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        Leadership::from(&*metrics)
+        Leadership::from(&*self.inner.raft.metrics().borrow_watched())
     }
 
     /// Whether this node is in contact with a leader: within the last [`Self::contact_timeout`] the leader has sent an append, or,

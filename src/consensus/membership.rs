@@ -1,10 +1,10 @@
-//! The cluster's membership: bootstrap, joining, and becoming a voter.
+//! The cluster's membership: joining, and becoming a voter.
 //!
 //! A node joins in three idempotent steps: it gets an id, which it saves before anything else; it announces its addresses,
 //! and becomes a learner; once it has caught up, the leader makes it a voter, as long as there are fewer than
 //! [`VOTERS_MAX`]. A node that has left the membership can never rejoin under its id.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -43,12 +43,6 @@ pub(super) enum Change {
 }
 
 impl Consensus {
-    /// Starts a new cluster with these voters. Each of them may do so, as long as all use the same list. Does nothing
-    /// if the log has entries.
-    pub(super) async fn bootstrap(&self, initial_members: BTreeMap<NodeId, ClusterNode>) -> bool {
-        self.inner.raft.initialize(initial_members).await.is_ok()
-    }
-
     /// Allocates a never-used id for an empty node that wants to join.
     pub(crate) async fn join(&self) -> JoinReply {
         let allocate_id = Command::AllotNode.encode();
@@ -252,6 +246,7 @@ fn promotion(learner: NodeId, membership: &Membership, leader: NodeId) -> Option
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
     use std::sync::Arc;
 
     use super::super::types::{LogId, StoredMembership};

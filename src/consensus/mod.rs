@@ -212,14 +212,13 @@ impl Consensus {
             exports: exports.clone(),
             own_address: member.peer.clone(),
         };
-        let own_address = member.peer.clone();
         let machine = StateMachine::new(replica.clone(), exports.clone(), checkpoint, producer, incoming_dir.clone());
         let raft = Raft::new(node, Arc::new(config), network, LogStorage::new(log.clone()), machine)
             .await
             .map_err(|error| StartError::Storage(error.to_string()))?;
         let before = membership::members(&raft).get_node(&node).cloned();
         if let Some(before) = before
-            && let Some(duplicate) = membership::find_duplicate(&peers, node, &before.peer, &own_address).await
+            && let Some(duplicate) = membership::find_duplicate(&peers, node, &before.peer, &member.peer).await
         {
             let _ = raft.shutdown().await;
             return Err(StartError::Expelled(duplicate));
@@ -252,7 +251,8 @@ impl Consensus {
         };
         let consensus = Self { inner: Arc::new(inner) };
         if let Some(initial_members) = initial_members {
-            consensus.bootstrap(initial_members).await;
+            // Each of them may do this, as long as all use the same list. It does nothing if the log has entries.
+            let _ = raft.initialize(initial_members).await;
         }
         tasks.spawn(stop.clone().run_until_cancelled_owned(consensus.clone().manage_membership()));
         tasks.spawn(consensus.clone().watch_disk_space(stop.clone()));

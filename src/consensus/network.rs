@@ -3,7 +3,6 @@
 //!
 //! openraft's timeouts are [scaled up on a slow network](super::runtime); those of this module use real time.
 
-use std::future::Future;
 use std::time::Duration;
 
 use bytes::Bytes;

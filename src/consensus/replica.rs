@@ -44,7 +44,6 @@ struct Inner {
     /// Replaced when a snapshot is installed.
     store: RwLock<Store>,
     last_checkpoint: RwLock<StoreMetadata>,
-    /// Why the store can't be written, if it can't.
     failure: OnceLock<CheckpointError>,
     disk_space: DiskSpace,
     /// Held during a checkpoint, the export of a snapshot and its installation: one at a time.
@@ -65,7 +64,7 @@ pub(super) struct State {
 }
 
 /// The Raft metadata saved with a checkpoint.
-#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct StoreMetadata {
     /// The last entry that the store holds.
     pub(super) applied: Option<LogId>,
@@ -77,12 +76,9 @@ pub(super) struct StoreMetadata {
 
 impl Replica {
     pub(super) fn new(machine: Machine, checkpoint_meta: StoreMetadata, store: Store) -> Self {
-        let progress = watch::Sender::new(Progress {
-            index: checkpoint_meta.applied.map(|applied| LogIndex::new(applied.index)),
-            position: machine.position(),
-        });
         let revocation_version = watch::Sender::new(machine.revocations());
         let state = State::new(machine, &checkpoint_meta);
+        let progress = watch::Sender::new(state.progress());
         let inner = Inner {
             state: RwLock::new(state),
             store: RwLock::new(store),

@@ -7,7 +7,6 @@
 //!
 //! Safety never depends on this clock. Nodes whose clocks run at different rates work together.
 
-use std::future::Future;
 use std::ops::{Add, AddAssign, Sub, SubAssign};
 use std::sync::RwLock;
 use std::time::Duration;

@@ -237,30 +237,25 @@ pub(super) fn read(
 #[cfg(test)]
 mod tests {
     use tokio::net::TcpListener;
-    use uuid::Uuid;
 
-    use super::super::replica::StoreMetadata;
+    use super::super::testing::endpoint;
     use super::*;
-    use crate::domain::NodeId;
-    use crate::rpc::{Channel, Connection, Endpoint, Target};
+    use crate::rpc::{Channel, Connection, Target};
     use crate::storage::Change;
 
     /// A node that serves its snapshots.
     async fn source(exports: SnapshotExports) -> Peer {
-        let endpoint =
-            Endpoint { cluster: Some(Uuid::from_u128(7)), node: Some(NodeId::new(1)), ..Endpoint::default() };
-        let local = endpoint.clone();
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("bound").to_string();
         tokio::spawn(async move {
             let (stream, _) = listener.accept().await.expect("a caller");
-            let mut connection = Connection::accept(&local, stream, |_| None).await.expect("a peer");
+            let mut connection = Connection::accept(&endpoint(1), stream, |_| None).await.expect("a peer");
             while let Some(request) = connection.next_request().await {
                 let chunk = exports.read(&codec::decode(&request.payload).expect("a request")).await.expect("readable");
                 request.replier.respond(codec::encode(&chunk)).expect("within the size limit");
             }
         });
-        Peer::new(endpoint, Target::new(address, None, Channel::Snapshot))
+        Peer::new(endpoint(1), Target::new(address, None, Channel::Snapshot))
     }
 
     #[tokio::test]

@@ -89,7 +89,6 @@ impl ClusterNode {
         self.reads_along = is_permanent_learner;
     }
 
-    /// Whether both have the same addresses.
     #[must_use]
     pub fn has_same_addresses(&self, other: &Self) -> bool {
         (&self.peer, &self.client) == (&other.peer, &other.client)

@@ -44,13 +44,8 @@ struct AppendHeader {
 
 /// Encodes an append and its session, a run of pipelined appends. After a conflict the follower drops the rest of it.
 pub(super) fn encode_append(session: u64, request: &AppendEntriesRequest<TypeConfig>) -> Bytes {
-    let head = AppendHeader {
-        session,
-        vote: request.vote,
-        prev_log_id: request.prev_log_id,
-        leader_commit: request.leader_commit,
-    };
-    let head = encode(&head);
+    let AppendEntriesRequest { vote, prev_log_id, leader_commit, .. } = *request;
+    let head = encode(&AppendHeader { session, vote, prev_log_id, leader_commit });
     let entries: Vec<Bytes> = request.entries.iter().map(super::codec::encode_entry).collect();
     let len = entries.iter().map(|entry| 4 + entry.len()).sum::<usize>();
     let mut out = BytesMut::with_capacity(4 + head.len() + len);

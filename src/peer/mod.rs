@@ -28,8 +28,8 @@ use crate::state::EncodedCommand;
 /// Maximum connections of authenticated peers: ten for each of a hundred nodes.
 const CONNECTIONS_MAX: usize = 1_000;
 
-/// Requests of one connection that are handled concurrently. Appends on their own channel don't count: they are queued in
-/// order.
+/// Requests of one connection that are handled concurrently. Appends on their own channel (traffic class) don't count:
+/// they are queued in order.
 const REQUESTS_MAX: usize = 64;
 
 /// Backoff after an accept error, such as running out of file descriptors.

@@ -65,7 +65,7 @@ impl Peer {
         &self.0.params.target
     }
 
-    /// Calls and waits for the response; the same as [`Peer::send`] and [`Pending::answer`].
+    /// Calls and waits for the response; the same as [`Peer::send`] and [`Pending::response`].
     ///
     /// # Errors
     /// There is no response.
@@ -225,18 +225,14 @@ async fn connect(local: &Endpoint, target: &Target) -> Result<(Socket, FrameMacs
 }
 
 /// Sends calls and receives responses until the connection ends.
-pub(super) async fn exchange<R, W>(
-    read: R,
-    write: W,
+pub(super) async fn exchange(
+    read: impl AsyncRead + Unpin,
+    write: impl AsyncWrite + Unpin,
     macs: FrameMacs,
     last_contact: ContactRecorder,
     calls: &Calls,
     close: &CancellationToken,
-) -> LinkError
-where
-    R: AsyncRead + Unpin,
-    W: AsyncWrite + Unpin,
-{
+) -> LinkError {
     let sending = FrameWriter::new(write, macs.sending).run(calls);
     tokio::select! {
         error = receive(FrameReader::new(read, macs.receiving, last_contact), calls) => error,

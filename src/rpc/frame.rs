@@ -219,6 +219,10 @@ mod tests {
         ]
     }
 
+    fn header(magic: u8, code: u8, length: u32) -> Vec<u8> {
+        [[magic, code].as_slice(), &[0; 13], &length.to_be_bytes()].concat()
+    }
+
     /// A valid header, then any bytes.
     fn almost_frames() -> impl Strategy<Value = Vec<u8>> {
         let bytes = (
@@ -226,13 +230,7 @@ mod tests {
             prop_oneof![0..100_u32, Just(16 << 20), any::<u32>()],
             prop::collection::vec(any::<u8>(), 0..300),
         )
-            .prop_map(|(code, length, rest)| {
-                let mut bytes = vec![MAGIC, code % 6];
-                bytes.extend([0; 13]);
-                bytes.extend(length.to_be_bytes());
-                bytes.extend(rest);
-                bytes
-            });
+            .prop_map(|(code, length, rest)| [header(MAGIC, code % 6, length), rest].concat());
         prop_oneof![bytes, prop::collection::vec(any::<u8>(), 0..300)]
     }
 
@@ -285,16 +283,11 @@ mod tests {
 
     #[test]
     fn invalid_frames_are_refused_with_the_reason() {
-        let header = |magic: u8, code: u8, length: u32| {
-            let mut bytes = vec![magic, code];
-            bytes.extend([0; 13]);
-            bytes.extend(length.to_be_bytes());
-            decode([bytes.as_slice()], false).1
-        };
-        assert_eq!(header(b'G', 1, 0), Some(FrameError::Mark(b'G')));
-        assert_eq!(header(MAGIC, 9, 0), Some(FrameError::Type(9)));
-        assert_eq!(header(MAGIC, 1, 16 << 20), None);
-        assert_eq!(header(MAGIC, 1, (16 << 20) + 1), Some(FrameError::TooLarge { bytes: (16 << 20) + 1 }));
+        let error = |magic, code, length| decode([header(magic, code, length).as_slice()], false).1;
+        assert_eq!(error(b'G', 1, 0), Some(FrameError::Mark(b'G')));
+        assert_eq!(error(MAGIC, 9, 0), Some(FrameError::Type(9)));
+        assert_eq!(error(MAGIC, 1, 16 << 20), None);
+        assert_eq!(error(MAGIC, 1, (16 << 20) + 1), Some(FrameError::TooLarge { bytes: (16 << 20) + 1 }));
     }
 
     #[test]

@@ -112,43 +112,34 @@ pub(super) struct FrameMacs {
 }
 
 /// The caller's side.
-pub(super) async fn initiate<S>(
-    stream: &mut S,
+pub(super) async fn initiate(
+    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     local: &Endpoint,
     channel: Channel,
     to: Option<NodeId>,
-) -> Result<FrameMacs, HandshakeError>
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-{
+) -> Result<FrameMacs, HandshakeError> {
     timeout(HANDSHAKE_TIMEOUT, initiate_without_timeout(stream, local, channel, to))
         .await
         .unwrap_or(Err(HandshakeError::Timeout))
 }
 
 /// The callee's side. `certificate_matches` checks the caller's certificate against a node's address.
-pub(super) async fn accept<S>(
-    stream: &mut S,
+pub(super) async fn accept(
+    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     local: &Endpoint,
     certificate_matches: impl Fn(NodeId) -> bool,
-) -> Result<(PeerHello, FrameMacs), HandshakeError>
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-{
+) -> Result<(PeerHello, FrameMacs), HandshakeError> {
     timeout(HANDSHAKE_TIMEOUT, accept_without_timeout(stream, local, certificate_matches))
         .await
         .unwrap_or(Err(HandshakeError::Timeout))
 }
 
-async fn initiate_without_timeout<S>(
-    stream: &mut S,
+async fn initiate_without_timeout(
+    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     local: &Endpoint,
     channel: Channel,
     to: Option<NodeId>,
-) -> Result<FrameMacs, HandshakeError>
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-{
+) -> Result<FrameMacs, HandshakeError> {
     let hello = Hello::new(local.secret.is_some(), channel, local.cluster, local.node, to).encode();
     stream.write_all(&hello).await?;
 
@@ -172,14 +163,11 @@ where
     Ok(transcript.frame_macs(local, Transcript::CALLER_FRAMES, Transcript::CALLEE_FRAMES))
 }
 
-async fn accept_without_timeout<S>(
-    stream: &mut S,
+async fn accept_without_timeout(
+    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     local: &Endpoint,
     certificate_matches: impl Fn(NodeId) -> bool,
-) -> Result<(PeerHello, FrameMacs), HandshakeError>
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-{
+) -> Result<(PeerHello, FrameMacs), HandshakeError> {
     let prefix = read(stream).await?;
     if version(prefix)? != VERSION {
         let refusal = Refusal::Version { called: VERSION };
@@ -238,10 +226,11 @@ fn check_caller(local: &Endpoint, channel: Channel, hello: &Hello, certificate_m
 }
 
 /// Sends the refusal and lets the caller read it.
-async fn refuse<S>(stream: &mut S, message: &[u8], refusal: Refusal) -> HandshakeError
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-{
+async fn refuse(
+    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    message: &[u8],
+    refusal: Refusal,
+) -> HandshakeError {
     if stream.write_all(message).await.is_ok() {
         lingering_close(stream).await;
     }
@@ -250,10 +239,7 @@ where
 
 /// Waits until the caller has closed the connection. Closing it first could reset it, and a reset discards what the caller
 /// hasn't read yet: why it was refused.
-pub(super) async fn lingering_close<S>(stream: &mut S)
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-{
+pub(super) async fn lingering_close(stream: &mut (impl AsyncRead + AsyncWrite + Unpin)) {
     let closed = async {
         stream.shutdown().await?;
         let mut unread = (&mut *stream).take(4096);

@@ -129,12 +129,7 @@ impl Challenge {
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
-        let mut out = Vec::with_capacity(PREFIX_BYTES + Self::REST_BYTES);
-        out.put_slice(&MAGIC);
-        out.put_u8(VERSION);
-        out.put_slice(&encode_outcome(self.outcome));
-        out.put_slice(&self.nonce);
-        out
+        [MAGIC.as_slice(), &[VERSION], &encode_outcome(self.outcome), &self.nonce].concat()
     }
 
     /// Reads what follows the prefix.

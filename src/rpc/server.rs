@@ -174,8 +174,7 @@ impl Replier {
         if payload.len() > PAYLOAD_BYTES_MAX {
             return Err(ResponseTooLarge { bytes: payload.len() });
         }
-        let id = self.id;
-        self.send(Frame::Response { id, payload });
+        self.send(Frame::Response { id: self.id, payload });
         Ok(())
     }
 
@@ -194,17 +193,13 @@ impl Drop for Replier {
 }
 
 /// Receives requests and sends responses until the connection ends.
-async fn exchange<R, W>(
-    read: R,
-    write: W,
+async fn exchange(
+    read: impl AsyncRead + Unpin,
+    write: impl AsyncWrite + Unpin,
     macs: FrameMacs,
     last_contact: ContactRecorder,
     requests: mpsc::UnboundedSender<Request>,
-) -> Result<(), LinkError>
-where
-    R: AsyncRead + Unpin,
-    W: AsyncWrite + Unpin,
-{
+) -> Result<(), LinkError> {
     let (sender, responses) = mpsc::unbounded_channel();
     let receiving = receive(FrameReader::new(read, macs.receiving, last_contact), requests, sender);
     let mut sending = std::pin::pin!(FrameWriter::new(write, macs.sending).run(Responses(responses)));

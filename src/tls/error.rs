@@ -12,11 +12,7 @@ use thiserror::Error;
 #[derive(Debug, Error)]
 pub enum TlsError {
     #[error("{} can't be read", path.display())]
-    Unreadable {
-        path: PathBuf,
-        #[source]
-        source: io::Error,
-    },
+    Unreadable { path: PathBuf, source: io::Error },
     #[error("{} is too large for a certificate or key", path.display())]
     TooLarge { path: PathBuf },
     #[error("{} has no valid certificate in PEM", path.display())]
@@ -36,21 +32,11 @@ pub enum TlsError {
         path.display(),
         authority.display()
     )]
-    NotBelieved {
-        path: PathBuf,
-        authority: PathBuf,
-        host: String,
-        #[source]
-        source: Box<rustls::Error>,
-    },
+    NotBelieved { path: PathBuf, authority: PathBuf, host: String, source: Box<rustls::Error> },
     #[error("no certificate can be valid for {host}, the address that this node advertises")]
     Host { host: String },
     #[error("the certificate in {} and its key can't be used", path.display())]
-    Unusable {
-        path: PathBuf,
-        #[source]
-        source: rustls::Error,
-    },
+    Unusable { path: PathBuf, source: rustls::Error },
 }
 
 /// Why a TLS handshake failed, for causes that a user can fix.

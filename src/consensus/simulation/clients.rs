@@ -147,7 +147,7 @@ pub(super) fn retained(process: &Process, selection: &Selection, after: Position
         .collect()
 }
 
-/// A subscriber that reads topics from their first message on, at one node after another, like a stream of the node layer: it
+/// A subscriber that reads topics from their first message on, at one node after another, like an SSE stream: it
 /// registers, reads the history up to there, and then live messages.
 pub(super) struct SimSubscriber {
     pub(super) net: SimNetwork,

@@ -84,8 +84,7 @@ impl Disk {
         let disk_state = &mut *self.lock();
         disk_state.incarnation += 1;
         let written = disk_state.rng.usize(..=disk_state.in_flight.len());
-        let changes: Vec<Change> = disk_state.in_flight.drain(..).take(written).collect();
-        changes.into_iter().for_each(|change| disk_state.durable.apply(change));
+        disk_state.in_flight.drain(..).take(written).for_each(|change| disk_state.durable.apply(change));
     }
 
     /// The log as a starting process finds it.
@@ -122,8 +121,7 @@ impl Disk {
                 if disk_state.incarnation != incarnation {
                     return;
                 }
-                let changes: Vec<Change> = disk_state.in_flight.drain(..).collect();
-                changes.into_iter().for_each(|change| disk_state.durable.apply(change));
+                disk_state.in_flight.drain(..).for_each(|change| disk_state.durable.apply(change));
             }
             group.drain(..).for_each(|(_, done)| done());
         }

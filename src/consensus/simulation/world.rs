@@ -22,7 +22,7 @@ use super::members::{manage_membership, member};
 use super::net::{Network, SimNetwork};
 use crate::broker::{Broker, BrokerOptions};
 use crate::domain::{Epoch, NodeId, Timestamp};
-use crate::state::{Command, DedupWindow, EncodedCommand, Machine, Outcome, Quotas, Refusal, Reply};
+use crate::state::{Command, DedupWindow, EncodedCommand, Machine, Quotas, Refusal, Reply};
 use crate::storage::Store;
 
 /// The first members. Others join later.
@@ -187,8 +187,7 @@ impl SimNetwork {
                 // Clients read their own writes.
                 let mut progress = process.replica.progress();
                 let applied = progress.wait_for(|progress| progress.index >= Some(index)).await.is_ok();
-                let outcome: Option<Outcome> = outcomes.into_iter().next();
-                match outcome {
+                match outcomes.into_iter().next() {
                     Some(Ok(reply)) if applied => WriteResult::Done(reply),
                     // No policy (topic settings for a name pattern) to delete, or a final message has closed the topic.
                     Some(Err(Refusal::PolicyNotFound | Refusal::TopicEnded)) => WriteResult::Refused,

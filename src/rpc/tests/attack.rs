@@ -42,11 +42,9 @@ impl Change {
     }
 
     async fn relay(self, mut from: OwnedReadHalf, mut to: OwnedWriteHalf) -> std::io::Result<()> {
-        let mut passed = vec![0; self.skip];
         // Byte by byte, since a handshake may end before `skip`.
-        for byte in &mut passed {
-            *byte = from.read_u8().await?;
-            to.write_u8(*byte).await?;
+        for _ in 0..self.skip {
+            to.write_u8(from.read_u8().await?).await?;
         }
         let mut window = vec![0; self.window];
         from.read_exact(&mut window).await?;
@@ -175,13 +173,13 @@ async fn a_frame_is_invalid_in_the_other_direction_and_on_another_connection() {
             tokio::join!(initiate(&mut client, &caller, Channel::Append, None), accept(&mut server, &callee, |_| true));
         (initiating.expect("admitted"), accepting.expect("admitted").1)
     };
-    let check = |sent: &bytes::BytesMut, mac, expected| {
+    let check = |sent: &BytesMut, mac, expected| {
         let mut decoder = Decoder::new(mac);
         decoder.read_buffer().extend_from_slice(sent);
         assert_eq!(decoder.next(), expected);
     };
     let ((mut caller, callee), (other_caller, other_callee)) = (macs().await, macs().await);
-    let mut sent = bytes::BytesMut::new();
+    let mut sent = BytesMut::new();
     Frame::Heartbeat.encode(caller.sending.as_mut(), &mut sent);
     check(&sent, callee.receiving, Ok(Some(Frame::Heartbeat)));
     check(&sent, caller.receiving, Err(FrameError::Tag));

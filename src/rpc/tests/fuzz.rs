@@ -1,6 +1,5 @@
 //! Arbitrary bytes at the peer port, before and after authentication.
 
-use bytes::BytesMut;
 use tokio::io::{join, sink};
 use tokio::runtime::Builder;
 
@@ -18,11 +17,6 @@ fn fuzz_frames() {
         Frame::RequestDropped { id: 7 },
         Frame::Heartbeat,
     ];
-    let encoded = |frames: &[Frame]| {
-        let mut bytes = BytesMut::new();
-        frames.iter().for_each(|frame| frame.encode(None, &mut bytes));
-        bytes.to_vec()
-    };
     let mut corpus: Vec<_> = frames.iter().map(|frame| encoded(std::slice::from_ref(frame))).collect();
     corpus.push(encoded(&frames));
     // A frame may announce the largest payload, and then memory is allocated for it.

@@ -1,6 +1,5 @@
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 
 use proptest::prelude::*;
@@ -181,14 +180,7 @@ async fn replay(hello: &[u8], proof: &[u8]) -> (CalleeResult, Finished) {
 
 #[tokio::test]
 async fn a_recorded_handshake_can_not_be_replayed() {
-    let (client, mut server) = duplex(1024);
-    let (mut client, sent) = RecordingStream::new(client);
-    let (caller, callee) = (node(1, Some(SECRET)), node(2, Some(SECRET)));
-    let (admitted, _) =
-        tokio::join!(initiate(&mut client, &caller, Channel::Append, None), accept(&mut server, &callee, |_| true));
-    admitted.map(drop).expect("admitted");
-
-    let sent = sent.lock().expect("not poisoned").clone();
+    let [sent, _] = record_handshake().await;
     let (hello, proof) = sent.split_at(PREFIX_BYTES + Hello::REST_BYTES);
     let (callee_result, finished) = replay(hello, proof).await;
     assert!(matches!(callee_result, Err(HandshakeError::Refused(Refusal::SecretMismatch))), "{callee_result:?}");
@@ -197,15 +189,7 @@ async fn a_recorded_handshake_can_not_be_replayed() {
 
 #[tokio::test]
 async fn the_secret_is_never_sent() {
-    let (client, server) = duplex(1024);
-    let ((client, sent), (server, received)) = (RecordingStream::new(client), RecordingStream::new(server));
-    let (mut client, mut server) = (client, server);
-    let (caller, callee) = (node(1, Some(SECRET)), node(2, Some(SECRET)));
-    let (admitted, _) =
-        tokio::join!(initiate(&mut client, &caller, Channel::Append, None), accept(&mut server, &callee, |_| true));
-    admitted.map(drop).expect("admitted");
-    for bytes in [sent, received] {
-        let bytes = bytes.lock().expect("not poisoned");
+    for bytes in record_handshake().await {
         assert!(bytes.len() > 64, "recorded");
         for part in SECRET.as_bytes().windows(4) {
             assert!(!bytes.windows(4).any(|window| window == part), "{bytes:?}");
@@ -285,17 +269,21 @@ async fn connect(client: &mut DuplexStream, mut server: DuplexStream, secret: Op
     Connection::open(&callee, Caller::of(hello), macs, read, write)
 }
 
+/// The bytes that the caller and the callee send in a handshake with a secret.
+async fn record_handshake() -> [Vec<u8>; 2] {
+    let (client, server) = duplex(1024);
+    let [mut client, mut server] = [client, server].map(|stream| RecordingStream { stream, written: Vec::new() });
+    let (caller, callee) = (node(1, Some(SECRET)), node(2, Some(SECRET)));
+    let (admitted, _) =
+        tokio::join!(initiate(&mut client, &caller, Channel::Append, None), accept(&mut server, &callee, |_| true));
+    admitted.map(drop).expect("admitted");
+    [client.written, server.written]
+}
+
 /// Remembers what was written to a stream.
 struct RecordingStream {
     stream: DuplexStream,
-    written: Arc<Mutex<Vec<u8>>>,
-}
-
-impl RecordingStream {
-    fn new(stream: DuplexStream) -> (Self, Arc<Mutex<Vec<u8>>>) {
-        let written = Arc::new(Mutex::new(Vec::new()));
-        (Self { stream, written: Arc::clone(&written) }, written)
-    }
+    written: Vec<u8>,
 }
 
 impl AsyncRead for RecordingStream {
@@ -306,7 +294,7 @@ impl AsyncRead for RecordingStream {
 
 impl AsyncWrite for RecordingStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        self.written.lock().expect("not poisoned").extend_from_slice(bytes);
+        self.written.extend_from_slice(bytes);
         Pin::new(&mut self.stream).poll_write(cx, bytes)
     }
 

@@ -6,7 +6,6 @@ use tokio::time::{Instant, sleep};
 
 use super::super::calls::{Call, CallResult, Calls};
 use super::super::client::exchange;
-use super::super::frame::Frame;
 use super::super::handshake::FrameMacs;
 use super::super::last_contact::ContactRecorder;
 use super::super::link::InFlightBytes;
@@ -94,16 +93,14 @@ async fn the_connection_to_a_peer_that_does_not_read_is_closed() {
     let (client, server) = duplex(64);
     let (_reader, mut writer) = split(client);
     let mut connection = open(server);
-    let mut bytes = bytes::BytesMut::new();
-    Frame::Request { id: 0, kind: 0, timeout_ms: 1, payload: payload("x") }.encode(None, &mut bytes);
+    let bytes = encoded(&[Frame::Request { id: 0, kind: 0, timeout_ms: 1, payload: payload("x") }]);
     writer.write_all(&bytes).await.expect("open");
     let request = connection.next_request().await.expect("a request");
     request.replier.respond(vec![7; 1000].into()).expect("small");
 
     let started = Instant::now();
     let write = async {
-        let mut heartbeat = bytes::BytesMut::new();
-        Frame::Heartbeat.encode(None, &mut heartbeat);
+        let heartbeat = encoded(&[Frame::Heartbeat]);
         loop {
             sleep(HEARTBEAT_INTERVAL).await;
             if writer.write_all(&heartbeat).await.is_err() {
@@ -123,8 +120,7 @@ async fn a_caller_that_has_too_much_in_flight_is_not_read_until_it_is_answered()
     let (client, server) = duplex(64 * 1024);
     let (_client, mut writer) = split(client);
     let mut connection = open(server);
-    let mut bytes = bytes::BytesMut::new();
-    Frame::Request { id: 0, kind: 0, timeout_ms: 1, payload: Bytes::new() }.encode(None, &mut bytes);
+    let bytes = encoded(&[Frame::Request { id: 0, kind: 0, timeout_ms: 1, payload: Bytes::new() }]);
     // Even an empty request is charged the minimum.
     let requests_max = IN_FLIGHT_BYTES_MAX / IN_FLIGHT_BYTES_MIN;
     for _ in 0..=requests_max {
@@ -145,15 +141,13 @@ async fn a_caller_that_has_too_much_in_flight_is_not_read_until_it_is_answered()
 
 #[tokio::test(start_paused = true)]
 async fn a_frame_in_the_wrong_direction_ends_the_connection() {
-    let mut bytes = bytes::BytesMut::new();
-    Frame::RequestDropped { id: 0 }.encode(None, &mut bytes);
+    let bytes = encoded(&[Frame::RequestDropped { id: 0 }]);
     let (mut client, server) = duplex(4096);
     client.write_all(&bytes).await.expect("open");
     let started = Instant::now();
     assert!(open(server).next_request().await.is_none());
 
-    bytes.clear();
-    Frame::Request { id: 0, kind: 0, timeout_ms: 1, payload: Bytes::new() }.encode(None, &mut bytes);
+    let bytes = encoded(&[Frame::Request { id: 0, kind: 0, timeout_ms: 1, payload: Bytes::new() }]);
     let (client, mut server) = duplex(4096);
     server.write_all(&bytes).await.expect("open");
     let (_answered, ended) = call(client).await;

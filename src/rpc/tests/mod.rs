@@ -7,15 +7,15 @@ mod handshake;
 mod liveness;
 mod tls;
 
-use std::future::Future;
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use uuid::Uuid;
 
+use super::frame::Frame;
 use super::server::Caller;
 use super::*;
 use crate::domain::NodeId;
@@ -103,4 +103,11 @@ impl Caller {
 
 fn payload(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
+}
+
+/// The bytes of frames, without authentication tags.
+fn encoded(frames: &[Frame]) -> Vec<u8> {
+    let mut bytes = BytesMut::new();
+    frames.iter().for_each(|frame| frame.encode(None, &mut bytes));
+    bytes.to_vec()
 }
