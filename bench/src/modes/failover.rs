@@ -44,6 +44,7 @@ pub(crate) struct Measurement {
     rounds_us: Vec<u64>,
     /// Number of messages.
     sent: u64,
+    acknowledged: u64,
     stored: u64,
 }
 
@@ -70,7 +71,9 @@ pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement
         cluster.wait_for_voters().await?;
     }
     let (rounds, downtime, stored) = (options.rounds, downtime.summary(), cluster.stored("bench", 1).await?);
-    report.add(System::Repl3, Ok(Measurement { system: System::Repl3, rounds, downtime, rounds_us, sent, stored }));
+    // Each round ends with the first acknowledgement.
+    let (system, acknowledged) = (System::Repl3, rounds as u64);
+    report.add(system, Ok(Measurement { system, rounds, downtime, rounds_us, sent, acknowledged, stored }));
     Ok(report)
 }
 
@@ -118,10 +121,9 @@ impl Row for Measurement {
     }
 
     fn violation(&self) -> Option<String> {
-        // Each round ends with the first acknowledgement.
-        let Self { rounds, sent, stored, .. } = self;
-        let is_valid = (*rounds as u64..=*sent).contains(stored);
-        (!is_valid).then(|| format!("{sent} messages sent, {rounds} acknowledged, {stored} stored"))
+        let Self { sent, acknowledged, stored, .. } = self;
+        let is_valid = (*acknowledged..=*sent).contains(stored);
+        (!is_valid).then(|| format!("{sent} messages sent, {acknowledged} acknowledged, {stored} stored"))
     }
 
     fn plots(rows: &[&Self]) -> Vec<Plot> {

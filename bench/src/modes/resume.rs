@@ -68,6 +68,7 @@ pub(crate) struct Measurement {
     #[serde(rename = "faults")]
     errors: DeliveryErrors,
     /// Streams that were closed before they were live, and reopened.
+    #[serde(rename = "again")]
     reconnects: u64,
     refused: u64,
     /// Messages whose publish has an unknown outcome.
