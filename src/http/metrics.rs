@@ -263,11 +263,8 @@ impl Drop for GaugeGuard {
 
 /// Maps unknown methods to `other`, to bound the label's cardinality.
 fn method_label(method: &Method) -> &'static str {
-    [&Method::GET, &Method::POST, &Method::PUT, &Method::PATCH, &Method::DELETE, &Method::HEAD, &Method::OPTIONS]
-        .into_iter()
-        .zip(["GET", "POST", "PUT", "PATCH", "DELETE", "HEAD", "OPTIONS"])
-        .find_map(|(known, name)| (known == method).then_some(name))
-        .unwrap_or("other")
+    let known = ["GET", "POST", "PUT", "PATCH", "DELETE", "HEAD", "OPTIONS"];
+    known.into_iter().find(|name| *name == method.as_str()).unwrap_or("other")
 }
 
 fn class(status: StatusCode) -> &'static str {

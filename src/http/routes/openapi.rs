@@ -101,7 +101,6 @@ fn problems(operation: &str) -> Option<Vec<Code>> {
         "deleteTopic" => [TOPIC, WRITE].concat(),
         "changeTopics" => [MATCH, BODY, WRITE, &[Code::NotUpgraded]].concat(),
         "deleteTopics" => [MATCH, WRITE].concat(),
-        "listPolicies" => vec![],
         "getPolicy" => POLICY.to_vec(),
         "setPolicy" => [BODY, WRITE, &[Code::InvalidPattern, Code::PoliciesFull, Code::NotUpgraded]].concat(),
         "deletePolicy" => [POLICY, WRITE].concat(),
@@ -128,7 +127,7 @@ fn problems(operation: &str) -> Option<Vec<Code>> {
         }
         "revoke" => [BODY, WRITE, &[Code::RevocationsFull]].concat(),
         "ready" => vec![Code::NotReady],
-        "getCursor" | "getCluster" | "live" | "readMetrics" | "readDescription" => vec![],
+        "listPolicies" | "getCursor" | "getCluster" | "live" | "readMetrics" | "readDescription" => vec![],
         _ => return None,
     })
 }
@@ -156,7 +155,7 @@ pub(crate) async fn document() -> Response {
 pub(crate) fn describe() -> OpenApi {
     let mut document = BaseDocument::openapi();
     let operations = document.paths.paths.values_mut().flat_map(operations);
-    for (_, operation) in operations {
+    for operation in operations {
         let id = operation.operation_id.as_deref().unwrap_or_default();
         let own = problems(id).expect("every operation has its problems");
         let schemes = schemes(id);
@@ -187,12 +186,9 @@ pub(crate) fn describe() -> OpenApi {
     document
 }
 
-/// The operations of a path, by method.
-fn operations(item: &mut PathItem) -> impl Iterator<Item = (&'static str, &mut Operation)> {
+fn operations(item: &mut PathItem) -> impl Iterator<Item = &mut Operation> {
     let PathItem { get, post, put, patch, delete, .. } = item;
-    [("GET", get), ("POST", post), ("PUT", put), ("PATCH", patch), ("DELETE", delete)]
-        .into_iter()
-        .filter_map(|(method, operation)| Some((method, operation.as_mut()?)))
+    [get, post, put, patch, delete].into_iter().filter_map(Option::as_mut)
 }
 
 /// Adds a response for each status, which lists its codes.

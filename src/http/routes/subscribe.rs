@@ -338,7 +338,6 @@ impl Chunks for Events {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::Cursor;
 
     #[test]
     fn a_cursor_takes_precedence_over_after_and_tail() {

@@ -154,7 +154,6 @@ impl<S: Chunks> ServiceResponse<S> {
 pub(super) enum CloseReason {
     /// The client closed it, or didn't want to keep it.
     Client,
-    /// There were too many connections.
     TooManyConnections,
     /// There were too many connections from its address.
     TooManyFromAddress,

@@ -1,7 +1,5 @@
 //! Authentication and authorization.
 
-use axum::http::HeaderValue;
-
 use super::*;
 use crate::auth::{KeySet, NewToken, Rights, SigningKey, TokenPolicy, TokenVerifier};
 use crate::domain::{Pattern, Timestamp};
@@ -63,10 +61,12 @@ impl Api {
         api
     }
 
-    pub(super) async fn send_as(&self, token: &str, mut request: Request<Body>) -> TestResponse {
-        let value = format!("Bearer {token}").parse().expect("a value");
-        request.headers_mut().insert("authorization", value);
-        self.send(request).await
+    pub(super) async fn send_as(&self, token: &str, request: Request<Body>) -> TestResponse {
+        self.send(with_token(request, Some(token))).await
+    }
+
+    pub(super) async fn get_as(&self, token: &str, path: &str) -> TestResponse {
+        self.send_as(token, request(Method::GET, path, "")).await
     }
 }
 
@@ -86,11 +86,7 @@ fn topic_requests(topic: &str) -> [Request<Body>; 6] {
 async fn codes(api: &Api, token: Option<&str>, topic: &str) -> Vec<String> {
     let mut codes = Vec::new();
     for request in topic_requests(topic) {
-        let response = match token {
-            Some(token) => api.send_as(token, request).await,
-            None => api.send(request).await,
-        };
-        codes.push(response.code());
+        codes.push(api.send(with_token(request, token)).await.code());
     }
     codes
 }
@@ -139,10 +135,7 @@ async fn a_list_has_only_topics_that_the_token_has_a_right_to() {
     let api = Api::with_auth(&["a", "b", "c:1", "c:2", "c:3", "d", "public:x"]).await;
     let list = async |token: Option<&str>, query: &str| {
         let request = request(Method::GET, &format!("/topics{query}"), "");
-        let response = match token {
-            Some(token) => api.send_as(token, request).await,
-            None => api.send(request).await,
-        };
+        let response = api.send(with_token(request, token)).await;
         let names: Vec<String> = response
             .at("/topics")
             .as_array()
@@ -165,7 +158,7 @@ async fn a_stream_reads_no_more_than_its_token_allows() {
     let api = Api::with_auth(&["a:1", "a:2", "b:1"]).await;
     let reader = token(&["**"], &["a:1", "c:**"], &["**"], false);
     let refused = async |query: &str| {
-        let response = api.send_as(&reader, request(Method::GET, &format!("/sse?{query}"), "")).await;
+        let response = api.get_as(&reader, &format!("/sse?{query}")).await;
         (response.code(), response.at("/topic"), response.at("/match"))
     };
     assert_eq!(refused("topic=a:1&topic=a:2").await, ("forbidden".to_owned(), "a:2".into(), Value::Null));
@@ -173,18 +166,13 @@ async fn a_stream_reads_no_more_than_its_token_allows() {
     assert_eq!(api.get("/sse?topic=public:x&topic=a:1").await.code(), "unauthenticated");
     assert_eq!(api.get("/sse?topic=public:x").await.status, StatusCode::OK);
 
-    let mut request = request(Method::GET, "/sse?match=**&after=earliest&format=value", "");
-    request.headers_mut().insert("authorization", format!("Bearer {reader}").parse().expect("a value"));
     for (topic, value) in [("a:2", 1), ("b:1", 2), ("a:1", 3)] {
         let body = format!("{{\"value\":{value}}}");
         let response = api.send_as(&reader, json(Method::POST, &format!("/topics/{topic}"), body)).await;
         assert_eq!(response.status, StatusCode::CREATED);
     }
-    let mut stream = api.handle(request).await.into_body();
-    let mut seen = String::new();
-    while !seen.contains("repl.ready") {
-        seen += &next(&mut stream).await;
-    }
+    let mut stream = api.get_raw("/sse?match=**&after=earliest&format=value", Some(&reader)).await.into_body();
+    let seen = read_until(&mut stream, "repl.ready").await;
     assert!(seen.contains("data: 3\n") && !seen.contains("data: 1\n") && !seen.contains("data: 2\n"), "{seen}");
     // A topic that is created later, too.
     let body = r#"{"name":"c:new"}"#;
@@ -200,15 +188,9 @@ async fn a_stream_ends_with_an_event_when_its_token_expires() {
     let api = Api::with_auth(&["a"]).await;
     let expires_at = Timestamp::now().plus(SHORT_TIMEOUT);
     let short = sign(&NewToken { subscribe: patterns(&["a"]), expires_at, ..new_token() });
-    let mut request = request(Method::GET, "/topics/a/sse", "");
-    request.headers_mut().insert("authorization", format!("Bearer {short}").parse().expect("a value"));
-    let mut stream = api.handle(request).await.into_body();
-    let mut seen = String::new();
-    while let Some(bytes) = timeout(WAIT_TIMEOUT, stream.frame()).await.expect("the stream ends in time") {
-        seen += std::str::from_utf8(bytes.expect("no error").data_ref().expect("data")).expect("UTF-8");
-    }
+    let seen = read_to_end(api.get_raw("/topics/a/sse", Some(&short)).await.into_body()).await;
     assert!(seen.ends_with("data: {\"reason\":\"expired\"}\n\n") && seen.contains("event: repl.auth\nid: "), "{seen}");
-    let again = api.send_as(&short, super::request(Method::GET, "/topics/a/sse", "")).await;
+    let again = api.get_as(&short, "/topics/a/sse").await;
     assert_eq!(again.code(), "invalid-token");
 }
 
@@ -216,11 +198,7 @@ async fn a_stream_ends_with_an_event_when_its_token_expires() {
 async fn metrics_are_only_for_admins_and_health_is_public() {
     let api = Api::with_auth(&[]).await;
     let code = async |token: Option<&str>, path: &str| {
-        let request = request(Method::GET, path, "");
-        match token {
-            Some(token) => api.send_as(token, request).await.code(),
-            None => api.send(request).await.code(),
-        }
+        api.send(with_token(request(Method::GET, path, ""), token)).await.code()
     };
     let (admin, user, nobody) =
         (token(&[], &[], &[], true), token(&["a"], &[], &[], false), token(&[], &[], &[], false));
@@ -240,7 +218,7 @@ async fn metrics_are_only_for_admins_and_health_is_public() {
     // Peer addresses are only for admins.
     for path in ["/cluster", "/cluster/nodes", "/cluster/nodes?for=stream"] {
         let peer = async |token: &str| {
-            let response = api.send_as(token, request(Method::GET, path, "")).await;
+            let response = api.get_as(token, path).await;
             assert!(response.at("/nodes/0/clientUrl").is_string(), "{response:?}");
             response.at("/nodes/0/peerAddr")
         };
@@ -254,7 +232,7 @@ async fn an_invalid_token_is_refused_by_every_route() {
     let past = Timestamp::now().minus(Duration::from_secs(1));
     for bad in ["", "a.b.c", &sign(&NewToken { expires_at: past, ..new_token() })] {
         for path in ["/topics", "/topics/public:x/sse", "/sse?topic=public:x", "/cluster", "/metrics"] {
-            let response = api.send_as(bad, request(Method::GET, path, "")).await;
+            let response = api.get_as(bad, path).await;
             assert_eq!(response.code(), "invalid-token", "{path}");
             assert_eq!(response.header("www-authenticate"), r#"Bearer realm="repl", error="invalid_token""#);
         }
@@ -262,7 +240,7 @@ async fn an_invalid_token_is_refused_by_every_route() {
     let response = api.get("/topics/x").await;
     assert_eq!(response.header("www-authenticate"), r#"Bearer realm="repl""#);
     let admin = token(&[], &[], &[], true);
-    let metrics = api.send_as(&admin, request(Method::GET, "/metrics", "")).await;
+    let metrics = api.get_as(&admin, "/metrics").await;
     for line in [
         r#"repl_http_tokens_refused_total{reason="expired"} 5"#,
         r#"repl_http_tokens_refused_total{reason="malformed"} 10"#,
@@ -284,11 +262,9 @@ async fn a_cookie_counts_only_for_pages_of_this_origin_and_of_configured_ones() 
     let api = Api::with(Options { cors_origins, ..options() }).await;
     let cookie = format!("a=b; __Secure-repl_token={}", token(&[], &[], &["**"], false));
     let send = async |method: Method, headers: &[(&'static str, &str)]| {
-        let mut request = json(method.clone(), "/topics", if method == Method::POST { r#"{"name":"t"}"# } else { "" });
-        for (name, value) in [("cookie", cookie.as_str()), ("host", "localhost:7375")].iter().chain(headers) {
-            request.headers_mut().insert(*name, value.parse().expect("a value"));
-        }
-        api.send(request).await
+        let request = json(method.clone(), "/topics", if method == Method::POST { r#"{"name":"t"}"# } else { "" });
+        let request = with_headers(request, &[("cookie", cookie.as_str()), ("host", "localhost:7375")]);
+        api.send(with_headers(request, headers)).await
     };
     let (own, named) = (("origin", "http://localhost:7375"), ("origin", "https://app.example"));
     for headers in [&[own][..], &[named], &[("sec-fetch-site", "same-origin")]] {
@@ -320,19 +296,14 @@ async fn a_cookie_counts_only_for_pages_of_this_origin_and_of_configured_ones() 
         assert_eq!(credentials(origin).await, "", "{origin}");
     }
     // The header takes precedence over the cookie, and then the origin doesn't matter.
-    let mut request = request(Method::GET, "/topics", "");
-    request.headers_mut().insert("cookie", "__Secure-repl_token=bad".parse().expect("a value"));
-    request.headers_mut().insert("origin", "https://evil.example".parse().expect("a value"));
+    let headers = [("cookie", "__Secure-repl_token=bad"), ("origin", "https://evil.example")];
+    let request = with_headers(request(Method::GET, "/topics", ""), &headers);
     assert_eq!(api.send_as(&token(&[], &[], &[], false), request).await.status, StatusCode::OK);
 }
 
 /// The error code for a stream request with these headers.
 async fn code_of_stream(api: &Api, path: &str, headers: &[(&'static str, &str)]) -> String {
-    let mut request = request(Method::GET, path, "");
-    for (name, value) in headers {
-        request.headers_mut().append(*name, HeaderValue::from_bytes(value.as_bytes()).expect("a value"));
-    }
-    api.send(request).await.code()
+    api.send(with_headers(request(Method::GET, path, ""), headers)).await.code()
 }
 
 #[tokio::test]
@@ -391,8 +362,8 @@ async fn a_token_with_an_unknown_key_gets_a_retry_response_until_the_keys_are_fe
     // Signed with Ed25519 by a key that the node doesn't have.
     let unknown = "eyJhbGciOiJFZERTQSIsImtpZCI6Im5ldyJ9.eyJleHAiOjQxMDI0NDQ4MDB9.AAAA";
     let answers = async || {
-        let list = api.send_as(unknown, request(Method::GET, "/topics", "")).await;
-        let stream = api.send_as(unknown, request(Method::GET, "/sse?topic=public:x", "")).await;
+        let list = api.get_as(unknown, "/topics").await;
+        let stream = api.get_as(unknown, "/sse?topic=public:x").await;
         let publish = api.send_as(unknown, json(Method::POST, "/topics/sse", r#"{"value":1}"#)).await;
         assert_eq!(list.header("retry-after").is_empty(), list.code() != "not-ready");
         [list.code(), stream.code(), publish.code()]

@@ -4,10 +4,8 @@ use super::*;
 use crate::http::Origin;
 
 async fn allowed_origin(api: &Api, method: Method, origin: &str) -> Option<String> {
-    let mut request = request(method, "/livez", "");
-    request.headers_mut().insert("origin", origin.parse().expect("a value"));
-    request.headers_mut().insert("access-control-request-method", "GET".parse().expect("a value"));
-    let response = api.send(request).await;
+    let headers = [("origin", origin), ("access-control-request-method", "GET")];
+    let response = api.send(with_headers(request(method, "/livez", ""), &headers)).await;
     assert!(!response.headers.contains_key("access-control-allow-credentials"), "{origin}");
     let allowed = response.headers.get("access-control-allow-origin")?;
     Some(allowed.to_str().expect("ASCII").to_owned())
@@ -69,23 +67,19 @@ async fn apps_and_extensions_can_be_configured() {
 #[tokio::test]
 async fn a_preflight_allows_the_headers_that_it_asks_for() {
     let api = Api::start().await;
-    let mut preflight = request(Method::OPTIONS, "/topics/t/sse", "");
     let headers = "authorization,idempotency-key,last-event-id,sentry-trace,x-request-id";
-    for (name, value) in [
+    let preflight = [
         ("origin", "http://localhost:3000"),
         ("access-control-request-method", "GET"),
         ("access-control-request-headers", headers),
-    ] {
-        preflight.headers_mut().insert(name, value.parse().expect("a value"));
-    }
-    let response = api.send(preflight).await;
+    ];
+    let response = api.send(with_headers(request(Method::OPTIONS, "/topics/t/sse", ""), &preflight)).await;
     assert_eq!(response.status, StatusCode::OK);
     assert_eq!(response.header("access-control-allow-methods"), "GET,HEAD,POST,PUT,PATCH,DELETE");
     assert_eq!(response.header("access-control-allow-headers"), headers);
     assert_eq!(response.header("access-control-max-age"), "3600");
 
-    let mut cross_origin = request(Method::GET, "/livez", "");
-    cross_origin.headers_mut().insert("origin", "http://localhost:3000".parse().expect("a value"));
+    let cross_origin = with_headers(request(Method::GET, "/livez", ""), &[("origin", "http://localhost:3000")]);
     let response = api.send(cross_origin).await;
     assert_eq!(response.header("access-control-expose-headers"), "date,location,retry-after,www-authenticate");
     assert!(response.header("vary").contains("origin"), "{response:?}");
@@ -95,8 +89,7 @@ async fn a_preflight_allows_the_headers_that_it_asks_for() {
 async fn on_loopback_a_request_for_another_host_is_misdirected() {
     let api = Api::start().await;
     let send = async |api: &Api, host: &str| {
-        let mut request = request(Method::GET, "/livez", "");
-        request.headers_mut().insert("host", host.parse().expect("a value"));
+        let request = with_headers(request(Method::GET, "/livez", ""), &[("host", host)]);
         api.send(request).await.code()
     };
     for host in ["localhost:7375", "127.0.0.1:7375", "[::1]:7375", "localhost"] {
@@ -105,9 +98,7 @@ async fn on_loopback_a_request_for_another_host_is_misdirected() {
     for host in ["rebound.evil.com:7375", "evil.com", "10.0.0.1", "", "localhost.evil.com", "ä"] {
         assert_eq!(send(&api, host).await, "host-not-allowed", "{host}");
     }
-    let mut duplicated = request(Method::GET, "/livez", "");
-    duplicated.headers_mut().insert("host", "localhost".parse().expect("a value"));
-    duplicated.headers_mut().append("host", "evil.com".parse().expect("a value"));
+    let duplicated = with_headers(request(Method::GET, "/livez", ""), &[("host", "localhost"), ("host", "evil.com")]);
     assert_eq!(api.send(duplicated).await.code(), "host-not-allowed", "a proxy may have checked the other one");
     let in_uri = api.get("http://evil.com/livez").await;
     assert_eq!(in_uri.code(), "host-not-allowed", "HTTP/2 has the host in its URI");

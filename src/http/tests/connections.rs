@@ -8,8 +8,7 @@ use crate::http::Limits;
 async fn connections_beyond_the_limit_are_closed_until_another_one_ends() {
     let server = Server::with(Limits { connections_max: 1, ..Limits::default() }).await;
     let mut first = server.connect().await;
-    first.write("GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
-    first.read_until("alive").await;
+    first.check_alive().await;
     assert_eq!(server.connect().await.read_until_closed().await, "");
     server.wait_for_metric(r#"repl_http_connections_closed_total{reason="full"} 1"#).await;
     server.wait_for_metric("repl_http_connections 1").await;
@@ -17,25 +16,22 @@ async fn connections_beyond_the_limit_are_closed_until_another_one_ends() {
     drop(first);
     server.wait_for_metric("repl_http_connections 0").await;
     let mut third = server.connect().await;
-    third.write("GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
-    third.read_until("alive").await;
+    third.check_alive().await;
     server.stop().await;
 }
 
 #[tokio::test]
 async fn streams_leave_connections_for_other_requests_and_are_told_to_reconnect() {
-    const STREAM: &str = "GET /sse?topic=t HTTP/1.1\r\nHost: localhost\r\n\r\n";
     let server = Server::with(Limits { connections_max: 8, ..Limits::default() }).await;
     let mut streams = Vec::new();
     for _ in 0..6 {
         let mut stream = server.connect().await;
-        stream.write(STREAM).await;
-        stream.read_until("event: repl.ready").await;
+        stream.subscribe("/sse?topic=t").await;
         streams.push(stream);
     }
     for _ in 0..10 {
         let mut refused = server.connect().await;
-        refused.write(STREAM).await;
+        refused.send_get("/sse?topic=t").await;
         let response = refused.read_until("\nretry: ").await;
         assert!(response.starts_with("HTTP/1.1 200 OK"), "{response}");
         drop(refused);
@@ -43,15 +39,13 @@ async fn streams_leave_connections_for_other_requests_and_are_told_to_reconnect(
     }
     server.wait_for_metric(r#"repl_http_streams_opened_total{result="full"} 10"#).await;
     let mut check = server.connect().await;
-    check.write("GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
-    check.read_until("alive").await;
+    check.check_alive().await;
 
     streams.pop();
     server.wait_for_metric("repl_http_streams 5").await;
     server.wait_for_metric("repl_http_connections 6").await;
     let mut stream = server.connect().await;
-    stream.write(STREAM).await;
-    stream.read_until("event: repl.ready").await;
+    stream.subscribe("/sse?topic=t").await;
     server.stop().await;
 }
 
@@ -65,8 +59,7 @@ async fn idle_connections_make_room_for_new_ones() {
         let mut idle = Vec::new();
         for _ in 0..20 {
             let mut client = server.connect().await;
-            client.write("GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
-            client.read_until("alive").await;
+            client.check_alive().await;
             idle.push(client);
             if idle.len() == 8 {
                 assert_eq!(idle.remove(0).read_until_closed().await, "", "the one that was idle for longest");
@@ -99,8 +92,7 @@ async fn each_address_has_a_limit_of_open_and_of_new_connections() {
     let server = Server::with(Limits { limits_loopback: false, ..few }).await;
     let mut clients = [server.connect().await, server.connect().await];
     for client in &mut clients {
-        client.write("GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
-        client.read_until("alive").await;
+        client.check_alive().await;
     }
     server.stop().await;
 }

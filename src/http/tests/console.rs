@@ -3,14 +3,7 @@
 use super::access::token;
 use super::*;
 
-/// Opens the status stream, which isn't in the OpenAPI document.
-async fn status_stream(api: &Api, token: Option<&str>) -> axum::response::Response {
-    let mut request = request(Method::GET, "/console/feed", "");
-    if let Some(token) = token {
-        request.headers_mut().insert("authorization", format!("Bearer {token}").parse().expect("a value"));
-    }
-    api.handle(request).await
-}
+const STATUS_STREAM: &str = "/console/feed";
 
 async fn sample(body: &mut Body) -> Value {
     let event = next(body).await;
@@ -19,7 +12,7 @@ async fn sample(body: &mut Body) -> Value {
 }
 
 async fn csp(api: &Api) -> String {
-    let page = api.handle(request(Method::GET, "/console", "")).await;
+    let page = api.get_raw("/console", None).await;
     assert_eq!(page.status(), StatusCode::OK);
     let header = page.headers().get("content-security-policy").expect("a policy");
     header.to_str().expect("ASCII").to_owned()
@@ -31,7 +24,7 @@ async fn the_root_serves_html_to_browsers_and_redirects_other_clients() {
     browser.headers_mut().insert("accept", "text/html,*/*;q=0.8".parse().expect("a value"));
     let page = api.handle(browser).await;
     assert!(page.status() == StatusCode::OK && page.headers().contains_key("content-security-policy"));
-    let response = api.handle(request(Method::GET, "/", "")).await;
+    let response = api.get_raw("/", None).await;
     assert_eq!(response.status(), StatusCode::SEE_OTHER);
     assert_eq!(response.headers().get("location").map(|location| location.as_bytes()), Some(&b"console"[..]));
 }
@@ -46,7 +39,7 @@ async fn each_file_has_its_media_type_and_no_other_file_is_served() {
         ("/console/console.js", "text/javascript; charset=utf-8"),
         ("/console/icon.svg", "image/svg+xml"),
     ] {
-        let file = api.handle(request(Method::GET, path, "")).await;
+        let file = api.get_raw(path, None).await;
         let header = |name| file.headers().get(name).and_then(|value| value.to_str().ok());
         assert_eq!(header("content-type"), Some(kind), "{path}");
         assert_eq!(header("x-content-type-options"), Some("nosniff"), "{path}");
@@ -62,8 +55,7 @@ async fn each_file_has_its_media_type_and_no_other_file_is_served() {
 async fn the_links_of_the_page_are_relative_to_its_url() {
     let api = Api::start().await;
     for (path, link) in [("/console", "\"./console/console.js\""), ("/console/", "\"../console/console.js\"")] {
-        let page = api.handle(request(Method::GET, path, "")).await.into_body().collect().await.expect("a page");
-        let html = String::from_utf8(page.to_bytes().to_vec()).expect("UTF-8");
+        let html = read_to_end(api.get_raw(path, None).await.into_body()).await;
         assert!(html.contains(link) && !html.contains("\"/"), "{path}: {html}");
     }
 }
@@ -80,7 +72,7 @@ async fn the_page_may_connect_to_other_nodes_only_if_no_token_is_required() {
 #[tokio::test]
 async fn the_status_stream_has_the_cluster_its_topics_and_the_counters() {
     let api = Api::with_topics(&["news"]).await;
-    let mut body = status_stream(&api, None).await.into_body();
+    let mut body = api.get_raw(STATUS_STREAM, None).await.into_body();
     let before = sample(&mut body).await;
     assert_eq!(before.pointer("/cluster/nodes/0/role"), Some(&Value::from("leader")));
     assert_eq!(before.pointer("/node/publishes"), Some(&Value::Array(Vec::new())));
@@ -100,24 +92,23 @@ async fn the_status_stream_has_the_cluster_its_topics_and_the_counters() {
 #[tokio::test]
 async fn the_status_stream_is_for_admins_and_ends_when_their_token_is_revoked() {
     let api = Api::with_auth(&[]).await;
-    assert_eq!(status_stream(&api, None).await.status(), StatusCode::UNAUTHORIZED);
+    assert_eq!(api.get_raw(STATUS_STREAM, None).await.status(), StatusCode::UNAUTHORIZED);
     let reader = token(&["**"], &["**"], &["**"], false);
-    assert_eq!(status_stream(&api, Some(&reader)).await.status(), StatusCode::FORBIDDEN);
+    assert_eq!(api.get_raw(STATUS_STREAM, Some(&reader)).await.status(), StatusCode::FORBIDDEN);
 
     let admin = token(&[], &[], &[], true);
-    let mut body = status_stream(&api, Some(&admin)).await.into_body();
+    let mut body = api.get_raw(STATUS_STREAM, Some(&admin)).await.into_body();
     sample(&mut body).await;
     let revoked = api.send_as(&admin, json(Method::POST, "/revocations", r#"{"subject":"ada"}"#)).await;
     assert_eq!(revoked.status, StatusCode::NO_CONTENT);
-    timeout(WAIT_TIMEOUT, body.collect()).await.expect("the stream ends in time").expect("no error");
+    read_to_end(body).await;
 }
 
 #[tokio::test]
 async fn the_status_stream_ends_when_the_node_stops() {
-    let app = app(Options::default()).await;
-    let stop = app.stop.clone();
-    let mut body = status_stream(&Api::new(app), None).await.into_body();
+    let api = Api::start().await;
+    let mut body = api.get_raw(STATUS_STREAM, None).await.into_body();
     sample(&mut body).await;
-    stop.cancel();
-    timeout(WAIT_TIMEOUT, body.collect()).await.expect("the stream ends in time").expect("no error");
+    api.app().stop.cancel();
+    read_to_end(body).await;
 }

@@ -13,12 +13,11 @@ fn targets(html: &str, root: &str) -> Vec<String> {
 }
 
 async fn page(api: &Api, path: &str) -> String {
-    let response = api.handle(request(Method::GET, path, "")).await;
+    let response = api.get_raw(path, None).await;
     assert_eq!(response.status(), StatusCode::OK, "{path}");
     let policy = response.headers().get("content-security-policy").expect("a policy").to_str().expect("ASCII");
     assert!(policy.starts_with("default-src 'none'; style-src 'self';"), "{path}: {policy}");
-    let body = response.into_body().collect().await.expect("a body").to_bytes();
-    String::from_utf8(body.to_vec()).expect("UTF-8")
+    read_to_end(response.into_body()).await
 }
 
 #[tokio::test]
@@ -42,7 +41,7 @@ async fn every_page_exists_and_so_does_every_heading_that_it_links_to() {
     }
     assert_eq!(api.get("/docs/none").await.code(), "route-not-found");
     for file in ["manual.css", "manual.js", "ranking.js", "words.js"] {
-        assert_eq!(api.handle(request(Method::GET, &format!("/docs/{file}"), "")).await.status(), StatusCode::OK);
+        assert_eq!(api.get_raw(&format!("/docs/{file}"), None).await.status(), StatusCode::OK);
     }
 }
 
@@ -59,7 +58,7 @@ async fn the_first_page_leads_to_every_page_of_the_menu() {
 #[tokio::test]
 async fn the_search_index_links_to_every_section() {
     let api = Api::start().await;
-    let response = api.handle(request(Method::GET, "/docs/search.json", "")).await;
+    let response = api.get_raw("/docs/search.json", None).await;
     let body = response.into_body().collect().await.expect("a body").to_bytes();
     let sections: Vec<BTreeMap<String, String>> = serde_json::from_slice(&body).expect("sections");
     for section in &sections {
@@ -78,7 +77,7 @@ async fn every_code_redirects_to_its_explanation() {
     let api = Api::start().await;
     let problems = page(&api, "/docs/problems").await;
     for code in Code::ALL.iter().map(|code| code.as_str()) {
-        let response = api.handle(request(Method::GET, &format!("/problems/{code}"), "")).await;
+        let response = api.get_raw(&format!("/problems/{code}"), None).await;
         assert_eq!(response.status(), StatusCode::SEE_OTHER);
         assert_eq!(response.headers()["location"], format!("../docs/problems#{code}"));
         assert!(problems.contains(&format!("<h2 id=\"{code}\">")), "{code}");

@@ -1,6 +1,5 @@
 //! The Mercure hub.
 
-use axum::response::Response;
 use futures_util::future::join_all;
 use jsonwebtoken::{EncodingKey, Header};
 use serde_json::json;
@@ -72,10 +71,7 @@ impl Api {
 
 /// The data of the events before the one that has `end`.
 async fn data(stream: Response) -> Vec<String> {
-    let (mut body, mut text) = (stream.into_body(), String::new());
-    while !text.contains("data: end\n") {
-        text += &next(&mut body).await;
-    }
+    let text = read_until(&mut stream.into_body(), "data: end\n").await;
     let data = text.lines().filter_map(|line| line.strip_prefix("data: "));
     data.take_while(|data| *data != "end").map(str::to_owned).collect()
 }
@@ -210,16 +206,13 @@ async fn a_stream_with_an_expired_cookie_is_told_to_retry() {
 #[tokio::test]
 async fn hub_history_is_hidden_from_the_native_api() {
     let api = Api::with_hub(hub()).await;
-    let open = async |path| api.handle(request(Method::GET, path, "")).await.into_body();
+    let open = async |path| api.get_raw(path, None).await.into_body();
     let live = open("/sse?match=**&match=*").await;
     api.update("topic=t&private=on&data=secret").await;
     api.post("/topics", r#"{"name":"visible"}"#).await;
     api.post("/topics/visible", r#"{"value":1}"#).await;
     for mut body in [live, open("/sse?match=**&after=earliest").await, open("/console/feed").await] {
-        let mut text = String::new();
-        while !text.contains("visible") {
-            text += &next(&mut body).await;
-        }
+        let text = read_until(&mut body, "visible").await;
         assert!(!text.contains("secret") && !text.contains("$mercure"), "{text}");
     }
     for path in ["/topics/$mercure", "/topics/$mercure/messages", "/sse?topic=$mercure", "/sse?match=$mercure"] {

@@ -27,7 +27,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::{Body, Bytes};
-use axum::http::{HeaderMap, Method, Request, StatusCode};
+use axum::http::{HeaderMap, HeaderValue, Method, Request, StatusCode};
+use axum::response::Response;
 use http_body_util::BodyExt;
 use prometheus_client::registry::Registry;
 use serde_json::Value;
@@ -125,6 +126,11 @@ impl Api {
         self.send(request(Method::GET, path, "")).await
     }
 
+    /// Leaves the body unread, and doesn't check the response against the OpenAPI document.
+    async fn get_raw(&self, path: &str, token: Option<&str>) -> Response {
+        self.handle(with_token(request(Method::GET, path, ""), token)).await
+    }
+
     async fn delete(&self, path: &str) -> TestResponse {
         self.send(request(Method::DELETE, path, "")).await
     }
@@ -148,9 +154,7 @@ impl Api {
     }
 
     async fn post_lines(&self, path: &str, body: impl Into<Body>) -> TestResponse {
-        let mut request = request(Method::POST, path, body);
-        request.headers_mut().insert("content-type", "application/x-ndjson".parse().expect("a value"));
-        self.send(request).await
+        self.send(ndjson(path, body)).await
     }
 }
 
@@ -163,9 +167,23 @@ fn request(method: Method, path: &str, body: impl Into<Body>) -> Request<Body> {
 }
 
 fn json(method: Method, path: &str, body: impl Into<Body>) -> Request<Body> {
-    let mut request = request(method, path, body);
-    request.headers_mut().insert("content-type", "application/json".parse().expect("a value"));
+    with_headers(request(method, path, body), &[("content-type", "application/json")])
+}
+
+fn ndjson(path: &str, body: impl Into<Body>) -> Request<Body> {
+    with_headers(request(Method::POST, path, body), &[("content-type", "application/x-ndjson")])
+}
+
+fn with_headers(mut request: Request<Body>, headers: &[(&'static str, &str)]) -> Request<Body> {
+    for (name, value) in headers {
+        request.headers_mut().append(*name, HeaderValue::from_bytes(value.as_bytes()).expect("a value"));
+    }
     request
+}
+
+fn with_token(request: Request<Body>, token: Option<&str>) -> Request<Body> {
+    let Some(token) = token else { return request };
+    with_headers(request, &[("authorization", format!("Bearer {token}").as_str())])
 }
 
 /// A client that limits apply to.
@@ -212,4 +230,17 @@ impl TestResponse {
 async fn next(body: &mut Body) -> String {
     let frame = timeout(WAIT_TIMEOUT, body.frame()).await.expect("bytes in time").expect("no end").expect("no error");
     String::from_utf8(frame.into_data().expect("data").to_vec()).expect("UTF-8")
+}
+
+async fn read_until(body: &mut Body, wanted: &str) -> String {
+    let mut text = String::new();
+    while !text.contains(wanted) {
+        text.push_str(&next(body).await);
+    }
+    text
+}
+
+async fn read_to_end(body: Body) -> String {
+    let body = timeout(WAIT_TIMEOUT, body.collect()).await.expect("the body ends in time").expect("no error");
+    String::from_utf8(body.to_bytes().to_vec()).expect("UTF-8")
 }

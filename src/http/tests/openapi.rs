@@ -72,13 +72,8 @@ async fn the_openapi_document_and_the_metrics_have_every_route() {
 
     for (path, item) in paths() {
         // No route has this method, so the router lists the ones it has.
-        let response = api
-            .send(request(
-                Method::TRACE,
-                &path.replace("{topic}", "t").replace("{user}", "u").replace("{pattern}", "p"),
-                "",
-            ))
-            .await;
+        let url = path.replace("{topic}", "t").replace("{user}", "u").replace("{pattern}", "p");
+        let response = api.send(request(Method::TRACE, &url, "")).await;
         assert_eq!(response.code(), "method-not-allowed", "{path}");
         let allowed: BTreeSet<_> = response.header("allow").split(',').filter(|method| *method != "HEAD").collect();
         let described: BTreeSet<_> = item.as_object().expect("operations").keys().map(|m| m.to_uppercase()).collect();

@@ -18,8 +18,7 @@ async fn subscribed() -> (Server, Vec<Client>) {
     let mut clients = Vec::new();
     for _ in 0..SUBSCRIBERS_MIN {
         let mut client = server.connect().await;
-        client.write("GET /topics/t/sse?format=value HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
-        client.read_until("event: repl.ready").await;
+        client.subscribe("/topics/t/sse?format=value").await;
         clients.push(client);
     }
     server.api.post("/topics/t", r#"{"value":"first"}"#).await;

@@ -9,19 +9,11 @@ use crate::domain::{JsonText, MemberData};
 
 /// Opens a stream, and reads it until it is live.
 async fn open(api: &Api, path: &str) -> (Body, String) {
-    let response = api.handle(request(Method::GET, path, "")).await;
+    let response = api.get_raw(path, None).await;
     assert_eq!(response.status(), StatusCode::OK, "{path}");
     let mut body = response.into_body();
     let text = read_until(&mut body, "event: repl.ready\n").await;
     (body, text)
-}
-
-async fn read_until(body: &mut Body, wanted: &str) -> String {
-    let mut text = String::new();
-    while !text.contains(wanted) {
-        text.push_str(&next(body).await);
-    }
-    text
 }
 
 /// The data of the presence events in a piece of a stream.
@@ -87,10 +79,7 @@ async fn members_and_users_can_be_requested() {
     }
     // Subscribing by pattern doesn't make the user a member.
     let (_by_pattern, _) = open(&api, "/sse?match=**&as=eve").await;
-    let mut text = String::new();
-    while !text.contains("carl x") {
-        text.push_str(&next(&mut watcher).await);
-    }
+    let text = read_until(&mut watcher, "carl x").await;
     assert!(!text.contains("\"eve\""), "{text}");
 
     let page = api.get("/topics/room/presence?limit=2").await;
@@ -135,16 +124,12 @@ async fn tokens_identify_members_and_decide_who_sees_them() {
     let own = sign(&NewToken { manage: patterns(&["room"]), data: Some(data), ..token("ada", &["room"]) });
     let create = json(Method::POST, "/topics", r#"{"name":"room","presence":true}"#);
     assert_eq!(api.send_as(&own, create).await.status, StatusCode::CREATED);
-    let as_somebody = request(Method::GET, "/topics/room/sse?as=eve", "");
-    assert_eq!(api.send_as(&own, as_somebody).await.code(), "invalid-query");
+    assert_eq!(api.get_as(&own, "/topics/room/sse?as=eve").await.code(), "invalid-query");
 
-    let mut stream = request(Method::GET, "/topics/room/sse", "");
-    stream.headers_mut().insert("authorization", format!("Bearer {own}").parse().expect("a value"));
-    let _stream = api.handle(stream).await;
-    let members = || async { api.send_as(&own, request(Method::GET, "/topics/room/presence", "")).await };
+    let _stream = api.get_raw("/topics/room/sse", Some(&own)).await;
     let page = timeout(WAIT_TIMEOUT, async {
         loop {
-            let page = members().await;
+            let page = api.get_as(&own, "/topics/room/presence").await;
             if page.at("/count") == 1 {
                 return page;
             }
@@ -166,12 +151,9 @@ async fn tokens_identify_members_and_decide_who_sees_them() {
     assert_eq!((seen.at("/online"), seen.at("/topics")), (json!(true), json!([])));
     let outsider = sign(&token("eve", &["inbox:eve"]));
     assert_eq!(api.send_as(&outsider, ada_presence()).await.code(), "forbidden");
-    assert_eq!(api.send_as(&outsider, request(Method::GET, "/sse?user=ada", "")).await.code(), "forbidden");
-    assert_eq!(api.send_as(&outsider, request(Method::GET, "/sse?presence=room", "")).await.code(), "forbidden");
-    assert_eq!(
-        api.send_as(&outsider, request(Method::GET, "/topics/room/presence", "")).await.code(),
-        "topic-not-found"
-    );
+    assert_eq!(api.get_as(&outsider, "/sse?user=ada").await.code(), "forbidden");
+    assert_eq!(api.get_as(&outsider, "/sse?presence=room").await.code(), "forbidden");
+    assert_eq!(api.get_as(&outsider, "/topics/room/presence").await.code(), "topic-not-found");
     assert_eq!(api.get("/users/ada/presence").await.code(), "unauthenticated");
 }
 
@@ -184,16 +166,13 @@ async fn an_inbox_is_created_when_its_owner_reads_it_or_anyone_writes_to_it() {
     let read = |topic: &str| request(Method::GET, &format!("/topics/{topic}/sse"), "");
 
     assert_eq!(api.send_as(&bob, publish("inbox:ada")).await.status, StatusCode::CREATED);
-    assert_eq!(
-        api.send_as(&ada, request(Method::GET, "/topics/inbox:ada/messages", "")).await.at("/messages/0/value"),
-        "psst"
-    );
+    assert_eq!(api.get_as(&ada, "/topics/inbox:ada/messages").await.at("/messages/0/value"), "psst");
     assert_eq!(api.send_as(&bob, read("inbox:bob")).await.status, StatusCode::OK);
     assert_eq!(api.send_as(&ada, publish("inbox:bob")).await.at("/seq"), 1);
 
     // Only its owner may read it, it can't be created otherwise, and publishing creates no other topics.
     assert_eq!(api.send_as(&bob, read("inbox:ada")).await.code(), "forbidden");
-    assert_eq!(api.send_as(&bob, request(Method::GET, "/sse?match=inbox:*", "")).await.status, StatusCode::OK);
+    assert_eq!(api.get_as(&bob, "/sse?match=inbox:*").await.status, StatusCode::OK);
     let create = json(Method::POST, "/topics", r#"{"name":"inbox:eve"}"#);
     assert_eq!(api.send_as(&bob, create).await.code(), "forbidden");
     for topic in ["inbox:a:b", "inbox", "room"] {

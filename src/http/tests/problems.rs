@@ -61,14 +61,12 @@ async fn every_code_has_its_golden_response() {
     api.post("/topics/t", r#"{"value":1,"key":"used"}"#).await;
     let broken = futures_util::stream::iter([Err::<Bytes, _>(io::Error::from(io::ErrorKind::ConnectionReset))]);
     let never = futures_util::stream::pending::<Result<Bytes, io::Error>>();
-    let mut misdirected = request(Method::GET, "/livez", "");
-    misdirected.headers_mut().insert("host", "evil.com".parse().expect("a value"));
+    let misdirected = with_headers(request(Method::GET, "/livez", ""), &[("host", "evil.com")]);
     let with_auth = Api::with_auth(&[]).await;
     let mut from_elsewhere = request(Method::GET, "/topics", "");
     from_elsewhere.headers_mut().insert("cookie", "__Secure-repl_token=x".parse().expect("a value"));
     from_elsewhere.headers_mut().insert("origin", "https://evil.com".parse().expect("a value"));
-    let mut basic = request(Method::POST, crate::mercure::PATH, "");
-    basic.headers_mut().insert("authorization", "Basic eDp5".parse().expect("a value"));
+    let basic = with_headers(request(Method::POST, crate::mercure::PATH, ""), &[("authorization", "Basic eDp5")]);
     let responses = [
         Api::with_hub(mercure::hub()).await.send(basic).await,
         api.post("/topics/t", "{").await,
@@ -106,7 +104,7 @@ async fn every_code_has_its_golden_response() {
         traced_response(WriteError::Refused(Refusal::SubjectTicketsFull)).await,
         created_too_fast().await,
         with_auth.get("/topics/t").await,
-        with_auth.send_as("no-token", request(Method::GET, "/topics", "")).await,
+        with_auth.get_as("no-token", "/topics").await,
         with_auth.send_as(&access::token(&["t"], &[], &[], false), request(Method::GET, "/topics/t/sse", "")).await,
         with_auth.send(from_elsewhere).await,
         traced_response(damaged()).await,
@@ -135,8 +133,7 @@ async fn every_code_has_its_golden_response() {
 async fn too_fast() -> TestResponse {
     let publish = |lines: usize| {
         let body = "{\"value\":1}\n".repeat(lines);
-        let mut request = request(Method::POST, "/topics/t", body);
-        request.headers_mut().insert("content-type", "application/x-ndjson".parse().expect("a value"));
+        let mut request = ndjson("/topics/t", body);
         request.extensions_mut().insert(remote([10, 0, 0, 1]));
         request
     };

@@ -6,8 +6,7 @@ use super::*;
 
 /// Publishes with an `Idempotency-Key`.
 async fn keyed(api: &Api, key: &'static str, body: &'static str) -> TestResponse {
-    let mut request = json(Method::POST, "/topics/t", body);
-    request.headers_mut().append("idempotency-key", key.parse().expect("a value"));
+    let request = with_headers(json(Method::POST, "/topics/t", body), &[("idempotency-key", key)]);
     api.send(request).await
 }
 
@@ -64,11 +63,7 @@ async fn an_invalid_message_is_refused() {
 async fn a_body_must_say_that_it_is_json() {
     let api = Api::with_topics(&["t"]).await;
     let send = async |headers: &[(&'static str, &'static str)]| {
-        let mut request = request(Method::POST, "/topics/t", r#"{"value":1}"#);
-        for (name, value) in headers {
-            request.headers_mut().append(*name, value.parse().expect("a value"));
-        }
-        api.send(request).await.code()
+        api.send(with_headers(request(Method::POST, "/topics/t", r#"{"value":1}"#), headers)).await.code()
     };
     assert_eq!(send(&[("content-type", "Application/JSON; charset=utf-8")]).await, "");
     assert_eq!(send(&[("content-type", "application/json"), ("content-encoding", "identity")]).await, "");
@@ -189,9 +184,7 @@ async fn a_batch_has_limits_of_lines_and_bytes_and_takes_no_key_header() {
     assert_eq!(api.post_lines("/topics/t", line.repeat(69)).await.status, StatusCode::CREATED);
     assert_eq!(api.post_lines("/topics/t", line.repeat(70)).await.at("/maxBytes"), 4_194_304);
 
-    let mut keyed = request(Method::POST, "/topics/t", "{\"value\":1}");
-    keyed.headers_mut().insert("content-type", "application/x-ndjson".parse().expect("a value"));
-    keyed.headers_mut().insert("idempotency-key", "k".parse().expect("a value"));
+    let keyed = with_headers(ndjson("/topics/t", "{\"value\":1}"), &[("idempotency-key", "k")]);
     assert_eq!(api.send(keyed).await.code(), "invalid-key");
 }
 
@@ -222,21 +215,18 @@ async fn a_message_that_its_topic_could_not_keep_is_refused_and_evicts_nothing()
 async fn the_last_message_ends_its_topic_and_the_stream() {
     let api = Api::with_topics(&["chat"]).await;
     let first = api.post("/topics/chat", r#"{"value":1}"#).await.at("/id");
-    let mut stream = api.handle(request(Method::GET, "/topics/chat/sse?after=earliest", "")).await.into_body();
+    let stream = api.get_raw("/topics/chat/sse?after=earliest", None).await.into_body();
     for batch in ["{\"value\":2,\"end\":true}\n{\"value\":3}", "{\"value\":2,\"end\":1}"] {
         assert_eq!(api.post_lines("/topics/chat", batch).await.code(), "invalid-body", "{batch}");
     }
     let last = api.post("/topics/chat", r#"{"value":2,"key":"k","end":true}"#).await;
     assert_eq!((last.status, last.at("/end")), (StatusCode::CREATED, json!(true)));
 
-    let mut text = String::new();
-    while let Some(frame) = stream.frame().await {
-        text += str::from_utf8(&frame.expect("it ends by itself").into_data().expect("data")).expect("UTF-8");
-    }
+    let text = read_to_end(stream).await;
     assert!(text.trim_end().ends_with(",\"end\":true}"), "{text}");
     for (after, status) in [(first, StatusCode::OK), (last.at("/id"), StatusCode::NO_CONTENT)] {
         let path = format!("/topics/chat/sse?after={}", after.as_str().expect("a cursor"));
-        assert_eq!(api.handle(request(Method::GET, &path, "")).await.status(), status);
+        assert_eq!(api.get_raw(&path, None).await.status(), status);
     }
 
     assert_eq!(api.post("/topics/chat", r#"{"value":3}"#).await.code(), "topic-ended");

@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 
-use futures_util::StreamExt;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
@@ -77,7 +76,21 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
         self.0.write_all(text.as_bytes()).await.expect("written");
     }
 
-    /// Reads until the text has arrived.
+    pub(super) async fn send_get(&mut self, path: &str) {
+        self.write(&format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n")).await;
+    }
+
+    pub(super) async fn check_alive(&mut self) {
+        self.send_get("/livez").await;
+        self.read_until("alive").await;
+    }
+
+    /// Opens an SSE stream, and reads it until it is live.
+    pub(super) async fn subscribe(&mut self, path: &str) {
+        self.send_get(path).await;
+        self.read_until("event: repl.ready").await;
+    }
+
     pub(super) async fn read_until(&mut self, wanted: &str) -> String {
         let (mut found, mut seen) = (Vec::new(), 0);
         while !found[seen..].windows(wanted.len()).any(|window| window == wanted.as_bytes()) {
@@ -113,13 +126,8 @@ async fn one_port_speaks_http_1_and_cleartext_http_2() {
     http_2.post(server.url("/topics")).json(&serde_json::json!({"name": "t"})).send().await.expect("a response");
     let streams = [&http_1, &http_2].map(|client| client.get(server.url("/topics/t/sse?format=value")).send());
     for stream in streams {
-        let mut bytes = stream.await.expect("a stream").bytes_stream();
-        let mut text = String::new();
-        while !text.contains("event: repl.ready") {
-            let chunk =
-                timeout(WAIT_TIMEOUT, bytes.next()).await.expect("bytes in time").expect("no end").expect("no error");
-            text.push_str(&String::from_utf8_lossy(&chunk));
-        }
+        let mut body = Body::from_stream(stream.await.expect("a stream").bytes_stream());
+        read_until(&mut body, "event: repl.ready").await;
     }
     server.stop().await;
 }
@@ -128,7 +136,7 @@ async fn one_port_speaks_http_1_and_cleartext_http_2() {
 async fn a_stream_sends_head_and_first_bytes_before_any_event() {
     let server = Server::start().await;
     let mut client = server.connect().await;
-    client.write("GET /sse?topic=t HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
+    client.send_get("/sse?topic=t").await;
     let head = client.read_until("retry: ").await;
     let (head, body) = head.split_once("\r\n\r\n").expect("a head");
     let mut lines: Vec<_> = head.lines().filter(|line| !line.starts_with("date: ")).collect();
@@ -153,11 +161,10 @@ async fn a_stream_can_follow_other_requests_on_its_connection() {
     let server = Server::start().await;
     server.api.post("/topics", r#"{"name":"t"}"#).await;
     let mut client = server.connect().await;
-    client.write("GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
-    client.read_until("alive").await;
+    client.check_alive().await;
     // Pipelined: the first response is written before the stream.
-    client.write("GET /topics/t HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
-    client.write("GET /topics/t/sse HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
+    client.send_get("/topics/t").await;
+    client.send_get("/topics/t/sse").await;
     let text = client.read_until("event: repl.ready").await;
     let (first, stream) = text.split_once("}\nHTTP/1.1 200 OK\r\n").expect("two responses");
     assert!(first.contains("application/json") && stream.contains("text/event-stream"), "{text}");
@@ -170,8 +177,7 @@ async fn a_stream_can_follow_other_requests_on_its_connection() {
 async fn a_stream_ends_when_its_client_disconnects_even_if_nothing_is_sent() {
     let server = Server::start().await;
     let mut client = server.connect().await;
-    client.write("GET /sse?topic=t HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
-    client.read_until("event: repl.ready").await;
+    client.subscribe("/sse?topic=t").await;
     server.wait_for_metric("repl_http_streams 1").await;
     drop(client);
     server.wait_for_metric("repl_http_streams 0").await;
@@ -239,8 +245,7 @@ async fn a_connection_is_kept_between_requests_until_the_idle_timeout() {
     let server = Server::with(Limits { idle_timeout: TINY_TIMEOUT, ..Limits::default() }).await;
     let mut client = server.connect().await;
     for _ in 0..2 {
-        client.write("GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
-        client.read_until("alive").await;
+        client.check_alive().await;
     }
     client.read_until_closed().await;
     server.wait_for_metric(r#"repl_http_connections_closed_total{reason="idle"} 1"#).await;
@@ -261,8 +266,7 @@ async fn an_open_stream_is_never_idle() {
     let server =
         Server::with(Limits { idle_timeout: TINY_TIMEOUT, head_timeout: TINY_TIMEOUT, ..Limits::default() }).await;
     let mut stream = server.connect().await;
-    stream.write("GET /sse?topic=t HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
-    stream.read_until("event: repl.ready").await;
+    stream.subscribe("/sse?topic=t").await;
     // Once a connection without a request is closed, the stream would have timed out, too.
     let mut idle = server.connect().await;
     idle.read_until_closed().await;
@@ -289,8 +293,7 @@ async fn a_request_head_over_64_kib_is_refused_with_advice() {
         {
             let mut client = server.connect().await;
             if !is_first {
-                client.write("GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
-                client.read_until("alive").await;
+                client.check_alive().await;
             }
             client.write(&head).await;
             let response = client.read_until_closed().await;
@@ -366,7 +369,7 @@ async fn a_client_that_closes_its_side_still_gets_the_response() {
 }
 
 /// Publishes 24 MB to the topic `t`, which is more than both kernels buffer for a connection, and then "the end".
-async fn publish_too_much(server: &Server) {
+pub(super) async fn publish_too_much(server: &Server) {
     let batch = format!("{{\"value\":\"{}\"}}\n", "x".repeat(60_000)).repeat(4);
     for _ in 0..100 {
         server.api.post_lines("/topics/t", batch.clone()).await;
@@ -380,8 +383,7 @@ async fn only_the_connection_of_a_client_that_does_not_read_is_closed() {
     server.api.post("/topics", r#"{"name":"t"}"#).await;
     let mut clients = [server.connect().await, server.connect().await];
     for client in &mut clients {
-        client.write("GET /topics/t/sse HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
-        client.read_until("event: repl.ready").await;
+        client.subscribe("/topics/t/sse").await;
     }
     let [stalled, mut reading] = clients;
     tokio::join!(publish_too_much(&server), reading.read_until("the end"));
@@ -396,8 +398,7 @@ async fn a_client_that_does_not_read_is_listed_as_slow_until_it_does() {
     server.api.post("/topics", r#"{"name":"t"}"#).await;
     let [mut stalled, mut reading] = [server.connect().await, server.connect().await];
     for client in [&mut stalled, &mut reading] {
-        client.write("GET /topics/t/sse HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
-        client.read_until("event: repl.ready").await;
+        client.subscribe("/topics/t/sse").await;
     }
     // Waits until exactly these are listed as slow, and returns them.
     let await_slow = async |addresses: &[String]| {
@@ -429,11 +430,9 @@ async fn a_client_that_does_not_read_is_listed_as_slow_until_it_does() {
 async fn a_stop_ends_streams_cleanly_and_closes_idle_connections_at_once() {
     let server = Server::with(Limits { drain_timeout: WAIT_TIMEOUT * 6, ..Limits::default() }).await;
     let mut stream = server.connect().await;
-    stream.write("GET /sse?topic=t HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
-    stream.read_until("event: repl.ready").await;
+    stream.subscribe("/sse?topic=t").await;
     let mut idle = server.connect().await;
-    idle.write("GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
-    idle.read_until("alive").await;
+    idle.check_alive().await;
     let address = server.address;
     server.stop().await;
     assert!(stream.read_until_closed().await.ends_with("0\r\n\r\n"), "the last chunk");

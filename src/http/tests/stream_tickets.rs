@@ -22,25 +22,9 @@ async fn publish(api: &Api, topic: &str, value: u64) {
 
 /// Opens a stream with a ticket in its URL or with a token, and reads until it is live.
 async fn live(api: &Api, path: &str, token: Option<&str>) -> Body {
-    let mut request = request(Method::GET, path, "");
-    if let Some(token) = token {
-        request.headers_mut().insert("authorization", format!("Bearer {token}").parse().expect("a value"));
-    }
-    let mut body = api.handle(request).await.into_body();
-    let mut seen = String::new();
-    while !seen.contains("repl.ready") {
-        seen += &next(&mut body).await;
-    }
+    let mut body = api.get_raw(path, token).await.into_body();
+    read_until(&mut body, "repl.ready").await;
     body
-}
-
-/// Reads until the stream ends.
-async fn read_until_closed(mut stream: Body) -> String {
-    let mut seen = String::new();
-    while let Some(bytes) = timeout(WAIT_TIMEOUT, stream.frame()).await.expect("the stream ends in time") {
-        seen += std::str::from_utf8(bytes.expect("no error").data_ref().expect("data")).expect("UTF-8");
-    }
-    seen
 }
 
 #[tokio::test]
@@ -74,11 +58,7 @@ async fn a_ticket_opens_streams_of_its_topics_and_nothing_else() {
 async fn a_ticket_never_allows_more_or_lives_longer_than_its_token() {
     let api = Api::with_auth(&[]).await;
     let make = async |token: Option<&str>, body: &str| {
-        let request = json(Method::POST, "/tickets", body.to_owned());
-        match token {
-            Some(token) => api.send_as(token, request).await,
-            None => api.send(request).await,
-        }
+        api.send(with_token(json(Method::POST, "/tickets", body.to_owned()), token)).await
     };
     let reader = token(&[], &["news:*", "**"], &[], false);
     let narrow = token(&["**"], &["news:*"], &["**"], true);
@@ -105,7 +85,7 @@ async fn a_stream_ends_when_its_ticket_expires_and_the_ticket_is_invalid() {
     let body = serde_json::json!({ "topics": ["a"], "lifeSeconds": SHORT_TIMEOUT.as_secs() }).to_string();
     let text = ticket(&api, &token(&[], &["a"], &[], false), &body).await;
     let path = format!("/sse?topic=a&ticket={text}");
-    let seen = read_until_closed(live(&api, &path, None).await).await;
+    let seen = read_to_end(live(&api, &path, None).await).await;
     assert!(seen.ends_with("data: {\"reason\":\"expired\"}\n\n"), "{seen}");
     assert_eq!(api.get(&path).await.code(), "invalid-token");
 }
@@ -117,27 +97,24 @@ async fn revoked_tickets_and_tokens_are_refused_and_their_streams_end() {
     let text = ticket(&api, &ada, r#"{"topics":["a"]}"#).await;
     let other = ticket(&api, &ada, r#"{"topics":["a"]}"#).await;
     let by_ticket = |text: &str| format!("/topics/a/sse?ticket={text}");
-    let streams = [
-        live(&api, &by_ticket(&text), None).await,
-        live(&api, &by_ticket(&other), None).await,
-        live(&api, "/topics/a/sse", Some(&ada)).await,
-    ];
+    let first = live(&api, &by_ticket(&text), None).await;
+    let second = live(&api, &by_ticket(&other), None).await;
+    let third = live(&api, "/topics/a/sse", Some(&ada)).await;
     let anonymous = live(&api, "/sse?topic=public:x", None).await;
-    let [first, second, third] = streams;
 
     revoke(&api, serde_json::json!({ "ticket": text })).await;
     publish_as_admin(&api).await;
-    let ended = read_until_closed(first).await;
+    let ended = read_to_end(first).await;
     assert!(ended.ends_with("data: {\"reason\":\"revoked\"}\n\n") && !ended.contains("value"), "{ended}");
     assert_eq!(api.get(&by_ticket(&text)).await.code(), "invalid-token");
 
     revoke(&api, serde_json::json!({ "subject": "ada" })).await;
     for stream in [second, third] {
-        let ended = read_until_closed(stream).await;
+        let ended = read_to_end(stream).await;
         assert!(ended.ends_with("data: {\"reason\":\"revoked\"}\n\n"), "{ended}");
     }
     assert_eq!(api.get(&by_ticket(&other)).await.code(), "invalid-token");
-    let again = api.send_as(&ada, request(Method::GET, "/topics/a", "")).await;
+    let again = api.get_as(&ada, "/topics/a").await;
     assert_eq!((again.status, again.code()), (StatusCode::UNAUTHORIZED, "invalid-token".to_owned()));
     assert_eq!(api.send_as(&ada, json(Method::POST, "/tickets", r#"{"topics":["a"]}"#)).await.code(), "invalid-token");
     drop(anonymous);

@@ -1,7 +1,5 @@
 //! SSE streams. The event `repl.ready` says that a stream is live, `repl.gap` that messages are missing.
 
-use axum::http::HeaderValue;
-
 use super::*;
 use crate::broker::PayloadFormat;
 use crate::domain::{Cursor, Position, Selection, Timestamp, TokenIdentity};
@@ -22,7 +20,7 @@ async fn open(api: &Api, path: &str, last_event_id: Option<&str>) -> Body {
     body
 }
 
-fn check_head(response: &axum::response::Response) {
+fn check_head(response: &Response) {
     assert_eq!(response.status(), StatusCode::OK);
     let header = |name| response.headers().get(name).and_then(|value| value.to_str().ok());
     assert_eq!(header("content-type"), Some("text/event-stream; charset=utf-8"));
@@ -39,15 +37,6 @@ fn check_preamble(text: &str) {
     let retry_ms: u64 =
         retry.strip_prefix("retry: ").and_then(|ms| ms.parse().ok()).unwrap_or_else(|| panic!("{text:?}"));
     assert!((1_000..=3_000).contains(&retry_ms), "{text:?}");
-}
-
-/// Reads until the text has arrived.
-async fn read_until(body: &mut Body, wanted: &str) -> String {
-    let mut text = String::new();
-    while !text.contains(wanted) {
-        text.push_str(&next(body).await);
-    }
-    text
 }
 
 #[tokio::test]
@@ -170,8 +159,8 @@ async fn a_node_that_can_not_serve_now_tells_clients_to_reconnect_later() {
 
 #[tokio::test]
 async fn a_client_with_too_many_streams_is_told_to_reconnect_later() {
-    let app = app(Options { stream_places: StreamLimit::new(2), ..Options::default() }).await;
-    let api = Api::new(app);
+    // `stream_places`: the limit on open streams per client.
+    let api = Api::with(Options { stream_places: StreamLimit::new(2), ..Options::default() }).await;
     let open_from = async |address: [u8; 4]| {
         let mut request = request(Method::GET, "/sse?topic=t", "");
         request.extensions_mut().insert(remote(address));
@@ -266,15 +255,13 @@ async fn a_tail_reports_nothing_that_happened_before_it() {
 
 #[tokio::test]
 async fn a_stop_ends_streams_between_events_and_open_streams_are_counted() {
-    let app = app(Options::default()).await;
-    let stop = app.stop.clone();
-    let api = Api::new(app);
+    let api = Api::start().await;
     let mut bodies = [open(&api, "/sse?topic=t", None).await, open(&api, "/sse?topic=t", None).await];
     for body in &mut bodies {
         read_until(body, "event: repl.ready\n").await;
     }
     api.check_metric("repl_http_streams 2").await;
-    stop.cancel();
+    api.app().stop.cancel();
     for body in &mut bodies {
         assert!(timeout(WAIT_TIMEOUT, body.frame()).await.expect("the stream ends in time").is_none());
     }

@@ -15,7 +15,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use super::sockets::{Client, Server, TINY_TIMEOUT};
+use super::sockets::{Client, Server, TINY_TIMEOUT, publish_too_much};
 use super::*;
 use crate::http::Limits;
 use crate::tls::Acceptor;
@@ -58,8 +58,7 @@ impl TlsServer {
 
     async fn stream(&self) -> Client<TlsStream<TcpStream>> {
         let mut client = self.http_1().await;
-        client.write("GET /topics/t/sse?format=value HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
-        client.read_until("event: repl.ready").await;
+        client.subscribe("/topics/t/sse?format=value").await;
         client
     }
 }
@@ -69,9 +68,8 @@ async fn a_stream_over_http_1_can_use_tls() {
     let tls = TlsServer::start(Limits::default()).await;
     tls.server.api.post("/topics", r#"{"name":"t"}"#).await;
     let mut client = tls.http_1().await;
-    client.write("GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
-    client.read_until("alive").await;
-    client.write("GET /topics/t/sse?format=value HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
+    client.check_alive().await;
+    client.send_get("/topics/t/sse?format=value").await;
     client.read_until("connection: close").await;
     client.read_until("event: repl.ready").await;
     // More than one TLS record.
@@ -94,12 +92,8 @@ async fn clients_that_offer_http_2_get_it() {
     let request = |path: &str| Request::get(format!("https://localhost{path}")).body(Body::empty()).expect("a request");
     let response = client.send_request(request("/topics/t/sse")).await.expect("a response");
     assert_eq!((response.status(), response.version()), (StatusCode::OK, Version::HTTP_2));
-    let (mut stream, mut text) = (response.into_body(), String::new());
-    while !text.contains("event: repl.ready") {
-        let frame =
-            timeout(WAIT_TIMEOUT, stream.frame()).await.expect("bytes in time").expect("no end").expect("no error");
-        text.push_str(&String::from_utf8_lossy(frame.data_ref().expect("bytes")));
-    }
+    let mut stream = Body::new(response.into_body());
+    read_until(&mut stream, "event: repl.ready").await;
     let response = client.send_request(request("/livez")).await.expect("a response on the same connection");
     assert_eq!(response.status(), StatusCode::OK);
     tls.server.stop().await;
@@ -136,7 +130,7 @@ async fn handshakes_have_a_timeout_and_a_limit() {
 async fn a_client_without_tls_gets_an_error_response() {
     let tls = TlsServer::start(Limits::default()).await;
     let mut client = tls.server.connect().await;
-    client.write("GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
+    client.send_get("/livez").await;
     let response = client.read_until_closed().await;
     assert!(response.starts_with("HTTP/1.1 400 Bad Request\r\n") && response.contains("tls-required"), "{response}");
     tls.server.stop().await;
@@ -149,15 +143,7 @@ async fn a_client_that_stops_reading_over_tls_is_closed() {
     let server = &tls.server;
     server.api.post("/topics", r#"{"name":"t"}"#).await;
     let (stalled, mut reading) = (tls.stream().await, tls.stream().await);
-    // 14 MB: more than the kernel keeps for a connection on both sides.
-    let publish = async {
-        let batch = format!("{{\"value\":\"{}\"}}\n", "x".repeat(60_000)).repeat(4);
-        for _ in 0..60 {
-            server.api.post_lines("/topics/t", batch.clone()).await;
-        }
-        server.api.post("/topics/t", r#"{"value":"the end"}"#).await;
-    };
-    tokio::join!(publish, reading.read_until("the end"));
+    tokio::join!(publish_too_much(server), reading.read_until("the end"));
     server.wait_for_metric(r#"repl_http_connections_closed_total{reason="stalled"} 1"#).await;
     drop(stalled);
     tls.server.stop().await;

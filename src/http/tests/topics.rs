@@ -86,18 +86,13 @@ async fn the_last_page_of_topics_has_no_next() {
     let api = Api::with_topics(&["a", "b:1", "b:2", "b:3", "c"]).await;
     let names = |response: &TestResponse| {
         let topics = response.at("/topics");
-        topics
-            .as_array()
-            .expect("topics")
-            .iter()
-            .map(|topic| topic["name"].as_str().map(str::to_owned))
-            .collect::<Vec<_>>()
+        topics.as_array().expect("topics").iter().map(|topic| topic["name"].clone()).collect::<Vec<_>>()
     };
     let first = api.get("/topics?prefix=b&limit=2").await;
-    assert_eq!(names(&first), [Some("b:1".to_owned()), Some("b:2".to_owned())]);
+    assert_eq!(names(&first), ["b:1", "b:2"]);
     assert_eq!(first.at("/next"), "b:2");
     let second = api.get("/topics?prefix=b&limit=2&after=b%3A2").await;
-    assert_eq!(names(&second), [Some("b:3".to_owned())]);
+    assert_eq!(names(&second), ["b:3"]);
     assert_eq!(second.at("/next"), Value::Null);
     assert_eq!(names(&api.get("/topics").await).len(), 5);
     assert_eq!(api.get("/topics?limit=5").await.at("/next"), Value::Null, "a full last page has no next one");

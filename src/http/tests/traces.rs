@@ -1,7 +1,5 @@
 //! The trace that a request is part of.
 
-use axum::http::HeaderValue;
-
 use super::*;
 
 /// The trace id in the error response to a request with these `traceparent` headers.
