@@ -37,9 +37,6 @@ use self::modes::{
     delivery, failover, fanout, idle, latency, publish, replay, resume, scale, slowloris, targets, topics,
 };
 
-/// Exit status after a failed measurement.
-const FAILED: u8 = 1;
-
 fn main() -> ExitCode {
     let invocation = cli::parse();
     let measured = Runtime::new().map_err(anyhow::Error::from).and_then(|runtime| runtime.block_on(run(&invocation)));
@@ -47,7 +44,7 @@ fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             let _ = writeln!(io::stderr(), "error: {error:#}");
-            FAILED.into()
+            ExitCode::FAILURE
         }
     }
 }
@@ -55,8 +52,8 @@ fn main() -> ExitCode {
 async fn run(Invocation { mode, output }: &Invocation) -> Result<()> {
     match mode {
         Mode::Publish(options) => publish::run(options).await?.finish(output),
-        Mode::Fanout(options) => delivery::run::<fanout::Measurement>("fanout", options).await?.finish(output),
-        Mode::Latency(options) => delivery::run::<latency::Measurement>("latency", options).await?.finish(output),
+        Mode::Fanout(options) => delivery::run("fanout", options, fanout::Measurement).await?.finish(output),
+        Mode::Latency(options) => delivery::run("latency", options, latency::Measurement).await?.finish(output),
         Mode::Idle(options) => idle::run(options).await?.finish(output),
         Mode::Resume(options) => resume::run(options).await?.finish(output),
         Mode::Slowloris(options) => slowloris::run(options).await?.finish(output),

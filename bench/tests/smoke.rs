@@ -269,12 +269,11 @@ fn all_targets_are_evaluated_and_written_into_a_page() {
 
 #[test]
 fn a_server_that_does_not_start_says_why() {
-    let Output { status, stderr, .. } = bench("publish --repl /nowhere/repl");
-    assert_eq!(status.code(), Some(1));
-    assert!(String::from_utf8_lossy(&stderr).contains("no server at /nowhere/repl"));
-    let Output { status, stderr, .. } = bench("publish --repl /bin/false");
-    assert_eq!(status.code(), Some(1));
-    assert!(String::from_utf8_lossy(&stderr).contains("false exited"));
+    for (program, reason) in [("/nowhere/repl", "no server at /nowhere/repl"), ("/bin/false", "false exited")] {
+        let Output { status, stderr, .. } = bench(&format!("publish --repl {program}"));
+        assert_eq!(status.code(), Some(1), "{program}");
+        assert!(String::from_utf8_lossy(&stderr).contains(reason), "{program}");
+    }
 }
 
 #[test]

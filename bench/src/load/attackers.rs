@@ -20,7 +20,6 @@ const BYTE_EVERY: Duration = Duration::from_secs(2);
 /// Bytes. Small, so that an unread stream fills up quickly.
 const RECEIVE_BUFFER: u32 = 4 * 1024;
 
-/// Connections to open concurrently.
 const CONCURRENT_OPENS: usize = 64;
 
 /// A running attack. Dropping it ends the attack.

@@ -18,7 +18,6 @@ use crate::meter::process;
 use crate::print_progress;
 use crate::wire::{Event, Stream, SubscribeEndpoint};
 
-/// Streams to open concurrently.
 const CONCURRENT_OPENS: usize = 64;
 
 /// Streams per source address, which has some 28,000 ports.
@@ -33,7 +32,6 @@ const SAMPLE_MAX: usize = 64;
 /// Timeout for the last messages.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Polling interval.
 const POLL_EVERY: Duration = Duration::from_millis(10);
 
 /// Running subscribers.

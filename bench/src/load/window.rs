@@ -47,7 +47,6 @@ impl Window {
         self.free.add_permits(messages);
     }
 
-    /// Total deliveries.
     pub(crate) fn deliveries(&self) -> u64 {
         self.delivered.load(Ordering::Relaxed)
     }

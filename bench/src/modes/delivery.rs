@@ -81,15 +81,16 @@ pub(crate) struct Measurement {
     pub(crate) failed_streams: usize,
 }
 
-pub(crate) async fn run<R: Row + From<Measurement>>(
+pub(crate) async fn run<R: Row>(
     mode: &'static str,
     options: &Options,
+    row: fn(Measurement) -> R,
 ) -> Result<Report<Options, R>> {
     let mut report = Report::begin(mode, &options.under_test.setup, options.clone())?;
     // Systems take turns at each size, so that compared values are measured close together.
     for subscribers in &options.subscribers {
         let workload = format!("{subscribers} subscribers");
-        let measure = async |running: &mut RunningSystem| measure(running, *subscribers, options).await.map(R::from);
+        let measure = async |running: &mut RunningSystem| measure(running, *subscribers, options).await.map(row);
         measure_each(&mut report, &options.under_test, subscribers + options.publishers, &workload, measure).await?;
     }
     Ok(report)

@@ -126,7 +126,7 @@ impl Row for Measurement {
         (!is_valid).then(|| format!("{sent} messages sent, {acknowledged} acknowledged, {stored} stored"))
     }
 
-    fn plots(rows: &[&Self]) -> Vec<Plot> {
+    fn plots(rows: &[Self]) -> Vec<Plot> {
         let rounds = rows.iter().flat_map(|row| &row.rounds_us).enumerate();
         let bars = rounds.map(|(round, us)| (format!("round {}", round + 1), to_f64(*us) / 1_000.0)).collect();
         vec![Plot::bars("failover", "From the death of the leader to the first acknowledgement", "ms", bars)]

@@ -10,12 +10,6 @@ use crate::report::{self, Row, latency, ms, number, repl_only};
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Measurement(pub(crate) delivery::Measurement);
 
-impl From<delivery::Measurement> for Measurement {
-    fn from(row: delivery::Measurement) -> Self {
-        Self(row)
-    }
-}
-
 impl Row for Measurement {
     const COLUMNS: &'static [&'static str] = &[
         "system",
@@ -67,7 +61,7 @@ impl Row for Measurement {
         self.0.violation()
     }
 
-    fn plots(rows: &[&Self]) -> Vec<Plot> {
+    fn plots(rows: &[Self]) -> Vec<Plot> {
         let by = |y: fn(&delivery::Measurement) -> f64| {
             lines(rows.iter().map(|Self(row)| (row.system.name(), row.subscribers as f64, y(row))))
         };

@@ -30,7 +30,6 @@ pub(crate) struct Measurement {
     pss_kib: u64,
     pub(crate) pss_kib_per_subscriber: f64,
     rss_kib_per_subscriber: f64,
-    /// Cores used.
     server_cores: f64,
 }
 
@@ -92,7 +91,7 @@ impl Row for Measurement {
         None
     }
 
-    fn plots(rows: &[&Self]) -> Vec<Plot> {
+    fn plots(rows: &[Self]) -> Vec<Plot> {
         let most = rows.iter().map(|row| row.subscribers).max().unwrap_or(0);
         let rows = rows.iter().filter(|row| row.subscribers == most);
         let bars = rows.map(|row| (row.system.name().to_owned(), row.pss_kib_per_subscriber)).collect();

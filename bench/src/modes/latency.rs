@@ -11,12 +11,6 @@ use crate::report::{self, Row, latency, ms, number};
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Measurement(pub(crate) delivery::Measurement);
 
-impl From<delivery::Measurement> for Measurement {
-    fn from(row: delivery::Measurement) -> Self {
-        Self(row)
-    }
-}
-
 impl Row for Measurement {
     const COLUMNS: &'static [&'static str] = &[
         "system",
@@ -49,7 +43,7 @@ impl Row for Measurement {
         self.0.violation()
     }
 
-    fn plots(rows: &[&Self]) -> Vec<Plot> {
+    fn plots(rows: &[Self]) -> Vec<Plot> {
         // One bar per system, for the largest number of subscribers.
         let most = rows.iter().map(|Self(row)| row.subscribers).max().unwrap_or(0);
         let rows: Vec<_> = rows.iter().map(|Self(row)| row).filter(|row| row.subscribers == most).collect();

@@ -184,7 +184,7 @@ impl Row for Measurement {
         self.error_summary().map(|errors| format!("{}, {} publishers: {errors}", self.system.name(), self.publishers))
     }
 
-    fn plots(rows: &[&Self]) -> Vec<Plot> {
+    fn plots(rows: &[Self]) -> Vec<Plot> {
         let by = |y: fn(&Self) -> f64| {
             let name = |row: &Self| match row.batch {
                 1 => row.system.name().to_owned(),

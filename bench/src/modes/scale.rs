@@ -1,4 +1,5 @@
 //! `scale`: how start time, memory, checkpoints and the cost of a publish grow with the data that a node keeps.
+//! A checkpoint flushes the applied state to disk.
 
 use std::time::Instant;
 

@@ -12,12 +12,10 @@ use crate::load::pace::Pace;
 use crate::load::publishers::{Load, Publishers};
 use crate::meter::counts::to_f64;
 use crate::meter::histogram::Summary;
-use crate::report::plot::Plot;
 use crate::report::{self, Report, Row, ms, number};
 use crate::systems::{RunningSystem, System, SystemsUnderTest};
 use crate::wire::SubscribeEndpoint;
 
-/// Polling interval.
 const POLL_EVERY: Duration = Duration::from_millis(200);
 
 /// Timeout for disconnecting all attackers.
@@ -159,9 +157,5 @@ impl Row for Measurement {
 
     fn violation(&self) -> Option<String> {
         (self.failed > 0).then(|| format!("{} publishes failed under attack", self.failed))
-    }
-
-    fn plots(_: &[&Self]) -> Vec<Plot> {
-        Vec::new()
     }
 }

@@ -140,12 +140,8 @@ async fn measure(
 
 /// Publishes this many messages in batches, with their own keys if keys are used.
 async fn fill(load: &Load, count: usize) -> Result<()> {
-    let filling = Load {
-        key_prefix: load.key_prefix.as_ref().map(|_| "old".to_owned()),
-        batch: BATCH.min(count),
-        ..load.clone()
-    };
-    let filling = Publishers::start(Load { publishers: 4, ..filling })?;
+    let key_prefix = load.key_prefix.as_ref().map(|_| "old".to_owned());
+    let filling = Publishers::start(Load { publishers: 4, batch: BATCH.min(count), key_prefix, ..load.clone() })?;
     while filling.acknowledged() < count as u64 {
         sleep_seconds(0.01).await;
     }
@@ -187,7 +183,7 @@ impl Row for Measurement {
         refused.or_else(|| self.violation.clone())
     }
 
-    fn plots(rows: &[&Self]) -> Vec<Plot> {
+    fn plots(rows: &[Self]) -> Vec<Plot> {
         let points = lines(rows.iter().map(|row| (row.dimension.name(), row.count as f64, row.server_us_per_publish)));
         let axes = ("count", "µs / publish");
         vec![Plot::lines("growth", "Server CPU per publish by number of topics, messages or keys", axes, points)]

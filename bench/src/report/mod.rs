@@ -21,7 +21,7 @@ use crate::meter::machine::Machine;
 use crate::print_progress;
 use crate::systems::{RunningSystem, Setup, System, SystemsUnderTest};
 
-pub(crate) trait Row: Serialize {
+pub(crate) trait Row: Serialize + Sized {
     const COLUMNS: &'static [&'static str];
 
     /// One cell per column.
@@ -31,7 +31,7 @@ pub(crate) trait Row: Serialize {
     fn violation(&self) -> Option<String>;
 
     /// Plots of all rows.
-    fn plots(_rows: &[&Self]) -> Vec<Plot> {
+    fn plots(_rows: &[Self]) -> Vec<Plot> {
         Vec::new()
     }
 }
@@ -119,7 +119,7 @@ impl<P: Serialize, R: Row> Report<P, R> {
         let text = if output.json { serde_json::to_string_pretty(self)? + "\n" } else { self.text() };
         io::stdout().write_all(text.as_bytes()).context("can't print the report")?;
         if let Some(file) = &output.page {
-            let page = html::page(self.mode, &self.header(), &self.table(), &self.plots());
+            let page = html::page(self.mode, &self.header(), &self.table(), &R::plots(&self.rows));
             fs::write(file, page).with_context(|| format!("can't write {}", file.display()))?;
         }
         self.check()
@@ -130,10 +130,6 @@ impl<P: Serialize, R: Row> Report<P, R> {
         let errors: Vec<String> = self.rows.iter().filter_map(Row::violation).chain(self.failures.clone()).collect();
         ensure!(errors.is_empty(), "{}", errors.join("; "));
         Ok(())
-    }
-
-    pub(crate) fn plots(&self) -> Vec<Plot> {
-        R::plots(&self.rows.iter().collect::<Vec<_>>())
     }
 
     pub(crate) fn table(&self) -> Table {
@@ -188,13 +184,13 @@ impl<P, R> Report<P, R> {
 
 #[derive(Clone, Debug)]
 pub(crate) struct Table {
-    headers: Vec<&'static str>,
+    headers: Vec<String>,
     lines: Vec<Vec<String>>,
 }
 
 impl Table {
     pub(crate) fn new(headers: &[&'static str], lines: Vec<Vec<String>>) -> Self {
-        Self { headers: headers.to_vec(), lines }
+        Self { headers: headers.iter().map(|header| (*header).to_owned()).collect(), lines }
     }
 
     /// Plain text with right-aligned columns.
@@ -205,8 +201,7 @@ impl Table {
         };
         let widths: Vec<usize> = self.headers.iter().enumerate().map(|(at, header)| width(at, header)).collect();
         let mut text = String::new();
-        let headers: Vec<String> = self.headers.iter().map(|header| (*header).to_owned()).collect();
-        for line in [&headers].into_iter().chain(&self.lines) {
+        for line in [&self.headers].into_iter().chain(&self.lines) {
             let cells = line.iter().zip(&widths).map(|(cell, width)| format!("{cell:>width$}"));
             text.push_str(cells.collect::<Vec<_>>().join("  ").trim_end());
             text.push('\n');
@@ -216,9 +211,8 @@ impl Table {
 
     pub(crate) fn markdown(&self) -> String {
         let line = |cells: &[String]| format!("| {} |\n", cells.join(" | "));
-        let headers: Vec<String> = self.headers.iter().map(|header| (*header).to_owned()).collect();
-        let rule = format!("|{}\n", "--:|".repeat(headers.len()).replacen("--:", "---", 1));
-        [line(&headers), rule].into_iter().chain(self.lines.iter().map(|cells| line(cells))).collect()
+        let rule = format!("|{}\n", "--:|".repeat(self.headers.len()).replacen("--:", "---", 1));
+        [line(&self.headers), rule].into_iter().chain(self.lines.iter().map(|cells| line(cells))).collect()
     }
 
     fn html(&self) -> String {

@@ -123,27 +123,15 @@ fn draw_lines(x_label: &str, y_label: &str, lines: &Lines) -> String {
     for tick in x.ticks() {
         let at = x.at(tick);
         let _ = writeln!(svg, "<path class=\"grid\" d=\"M{at:.1} {top}V{bottom}\"/>");
-        let _ = writeln!(
-            svg,
-            "<text x=\"{at:.1}\" y=\"{:.1}\" text-anchor=\"middle\">{}</text>",
-            bottom + 18.0,
-            short(tick)
-        );
+        draw_label(&mut svg, at, bottom + 18.0, "middle", &short(tick));
     }
     for tick in y.ticks() {
         let at = y.at(tick);
         let _ = writeln!(svg, "<path class=\"grid\" d=\"M{left} {at:.1}H{right}\"/>");
-        let _ = writeln!(
-            svg,
-            "<text x=\"{:.1}\" y=\"{:.1}\" text-anchor=\"end\">{}</text>",
-            left - 8.0,
-            at + 4.0,
-            short(tick)
-        );
+        draw_label(&mut svg, left - 8.0, at + 4.0, "end", &short(tick));
     }
     let _ = writeln!(svg, "<path class=\"axis\" fill=\"none\" d=\"M{left} {top}V{bottom}H{right}\"/>");
-    let (middle, low) = (f64::midpoint(left, right), bottom + 40.0);
-    let _ = writeln!(svg, "<text x=\"{middle:.1}\" y=\"{low:.1}\" text-anchor=\"middle\">{}</text>", escape(x_label));
+    draw_label(&mut svg, f64::midpoint(left, right), bottom + 40.0, "middle", x_label);
     let (side, middle) = (16.0, f64::midpoint(top, bottom));
     let _ = writeln!(
         svg,
@@ -203,6 +191,10 @@ fn draw_bars(label: &str, bars: &[(String, f64)]) -> (f64, String) {
     }
     let _ = writeln!(svg, "<text x=\"{BAR_LEFT}\" y=\"{:.1}\">{}</text>", top + 14.0, escape(label));
     (top + 28.0, svg)
+}
+
+fn draw_label(svg: &mut String, x: f64, y: f64, anchor: &str, text: &str) {
+    let _ = writeln!(svg, "<text x=\"{x:.1}\" y=\"{y:.1}\" text-anchor=\"{anchor}\">{}</text>", escape(text));
 }
 
 /// Formats a power of ten.

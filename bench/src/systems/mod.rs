@@ -86,7 +86,6 @@ pub(crate) struct SystemsUnderTest {
     pub(crate) setup: Setup,
 }
 
-/// A running system.
 #[derive(Debug)]
 pub(crate) struct RunningSystem {
     pub(crate) system: System,
@@ -278,7 +277,6 @@ impl Serialize for System {
     }
 }
 
-/// The result of starting a system.
 #[derive(Debug)]
 struct StartedSystem {
     version: String,

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Instant;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use tokio::time::{Duration, sleep, timeout};
 
@@ -107,8 +107,5 @@ async fn create_stream(server: SocketAddr) -> Result<String> {
 pub(super) async fn stored(server: SocketAddr) -> Result<u64> {
     let response = nats_request(server, &format!("$JS.API.STREAM.INFO.{SUBJECT}"), "").await?;
     let response: Value = serde_json::from_str(&response).context("invalid JetStream API response")?;
-    let Some(messages) = response.pointer("/state/messages").and_then(Value::as_u64) else {
-        bail!("no count in {response}");
-    };
-    Ok(messages)
+    response.pointer("/state/messages").and_then(Value::as_u64).with_context(|| format!("no count in {response}"))
 }

@@ -18,7 +18,6 @@ use crate::meter::counts::Counters;
 use crate::wire::http::{self, Body, Connection};
 use crate::wire::{PublishEndpoint, SubscribeEndpoint, SubscribedWhen};
 
-/// Polling interval.
 const POLL_EVERY: Duration = Duration::from_millis(10);
 
 /// Concurrent requests when creating or counting topics.
@@ -128,7 +127,11 @@ impl Cluster {
 
     /// Restarts a killed node with its data.
     pub(crate) async fn restart(&mut self, number: usize) -> Result<()> {
-        self.nodes.get_mut(number).context("no such node")?.restart().await
+        let node = self.nodes.get_mut(number).context("no such node")?;
+        let (server, ready) = run(&node.setup, &node.dir, &node.flags).await?;
+        node.server = Some(server);
+        node.ready = ready;
+        Ok(())
     }
 
     pub(crate) fn version(&self) -> &str {
@@ -151,7 +154,7 @@ impl Cluster {
         Ok(sum)
     }
 
-    /// How long each checkpoint of the first node took, if its log level shows them.
+    /// How long each checkpoint (flush of state to disk) of the first node took, if its log level shows them.
     pub(crate) fn checkpoints_ms(&self) -> Vec<f64> {
         let log = self.nodes.first().and_then(|node| fs::read_to_string(node.dir.join("log")).ok()).unwrap_or_default();
         let words = log.lines().filter(|line| line.contains("checkpoint")).flat_map(str::split_whitespace);
@@ -168,14 +171,12 @@ impl Cluster {
     }
 
     /// The same endpoint, on the leader only.
-    pub(crate) async fn leader_endpoint(&self, endpoint: PublishEndpoint) -> Result<PublishEndpoint> {
+    pub(crate) async fn leader_endpoint(&self, mut endpoint: PublishEndpoint) -> Result<PublishEndpoint> {
         let leader = self.nodes.get(self.leader().await?).context("no such node")?.ready.listen;
-        Ok(match endpoint {
-            PublishEndpoint::Http(publish_endpoint) => {
-                PublishEndpoint::Http(http::PublishEndpoint { servers: vec![leader], ..publish_endpoint })
-            }
-            other => other,
-        })
+        if let PublishEndpoint::Http(http) = &mut endpoint {
+            http.servers = vec![leader];
+        }
+        Ok(endpoint)
     }
 
     /// Where to subscribe to the first topic of this name, on all running nodes.
@@ -277,13 +278,6 @@ impl Node {
         let flags: Vec<String> = flags.iter().chain(&listen).map(|flag| (*flag).to_owned()).collect();
         let (server, ready) = run(setup, dir, &flags).await?;
         Ok(Self { setup: setup.clone(), dir: dir.to_owned(), flags, server: Some(server), ready })
-    }
-
-    async fn restart(&mut self) -> Result<()> {
-        let (server, ready) = run(&self.setup, &self.dir, &self.flags).await?;
-        self.server = Some(server);
-        self.ready = ready;
-        Ok(())
     }
 
     async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T> {

@@ -18,7 +18,6 @@ use crate::meter::process;
 /// Timeout for a server to start, or a cluster to form.
 pub(super) const START_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Polling interval.
 const POLL_EVERY: Duration = Duration::from_millis(10);
 
 /// A running program and its children.
@@ -68,9 +67,10 @@ impl Server {
     pub(super) async fn wait_for_port(&mut self, address: SocketAddr) -> Result<()> {
         self.wait_for("port", async || TcpStream::connect(address).await.ok().map(drop)).await
     }
+}
 
-    /// Kills it without a shutdown.
-    pub(crate) fn kill(&mut self) {
+impl Drop for Server {
+    fn drop(&mut self) {
         // Include child processes, which would survive. Processes that have already exited are fine.
         for pid in process::tree(self.pid()) {
             if let Some(pid) = i32::try_from(pid).ok().and_then(Pid::from_raw) {
@@ -78,12 +78,6 @@ impl Server {
             }
         }
         let _ = self.child.wait();
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        self.kill();
     }
 }
 

@@ -35,10 +35,9 @@ pub(crate) enum PublishEndpoint {
 pub(crate) enum Publisher {
     Http(http::Publisher),
     Nats(nats::Publisher),
-    Redis(redis::Publisher),
+    Redis(redis::Connection),
 }
 
-/// The content of a publish request.
 #[derive(Debug, Default)]
 pub(crate) struct PublishRequest {
     /// The number of the topic.
@@ -49,7 +48,6 @@ pub(crate) struct PublishRequest {
     pub(crate) keys: Vec<String>,
 }
 
-/// The outcome of a request.
 #[derive(Debug)]
 pub(crate) enum Outcome {
     Acknowledged,
@@ -74,7 +72,7 @@ impl PublishEndpoint {
         Ok(match self {
             Self::Http(publish_endpoint) => Publisher::Http(publish_endpoint.open(number).await?),
             Self::Nats { server, ack } => Publisher::Nats(nats::Publisher::open(*server, *ack, number).await?),
-            Self::Redis { server } => Publisher::Redis(redis::Publisher::open(*server).await?),
+            Self::Redis { server } => Publisher::Redis(redis::Connection::open(*server).await?),
         })
     }
 }

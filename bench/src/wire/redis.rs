@@ -9,39 +9,30 @@ use tokio::net::TcpStream;
 
 use super::{PublishRequest, PublishResult};
 
-/// A connection that adds messages to a stream.
-#[derive(Debug)]
-pub(crate) struct Publisher(Connection);
-
-impl Publisher {
-    pub(crate) async fn open(server: SocketAddr) -> Result<Self> {
-        Connection::open(server).await.map(Self)
-    }
-
-    pub(crate) async fn publish(&mut self, request: &PublishRequest) -> PublishResult {
-        let value = request.values.first().map_or("", String::as_str);
-        let response = self.0.request(&["XADD", "bench", "*", "value", value]).await?;
-        Ok(if response.starts_with('-') { Err(response) } else { Ok(()) })
-    }
-}
-
 /// Sends one command, and returns the raw response.
 pub(crate) async fn command(server: SocketAddr, words: &[&str]) -> Result<String> {
     Connection::open(server).await?.request(words).await
 }
 
 #[derive(Debug)]
-struct Connection {
+pub(crate) struct Connection {
     socket: TcpStream,
     out: Vec<u8>,
     read: Vec<u8>,
 }
 
 impl Connection {
-    async fn open(server: SocketAddr) -> Result<Self> {
+    pub(crate) async fn open(server: SocketAddr) -> Result<Self> {
         let socket = TcpStream::connect(server).await?;
         socket.set_nodelay(true)?;
         Ok(Self { socket, out: Vec::new(), read: Vec::new() })
+    }
+
+    /// Adds a message to a stream.
+    pub(crate) async fn publish(&mut self, request: &PublishRequest) -> PublishResult {
+        let value = request.values.first().map_or("", String::as_str);
+        let response = self.request(&["XADD", "bench", "*", "value", value]).await?;
+        Ok(if response.starts_with('-') { Err(response) } else { Ok(()) })
     }
 
     async fn request(&mut self, words: &[&str]) -> Result<String> {

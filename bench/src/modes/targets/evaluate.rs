@@ -1,4 +1,5 @@
 //! Compares measurements with the performance targets. Labels show the unscaled workload, even with `--scale-down`.
+//! `ReplHub` is `repl` as a Mercure hub; a `3` means three nodes.
 
 use serde::Serialize;
 

@@ -112,7 +112,8 @@ impl Plan<'_> {
             seconds: 1.5 * self.options.seconds,
             warm_up_seconds: self.options.seconds.min(0.5),
         };
-        self.runner.measure(self.options.repeat, async || delivery::run("latency", &workload).await).await
+        let run = async || delivery::run("latency", &workload, latency::Measurement).await;
+        self.runner.measure(self.options.repeat, run).await
     }
 
     async fn fanout(&mut self, under_test: SystemsUnderTest, subscribers: &[usize], in_flight: usize) -> FanoutRuns {
@@ -126,7 +127,8 @@ impl Plan<'_> {
             seconds: self.options.seconds,
             warm_up_seconds: self.options.seconds.min(1.0),
         };
-        self.runner.measure(self.options.repeat, async || delivery::run("fanout", &workload).await).await
+        let run = async || delivery::run("fanout", &workload, fanout::Measurement).await;
+        self.runner.measure(self.options.repeat, run).await
     }
 
     async fn idle(&mut self, under_test: SystemsUnderTest, runs: usize) -> Runs<idle::Options, idle::Measurement> {

@@ -61,7 +61,7 @@ impl Runner {
         })
     }
 
-    /// Runs a mode several times. Prints each result at once, so that an interruption doesn't lose it.
+    /// Runs a benchmark several times. Prints each result at once, so that an interruption doesn't lose it.
     pub(super) async fn measure<P: Serialize, R: Row>(
         &mut self,
         runs: usize,
