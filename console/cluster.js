@@ -64,6 +64,7 @@ export function clusterView() {
       const members = cluster.nodes.map((node) => ({
         ...node,
         load: nodeLoads[node.id],
+        // The node's worst health problem.
         finding: cluster.health.findings.find((finding) => finding.node === node.id),
         lagTolerance: STATUS_DELAY_SECONDS * load.messages,
       }))

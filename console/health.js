@@ -8,7 +8,7 @@ import {age} from './format.js'
 /**
  * @typedef {'ok' | 'warning' | 'critical'} Status
  * @typedef {{code: string, node?: number, text: string, advice: string, cause?: string, since?: number, help?: string,
- *   links?: [string, string][]}} Finding
+ *   links?: [string, string][]}} Finding A problem that a health check found.
  * @typedef {{status: Status, writable?: boolean, summary: string, findings: Finding[]}} Health
  */
 

@@ -24,7 +24,7 @@ export function topologyDiagram() {
   const element = svg('svg', {class: 'topology', role: 'img'}, links, discs)
   const rows = new Rows(discs, () => ({element: svg('g')}), drawNode)
 
-  /** @param {object} cluster @param {object[]} members Each has its worst health `finding`. @param {boolean} isBusy */
+  /** @param {object} cluster @param {object[]} members `finding`: worst health problem. @param {boolean} isBusy */
   function update(cluster, members, isBusy) {
     const nodes = members.map((node, n) => ({...node, ...place(n, members.length)}))
     const [[left, width], [top, height]] = ['x', 'y'].map((axis) => extent(nodes.map((node) => node[axis])))

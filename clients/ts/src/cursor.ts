@@ -4,7 +4,7 @@
  */
 export type Cursor = string
 
-/** Whether two cursors belong to the same epoch. Recovering a cluster by force starts a new one. */
+/** Whether two cursors share an epoch. Rebuilding a cluster from a backup or a surviving node starts a new one. */
 export function isSameEpoch(one: Cursor, other: Cursor): boolean {
   return one.slice(0, one.lastIndexOf('-')) === other.slice(0, other.lastIndexOf('-'))
 }

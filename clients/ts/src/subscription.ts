@@ -80,7 +80,7 @@ export function subscribe(
   const {from = 'now', signal, onError = report} = options
   const {topics = [], match = []} = typeof target === 'object' && 'match' in target ? target : {topics: target}
   const isOneTopic = !watch && [topics].flat().length === 1 && !match.length
-  /** Named topics whose end was reported. Each connection repeats it. */
+  /** Named topics whose final message was reported. Each connection repeats it. */
   const endedTopics = new Set<string>()
   /** Unread messages. */
   const queue: Message[] = []

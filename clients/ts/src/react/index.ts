@@ -146,8 +146,8 @@ export interface TopicsView<Row> {
   /** Whether all past messages have arrived. They are shown together. */
   readonly isReady: boolean
   /**
-   * The last gap, if messages are missing. After one with the reason `epoch` (the cluster was replaced or recovered by
-   * force) or `recreated`, deleted topics may still be shown: reload the page.
+   * The last gap, if messages are missing. After one with the reason `epoch` (the cluster was replaced or rebuilt after
+   * a disaster) or `recreated`, deleted topics may still be shown: reload the page.
    */
   readonly gap: Gap | undefined
 }
