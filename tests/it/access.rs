@@ -65,7 +65,7 @@ async fn a_changed_token_key_takes_effect_without_a_restart() {
 
     // An invalid key file changes nothing.
     fs::write(&keys, "no key").expect("written");
-    wait_until("the node keeps its keys", async || node.log().contains("keeping the old ones").then_some(())).await;
+    node.wait_for_log("keeping the old ones").await;
     assert_eq!(publish(&client, &url, &one).await, 201);
 
     fs::copy(directory.path().join("two.pub.pem"), &keys).expect("copied");
@@ -191,15 +191,7 @@ async fn a_ticket_is_valid_on_every_node_until_it_is_revoked_on_any() {
     for stream in [&streams[0], &streams[3]] {
         stream.wait_until("the revoked subject's stream closes", closed_because("revoked")).await;
     }
-    for node in &mut cluster.nodes {
-        node.kill();
-    }
-    for node in &mut cluster.nodes {
-        node.spawn();
-    }
-    for node in &mut cluster.nodes {
-        node.wait_until_serving().await;
-    }
+    cluster.kill_and_restart_all().await;
     for url in &urls {
         client.wait_for_readyz(url, 200).await;
         let request = client.request(Method::GET, &format!("{url}/topics/a/messages")).bearer_auth(&reader);
@@ -277,7 +269,7 @@ async fn secrets_and_payloads_never_reach_the_log() {
     // An invalid secret isn't logged either.
     fs::write(path("secret"), format!("{CANARY}\n{CANARY}")).expect("written");
     for node in &cluster.nodes {
-        wait_until("the node keeps its keys", async || node.log().contains("keeping the old ones").then_some(())).await;
+        node.wait_for_log("keeping the old ones").await;
     }
     for node in &mut cluster.nodes {
         node.stop().await;
@@ -297,7 +289,7 @@ async fn anonymous_rights_need_no_token_and_everything_else_does() {
     let url = node.start().await.url;
     let client = Client::new();
     client.publish(&url, "public:wall", 1.into()).await;
-    let status = async |path: &str| client.send(client.request(Method::GET, &format!("{url}{path}"))).await.status;
+    let status = async |path: &str| client.get(&url, path).await.status;
     assert_eq!(status("/topics/public:wall/messages").await, 200);
     assert_eq!((status("/topics/other/messages").await, status("/metrics").await), (401, 401));
     assert_eq!(client.send(client.publish_request(&url, "public:proxy", &1.into())).await.status, 401);

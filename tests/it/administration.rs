@@ -3,15 +3,15 @@
 use serde_json::{Value, json};
 
 use crate::cluster::{
-    Cluster, ClusterView, Node, Observation, Publisher, ReservedAddress, STABLE_LEADER, Subscriber, Subscription,
-    copy_dir, wait_until,
+    Cluster, ClusterView, Node, Publisher, ReservedAddress, STABLE_LEADER, Subscriber, Subscription, copy_dir,
+    wait_until,
 };
 
 /// The exit code by which a service manager knows not to restart a removed node.
 const REMOVED: Option<i32> = Some(3);
 
 fn id(cluster: &Cluster, node: usize) -> String {
-    cluster.nodes[node].startup_info().node.to_string()
+    cluster.id(node).to_string()
 }
 
 /// Waits until a command is refused with this error code. Other transient errors may come first.
@@ -49,7 +49,7 @@ async fn any_node_shows_the_cluster_and_can_transfer_leadership() {
     }
     let json = cluster.nodes[1].admin(&["status", "--output", "json"]).await;
     let view: Value = serde_json::from_str(&json).expect("JSON");
-    let own = json!(cluster.nodes[1].startup_info().node);
+    let own = json!(cluster.id(1));
     assert_eq!((&view["node"], view["nodes"].as_array().map(Vec::len)), (&own, Some(3)));
     wait_until_refused(&cluster.nodes[0], &["transfer-leader", "9"], "node-not-found").await;
 }
@@ -134,7 +134,7 @@ async fn changes_that_would_cost_the_majority_are_refused_and_dead_nodes_are_rep
     cluster.nodes[alive].admin(&["remove", &dead_id]).await;
     let peer = cluster.nodes[leader].startup_info().peer.clone();
     let new = cluster.add(&["--join", &peer]).await;
-    assert!(cluster.nodes[new].startup_info().node > 3);
+    assert!(cluster.id(new) > 3);
     for node in [leader, alive, new] {
         client
             .wait_for_view(cluster.url(node), "three voters", |view| view.voters() == 3 && view.nodes.len() == 3)
@@ -249,15 +249,10 @@ async fn a_cluster_grows_to_five_nodes_and_shrinks_to_one_under_load() {
     }
     client.wait_for_view(cluster.url(1), "a single node", |view| view.nodes.len() == 1 && view.voters() == 1).await;
 
-    let mut acknowledged = Vec::new();
-    for publisher in publishers {
-        acknowledged.extend(publisher.stop().await);
-    }
-    acknowledged.sort_by_key(|message| message.seq);
+    let acknowledged = Publisher::stop_all(publishers).await;
     client.wait_until_stored(cluster.url(1), "orders", &acknowledged).await;
     for subscriber in [first_subscriber, last_subscriber] {
         subscriber.assert_receives(&acknowledged).await;
-        let opened = subscriber.seen().iter().filter(|seen| **seen == Observation::Opened).count();
-        assert_eq!(opened, 2, "one reconnect, when its node was removed");
+        assert_eq!(subscriber.streams(), 2, "one reconnect, when its node was removed");
     }
 }

@@ -26,7 +26,7 @@ async fn streams_move_from_an_overloaded_node_and_miss_nothing() {
         subscribers.push(subscriber);
     }
 
-    let overloaded = cluster.nodes[0].startup_info().node;
+    let overloaded = cluster.id(0);
     let is_overloaded = |view: &ClusterView| connections(view, overloaded) >= STREAMS as u64;
     for url in &urls {
         client.wait_for_view(url, "all streams are on one node", is_overloaded).await;

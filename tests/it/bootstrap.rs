@@ -144,7 +144,7 @@ async fn a_node_that_lost_its_disk_never_bootstraps_a_second_cluster() {
         assert_eq!(nodes.node(number).wait_until_serving().await.cluster, cluster);
     }
     assert!(nodes.node(first).startup_info().node > 3, "it joins as a new node");
-    nodes.cluster.wait_for_views("three voters", |view| view.ids(|node| node.role != "learner").len() == 3).await;
+    nodes.cluster.wait_for_views("three voters", |view| view.voters() == 3).await;
 }
 
 #[tokio::test]

@@ -21,6 +21,18 @@ pub(crate) fn repl(arguments: &[&str]) -> Command {
     command
 }
 
+/// Runs a command to its end, without blocking the test's other tasks.
+pub(crate) async fn run_command(mut command: Command) -> Output {
+    tokio::task::spawn_blocking(move || command.output()).await.expect("no panic").expect("it runs")
+}
+
+/// Runs the program, which must succeed without a warning.
+pub(crate) fn stdout_of(args: &[&str]) -> String {
+    let output = repl(args).output().expect("it runs");
+    assert!(output.status.success() && output.stderr.is_empty(), "{args:?}: {output:?}");
+    printed(output)
+}
+
 /// The output, which must be on standard output or standard error, but not on both.
 fn printed(output: Output) -> String {
     let (stdout, stderr) = (output.stdout, output.stderr);
@@ -82,35 +94,22 @@ impl Drop for Running {
 
 #[test]
 fn help_is_also_a_command() {
-    let output_of = |args: &[&str]| {
-        let output = repl(args).output().expect("it runs");
-        assert_eq!(output.status.code(), Some(0), "{args:?}");
-        printed(output)
-    };
     for args in [&["cluster", "add"][..], &["pub"], &[]] {
-        assert_eq!(output_of(&[&["help"], args].concat()), output_of(&[args, &["--help"]].concat()), "{args:?}");
+        assert_eq!(stdout_of(&[&["help"], args].concat()), stdout_of(&[args, &["--help"]].concat()), "{args:?}");
     }
 }
 
 #[test]
 fn version_is_that_of_the_package() {
-    let output = repl(&["--version"]).output().expect("it runs");
-    assert_eq!(output.status.code(), Some(0));
-    let version = printed(output);
+    let version = stdout_of(&["--version"]);
     golden::check("version.txt", &version);
-    let output = repl(&["version"]).output().expect("it runs");
-    assert_eq!(output.status.code(), Some(0));
-    let text = printed(output);
+    let text = stdout_of(&["version"]);
     assert!(text.starts_with(&format!("{} (", version.trim_end())) && text.contains("linux"), "{text}");
 }
 
 #[test]
 fn completion_scripts_work_in_their_shells() {
-    let script = |shell: &str| {
-        let output = repl(&["completion", shell]).output().expect("it runs");
-        assert_eq!(output.status.code(), Some(0));
-        printed(output)
-    };
+    let script = |shell: &str| stdout_of(&["completion", shell]);
     // Bash loads it, and it completes commands and flags.
     let args =
         "source /dev/stdin; COMP_WORDS=(repl topic list --r); COMP_CWORD=3; _repl repl --r list; echo ${COMPREPLY[@]}";

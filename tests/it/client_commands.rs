@@ -12,20 +12,19 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::spawn_blocking;
 
 use crate::ca::TestCa;
-use crate::cli::Running;
+use crate::cli::{self, Running, run_command};
 use crate::cluster::{Cluster, ReservedAddress, Subscriber, wait_until, with_timeout};
 use crate::terminal::Terminal;
 
 fn repl(servers: &str, args: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_repl"));
-    command.env_clear().env("REPL_SERVER", servers).args(args).stdin(Stdio::null());
+    let mut command = cli::repl(args);
+    command.env("REPL_SERVER", servers).stdin(Stdio::null());
     command
 }
 
 /// Runs a command. Returns its exit code and its standard output.
-async fn run(mut command: Command) -> (Option<i32>, String) {
-    let Output { status, stdout, stderr } =
-        spawn_blocking(move || command.output()).await.expect("no panic").expect("it runs");
+async fn run(command: Command) -> (Option<i32>, String) {
+    let Output { status, stdout, stderr } = run_command(command).await;
     eprint!("{}", String::from_utf8_lossy(&stderr));
     (status.code(), String::from_utf8(stdout).expect("UTF-8"))
 }
@@ -270,9 +269,7 @@ async fn commands_send_their_token_only_to_trusted_tls_servers() {
     let directory = cluster.path("");
     let path = |path: &Path| path.to_str().expect("UTF-8").to_owned();
     let files = ca.issue(&directory, "node", &["127.0.0.1"]);
-    let secret = directory.join("secret");
-    fs::write(&secret, "0123456789abcdef0123456789abcdef").expect("written");
-    let (certificate, key, secret) = (path(&files.certificate), path(&files.key), path(&secret));
+    let (certificate, key, secret) = (path(&files.certificate), path(&files.key), cluster.write_token_secret());
     let node = cluster
         .add(&["--auto-create", "--tls-cert", &certificate, "--tls-key", &key, "--token-secret-file", &secret])
         .await;
@@ -327,9 +324,7 @@ async fn tls_errors_say_what_to_change() {
 #[tokio::test]
 async fn topic_list_without_a_token_says_that_topics_may_be_missing() {
     let mut cluster = Cluster::without_nodes(&[]);
-    let secret = cluster.path("secret");
-    fs::write(&secret, "0123456789abcdef0123456789abcdef").expect("written");
-    let secret = secret.to_str().expect("UTF-8").to_owned();
+    let secret = cluster.write_token_secret();
     let node = cluster.add(&["--token-secret-file", &secret]).await;
     let url = cluster.url(node).to_owned();
     let (code, token) = run(repl(&url, &["token", "create", "--secret-file", &secret, "--manage", "**"])).await;
@@ -337,7 +332,7 @@ async fn topic_list_without_a_token_says_that_topics_may_be_missing() {
     let list = async |token: Option<&str>| {
         let mut command = repl(&url, &["topic", "list"]);
         command.envs(token.map(|token| ("REPL_TOKEN", token)));
-        let output = spawn_blocking(move || command.output()).await.expect("no panic").expect("it runs");
+        let output = run_command(command).await;
         assert_eq!(output.status.code(), Some(0));
         [output.stdout, output.stderr].map(|text| String::from_utf8(text).expect("UTF-8"))
     };
@@ -389,9 +384,8 @@ async fn pub_at_a_terminal_says_how_to_end_the_input() {
 }
 
 /// Runs a command. Returns its standard error.
-async fn stderr_of(mut command: Command) -> String {
-    let output = spawn_blocking(move || command.output()).await.expect("no panic").expect("it runs");
-    String::from_utf8(output.stderr).expect("UTF-8")
+async fn stderr_of(command: Command) -> String {
+    String::from_utf8(run_command(command).await.stderr).expect("UTF-8")
 }
 
 #[tokio::test]

@@ -1,7 +1,5 @@
 //! Clock skew. The leader timestamps Raft entries. That time never goes back, so the log can be ahead of the clocks.
 
-use std::fs;
-
 use jiff::Timestamp;
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -62,7 +60,7 @@ async fn a_leader_whose_clock_is_wrong_from_the_start_uses_those_of_the_others()
     clock.attach(&mut cluster.nodes[0]);
     assert_eq!(cluster.nodes[0].stop().await, Some(0));
     cluster.nodes[0].start().await;
-    let id = cluster.nodes[0].startup_info().node.to_string();
+    let id = cluster.id(0).to_string();
     cluster.nodes[1].admin(&["transfer-leader", &id]).await;
     assert_eq!(cluster.leader().await, 0);
 
@@ -83,9 +81,7 @@ async fn while_the_log_is_ahead_messages_expire_tickets_work_and_revoked_users_c
     create_short_topic(&cluster.client, cluster.url(0)).await;
     assert_eq!(cluster.nodes[0].stop().await, Some(0));
     clock.set(0);
-    let secret = cluster.path("secret");
-    fs::write(&secret, "0123456789abcdef0123456789abcdef").expect("written");
-    let secret = secret.to_str().expect("a UTF-8 path").to_owned();
+    let secret = cluster.write_token_secret();
     cluster.nodes[0].set_arguments(&["--token-secret-file", &secret, "--anonymous-publish", "**"]);
     cluster.nodes[0].start().await;
 
@@ -117,10 +113,9 @@ async fn while_the_log_is_ahead_messages_expire_tickets_work_and_revoked_users_c
         (get(&token).await.status == 200).then_some(token)
     })
     .await;
-    // A ticket is a short-lived credential for an SSE URL.
     let ticket = post("/tickets", &after, json!({ "topics": ["short"] })).await.expect(201).json();
     let ticket = ticket["ticket"].as_str().expect("a ticket");
-    // Applying an entry purges everything that has expired by its timestamp, which must spare the stream ticket.
+    // Applying an entry purges everything that has expired by its timestamp, which must spare the ticket.
     hours_ahead(client, url).await;
     get(&before).await.expect(401);
     get(&after).await.expect(200);

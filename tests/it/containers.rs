@@ -2,22 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
 use repl::config::{SETTINGS, Settings, duration};
 use serde_json::Value;
 
+use crate::cli::repl;
 use crate::cluster::Cluster;
+use crate::sources::read;
 
 /// The time that a shutdown may take beyond the drain window, in which streams move to other nodes.
 const SHUTDOWN_MARGIN: Duration = Duration::from_secs(30);
-
-fn read(path: &str) -> String {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(path);
-    fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
-}
 
 /// The documents of a YAML file.
 fn yaml(path: &str) -> Vec<Value> {
@@ -43,8 +39,7 @@ fn variables(own: impl IntoIterator<Item = (String, String)>) -> BTreeMap<String
 /// Asserts that the settings are valid. Files that they name are created elsewhere for this.
 fn check(variables: &BTreeMap<String, String>) {
     let directory = tempfile::tempdir().expect("a directory");
-    let mut command = Command::new(env!("CARGO_BIN_EXE_repl"));
-    command.env_clear().args(["config", "check"]);
+    let mut command = repl(&["config", "check"]);
     for (name, value) in variables {
         let is_file = name.ends_with("_FILE") || name.ends_with("_DIR");
         let path = directory.path().join(name);
@@ -84,9 +79,7 @@ fn the_image_matches_the_settings_and_the_toolchain() {
     assert!(image.keys().all(|name| known.contains(name)), "{image:?}");
     assert_eq!(instructions("VOLUME"), [image["REPL_DATA_DIR"].as_str()]);
     // The image listens on all interfaces, so a container must be given access rules or `REPL_INSECURE`.
-    let mut open = image.clone();
-    open.insert("REPL_INSECURE".to_owned(), "true".to_owned());
-    check(&open);
+    check(&variables([("REPL_INSECURE".to_owned(), "true".to_owned())]));
 
     let manifest = read("Cargo.toml");
     let msrv = manifest.lines().find_map(|line| line.strip_prefix("rust-version = \"")).expect("a rust-version");
@@ -109,11 +102,7 @@ async fn the_health_check_of_the_image_shows_whether_a_node_runs() {
 
     let mut cluster = Cluster::of(1).await;
     let data_dir = cluster.nodes[0].data_dir();
-    let healthy = || {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_repl"));
-        command.env_clear().env("REPL_DATA_DIR", &data_dir).args(args);
-        command.output().expect("it runs").status.success()
-    };
+    let healthy = || repl(&[]).args(args).env("REPL_DATA_DIR", &data_dir).output().expect("it runs").status.success();
     assert!(healthy());
     cluster.nodes[0].kill();
     assert!(!healthy());

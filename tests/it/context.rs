@@ -93,9 +93,7 @@ async fn commands_use_the_cluster_of_the_context_unless_told_otherwise() {
 #[tokio::test]
 async fn the_token_of_a_context_is_private_and_sent_only_to_its_servers() {
     let mut cluster = Cluster::without_nodes(&[]);
-    let secret = cluster.path("secret");
-    fs::write(&secret, "0123456789abcdef0123456789abcdef").expect("written");
-    let secret = secret.to_str().expect("UTF-8").to_owned();
+    let secret = cluster.write_token_secret();
     let node = cluster.add(&["--auto-create", "--token-secret-file", &secret]).await;
     let url = cluster.nodes[node].url();
     let home = Home::new();

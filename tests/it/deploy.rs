@@ -2,16 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::{Path, PathBuf};
 use std::process::Command;
 
-fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
-}
-
-fn read(path: &str) -> String {
-    fs::read_to_string(root().join(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
-}
+use crate::cli::repl;
+use crate::sources::read;
 
 /// The names of repl's metrics in a text.
 fn metrics(text: &str) -> BTreeSet<&str> {
@@ -58,7 +52,7 @@ fn every_alert_has_a_section_in_the_operations_guide() {
 #[test]
 fn systemd_accepts_the_unit() {
     let directory = tempfile::tempdir().expect("a directory");
-    let unit: PathBuf = directory.path().join("repl.service");
+    let unit = directory.path().join("repl.service");
     let text = read("deploy/systemd/repl.service").replace("=repl ", concat!("=", env!("CARGO_BIN_EXE_repl"), " "));
     fs::write(&unit, text).expect("written");
     let Ok(output) = Command::new("systemd-analyze").arg("verify").arg(&unit).output() else {
@@ -96,8 +90,7 @@ fn the_packaged_settings_are_valid_as_shipped_and_with_every_suggestion() {
         fs::write(here("token-key.pem"), key.public_key_pem()).expect("written");
         fs::write(&path, text.replace("/etc/repl", &here("")).replace("/var/lib/repl", &here("data")))
             .expect("written");
-        let mut command = Command::new(env!("CARGO_BIN_EXE_repl"));
-        let output = command.env_clear().args(["config", "check", "--config"]).arg(&path).output().expect("it runs");
+        let output = repl(&["config", "check", "--config"]).arg(&path).output().expect("it runs");
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     }
 }

@@ -74,7 +74,7 @@ async fn a_message_that_differs_on_one_node_is_found() {
     tamper_with_log(&cluster.nodes[tampered].data_dir().join("log"), b"\"three\"", b"\"seven\"");
     cluster.nodes[tampered].start().await;
     for node in &cluster.nodes {
-        let id = cluster.nodes[tampered].startup_info().node;
+        let id = cluster.id(tampered);
         let found = format!("and {id} have different data");
         // Positions count the messages of all topics.
         let place = "first in topic \"billing\", at position 3";

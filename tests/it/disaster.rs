@@ -3,19 +3,18 @@
 use std::fs;
 use std::os::unix::fs::{FileTypeExt as _, PermissionsExt as _};
 use std::path::Path;
-use std::process::Command;
 
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixListener;
 
+use crate::cli::{self, run_command};
 use crate::cluster::{Client, Cluster, Message, Observation, Subscriber, Subscription};
 use crate::terminal::Terminal;
 
 /// Runs `repl` with these arguments. Returns its exit code and its output.
 fn repl(args: &[&str], data_dir: &Path) -> (Option<i32>, String) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_repl"));
-    let output = command.env_clear().args(args).arg("--data-dir").arg(data_dir).output().expect("it runs");
+    let output = cli::repl(args).arg("--data-dir").arg(data_dir).output().expect("it runs");
     (output.status.code(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
 }
 
@@ -30,15 +29,8 @@ fn without_epoch(messages: &[Message]) -> Vec<Message> {
 
 /// Asserts that a stream which resumes in a new cluster, after a message of the old one, gets a gap and then all messages.
 async fn assert_resumes_after_a_gap(client: &Client, url: &str, topic: &str, last: &Message) {
-    let subscriber = Subscriber::start(
-        client,
-        Subscription {
-            nodes: vec![url.to_owned()],
-            path: format!("/topics/{topic}/sse"),
-            last_id: Some(last.id.clone()),
-            messages_per_stream: None,
-        },
-    );
+    let subscription = Subscription::new([url], &format!("/topics/{topic}/sse")).after(&last.id);
+    let subscriber = Subscriber::start(client, subscription);
     let gap = |seen: &[Observation]| {
         let events: Vec<_> = seen.iter().filter_map(Observation::as_event).collect();
         let first = events.first()?;
@@ -121,9 +113,9 @@ async fn an_invalid_backup_is_refused_and_nothing_is_changed() {
     assert!(code == Some(2) && text.contains("is not a regular file"), "{text}");
     assert!(fs::metadata(&socket).expect("the socket exists").file_type().is_socket());
     // A backup to standard output is the same.
-    let mut save = Command::new(env!("CARGO_BIN_EXE_repl"));
-    save.env_clear().args(["backup", "save", "-", "--data-dir"]).arg(cluster.nodes[0].data_dir());
-    let output = tokio::task::spawn_blocking(move || save.output()).await.expect("no panic").expect("it runs");
+    let mut save = cli::repl(&["backup", "save", "-", "--data-dir"]);
+    save.arg(cluster.nodes[0].data_dir());
+    let output = run_command(save).await;
     fs::write(&file, &output.stdout).expect("written");
     let intact = output.stdout;
 

@@ -1,10 +1,9 @@
 //! The links of the documentation.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::{Component, Path, PathBuf};
 
-use crate::sources::{root, tracked_files};
+use crate::sources::{read, root, tracked_files};
 
 /// A page without its blocks of code.
 struct Page {
@@ -14,10 +13,9 @@ struct Page {
 
 impl Page {
     fn read(file: &str) -> Self {
-        let text = fs::read_to_string(root().join(file)).unwrap_or_else(|error| panic!("{file}: {error}"));
         let mut in_block = false;
         let mut prose = String::new();
-        for line in text.lines() {
+        for line in read(file).lines() {
             let is_fence = line.trim_start().starts_with("```");
             in_block ^= is_fence;
             prose += if in_block || is_fence { "" } else { line };
@@ -71,8 +69,7 @@ fn pages() -> BTreeMap<String, Page> {
 fn check(pages: &BTreeMap<String, Page>, page: &Page, label: &str, target: &str) -> Option<String> {
     let (path, anchor) = target.split_once('#').unwrap_or((target, ""));
     let file = page.resolve(path);
-    let full_path = root().join(&file);
-    if !full_path.exists() {
+    if !root().join(&file).exists() {
         return Some(format!("there is no {file}"));
     }
     if !anchor.is_empty() && !pages.get(&file).is_some_and(|page| page.anchors().iter().any(|known| known == anchor)) {
@@ -80,9 +77,8 @@ fn check(pages: &BTreeMap<String, Page>, page: &Page, label: &str, target: &str)
     }
     // A label in backquotes names a test of the file.
     let test = label.strip_prefix('`').and_then(|label| label.strip_suffix('`')).filter(|_| is_test(&file))?;
-    let text = fs::read_to_string(full_path).expect("a UTF-8 source file");
     let title = if file.ends_with(".rs") { format!("fn {test}(") } else { test.to_owned() };
-    (!text.contains(&title)).then(|| format!("{file} has no test {test}"))
+    (!read(&file).contains(&title)).then(|| format!("{file} has no test {test}"))
 }
 
 fn is_test(file: &str) -> bool {

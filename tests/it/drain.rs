@@ -5,7 +5,7 @@ use serde_json::json;
 
 use crate::cluster::{Cluster, Observation, Publisher, Subscriber, Subscription};
 
-/// Longer than any test, so that a test which waits for its end fails.
+/// The time for streams to move. Longer than any test, so that a test which waits for its end fails.
 const ENDLESS_DRAIN: [&str; 2] = ["--drain-window", "1h"];
 
 fn closed_between_events(seen: &Observation) -> bool {
@@ -36,7 +36,7 @@ async fn a_draining_node_moves_its_streams_and_still_takes_writes() {
         let mut messages = client.publish_all(nodes[0], "orders", 0..10).await;
 
         if by_command {
-            let id = cluster.nodes[leader].startup_info().node.to_string();
+            let id = cluster.id(leader).to_string();
             cluster.nodes[other].admin(&["drain", &id]).await;
         } else {
             cluster.nodes[leader].signal(Signal::TERM);
@@ -48,10 +48,8 @@ async fn a_draining_node_moves_its_streams_and_still_takes_writes() {
             assert_eq!(event, json!({ "nodes": nodes[1..], "withinMs": 3_600_000 }));
         }
         client.wait_for_readyz(nodes[0], 503).await;
-        let id = cluster.nodes[leader].startup_info().node;
-        client
-            .wait_for_view(nodes[0], "leadership was transferred", |view| view.leader.is_some_and(|now| now != id))
-            .await;
+        let id = cluster.id(leader);
+        client.wait_for_new_leader(nodes[0], id).await;
         let draining = |view: &crate::cluster::ClusterView| view.ids(|node| node.state == "draining") == [id];
         client.wait_for_view(nodes[1], "the node is draining", draining).await;
         let refused = client.get(nodes[0], "/sse?topic=orders").await.expect(200);
@@ -120,12 +118,10 @@ async fn a_rolling_restart_under_load_loses_nothing() {
         cluster.nodes[node].start().await;
         client.wait_for_readyz(&urls[node], 200).await;
     }
-    let mut acknowledged = Vec::new();
-    for mut publisher in publishers {
+    for publisher in &mut publishers {
         publisher.wait_for_acks(20).await;
-        acknowledged.extend(publisher.stop().await);
     }
-    acknowledged.sort_by_key(|message| message.seq);
+    let acknowledged = Publisher::stop_all(publishers).await;
     cluster.wait_until_replicated("orders", &acknowledged).await;
     for subscriber in &subscribers {
         subscriber.assert_receives(&acknowledged).await;

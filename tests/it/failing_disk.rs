@@ -48,7 +48,7 @@ async fn a_node_whose_fsync_fails_stops_and_keeps_all_it_acknowledged() {
 async fn writes_continue_when_the_fsync_of_the_leader_fails() {
     let Some((mut cluster, fsync)) = cluster_of(3).await else { return };
     let client = cluster.client.clone();
-    let id = cluster.nodes[0].startup_info().node.to_string();
+    let id = cluster.id(0).to_string();
     cluster.nodes[1].admin(&["transfer-leader", &id]).await;
     assert_eq!(cluster.leader().await, 0);
     let mut messages = client.publish_all(cluster.url(1), "orders", 0..10).await;

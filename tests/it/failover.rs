@@ -11,7 +11,7 @@ use futures_util::future::select_ok;
 use rustix::process::Signal;
 use serde_json::json;
 
-use crate::cluster::{Client, Cluster, ClusterView, Message, wait_until, with_timeout};
+use crate::cluster::{Client, Cluster, Message, wait_until, with_timeout};
 
 fn rounds() -> usize {
     env::var("REPL_FAILOVER_ROUNDS").map_or(2, |text| text.parse().expect("a number"))
@@ -122,9 +122,7 @@ impl Trial {
             kept = all.await;
         }
         self.cluster.wait_until_replicated("orders", &kept).await;
-        self.cluster
-            .wait_for_views("three voters", |view: &ClusterView| view.voters() == 3 && view.leader.is_some())
-            .await;
+        self.cluster.wait_for_views("three voters", |view| view.voters() == 3 && view.leader.is_some()).await;
     }
 
     fn report(mut self, fault: Fault) {

@@ -5,10 +5,9 @@ use std::process::Output;
 
 use reqwest::Method;
 use serde_json::{Value, json};
-use tokio::task::spawn_blocking;
 
 use crate::ca::{Files, TestCa};
-use crate::cli::repl;
+use crate::cli::{repl, run_command};
 use crate::cluster::Cluster;
 
 const SECRET: &str = "0123456789abcdef0123456789abcdef";
@@ -41,8 +40,7 @@ impl Folder {
 async fn run(args: &[&str], variables: &[(&str, &str)]) -> (Option<i32>, String, String) {
     let mut command = repl(args);
     command.envs(variables.iter().copied());
-    let output = spawn_blocking(move || command.output()).await.expect("no panic").expect("it runs");
-    let Output { status, stdout, stderr } = output;
+    let Output { status, stdout, stderr } = run_command(command).await;
     (status.code(), String::from_utf8(stdout).expect("UTF-8"), String::from_utf8(stderr).expect("UTF-8"))
 }
 

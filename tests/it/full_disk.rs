@@ -4,7 +4,7 @@ use std::slice;
 
 use serde_json::json;
 
-use crate::cluster::{Client, Cluster, ClusterView, wait_until};
+use crate::cluster::{Client, Cluster, wait_until};
 use crate::ext4::Ext4;
 
 /// Enough for a node with a few megabytes of log.
@@ -28,22 +28,16 @@ async fn writes_continue_while_one_disk_is_full_and_its_node_recovers_by_itself(
     let client = cluster.client.clone();
     client.ensure_topic(cluster.url(1), "orders").await;
     let mut messages = client.publish_all(cluster.url(1), "orders", 0..10).await;
-    let id = |cluster: &Cluster, node: usize| cluster.nodes[node].startup_info().node;
     // With the full disk on the leader, and then on a follower.
     for leader in [0, 1] {
-        let to = id(&cluster, leader).to_string();
+        let to = cluster.id(leader).to_string();
         cluster.nodes[2].admin(&["transfer-leader", &to]).await;
         assert_eq!(cluster.leader().await, leader);
         disk.fill();
         for number in 0..100 {
             messages.push(client.publish(cluster.url(2), "orders", json!(vec![number; 1_000])).await);
         }
-        let full = id(&cluster, 0);
-        client
-            .wait_for_view(cluster.url(2), "another node is the leader", |view: &ClusterView| {
-                view.leader.is_some_and(|id| id != full)
-            })
-            .await;
+        client.wait_for_new_leader(cluster.url(2), cluster.id(0)).await;
         wait_for_full_disk(&client, cluster.url(0)).await;
         let request = client.publish_request(cluster.url(0), "orders", &json!("refused"));
         let refused = client.send(request).await;
@@ -74,7 +68,7 @@ async fn a_checkpoint_waits_for_disk_space_while_the_log_still_has_some() {
     let mut cluster = Cluster::build(3, &arguments, None, slice::from_ref(&disk)).await;
     let client = cluster.client.clone();
     client.ensure_topic(cluster.url(1), "orders").await;
-    let to = cluster.nodes[0].startup_info().node;
+    let to = cluster.id(0);
     cluster.nodes[2].admin(&["transfer-leader", &to.to_string()]).await;
     disk.fill_leaving(6 << 20);
     let mut messages = Vec::new();
@@ -82,11 +76,7 @@ async fn a_checkpoint_waits_for_disk_space_while_the_log_still_has_some() {
         messages.push(client.publish(cluster.url(2), "orders", json!(vec![number; 10_000])).await);
     }
     cluster.nodes[0].wait_for_log("can't write a checkpoint").await;
-    client
-        .wait_for_view(cluster.url(2), "another node is the leader", |view: &ClusterView| {
-            view.leader.is_some_and(|id| id != to)
-        })
-        .await;
+    client.wait_for_new_leader(cluster.url(2), to).await;
     wait_for_full_disk(&client, cluster.url(0)).await;
     messages.push(client.publish(cluster.url(2), "orders", json!("the log has room")).await);
     cluster.wait_until_replicated("orders", &messages).await;

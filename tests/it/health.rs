@@ -4,11 +4,10 @@ use std::slice;
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
-use tokio::task::spawn_blocking;
 
 use crate::ca::TestCa;
-use crate::cli::repl;
-use crate::cluster::{Cluster, FsyncFaults, ReservedAddress, STABLE_LEADER, WallClock, wait_until};
+use crate::cli::{repl, run_command};
+use crate::cluster::{Cluster, FsyncFaults, ReservedAddress, STABLE_LEADER, TRANSFER_LOG, WallClock, wait_until};
 use crate::ext4::Ext4;
 
 /// A node, and the token to query it with.
@@ -48,7 +47,7 @@ impl Observer<'_> {
         wait_until(&format!("repl check says: {text}"), async || {
             let mut check = repl(&["check", "--server", self.cluster.url(self.node)]);
             check.env("REPL_TOKEN", self.token);
-            let output = spawn_blocking(move || check.output()).await.expect("no panic").expect("it runs");
+            let output = run_command(check).await;
             (output.status.code() == Some(exit_code) && says_both(&String::from_utf8_lossy(&output.stdout)))
                 .then_some(())
         })
@@ -79,13 +78,9 @@ impl Observer<'_> {
     }
 }
 
-fn id(cluster: &Cluster, node: usize) -> u64 {
-    cluster.nodes[node].startup_info().node
-}
-
 /// Such as `Node 2 (http://…)`.
 fn name(cluster: &Cluster, node: usize) -> String {
-    format!("Node {} ({})", id(cluster, node), cluster.url(node))
+    format!("Node {} ({})", cluster.id(node), cluster.url(node))
 }
 
 /// Three nodes with a topic, of which the first leads and the last has an fsync that can be made to fail.
@@ -129,9 +124,9 @@ async fn a_killed_follower_is_a_warning_and_a_killed_majority_is_critical() {
 #[tokio::test]
 async fn the_log_says_whether_the_leader_was_killed_or_handed_over() {
     let mut cluster = Cluster::with(3, &STABLE_LEADER).await;
-    let second = id(&cluster, 1);
+    let second = cluster.id(1);
     cluster.nodes[0].admin(&["transfer-leader", &second.to_string()]).await;
-    cluster.nodes[0].wait_for_log(&format!("handing leadership to node {second}, because an operator")).await;
+    cluster.nodes[0].wait_for_log(&format!("{TRANSFER_LOG} {second}, because an operator")).await;
     cluster.nodes[1]
         .wait_for_log(&format!("Leadership moved from node 1 to node {second}: node 1 handed it over."))
         .await;
@@ -149,7 +144,7 @@ async fn both_sides_report_a_node_that_is_cut_off() {
     cluster.network().isolate(2);
     let unreachable = format!("{} is unreachable.", name(&cluster, 2));
     at(&cluster, 0).wait_for_fault("node_down", "warning", &unreachable, "Check its machine, and the network").await;
-    let advice = format!("Check the network: node {} is cut off from node 1 and ", id(&cluster, 2));
+    let advice = format!("Check the network: node {} is cut off from node 1 and ", cluster.id(2));
     at(&cluster, 2).wait_for_fault("no_quorum", "critical", "1 of 3 voters are up", &advice).await;
     cluster.network().heal();
     at(&cluster, 2).wait_for_recovery("Writes work again").await;
@@ -207,7 +202,7 @@ async fn a_node_whose_disk_hangs_is_reported_as_lagging() {
         .await;
     assert_eq!(health["failureTolerance"], 0);
     fsync.restore();
-    at(&cluster, 0).wait_for_recovery(&format!("Node {} has caught up", id(&cluster, 2))).await;
+    at(&cluster, 0).wait_for_recovery(&format!("Node {} has caught up", cluster.id(2))).await;
 }
 
 #[tokio::test]
@@ -218,7 +213,7 @@ async fn other_nodes_report_a_wrong_clock() {
     clock.attach(&mut cluster.nodes[2]);
     cluster.nodes[2].start().await;
     clock.set(9_000);
-    let subject = format!("The clock of node {}", id(&cluster, 2));
+    let subject = format!("The clock of node {}", cluster.id(2));
     at(&cluster, 0)
         .wait_for_fault("clock_skew", "warning", &format!("{subject} is 2h "), "Synchronize the clocks")
         .await;
@@ -240,7 +235,7 @@ async fn a_certificate_is_a_warning_before_it_expires_and_critical_afterwards() 
     let left = expiry.parse::<jiff::Timestamp>().expect("a time").duration_since(jiff::Timestamp::now()).as_secs();
     for (days, verb, status) in [(-3, "expires", "warning"), (1, "expired", "critical")] {
         clock.set(left + days * 86_400);
-        let text = format!("The certificate of node {} (--tls-cert) {verb} at {expiry}.", id(&cluster, 1));
+        let text = format!("The certificate of node {} (--tls-cert) {verb} at {expiry}.", cluster.id(1));
         at(&cluster, 0).wait_for_fault(&format!("certificate_{verb}"), status, &text, "Renew it").await;
     }
 }
@@ -264,11 +259,9 @@ async fn a_node_at_its_connection_limit_says_so() {
 #[tokio::test]
 async fn an_issuer_that_is_down_is_reported_and_only_operators_see_the_cause() {
     let (mut cluster, issuer) = (Cluster::without_nodes(&[]), ReservedAddress::new());
-    let secret = cluster.path("secret");
-    std::fs::write(&secret, "0123456789abcdef0123456789abcdef").expect("written");
-    let (secret, url) = (secret.to_str().expect("UTF-8"), format!("http://{}/jwks", issuer.address));
-    cluster.add(&["--token-secret-file", secret, "--token-jwks-url", &url, "--anonymous-subscribe", "**"]).await;
-    let token = repl(&["token", "create", "--secret-file", secret, "--admin"]).output().expect("it runs").stdout;
+    let (secret, url) = (cluster.write_token_secret(), format!("http://{}/jwks", issuer.address));
+    cluster.add(&["--token-secret-file", &secret, "--token-jwks-url", &url, "--anonymous-subscribe", "**"]).await;
+    let token = repl(&["token", "create", "--secret-file", &secret, "--admin"]).output().expect("it runs").stdout;
     let operator = Observer { cluster: &cluster, node: 0, token: std::str::from_utf8(&token).expect("UTF-8").trim() };
     let text = "Node 1 can't fetch the keys of the token issuer";
     let health = operator.wait_for_fault("issuer_unreachable", "warning", text, "Check the issuer").await;
@@ -284,7 +277,7 @@ async fn a_removed_node_is_reported_when_it_comes_back() {
     let node = name(&cluster, 2);
     cluster.nodes[2].kill();
     cluster.nodes[0].wait_for_log(&format!("{node} is down.")).await;
-    cluster.nodes[0].admin(&["remove", &id(&cluster, 2).to_string()]).await;
+    cluster.nodes[0].admin(&["remove", &cluster.id(2).to_string()]).await;
     cluster.nodes[1].wait_for_log(&format!("{node} was removed from the cluster.")).await;
     assert_eq!(cluster.nodes[2].start_expecting_exit().await.0, Some(3));
     let text = format!("{node} was removed from the cluster, and has tried to come back.");

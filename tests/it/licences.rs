@@ -2,10 +2,9 @@
 //! accepted, for which it needs further tools.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::process::Command;
 
-use crate::sources::root;
+use crate::sources::{read, root};
 
 /// Licences by crate and version.
 type Crates = BTreeMap<String, String>;
@@ -15,8 +14,7 @@ fn linked() -> Crates {
     let mut cargo = Command::new(env!("CARGO"));
     cargo.args(["tree", "--locked", "--offline", "--package", "repl", "--edges", "normal"]);
     cargo.args(["--prefix", "none", "--no-dedupe", "--format", "{p}\t{l}"]);
-    let settings = fs::read_to_string(root().join("deploy/licences/about.toml")).expect("the settings");
-    let settings: toml::Table = settings.parse().expect("TOML");
+    let settings: toml::Table = read("deploy/licences/about.toml").parse().expect("TOML");
     for target in settings["targets"].as_array().expect("a list") {
         cargo.arg("--target").arg(target.as_str().expect("a string"));
     }
@@ -34,7 +32,7 @@ fn linked() -> Crates {
 
 /// The crates in THIRD-PARTY.txt.
 fn listed() -> Crates {
-    let text = fs::read_to_string(root().join("THIRD-PARTY.txt")).expect("the file");
+    let text = read("THIRD-PARTY.txt");
     let rule = format!("{}\n", "-".repeat(80));
     let mut crates = Crates::new();
     for part in text.split(&rule).skip(1) {

@@ -10,7 +10,7 @@ use tokio::task::JoinHandle;
 
 use crate::cluster::{
     Client, Cluster, Message, Observation, Publisher, ReservedAddress, STABLE_LEADER, StalledSubscriber, Subscriber,
-    wait_until,
+    TRANSFER_LOG, wait_until,
 };
 
 /// Publishes until a request fails. Returns all acknowledged messages.
@@ -62,17 +62,9 @@ async fn acknowledged_messages_survive_killing_all_nodes_at_once() {
     for publisher in &mut publishers {
         publisher.wait_for_acks(20).await;
     }
-    cluster.nodes.iter_mut().for_each(|node| node.kill());
-    cluster.nodes.iter_mut().for_each(|node| node.spawn());
-    for node in &mut cluster.nodes {
-        node.wait_until_serving().await;
-    }
+    cluster.kill_and_restart_all().await;
 
-    let mut acknowledged = Vec::new();
-    for publisher in publishers {
-        acknowledged.extend(publisher.stop().await);
-    }
-    acknowledged.sort_by_key(|message| message.seq);
+    let acknowledged = Publisher::stop_all(publishers).await;
     cluster.wait_until_replicated("orders", &acknowledged).await;
 }
 
@@ -312,7 +304,7 @@ async fn a_leader_without_a_majority_reports_no_leader_and_stops_at_once() {
     let mut cluster = Cluster::of(3).await;
     let client = cluster.client.clone();
     let leader = cluster.leader().await;
-    let (url, id) = (cluster.url(leader).to_owned(), cluster.nodes[leader].startup_info().node);
+    let (url, id) = (cluster.url(leader).to_owned(), cluster.id(leader));
     for other in (0..3).filter(|node| *node != leader) {
         cluster.nodes[other].kill();
     }
@@ -343,8 +335,9 @@ async fn a_leader_without_a_majority_reports_no_leader_and_stops_at_once() {
     // After a restart, `/readyz` names the same missing nodes.
     cluster.nodes[leader].spawn();
     wait_until("the missing nodes are named again", names_missing_nodes).await;
+    // Without a majority no node can take over, so a transfer would only delay the shutdown.
     let log = cluster.nodes[leader].log();
-    assert!(log.contains("stopped") && !log.contains("waiting for another node to lead"), "{log}");
+    assert!(log.contains("stopped") && !log.contains(TRANSFER_LOG), "{log}");
 }
 
 #[tokio::test]
@@ -356,10 +349,8 @@ async fn a_paused_leader_returns_as_a_follower() {
     let subscriber = Subscriber::live(&client, cluster.url(old), "/topics/orders/sse").await;
     cluster.nodes[old].signal(Signal::STOP);
     let other = (old + 1) % 3;
-    let old_id = cluster.nodes[old].startup_info().node;
-    client
-        .wait_for_view(cluster.url(other), "another leader", |view| view.leader.is_some_and(|leader| leader != old_id))
-        .await;
+    let old_id = cluster.id(old);
+    client.wait_for_new_leader(cluster.url(other), old_id).await;
     let messages = client.publish_all(cluster.url(other), "orders", 0..20).await;
     cluster.nodes[old].signal(Signal::CONT);
 

@@ -23,8 +23,7 @@ const STATUS: u8 = 11;
 async fn idle_connections_that_exhaust_descriptors_block_neither_publishes_nor_other_nodes() {
     let mut cluster = Cluster::without_nodes(&[]);
     for number in 0..3 {
-        let first_node = cluster.nodes.first().map(|first_node| first_node.startup_info().peer.clone());
-        cluster.prepare(&first_node.as_ref().map_or(vec!["--bootstrap"], |first_node| vec!["--join", first_node]));
+        cluster.prepare_next();
         cluster.nodes[number].limit_descriptors(DESCRIPTORS);
         cluster.nodes[number].start().await;
     }

@@ -88,7 +88,7 @@ async fn the_sixth_node_is_a_learner() {
     subscriber.assert_receives(&messages).await;
     cluster.wait_until_replicated("orders", &messages).await;
 
-    let id = cluster.nodes[sixth].startup_info().node;
+    let id = cluster.id(sixth);
     cluster.nodes[sixth].kill();
     assert_eq!(cluster.nodes[sixth].start().await.node, id);
     let learners = [id];
@@ -135,7 +135,7 @@ async fn all_nodes_report_the_same_cluster() {
         })
         .await;
     let follower = cluster.follower().await;
-    let down = [cluster.nodes[follower].startup_info().node];
+    let down = [cluster.id(follower)];
     cluster.nodes[follower].kill();
     let leader = cluster.leader().await;
     let is_down = "the node that was killed is down";
@@ -413,7 +413,7 @@ async fn a_node_that_lost_its_disk_joins_under_a_new_id_and_the_old_one_is_remov
     for round in 0..2 {
         // Not the first node, whose arguments would bootstrap another cluster.
         let lost = 1 + round;
-        let old = cluster.nodes[lost].startup_info().node;
+        let old = cluster.id(lost);
         cluster.nodes[lost].kill();
         cluster.nodes[lost].wipe();
         let new = cluster.nodes[lost].start().await.node;

@@ -65,7 +65,7 @@ async fn messages_and_streams_are_counted() {
 async fn the_other_nodes_report_a_node_that_is_down() {
     let mut cluster = Cluster::of(3).await;
     let gone = cluster.follower().await;
-    let id = cluster.nodes[gone].startup_info().node;
+    let id = cluster.id(gone);
     let client = cluster.client.clone();
     let others: Vec<String> = (0..3).filter(|node| *node != gone).map(|node| cluster.url(node).to_owned()).collect();
     let check = async |up: u64| {

@@ -10,17 +10,15 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use serde_json::Value;
 use tokio::net::TcpListener;
-use tokio::task::spawn_blocking;
 use tokio_rustls::TlsAcceptor;
 
 use crate::ca::TestCa;
-use crate::cli::repl;
+use crate::cli::{repl, run_command};
 use crate::cluster::{Cluster, ReservedAddress, wait_until};
 
 /// Returns the exit code and the standard output.
 async fn check(servers: &str, args: &[&str]) -> (Option<i32>, String) {
-    let mut command = repl(&[&["check", "--server", servers], args].concat());
-    let output = spawn_blocking(move || command.output()).await.expect("no panic").expect("it runs");
+    let output = run_command(repl(&[&["check", "--server", servers], args].concat())).await;
     (output.status.code(), String::from_utf8(output.stdout).expect("UTF-8"))
 }
 
@@ -54,7 +52,7 @@ async fn check_reports_what_is_wrong_and_how_severe_it_is() {
     let leader = cluster.leader().await;
     let (gone, other) = ((leader + 1) % 3, (leader + 2) % 3);
     let serving = cluster.url(leader).to_owned();
-    let id = cluster.nodes[gone].startup_info().node.to_string();
+    let id = cluster.id(gone).to_string();
     cluster.nodes[gone].kill();
     let down = format!("Node {id} ({}) is down.", cluster.url(gone));
     check_until(&serving, &[], 1, &format!("WARNING: {down}")).await;
@@ -80,9 +78,7 @@ async fn check_reports_what_is_wrong_and_how_severe_it_is() {
 /// A node that requires tokens, and the file with its secret.
 async fn requiring_tokens() -> (Cluster, String) {
     let mut cluster = Cluster::without_nodes(&[]);
-    let file = cluster.path("secret");
-    std::fs::write(&file, "0123456789abcdef0123456789abcdef").expect("written");
-    let file = file.to_str().expect("UTF-8").to_owned();
+    let file = cluster.write_token_secret();
     cluster.add(&["--token-secret-file", &file]).await;
     (cluster, file)
 }

@@ -134,7 +134,7 @@ async fn users_stay_present_when_a_users_node_is_killed() {
     }
 
     // Users that a stopping node moves to others don't leave either.
-    let gone = format!("peer={}", cluster.nodes[one].startup_info().node);
+    let gone = format!("peer={}", cluster.id(one));
     assert_eq!(cluster.nodes[one].stop().await, Some(0));
     ada.wait_for_streams(3).await;
     let after = client.publish(&urls[leader], "inbox:ada", json!("after the move")).await;
@@ -204,11 +204,7 @@ async fn after_a_restart_of_all_nodes_exactly_the_users_who_reconnect_are_presen
     let since = client.get(&urls[0], "/users/ada/presence").await.json()["since"].clone();
 
     drop(bob);
-    cluster.nodes.iter_mut().for_each(|node| node.kill());
-    cluster.nodes.iter_mut().for_each(|node| node.spawn());
-    for node in &mut cluster.nodes {
-        node.wait_until_serving().await;
-    }
+    cluster.kill_and_restart_all().await;
     for url in &urls {
         wait_for_listed_members(&client, url, &names(&["ada"])).await;
         let user = client.get(url, "/users/ada/presence").await.json();
@@ -308,8 +304,7 @@ async fn a_private_message_reaches_its_user_on_any_node() {
     }
     ada.assert_receives(&to_ada).await;
     let to_bob = client.publish(&urls[0], "inbox:bob", json!("call me")).await;
-    let bob =
-        Subscriber::start(&client, Subscription::new([urls[2].as_str()], "/sse?topic=inbox:bob&after=earliest&as=bob"));
+    let bob = Subscriber::of(&client, &urls[2], "/sse?topic=inbox:bob&after=earliest&as=bob");
     bob.assert_receives(&[to_bob]).await;
     for (url, user) in [(&urls[0], "ada"), (&urls[0], "bob"), (&urls[2], "ada")] {
         wait_until("the user is online", async || {
@@ -369,7 +364,7 @@ async fn users_of_a_removed_node_have_the_grace_period_to_reconnect() {
     let eve = reader(&client, "eve", &[&urls[removed]]);
     wait_for_members(&watcher, &names(&["ada", "eve"])).await;
 
-    let id = cluster.nodes[removed].startup_info().node.to_string();
+    let id = cluster.id(removed).to_string();
     cluster.nodes[leader].admin(&["remove", &id]).await;
     wait_for_members(&watcher, &names(&["ada"])).await;
     assert_eq!(MemberList::of(&watcher.seen()).left, BTreeMap::from([("eve".to_owned(), 1)]));

@@ -2,12 +2,9 @@
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::process::Output;
 use std::sync::{Arc, Mutex};
 
-use tokio::task::spawn_blocking;
-
-use crate::cli::repl;
+use crate::cli::{repl, run_command};
 use crate::cluster::Cluster;
 
 /// Refuses every request.
@@ -42,7 +39,7 @@ impl Proxy {
     async fn list_topics(&self, server: &str, variables: &[&str]) -> (Option<i32>, Vec<String>) {
         let mut command = repl(&["topic", "list", "--server", server]);
         command.env("REPL_TOKEN", "secret").envs(variables.iter().map(|name| (name, &self.url)));
-        let Output { status, .. } = spawn_blocking(move || command.output()).await.expect("no panic").expect("it runs");
+        let status = run_command(command).await.status;
         (status.code(), std::mem::take(&mut self.requests.lock().expect("no panic")))
     }
 }

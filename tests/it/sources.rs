@@ -39,6 +39,11 @@ pub(crate) fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
+/// Reads a file, given its path from the root of the repository.
+pub(crate) fn read(path: &str) -> String {
+    fs::read_to_string(root().join(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
+}
+
 /// Committed files, and new ones that aren't ignored.
 pub(crate) fn tracked_files() -> Vec<String> {
     let mut git = Command::new("git");

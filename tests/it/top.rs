@@ -1,9 +1,8 @@
 //! `repl top`, on a terminal and into a pipe.
 
 use serde_json::{Value, json};
-use tokio::task::spawn_blocking;
 
-use crate::cli::repl;
+use crate::cli::{repl, run_command};
 use crate::cluster::{Cluster, Publisher, ReservedAddress, wait_until};
 use crate::terminal::Terminal;
 
@@ -46,15 +45,13 @@ async fn top_switches_to_another_node_when_its_own_dies() {
 #[tokio::test]
 async fn top_prints_once_into_a_pipe() {
     let mut cluster = Cluster::without_nodes(&[]);
-    let secret = cluster.path("secret");
-    std::fs::write(&secret, "0123456789abcdef0123456789abcdef").expect("written");
-    let secret = secret.to_str().expect("UTF-8").to_owned();
+    let secret = cluster.write_token_secret();
     let node = cluster.add(&["--auto-create", "--token-secret-file", &secret]).await;
     let url = cluster.nodes[node].url().to_owned();
     let run = async |args: &[&str], token: &str| {
         let mut command = repl(args);
         command.env("REPL_SERVER", &url).env("REPL_TOKEN", token.trim());
-        let output = spawn_blocking(move || command.output()).await.expect("no panic").expect("it runs");
+        let output = run_command(command).await;
         (output.status.code(), String::from_utf8(output.stdout).expect("UTF-8"))
     };
     let (_, operator) = run(&["token", "create", "--secret-file", &secret, "--admin"], "").await;

@@ -130,7 +130,7 @@ async fn a_publish_to_a_follower_is_one_trace_through_both_nodes() {
     assert!(spans.iter().all(|span| span.trace_id == TRACE), "only this trace is sampled: {spans:?}");
     let by_name: HashMap<&str, &Span> = spans.iter().map(|span| (span.name.as_str(), span)).collect();
     let [request, forward, commit] = ["POST /topics/{topic}", "forward", "commit"].map(|name| by_name[name]);
-    let id = |number: usize| cluster.nodes[number].startup_info().node.to_string();
+    let id = |number: usize| cluster.id(number).to_string();
     assert_eq!([&request.node, &forward.node, &commit.node], [&id(follower), &id(follower), &id(leader)]);
     assert_eq!([&request.parent_span_id, &forward.parent_span_id], [CALLER_SPAN, &request.span_id]);
     assert_eq!(commit.parent_span_id, forward.span_id);

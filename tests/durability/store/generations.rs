@@ -9,12 +9,12 @@ use repl::storage::{Change, Store};
 use super::files::{self, Rows};
 
 /// Rows that are sometimes rewritten.
-const SLOTS: u64 = 120;
+const REWRITTEN_ROWS: u64 = 120;
 
 /// Generations whose new rows are kept.
 const WINDOW: u64 = 10;
 
-const BULKY_ROWS: u64 = 160;
+const LARGE_ROWS: u64 = 160;
 
 const NUMBER_KEY: &[u8] = b"generation";
 
@@ -63,8 +63,8 @@ pub(crate) fn number(store: &Store) -> u64 {
 pub(crate) fn changes(generation: u64) -> Vec<Change> {
     let put = |key: String, seed: u64| Change::Put { key: key.into_bytes(), value: value(seed) };
     let mut changes = vec![put_number(generation)];
-    for slot in (0..SLOTS).filter(|slot| mix(generation ^ slot << 32).is_multiple_of(4)) {
-        changes.push(put(format!("slot/{slot}"), generation ^ slot << 32));
+    for row in (0..REWRITTEN_ROWS).filter(|row| mix(generation ^ row << 32).is_multiple_of(4)) {
+        changes.push(put(format!("slot/{row}"), generation ^ row << 32));
     }
     for row in 0..new_row_count(generation) {
         changes.push(put(format!("window/{generation:020}/{row}"), generation << 20 | row));
@@ -80,7 +80,7 @@ pub(crate) fn changes(generation: u64) -> Vec<Change> {
 /// shrink, all are deleted.
 pub(crate) fn large_changes(generation: u64) -> Vec<Change> {
     let mut changes = vec![put_number(generation)];
-    changes.extend((0..BULKY_ROWS).filter_map(|row| {
+    changes.extend((0..LARGE_ROWS).filter_map(|row| {
         let seed = mix(generation ^ row << 32);
         let key = format!("large/{row}").into_bytes();
         match generation % 4 {

@@ -24,6 +24,10 @@ fn reader() -> String {
     "reader".to_owned()
 }
 
+fn silent_gap(positions: &[u64]) -> Violation {
+    Violation::SilentGap { subscriber: reader(), missing: positions.iter().copied().map(id).collect() }
+}
+
 /// Published through the first node.
 fn attempt(message: &Message, begun: LogicalTime, outcome: Outcome) -> Attempt {
     Attempt { key: message.key.clone(), node: "one".to_owned(), begun, ended: begun + 1, outcome }
@@ -213,14 +217,10 @@ fn an_isolated_node_that_acknowledges_is_found() {
 
 #[test]
 fn a_message_missing_from_a_stream_is_a_silent_gap() {
-    let gap = |missing: &[u64]| Violation::SilentGap {
-        subscriber: reader(),
-        missing: missing.iter().map(|position| id(*position)).collect(),
-    };
-    check_tampered(|history| drop(seen(history).remove(4)), &[gap(&[5])]);
-    check_tampered(|history| drop(seen(history).drain(..3)), &[gap(&[1, 2, 3])]);
-    check_tampered(|history| seen(history).truncate(8), &[gap(&[9, 10])]);
-    check_tampered(|history| seen(history).clear(), &[gap(&[1, 2, 3, 4, 5, 6, 7, 8, 9, 10])]);
+    check_tampered(|history| drop(seen(history).remove(4)), &[silent_gap(&[5])]);
+    check_tampered(|history| drop(seen(history).drain(..3)), &[silent_gap(&[1, 2, 3])]);
+    check_tampered(|history| seen(history).truncate(8), &[silent_gap(&[9, 10])]);
+    check_tampered(|history| seen(history).clear(), &[silent_gap(&[1, 2, 3, 4, 5, 6, 7, 8, 9, 10])]);
 }
 
 #[test]
@@ -236,15 +236,13 @@ fn an_announced_gap_is_not_a_violation() {
         announce(4, 2, 7)(history);
         history.bounded.remove("a");
     };
-    check_tampered(unbounded, &[Violation::SilentGap { subscriber: reader(), missing: vec![id(6)] }]);
-    let rest = Violation::SilentGap { subscriber: reader(), missing: vec![id(6)] };
-    check_tampered(announce(4, 2, 6), &[rest]);
+    check_tampered(unbounded, &[silent_gap(&[6])]);
+    check_tampered(announce(4, 2, 6), &[silent_gap(&[6])]);
     let late = |history: &mut History| {
         announce(4, 2, 7)(history);
         seen(history).swap(4, 5);
     };
-    let late_violation = Violation::SilentGap { subscriber: reader(), missing: vec![id(5), id(6)] };
-    check_tampered(late, &[late_violation]);
+    check_tampered(late, &[silent_gap(&[5, 6])]);
 }
 
 #[test]
@@ -262,9 +260,8 @@ fn a_message_that_is_sent_twice_is_a_duplicate_delivery() {
 
 #[test]
 fn a_message_that_arrives_late_is_out_of_order() {
-    let gap = Violation::SilentGap { subscriber: reader(), missing: vec![id(3)] };
     let late = Violation::Reordered { subscriber: reader(), id: id(3) };
-    check_tampered(|history| seen(history).swap(2, 3), &[gap, late]);
+    check_tampered(|history| seen(history).swap(2, 3), &[silent_gap(&[3]), late]);
 }
 
 #[test]
@@ -275,8 +272,7 @@ fn a_delivered_message_that_no_node_stores_is_unknown() {
         let Seen::Message(message) = &mut seen(history)[1] else { panic!("a message") };
         message.key = "another".to_owned();
     };
-    let gap = Violation::SilentGap { subscriber: reader(), missing: vec![id(2)] };
-    check_tampered(other_value, &[unknown(2), gap]);
+    check_tampered(other_value, &[unknown(2), silent_gap(&[2])]);
     // Messages of a topic that it didn't subscribe to.
     let narrow = |history: &mut History| assert!(history.subscribers[0].topics.remove("b"));
     check_tampered(narrow, &[1, 3, 5, 7, 9].map(unknown));
@@ -293,10 +289,7 @@ fn lost_duplicated_and_reordered_mercure_updates_are_found() {
     };
     let all = [1, 2, 3];
     check_tampered(hub(all, &all.map(update)), &[]);
-    check_tampered(
-        hub(all, &[1, 3].map(update)),
-        &[Violation::SilentGap { subscriber: reader(), missing: vec![id(2)] }],
-    );
+    check_tampered(hub(all, &[1, 3].map(update)), &[silent_gap(&[2])]);
     check_tampered(
         hub(all, &[1, 2, 2, 3].map(update)),
         &[Violation::DuplicateDelivery { subscriber: reader(), id: id(2) }],

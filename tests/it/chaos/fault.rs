@@ -156,7 +156,7 @@ impl Injector<'_> {
             Fault::GrowAndShrink => self.grow_and_shrink(leader).await,
             Fault::TransferLeader => {
                 for node in [one, other, leader] {
-                    let id = self.cluster().nodes[node].startup_info().node.to_string();
+                    let id = self.cluster().id(node).to_string();
                     self.cluster().nodes[follower].admin(&["transfer-leader", &id]).await;
                     self.load.wait_for_acks(ACKS_DURING_FAULT).await;
                 }
@@ -246,7 +246,7 @@ impl Injector<'_> {
     }
 
     async fn remove(&mut self, node: usize, via: usize) {
-        let id = self.cluster().nodes[node].startup_info().node.to_string();
+        let id = self.cluster().id(node).to_string();
         self.cluster().nodes[via].admin(&["remove", &id]).await;
         assert_eq!(self.cluster().nodes[node].wait_for_exit().await.0, Some(3));
     }

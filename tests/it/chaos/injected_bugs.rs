@@ -63,13 +63,7 @@ async fn an_ignored_idempotency_key_is_noticed() {
 
 /// Publishes, cuts the power, and returns all violations. `None` if a node notices the loss itself and refuses to start.
 async fn violations_after_power_cut(testbed: &mut Testbed, topic: &str) -> Option<Vec<Violation>> {
-    let mut publisher = Publisher {
-        client: testbed.cluster.client.clone(),
-        nodes: testbed.urls.clone(),
-        clock: Clock::default(),
-        rng: Rng::new(),
-        attempts: Vec::new(),
-    };
+    let mut publisher = Publisher::new(&testbed.cluster.client, &testbed.urls, Clock::default(), Rng::new());
     let request = |key: String| PublishRequest { topic: topic.to_owned(), key, bytes: 0, no_retry_if_unknown: false };
     for number in 0..MESSAGES {
         publisher.publish(&request(format!("{topic}-{number}"))).await;

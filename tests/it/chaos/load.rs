@@ -79,6 +79,10 @@ pub(super) struct Publisher {
 }
 
 impl Publisher {
+    pub(super) fn new(client: &Client, nodes: &[String], clock: Clock, rng: Rng) -> Self {
+        Self { client: client.clone(), nodes: nodes.to_vec(), clock, rng, attempts: Vec::new() }
+    }
+
     /// Retries until the message is acknowledged or given up. Returns whether it was acknowledged.
     pub(super) async fn publish(&mut self, request: &PublishRequest) -> bool {
         let mut polls = interval(POLL_INTERVAL);
@@ -272,9 +276,8 @@ impl RoamingSubscriber {
     /// How many of its streams after the first have delivered messages.
     pub(super) fn reconnects(&self) -> usize {
         let seen = self.subscriber.seen();
-        let is_message = |seen: &Observation| seen.as_event().is_some_and(|event| event.kind == "message");
         let streams = seen.split(|seen| *seen == Observation::Opened);
-        streams.filter(|stream| stream.iter().any(is_message)).count().saturating_sub(1)
+        streams.filter(|stream| stream.iter().any(Observation::is_message)).count().saturating_sub(1)
     }
 }
 

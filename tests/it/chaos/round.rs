@@ -60,14 +60,8 @@ impl Stats {
 
 impl Run {
     pub(super) fn new(testbed: Testbed, mut rng: Rng, messages_min: usize) -> Self {
-        let start = |_| {
-            RoamingSubscriber::start(
-                &testbed.cluster.client,
-                &testbed.urls,
-                &mut rng,
-                &format!("/sse?match={PREFIX}:**"),
-            )
-        };
+        let path = format!("/sse?match={PREFIX}:**");
+        let start = |_| RoamingSubscriber::start(&testbed.cluster.client, &testbed.urls, &mut rng, &path);
         let long_lived = (0..2).map(start).collect();
         let (clock, deleted) = (Clock::default(), BTreeSet::new());
         Self { testbed, messages_min, rng, clock, long_lived, deleted, rounds: 0 }
@@ -89,13 +83,8 @@ impl Run {
             }
         }
 
-        let mut publisher = Publisher {
-            client: self.testbed.cluster.client.clone(),
-            nodes: self.testbed.urls.clone(),
-            clock: self.clock.clone(),
-            rng: self.rng.fork(),
-            attempts: Vec::new(),
-        };
+        let mut publisher =
+            Publisher::new(&self.testbed.cluster.client, &self.testbed.urls, self.clock.clone(), self.rng.fork());
         let mut load = Load::start(&publisher, &prefix, &topics);
         let start_hub = || HubLoad::start(&publisher.client, &publisher.nodes, &mut self.rng, &prefix);
         let hub = self.testbed.hub.is_some().then(start_hub);
@@ -217,11 +206,7 @@ async fn resume_stalled(testbed: &Testbed, mut stalled: StalledSubscriber, topic
 fn stats(history: &History, reconnects: usize) -> Stats {
     let attempts = &history.attempts;
     let count = |matches: fn(&Outcome) -> bool| attempts.iter().filter(|attempt| matches(&attempt.outcome)).count();
-    let keys: BTreeSet<&String> = attempts
-        .iter()
-        .filter(|attempt| matches!(attempt.outcome, Outcome::Acknowledged(_)))
-        .map(|attempt| &attempt.key)
-        .collect();
+    let keys: BTreeSet<&String> = history.acknowledged().map(|(attempt, _)| &attempt.key).collect();
     Stats {
         rounds: 1,
         acknowledged: keys.len(),

@@ -256,6 +256,11 @@ impl Client {
         wait_until(what, async || self.view(node).await.filter(&matches)).await
     }
 
+    /// Waits until a node reports a leader other than the one with the id `old`.
+    pub(crate) async fn wait_for_new_leader(&self, node: &str, old: u64) {
+        self.wait_for_view(node, "another leader", |view| view.leader.is_some_and(|leader| leader != old)).await;
+    }
+
     /// The value of a metric. `None` if the node doesn't report it.
     pub(crate) async fn metric(&self, node: &str, name: &str) -> Option<u64> {
         let response = self.try_send(self.request(Method::GET, &format!("{node}/metrics"))).await.ok()?;

@@ -48,6 +48,9 @@ use crate::ext4::Ext4;
 /// For tests that an election would disturb: on a busy machine a leader may be suspended for some seconds.
 pub(crate) const STABLE_LEADER: [&str; 2] = ["--election-timeout", "5s"];
 
+/// Logged by a leader before it waits for its successor to take over.
+pub(crate) const TRANSFER_LOG: &str = "handing leadership to node";
+
 /// The first node bootstraps the cluster, and the others join it.
 #[derive(Debug)]
 pub(crate) struct Cluster {
@@ -142,6 +145,22 @@ impl Cluster {
         self.directory.path().join(name)
     }
 
+    /// Writes a file for `--token-secret-file`. Returns its path.
+    pub(crate) fn write_token_secret(&self) -> String {
+        let file = self.path("secret");
+        fs::write(&file, "0123456789abcdef0123456789abcdef").expect("written");
+        file.to_str().expect("a UTF-8 path").to_owned()
+    }
+
+    /// Kills all nodes, and starts them all before waiting for any, as they need each other.
+    pub(crate) async fn kill_and_restart_all(&mut self) {
+        self.nodes.iter_mut().for_each(Node::kill);
+        self.nodes.iter_mut().for_each(Node::spawn);
+        for node in &mut self.nodes {
+            node.wait_until_serving().await;
+        }
+    }
+
     /// Starts one more node, which joins through the first. Returns its index.
     pub(crate) async fn join(&mut self) -> usize {
         let number = self.prepare_next();
@@ -156,6 +175,10 @@ impl Cluster {
     /// The URLs of all nodes, by index.
     pub(crate) fn urls(&self) -> Vec<String> {
         self.nodes.iter().map(|node| node.url().to_owned()).collect()
+    }
+
+    pub(crate) fn id(&self, node: usize) -> u64 {
+        self.nodes[node].startup_info().node
     }
 
     /// The ids of all nodes, in ascending order. Some may be skipped: a node whose join response is lost retries, and

@@ -78,7 +78,9 @@ impl Network {
 
     /// Drops what one node sends to another.
     pub(crate) fn cut_one_way(&self, from: usize, to: usize) {
-        self.neighbour(from, &format!("replace {} lladdr {BLACKHOLE_MAC} nud permanent", self.address(to)));
+        let (namespace, address) = (self.namespace(from), self.address(to));
+        ip(&format!("-n {namespace} neigh replace {address} lladdr {BLACKHOLE_MAC} nud permanent dev eth0"))
+            .expect("the namespace is there");
     }
 
     /// Cuts the link between two nodes in both directions.
@@ -98,10 +100,6 @@ impl Network {
             let namespace = self.namespace(from);
             ip(&format!("-n {namespace} neigh flush dev eth0 nud permanent")).expect("healed");
         }
-    }
-
-    fn neighbour(&self, node: usize, change: &str) {
-        ip(&format!("-n {} neigh {change} dev eth0", self.namespace(node))).expect("the namespace is there");
     }
 }
 

@@ -40,10 +40,15 @@ impl Publisher {
             .expect("the task is running");
     }
 
-    /// Returns all messages that were acknowledged, in order.
-    pub(crate) async fn stop(self) -> Vec<Message> {
-        self.stop.send_replace(true);
-        with_timeout("the last acknowledgement", self.running).await.expect("no panic")
+    /// Stops the publishers of a topic. Returns all messages that were acknowledged, in order.
+    pub(crate) async fn stop_all(publishers: Vec<Self>) -> Vec<Message> {
+        let mut acknowledged = Vec::new();
+        for publisher in publishers {
+            publisher.stop.send_replace(true);
+            acknowledged.extend(with_timeout("the last acknowledgement", publisher.running).await.expect("no panic"));
+        }
+        acknowledged.sort_by_key(|message| message.seq);
+        acknowledged
     }
 }
 

@@ -92,7 +92,7 @@ impl Subscriber {
     }
 
     pub(crate) fn events(&self) -> Vec<Event> {
-        self.seen().into_iter().filter_map(Observation::event).collect()
+        self.seen.lock().expect("no panic").iter().filter_map(Observation::as_event).cloned().collect()
     }
 
     /// The ids of all messages so far.
@@ -133,8 +133,7 @@ impl Subscriber {
     /// Waits for `expected.len()` messages, and asserts that their ids match `expected`, in order.
     pub(crate) async fn assert_receives(&self, expected: &[Message]) {
         let what = format!("{} messages", expected.len());
-        let is_message = |seen: &Observation| seen.as_event().is_some_and(|event| event.kind == "message");
-        self.wait_until(&what, |seen| (count(seen, is_message) >= expected.len()).then_some(())).await;
+        self.wait_until(&what, |seen| (count(seen, Observation::is_message) >= expected.len()).then_some(())).await;
         let ids: Vec<&str> = expected.iter().map(|message| message.id.as_str()).collect();
         assert_eq!(self.ids(), ids);
     }
@@ -170,11 +169,8 @@ impl Observation {
         }
     }
 
-    fn event(self) -> Option<Event> {
-        match self {
-            Self::Event(event) => Some(event),
-            Self::Opened | Self::Closed { .. } | Self::Refused { .. } => None,
-        }
+    pub(crate) fn is_message(&self) -> bool {
+        self.as_event().is_some_and(|event| event.kind == "message")
     }
 }
 
@@ -264,12 +260,8 @@ impl Reader {
 
     /// Selects the next node. `None` means that the subscriber was dropped, and stops the task.
     fn continue_at(&mut self, node: Option<usize>) -> ControlFlow<()> {
-        match node {
-            Some(node) => {
-                self.node = node;
-                ControlFlow::Continue(())
-            }
-            None => ControlFlow::Break(()),
-        }
+        let Some(node) = node else { return ControlFlow::Break(()) };
+        self.node = node;
+        ControlFlow::Continue(())
     }
 }

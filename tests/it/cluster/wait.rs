@@ -26,8 +26,5 @@ pub(crate) async fn wait_until<T>(what: &str, mut poll: impl AsyncFnMut() -> Opt
 
 /// Waits for a future until the deadline.
 pub(crate) async fn with_timeout<T>(what: &str, future: impl Future<Output = T>) -> T {
-    match timeout(DEADLINE, future).await {
-        Ok(result) => result,
-        Err(_) => panic!("not within {} s: {what}", DEADLINE.as_secs()),
-    }
+    timeout(DEADLINE, future).await.unwrap_or_else(|_| panic!("not within {} s: {what}", DEADLINE.as_secs()))
 }

@@ -222,9 +222,8 @@ fn sentence(text: &str, schema: &Value) -> String {
         let values: Vec<_> = values.iter().filter_map(Value::as_str).map(|value| format!("`{value}`")).collect();
         parts.push(values.join(", "));
     }
-    match (&schema["minimum"], &schema["maximum"]) {
-        (min, max) if max.is_number() => parts.push(format!("{min} to {max}")),
-        _ => {}
+    if schema["maximum"].is_number() {
+        parts.push(format!("{} to {}", schema["minimum"], schema["maximum"]));
     }
     match &schema["default"] {
         Value::Null => {}

@@ -5,18 +5,16 @@ mod output;
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
-use std::fs;
-use std::process::Command;
 
 use repl::cli::EXIT_CODES;
 use repl::config::{CONFIG, Fallback, Kind, SETTINGS, Setting};
-use reqwest::Method;
 use serde_json::json;
 use tokio::io::AsyncWriteExt;
 
+use crate::cli::stdout_of;
 use crate::cluster::{Cluster, Subscriber, wait_until};
 use crate::golden;
-use crate::sources::root;
+use crate::sources::read;
 
 /// The beginning of a page.
 fn page(title: &str, about: &str) -> String {
@@ -77,10 +75,7 @@ fn bounds(setting: &Setting) -> Option<String> {
 
 /// The output of a command with `--help`.
 fn help(command: &str) -> String {
-    let words = command.split_whitespace().chain(["--help"]);
-    let output = Command::new(env!("CARGO_BIN_EXE_repl")).env_clear().args(words).output().expect("it runs");
-    assert!(output.status.success() && output.stderr.is_empty(), "{command}: {output:?}");
-    String::from_utf8(output.stdout).expect("UTF-8")
+    stdout_of(&command.split_whitespace().chain(["--help"]).collect::<Vec<_>>())
 }
 
 #[test]
@@ -180,7 +175,7 @@ async fn the_pages_of_the_http_api_and_of_metrics_are_up_to_date() {
     let cluster = Cluster::of(1).await;
     let (client, node) = (&cluster.client, cluster.url(0));
     let openapi = client.get(node, "/openapi.json").await.json();
-    let problems = fs::read_to_string(root().join("docs/reference/problems.md")).expect("the page");
+    let problems = read("docs/reference/problems.md");
     golden::check_at("docs/reference/problems.md", &api::problems(&openapi, &problems));
     golden::check_at("docs/reference/http.md", &api::operations(&openapi));
     golden::check_at("docs/reference/openapi.json", &format!("{openapi:#}\n"));
@@ -194,7 +189,7 @@ async fn the_pages_of_the_http_api_and_of_metrics_are_up_to_date() {
     connection.expect("it listens").write_all(&[0; 100]).await.expect("sent");
     let late = ["repl_http_connections_closed_total", "repl_peer_callers_turned_away_total"];
     let text = wait_until("a closed connection and a rejected peer connection are counted", async || {
-        let response = client.send(client.request(Method::GET, &format!("{node}/metrics"))).await;
+        let response = client.get(node, "/metrics").await;
         late.iter().all(|metric| response.text.contains(metric)).then_some(response.text)
     });
     golden::check_at("docs/reference/metrics.md", &metrics(&text.await));

@@ -4,10 +4,9 @@ use std::fmt::Write;
 use std::fs;
 
 use serde_json::{Map, Value, json};
-use tokio::task::spawn_blocking;
 
 use super::page;
-use crate::cli::repl;
+use crate::cli::{repl, run_command};
 use crate::cluster::{Cluster, wait_until};
 use crate::golden;
 
@@ -28,15 +27,14 @@ fn shape(document: &Value) -> Value {
 async fn the_json_output_page_is_up_to_date() {
     let cluster = Cluster::with(1, &["--auto-create"]).await;
     let path = |name: &str| cluster.path(name).to_str().expect("UTF-8").to_owned();
-    let (secret, settings, backup) = (path("secret"), path("repl.toml"), path("backup"));
+    let (secret, settings, backup) = (cluster.write_token_secret(), path("repl.toml"), path("backup"));
     let node = cluster.nodes[0].data_dir().to_str().expect("UTF-8").to_owned();
     fs::write(&settings, "listen = '127.0.0.1:1'").expect("written");
-    fs::write(&secret, "0123456789abcdef0123456789abcdef").expect("written");
     let (url, home) = (cluster.url(0).to_owned(), path("home"));
     let run = async |args: &[&str]| {
         let mut command = repl(args);
         command.env("REPL_SERVER", &url).env("XDG_CONFIG_HOME", &home);
-        let output = spawn_blocking(move || command.output()).await.expect("no panic").expect("it runs");
+        let output = run_command(command).await;
         (output.status.code(), String::from_utf8(output.stdout).expect("UTF-8"))
     };
     let (_, token) = run(&["token", "create", "--secret-file", &secret, "--subject", "ada", "--publish", "a"]).await;
