@@ -88,12 +88,20 @@ impl Merge {
     /// Reads frames after `after`, up to the sealed frame `until`.
     fn read(&mut self, after: Serial, until: Serial) -> Polled<BatchSlice> {
         // Frames are appended in order: by now, all logs with one up to `until` are on the ready list.
-        self.take_ready();
+        if self.take_ready() > after {
+            return Polled::Behind;
+        }
         let head = |at: usize, serial: Option<Serial>| {
             serial.filter(|serial| *serial <= until).map(|serial| Reverse((serial, at)))
         };
-        let mut heads: BinaryHeap<_> =
-            self.ready.iter().enumerate().filter_map(|(at, (log, _))| head(at, log.first_after(after))).collect();
+        let mut heads = BinaryHeap::new();
+        for (at, (log, _)) in self.ready.iter().enumerate() {
+            match log.first_after(after) {
+                Polled::Behind => return Polled::Behind,
+                Polled::Ready(first) => heads.extend(head(at, Some(first))),
+                Polled::Pending => {}
+            }
+        }
 
         if heads.len() == 1
             && let Some((log, _)) = heads.peek().and_then(|Reverse((_, at))| self.ready.get(*at))
@@ -168,5 +176,20 @@ mod tests {
         let Polled::Ready(until) = a.peek(serial) else { panic!("`a` has been sealed") };
         let Polled::Ready(slice) = merge.read(serial, until) else { panic!("frames") };
         assert_eq!((slice.frames, slice.serial), (2, until));
+    }
+
+    #[test]
+    fn frames_that_are_evicted_after_their_log_was_polled_are_not_skipped() {
+        let mut fixture = Fixture::with(without_delays());
+        let (StartPoint { serial, .. }, mut merge) =
+            Merge::new(&fixture.broker.inner.registry, select("a b"), PayloadFormat::Full);
+        assert!(matches!(merge.take(serial, Waker::noop(), &mut Vec::new()), Polled::Pending));
+        fixture.publish(&["a", "b"]);
+        let [a, b] = merge.subscribed.as_slice() else { panic!("two logs") };
+        let (Polled::Ready(_), Polled::Ready(until)) = (a.log.peek(serial), b.log.peek(serial)) else {
+            panic!("both have been sealed")
+        };
+        a.log.drop_batches();
+        assert!(matches!(merge.read(serial, until), Polled::Behind));
     }
 }

@@ -222,8 +222,12 @@ impl TopicLog {
     }
 
     /// The first frame after `after`, sealed or not.
-    pub(super) fn first_after(&self, after: Serial) -> Option<Serial> {
-        self.lock().ring.first_after(after)
+    pub(super) fn first_after(&self, after: Serial) -> Polled<Serial> {
+        let state = self.lock();
+        if state.ring.evicted() > after {
+            return Polled::Behind;
+        }
+        state.ring.first_after(after).map_or(Polled::Pending, Polled::Ready)
     }
 
     /// The sealed frames after `after` that are in one batch.
