@@ -152,6 +152,8 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
                 Err(_) => return Err(LinkError::Stalled),
             }
         }
+        // TLS may still hold the last records.
+        timeout(WRITE_TIMEOUT, self.io.flush()).await.map_err(|_| LinkError::Stalled)??;
         if large {
             // Frees the memory that a large payload took.
             self.buffer = BytesMut::new();
@@ -183,5 +185,20 @@ impl InFlightBytes {
     pub(super) async fn acquire(&self, payload_bytes: usize) -> Permit {
         let bytes = u32::try_from(payload_bytes.clamp(IN_FLIGHT_BYTES_MIN, IN_FLIGHT_BYTES_MAX)).expect("64 MiB fit");
         Arc::clone(&self.0).acquire_many_owned(bytes).await.expect("the semaphore is never closed")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::BufWriter;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn nothing_stays_in_the_buffer_of_a_transport_such_as_tls() {
+        let mut writer = FrameWriter::new(BufWriter::new(Vec::new()), None);
+        writer.buffer.extend_from_slice(b"a frame");
+        writer.flush().await.expect("written");
+        assert_eq!(writer.io.get_ref(), b"a frame");
     }
 }
