@@ -91,7 +91,7 @@ impl SnapshotExports {
         }
     }
 
-    /// A snapshot that holds at least the entries up to `min_id`: the current one, or else a new one.
+    /// A snapshot that holds at least the entries up to `min_id`: the current one, or else the last checkpoint.
     pub(super) async fn offer(&self, replica: &Replica, min_id: Option<LogId>) -> Result<SnapshotOffer, SnapshotError> {
         let _exporting = self.exporting.lock().await;
         if let Some((offer, _)) = self.current.lock().expect(LOCK).as_ref()
@@ -108,8 +108,8 @@ impl SnapshotExports {
         let export = tokio::task::spawn_blocking(move || store.export(&path)).await.expect("an export never panics")?;
         info!(entry = last.index, bytes = export.bytes, "exported a snapshot");
         let offer = SnapshotOffer { meta, bytes: export.bytes, digest: export.digest };
-        let old = self.current.lock().expect(LOCK).replace((offer.clone(), file));
-        if let Some((_, old)) = old {
+        let old = self.current.lock().expect(LOCK).replace((offer.clone(), file.clone()));
+        if let Some((_, old)) = old.filter(|(_, old)| *old != file) {
             let _ = fs::remove_file(old).await;
         }
         Ok(offer)
@@ -288,5 +288,18 @@ mod tests {
         fs::write(&whole, &expected[..CHUNK_BYTES + 1]).await.expect("written");
         fetch(&source, &offer, &incoming).await.expect("the rest");
         assert_eq!(fs::read(&whole).await.expect("there"), expected);
+    }
+
+    #[tokio::test]
+    async fn a_checkpoint_that_is_exported_again_can_be_read() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let store = Store::open(&dir.path().join("state")).expect("an empty store");
+        let [applied, newer] = [7, 9].map(|index| Some(LogId { leader_id: 1.into(), index }));
+        let replica = Replica::new(Machine::new(), StoreMetadata { applied, ..StoreMetadata::default() }, store);
+        let exports = SnapshotExports::open(dir.path().join("export")).expect("an empty directory");
+        exports.offer(&replica, applied).await.expect("exported");
+        let offer = exports.offer(&replica, newer).await.expect("the newest that it has");
+        let chunk = exports.read(&ReadSnapshot { digest: offer.digest, offset: 0 }).await.expect("the file exists");
+        assert_eq!(chunk.data.map(|data| data.len() as u64), Some(offer.bytes));
     }
 }
