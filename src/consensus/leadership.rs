@@ -149,7 +149,8 @@ impl Consensus {
     /// and waits until it has taken over. Does nothing without a majority, since then no other node could become the
     /// leader.
     pub async fn transfer_leadership(&self) {
-        if self.has_leader_contact() && !is_only_voter(&self.inner.raft.metrics().borrow_watched()) {
+        if self.is_leader() && self.has_leader_contact() && !is_only_voter(&self.inner.raft.metrics().borrow_watched())
+        {
             self.step_down().await;
         }
     }

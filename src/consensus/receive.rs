@@ -164,7 +164,7 @@ mod tests {
 
     use super::super::Timing;
     use super::super::testing::{TEST_TIMEOUT, start_first_node};
-    use super::super::types::{LogId, Vote};
+    use super::super::types::{LogId, Membership, RaftEntry, Vote};
     use super::super::wire::SnapshotOffer;
     use super::*;
     use crate::domain::NodeId;
@@ -220,5 +220,22 @@ mod tests {
         drop(paused);
         tokio::time::timeout(TEST_TIMEOUT, propose).await.expect("in time").expect("it is the leader");
         assert!(consensus.leadership().last > last_log_index);
+    }
+
+    #[tokio::test]
+    async fn a_follower_has_no_leadership_to_transfer_and_does_not_wait() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let timing = Timing { election_min: TEST_TIMEOUT, election_max: 2 * TEST_TIMEOUT, ..Timing::default() };
+        let consensus = start_first_node(dir.path(), timing, None).await;
+        let voters = Membership::new_with_defaults(vec![[1, 2].map(NodeId::new).into()], []);
+        consensus.read_index().await.expect("its first entries are applied");
+        let prev_log_id = consensus.inner.replica.read_state(|state| state.applied);
+        let log_id = LogId { leader_id: 9.into(), index: prev_log_id.expect("an entry").index + 1 };
+        let entries = vec![RaftEntry { log_id, payload: openraft::EntryPayload::Membership(voters) }];
+        let request = AppendEntriesRequest { vote: vote(9), prev_log_id, entries, leader_commit: None };
+        consensus.handle_request(kind::APPEND, &wire::encode_append(1, &request)).await.expect("a response");
+        consensus.wait(|now| now.leader == Some(NodeId::new(2))).await;
+        assert!(consensus.has_leader_contact());
+        assert!(poll!(Box::pin(consensus.transfer_leadership())).is_ready());
     }
 }
