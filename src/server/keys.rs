@@ -3,6 +3,7 @@
 use std::error::Error;
 use std::io;
 use std::path::PathBuf;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -190,6 +191,7 @@ impl Keys {
 
     async fn reload_loop(mut self, verifier: Arc<TokenVerifier>, interval: Duration, reload: Arc<Notify>) {
         let (mut fetched_at, mut logged) = (Instant::now(), None);
+        let mut next_reload = pin!(reload.notified());
         loop {
             let unknown_key_seen = async {
                 sleep_until(fetched_at + FETCH_INTERVAL_MIN).await;
@@ -197,11 +199,13 @@ impl Keys {
             };
             let triggered = async {
                 tokio::select! {
-                    () = reload.notified() => {}
+                    () = next_reload.as_mut() => {}
                     () = unknown_key_seen => {}
                 }
             };
             let triggered = timeout(interval, triggered).await.is_ok();
+            // Before the keys are read, so that a signal in the meantime is not lost.
+            next_reload.set(reload.notified());
             let files = self.files.clone();
             let contents = tokio::task::spawn_blocking(move || read(&files)).await.expect("reading never panics");
             let read = contents.and_then(|contents| self.update_files(contents));
