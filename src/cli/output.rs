@@ -43,7 +43,7 @@ pub(super) fn pluralize(number: impl Copy + Display + From<u8> + PartialEq, name
 }
 
 pub(super) fn is_json(matches: &ArgMatches) -> bool {
-    matches.get_one::<String>("output").is_some_and(|output| output == "json")
+    matches!(matches.try_get_one::<String>("output"), Ok(Some(output)) if output == "json")
 }
 
 pub(super) fn choose(matches: &ArgMatches, document: &impl Display, text: impl FnOnce() -> String) -> String {

@@ -52,6 +52,22 @@ async fn an_unresponsive_server_is_skipped() {
     assert_eq!((written.0, read), (Some(0), (Some(0), "1\n".to_owned())));
 }
 
+#[tokio::test]
+async fn topics_are_changed_and_deleted_by_pattern() {
+    let cluster = Cluster::of(1).await;
+    for topic in ["a:1", "a:2", "b"] {
+        cluster.client.ensure_topic(cluster.url(0), topic).await;
+    }
+    for (command, printed) in [
+        ("topic set --match a:* --max-messages 5", "2 topics\n"),
+        ("topic delete --match a:*", "2 topics\n"),
+        ("topic delete --match **", "1 topic\n"),
+    ] {
+        let args: Vec<_> = command.split(' ').collect();
+        assert_eq!(run(repl(cluster.url(0), &args)).await, (Some(0), printed.to_owned()), "{command}");
+    }
+}
+
 /// A server that gives the same response to every request, and closes the connection. Returns its address.
 fn unrelated_server(response: String) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");

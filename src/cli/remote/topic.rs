@@ -67,10 +67,11 @@ pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result
 
 /// `set` or `delete` with `--match`. Repeats the request, since each one handles a limited number of topics.
 async fn bulk_edit(command: &str, pattern: &str, matches: &ArgMatches, client: &Client) -> anyhow::Result<String> {
-    let (query, body) = ([("match", pattern)], settings::body(matches));
+    let query = [("match", pattern)];
     let mut topics = 0;
     loop {
         let written = if command == "set" {
+            let body = settings::body(matches);
             let request =
                 client.send(Method::PATCH, "/topics", Idempotent::YES, |request| request.query(&query).json(&body));
             request.await?
