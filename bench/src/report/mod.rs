@@ -254,7 +254,7 @@ fn grouped(text: &str) -> String {
     let digits = whole.len();
     let mut grouped = String::new();
     for (at, digit) in whole.chars().enumerate() {
-        if at > 0 && (digits - at).is_multiple_of(3) {
+        if grouped.ends_with(char::is_numeric) && (digits - at).is_multiple_of(3) {
             grouped.push(',');
         }
         grouped.push(digit);
@@ -280,6 +280,7 @@ mod tests {
     fn numbers_are_short_and_grouped() {
         let shown = [0.0, 0.128, 9.5, 12.34, 99.0, 123.4, 1_234.0, 12_345_678.9].map(number);
         assert_eq!(shown, ["0.00", "0.13", "9.50", "12.3", "99.0", "123", "1,234", "12,345,679"]);
+        assert_eq!(["-123", "-1234"].map(grouped), ["-123", "-1,234"]);
         assert_eq!([0, 7, 64, 1_000, 20_000].map(count), ["0", "7", "64", "1,000", "20,000"]);
     }
 
