@@ -70,8 +70,7 @@ async fn a_stream_over_http_1_can_use_tls() {
     let mut client = tls.http_1().await;
     client.check_alive().await;
     client.send_get("/topics/t/sse?format=value").await;
-    client.read_until("connection: close").await;
-    client.read_until("event: repl.ready").await;
+    assert!(client.read_until("event: repl.ready").await.contains("connection: close"));
     // More than one TLS record.
     let value = "x".repeat(40_000);
     tls.server.api.post("/topics/t", format!("{{\"value\":\"{value}\"}}")).await;
