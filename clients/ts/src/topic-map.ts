@@ -47,6 +47,6 @@ export type MapOf<SchemaMap extends Schemas> = {[Key in keyof SchemaMap]: Schema
 /** The schema of a topic: by its exact name, else the first pattern that matches. */
 export function schemaOf(schemas: Schemas | undefined, topic: string): Schema | undefined {
   if (!schemas) return undefined
-  const key = topic in schemas ? topic : Object.keys(schemas).find((pattern) => matches(pattern, topic))
-  return key === undefined ? undefined : schemas[key]
+  const key = Object.hasOwn(schemas, topic) ? topic : Object.keys(schemas).find((pattern) => matches(pattern, topic))
+  return key ? schemas[key] : undefined
 }

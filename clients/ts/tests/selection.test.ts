@@ -4,6 +4,7 @@ import {isAfter} from '../src/cursor.js'
 import {matches} from '../src/pattern.js'
 import {covers, streamPath, checkStartOptions} from '../src/selection.js'
 import {createPresenceSnapshots} from '../src/presence-snapshot.js'
+import {schemaOf} from '../src/topic-map.js'
 
 test.each([
   ['orders:*', 'orders:1', true],
@@ -91,4 +92,8 @@ test('using an HTTP parameter name as an option throws, and suggests the right o
   expect(check({tail: 5})).toThrow('tail: use {from: {last: …}}')
   expect(check({from: {tail: 5}})).toThrow('tail: use {from: {last: …}}')
   for (const options of [{}, {from: 'earliest'}, {from: {last: 5}, last: 1}]) expect(check(options)).not.toThrow()
+})
+
+test.each(['constructor', 'toString', '__proto__'])('the topic %s has no inherited schema', (topic) => {
+  expect(schemaOf({}, topic)).toBeUndefined()
 })
