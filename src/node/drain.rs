@@ -1,10 +1,16 @@
 //! The first step of a graceful stop: new clients are sent to other nodes, another node becomes the leader, and open
 //! streams move. Writes are served until the end.
 
+use std::time::Duration;
+
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::Node;
 use super::status::{ClusterView, NodeState};
+
+/// Time for the response to a drain command to be written. An idle follower would close the connection before that.
+const RESPONSE_GRACE: Duration = Duration::from_millis(500);
 
 /// Progress of a graceful stop.
 #[derive(Debug, Default)]
@@ -26,9 +32,10 @@ impl Drain {
 }
 
 impl Node {
-    /// Completes when an operator tells this node to stop.
+    /// Completes shortly after an operator tells this node to stop.
     pub async fn stop_requested(&self) {
         self.inner.drain.requested.cancelled().await;
+        sleep(RESPONSE_GRACE).await;
     }
 
     /// Transfers leadership, and sends the streams to other nodes. Returns once all of them are closed, at the latest

@@ -86,6 +86,14 @@ async fn a_node_without_streams_or_without_other_nodes_stops_at_once() {
 }
 
 #[tokio::test]
+async fn an_idle_follower_confirms_a_drain_command_before_it_exits() {
+    let mut cluster = Cluster::with(3, &ENDLESS_DRAIN).await;
+    let follower = cluster.follower().await;
+    cluster.nodes[(follower + 1) % 3].admin(&["drain", &cluster.id(follower).to_string()]).await;
+    assert_eq!(cluster.nodes[follower].wait_for_exit().await.0, Some(0));
+}
+
+#[tokio::test]
 async fn a_second_signal_ends_a_drain_at_once() {
     let mut cluster = Cluster::with(3, &ENDLESS_DRAIN).await;
     let node = cluster.follower().await;

@@ -155,6 +155,10 @@ describe('a cluster of three', () => {
     const at = (): string => (client.state.kind === 'live' ? client.state.url : '')
     for (let hop = 0; hop < 4; hop++) {
       const [node, count] = [nodes.find(({url}) => url === at()) as Broker, publisher.stored.length]
+      await until('the node to see that the others are up', async () => {
+        const cluster = (await (await fetch(`${node.url}/cluster`)).json()) as {nodes: {state: string}[]}
+        return cluster.nodes.every(({state}) => state === 'up')
+      })
       await node.stop()
       await until('a stream elsewhere', () => at() !== '' && at() !== node.url)
       await node.run()
