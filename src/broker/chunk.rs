@@ -26,7 +26,7 @@ impl Chunk {
         &self.bytes
     }
 
-    /// As [`Self::http_chunk`], for a writer that may have to keep them.
+    /// As [`Self::http_chunk`], for a writer that may have to keep the bytes.
     pub(crate) fn http_chunk_bytes(&self) -> &Bytes {
         &self.bytes
     }

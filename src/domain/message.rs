@@ -148,7 +148,7 @@ impl IdempotencyKey {
     }
 }
 
-/// Shows whether two messages with the same idempotency key are equal: 128 bits of SHA-256 over type, headers and value. A
+/// Shows whether two messages with the same idempotency key are equal: 128 bits of SHA-256 over their content. A
 /// publisher that creates a collision only harms itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fingerprint([u8; 16]);

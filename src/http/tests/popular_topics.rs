@@ -86,6 +86,7 @@ async fn nothing_is_sent_after_a_revocation_even_before_the_stream_notices_it() 
         selection: Selection { topics: [TopicName::parse("t").expect("a name")].into(), ..Selection::default() },
         format: PayloadFormat::Value,
         start: Start::Now,
+        // No replay of the last few messages.
         tail: None,
         // The stream ends when this credential expires or is revoked.
         lease: Some(StreamAuth { bearer: identity, expires_at }),

@@ -334,6 +334,7 @@ async fn a_node_that_lags_behind_a_cursor_never_sends_an_earlier_id() {
         selection: topics,
         format: PayloadFormat::Value,
         start: Start::Cursor(ahead),
+        // No replay of the last few messages.
         tail: None,
         lease: Some(expired_token),
         reader: presence_user,
