@@ -132,6 +132,7 @@ pub(crate) fn parse() -> Invocation {
             repeat: one(matches, "repeat"),
             rounds: one(matches, "rounds"),
             scale_divisor: one(matches, "scale-down"),
+            targets_page: matches.get_one("targets-report").cloned(),
         }),
     };
     let output = Output { json: matches.get_flag("json"), page: matches.get_one("report").cloned() };
@@ -239,6 +240,7 @@ fn command() -> Command {
             count("rounds", "10", "Number of leaders to kill"),
             count("scale-down", "1", "Divide the numbers of clients, topics and messages by N, for a quick test")
                 .alias("divide"),
+            file("targets-report", "Update the table of targets in this Markdown page, not in that of --report"),
         ]),
     ];
     Command::new("repl-bench")

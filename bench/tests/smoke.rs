@@ -240,15 +240,20 @@ fn the_report_is_a_table_and_a_page() {
 #[test]
 fn all_targets_are_evaluated_and_written_into_a_page() {
     let dir = tempfile::tempdir().expect("a directory");
-    let page = dir.path().join("performance.md");
-    let template = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/performance.md");
-    fs::copy(template, &page).expect("the report template");
+    let [page, targets_page] = ["../docs/performance.md", "targets.md"].map(|path| {
+        let template = Path::new(env!("CARGO_MANIFEST_DIR")).join(path);
+        let copy = dir.path().join(template.file_name().expect("a file"));
+        fs::copy(template, &copy).expect("the report template");
+        copy
+    });
     let Output { status, stdout, stderr } = bench(&format!(
         "targets --systems repl,repl-3,repl-hub --scale-down 20000 --seconds 0.1 --repeat 2 --rounds 1 --json \
-         --report {}",
-        page.display()
+         --report {} --targets-report {}",
+        page.display(),
+        targets_page.display()
     ));
-    assert!(status.success(), "{}", String::from_utf8_lossy(&stderr));
+    let stderr = String::from_utf8_lossy(&stderr);
+    assert!(status.success() && !stderr.contains("has no markers"), "{stderr}");
     let report: Value = serde_json::from_slice(&stdout).expect("JSON");
     let targets = report["targets"].as_array().expect("targets");
     let text = |target: &Value, field: &str| target[field].as_str().expect("a string").to_owned();
@@ -260,8 +265,9 @@ fn all_targets_are_evaluated_and_written_into_a_page() {
     });
     assert!(!undecided.is_empty() && undecided.iter().all(|target| target["met"].is_null()), "{undecided:?}");
     assert!(own.iter().any(|target| target["met"].is_boolean() && text(target, "measured") != "–"), "{own:?}");
-    let page = fs::read_to_string(&page).expect("a page");
-    assert!(page.contains("against nchan | – |") && page.contains("| repl-hub | "), "{page}");
+    let [page, targets_page] = [page, targets_page].map(|file| fs::read_to_string(file).expect("a page"));
+    assert!(page.contains("| repl-hub | ") && !page.contains("| nchan | "), "{page}");
+    assert!(targets_page.contains("against nchan | – |"), "{targets_page}");
     let plot = fs::read_to_string(dir.path().join("performance/deliveries.svg")).expect("a plot");
     // On a busy machine, a tenth of a second may be too short for any CPU time to be counted.
     assert!(plot.contains("Deliveries per second of server CPU"), "{plot}");

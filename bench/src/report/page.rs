@@ -22,8 +22,8 @@ pub(crate) fn fill(file: &Path, parts: &[(&str, String)], plots: &[Plot]) -> Res
         }
     }
     let folder = file.with_extension("");
-    fs::create_dir_all(&folder).with_context(|| format!("can't create {}", folder.display()))?;
     for plot in plots {
+        fs::create_dir_all(&folder).with_context(|| format!("can't create {}", folder.display()))?;
         let file = folder.join(plot.name).with_extension("svg");
         fs::write(&file, plot.svg()).with_context(|| format!("can't write {}", file.display()))?;
     }

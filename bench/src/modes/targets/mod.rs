@@ -10,6 +10,7 @@ mod plan;
 mod runs;
 
 use std::io::{self, Write as _};
+use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 use serde_json::json;
@@ -31,9 +32,11 @@ pub(crate) struct Options {
     pub(crate) rounds: usize,
     /// Divisor of all other counts, for quick tests. Counts that become equal are measured once.
     pub(crate) scale_divisor: usize,
+    /// The page for the table of targets. Without one, the table goes to the page of the figures.
+    pub(crate) targets_page: Option<PathBuf>,
 }
 
-/// Measures everything, prints the targets, and updates the Markdown results page.
+/// Measures everything, prints the targets, and updates the Markdown pages.
 pub(crate) async fn run(options: &Options, output: &Output) -> Result<()> {
     let mut runner = Runner::begin(&options.under_test.setup)?;
     let results = Measurements::measure(options, &mut runner).await?;
@@ -46,9 +49,12 @@ pub(crate) async fn run(options: &Options, output: &Output) -> Result<()> {
     };
     io::stdout().write_all(text.as_bytes()).context("can't print the targets")?;
     if let Some(file) = &output.page {
-        let mut parts = vec![("machine", format!("```text\n{runner}```")), ("targets", table.markdown())];
+        let mut parts = vec![("machine", format!("```text\n{runner}```"))];
         parts.extend(figures::tables(&results).into_iter().map(|(name, table)| (name, table.markdown())));
         page::fill(file, &parts, &figures::plots(&results, options))?;
+    }
+    if let Some(file) = options.targets_page.as_ref().or(output.page.as_ref()) {
+        page::fill(file, &[("targets", table.markdown())], &[])?;
     }
     runner.check()
 }
