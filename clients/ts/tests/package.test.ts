@@ -14,7 +14,7 @@ import {startNode} from './support/cluster.js'
 const root = new URL('..', import.meta.url).pathname
 const {name} = JSON.parse(readFileSync(`${root}/package.json`, 'utf8')) as {name: string}
 
-/** Largest size of the client in a page, compressed, and of its other entry points on top. See docs/clients.md. */
+/** Largest size of the client in a page, compressed, and of its other entry points on top. See bench/targets.md. */
 const CORE_BYTES_MAX = 8_779
 const SHARED_BYTES_MAX = 2_249
 const REACT_BYTES_MAX = 1_300
