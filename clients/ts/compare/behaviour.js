@@ -1,6 +1,5 @@
-// Measures clients in a page of Chromium: memory, CPU time per message, and what is lost when the network is down for a
-// second or the server is killed. NATS needs `nats-server`.
-import {spawnSync} from 'node:child_process'
+// Measures the client and a bare EventSource in a page of Chromium: memory, CPU time per message, and what is lost when
+// the network is down for a second or the server is killed.
 import {once} from 'node:events'
 import {createServer} from 'node:http'
 
@@ -8,73 +7,33 @@ import {build} from 'esbuild'
 import {chromium} from 'playwright-core'
 
 import {Balancer} from '../../../tests/browser/support/balancer.js'
-import {ably, centrifuge, nats, repl, socketIo} from './servers/index.js'
+import {Broker} from '../../../tests/browser/support/broker.js'
 
 const MESSAGES = 100_000
 const MISSED = 50
+const BATCH_MAX = 1_000
 const ROUNDS = Number(process.env.ROUNDS ?? 3)
 
 const cleanups = []
 const t = {after: (cleanup) => cleanups.unshift(cleanup)}
 
-const SOCKET_IO = {
-  bundle: `export {io} from 'socket.io-client'`,
-  script: `const socket = client.io(url)
-    socket.on('news', onValue)
-    socket.on('connect', onReady)`,
-}
-
-/** For each client: its server, its exports for the page, and a script that calls `onValue` with each value. */
+/** For each client: its exports for the page, and a script that calls `onValue` with each value. */
 const CLIENTS = {
   '@repl-broker/client': {
-    start: repl,
-    hasHistory: true,
     bundle: `export {createClient} from '../dist/index.js'`,
     script: `client.createClient({url}).subscribe('news', ({value}) => onValue(value), {from}).ready.then(onReady)`,
   },
   'bare EventSource': {
-    start: repl,
-    hasHistory: true,
     bundle: '',
     script: `const source = new EventSource(url + '/sse?topic=news&after=' + from)
       source.onmessage = ({data}) => onValue(JSON.parse(data).value)
       source.addEventListener('repl.ready', onReady)`,
   },
-  'centrifuge (mock server)': {
-    start: centrifuge,
-    bundle: `export {Centrifuge} from 'centrifuge'`,
-    script: `const centrifuge = new client.Centrifuge(url.replace('http', 'ws'))
-      centrifuge.newSubscription('news').on('publication', ({data}) => onValue(data)).on('subscribed', onReady).subscribe()
-      centrifuge.connect()`,
-  },
-  'ably (mock server)': {
-    start: ably,
-    bundle: `export {Realtime} from 'ably'`,
-    script: `const {hostname, port} = new URL(url)
-      const ably = new client.Realtime({
-        key: 'app.key:secret', endpoint: hostname, port, tls: false, useBinaryProtocol: false,
-        transports: ['web_socket'], fallbackHosts: [],
-        connectivityCheckUrl: url + '/up', wsConnectivityCheckUrl: url.replace('http', 'ws'),
-      })
-      ably.channels.get('news').subscribe(({data}) => onValue(data)).then(onReady)`,
-  },
-  '@nats-io/nats-core': {
-    start: nats,
-    bundle: `export {wsconnect} from '@nats-io/nats-core'`,
-    script: `client.wsconnect({servers: url.replace('http', 'ws'), maxReconnectAttempts: -1}).then(async (nats) => {
-      const subscription = nats.subscribe('news', {callback: (_, message) => onValue(message.string())})
-      await nats.flush()
-      onReady()
-    })`,
-  },
-  'socket.io-client': {start: socketIo({}), ...SOCKET_IO},
-  'socket.io-client, with connectionStateRecovery': {start: socketIo({connectionStateRecovery: {}}), ...SOCKET_IO},
 }
 
 const browser = await chromium.launch({
   executablePath: process.env.CHROMIUM ?? '/usr/bin/chromium',
-  // Some clients check for internet access.
-  args: ['--no-sandbox', '--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE localhost, EXCLUDE 127.0.0.1'],
+  args: ['--no-sandbox'],
 })
 t.after(() => browser.close())
 const site = createServer((_, response) =>
@@ -88,7 +47,7 @@ t.after(() => site.close())
 async function bundle(contents) {
   const resolveDir = new URL('.', import.meta.url).pathname
   const options = {bundle: true, minify: true, format: 'iife', globalName: 'client', platform: 'browser', write: false}
-  const {outputFiles} = await build({...options, stdin: {contents, resolveDir}, external: ['crypto', 'node:*']})
+  const {outputFiles} = await build({...options, stdin: {contents, resolveDir}})
   return outputFiles[0].text
 }
 
@@ -154,16 +113,27 @@ async function seconds(what) {
   return (performance.now() - from) / 1_000
 }
 
+/** Publishes values in batches of the largest size. */
+async function publish(server, values) {
+  for (let at = 0; at < values.length; at += BATCH_MAX) {
+    const lines = values.slice(at, at + BATCH_MAX).map((value) => JSON.stringify({value}))
+    const headers = {'Content-Type': 'application/x-ndjson'}
+    const response = await fetch(`${server.url}/topics/news`, {method: 'POST', body: lines.join('\n'), headers})
+    if (!response.ok) throw new Error(`${response.url}: ${response.status} ${await response.text()}`)
+  }
+}
+
 /** Publishes until a message arrives, and so the client has reconnected. */
 async function waitForReconnect(server, tab, name) {
   for (let n = 0; (await tab.values(name)).length === 0; n++) {
-    await server.publish([`${name} ${n}`])
+    await publish(server, [`${name} ${n}`])
     await new Promise((resolve) => setTimeout(resolve, 10))
   }
 }
 
-async function measure({start, hasHistory, bundle: contents, script}) {
-  const server = await start(t)
+async function measure({bundle: contents, script}) {
+  const server = await Broker.start(t)
+  await server.create('news', {maxMessages: 1_000_000, maxBytes: 1_000_000_000})
   const balancer = await Balancer.start(t, [server])
   const tab = await Tab.open(await bundle(contents))
   await tab.subscribe(script, balancer.url, 'now')
@@ -171,18 +141,21 @@ async function measure({start, hasHistory, bundle: contents, script}) {
 
   const busy = await tab.busy()
   const live = await seconds(async () => {
-    await server.publish(Array.from({length: MESSAGES}, (_, n) => `message ${n}`))
+    await publish(
+      server,
+      Array.from({length: MESSAGES}, (_, n) => `message ${n}`),
+    )
     await tab.waitForValues(MESSAGES)
   })
   const cost = ((await tab.busy()) - busy) / MESSAGES
   const results = [`${(heap / 1024).toFixed(0)} KiB`, `${(cost * 1e6).toFixed(1)} µs a message`, `live ${rate(live)}`]
-  if (hasHistory) {
-    const other = await Tab.open(await bundle(contents))
-    results.push(
-      `replay ${rate(await seconds(() => other.subscribe(script, balancer.url, 'earliest').then(() => other.waitForValues(MESSAGES))))}`,
-    )
-    await other.close()
-  }
+  const other = await Tab.open(await bundle(contents))
+  const replay = await seconds(async () => {
+    await other.subscribe(script, balancer.url, 'earliest')
+    await other.waitForValues(MESSAGES)
+  })
+  results.push(`replay ${rate(replay)}`)
+  await other.close()
 
   const lost = async (name) => {
     const missed = await tab.values(name)
@@ -193,7 +166,10 @@ async function measure({start, hasHistory, bundle: contents, script}) {
     'server killed': () => server.kill().then(() => server.run()),
   })) {
     balancer.goOffline()
-    await server.publish(Array.from({length: MISSED}, (_, n) => `${what} ${n}`))
+    await publish(
+      server,
+      Array.from({length: MISSED}, (_, n) => `${what} ${n}`),
+    )
     await meanwhile()
     balancer.goOnline()
     const ms = 1_000 * (await seconds(() => waitForReconnect(server, tab, `after ${what}`)))
@@ -208,10 +184,6 @@ const rate = (seconds) => `${Math.round(MESSAGES / seconds / 1_000)} k/s`
 const wanted = process.argv.slice(2)
 for (const [name, client] of Object.entries(CLIENTS)) {
   if (wanted.length > 0 && !wanted.includes(name)) continue
-  if (client.start === nats && spawnSync('nats-server', ['--version']).error) {
-    console.log(`${name}: skipped, nats-server is not installed`)
-    continue
-  }
   for (let round = 0; round < ROUNDS; round++) console.log(`${name}: ${await measure(client)}`)
 }
 for (const cleanup of cleanups) await cleanup()
