@@ -46,7 +46,7 @@ test('the search puts the right section first', {skip}, async (t) => {
   const field = page.getByRole('searchbox')
   // Once the index is loaded, results are there as soon as the field has changed.
   await field.fill('<qqqq> (*')
-  await page.getByText('Nothing found.').waitFor()
+  await page.getByText('No page has “qqqq”.').waitFor()
   const wrong = []
   for (const [query, expected] of queries) {
     await field.fill(query)
@@ -54,6 +54,25 @@ test('the search puts the right section first', {skip}, async (t) => {
     if (!expected.split(' ').some((right) => first === right || first.startsWith(`${right}#`))) wrong.push(`${query} → ${first}`)
   }
   assert.deepEqual(wrong, [])
+})
+
+test('the search names the words that no page has', {skip}, async (t) => {
+  const node = await Broker.start(t)
+  const page = await browse(t, `${node.url}/docs`)
+  const results = page.getByRole('region', {name: 'Search results'})
+  const check = async (query, status, {hasResults}) => {
+    await page.getByRole('searchbox').fill(query)
+    await results.getByRole('status').filter({hasText: status}).waitFor()
+    assert.equal((await results.getByRole('link').count()) > 0, hasResults, query)
+  }
+  await check('qqqq', /^No page has “qqqq”\. Try other words\.$/, {hasResults: false})
+  await check('stream qqqq', /^No page has “qqqq”\. .* sections with other words$/, {hasResults: true})
+  await check('<qqqq>zzzz</qqqq>', /^No page has “qqqq” or “zzzz”\. Try other words\.$/, {hasResults: false})
+  // A typo is corrected, but not silently.
+  await check('retnetion', /^No page has “retnetion”\. /, {hasResults: true})
+  // An unfinished word is not missing.
+  await check('subscri', /^The best \d+ of \d+ sections$/, {hasResults: true})
+  await check('(*', /^Nothing found\./, {hasResults: false})
 })
 
 test('the manual is searched by keyboard', {skip}, async (t) => {

@@ -61,9 +61,16 @@ async function search() {
   const found = (await loading)?.search(field.value)
   const shown = found?.sections.slice(0, RESULTS_MAX) ?? []
   results.hidden = field.value.trim() === '' || !box.contains(document.activeElement)
-  status.textContent = found ? countLabel(found.sections.length) : 'Search is unavailable: the node is not responding.'
+  status.textContent = found ? summary(found) : 'Search is unavailable: the node is not responding.'
   list.replaceChildren(...shown.map((section) => entry(section, found.terms)))
   results.scrollTop = 0
+}
+
+/** @param {ReturnType<Index['search']>} found */
+function summary({sections, missing}) {
+  if (missing.length === 0) return countLabel(sections.length)
+  const named = new Intl.ListFormat('en', {type: 'disjunction'}).format(missing.map((word) => `“${word}”`))
+  return `No page has ${named}. ${sections.length === 0 ? 'Try other words.' : `${countLabel(sections.length)} with other words`}`
 }
 
 /** @param {number} count */

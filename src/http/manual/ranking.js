@@ -47,12 +47,14 @@ export class Index {
 
   /**
    * @param {string} query
-   * @returns {{sections: Section[], terms: Set<string>}} The matches, best first, and the terms searched for.
+   * @returns {{sections: Section[], terms: Set<string>, missing: string[]}} The matches, best first, the terms searched
+   *   for, and the words of the query that no section has. Those are left out, or replaced by similar ones.
    */
   search(query) {
     // Settings are listed as flags, not as environment variables.
     const name = query.trim().replace(/^REPL_(\w+)$/, (_, rest) => `--${rest.replaceAll('_', '-')}`).toLowerCase()
-    const queryWords = words(name).filter(isContentWord).slice(0, QUERY_WORDS_MAX).map((word) => this.#expansions(word))
+    const typed = words(name).filter(isContentWord).slice(0, QUERY_WORDS_MAX)
+    const queryWords = typed.map((word) => this.#expansions(word))
     const scored = this.#entries.map(({section, fields}) => {
       // Boost the entry of a setting, error code or command if the query is its exact name.
       const isNamed = section.heading === name && /[- ]/.test(name)
@@ -61,7 +63,17 @@ export class Index {
     return {
       sections: scored.filter(({score}) => score > 0).sort((a, b) => b.score - a.score).map(({section}) => section),
       terms: new Set(queryWords.flatMap((expansions) => [...expansions.keys()])),
+      missing: [...new Set(typed)].filter((word) => !this.#has(word)),
     }
+  }
+
+  /**
+   * Whether a section has a form of this word, or a word that begins with it: the reader may still be typing.
+   *
+   * @param {string} word
+   */
+  #has(word) {
+    return this.#frequencies.has(stem(word)) || this.#vocabulary.some((known) => known.startsWith(word))
   }
 
   /**
