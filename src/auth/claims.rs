@@ -159,7 +159,7 @@ impl Claims {
                 subject: self.sub,
                 token: self.jti,
                 issued_at: self.iat.map(|NumericDate(issued_at)| issued_at),
-                // Only set for a stream ticket, a short-lived stand-in for a token.
+                // Only set for a stream ticket.
                 ticket: None,
             },
             expires_at: Some(expires_at),

@@ -93,7 +93,7 @@ impl Rights {
     }
 }
 
-/// The sender of a request. `bearer` is its identity, from a token or a ticket (a short-lived stand-in for one).
+/// The sender of a request. `bearer` is its identity, from a token or a ticket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Principal {
     pub bearer: TokenIdentity,

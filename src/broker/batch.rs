@@ -21,7 +21,6 @@ impl Serial {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct FrameInfo {
     pub(super) serial: Serial,
-    /// Cluster-wide message offset.
     pub(super) position: Position,
     /// Publish time; `None` for control events.
     pub(super) published: Option<Timestamp>,

@@ -34,7 +34,7 @@ pub enum Control<'a> {
     Gap {
         #[serde(serialize_with = "as_text")]
         requested: Cursor,
-        /// The position (cluster-wide offset) of the next message.
+        /// The position of the next message.
         #[serde(serialize_with = "as_text")]
         first_available: Cursor,
         reason: GapReason,

@@ -1,5 +1,5 @@
 //! A k-way merge of in-memory topic logs, for subscriptions to several topics. A *frame* is an encoded SSE event.
-//! Its *serial* number orders all events on this node; its *position* is the cluster-wide message offset.
+//! Its *serial* number orders all events on this node.
 //! A *flush* releases a log's pending frames to subscribers.
 
 use std::cmp::Reverse;

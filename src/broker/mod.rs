@@ -130,7 +130,7 @@ struct BrokerShared {
     options: BrokerOptions,
     counters: Counters,
     jobs: mpsc::WeakUnboundedSender<Job>,
-    /// Everything up to this cluster-wide message offset has been appended to the logs.
+    /// Everything up to this position has been appended to the logs.
     position: AtomicU64,
     /// The position of the newest final message: one that closes its topic.
     last_final_message: AtomicU64,

@@ -81,7 +81,7 @@ impl Producer {
         (!wake.is_empty()).then(|| DeferredWakeups { producer: self, wake })
     }
 
-    /// Jumps to a position (cluster-wide message offset), after recovery or when a snapshot has replaced the state.
+    /// Jumps to a position, after recovery or when a snapshot has replaced the state.
     /// Every subscription is told that it lags ([`super::Delivery::Behind`]), and reads from the new state.
     pub fn reset(&mut self, position: Position) {
         let mut wake = Vec::new();

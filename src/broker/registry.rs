@@ -37,7 +37,6 @@ struct State {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct StartPoint {
     pub(super) serial: Serial,
-    /// Cluster-wide message offset.
     pub(super) position: Position,
 }
 

@@ -1,4 +1,4 @@
-//! The broker's output: a subscriber's read handle. A *position* is a message's offset in the cluster-wide order.
+//! The broker's output: a subscriber's read handle.
 //! A *log* is the in-memory buffer of a topic's latest events, kept while the topic has subscribers.
 //! A *write group* is one task that writes to the sockets of several subscribers that have caught up.
 

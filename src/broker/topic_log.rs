@@ -63,7 +63,7 @@ struct State {
     delay: Option<Duration>,
     /// The topic is deleted, and nothing more will be appended.
     retired: bool,
-    /// The cluster-wide offset of the message that closed the topic, if any.
+    /// The position of the message that closed the topic, if any.
     final_message: Option<Position>,
 }
 

@@ -45,14 +45,14 @@ pub(super) fn is_small(batch: &BatchSlice) -> bool {
 
 /// A subscriber's connection.
 pub(crate) trait Sink: Send + Sync {
-    /// Accepts a whole chunk, which ends at message offset `position`, or nothing of it (`false`). Never waits.
+    /// Accepts a whole chunk, which ends at `position`, or nothing of it (`false`). Never waits.
     fn try_send(&self, chunk: &Chunk, position: Position, now: Instant) -> bool;
 }
 
 /// The last batch that a sink has accepted.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sent {
-    /// The node-local number and the cluster-wide offset of its last event.
+    /// The node-local number and the position of its last event.
     pub(super) serial: Serial,
     pub(super) position: Position,
     pub(super) at: Instant,

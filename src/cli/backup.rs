@@ -51,7 +51,7 @@ pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<
     let settings = config::load(command::flags(matches), environment)?.settings;
     let file: &PathBuf = matches.get_one("file").context("a file is required")?;
     let admin = || Admin::new(settings.admin_socket_path());
-    // `entry` is the last applied Raft index; `position` is the newest message's cluster-wide number.
+    // `entry` is the last applied Raft index.
     let done = |BackupSummary { entry, position, time, topics, messages }: &BackupSummary, text| {
         let document = json!({
             "topics": topics, "messages": messages, "position": position.get(), "entry": entry.get(), "time": time.to_string(),

@@ -128,7 +128,7 @@ fn verify(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<CommandO
 }
 
 fn document(Principal { bearer: identity, expires_at, rights, data }: &Principal) -> Value {
-    // `ticket` is only set for a stream ticket, a short-lived stand-in for a token.
+    // `ticket` is only set for a stream ticket.
     let TokenIdentity { subject, token: token_id, issued_at, ticket: _ } = identity;
     let patterns = |patterns: &[Pattern]| patterns.iter().map(Pattern::as_str).collect::<Value>();
     let time = |time: &Option<Timestamp>| time.map(|time| time.to_string());

@@ -354,7 +354,7 @@ impl Consensus {
         self.wait(|now| now.stopped || (now.committed.is_some() && now.committed >= on_disk.min(now.last))).await;
     }
 
-    /// Watches this node's applied index and message position (cluster-wide sequence number).
+    /// Watches this node's applied index and message position.
     #[must_use]
     pub fn progress(&self) -> watch::Receiver<Progress> {
         self.inner.replica.progress()

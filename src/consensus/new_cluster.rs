@@ -53,7 +53,7 @@ impl From<StoreError> for NewClusterError {
 pub struct BackupSummary {
     /// The last applied entry.
     pub entry: LogIndex,
-    /// The cluster-wide sequence number of the newest message.
+    /// The position of the newest message.
     pub position: Position,
     /// The timestamp of the last applied entry.
     pub time: Timestamp,

@@ -23,7 +23,7 @@ use crate::storage::{Store, StoreError};
 pub struct Progress {
     /// The last entry, `None` before the first.
     pub index: Option<LogIndex>,
-    /// The position (cluster-wide sequence number) of the last message.
+    /// The position of the last message.
     pub position: Position,
 }
 

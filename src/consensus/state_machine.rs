@@ -35,7 +35,7 @@ pub(super) struct StateMachine {
     replica: Replica,
     exports: SnapshotExports,
     checkpoints: CheckpointOptions,
-    /// Passes applied messages to subscribers, in order of position (cluster-wide sequence number).
+    /// Passes applied messages to subscribers, in order of position.
     producer: Producer,
     incoming_dir: PathBuf,
 }

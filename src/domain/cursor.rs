@@ -1,4 +1,4 @@
-//! Cursors: the text form of a position (a message's cluster-wide offset), which clients send back to resume.
+//! Cursors: the text form of a position, which clients send back to resume.
 
 use std::fmt;
 

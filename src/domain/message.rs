@@ -282,7 +282,6 @@ fn size_bytes(value: &JsonText, headers: &Headers, kind: Option<&EventType>) -> 
 /// A stored message, the same on every node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Message {
-    /// The cluster-wide offset; `seq` is the one within the topic.
     pub position: Position,
     pub topic: TopicName,
     pub seq: Seq,

@@ -43,7 +43,6 @@ mod trace_context;
 mod user_id;
 
 pub use clock_offset::ClockOffset;
-// A cursor is an epoch (the cluster's incarnation) plus a position (cluster-wide offset). A seq is a per-topic offset.
 pub use cursor::{Cursor, CursorError, Epoch};
 pub use ids::{LogIndex, NodeId, Position, Seq};
 pub use json::{JsonError, JsonText, json_error};
@@ -55,7 +54,6 @@ pub use message::{
 // A selection is a subscription's topic names and patterns.
 pub use pattern::{Pattern, PatternError, Selection};
 pub use timestamp::{Timestamp, TimestampError};
-// A ticket is a short-lived credential for streams.
 pub use token_identity::{RevocationTarget, TicketId, TokenIdentity};
 pub use topic_name::{TopicName, TopicNameError};
 pub use topic_policy::TopicPolicy;

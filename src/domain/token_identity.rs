@@ -7,8 +7,7 @@ use sha2::{Digest, Sha256};
 
 use super::Timestamp;
 
-/// The SHA-256 of a ticket, a short-lived credential for streams. The ticket itself is never stored, so logs and
-/// backups grant no access.
+/// The SHA-256 of a ticket. The ticket itself is never stored, so logs and backups grant no access.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TicketId([u8; 32]);
 

@@ -26,7 +26,7 @@ const CURRENT_INTERVALS: usize = 3;
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct Counters {
     pub(crate) uptime_ms: u64,
-    /// The cluster-wide offset of the last message applied.
+    /// The position of the last message applied.
     pub(crate) position: u64,
     /// A histogram of successful publishes: microseconds, and how many took that long.
     pub(crate) publishes: Vec<(u64, u64)>,

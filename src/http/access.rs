@@ -1,7 +1,7 @@
 //! Authentication and authorization.
 //!
-//! The sender of a request is identified by its [`credentials`]: a JWT, a stream ticket (a short-lived credential in
-//! the URL), or else an application session (forward auth).
+//! The sender of a request is identified by its [`credentials`]: a JWT, a stream ticket, or else an
+//! application session (forward auth).
 //!
 //! Handlers get protected resources only through these extractors: [`Topic`] checks access to the topic in a path,
 //! and streams and lists check with the [`Caller`]. A token is verified once per request. If the operator has

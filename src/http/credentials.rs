@@ -1,4 +1,4 @@
-//! Extracts a request's JWT or stream ticket (a short-lived credential in the URL).
+//! Extracts a request's JWT or stream ticket.
 //!
 //! Browsers also send credentials that are meant for others: cookies of other applications, the password of a staging site,
 //! a token that a gateway has added. The page can't remove them, so they are ignored. Cookies are bytes: only the broker's

@@ -170,7 +170,6 @@ impl Metrics {
     pub(crate) fn counters(&self, counts: &NodeMetrics) -> Counters {
         Counters {
             uptime_ms: 0,
-            // The cluster-wide number of the newest message.
             position: counts.position.get(),
             publishes: self.publishes.counts(),
             deliveries: counts.broker.delivered_frames,

@@ -99,7 +99,7 @@ pub struct Options {
     /// The largest message, as the bytes of its JSON with value, headers and type.
     pub message_bytes_max: usize,
     pub publish_rates: RateLimiter,
-    /// Rate limit for creating topics and stream tickets (short-lived URL credentials).
+    /// Rate limit for creating topics and stream tickets.
     pub creation_rates: RateLimiter,
     /// Limit on open streams per client.
     pub stream_places: StreamLimit,

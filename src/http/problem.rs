@@ -114,7 +114,7 @@ impl Problem {
             .with("existing", settings)
     }
 
-    /// There is no such topic policy (defaults for new topics, by pattern).
+    /// There is no such topic policy.
     pub fn policy_not_found() -> Self {
         Self::new(Code::PolicyNotFound, "There is no policy for exactly this pattern. `/policies` lists all of them.")
     }
@@ -286,7 +286,6 @@ impl From<Refusal> for Problem {
         match refusal {
             Refusal::TopicNotFound => Self::topic_not_found(),
             Refusal::TopicExists { existing } => Self::topic_exists(existing, Expiry::Never),
-            // Tickets are short-lived URL credentials for SSE streams.
             Refusal::TicketsFull => Self::new(
                 Code::TicketsFull,
                 "The cluster has reached its limit of tickets. Try again later: they expire.",

@@ -75,7 +75,7 @@ impl App {
         if self.node.topic(topic).is_some() { Ok(()) } else { self.check_creation_rate(requester) }
     }
 
-    /// The limit on creating topics and stream tickets (short-lived URL credentials).
+    /// The limit on creating topics and stream tickets.
     pub(super) fn check_creation_rate(&self, requester: &Requester) -> Result<(), Problem> {
         if self.options.creation_rates.take(|| requester.limit_key(), 1) {
             return Ok(());

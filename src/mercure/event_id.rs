@@ -1,7 +1,7 @@
 //! The ids that the Mercure hub assigns to updates: cursors encoded as UUIDs, so that resuming is a seek on any node.
 //!
 //! UUID version 8 (RFC 9562, section 5.8): the first 40 bits are the cluster's epoch, the last 62 the message position.
-//! The epoch is the id of the cluster's history, and the position an offset in it.
+//! The epoch is the id of the cluster's history.
 
 use uuid::{Builder, Uuid};
 

@@ -20,7 +20,7 @@ fn private(topics: &[&str]) -> Envelope {
     update(&fields).expect("an update").envelope
 }
 
-/// An offset (`position`) in the cluster history that `epoch` identifies.
+/// A position in the cluster history that `epoch` identifies.
 fn cursor(position: u64) -> Cursor {
     Cursor { epoch: Epoch::from_seed([0xab; 16]), position: Position::new(position) }
 }

@@ -17,7 +17,7 @@ const PAGE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// Which messages of a topic to read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HistoryQuery {
-    /// Only those after this position (cluster-wide message offset).
+    /// Only those after this position.
     pub after: Option<Position>,
     /// Only those before this position.
     pub before: Option<Position>,

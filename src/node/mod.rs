@@ -11,8 +11,8 @@
 //! | `topics`, `history`, `stream` | reads |
 //! | `hub` | the Mercure hub |
 //! | `presence` | which users are online |
-//! | `policies` | settings for new topics, by name pattern |
-//! | `tickets` | short-lived stream credentials, and token revocations |
+//! | `policies` | topic policies |
+//! | `tickets` | stream tickets, and token revocations |
 //! | `status`, `cpu` | the status of all nodes |
 //! | `monitor` | the health of the cluster, its events and its load |
 //! | `balance`, `drain`, `migration` | moving streams to other nodes |
@@ -145,7 +145,7 @@ pub struct NodeMetrics {
     pub is_leader: bool,
     /// Whether this node is in contact with a leader.
     pub hears_leader: bool,
-    /// The cluster-wide offset of the last message applied.
+    /// The position of the last message applied.
     pub position: Position,
     pub topics: usize,
     /// Members of all topics with presence.

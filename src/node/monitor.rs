@@ -225,7 +225,7 @@ impl Node {
     }
 
     fn observations(&self, view: ClusterView) -> Observations {
-        // The offset of the newest message a few seconds ago.
+        // The position of the newest message a few seconds ago.
         let lag_threshold = self.inner.monitor.lock().history.lag_threshold_position();
         let observe = |node: NodeView| {
             let report = self.report_of(node.id);

@@ -1,4 +1,4 @@
-//! Topic policies: the settings that new topics get, by name pattern.
+//! Topic policies.
 
 use tokio::time::Instant;
 

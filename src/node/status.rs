@@ -42,7 +42,7 @@ pub(super) const DOWN_AFTER: Duration = Duration::from_secs(3);
 /// What a node reports about itself.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Status {
-    /// The cluster-wide offset of the last message applied.
+    /// The position of the last message applied.
     position: Position,
     cpu: Option<f64>,
     cores: u32,
@@ -87,7 +87,7 @@ pub struct NodeView {
     /// `host:port` at which other nodes reach it.
     pub peer_addr: String,
     pub state: NodeState,
-    /// The cluster-wide offset of the last message that it has applied, as of its last response.
+    /// The position of the last message that it has applied, as of its last response.
     pub applied: Position,
     /// The time since its last response, or since this node was started. `None` if it responds.
     pub silence: Option<Duration>,

@@ -1,4 +1,4 @@
-//! Stream tickets (short-lived read credentials for clients that can't send a token), and token revocations.
+//! Stream tickets, and token revocations.
 
 use tokio::time::{Instant, timeout};
 

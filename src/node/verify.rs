@@ -35,7 +35,7 @@ pub struct Difference {
     pub nodes: [NodeId; 2],
     /// The oldest topic that differs. `None` if it has been deleted since, or if the difference is in something else.
     pub topic: Option<TopicName>,
-    /// The cluster-wide offset of the topic's first message that is missing or different on one of them. `None` if the
+    /// The position of the topic's first message that is missing or different on one of them. `None` if the
     /// difference is in the topic's settings or idempotency keys, or if the message has been evicted since.
     pub position: Option<Position>,
 }

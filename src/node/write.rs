@@ -349,7 +349,7 @@ impl Node {
 }
 
 fn stored_message(topic: &TopicName, message: NewMessage, published: Published) -> Stored {
-    // `position` is the message's offset in the cluster, `seq` in its topic. `end` closes the topic.
+    // `end` closes the topic.
     let Published { position, seq, created_at, repeated } = published;
     let NewMessage { value, headers, kind, end, key: _ } = message;
     let topic = topic.clone();

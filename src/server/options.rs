@@ -45,7 +45,7 @@ pub(super) fn http_options(
         hub: None,
         message_bytes_max: count(settings.message_bytes_max.bytes()),
         publish_rates: settings.max_publish_rate.map(|max| RateLimiter::for_publishes(rate(max))).unwrap_or_default(),
-        // For creating topics and tickets (short-lived stream credentials).
+        // For creating topics and tickets.
         creation_rates: RateLimiter::for_creations(rate(settings.max_creation_rate)),
         // The limit on open streams per client.
         stream_places: StreamLimit::new(count(settings.max_streams_per_subject)),

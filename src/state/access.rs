@@ -1,4 +1,4 @@
-//! Tickets (short-lived credentials for streams), and revocations of tokens and tickets.
+//! Tickets, and revocations of tokens and tickets.
 
 use serde::{Deserialize, Serialize};
 

@@ -73,12 +73,10 @@ impl Machine {
                 self.record_digest();
                 Ok(Reply::Marked { entry: self.applied })
             }
-            // A ticket is a short-lived credential for streams.
             Command::CreateTicket { id, ticket, expires_at } => self.create_ticket(id, ticket, expires_at, quotas),
             Command::Revoke { whom: target, until } => self.revoke(target, until),
             Command::Attend { node, joined, left } => self.update_presence(node, joined, left, window, events),
             Command::Dismiss { node } => self.clear_node_presence(node, window, events),
-            // A policy holds defaults for new topics.
             Command::SetPolicy { pattern, policy } => self.set_policy(pattern, policy),
             Command::DeletePolicy { pattern } => self.delete_policy(&pattern),
         }
@@ -121,7 +119,6 @@ impl Machine {
     fn create(&mut self, name: &TopicName, new: NewTopic, events: &mut Vec<Event>) -> &Topic {
         // Where deleted topics of the same name ended, to tell resuming clients what they missed.
         let predecessor_offsets = self.tombstones.take_last_offsets(name);
-        // `position` is the cluster-wide offset of the newest message.
         events.push(Event::TopicCreated { name: name.clone(), position: self.position });
         let id = self.topics.create(name.clone(), new, self.time, predecessor_offsets).id;
         if new.settings.presence {

@@ -28,12 +28,10 @@ pub struct Checkpoint {
     /// All of them were retained when the checkpoint began.
     messages: Arc<Memtable>,
     tombstones: Changes<Tombstone>,
-    /// Short-lived credentials for streams.
     tickets: Changes<TicketItem>,
     revocations: Changes<RevocationItem>,
     /// Presence: the users who read each topic.
     members: Changes<MemberRow>,
-    /// Defaults for new topics.
     policies: Changes<PolicyRow>,
 }
 
@@ -53,7 +51,6 @@ impl Machine {
     ///
     /// It can't be cancelled: if the changes can't be written, the node must restart from the store and the log.
     pub fn begin_checkpoint(&mut self) -> Option<Checkpoint> {
-        // A position is a message's cluster-wide offset; a seq is its offset within its topic.
         let frozen = self.payloads.freeze(self.position)?;
         let (topics, deleted) = self.topics.take_changes(|topic, keys| {
             let first =

@@ -43,7 +43,7 @@ pub enum Command {
     Tick,
     /// Records a [hash of the state](super::DigestCheckpoint) on each node, to compare the nodes at this entry.
     Mark,
-    /// Creates a ticket (a short-lived credential for streams), or replaces the one with this id.
+    /// Creates a ticket, or replaces the one with this id.
     CreateTicket {
         id: TicketId,
         ticket: Ticket,
@@ -67,7 +67,7 @@ pub enum Command {
     Dismiss {
         node: NodeId,
     },
-    /// Creates or replaces a policy: defaults for new topics that match a pattern. Existing topics stay as they are.
+    /// Creates or replaces a policy. Existing topics stay as they are.
     SetPolicy {
         pattern: Pattern,
         policy: TopicPolicy,

@@ -73,7 +73,7 @@ const VERSION: u8 = 5;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DigestCheckpoint {
     pub entry: LogIndex,
-    /// The cluster-wide offset of the newest message at this entry.
+    /// The position of the newest message at this entry.
     pub position: Position,
     pub digest: Digest,
     /// The digest of each topic with its messages and idempotency keys, by id.
@@ -104,8 +104,8 @@ impl TopicDigest {
 pub(super) type RecentDigests = VecDeque<DigestCheckpoint>;
 
 impl Machine {
-    /// Hashes the whole state: topics, tombstones, stream tickets (short-lived credentials), revocations, presence and
-    /// policies (defaults for new topics). The cost grows with the number of topics, not of messages.
+    /// Hashes the whole state: topics, tombstones, stream tickets, revocations, presence and policies.
+    /// The cost grows with the number of topics, not of messages.
     pub(super) fn record_digest(&mut self) {
         let mut digest = Digest::of_row(
             &RowKey::Meta.encode(),

@@ -95,7 +95,7 @@ impl DedupWindow {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Quotas {
     pub topics: u64,
-    /// Tickets (short-lived stream credentials) per JWT subject, or per token if it has no subject.
+    /// Tickets per JWT subject, or per token if it has no subject.
     pub subject_tickets: u64,
 }
 
@@ -205,7 +205,6 @@ mod tests {
 
     #[test]
     fn an_entry_has_the_lowest_format_version_that_its_commands_need() {
-        // Defaults for new topics.
         let policy =
             TopicPolicy { expiry: Expiry::AfterSeconds(60), auto_create: Some(true), ..TopicPolicy::default() };
         let (name, change, expiry) = (TopicName::parse("a").expect("a name"), SettingsChange::default(), Expiry::Never);

@@ -14,7 +14,7 @@ impl FormatVersion {
     /// The version of a new cluster.
     pub const FIRST: Self = Self(6);
 
-    /// Adds policies (defaults for new topics), topic expiry, and final messages that close a topic.
+    /// Adds policies, topic expiry, and final messages that close a topic.
     pub const POLICIES: Self = Self(7);
 
     /// Adds the topic of the Mercure hub.

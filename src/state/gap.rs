@@ -16,7 +16,7 @@ pub struct Gap {
     pub missed: Option<Missed>,
 }
 
-/// Why messages can't be read any more. `up_to` is the position (cluster-wide offset) of the last of them.
+/// Why messages can't be read any more. `up_to` is the position of the last of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Missed {
     /// By retention.

@@ -1,5 +1,5 @@
 //! History reads: which messages a client gets, and where each of them is stored.
-//! Messages are ordered by position, their cluster-wide offset.
+//! Messages are ordered by position.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, VecDeque};

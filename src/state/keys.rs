@@ -19,7 +19,6 @@ pub(super) struct IdempotencyRecord {
     pub(super) key: Arc<IdempotencyKey>,
     /// A hash of the message's content.
     pub(super) fingerprint: Fingerprint,
-    /// The cluster-wide offset; `seq` is the one within the topic.
     pub(super) position: Position,
     pub(super) seq: Seq,
     pub(super) created_at: Timestamp,

@@ -20,16 +20,15 @@ pub struct Machine {
     pub(super) format: FormatVersion,
     pub(super) applied: LogIndex,
     pub(super) time: Timestamp,
-    /// The cluster-wide offset of the newest message.
+    /// The position of the newest message.
     pub(super) position: Position,
     pub(super) highest_node_id: NodeId,
     pub(super) topics: TopicMap,
     pub(super) payloads: Payloads,
     pub(super) tombstones: Tombstones,
-    /// Tickets (short-lived stream credentials) and revocations.
+    /// Tickets and revocations.
     pub(super) access: Access,
     pub(super) presence: Presence,
-    /// Defaults for new topics.
     pub(super) policies: Policies,
     /// Recent hashes of the state, to compare nodes.
     pub(super) recent_digests: RecentDigests,
@@ -77,7 +76,7 @@ impl Machine {
         self.applied
     }
 
-    /// The position (cluster-wide offset) of the newest message.
+    /// The position of the newest message.
     #[must_use]
     pub fn position(&self) -> Position {
         self.position

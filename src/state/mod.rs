@@ -8,7 +8,7 @@
 //! # Where the data is
 //!
 //! Everything is in memory, except for the payloads of older messages. Each topic has an index of its retained messages
-//! (offset, time, size, checksum: 24 bytes each), so that evicting is exact and needs no I/O. Payloads are in
+//! (position, time, size, checksum: 24 bytes each), so that evicting is exact and needs no I/O. Payloads are in
 //! *memtables*. New messages go to the current one. [`Machine::begin_checkpoint`] freezes it, its caller writes the
 //! rows (key-value records) of the [`Checkpoint`] to the store without blocking `apply`, and
 //! [`Machine::end_checkpoint`] drops the frozen payloads. From then on a [`MessageSource`] names the row in the store.
@@ -21,7 +21,7 @@
 //!
 //! # Invariants
 //!
-//! - Positions (cluster-wide offsets) and seqs (per-topic ones) have no gaps. Only a new, accepted message uses one.
+//! - Positions and seqs have no gaps. Only a new, accepted message uses one.
 //! - A topic retains its newest messages, without a gap. So seqs needn't be stored, and a message that alone exceeds
 //!   `maxBytes` evicts all messages of its topic and itself. Nodes refuse such a message before proposing it.
 //! - For every cursor, however old, it is known whether its client has missed something: see [`Gap`].
@@ -58,7 +58,6 @@ mod tombstones;
 mod topic;
 mod topic_map;
 
-// A ticket is a short-lived credential for streams.
 pub use access::{REVOCATIONS_MAX, TICKETS_MAX, Ticket};
 pub use checkpoint::Checkpoint;
 pub use codec::CodecError;
@@ -72,7 +71,6 @@ pub use gap::{Gap, Missed};
 pub use history::{HistoryRange, MessageRef, MessageSource, Page, PageLimit};
 pub use machine::Machine;
 pub use outcome::{Event, Outcome, Published, Refusal, Reply, decode_outcome, encode_outcome};
-// A policy holds defaults for new topics.
 pub use policies::POLICIES_MAX;
 pub use presence::{
     MEMBERS_MAX, MEMBERS_PER_TOPIC_MAX, MEMBERSHIPS_PER_USER_MAX, PresenceEntry, PresentUser, Roster, RosterChange,

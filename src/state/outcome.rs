@@ -34,7 +34,7 @@ pub enum Reply {
     Marked {
         entry: LogIndex,
     },
-    /// The ticket (a short-lived stream credential) is valid on each node that has applied this entry.
+    /// The ticket is valid on each node that has applied this entry.
     TicketCreated,
     /// The revocation is in force on each node that has applied this entry.
     Revoked,
@@ -48,7 +48,7 @@ pub enum Reply {
         /// Members who left topics because of it.
         members: u64,
     },
-    /// A policy (defaults for new topics) was created or replaced.
+    /// A policy was created or replaced.
     PolicySet {
         is_new: bool,
     },
@@ -58,7 +58,6 @@ pub enum Reply {
 /// The fields that the cluster assigns to a [`crate::domain::NewMessage`] to make it a [`Message`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Published {
-    /// The cluster-wide offset.
     pub position: Position,
     /// The sequence number within the topic.
     pub seq: Seq,

@@ -7,8 +7,8 @@ use super::packing;
 use super::topic::TopicId;
 use crate::domain::{Message, Position};
 
-/// The retained messages that were published between two checkpoints. Their positions (cluster-wide offsets) are
-/// consecutive, so they serve as indexes.
+/// The retained messages that were published between two checkpoints. Their positions are consecutive,
+/// so they serve as indexes.
 #[derive(Debug, Default)]
 pub(super) struct Memtable {
     /// The last position before this memtable.

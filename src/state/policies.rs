@@ -1,4 +1,4 @@
-//! Topic policies: default settings for new topics, by name pattern.
+//! Topic policies.
 
 use std::cmp::Ordering;
 

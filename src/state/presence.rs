@@ -306,7 +306,7 @@ impl Machine {
         self.topics.update(id, window, |topic| {
             for (data, is_present) in joined.chain(left) {
                 let message = NewMessage::new(data.into_json(), Headers::for_presence_change(is_present), None, None);
-                *position = position.next(); // The cluster-wide offset.
+                *position = position.next();
                 events.push(Event::Published(topic.append(message, *position, now, payloads)));
             }
         });
@@ -425,7 +425,7 @@ impl RosterChange {
 }
 
 impl Event {
-    /// The position (cluster-wide offset) of the message, or the last one assigned before the event.
+    /// The position of the message, or the last one assigned before the event.
     #[must_use]
     pub fn position(&self) -> Position {
         match self {

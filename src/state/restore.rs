@@ -56,13 +56,13 @@ pub enum Inconsistency {
     /// The count is wrong, or two conflict.
     #[error("the tombstones don't match the metadata row")]
     Tombstones,
-    /// Tickets (short-lived stream credentials) and revocations: the count is wrong, or two conflict.
+    /// Tickets and revocations: the count is wrong, or two conflict.
     #[error("the tickets and revocations don't match the metadata row")]
     Access,
     /// Users present in topics: the count is wrong, two conflict, or one has no topic.
     #[error("the members of topics don't match the metadata row")]
     Presence,
-    /// Defaults for new topics: the count is wrong, or two conflict.
+    /// Policies: the count is wrong, or two conflict.
     #[error("the policies don't match the metadata row")]
     Policies,
 }
@@ -182,7 +182,6 @@ impl MachineBuilder {
 
     fn message(&mut self, id: TopicId, message: &Message) -> Result<(), Inconsistency> {
         let TopicBuilder { topic, row } = self.topic_builder(id)?;
-        // `position` is the cluster-wide offset, `seq` the one within the topic.
         if message.position <= topic.evicted.position {
             return Ok(());
         }

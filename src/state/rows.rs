@@ -15,9 +15,6 @@
 //! | policy    | `09` number                   | pattern, defaults for new topics                               |
 //! | –         | [`RESERVED_CONSENSUS`] …      | reserved for consensus; opaque here                            |
 //!
-//! A position is a message's cluster-wide offset, a seq its offset within the topic. A ticket is a short-lived
-//! credential for streams.
-//!
 //! Fields are written in the order of the structs and functions below. `PolicyCounters` and `TopicLifetime` came with
 //! format version 7, and are left out if they have their default values. Messages and idempotency keys are
 //! [packed](super::packing) several to a row, which may begin with some that are no longer retained.
@@ -204,7 +201,7 @@ impl RowKey {
 pub(super) struct MetaRow {
     pub(super) applied: LogIndex,
     pub(super) time: Timestamp,
-    /// The cluster-wide offset of the newest message.
+    /// The position of the newest message.
     pub(super) position: Position,
     pub(super) highest_node_id: NodeId,
     pub(super) next_topic: TopicId,

@@ -8,10 +8,10 @@ use super::row_set::RowSet;
 use crate::domain::{Position, TopicName};
 
 /// The maximum number of tombstones, at a few hundred bytes each. Older ones are pruned, and summarized by one
-/// watermark: the highest message offset in any of their topics.
+/// watermark: the highest position in any of their topics.
 pub const TOMBSTONES_MAX: usize = 10_000;
 
-/// The last positions (cluster-wide offsets) of one or more deleted topics of the same name.
+/// The last positions of one or more deleted topics of the same name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct LastOffsets {
     /// No message has a higher position. Zero if there was none.

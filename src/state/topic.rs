@@ -57,7 +57,7 @@ pub struct TopicInfo {
     /// The sequence number of the oldest retained message, or [`Self::next_seq`] if there is none.
     pub first_seq: Seq,
     pub next_seq: Seq,
-    /// The cluster-wide offset of the newest message, even if it was evicted. Zero if there was none.
+    /// The position of the newest message, even if it was evicted. Zero if there was none.
     pub last_position: Position,
 }
 

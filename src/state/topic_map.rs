@@ -90,7 +90,7 @@ impl TopicMap {
         topics
     }
 
-    /// Creates a topic. Its name must be free. It inherits the last offsets of deleted topics of that name.
+    /// Creates a topic. Its name must be free. It inherits the last positions of deleted topics of that name.
     pub(super) fn create(
         &mut self,
         name: TopicName,

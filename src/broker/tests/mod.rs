@@ -21,7 +21,7 @@ pub(super) struct Fixture {
     pub(super) broker: Broker,
     producer: Producer,
     timer: Option<FlushTimer>,
-    /// The position (offset over all topics) of the last message.
+    /// The position of the last message.
     last: u64,
 }
 

@@ -1,5 +1,5 @@
 //! A subscription sees exactly what it selected, in whatever order things happen.
-//! A *position* is a message's offset over all topics; `logs` counts the in-memory topic buffers.
+//! `logs` counts the in-memory topic buffers.
 
 use proptest::prelude::*;
 

@@ -1,5 +1,5 @@
 //! Subscribers that don't keep up, and the batches buffered for them. A frame (encoded SSE event) is *pending*
-//! until a flush *seals* it into a batch. A *position* is a message's offset over all topics.
+//! until a flush *seals* it into a batch.
 
 use super::*;
 

@@ -1,6 +1,6 @@
 //! Subscribers get each message once and in order, whether their own task or a write group sends it.
 //! A *write group* is one task that writes for several subscribers that have caught up.
-//! A *position* is a message's offset over all topics; `logs` counts the in-memory topic buffers.
+//! `logs` counts the in-memory topic buffers.
 
 use std::sync::Mutex;
 use std::sync::atomic::AtomicBool;

@@ -62,7 +62,7 @@ fn age(seconds: u64) -> String {
 /// # Errors
 /// The nodes have different data, or not all could be compared.
 pub(super) fn verdict(verification: &Value) -> anyhow::Result<String> {
-    // A Raft index. `position` below is a message's cluster-wide number.
+    // A Raft index.
     let entry = &verification["entry"];
     let mut text = String::new();
     for node in health::nodes(verification) {

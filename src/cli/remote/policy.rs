@@ -1,4 +1,4 @@
-//! `repl policy`: manages topic policies, the default settings for new topics that match a pattern.
+//! `repl policy`: manages topic policies.
 
 use std::slice;
 

@@ -98,8 +98,8 @@ impl Publisher {
     }
 }
 
-/// Publishes to topics that expire or are closed by a final message, and changes their policy (the settings for a name
-/// pattern). The nodes' state checksums cover this.
+/// Publishes to topics that expire or are closed by a final message, and changes their policy.
+/// The nodes' state checksums cover this.
 pub(super) async fn churn_topics(net: SimNetwork, mut rng: fastrand::Rng, stop: CancellationToken) {
     let pattern = Pattern::parse("answers:*").expect("a pattern");
     while !stop.is_cancelled() {
@@ -122,7 +122,6 @@ pub(super) async fn churn_topics(net: SimNetwork, mut rng: fastrand::Rng, stop: 
     }
 }
 
-/// `position` is the message's sequence number in the cluster, `seq` that in its topic.
 pub(super) fn message_of(topic: &str, position: Position, seq: u64, key: &str) -> Message {
     let position = position.get();
     Message { topic: topic.to_owned(), id: position.to_string(), position, seq, key: key.to_owned() }

@@ -189,7 +189,7 @@ impl SimNetwork {
                 let applied = progress.wait_for(|progress| progress.index >= Some(index)).await.is_ok();
                 match outcomes.into_iter().next() {
                     Some(Ok(reply)) if applied => WriteResult::Done(reply),
-                    // No policy (topic settings for a name pattern) to delete, or a final message has closed the topic.
+                    // No policy to delete, or a final message has closed the topic.
                     Some(Err(Refusal::PolicyNotFound | Refusal::TopicEnded)) => WriteResult::Refused,
                     outcome => panic!("{outcome:?}"),
                 }

@@ -48,7 +48,6 @@ async fn store(app: &App, context: &HubContext, request: Request) -> Result<Resp
     let stored = app.node.publish_update(message, context.hub.storage_settings, app.write_deadline()).await?;
     let is_duplicate = stored.repeated;
     app.metrics.messages_published(usize::from(!is_duplicate), usize::from(is_duplicate));
-    // A cursor: the id of the cluster's history (epoch), and the cluster-wide message number (position).
     let cursor = Cursor { epoch: app.node.epoch(), position: stored.message.position };
     Ok(update.id(cursor).into_owned().into_response())
 }

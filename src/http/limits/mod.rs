@@ -34,7 +34,7 @@ impl RateLimiter {
         Self::new(f64::from(per_second), f64::from(per_second) * f64::from(PUBLISH_BURST_SECONDS))
     }
 
-    /// Topics and stream tickets (short-lived URL credentials) that a client may create per minute.
+    /// Topics and stream tickets that a client may create per minute.
     /// Allows a burst of one minute's worth.
     #[must_use]
     pub fn for_creations(per_minute: u32) -> Self {

@@ -108,7 +108,7 @@ struct DifferenceBody {
     nodes: [NodeId; 2],
     /// Null if the difference isn't in a topic, or the topic was deleted.
     topic: Option<String>,
-    /// The cluster-wide number of a message. Null if the difference isn't in a message.
+    /// The position of a message. Null if the difference isn't in a message.
     position: Option<u64>,
 }
 

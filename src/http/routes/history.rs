@@ -124,7 +124,7 @@ pub(crate) async fn page(
 }
 
 impl App {
-    /// The position (cluster-wide message number) of a cursor, which must be from the current epoch.
+    /// The position of a cursor, which must be from the current epoch.
     fn position(&self, cursor: Option<Cursor>) -> Result<Option<Position>, Problem> {
         match cursor {
             Some(cursor) if cursor.epoch != self.node.epoch() => Err(Problem::new(

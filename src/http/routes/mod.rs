@@ -37,14 +37,12 @@ pub(crate) fn routes() -> [(&'static str, MethodRouter<Arc<App>>); 20] {
         ("/topics/{topic}/presence", get(presence::topic_presence)),
         ("/topics/{topic}/occupancy", get(presence::subscriber_count)),
         ("/topics/{topic}/sse", get(subscribe::one)),
-        // Default settings for new topics, by name pattern.
         ("/policies", get(policies::list)),
         ("/policies/{pattern}", get(policies::get).put(policies::set).delete(policies::delete)),
         ("/users/{user}/presence", get(presence::user_presence)),
         ("/sse", get(subscribe::many)),
         ("/cursor", get(cursor::get)),
         ("/streams", get(streams::list)),
-        // Short-lived URL credentials for streams.
         ("/tickets", post(tickets::create)),
         ("/revocations", post(revocations::create)),
         ("/cluster", get(cluster::get)),

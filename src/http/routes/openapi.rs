@@ -83,7 +83,6 @@ const WRITE: &[Code] = &[Code::NoLeader, Code::Stopping, Code::OutcomeUnknown];
 const CREATION: &[Code] = &[Code::CreationRate, Code::TopicsFull];
 const TOPIC: &[Code] = &[Code::InvalidTopicName, Code::TopicNotFound];
 const MATCH: &[Code] = &[Code::InvalidQuery, Code::InvalidPattern];
-/// A policy holds the default settings for new topics that match a pattern.
 const POLICY: &[Code] = &[Code::InvalidPattern, Code::PolicyNotFound];
 
 /// The error codes of an operation, without [`COMMON`] and [`ACCESS`]. `None`: there is no such operation.
@@ -119,7 +118,6 @@ fn problems(operation: &str) -> Option<Vec<Code>> {
             let names = [Code::InvalidTopicName, Code::InvalidPattern, Code::InvalidUser];
             [&names[..], &[Code::InvalidQuery, Code::InvalidCursor]].concat()
         }
-        // A ticket is a short-lived URL credential for SSE streams.
         "createTicket" => {
             let full = [Code::TicketsFull, Code::SubjectTicketsFull, Code::CreationRate];
             let own = [Code::InvalidTopicName, Code::InvalidPattern];

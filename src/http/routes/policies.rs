@@ -1,4 +1,4 @@
-//! Topic policies: default settings for new topics whose names match a pattern.
+//! Topic policies.
 
 #![expect(unused_qualifications, reason = "in code that utoipa generates")]
 

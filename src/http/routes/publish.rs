@@ -312,7 +312,6 @@ impl App {
 
     fn batch_message(&self, stored: &Stored) -> BatchMessage {
         BatchMessage {
-            // A cursor: the id of the cluster's history (epoch), and the cluster-wide message number (position).
             id: Cursor { epoch: self.node.epoch(), position: stored.message.position }.to_string(),
             seq: stored.message.seq.get(),
             repeated: stored.repeated,

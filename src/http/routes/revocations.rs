@@ -1,4 +1,4 @@
-//! Revoking tokens and stream tickets (short-lived URL credentials) before they expire.
+//! Revoking tokens and stream tickets before they expire.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -144,7 +144,7 @@ pub(crate) async fn one(
 ) -> Result<Response, Problem> {
     let selection = Selection::topic(topic.clone());
     let request = query.request(selection, PresenceTargets::default(), &resume, &requester.caller, &app.options)?;
-    // A cursor's position (cluster-wide message number) is only valid in its epoch: until a restore or recovery.
+    // A cursor's position is only valid in its epoch: until a restore or recovery.
     if let Start::Cursor(cursor) = request.start
         && cursor.epoch == app.node.epoch()
         && !app.node.ended_topics(&request.selection, cursor.position).is_empty()

@@ -1,4 +1,4 @@
-//! Stream tickets: short-lived URL credentials.
+//! Stream tickets.
 //!
 //! A native `EventSource` can't set headers, and browsers often block cross-site cookies.
 

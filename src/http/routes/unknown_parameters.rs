@@ -9,7 +9,7 @@ use crate::http::query::Parameters;
 use crate::http::routes::start_position;
 use crate::http::{Code, Problem};
 
-/// Every parameter of `/sse`. A `ticket` is a short-lived credential that stands in for a token in URLs.
+/// Every parameter of `/sse`.
 const PARAMETERS: [&str; 10] =
     ["after", "as", "format", "lastEventId", "match", "presence", "tail", "ticket", "topic", "user"];
 

@@ -84,7 +84,6 @@ async fn the_status_stream_has_the_cluster_its_topics_and_the_counters() {
     assert_eq!(after["topicCount"], 1);
     assert_eq!(after.pointer("/topics/0/name"), Some(&Value::from("news")));
     assert_eq!(after.pointer("/topics/0/messages"), Some(&Value::from(1)));
-    // The cluster-wide number of the newest message.
     assert_eq!(after.pointer("/node/position"), Some(&Value::from(1)));
     assert_eq!(after.pointer("/node/publishes/0/1"), Some(&Value::from(1)), "refused publishes don't count");
 }

@@ -72,7 +72,7 @@ fn fuzz_bodies() {
         r#"{"value":{"a":[1,-2.5e3,null,"\ud83d\ude00"]},"type":"paid","headers":{"a":"b"},"key":"k"}"#,
         "{\"value\":1}\n{\"value\":[[[[]]]],\"key\":\"x\"}\n",
         r#"{"name":"orders:1","retention":{"maxMessages":5,"maxBytes":100,"maxAgeSeconds":60},"presence":true}"#,
-        // A request for a stream ticket (a short-lived URL credential).
+        // A request for a stream ticket.
         r#"{"topics":["a"],"match":["b:*"],"lifeSeconds":60}"#,
         r#"{"token":"t"}"#,
     ];

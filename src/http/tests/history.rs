@@ -49,7 +49,6 @@ async fn a_page_can_start_and_end_at_any_cursor() {
     let between = api.get(&format!("/topics/t/messages?after={second}&before={fourth}")).await;
     assert_eq!(values(&between), [3]);
     assert_eq!(values(&api.get(&format!("/topics/t/messages?before={second}")).await), [1]);
-    // A cursor is the id of the cluster's history (epoch), and a cluster-wide message number.
     let (epoch, _) = second.split_once('-').expect("a cursor");
     assert_eq!(values(&api.get(&format!("/topics/t/messages?after={epoch}-999")).await), [0_u64; 0]);
 }

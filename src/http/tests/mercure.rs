@@ -218,7 +218,6 @@ async fn hub_history_is_hidden_from_the_native_api() {
     for path in ["/topics/$mercure", "/topics/$mercure/messages", "/sse?topic=$mercure", "/sse?match=$mercure"] {
         assert_eq!(api.get(path).await.status, 400, "{path}");
     }
-    // A ticket is a short-lived URL credential for streams.
     assert_eq!(api.post("/tickets", r#"{"topics":["$mercure"]}"#).await.status, 400);
     assert!(!api.get("/topics").await.text().contains("mercure"));
     assert_eq!(api.delete("/topics?match=**").await.status, 200);

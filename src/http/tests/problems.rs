@@ -83,7 +83,6 @@ async fn every_code_has_its_golden_response() {
         api.get("/topics?limt=5").await,
         api.get("/topic").await,
         api.get("/topics/missing").await,
-        // Policies are default settings for new topics.
         api.get("/policies/missing").await,
         api.send(request(Method::PUT, "/topics/t", "")).await,
         api.post("/topics/t", Body::from_stream(never)).await,
@@ -100,7 +99,6 @@ async fn every_code_has_its_golden_response() {
         too_fast().await,
         traced_response(WriteError::Refused(Refusal::TopicsFull)).await,
         traced_response(WriteError::Refused(Refusal::PoliciesFull)).await,
-        // Tickets are short-lived URL credentials for streams.
         traced_response(WriteError::Refused(Refusal::SubjectTicketsFull)).await,
         created_too_fast().await,
         with_auth.get("/topics/t").await,

@@ -1,4 +1,4 @@
-//! Stream tickets (short-lived URL credentials) and revocations.
+//! Stream tickets and revocations.
 
 use super::access::token;
 use super::*;

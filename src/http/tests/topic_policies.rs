@@ -1,4 +1,4 @@
-//! Topic policies (defaults for new topics, by pattern) over REST, and the expiry of topics.
+//! Topic policies over REST, and the expiry of topics.
 
 use serde_json::json;
 

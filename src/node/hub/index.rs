@@ -22,7 +22,7 @@ const RESULTS_MAX: usize = 256;
 /// The metadata ([`Envelope`]) of all retained updates.
 #[derive(Debug, Default)]
 pub(in crate::node) struct UpdateIndex {
-    /// Everything up to this message offset has been added.
+    /// Everything up to this position has been added.
     position: Position,
     envelopes: BTreeMap<Position, Arc<Envelope>>,
     /// Inverted index by the hash of a [`Key`]. Hashes may collide, so each hit is checked against its envelope.

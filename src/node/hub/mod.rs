@@ -46,7 +46,7 @@ impl Node {
     /// The resume point for a `Last-Event-ID`. `None` if this node can't determine it now.
     pub(crate) async fn resume_hub(&self, id: &str) -> Option<ResumePoint> {
         let find = || async {
-            // An id that the hub assigned holds the id of the cluster's history (epoch) and an offset in it (position).
+            // An id that the hub assigned holds the id of the cluster's history (epoch) and a position.
             if let Some(position) = event_id::parse(id, self.epoch()) {
                 return Some(Some(position).filter(|position| *position <= self.cursor().position));
             }

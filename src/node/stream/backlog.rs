@@ -1,6 +1,6 @@
 //! The history phase of a stream: sends stored messages page by page, and reports gaps (missed messages) between them.
 //!
-//! A position is a cluster-wide message offset. Event ids pair it with the epoch, which changes on a restore.
+//! Event ids pair a position with the epoch, which changes on a restore.
 
 use super::{Phase, Stream};
 use crate::broker::Chunk;

@@ -1,7 +1,7 @@
 //! A cache of recently encoded messages (one SSE frame each), for streams that read the same history.
 //!
 //! When a node fails, all its streams reconnect to other nodes at once, and each has to catch up on much the same messages.
-//! The message at a position (cluster-wide offset) never changes, so each is read and encoded only once. Encoding is
+//! The message at a position never changes, so each is read and encoded only once. Encoding is
 //! most of the cost: for 10,000 streams that were 1,000 messages behind, a message took 0.26 µs of CPU with the cache,
 //! and 0.54 µs without.
 

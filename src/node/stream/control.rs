@@ -1,6 +1,6 @@
 //! Control events of a stream: gaps (missed messages), presence, keep-alive, end, and move to another node.
 //!
-//! A cursor is a position (cluster-wide message offset) plus an epoch, which changes when a cluster is restored.
+//! A cursor is a position plus an epoch, which changes when a cluster is restored.
 
 use tokio::time::Instant;
 

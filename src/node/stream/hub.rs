@@ -61,7 +61,7 @@ impl Node {
 }
 
 impl Stream {
-    /// Fills the backlog with the next matching updates up to the offset `upto`, and reports missed ones (gaps).
+    /// Fills the backlog with the next matching updates up to the position `upto`, and reports missed ones (gaps).
     pub(super) async fn locate_updates(&mut self, upto: Position, gap_reason: GapReason) -> Result<(), ReadError> {
         let mut searched = self.position;
         while let Some(hub) = &self.hub

@@ -6,7 +6,7 @@
 //! duplicate. A client that is too slow for the broker goes back to history, where it holds one page, and the positions of
 //! its next messages.
 //!
-//! A cursor is a position (cluster-wide message offset) plus an epoch, which changes when a cluster is restored.
+//! A cursor is a position plus an epoch, which changes when a cluster is restored.
 
 mod auth;
 mod backlog;

@@ -42,7 +42,7 @@ pub(super) struct TrackedStream {
     since: Timestamp,
     opened: Instant,
     phase: AtomicU8,
-    /// The cluster-wide offset up to which messages were sent.
+    /// The position up to which messages were sent.
     position: AtomicU64,
     bytes: AtomicU64,
     /// When the pending write began: 1 plus the milliseconds since `opened`. 0 if no write is pending.

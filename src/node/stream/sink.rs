@@ -13,7 +13,7 @@ use crate::domain::Position;
 pub(super) struct StreamSink {
     pub(super) connection: Arc<dyn Sink>,
     pub(super) auth: Option<AuthCheck>,
-    /// The stream's statistics: bytes sent, and the message offset (position) reached.
+    /// The stream's statistics: bytes sent, and the position reached.
     pub(super) record: Arc<TrackedStream>,
 }
 

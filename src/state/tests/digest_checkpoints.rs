@@ -25,8 +25,8 @@ fn checkpoint(replica: &Replica) -> &DigestCheckpoint {
     replica.machine.digest_checkpoint(replica.machine.applied()).expect("the last entry takes a digest checkpoint")
 }
 
-/// Replaces a command that one of two nodes applies. Returns the first topic in which they differ, and the
-/// cluster-wide offset of the first message that differs.
+/// Replaces a command that one of two nodes applies. Returns the first topic in which they differ, and the position
+/// of the first message that differs.
 fn difference(at: usize, other: Command) -> (Option<TopicName>, Option<Position>) {
     let allocate_node_id = Command::AllotNode;
     let mut commands =

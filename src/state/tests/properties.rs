@@ -1,8 +1,6 @@
 //! Properties that hold for any log and any timing of restarts, checked against a naive model.
 //!
-//! `AllotNode` allocates a node id, and `Mark` takes a digest of the state. A message with `end` is the last of its
-//! topic. A *ticket* is a short-lived credential for streams, issued in exchange for a token. A *position* is a
-//! message's cluster-wide offset, a *seq* its offset within the topic.
+//! `AllotNode` allocates a node id, and `Mark` takes a digest of the state. A message with `end` is the last of its topic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -112,7 +110,6 @@ fn pattern() -> impl Strategy<Value = Pattern> {
     prop::sample::select(&["a", "a:*", "**"]).prop_map(|text| Pattern::parse(text).expect("a pattern"))
 }
 
-/// Defaults for new topics.
 fn policy() -> impl Strategy<Value = TopicPolicy> {
     (change(), expiry()).prop_map(|(settings, expiry)| TopicPolicy { settings, auto_create: None, expiry })
 }

@@ -106,7 +106,7 @@ impl Replica {
         all
     }
 
-    /// Fetches a message from memory, or from the store by its position (cluster-wide offset).
+    /// Fetches a message from memory, or from the store by its position.
     pub(super) fn fetch(&self, source: &MessageSource) -> Arc<Message> {
         match source {
             MessageSource::Memory(message) => Arc::clone(message),

@@ -22,7 +22,6 @@ pub(super) fn commands() -> Vec<Command> {
         messages: vec![message("1"), message("2")],
         create: Some(TopicSettings { presence: true, ..TopicSettings::default() }),
     };
-    // A short-lived credential for streams.
     let ticket = Ticket {
         bearer: TokenIdentity::default(),
         subscribe: vec![Pattern::parse("orders").expect("a pattern")],
@@ -39,7 +38,6 @@ pub(super) fn commands() -> Vec<Command> {
         Command::CreateTicket { id: TicketId::of("t"), ticket, expires_at: Timestamp::from_millis(9) },
         Command::Revoke { whom: RevocationTarget::Subject("eve".to_owned()), until: Timestamp::from_millis(9) },
         Command::update_presence(NodeId::new(1), vec![presence_entry], Vec::new()),
-        // Defaults for new topics.
         Command::SetPolicy { pattern: Pattern::parse("orders:*").expect("a pattern"), policy: TopicPolicy::default() },
     ]
 }

@@ -1,5 +1,5 @@
 //! Runs the golden scripts. `UPDATE_GOLDENFILES=1 cargo test state::tests::scripts` records their output; read it
-//! before you commit it. It shows messages with their position (cluster-wide offset) and `#seq` (offset in the topic).
+//! before you commit it. It shows messages with their position and `#seq`.
 //! A topic has *ended* once a final message has closed it.
 
 use std::error::Error;
@@ -120,7 +120,6 @@ fn parse_command(name: &str, args: &mut Args<'_>) -> Fallible<Option<Command>> {
                 Some(expiry) => Command::ChangeTopicWithExpiry { name, change, expiry },
             }
         }
-        // Defaults for new topics.
         "policy" => {
             let pattern = Pattern::parse(&args.text()?)?;
             let (settings, auto_create) = (args.settings()?, args.option("auto_create")?);
@@ -138,7 +137,6 @@ fn parse_command(name: &str, args: &mut Args<'_>) -> Fallible<Option<Command>> {
             }
             Command::Publish { topic, messages, create: (name == "publish-or-create").then(TopicSettings::default) }
         }
-        // A short-lived credential for streams.
         "ticket" => {
             let id = TicketId::of(&args.text()?);
             let subscribe = vec![Pattern::parse(&args.text()?)?];
