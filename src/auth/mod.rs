@@ -35,23 +35,4 @@ pub use self::rights::{Action, Principal, Refused, Rights};
 pub use self::signing::{NewToken, SigningError, SigningKey};
 pub(crate) use self::verifier::SessionError;
 pub use self::verifier::{TOKEN_BYTES_MAX, TokenError, TokenPolicy, TokenVerifier};
-
-impl Rights {
-    #[deprecated(note = "renamed to `may_see`")]
-    #[must_use]
-    pub fn see(&self, topic: &crate::domain::TopicName) -> bool {
-        self.may_see(topic)
-    }
-
-    #[deprecated(note = "renamed to `may_see_user`")]
-    #[must_use]
-    pub fn see_user(&self, user: &crate::domain::UserId) -> bool {
-        self.may_see_user(user)
-    }
-}
-
-#[deprecated(note = "renamed to `TokenVerifier`")]
-pub type Authority = TokenVerifier;
-
-#[deprecated(note = "renamed to `TokenPolicy`")]
-pub type Policy = TokenPolicy;
+pub use crate::compat::auth::*;

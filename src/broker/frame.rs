@@ -10,6 +10,7 @@ use std::time::Duration;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
+pub use crate::compat::frame::*;
 use crate::domain::{Cursor, Epoch, MemberData, Message, Timestamp, TopicName, UserId};
 use crate::mercure::Update;
 use crate::state::{PresentUser, Roster, RosterChange};
@@ -218,9 +219,6 @@ fn line(out: &mut String, field: &str, value: std::fmt::Arguments<'_>) {
 fn as_text<S: serde::Serializer>(cursor: &Cursor, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.collect_str(cursor)
 }
-
-#[deprecated(note = "renamed to `PayloadFormat`")]
-pub use self::PayloadFormat as Format;
 
 #[cfg(test)]
 mod tests {

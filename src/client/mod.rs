@@ -30,6 +30,7 @@ use self::failover::Backoff;
 pub use self::server::{Server, ServerError};
 pub use self::status_stream::{StatusEvent, StatusStream};
 pub use self::subscription::{Event, Message, Subscription};
+pub use crate::compat::client::*;
 use crate::proxy;
 // Why a TLS handshake failed.
 pub use crate::tls::TlsFault;
@@ -257,26 +258,4 @@ async fn read_body(server: &Server, mut response: Response) -> Result<Vec<u8>, C
         }
     }
     Ok(body)
-}
-
-#[deprecated(note = "renamed to `Idempotent`")]
-pub use self::Idempotent as Twice;
-
-#[deprecated(note = "renamed to `StatusEvent`")]
-pub use self::StatusEvent as Told;
-
-#[deprecated(note = "renamed to `StatusStream`")]
-pub type Feed<'a> = StatusStream<'a>;
-
-impl Client {
-    #[deprecated(note = "renamed to `with_retry_callback`")]
-    #[must_use]
-    pub fn telling(self, on_retry: fn(&ClientError)) -> Self {
-        self.with_retry_callback(on_retry)
-    }
-
-    #[deprecated(note = "renamed to `add_servers`")]
-    pub fn learn(&self, others: impl IntoIterator<Item = Server>) {
-        self.add_servers(others);
-    }
 }

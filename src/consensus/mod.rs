@@ -18,7 +18,7 @@
 //! - This module doesn't read commands, and its clock never decides their outcome.
 
 mod admin_command;
-mod batcher;
+pub(crate) mod batcher;
 mod checkpoint;
 mod codec;
 mod compaction;
@@ -94,6 +94,7 @@ use self::types::{LogId, Raft};
 pub use self::wire::Expelled;
 use self::wire::SnapshotOffer;
 use crate::broker::Producer;
+pub use crate::compat::consensus::*;
 use crate::domain::{LogIndex, NodeId};
 use crate::histogram::DurationHistogram;
 use crate::state::EncodedCommand;
@@ -405,72 +406,3 @@ impl Consensus {
 
 /// Timeout of a checkpoint that another node or a backup waits for.
 const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(60);
-
-#[deprecated(note = "renamed to `ClusterNode`")]
-pub type Member = ClusterNode;
-#[deprecated(note = "renamed to `AdminCommand`")]
-pub use self::AdminCommand as Order;
-#[deprecated(note = "renamed to `AdminCommandRefused`")]
-pub use self::AdminCommandRefused as OrderRefused;
-#[deprecated(note = "renamed to `RecoveryPoint`")]
-pub type Refounded = RecoveryPoint;
-#[deprecated(note = "renamed to `NewClusterError`")]
-pub use self::NewClusterError as RefoundError;
-#[deprecated(note = "an internal detail of batching: waits for more requests to coalesce")]
-pub use self::batcher::coalesce as until_no_more_come;
-#[deprecated(note = "renamed to `force_new_cluster`")]
-pub use self::new_cluster::force_new_cluster as force_alone;
-
-impl Consensus {
-    #[deprecated(note = "renamed to `is_leader`")]
-    #[must_use]
-    pub fn leads(&self) -> bool {
-        self.is_leader()
-    }
-
-    #[deprecated(note = "renamed to `has_leader_contact`")]
-    #[must_use]
-    pub fn hears_leader(&self) -> bool {
-        self.has_leader_contact()
-    }
-
-    #[deprecated(note = "renamed to `members_with_roles`")]
-    #[must_use]
-    pub fn roles(&self) -> Vec<(NodeId, ClusterNode, Role)> {
-        self.members_with_roles()
-    }
-
-    #[deprecated(note = "renamed to `transfer_leadership`")]
-    pub async fn hand_over(&self) {
-        self.transfer_leadership().await;
-    }
-
-    #[deprecated(note = "renamed to `read_index`")]
-    pub async fn confirmed(&self) -> Option<Progress> {
-        self.read_index().await
-    }
-
-    #[deprecated(note = "renamed to `is_disk_full`")]
-    #[must_use]
-    pub fn lacks_room(&self) -> bool {
-        self.is_disk_full()
-    }
-}
-
-impl ClusterNode {
-    #[deprecated(note = "renamed to `has_same_addresses`")]
-    #[must_use]
-    pub fn is_where(&self, other: &Self) -> bool {
-        self.has_same_addresses(other)
-    }
-}
-
-#[deprecated(note = "renamed to `BackupSummary`")]
-pub type Contents = BackupSummary;
-
-/// # Errors
-/// As [`inspect_backup`].
-#[deprecated(note = "renamed to `inspect_backup`")]
-pub fn contents(backup: &std::path::Path) -> Result<BackupSummary, NewClusterError> {
-    inspect_backup(backup)
-}

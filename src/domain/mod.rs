@@ -61,8 +61,4 @@ pub use topic_settings::{Expiry, Retention, RetentionChange, SettingsChange, Top
 pub use trace_context::{SpanId, TraceContext, TraceId};
 pub use user_id::{MemberData, MemberDataError, UserId, UserIdError};
 
-#[deprecated(note = "renamed to `TokenIdentity`")]
-pub type Bearer = TokenIdentity;
-
-#[deprecated(note = "renamed to `RevocationTarget`")]
-pub use self::RevocationTarget as Revoked;
+pub use crate::compat::domain::*;

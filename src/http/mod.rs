@@ -58,6 +58,7 @@ pub use self::serve::serve;
 pub use self::server::Limits;
 pub use self::startup_gate::StartupGate;
 use crate::auth::TokenVerifier;
+pub use crate::compat::http::*;
 pub use crate::forward_auth::ForwardAuth;
 use crate::node::Node;
 
@@ -133,41 +134,3 @@ impl App {
         Instant::now() + self.options.write_timeout
     }
 }
-
-#[deprecated(note = "renamed to `StartupGate`")]
-pub type Front = StartupGate;
-
-#[deprecated(note = "renamed to `StreamLimit`")]
-pub type StreamPlaces = StreamLimit;
-
-impl RateLimiter {
-    #[deprecated(note = "renamed to `for_creations`")]
-    #[must_use]
-    pub fn of_creations(per_minute: u32) -> Self {
-        Self::for_creations(per_minute)
-    }
-
-    #[deprecated(note = "renamed to `for_publishes`")]
-    #[must_use]
-    pub fn of_publishes(per_second: u32) -> Self {
-        Self::for_publishes(per_second)
-    }
-}
-
-impl Api {
-    #[deprecated(note = "renamed to `handle`")]
-    pub async fn answer(&self, request: axum::extract::Request) -> axum::response::Response {
-        self.handle(request).await
-    }
-}
-
-impl Code {
-    #[deprecated(note = "renamed to `condition`")]
-    #[must_use]
-    pub const fn occasion(self) -> &'static str {
-        self.condition()
-    }
-}
-
-#[deprecated(note = "renamed to `RateLimiter`")]
-pub type Rates = RateLimiter;

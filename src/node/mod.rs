@@ -81,6 +81,7 @@ pub use self::topics::{SubscriberCount, TopicView};
 pub use self::verify::{Difference, Verification};
 pub use self::write::{Created, Stored, WriteError};
 use crate::broker::{Broker, BrokerStats};
+pub use crate::compat::node::*;
 // `Expelled` is the reason why the cluster rejects a node.
 pub use crate::consensus::{
     AdminCommand, AdminCommandRefused, BackupSummary, CheckpointOptions, ClusterNode, Expelled, Fault, NewClusterError,
@@ -168,18 +169,15 @@ impl Node {
         Cursor { epoch: self.epoch(), position: self.inner.consensus.progress().borrow().position }
     }
 
-    /// Whether a publish to a missing topic creates it, unless a topic policy overrides that.
-    #[must_use]
-    #[deprecated(note = "policies decide for each topic: use `creates_topic`")]
-    pub fn creates_topics(&self) -> bool {
-        self.inner.settings.new_topics.auto_create
+    pub(crate) fn topic_defaults(&self) -> &TopicDefaults {
+        &self.inner.settings.new_topics
     }
 
     /// Whether a publish to this topic creates it, unless it is a per-user inbox topic.
     #[must_use]
     pub fn creates_topic(&self, name: &TopicName) -> bool {
         let by_policy = self.inner.consensus.replica().read(|machine| machine.policy(name)?.auto_create);
-        by_policy.unwrap_or(self.inner.settings.new_topics.auto_create)
+        by_policy.unwrap_or(self.topic_defaults().auto_create)
     }
 
     #[must_use]
@@ -226,81 +224,4 @@ fn ticker(period: Duration) -> Interval {
     let mut ticks = interval(period);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     ticks
-}
-
-#[deprecated(note = "renamed to `Bootstrap`")]
-pub type Meeting = Bootstrap;
-#[deprecated(note = "renamed to `StreamMetadata`")]
-pub type Profile = StreamMetadata;
-#[deprecated(note = "renamed to `StreamAuth`")]
-pub type Lease = StreamAuth;
-#[deprecated(note = "renamed to `PresenceTargets`")]
-pub type Watched = PresenceTargets;
-#[deprecated(note = "renamed to `PresenceUser`")]
-pub type Reader = PresenceUser;
-#[deprecated(note = "renamed to `TopicDefaults`")]
-pub type NewTopics = TopicDefaults;
-#[deprecated(note = "renamed to `SubscriberCount`")]
-pub type Occupancy = SubscriberCount;
-#[deprecated(note = "renamed to `NodeMetrics`")]
-pub type Counts = NodeMetrics;
-#[deprecated(note = "renamed to `AdminCommandError`")]
-pub use self::AdminCommandError as OrderError;
-#[deprecated(note = "renamed to `DisasterRecoveryError`")]
-pub use self::DisasterRecoveryError as DisasterError;
-// Now `BackupSummary`, `ClusterNode`, `AdminCommand`, `AdminCommandRefused`, `NewClusterError`, `RecoveryPoint` and
-// `inspect_backup`.
-#[allow(deprecated, reason = "the old names keep working")]
-pub use crate::consensus::{
-    Contents, Member, Order, OrderRefused, RefoundError, Refounded, contents as backup_contents,
-};
-
-impl Node {
-    #[deprecated(note = "renamed to `wait_until_serving`")]
-    pub async fn served(&self) -> bool {
-        self.wait_until_serving().await
-    }
-
-    /// # Errors
-    /// As [`Self::execute_admin_command`].
-    #[deprecated(note = "renamed to `execute_admin_command`")]
-    pub async fn order(&self, command: AdminCommand, deadline: tokio::time::Instant) -> Result<(), AdminCommandError> {
-        self.execute_admin_command(command, deadline).await
-    }
-
-    #[deprecated(note = "renamed to `stop_requested`")]
-    pub async fn told_to_stop(&self) {
-        self.stop_requested().await;
-    }
-}
-
-impl Settings {
-    #[deprecated(note = "renamed to `unidentified_endpoint`")]
-    #[must_use]
-    pub fn stranger(&self, tasks: TaskTracker, stop: CancellationToken) -> Endpoint {
-        self.unidentified_endpoint(tasks, stop)
-    }
-}
-
-impl Stream {
-    #[deprecated(note = "renamed to `reached_replay_limit`")]
-    #[must_use]
-    pub fn has_enough_history(&self) -> bool {
-        self.reached_replay_limit()
-    }
-}
-
-impl Bootstrap {
-    #[deprecated(note = "renamed to `wait_until_enabled`")]
-    pub async fn opened(&self) {
-        self.wait_until_enabled().await;
-    }
-}
-
-impl NodeState {
-    #[deprecated(note = "renamed to `is_reachable`")]
-    #[must_use]
-    pub fn answers(self) -> bool {
-        self.is_reachable()
-    }
 }

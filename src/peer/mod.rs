@@ -18,6 +18,7 @@ use tracing::{debug, warn};
 pub use self::metrics::Metrics;
 use self::metrics::Rejection;
 use self::unauthenticated::UnauthenticatedPeers;
+pub use crate::compat::peer::*;
 use crate::consensus::wire::{self, Announce, AnnounceReply, Expelled, JoinReply, kind};
 use crate::consensus::{Consensus, ProposeError};
 use crate::node::wire::{Discover, Discovered, Join, Propose, ProposeReply};
@@ -235,9 +236,4 @@ fn is_authorized(connection: &Connection, request: &Request) -> bool {
         _ => return connection.hello().certificate_matches(),
     };
     announced.is_some_and(|member| connection.may_advertise(&member.peer))
-}
-
-#[deprecated(note = "renamed to `serve_bootstrap`")]
-pub async fn meet(listener: &TcpListener, bootstrap: &Bootstrap, endpoint: &Endpoint) -> Infallible {
-    serve_bootstrap(listener, bootstrap, endpoint).await
 }

@@ -39,6 +39,7 @@ pub use self::keys::{KeysError, token_verifier};
 use self::options::{connection_limits, http_options, node_settings};
 use self::prometheus::{CertificateCollector, NodeCollector, TokenCollector};
 pub use self::startup_report::{ServerEvent, StartupReport};
+pub use crate::compat::server::*;
 use crate::config::{ClusterSecret, Settings};
 use crate::http::{self, Api, App, Metrics, OriginError, StartupGate};
 use crate::logging;
@@ -407,21 +408,4 @@ fn status_line(node: &Node) -> String {
 /// Why a node has stopped by itself.
 fn failure(node: &Node) -> ServerError {
     node.expelled().cloned().map_or_else(|| ServerError::Fault(node.fault()), ServerError::Expelled)
-}
-
-// Now `BackupSummary`, `DisasterRecoveryError`, `NewClusterError`, `RecoveryPoint` and `inspect_backup`.
-#[allow(deprecated, reason = "the old names keep working")]
-pub use crate::node::{Contents, DisasterError, RefoundError, Refounded, backup_contents};
-
-#[deprecated(note = "renamed to `StartupReport`")]
-pub type Started = StartupReport;
-
-#[deprecated(note = "renamed to `ServerEvent`")]
-pub use self::ServerEvent as News;
-
-/// # Errors
-/// As [`token_verifier`].
-#[deprecated(note = "renamed to `token_verifier`")]
-pub async fn authority(settings: &Settings) -> Result<Option<Arc<crate::auth::TokenVerifier>>, KeysError> {
-    token_verifier(settings).await
 }

@@ -15,5 +15,4 @@ pub use store::{
     Change, Export, KEY_BYTES_MAX, Row, Rows, Store, StoreError, VALUE_BYTES_MAX, exported_rows, verify_export,
 };
 
-#[deprecated(note = "renamed to `BootstrapPlanFile`")]
-pub type PlanFile = BootstrapPlanFile;
+pub use crate::compat::storage::*;

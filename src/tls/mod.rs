@@ -26,20 +26,9 @@ pub use self::acceptor::{AcceptError, Acceptor};
 pub use self::error::{TlsError, TlsFault};
 pub use self::mutual::{MutualTls, MutualTlsFiles, PeerCertificate, Stream, is_tls_error};
 pub use self::pem::expires;
+pub use crate::compat::tls::*;
 
 /// The crypto provider for all connections, independent of the default of the process.
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(aws_lc_rs::default_provider())
 }
-
-#[deprecated(note = "renamed to `is_tls_error`")]
-#[must_use]
-pub fn is_of_tls(error: &std::io::Error) -> bool {
-    is_tls_error(error)
-}
-
-#[deprecated(note = "renamed to `MutualTls`")]
-pub type Mutual = MutualTls;
-
-#[deprecated(note = "renamed to `MutualTlsFiles`")]
-pub type MutualFiles = MutualTlsFiles;

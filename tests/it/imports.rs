@@ -87,6 +87,28 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("client", &["tls", "proxy"]),
     ("cli", &["domain", "text", "health", "mercure", "auth", "config", "logging", "server", "client"]),
     ("main", &["cli"]),
+    (
+        "compat",
+        &[
+            "domain",
+            "histogram",
+            "trace",
+            "auth",
+            "config",
+            "logging",
+            "state",
+            "storage",
+            "broker",
+            "tls",
+            "rpc",
+            "consensus",
+            "node",
+            "http",
+            "peer",
+            "server",
+            "client",
+        ],
+    ),
 ];
 
 /// Any module may import it in its tests.
@@ -95,7 +117,7 @@ const FOR_TESTS: &str = "fuzz";
 /// Which modules may use an external crate. This keeps each crate replaceable.
 const OWNERS: &[(&str, &[&str])] = &[
     ("anyhow", &["cli", "main"]),
-    ("axum", &["http"]),
+    ("axum", &["http", "compat"]),
     ("clap", &["cli"]),
     ("clap_complete", &["cli"]),
     ("hickory_resolver", &["node"]),
@@ -135,7 +157,8 @@ fn check_imports(file: &str, module: &str, code: &str) -> Violations {
     };
     let mut violations = Vec::new();
     for (at, import) in imports(code).into_iter().chain(imports_by_parent(code, depth(file))) {
-        if import != module && import != FOR_TESTS && !allowed.contains(&import) {
+        let is_allowed = import == module || import == FOR_TESTS || allowed.contains(&import);
+        if !is_allowed && !reexports_old_names(file, code, at) {
             violations.push((at, format!("`{module}` must not import `{import}`")));
         }
     }
@@ -150,6 +173,12 @@ fn check_imports(file: &str, module: &str, code: &str) -> Violations {
         }
     }
     violations
+}
+
+/// Whether the path at this offset is the one upward import that a module may have: the re-export of its own old names.
+fn reexports_old_names(file: &str, code: &str, at: usize) -> bool {
+    let name = file.trim_end_matches("/mod.rs").trim_end_matches(".rs").rsplit('/').next().unwrap_or_default();
+    code[..at].ends_with("pub use ") && code[at..].starts_with(&format!("crate::compat::{name}::*;"))
 }
 
 /// The top-level module that a file belongs to. `None` for the root of the crate.
@@ -262,6 +291,15 @@ fn a_downward_import_passes() {
     check_sample(check, "src/rpc/tests/attack.rs", "use super::super::hello::Hello;", &[]);
     check_sample(check, "src/lib.rs", "pub mod http;", &[]);
     check_sample(check, "tests/it/cli.rs", "use repl::server::Started;", &[]);
+}
+
+#[test]
+fn a_module_only_reexports_its_own_old_names() {
+    let violation = "src/state/mod.rs:1: `state` must not import `compat`";
+    check_sample(check, "src/state/mod.rs", "pub use crate::compat::state::*;", &[]);
+    check_sample(check, "src/broker/frame.rs", "pub use crate::compat::frame::*;", &[]);
+    check_sample(check, "src/state/mod.rs", "pub use crate::compat::node::*;", &[violation]);
+    check_sample(check, "src/state/mod.rs", "use crate::compat::state::Hole;", &[violation]);
 }
 
 #[test]

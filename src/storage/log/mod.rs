@@ -254,10 +254,3 @@ impl Drop for Handle {
         }
     }
 }
-
-impl Log {
-    #[deprecated(note = "renamed to `fail_on_full_disk`")]
-    pub fn give_up(&self) {
-        self.fail_on_full_disk();
-    }
-}

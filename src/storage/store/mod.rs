@@ -353,18 +353,3 @@ fn fill(dir: &Path, file: &Path) -> Result<(Database, StoreChecksum), StoreError
     database.sync()?;
     Ok((database, checksum))
 }
-
-impl Store {
-    /// # Errors
-    /// As [`Self::quarantine`].
-    #[deprecated(note = "renamed to `quarantine`")]
-    pub fn set_aside(dir: &Path) -> Result<PathBuf, StoreError> {
-        Self::quarantine(dir)
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `open_with_sync_hook`")]
-    pub fn open_told(dir: &Path, synced: impl Fn() + Send + Sync + 'static) -> Result<Self, StoreError> {
-        Self::open_with_sync_hook(dir, synced)
-    }
-}
