@@ -1,5 +1,19 @@
 //! `repl`: a Raft-replicated publish/subscribe broker for web applications, over Server-Sent Events.
 //!
+//! # What is meant for other programs
+//!
+//! Applications use the HTTP API, and need nothing of this crate. A Rust program may use:
+//!
+//! - [`client`], to publish and subscribe over HTTP;
+//! - [`server::run`], with the settings of [`config`], to run a node in its own process;
+//! - [`cli::run`], which is the whole `repl` program;
+//! - the types that their signatures name.
+//!
+//! The rest is the inside of a node, and is public only because it was released that way. It keeps compiling, which
+//! `tests/it/released` checks, but don't build on it. New items are `pub(crate)`, unless they are meant for that list.
+//!
+//! # Layers
+//!
 //! The modules are layers: each uses only lower ones, which a test checks. `ARCHITECTURE.md` describes them.
 
 pub mod auth;
