@@ -2,7 +2,8 @@
 //!
 //! - `node.tar.gz`, the data directory of a node that was killed while it wrote: a checkpoint, and a log that goes further;
 //! - `backup.repl`, taken from that node by `repl backup save`;
-//! - `expected.json`, all topics and messages that the released build then served from them.
+//! - `expected.json`, all topics and messages that the released build then served from them, and its policies and Mercure
+//!   updates if it had any.
 //!
 //! When an on-disk format changes, the old one is migrated, and the new one gets a folder. These files never change.
 
@@ -11,80 +12,144 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use serde_json::Value;
+use reqwest::Method;
+use serde_json::{Value, json};
 
-use crate::cluster::{Client, Cluster};
+use crate::cluster::{Client, Cluster, hub, with_timeout};
 use crate::sources::root;
 
-const RELEASED: [&str; 1] = ["b5a8546"];
+const RELEASED: [&str; 2] = ["b5a8546", "64f7c26"];
 
 fn file(commit: &str, name: &str) -> PathBuf {
     root().join("tests/it/released").join(commit).join(name)
 }
 
-/// Asserts that a node serves all that the released build did. It may add fields to topics and messages.
-async fn check(client: &Client, node: &str, commit: &str, is_restored: bool) {
-    client.wait_for_readyz(node, 200).await;
-    let expected = fs::read(file(commit, "expected.json")).expect("a file");
-    let expected: Value = serde_json::from_slice(&expected).expect("JSON");
-    for topic in expected["topics"].as_array().expect("a list") {
-        let name = topic["name"].as_str().expect("a name");
-        let encoded = utf8_percent_encode(name, NON_ALPHANUMERIC).to_string();
-        check_fields(topic, &client.get(node, &format!("/topics/{encoded}")).await.expect(200).json());
-
-        let expected = expected["messages"][name].as_array().expect("a list");
-        let messages: Vec<Value> = client.history(node, &encoded).await.expect("a topic");
-        assert_eq!(messages.len(), expected.len(), "messages of {name}");
-        for (expected, message) in expected.iter().zip(&messages) {
-            if is_restored {
-                check_fields(&without_epoch(expected), &without_epoch(message));
-            } else {
-                check_fields(expected, message);
-            }
-            assert_eq!(message["type"], expected["type"], "{message}");
-        }
-    }
-}
-
-/// Asserts that each field of `expected` has the same value in `found`.
-#[track_caller]
-fn check_fields(expected: &Value, found: &Value) {
-    for (name, value) in expected.as_object().expect("an object") {
-        assert_eq!(found[name], *value, "{name} of {found}");
-    }
-}
-
-/// Strips the epoch from a message's id (`<epoch>-<position>`): a restored cluster has a new one.
-fn without_epoch(message: &Value) -> Value {
-    let mut message = message.clone();
-    message["id"] = message["id"].as_str().and_then(|id| id.rsplit('-').next()).expect("an id").into();
-    message
-}
-
 #[tokio::test]
 async fn the_data_directory_of_a_released_build_opens_without_data_loss() {
     for commit in RELEASED {
-        let mut cluster = Cluster::without_nodes(&[]);
+        let (expected, key) = (expected(commit), hub::KeyFile::new());
+        let mut cluster = Cluster::without_nodes(&arguments(&expected, &key));
         let node = cluster.prepare(&[]);
         let mut tar = Command::new("tar");
         tar.arg("-xzf").arg(file(commit, "node.tar.gz")).arg("-C").arg(cluster.path(""));
         assert!(tar.status().expect("tar is installed").success());
         fs::rename(cluster.path("node"), cluster.nodes[node].data_dir()).expect("moved");
         cluster.nodes[node].start().await;
-        check(&cluster.client, cluster.url(node), commit, false).await;
+        check(commit, &expected, &served(&cluster.client, cluster.url(node), &expected).await);
     }
 }
 
 #[tokio::test]
 async fn the_backup_of_a_released_build_is_fully_restored() {
     for commit in RELEASED {
-        let mut cluster = Cluster::without_nodes(&[]);
+        let (expected, key) = (expected(commit), hub::KeyFile::new());
+        let mut cluster = Cluster::without_nodes(&arguments(&expected, &key));
         let node = cluster.prepare(&[]);
         let backup = file(commit, "backup.repl");
         let args = ["backup", "restore", backup.to_str().expect("UTF-8")];
         let (code, text) = cluster.nodes[node].run(&args).await;
         assert_eq!(code, Some(0), "{text}");
         cluster.nodes[node].start().await;
-        check(&cluster.client, cluster.url(node), commit, true).await;
+        let served = served(&cluster.client, cluster.url(node), &expected).await;
+        check(commit, &without_epoch(expected), &without_epoch(served));
     }
+}
+
+fn expected(commit: &str) -> Value {
+    let text = fs::read(file(commit, "expected.json")).expect("a file");
+    let mut expected: Value = serde_json::from_slice(&text).expect("JSON");
+    for list in ["policies", "updates"] {
+        expected.as_object_mut().expect("an object").entry(list).or_insert(json!([]));
+    }
+    expected
+}
+
+fn has_hub(expected: &Value) -> bool {
+    expected["updates"] != json!([])
+}
+
+/// The hub gets the retention that it had, or its updates would expire.
+fn arguments<'a>(expected: &Value, key: &'a hub::KeyFile) -> Vec<&'a str> {
+    if has_hub(expected) { key.arguments(&["--mercure-history-age", "3650d"]) } else { Vec::new() }
+}
+
+/// What a node serves, in the shape of `expected.json`.
+async fn served(client: &Client, node: &str, expected: &Value) -> Value {
+    client.wait_for_readyz(node, 200).await;
+    let mut served = json!({
+        "topics": client.get(node, "/topics?limit=200").await.expect(200).json()["topics"],
+        "messages": {},
+        "policies": client.get(node, "/policies").await.expect(200).json()["policies"],
+        "updates": if has_hub(expected) { updates(client, node).await } else { Vec::new() },
+    });
+    for name in expected["messages"].as_object().expect("an object").keys() {
+        let encoded = utf8_percent_encode(name, NON_ALPHANUMERIC).to_string();
+        served["messages"][name] = client.history::<Value>(node, &encoded).await.expect("a topic").into();
+    }
+    served
+}
+
+/// The history of the Mercure hub: the lines of each event.
+async fn updates(client: &Client, node: &str) -> Vec<Vec<String>> {
+    let url = format!("{node}{}&repl=events", hub::history_of("*"));
+    let history = async {
+        let response = client.request(Method::GET, &url).bearer_auth(hub::token()).send().await;
+        let mut response = response.and_then(reqwest::Response::error_for_status).expect("a stream");
+        let mut bytes = Vec::new();
+        loop {
+            bytes.extend(response.chunk().await.expect("no error").expect("the stream stays open"));
+            if let Some((history, _)) = String::from_utf8_lossy(&bytes).split_once("event: repl.ready\n") {
+                return history.to_owned();
+            }
+        }
+    };
+    let history = with_timeout("the history of the hub", history).await;
+    let is_of_update = |line: &&str| !line.starts_with(':') && !line.starts_with("retry:");
+    let events = history.split("\n\n").filter(|event| event.lines().any(|line| line.starts_with("data:")));
+    events.map(|event| event.lines().filter(is_of_update).map(str::to_owned).collect()).collect()
+}
+
+/// Asserts that a node serves all that the released build did.
+fn check(commit: &str, expected: &Value, served: &Value) {
+    check_contains(commit, expected, served);
+    // Unlike other fields, a type must not appear: it would change the name of the message's event.
+    for (name, messages) in expected["messages"].as_object().expect("an object") {
+        for (at, message) in messages.as_array().expect("a list").iter().enumerate() {
+            assert_eq!(served["messages"][name][at]["type"], message["type"], "{commit}: {message}");
+        }
+    }
+}
+
+/// Asserts that two values are equal, except that objects may have gained fields.
+fn check_contains(path: &str, expected: &Value, found: &Value) {
+    match (expected, found) {
+        (Value::Object(expected), Value::Object(found)) => {
+            for (name, expected) in expected {
+                let found = found.get(name).unwrap_or_else(|| panic!("{path}/{name} is missing"));
+                check_contains(&format!("{path}/{name}"), expected, found);
+            }
+        }
+        (Value::Array(expected), Value::Array(found)) => {
+            assert_eq!(found.len(), expected.len(), "the length of {path}");
+            for (at, (expected, found)) in expected.iter().zip(found).enumerate() {
+                check_contains(&format!("{path}/{at}"), expected, found);
+            }
+        }
+        _ => assert_eq!(found, expected, "{path}"),
+    }
+}
+
+/// Strips what holds the epoch, since a restored cluster has a new one: the first part of a message's id
+/// (`<epoch>-<position>`), and the ids that the hub gave to updates.
+fn without_epoch(mut contents: Value) -> Value {
+    for messages in contents["messages"].as_object_mut().expect("an object").values_mut() {
+        for message in messages.as_array_mut().expect("a list") {
+            message["id"] = message["id"].as_str().and_then(|id| id.rsplit('-').next()).expect("an id").into();
+        }
+    }
+    for update in contents["updates"].as_array_mut().expect("a list") {
+        let lines = update.as_array_mut().expect("a list");
+        lines.retain(|line| !line.as_str().expect("a line").starts_with("id: urn:uuid:"));
+    }
+    contents
 }
