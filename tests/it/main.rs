@@ -51,7 +51,7 @@ mod presence;
 mod proxies;
 mod publish;
 mod reference;
-// Compatibility with data written by released versions.
+// Compatibility with the data and the API of released versions.
 mod released;
 mod resume;
 mod service;

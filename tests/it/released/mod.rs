@@ -6,6 +6,10 @@
 //!   updates if it had any.
 //!
 //! When an on-disk format changes, the old one is migrated, and the new one gets a folder. These files never change.
+//!
+//! [`api`] does the same for programs: it names all that the crate has made public.
+
+mod api;
 
 use std::fs;
 use std::path::PathBuf;
