@@ -48,7 +48,7 @@ struct NodeBody {
     /// Milliseconds since the responding node last heard from it, or was started. Absent if it is reachable.
     #[serde(skip_serializing_if = "Option::is_none")]
     silent_ms: Option<u64>,
-    /// The last position (cluster-wide message number) that it is known to have applied.
+    /// The position of the last message that it is known to have applied.
     applied: u64,
     /// How many messages it lags behind the most advanced node. Absent if it is unreachable.
     #[serde(skip_serializing_if = "Option::is_none")]
