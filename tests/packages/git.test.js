@@ -26,11 +26,12 @@ test('npm installs a client that receives a message', async (t) => {
   checkClient(project, await serve(t, REPL_BINARY))
 })
 
-test('cargo installs a binary that can publish and deliver a message', {skip: process.env.NO_CARGO}, async (t) => {
+test('cargo installs a binary that can publish and deliver a message', async (t) => {
   // Cargo would keep its copies of the clone.
   t.after(() => sh(clone, `rm -rf "\${CARGO_HOME:-$HOME/.cargo}"/git/{db,checkouts}/${basename(clone)}-*`))
   const root = newFolder()
-  const command = substitute(cargo, {'/path/to/repl': clone, '--locked': '--locked --debug'})
+  // There are no examples, but asking for them gives the dependencies the features that they are built with already.
+  const command = substitute(cargo, {'/path/to/repl': clone, '--locked': '--locked --debug --bins --examples'})
   const log = sh(root, `(${command}) 2>&1 | tee >(cat >&2)`, {CARGO_INSTALL_ROOT: root, CARGO_TARGET_DIR: warmTarget()})
   t.diagnostic(`crates compiled: ${log.match(/Compiling/g).length}`)
   const binary = join(root, 'bin/repl')

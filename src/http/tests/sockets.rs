@@ -2,6 +2,9 @@
 
 use std::net::SocketAddr;
 
+use axum::http::Version;
+use hyper::client::conn::http2::{self, SendRequest};
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
@@ -68,6 +71,17 @@ impl Server {
     }
 }
 
+pub(super) async fn connect_http_2(socket: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> SendRequest<Body> {
+    let (client, connection) = http2::handshake(TokioExecutor::new(), TokioIo::new(socket)).await.expect("HTTP/2");
+    tokio::spawn(connection);
+    client
+}
+
+pub(super) async fn get_over_http_2(client: &mut SendRequest<Body>, url: &str) -> Response {
+    let request = Request::get(url).body(Body::empty()).expect("a request");
+    client.send_request(request).await.expect("a response").map(Body::new)
+}
+
 /// A client that sends and receives bytes.
 pub(super) struct Client<S = TcpStream>(pub(super) S);
 
@@ -117,17 +131,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
 #[tokio::test]
 async fn one_port_speaks_http_1_and_cleartext_http_2() {
     let server = Server::start().await;
-    let http_1 = reqwest::Client::builder().http1_only().build().expect("a client");
-    let http_2 = reqwest::Client::builder().http2_prior_knowledge().build().expect("a client");
-    for (client, version) in [(&http_1, reqwest::Version::HTTP_11), (&http_2, reqwest::Version::HTTP_2)] {
-        let response = client.get(server.url("/livez")).send().await.expect("a response");
-        assert_eq!((response.status().as_u16(), response.version()), (200, version));
-    }
-    http_2.post(server.url("/topics")).json(&serde_json::json!({"name": "t"})).send().await.expect("a response");
-    let streams = [&http_1, &http_2].map(|client| client.get(server.url("/topics/t/sse?format=value")).send());
-    for stream in streams {
-        let mut body = Body::from_stream(stream.await.expect("a stream").bytes_stream());
-        read_until(&mut body, "event: repl.ready").await;
+    server.api.post("/topics", r#"{"name":"t"}"#).await;
+    let url = server.url("/topics/t/sse?format=value");
+    let http_1 = Response::from(reqwest::get(&url).await.expect("a response"));
+    let http_2 = get_over_http_2(&mut connect_http_2(server.connect().await.0).await, &url).await;
+    for (response, version) in [(http_1.map(Body::new), Version::HTTP_11), (http_2, Version::HTTP_2)] {
+        assert_eq!((response.status(), response.version()), (StatusCode::OK, version));
+        read_until(&mut response.into_body(), "event: repl.ready").await;
     }
     server.stop().await;
 }
@@ -255,8 +265,8 @@ async fn a_connection_is_kept_between_requests_until_the_idle_timeout() {
 #[tokio::test]
 async fn an_http_2_connection_is_closed_after_the_idle_timeout() {
     let server = Server::with(Limits { idle_timeout: TINY_TIMEOUT, ..Limits::default() }).await;
-    let client = reqwest::Client::builder().http2_prior_knowledge().build().expect("a client");
-    client.get(server.url("/livez")).send().await.expect("a response");
+    let mut client = connect_http_2(server.connect().await.0).await;
+    get_over_http_2(&mut client, &server.url("/livez")).await;
     server.wait_for_metric(r#"repl_http_connections_closed_total{reason="idle"} 1"#).await;
     server.stop().await;
 }

@@ -4,8 +4,6 @@ use std::io;
 use std::sync::Arc;
 
 use axum::http::Version;
-use hyper::client::conn::http2;
-use hyper_util::rt::{TokioExecutor, TokioIo};
 use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -15,7 +13,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use super::sockets::{Client, Server, TINY_TIMEOUT, publish_too_much};
+use super::sockets::{Client, Server, TINY_TIMEOUT, connect_http_2, get_over_http_2, publish_too_much};
 use super::*;
 use crate::http::Limits;
 use crate::tls::Acceptor;
@@ -85,15 +83,13 @@ async fn clients_that_offer_http_2_get_it() {
     tls.server.api.post("/topics", r#"{"name":"t"}"#).await;
     let socket = tls.connect(&tls.ca, "h2").await.expect("a connection");
     assert_eq!(socket.get_ref().1.alpn_protocol(), Some(b"h2".as_slice()));
-    let (mut client, connection) =
-        http2::handshake::<_, _, Body>(TokioExecutor::new(), TokioIo::new(socket)).await.expect("HTTP/2");
-    tokio::spawn(connection);
-    let request = |path: &str| Request::get(format!("https://localhost{path}")).body(Body::empty()).expect("a request");
-    let response = client.send_request(request("/topics/t/sse")).await.expect("a response");
+    let mut client = connect_http_2(socket).await;
+    let response = get_over_http_2(&mut client, "https://localhost/topics/t/sse").await;
     assert_eq!((response.status(), response.version()), (StatusCode::OK, Version::HTTP_2));
-    let mut stream = Body::new(response.into_body());
+    let mut stream = response.into_body();
     read_until(&mut stream, "event: repl.ready").await;
-    let response = client.send_request(request("/livez")).await.expect("a response on the same connection");
+    // On the same connection.
+    let response = get_over_http_2(&mut client, "https://localhost/livez").await;
     assert_eq!(response.status(), StatusCode::OK);
     tls.server.stop().await;
 }

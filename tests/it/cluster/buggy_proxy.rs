@@ -86,12 +86,13 @@ async fn forward(State(upstream): State<Upstream>, request: Request) -> Response
     if let Some(kind) = kind {
         response = response.header("content-type", kind);
     }
+    let original = Body::new(reqwest::Body::from(original));
     let body = if is_stream && upstream.bug == Bug::DropsDelivery {
         let mut rest = Vec::new();
-        let chunks = original.bytes_stream();
+        let chunks = original.into_data_stream();
         Body::from_stream(chunks.map(move |chunk| chunk.map(|chunk| upstream.drop_one(&mut rest, &chunk))))
     } else {
-        Body::from_stream(original.bytes_stream())
+        original
     };
     response.body(body).expect("a response")
 }
