@@ -119,6 +119,8 @@ test('a certificate that expires is amber', {skip: skip || skipWithout('openssl'
   const seed = await Broker.start(t, '--bootstrap')
   const joiner = await Broker.prepare(t, '--join', seed.peer, '--tls-cert', join(cwd, 'cert'), '--tls-key', join(cwd, 'key'))
   joiner.spawn()
+  // A page may only connect to the nodes that were members when it was loaded.
+  await until('two nodes', async () => (await seed.get('/cluster')).nodes.length === 2)
   await expectBanner(await open(t, seed), AMBER, 'The certificate of node 2 (--tls-cert) expires at', 'Renew it')
 })
 

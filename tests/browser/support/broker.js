@@ -155,14 +155,15 @@ export async function freePorts(nodes = 1) {
     // Above 10080, which `fetch` and browsers refuse.
     const port = 10_100 + 2 * Math.floor(Math.random() * 10_000)
     const ports = Array.from({length: nodes}, (_, n) => [port + 10 * n, port + 10 * n + 1]).flat()
-    if (ports.some((each) => reserved.has(each))) continue
-    for (const each of ports) reserved.add(each)
-    if ((await Promise.all(ports.map(isFree))).every(Boolean)) return port
+    if ((await Promise.all(ports.map(async (each) => (await reserve(each)) && isFree(each)))).every(Boolean)) return port
   }
 }
 
-/** Ports that were handed out, and may not be in use yet. */
-const reserved = new Set()
+/** Keeps all tests on this machine from picking a port again until this process ends, by holding an abstract socket. */
+function reserve(port) {
+  const lock = createServer().listen(`\0repl-test-port-${port}`).unref()
+  return once(lock, 'listening').then(() => true, () => false)
+}
 
 async function isFree(port) {
   const server = createServer().listen(port, '127.0.0.1')
