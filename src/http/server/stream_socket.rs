@@ -96,7 +96,7 @@ impl<I: AsyncRead + AsyncWrite + Unpin> StreamSocket<I> {
     }
 }
 
-/// The broker's writes. `Position` is that of the chunk's last event.
+/// The broker's writes.
 impl<I: AsyncRead + AsyncWrite + Send + Unpin> Sink for StreamSocket<I> {
     fn try_send(&self, chunk: &Chunk, _: Position, _: Instant) -> bool {
         let mut state = self.lock();
