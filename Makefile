@@ -4,15 +4,19 @@ CARGO ?= cargo
 # Words for the broker: make run ARGS="--listen 127.0.0.1:8000".
 ARGS ?=
 
-# Test suites that cargo doesn't run. Each folder has an executable `run`, which installs what it needs besides Rust and Node.js.
-SUITES := $(wildcard tests/*/run clients/*/run)
+TARGET := $(or $(CARGO_TARGET_DIR),target)
+# The revision that the test of an upgrade starts from: the last release.
+FROM ?= 64f7c26
 
 # Property tests try the same cases in each run. Other ones: make test PROPTEST_RNG_SEED=2.
 export PROPTEST_RNG_SEED ?= 1
+# Each commit has its own faults in the chaos tests, the same in each run. Other ones: make verify SEED=2.
+SEED ?= $(shell printf %d 0x$$(git -c 'safe.directory=*' rev-parse --short=7 HEAD 2>/dev/null || echo 0))
+
+include tests/verify/steps.mk
 
 .DEFAULT_GOAL := help
-.PHONY: help run test verify fix packages chaos simulate upgrade failover soak soak-topics fuzz slowloris client-chaos golden licences pictures bench bench-publish bench-fanout bench-idle bench-batteries \
-	test-rust check-format check-lints check-docs $(SUITES)
+.PHONY: help run test verify fix packages chaos simulate upgrade failover soak soak-topics fuzz slowloris client-chaos golden licences pictures bench bench-publish bench-fanout bench-idle bench-batteries
 
 help: ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/\1\t\2/p' $(MAKEFILE_LIST) | expand -t 12
@@ -26,17 +30,18 @@ SLOW := bootstrap:: chaos:: damage:: disaster:: failing_disk:: failover:: full_d
 # These tests wait for timers and other processes about half of the time.
 test: export RUST_TEST_THREADS ?= $(shell echo $$((2 * $$(nproc))))
 test: ## Run the unit tests and most integration tests: for use while you work
-	UPDATE_GOLDENFILES= $(CARGO) test --locked --lib
-	UPDATE_GOLDENFILES= $(CARGO) test --locked --test it -- $(addprefix --skip ,$(SLOW))
+	$(CARGO_TEST) --lib
+	$(CARGO_TEST) --test it -- $(addprefix --skip ,$(SLOW))
 
-verify: check-format check-lints check-docs test-rust $(SUITES) ## Run every check and every test, as CI does. Changes nothing
+# Without incremental compilation and line numbers, which only slow down a build that is made once.
+verify: ## Install what tests need, and run every check and test. With STRICT=1, as in CI, a skip fails
+	@CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false tests/verify/all $(STEPS)
 
 fix: ## Format, and mend what clippy can mend
 	$(CARGO) clippy --workspace --fix --allow-dirty --allow-staged --all-targets
 	$(CARGO) fmt --all
 
 # Without a build: make packages PROGRAM=path/to/repl. See docs/install.md.
-TARGET := $(or $(CARGO_TARGET_DIR),target)
 PACKAGES ?= $(TARGET)/packages
 
 packages: ## Write a release to target/packages: program, Debian package, client, image context, checksums
@@ -50,26 +55,19 @@ CUTS ?= 50
 
 chaos: ## Inject 330 faults of 22 kinds into a cluster, cut its power 50 times, and check every guarantee (some kinds need root)
 	set -e; for seed in $(SEEDS); do \
-		REPL_CHAOS_SEED=$$seed REPL_CHAOS_ROUNDS=$(ROUNDS) REPL_CHAOS_MESSAGES=350 $(CARGO) test --locked --test it guarantees_under_faults; \
+		REPL_CHAOS_SEED=$$seed REPL_CHAOS_ROUNDS=$(ROUNDS) REPL_CHAOS_MESSAGES=350 $(CARGO_TEST) --test it guarantees_under_faults; \
 	done
-	REPL_CHAOS_KINDS=PowerCut REPL_CHAOS_ROUNDS=$(CUTS) $(CARGO) test --locked --test it guarantees_under_faults
+	REPL_CHAOS_KINDS=PowerCut REPL_CHAOS_ROUNDS=$(CUTS) $(CARGO_TEST) --test it guarantees_under_faults
 
-# Another revision: make upgrade FROM=v0.1.0. The default is the first released build.
-FROM ?= b5a8546
-BEFORE := target/upgrade/$(FROM)
-
-upgrade: ## Upgrade a cluster from a released build (FROM=revision) under load, and check every guarantee
-	rm -rf $(BEFORE) && mkdir -p $(BEFORE)
-	git archive $(FROM) | tar -x -C $(BEFORE)
-	cd $(BEFORE) && $(CARGO) build --locked --bin repl --target-dir $(CURDIR)/target/upgrade/target
-	REPL_UPGRADE_FROM=$(CURDIR)/target/upgrade/target/debug/repl REPL_CHAOS_MESSAGES=350 $(CARGO) test --locked --test it rolling_upgrade
+upgrade: export REPL_CHAOS_MESSAGES = 350
+upgrade: test-upgrade ## Upgrade a cluster from a released build (FROM=revision) under load, and check every guarantee
 
 simulate: ## Simulate a cluster under faults with 100 seeds, 60 seconds each
-	REPL_SIMULATION_SEEDS=$${REPL_SIMULATION_SEEDS:-100} REPL_SIMULATION_SECONDS=60 $(CARGO) test --locked --lib simulated_clusters
+	REPL_SIMULATION_SEEDS=$${REPL_SIMULATION_SEEDS:-100} REPL_SIMULATION_SECONDS=60 $(CARGO_TEST) --lib simulated_clusters
 
 # A debug build, for its overflow checks.
 fuzz: ## Feed 10 million mutated inputs to everything that parses external data (4 minutes)
-	REPL_FUZZ_INPUTS=$${REPL_FUZZ_INPUTS:-1100000} $(CARGO) test --locked --lib -- fuzz --nocapture
+	REPL_FUZZ_INPUTS=$${REPL_FUZZ_INPUTS:-1100000} $(CARGO_TEST) --lib -- fuzz --nocapture
 
 failover: ## Make the leader fail in six ways, 100 times each, and show how long writes were unavailable (some ways need root)
 	REPL_FAILOVER_ROUNDS=$${REPL_FAILOVER_ROUNDS:-100} $(CARGO) test --release --locked --test it failover -- --test-threads 1
@@ -81,26 +79,26 @@ soak-topics: ## Create a million topics that expire, and check that resource usa
 	REPL_SOAK_TOPICS=$${REPL_SOAK_TOPICS:-1000000} $(CARGO) test --release --locked --test it soak::resources_stay_bounded_while
 
 client-chaos: ## Kill 100 nodes under a page that uses the TypeScript client, and check that it misses no message
-	CLIENT_KILLS=100 clients/ts/run tests/cluster.test.ts
+	CLIENT_KILLS=100 $(MAKE) test-client ARGS=tests/cluster.test.ts
 
 # Modules whose tests compare texts with files.
 GOLDEN := problems scripts reference:: cli:: config::
 
 golden: ## Update the texts that tests compare with. Review the changes before you commit them
-	UPDATE_GOLDENFILES=1 $(CARGO) test --locked --lib --test it -- $(GOLDEN)
+	UPDATE_GOLDENFILES=1 $(CARGO) test --workspace --locked --lib --test it -- $(GOLDEN)
 
 licences: ## Check what the program is linked to (cargo-deny), and write down the licences of it anew (cargo-about)
 	$(CARGO) deny check
 	$(CARGO) about generate --locked --fail --output-file THIRD-PARTY.txt deploy/licences/third-party.hbs --config deploy/licences/about.toml
 
 pictures: ## Take the pictures of docs/console.md again
-	CONSOLE_PICTURES=$(CURDIR)/docs/console tests/browser/run console.test.js
+	CONSOLE_PICTURES=$(CURDIR)/docs/console $(MAKE) test-browser ARGS=console.test.js
 
 # Benchmarks start their own servers on loopback. `bench` takes some 11 minutes, the others less than a minute. See
 # bench/README.md.
 BENCH = $(CARGO) build --profile dist --locked --workspace --bins && ./target/dist/repl-bench
 
-# To update the page: make bench REPORT=docs/performance.md.
+# To update the page: make bench REPORT=docs/performance.md ARGS="--targets-report bench/targets.md".
 bench: ## Compare with other brokers, and show which performance targets are met (REPORT=FILE updates a page)
 	-bench/peers/install
 	$(BENCH) targets $(if $(REPORT),--report $(REPORT)) $(ARGS)
@@ -119,19 +117,3 @@ slowloris: ## Measure publish latency during an attack with 5,000 slow requests 
 
 bench-batteries: ## Compare four ways to build a live application, at five audience sizes
 	$(BENCH) fanout --systems repl,node,node-redis,node-repl --subscribers 50,100,500,1000,2000 --seconds 10 $(ARGS)
-
-test-rust:
-	UPDATE_GOLDENFILES= $(CARGO) test --workspace --locked --no-fail-fast
-
-check-format:
-	$(CARGO) fmt --all --check
-
-check-lints:
-	$(CARGO) clippy --workspace --locked --all-targets -- -D warnings
-
-# Private items too, and links to them: the readers of these pages are those who change the code.
-check-docs:
-	RUSTDOCFLAGS="-D warnings -A rustdoc::private-intra-doc-links" $(CARGO) doc --workspace --locked --no-deps --document-private-items
-
-$(SUITES):
-	./$@

@@ -3,9 +3,11 @@
 #![allow(
     clippy::indexing_slicing,
     clippy::panic,
-    clippy::print_stdout,
     reason = "clippy allows these in tests, but doesn't treat the helpers of an integration test as test code"
 )]
+
+#[path = "../../tests/verify/skip.rs"]
+mod skip;
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -26,16 +28,26 @@ fn bench(arguments: &str) -> Output {
     command.output().expect("it starts")
 }
 
-/// The rows of the report. Systems that are not installed have none.
+/// The rows of the report. A system that is not installed, or fails, has none and is a skip.
 fn rows(arguments: &str) -> Vec<Value> {
     let Output { status, stdout, stderr } = bench(&format!("{arguments} --json"));
     assert!(status.success(), "{arguments}: {}", String::from_utf8_lossy(&stderr));
     let report: Value = serde_json::from_slice(&stdout).expect("JSON");
     assert!(report["machine"]["cores"].as_u64() > Some(0), "{report}");
     for (system, reason) in report["skipped"].as_object().expect("reasons") {
-        println!("{system} is skipped: {reason}");
+        skip::skip(format!("{system}: {reason}"));
     }
-    report["rows"].as_array().expect("rows").clone()
+    let rows = report["rows"].as_array().expect("rows");
+    assert!(!rows.is_empty() || report["skipped"] != json!({}), "{report}");
+    rows.clone()
+}
+
+/// Adds a system that `make setup` leaves out, because it takes minutes to compile, if its program is here all the same.
+fn and_if_installed(systems: &str, optional: &str) -> String {
+    let peers = Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("peers/bin");
+    let path = env::var_os("PATH").unwrap_or_default();
+    let is_installed = env::split_paths(&path).chain([peers]).any(|folder| folder.join(optional).exists());
+    if is_installed { format!("{systems},{optional}") } else { systems.to_owned() }
 }
 
 fn count(row: &Value, name: &str) -> u64 {
@@ -182,9 +194,8 @@ fn a_cluster_recovers_each_time_its_leader_is_killed() {
 #[test]
 fn other_systems_are_measured_under_the_same_load() {
     let load = "--publishers 4 --in-flight 16 --seconds 0.3 --warm-up 0.1";
-    for row in
-        rows(&format!("fanout --systems centrifugo,nchan,node,node-redis,node-repl,axum,nats --subscribers 20 {load}"))
-    {
+    let systems = and_if_installed("nchan,node,node-redis,node-repl,axum,nats", "centrifugo");
+    for row in rows(&format!("fanout --systems {systems} --subscribers 20 {load}")) {
         assert!(count(&row, "acknowledged") > 0, "{row}");
         // Other systems may lose messages, but the parser must read all streams correctly.
         assert_eq!(count(&row["faults"], "damaged"), 0, "{row}");
@@ -202,7 +213,8 @@ fn other_systems_are_measured_under_the_same_load() {
 #[test]
 fn hubs_are_measured_through_the_mercure_protocol() {
     let load = "--publishers 4 --seconds 0.3 --warm-up 0.1";
-    let deliveries = rows(&format!("fanout --systems repl-hub,mercure --subscribers 5 --in-flight 16 {load}"));
+    let systems = and_if_installed("repl-hub", "mercure");
+    let deliveries = rows(&format!("fanout --systems {systems} --subscribers 5 --in-flight 16 {load}"));
     assert_eq!(deliveries[0]["system"], "repl-hub");
     for row in &deliveries {
         assert_positive(row, &["acknowledged", "deliveries_per_second"]);

@@ -7,6 +7,8 @@ use std::process::{Child, Command, Stdio};
 
 use tempfile::TempDir;
 
+use crate::skip::skip;
+
 /// An ext4 file system in a file. Needs root and loop devices.
 pub(crate) struct Ext4 {
     image: PathBuf,
@@ -16,7 +18,7 @@ pub(crate) struct Ext4 {
 }
 
 impl Ext4 {
-    /// `None` if this machine doesn't support it. Prints the reason.
+    /// `None`, and a skip, if this machine doesn't support it.
     pub(crate) fn new(bytes: u64) -> Option<Self> {
         let dir = TempDir::new().expect("a directory");
         let disk = Self { image: dir.path().join("image"), mounted_at: dir.path().join("mounted"), _dir: dir };
@@ -28,8 +30,7 @@ impl Ext4 {
         match made {
             Ok(()) => Some(disk),
             Err(reason) => {
-                // Not `eprintln`, which the test harness would capture.
-                let _ = writeln!(std::io::stderr(), "skipped: can't create a test disk: {reason}");
+                skip(format!("can't create a test disk: {reason}"));
                 None
             }
         }

@@ -10,6 +10,8 @@ mod full_disk;
 mod kill;
 mod log;
 mod power_cut;
+#[path = "../verify/skip.rs"]
+mod skip;
 mod store;
 mod workload;
 

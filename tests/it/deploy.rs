@@ -5,6 +5,7 @@ use std::fs;
 use std::process::Command;
 
 use crate::cli::repl;
+use crate::skip::skip;
 use crate::sources::read;
 
 /// The names of repl's metrics in a text.
@@ -56,8 +57,7 @@ fn systemd_accepts_the_unit() {
     let text = read("deploy/systemd/repl.service").replace("=repl ", concat!("=", env!("CARGO_BIN_EXE_repl"), " "));
     fs::write(&unit, text).expect("written");
     let Ok(output) = Command::new("systemd-analyze").arg("verify").arg(&unit).output() else {
-        eprintln!("SKIPPED: there is no systemd-analyze");
-        return;
+        return skip("there is no systemd-analyze");
     };
     let text = String::from_utf8_lossy(&output.stderr);
     // systemd-analyze checks other units, too.

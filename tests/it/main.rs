@@ -32,6 +32,7 @@ mod drain;
 mod ext4;
 mod failing_disk;
 mod failover;
+mod features;
 mod file_encodings;
 mod forward_auth;
 mod full_disk;
@@ -55,6 +56,8 @@ mod reference;
 mod released;
 mod resume;
 mod service;
+#[path = "../verify/skip.rs"]
+mod skip;
 mod soak;
 mod sources;
 mod streams;

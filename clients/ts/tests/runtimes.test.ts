@@ -28,14 +28,16 @@ test.skipIf(noBrowser)('every scenario passes in Chromium', async ({annotate}) =
   await annotate(`${Object.keys(scenarios).length} scenarios`)
 })
 
-/** Programs that `./run` found; it reports the missing ones. */
+/** Programs that `./run` names. */
 const RUNTIMES = {
   Deno: [process.env['DENO'] ?? '', 'run', '--allow-all'],
   Bun: [process.env['BUN'] ?? '', 'run'],
 }
 
-describe.each(Object.entries(RUNTIMES))('in %s', (_, [program = '', ...args]) => {
-  test.skipIf(!program)('every scenario passes', async () => {
+describe.each(Object.entries(RUNTIMES))('in %s', (name, [program = '', ...args]) => {
+  test('every scenario passes', async ({skip}) => {
+    const missing = process.env[`NO_${name.toUpperCase()}`]
+    skip(Boolean(missing) || !program, missing)
     const {url} = await startNode('--auto-create')
     const dir = mkdtempSync(join(tmpdir(), 'repl-client-'))
     onTestFinished(() => rmSync(dir, {recursive: true}))

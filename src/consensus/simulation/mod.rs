@@ -21,6 +21,8 @@ mod disk;
 mod history;
 mod members;
 mod net;
+#[path = "../../../tests/verify/skip.rs"]
+mod skip;
 mod world;
 
 use std::collections::BTreeSet;
@@ -285,7 +287,7 @@ fn run(library: &Path, seed: u64, seconds: u64, conditions: &[&str]) -> Result<R
     }
 }
 
-/// Compiles `random.c`. `None`, with a message, if there is no C compiler.
+/// Compiles `random.c`. `None`, and a skip, if there is no C compiler.
 fn build_preload_library(dir: &Path) -> Option<PathBuf> {
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/src/consensus/simulation/random.c");
     let library = dir.join("random.so");
@@ -293,7 +295,7 @@ fn build_preload_library(dir: &Path) -> Option<PathBuf> {
     if made.is_ok_and(|output| output.status.success()) {
         return Some(library);
     }
-    let _ = writeln!(std::io::stderr(), "skipped: can't compile the LD_PRELOAD library with cc");
+    skip::skip("cc can't compile random.c");
     None
 }
 

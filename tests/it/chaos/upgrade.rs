@@ -12,13 +12,15 @@ use super::round::Run;
 use super::testbed::{ARGUMENTS, Testbed, VOTERS};
 use super::{print_progress, setting};
 use crate::cluster::Cluster;
+use crate::skip::skip;
 
-/// `REPL_UPGRADE_FROM` names the old program (`make upgrade`). Without it both are the current build, so this tests a rolling
-/// restart.
+/// `REPL_UPGRADE_FROM` names the old program, which `make test-upgrade` builds.
 #[tokio::test]
 async fn a_rolling_upgrade_keeps_the_guarantees() {
     let new_binary = PathBuf::from(env!("CARGO_BIN_EXE_repl"));
-    let old_binary = env::var_os("REPL_UPGRADE_FROM").map_or_else(|| new_binary.clone(), PathBuf::from);
+    let Some(old_binary) = env::var_os("REPL_UPGRADE_FROM").map(PathBuf::from).filter(|file| file.exists()) else {
+        return skip("REPL_UPGRADE_FROM names no build to upgrade from");
+    };
     let messages = setting("REPL_CHAOS_MESSAGES", 100).try_into().expect("a number");
     let seed = setting("REPL_CHAOS_SEED", fastrand::u64(..1_000_000));
     print_progress(&format!("seed {seed}: from {} to {}", old_binary.display(), new_binary.display()));
@@ -32,6 +34,8 @@ async fn a_rolling_upgrade_keeps_the_guarantees() {
     let mut testbed = Testbed::of(cluster);
     testbed.allow_rejoining();
     testbed.wait_for_recovery().await;
+    let Cluster { client, nodes, .. } = &testbed.cluster;
+    let old_has_policies = client.get(nodes[0].url(), "/policies").await.status == 200;
     let mut run = Run::new(testbed, Rng::with_seed(seed), messages);
     for node in 0..VOTERS {
         run.testbed.cluster.nodes[node].set_program(&new_binary);
@@ -41,12 +45,11 @@ async fn a_rolling_upgrade_keeps_the_guarantees() {
             let (_, violations) = run.round(fault).await;
             assert!(violations.is_empty(), "seed {seed}, {fault:?} with {} nodes upgraded: {violations:#?}", node + 1);
         }
-        let all_upgraded = old_binary == new_binary || node + 1 == VOTERS;
         let Cluster { client, nodes, .. } = &run.testbed.cluster;
         // A topic policy (settings for new topics) can only be set once all nodes support it.
         let policy = client.request(Method::PUT, &format!("{}/policies/orders:*", nodes[node].url())).json(&json!({}));
         let response = client.send(policy).await;
-        if all_upgraded {
+        if old_has_policies || node + 1 == VOTERS {
             assert!(response.status < 300, "{response:?}");
         } else {
             assert_eq!(response.code().as_deref(), Some("not-upgraded"), "{response:?}");

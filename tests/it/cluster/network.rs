@@ -3,9 +3,10 @@
 //! A link is cut, in one direction, by a neighbour entry for an address that doesn't exist. Packets are lost without a reset, as
 //! when a switch fails. The test itself reaches every node all the time.
 
-use std::io::Write;
 use std::process::Command;
 use std::sync::atomic::{AtomicU8, Ordering};
+
+use crate::skip::skip;
 
 /// The peer port is one higher.
 const CLIENT_PORT: u16 = 7375;
@@ -25,7 +26,7 @@ pub(crate) struct Network {
 }
 
 impl Network {
-    /// Prints the reason and returns `None` if this machine can't create network namespaces.
+    /// `None`, and a skip, if this machine can't create network namespaces.
     pub(crate) fn new(size: usize) -> Option<Self> {
         let (pid, number) = (std::process::id(), NETWORKS.fetch_add(1, Ordering::Relaxed));
         // An interface name has at most 15 bytes.
@@ -35,8 +36,7 @@ impl Network {
         match network.create() {
             Ok(()) => Some(network),
             Err(reason) => {
-                // Not `eprintln`, which the test harness captures.
-                let _ = writeln!(std::io::stderr(), "skipped: no network namespaces: {reason}");
+                skip(format!("no network namespaces: {reason}"));
                 None
             }
         }

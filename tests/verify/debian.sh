@@ -1,0 +1,28 @@
+# shellcheck shell=bash
+# Sourced by scripts that install Debian's packages.
+
+# Installs those of the given packages that are missing. Their services are not started, now or at the next boot.
+install_debian() (
+  command -v apt-get >/dev/null || { echo "this is not Debian: install your system's $*" && exit 1; }
+  missing=()
+  for package; do
+    [ "$(dpkg-query --show --showformat '${db:Status-Status}' "$package" 2>/dev/null)" = installed ] || missing+=("$package")
+  done
+  [ ${#missing[@]} != 0 ] || exit 0
+  [ "$(id -u)" = 0 ] || { echo "only root can run: apt-get install ${missing[*]}" && exit 1; }
+
+  # Packages ask this program before they start a service, and 101 forbids it. An administrator's own is kept.
+  policy=/usr/sbin/policy-rc.d
+  if [ ! -e $policy ]; then
+    trap 'rm $policy' EXIT
+    printf '#!/bin/sh\nexit 101\n' >$policy && chmod +x $policy
+  fi
+  apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -qq --no-install-recommends "${missing[@]}" || exit
+
+  for package in "${missing[@]}"; do
+    case $package in
+    nginx | haproxy | caddy | redis-server) systemctl --quiet disable "$package" ;;
+    etcd-server) systemctl --quiet disable etcd ;;
+    esac || echo "the service of $package may start at the next boot"
+  done
+)

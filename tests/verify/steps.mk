@@ -1,0 +1,89 @@
+# The steps of `make verify`, and what each needs first. Each is also a target of its own, and the tests take ARGS.
+
+# Started in this order, as far as their prerequisites allow: cheap checks first, then the longest tests.
+CHECKS := check-format check-scripts check-client check-lints check-docs
+TESTS := test-it test-browser test-durability test-unit test-bench test-doc test-client old-build test-guides test-openapi \
+	test-mercure test-packages test-upgrade test-checks
+STEPS := setup client $(CHECKS) build $(TESTS) test-balance
+.PHONY: $(STEPS)
+
+# `all` sets it to a wrapper that records the step.
+STEP :=
+
+# Only when all steps run. Those that compile go in turn, since cargo locks its folder.
+ifdef STEP
+check-lints: check-format
+check-docs: check-lints
+build: check-docs
+$(TESTS): $(CHECKS)
+test-packages: old-build
+test-balance: $(TESTS)
+endif
+
+CARGO_TEST = env UPDATE_GOLDENFILES= $(CARGO) test --workspace --locked
+
+setup: ## Install what checks and tests need (see CONTRIBUTING.md)
+	$(STEP) tests/verify/setup
+
+check-format:
+	$(STEP) $(CARGO) fmt --all --check
+
+check-scripts: setup
+	$(STEP) tests/lint/run
+
+check-client: setup
+	$(STEP) tests/verify/npm-run clients/ts check
+
+check-lints:
+	$(STEP) $(CARGO) clippy --workspace --locked --all-targets -- -D warnings
+
+# Private items too, and links to them: the readers of these pages are those who change the code.
+# There are no examples, but asking for them gives the dependencies the features that clippy has checked them with.
+check-docs:
+	$(STEP) env RUSTDOCFLAGS="-D warnings -A rustdoc::private-intra-doc-links" \
+		$(CARGO) doc --workspace --locked --no-deps --document-private-items --lib --bin repl-bench --examples
+
+client: setup
+	$(STEP) tests/verify/npm-run clients/ts build
+
+# All programs and tests at once: the suites run the program that is built for tests/it.
+build:
+	$(STEP) $(CARGO) test --workspace --locked --no-run
+
+old-build: build
+	$(STEP) tests/verify/build-revision $(FROM) $(TARGET)/upgrade
+
+test-unit: build
+	$(STEP) $(CARGO_TEST) --lib --bins -- $(ARGS)
+
+test-doc: build
+	$(STEP) $(CARGO_TEST) --doc -- $(ARGS)
+
+test-it: setup build
+	$(STEP) tests/verify/own-network env REPL_CHAOS_SEED=$(SEED) $(CARGO_TEST) --test it -- --skip rolling_upgrade $(ARGS)
+
+test-durability: setup build
+	$(STEP) $(CARGO_TEST) --test durability -- $(ARGS)
+
+test-bench: setup build
+	$(STEP) $(CARGO_TEST) --test smoke -- $(ARGS)
+
+test-upgrade: old-build
+	$(STEP) env REPL_CHAOS_SEED=$(SEED) REPL_UPGRADE_FROM=$(abspath $(TARGET))/upgrade/debug/repl \
+		$(CARGO_TEST) --test it rolling_upgrade
+
+test-checks: setup
+	$(STEP) tests/verify/run
+
+test-client: client build
+	$(STEP) clients/ts/run $(ARGS)
+
+# It needs idle cores, so it runs alone.
+test-balance: client build
+	$(STEP) tests/browser/run balance.test.js
+
+# The examples use the client.
+test-browser: client
+
+test-browser test-guides test-mercure test-openapi test-packages: test-%: setup build
+	$(STEP) tests/$*/run $(ARGS)

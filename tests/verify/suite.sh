@@ -1,0 +1,57 @@
+# shellcheck shell=bash disable=SC2034
+# Sourced by `setup` and by the `run` scripts of the suites: where things are installed, and how to skip what lacks one.
+# A suite installs and builds nothing. Its target in steps.mk does that first.
+
+ROOT=$(realpath "$(dirname "${BASH_SOURCE[0]}")/../..")
+TARGET=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-$ROOT/target}")
+NODE_MIN=20
+PYTHON_MIN=3.11
+DOTNET_PREFIX=$TARGET/dotnet
+LARAVEL=(php-cli php-laravel-framework php-guzzlehttp-guzzle)
+SYMFONY=(php-cli php-symfony-{framework-bundle,twig-bundle,dotenv,mercure,http-client})
+export CHROMIUM=${CHROMIUM:-/usr/bin/chromium} PROGRAM=${PROGRAM:-$TARGET/debug/repl}
+
+# In a container, the clone may belong to another user.
+git() { command git -c 'safe.directory=*' "$@"; }
+
+# skip WHAT WHY prints the line that `step` looks for.
+skip() { echo "SKIPPED $1: $2"; }
+
+# needs WHAT COMMAND… skips the rest of the script unless the command succeeds.
+needs() {
+  "${@:2}" &>/dev/null && return
+  skip "all of it" "needs $1"
+  exit 0
+}
+
+# wants NAME WHAT COMMAND… sets NO_NAME, the reason for tests to skip themselves, unless the command succeeds.
+wants() { "${@:3}" &>/dev/null || export "NO_$1=needs $2"; }
+
+needs_node() { needs "Node.js $NODE_MIN or newer" has_node; }
+
+wants_browser() { wants BROWSER "Chromium at $CHROMIUM (set CHROMIUM), and the packages of tests/browser" has_browser; }
+
+# Runs `node --test`, and reports its skips.
+node_test() {
+  exec node --test --test-concurrency=1 --test-reporter=spec --test-reporter-destination=stdout \
+    --test-reporter="$ROOT/tests/verify/skips.js" --test-reporter-destination=stdout "$@"
+}
+
+has_node() { node -e "process.exit(+(parseInt(process.versions.node) < $NODE_MIN))" 2>/dev/null; }
+
+has_browser() { [ -x "$CHROMIUM" ] && has_npm_packages tests/browser; }
+
+has_python() { python3 -c "import ensurepip, sys; sys.exit(sys.version_info < (${PYTHON_MIN/./, }))" 2>/dev/null; }
+
+# Also puts the SDK that `setup` has installed on the PATH.
+has_dotnet() {
+  [ ! -d "$DOTNET_PREFIX/lib/dotnet" ] || export DOTNET_ROOT=$DOTNET_PREFIX/lib/dotnet PATH=$DOTNET_PREFIX/lib/dotnet:$PATH
+  dotnet --list-sdks 2>/dev/null | grep -q '^[1-9][0-9]\.'
+}
+
+# These take a folder, from the root of the repository. Its packages must match its lock file.
+has_npm_packages() { cmp -s "$ROOT/$1"/{package-lock.json,node_modules/.installed-from}; }
+
+has_python_packages() { cmp -s "$ROOT/$1/requirements.txt" "$(venv_of "$1")/installed-from"; }
+
+venv_of() { echo "$TARGET/venv/${1##*/}"; }
