@@ -25,7 +25,7 @@ run: ## Start a broker on this machine (ARGS="…" are its arguments)
 	$(CARGO) run --release --locked -- $(ARGS)
 
 # Tests in tests/it about faults, disks and load, which take most of the time. `make test` leaves them out, `make verify` doesn't.
-SLOW := bootstrap:: chaos:: damage:: disaster:: failing_disk:: failover:: full_disk:: health:: limits:: soak:: under_load
+SLOW := bootstrap:: chaos:: damage:: disaster:: failing_disk:: failover:: full_disk:: health:: limits:: rollout:: slow_disk:: soak:: under_load
 
 # These tests wait for timers and other processes about half of the time.
 test: export RUST_TEST_THREADS ?= $(shell echo $$((2 * $$(nproc))))
@@ -48,12 +48,12 @@ packages: ## Write a release to target/packages: program, Debian package, client
 	$(if $(PROGRAM),,deploy/packages/compile)
 	deploy/packages/assemble "$(or $(PROGRAM),$(TARGET)/dist/repl)" "$(PACKAGES)"
 
-# Fewer faults: make chaos SEEDS="7 8" ROUNDS=22.
+# Fewer faults: make chaos SEEDS="7 8" ROUNDS=24.
 SEEDS ?= 1 2 3
-ROUNDS ?= 110
+ROUNDS ?= 120
 CUTS ?= 50
 
-chaos: ## Inject 330 faults of 22 kinds into a cluster, cut its power 50 times, and check every guarantee (some kinds need root)
+chaos: ## Inject 360 faults of 24 kinds into a cluster, cut its power 50 times, and check every guarantee (some kinds need root)
 	set -e; for seed in $(SEEDS); do \
 		REPL_CHAOS_SEED=$$seed REPL_CHAOS_ROUNDS=$(ROUNDS) REPL_CHAOS_MESSAGES=350 $(CARGO_TEST) --test it guarantees_under_faults; \
 	done

@@ -47,6 +47,14 @@ groups:
           summary: 'node {{ $labels.node }} has a full disk: free some space'
           runbook: docs/operations.md#the-disk-is-full-or-fails
 
+      - alert: ReplDiskStalled
+        expr: max by (node) (repl_health_finding{code="disk_stalled"})
+        for: 30s
+        labels: {severity: warning}
+        annotations:
+          summary: 'the disk of node {{ $labels.node }} has stopped completing writes: check its volume'
+          runbook: docs/operations.md#the-disk-is-full-or-fails
+
       - alert: ReplConnectionLimit
         expr: max by (node) (repl_health_finding{code="connection_limit"})
         for: 30s

@@ -1,4 +1,4 @@
-//! Disk-full handling: the node stays a member, but takes no part in Raft until there is space again.
+//! A disk that is full or stalled: the node stays a member, but takes no part in Raft until it can store again.
 //!
 //! The log keeps what it could not write and retries, so to openraft the disk is just slow. sled can't do that: after a
 //! commit that fails halfway the node must restart, so space is reserved before each checkpoint. Left at that, this
@@ -15,7 +15,10 @@ use tracing::{error, info};
 
 use super::Consensus;
 
-/// How often a full disk is checked again.
+/// A write that takes longer means that the disk is stalled. By then publishes have timed out, by default.
+const STALLED_AFTER: Duration = Duration::from_secs(5);
+
+/// How often a disk is checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Whether checkpoints wait for disk space.
@@ -44,37 +47,52 @@ impl Consensus {
         self.inner.log.full().borrow().is_some() || *self.inner.replica.disk_space().is_full.borrow()
     }
 
-    /// Keeps this node from being the leader while the disk is full, until `stop`.
-    pub(super) async fn watch_disk_space(self, stop: CancellationToken) {
+    /// Whether a write to the log is overdue.
+    pub(crate) fn is_disk_stalled(&self) -> bool {
+        self.inner.log.write_age() >= STALLED_AFTER
+    }
+
+    /// Whether the disk is neither full nor stalled.
+    pub(crate) fn can_store(&self) -> bool {
+        !self.is_disk_full() && !self.is_disk_stalled()
+    }
+
+    /// Keeps this node from being the leader while it can't store, until `stop`.
+    pub(super) async fn watch_disk(self, stop: CancellationToken) {
         let disk_space = self.inner.replica.disk_space();
         let (mut log, mut checkpoints) = (self.inner.log.full(), disk_space.is_full.subscribe());
-        let mut was_full = false;
+        let mut could_store = true;
         loop {
             tokio::select! {
                 Ok(()) = log.changed() => {}
                 Ok(()) = checkpoints.changed() => {}
+                () = sleep(CHECK_INTERVAL) => {}
                 () = stop.cancelled() => {
                     self.inner.log.fail_on_full_disk();
                     disk_space.stopping.cancel();
                     return;
                 }
             }
-            let is_full = self.is_disk_full();
-            if is_full == was_full {
+            let can_store = self.can_store();
+            if can_store == could_store {
                 continue;
             }
-            was_full = is_full;
+            could_store = can_store;
             let raft_config = self.inner.raft.runtime_config();
-            raft_config.elect(!is_full);
-            if is_full {
+            raft_config.elect(can_store);
+            if can_store {
+                info!("the disk works again");
+            } else if self.is_disk_full() {
                 let error = log.borrow_and_update().clone();
                 let error = error.unwrap_or_else(|| "can't write a checkpoint".to_owned());
                 error!(error, "disk full, suspending Raft participation until space is freed");
-                self.transfer_leadership().await;
             } else {
-                info!("disk space is free again");
+                error!("disk stalled, suspending Raft participation until the write completes");
             }
-            raft_config.heartbeat(!is_full);
+            if !can_store {
+                self.transfer_leadership().await;
+            }
+            raft_config.heartbeat(can_store);
         }
     }
 }

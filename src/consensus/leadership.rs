@@ -157,14 +157,18 @@ impl Consensus {
 
     /// As [`Self::transfer_leadership`]. This node is leaving, so it doesn't require that its successor catches up.
     pub(super) async fn step_down(&self) {
-        // While the disk is full, proposals never complete.
-        let ready = if self.is_disk_full() { None } else { self.catch_up(None).await };
+        // Without a working disk, proposals never complete.
+        let ready = if self.can_store() { self.catch_up(None).await } else { None };
         let successor = match &ready {
             Some((successor, _paused)) => Some(*successor),
             None => self.successor(&self.inner.raft.metrics().borrow_watched()),
         };
         if let Some(successor) = successor {
-            let reason = if self.is_disk_full() { "the disk is full" } else { "this node is leaving" };
+            let reason = match () {
+                () if self.is_disk_full() => "the disk is full",
+                () if self.is_disk_stalled() => "the disk is stalled",
+                () => "this node is leaving",
+            };
             self.transfer_to(successor, reason).await;
         }
     }

@@ -5,12 +5,13 @@ use std::io;
 use std::ops::{Bound, RangeBounds};
 
 use bytes::Bytes;
-use futures_util::{Stream, StreamExt, stream};
+use futures_util::{FutureExt, Stream, StreamExt, stream};
 use openraft::OptionalSend;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use tokio::sync::oneshot;
 
 use super::codec;
+use super::election_backoff::ElectionBackoff;
 use super::types::{LogId, RaftEntry, TypeConfig, Vote};
 use crate::domain::LogIndex;
 use crate::storage::Log;
@@ -22,11 +23,12 @@ const READ_BYTES_MAX: u64 = 4 * 1024 * 1024;
 #[derive(Clone, Debug)]
 pub(super) struct LogStorage {
     log: Log,
+    backoff: ElectionBackoff,
 }
 
 impl LogStorage {
-    pub(super) fn new(log: Log) -> Self {
-        Self { log }
+    pub(super) fn new(log: Log, backoff: ElectionBackoff) -> Self {
+        Self { log, backoff }
     }
 
     /// As [`Self::read`], but fails if the first entry was purged. openraft doesn't check that, and would send or apply the
@@ -143,8 +145,12 @@ impl RaftLogStorage<TypeConfig> for LogStorage {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        let vote = codec::encode(vote);
-        write_and_flush(|done| self.log.save_vote(vote, done)).await
+        // Before, so that the flush doesn't use up the timeout; and after, in case the disk has only now become slow.
+        let back_off = || self.backoff.record_vote(vote.leader_id.term, self.log.flush_time());
+        back_off();
+        write_and_flush(|done| self.log.save_vote(codec::encode(vote), done)).await?;
+        back_off();
+        Ok(())
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
@@ -174,8 +180,10 @@ impl RaftLogStorage<TypeConfig> for LogStorage {
         write_and_flush(|done| self.log.truncate_from(from, done)).await
     }
 
+    /// Doesn't wait for the flush, during which openraft would send and answer no heartbeat. A purge that a crash undoes
+    /// leaves only entries that the checkpoint covers, and a later write is never flushed before it.
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
-        let encoded_id = codec::encode(&upto);
-        write_and_flush(|done| self.log.purge(LogIndex::new(upto.index), encoded_id, done)).await
+        let purged = write_and_flush(|done| self.log.purge(LogIndex::new(upto.index), codec::encode(&upto), done));
+        purged.now_or_never().unwrap_or(Ok(()))
     }
 }

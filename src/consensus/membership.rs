@@ -13,6 +13,7 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use tokio::time::{MissedTickBehavior, interval};
 use tracing::{info, warn};
+use uuid::Uuid;
 
 use super::types::{ClusterNode, Membership, Metrics, Raft};
 use super::wire::{Announce, AnnounceReply, Expelled, JoinReply, kind};
@@ -32,6 +33,9 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Timeout for a node to respond at its former address. Connecting takes several round trips.
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Another cluster counts as gone after this time without a call. Its nodes poll each member every second.
+const OTHER_CLUSTER_TTL: Duration = Duration::from_secs(10);
 
 /// The outcome of a change of the membership.
 #[derive(Debug)]
@@ -155,6 +159,32 @@ impl Consensus {
         }
     }
 
+    /// Whether this node is to become a voter, and the change that makes it one is not yet committed and complete.
+    pub(crate) fn awaits_vote(&self) -> bool {
+        let metrics = self.inner.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let (members, node) = (metrics.committed_membership_config.membership(), self.inner.node);
+        members.get_node(&node).is_none() || is_joint(members) || is_due(node, members, metrics.current_leader)
+    }
+
+    /// Whether the voters are being changed, or will be for a learner that `is_up`. Until the change is complete, it needs a
+    /// majority of the former voters.
+    pub(crate) fn is_changing_voters(&self, is_up: impl Fn(NodeId) -> bool) -> bool {
+        let metrics = self.inner.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let members = metrics.committed_membership_config.membership();
+        metrics.membership_config != metrics.committed_membership_config
+            || is_joint(members)
+            || members.learner_ids().any(|node| is_up(node) && is_due(node, members, metrics.current_leader))
+    }
+
+    /// The cluster that calls this node as one of its members, while this node is the only member of its own. Then it was
+    /// started empty or restored at a member's address, and clients of that cluster would take its acknowledgements for theirs.
+    pub(crate) fn other_cluster(&self) -> Option<Uuid> {
+        let (cluster, called) = self.inner.peers.local().last_contact.other_cluster()?;
+        (called.elapsed() < OTHER_CLUSTER_TTL && self.members().nodes().count() == 1).then_some(cluster)
+    }
+
     /// Whether this was a member and left. That never changes, so any node can tell.
     pub(super) fn was_removed(&self, node: NodeId) -> bool {
         self.inner.replica.read_state(|state| state.departed.contains(&node))
@@ -203,7 +233,7 @@ pub(super) fn next_change(metrics: &Metrics) -> Option<(String, ChangeMembers<No
         return None;
     }
     let membership = metrics.membership_config.membership();
-    if membership.get_joint_config().len() > 1 {
+    if is_joint(membership) {
         // A previous leader began this change. Until it is complete, each decision needs the old majority as well. Any
         // change completes it, even an empty one.
         let nothing = ChangeMembers::AddVoterIds(BTreeSet::new());
@@ -213,21 +243,33 @@ pub(super) fn next_change(metrics: &Metrics) -> Option<(String, ChangeMembers<No
         let matched = replication.get(node).and_then(Option::as_ref).map(|matched| matched.index);
         matched.is_some_and(|matched| matched + CAUGHT_UP_ENTRIES >= last)
     };
-    let is_promotable = |node: &NodeId| membership.get_node(node).is_some_and(|member| !member.is_permanent_learner());
-    membership.learner_ids().filter(is_promotable).filter(caught_up).find_map(|learner| {
-        let change = promotion(learner, membership, metrics.id)?;
+    membership.learner_ids().filter(caught_up).find_map(|learner| {
+        let change = promotion(learner, membership, Some(metrics.id))?;
         Some((format!("learner {learner} became a voter"), change))
     })
 }
 
-/// Makes a learner a voter, unless there are [`VOTERS_MAX`]. Another member with the same address is a node whose disk was
-/// lost: the learner replaces it, in the same change.
-fn promotion(learner: NodeId, membership: &Membership, leader: NodeId) -> Option<ChangeMembers<NodeId, ClusterNode>> {
-    let address = &membership.get_node(&learner)?.peer;
+fn is_joint(membership: &Membership) -> bool {
+    membership.get_joint_config().len() > 1
+}
+
+/// Whether a node is a learner that the leader will promote once it has caught up.
+fn is_due(node: NodeId, membership: &Membership, leader: Option<NodeId>) -> bool {
+    membership.learner_ids().any(|learner| learner == node) && promotion(node, membership, leader).is_some()
+}
+
+/// Makes a learner a voter, unless it is a permanent one or there are [`VOTERS_MAX`]. Another member with the same address is
+/// a node whose disk was lost: the learner replaces it, in the same change.
+fn promotion(
+    learner: NodeId,
+    membership: &Membership,
+    leader: Option<NodeId>,
+) -> Option<ChangeMembers<NodeId, ClusterNode>> {
+    let address = &membership.get_node(&learner).filter(|member| !member.is_permanent_learner())?.peer;
     let is_voter = |node: &NodeId| membership.voter_ids().any(|voter| voter == *node);
     let replaced = membership
         .nodes()
-        .filter(|(node, member)| **node != learner && **node != leader && member.peer == *address)
+        .filter(|(node, member)| **node != learner && Some(**node) != leader && member.peer == *address)
         .map(|(node, _)| *node);
     // A removed voter leaves the membership when the change is complete; a learner can leave at once.
     let (old_voters, old_learners): (BTreeSet<_>, BTreeSet<_>) = replaced.partition(is_voter);

@@ -23,6 +23,7 @@ mod checkpoint;
 mod codec;
 mod compaction;
 mod disk_space;
+mod election_backoff;
 mod leadership;
 mod log_clock;
 mod log_storage;
@@ -68,6 +69,7 @@ pub(crate) use self::batcher::Batcher;
 pub use self::checkpoint::CheckpointOptions;
 pub use self::codec::CodecError;
 pub use self::compaction::CompactionError;
+use self::election_backoff::ElectionBackoff;
 pub use self::leadership::Leadership;
 pub(crate) use self::log_clock::LogClock;
 use self::log_storage::LogStorage;
@@ -214,7 +216,8 @@ impl Consensus {
             own_address: member.peer.clone(),
         };
         let machine = StateMachine::new(replica.clone(), exports.clone(), checkpoint, producer, incoming_dir.clone());
-        let raft = Raft::new(node, Arc::new(config), network, LogStorage::new(log.clone()), machine)
+        let backoff = ElectionBackoff::new(timing.election_min);
+        let raft = Raft::new(node, Arc::new(config), network, LogStorage::new(log.clone(), backoff.clone()), machine)
             .await
             .map_err(|error| StartError::Storage(error.to_string()))?;
         let before = membership::members(&raft).get_node(&node).cloned();
@@ -256,7 +259,8 @@ impl Consensus {
             let _ = raft.initialize(initial_members).await;
         }
         tasks.spawn(stop.clone().run_until_cancelled_owned(consensus.clone().manage_membership()));
-        tasks.spawn(consensus.clone().watch_disk_space(stop.clone()));
+        tasks.spawn(stop.clone().run_until_cancelled_owned(consensus.clone().watch_elections(backoff)));
+        tasks.spawn(consensus.clone().watch_disk(stop.clone()));
         tasks.spawn(async move {
             let ended = compaction::run(&raft, &log, &replica, &exports, checkpoint, stop.clone()).await;
             if let Err(error) = ended
@@ -274,8 +278,8 @@ impl Consensus {
     /// # Errors
     /// See [`ProposeError`]: it says whether the commands may still be applied.
     pub async fn propose(&self, commands: Vec<EncodedCommand>) -> Result<Proposed, ProposeError> {
-        // The proposal would wait for as long as the disk is full.
-        if self.is_disk_full() {
+        // Without a working disk, the proposal would wait for one.
+        if !self.can_store() || self.other_cluster().is_some() {
             return Err(ProposeError::NotLeader);
         }
         self.inner.proposer.propose(commands).await

@@ -153,7 +153,7 @@ impl Connection {
             .control()
             .call::<AppendReply>(kind::APPEND, empty.clone(), APPEND_TIMEOUT, RPCTypes::AppendEntries)
             .await;
-        if matches!(probed, Ok(Ok(_))) { empty } else { whole }
+        if matches!(probed, Ok(Ok(matching)) if matching == last) { empty } else { whole }
     }
 
     /// Makes the follower install a snapshot with at least the entries up to `min_id`, which openraft then counts as

@@ -8,14 +8,15 @@ use futures_util::{StreamExt, pin_mut};
 use openraft::Instant as _;
 use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest};
 use serde::Serialize;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::sleep;
 use tokio_stream::wrappers::ReceiverStream;
 use tracing::warn;
 
 use super::log_clock::with_time;
 use super::runtime::RaftInstant;
 use super::state_machine::{Snapshot, SnapshotData};
-use super::types::{Raft, TypeConfig};
+use super::types::{Raft, TypeConfig, Vote};
 use super::wire::{self, AppendReply, InstallSnapshot, ReadSnapshot, kind};
 use super::{Consensus, snapshot};
 use crate::rpc::{Channel, Replier, Request};
@@ -30,7 +31,12 @@ impl Consensus {
         match kind {
             kind::APPEND => {
                 let (_, request) = wire::decode_append(body.clone()).ok()?;
-                let reply = append(raft, request).await?;
+                let heartbeat = request.entries.is_empty().then_some(request.vote);
+                let reply = tokio::select! {
+                    biased;
+                    reply = append(raft, request) => reply?,
+                    Some(reply) = self.answer_before_flush(heartbeat) => reply,
+                };
                 self.record_append(&reply);
                 Some(wire::encode(&reply))
             }
@@ -60,6 +66,19 @@ impl Consensus {
         AppendPipeline { consensus: self.clone(), session: None }
     }
 
+    /// openraft answers a heartbeat only when all earlier entries are flushed, so on slow disks a leader would take its
+    /// followers for gone. This reply confirms the `leader`, and no entry. `None` if this node can't store: then it
+    /// is of no use to the leader.
+    async fn answer_before_flush(&self, leader: Option<Vote>) -> Option<AppendReply> {
+        let leader = leader?;
+        // Time for openraft's own reply, which may be a refusal.
+        sleep(self.inner.timing.heartbeat / 6).await;
+        // Not `with_raft_state`, which logs an error if it is cancelled.
+        let (sender, vote) = oneshot::channel();
+        self.inner.raft.external_request(|state| sender.send(*state.vote_ref()).unwrap_or_default()).await.ok()?;
+        (vote.await.ok()? == leader && self.can_store()).then_some(Ok(None))
+    }
+
     /// Records that the leader has sent an append, unless it was refused: then it may come from a former leader.
     fn record_append(&self, reply: &AppendReply) {
         if reply.is_ok() {
@@ -67,7 +86,7 @@ impl Consensus {
         }
     }
 
-    async fn install_snapshot(&self, request: InstallSnapshot) -> Result<super::types::Vote, String> {
+    async fn install_snapshot(&self, request: InstallSnapshot) -> Result<Vote, String> {
         let InstallSnapshot { vote, offer, source } = request;
         // After its timeout the leader asks again while the first attempt still runs.
         let _guard = self.inner.installing.lock().await;
@@ -163,12 +182,13 @@ mod tests {
     use futures_util::poll;
 
     use super::super::Timing;
-    use super::super::testing::{TEST_TIMEOUT, start_first_node};
-    use super::super::types::{LogId, Membership, RaftEntry, Vote};
+    use super::super::testing::{TEST_TIMEOUT, start_first_node, start_first_node_on};
+    use super::super::types::{LogId, Membership, RaftEntry};
     use super::super::wire::SnapshotOffer;
     use super::*;
     use crate::domain::NodeId;
     use crate::state::Command;
+    use crate::storage::{Log, LogOptions};
 
     /// The vote of another node that is the leader in this term.
     fn vote(term: u64) -> Vote {
@@ -206,6 +226,44 @@ mod tests {
         assert_eq!(last_append(), before);
         assert!(append(9).await);
         assert!(last_append() > before);
+    }
+
+    #[tokio::test]
+    async fn a_heartbeat_does_not_wait_for_the_flush_of_earlier_entries() {
+        static DISK: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+        let sync = |file: &std::fs::File| {
+            drop(DISK.blocking_lock());
+            file.sync_data()
+        };
+        let dir = tempfile::tempdir().expect("a directory");
+        // Opening flushes too.
+        let path = dir.path().join("log");
+        let log = tokio::task::spawn_blocking(move || Log::open(&path, LogOptions { sync, ..LogOptions::default() }));
+        let log = log.await.expect("no panic").expect("an empty log");
+        let timing = Timing { election_min: TEST_TIMEOUT, election_max: 2 * TEST_TIMEOUT, ..Timing::default() };
+        let consensus = start_first_node_on(log, dir.path(), timing, None).await;
+        let voters = Membership::new_with_defaults(vec![[1, 2].map(NodeId::new).into()], []);
+        consensus.read_index().await.expect("its first entries are applied");
+        let applied = consensus.inner.replica.read_state(|state| state.applied).expect("an entry");
+        let id = |after: u64| LogId { leader_id: 9.into(), index: applied.index + after };
+        let append = async |prev: LogId, entries: Vec<RaftEntry>| {
+            let request = AppendEntriesRequest { vote: vote(9), prev_log_id: Some(prev), entries, leader_commit: None };
+            let response = consensus.handle_request(kind::APPEND, &wire::encode_append(1, &request)).await;
+            wire::decode::<AppendReply>(&response.expect("a response")).expect("readable")
+        };
+        let joined = vec![RaftEntry { log_id: id(1), payload: openraft::EntryPayload::Membership(voters) }];
+        assert_eq!(append(applied, joined).await, Ok(Some(id(1))));
+
+        let disk = DISK.lock().await;
+        let entry = vec![RaftEntry { log_id: id(2), payload: openraft::EntryPayload::Blank }];
+        let mut appended = Box::pin(append(id(1), entry));
+        assert!(poll!(&mut appended).is_pending());
+        consensus.wait(|now| now.last == Some(id(2).index)).await;
+        let heartbeat = tokio::time::timeout(TEST_TIMEOUT, append(id(1), Vec::new())).await;
+        assert_eq!(heartbeat, Ok(Ok(None)), "it confirms no entry");
+        assert!(poll!(&mut appended).is_pending(), "an entry is confirmed only when it is flushed");
+        drop(disk);
+        assert_eq!(appended.await, Ok(Some(id(2))));
     }
 
     #[tokio::test]

@@ -57,16 +57,16 @@ impl Consensus {
         let mut round_trips = self.inner.round_trips.lock().expect("nothing panics under this lock");
         round_trips.record(node, round_trip);
         let Some((farthest, peer)) = round_trips.farthest(votes) else { return };
-        let before = runtime::timeout_scale();
+        let before = runtime::network_scale();
         let now = timeout_scale_for(before, farthest, timing.heartbeat);
         if now != before {
-            runtime::set_timeout_scale(now);
+            runtime::set_network_scale(now);
             info!(
                 peer = peer.get(),
                 elapsed_ms = u64::try_from(farthest.as_millis()).unwrap_or(u64::MAX),
                 "adjusted timeouts to the farthest voter: a heartbeat every {} ms, failover within {} ms",
-                runtime::scale_timeout(timing.heartbeat).as_millis(),
-                runtime::scale_timeout(timing.election_max * 2).as_millis(),
+                (timing.heartbeat * now).as_millis(),
+                (timing.election_max * 2 * now).as_millis(),
             );
         }
     }

@@ -1,4 +1,4 @@
-//! The clock by which openraft measures time. It runs slower on a slow network.
+//! The clock by which openraft measures time. It runs slower on a slow network, and during an election on slow disks.
 //!
 //! openraft takes its timeouts at the start and never changes them, and none fits every network: 60 ms for the response
 //! to a heartbeat are plenty between machines of one site, and never enough between two continents. So the timeouts
@@ -8,6 +8,7 @@
 //! Safety never depends on this clock. Nodes whose clocks run at different rates work together.
 
 use std::ops::{Add, AddAssign, Sub, SubAssign};
+use std::pin::Pin;
 use std::sync::RwLock;
 use std::time::Duration;
 
@@ -16,43 +17,65 @@ use openraft::{AsyncRuntime, OptionalSend};
 use tokio::time::{self, Instant};
 
 /// openraft's runtime has no state of its own, so there is one clock for the whole process.
-static CLOCK: RwLock<Clock> = RwLock::new(Clock { timeout_scale: 1, changed: None });
+static CLOCK: RwLock<Clock> = RwLock::new(Clock::REAL);
 
 const LOCK: &str = "nothing panics under this lock";
 
+/// How often a sleep looks at a slowed clock. It must end in time if the clock speeds up, or a leader's next heartbeat would
+/// come after its followers' timeouts.
+const SLEEP_CHECK_INTERVAL: Duration = Duration::from_millis(20);
+
 #[derive(Clone, Copy, Debug)]
 struct Clock {
-    /// The factor by which this clock runs slower than real time.
-    timeout_scale: u32,
-    /// When that changed last, and what this clock showed then.
+    /// The factor that [the round trips](super::round_trips) ask for.
+    network_scale: u32,
+    /// The factor that [the current election](super::election_backoff) asks for.
+    election_scale: u32,
+    /// When the larger one changed last, and what this clock showed then.
     changed: Option<(Instant, Instant)>,
 }
 
 impl Clock {
+    const REAL: Self = Self { network_scale: 1, election_scale: 1, changed: None };
+
+    /// The factor by which this clock runs slower than real time.
+    fn timeout_scale(&self) -> u32 {
+        self.network_scale.max(self.election_scale).max(1)
+    }
+
     /// This clock's reading at a given real time.
     fn at(&self, time: Instant) -> Instant {
-        self.changed.map_or(time, |(then, shown)| shown + time.saturating_duration_since(then) / self.timeout_scale)
+        self.changed.map_or(time, |(then, shown)| shown + time.saturating_duration_since(then) / self.timeout_scale())
     }
 
     /// Runs at another rate from now on.
-    fn change(&mut self, now: Instant, timeout_scale: u32) {
-        *self = Self { timeout_scale, changed: Some((now, self.at(now))) };
+    fn change(&mut self, now: Instant, change: impl FnOnce(&mut Self)) {
+        let before = *self;
+        change(self);
+        if self.timeout_scale() != before.timeout_scale() {
+            self.changed = Some((now, before.at(now)));
+        }
     }
 }
 
-/// The factor by which this clock runs slower than real time.
-pub(super) fn timeout_scale() -> u32 {
-    CLOCK.read().expect(LOCK).timeout_scale
+pub(super) fn network_scale() -> u32 {
+    CLOCK.read().expect(LOCK).network_scale
 }
 
-/// See [`timeout_scale`]. At least 1.
-pub(super) fn set_timeout_scale(timeout_scale: u32) {
-    CLOCK.write().expect(LOCK).change(Instant::now(), timeout_scale.max(1));
+pub(super) fn set_network_scale(scale: u32) {
+    CLOCK.write().expect(LOCK).change(Instant::now(), |clock| clock.network_scale = scale);
+}
+
+pub(super) fn set_election_scale(scale: u32) {
+    // Unit tests share this clock between many nodes, some of them on paused time.
+    if !cfg!(test) {
+        CLOCK.write().expect(LOCK).change(Instant::now(), |clock| clock.election_scale = scale);
+    }
 }
 
 /// Converts a duration on this clock to real time.
 pub(super) fn scale_timeout(duration: Duration) -> Duration {
-    duration.saturating_mul(timeout_scale())
+    duration.saturating_mul(CLOCK.read().expect(LOCK).timeout_scale())
 }
 
 /// An instant on this clock.
@@ -108,7 +131,7 @@ pub(crate) struct RaftRuntime(TokioRuntime);
 impl AsyncRuntime for RaftRuntime {
     type JoinError = <TokioRuntime as AsyncRuntime>::JoinError;
     type JoinHandle<T: OptionalSend + 'static> = <TokioRuntime as AsyncRuntime>::JoinHandle<T>;
-    type Sleep = time::Sleep;
+    type Sleep = Pin<Box<dyn Future<Output = ()> + Send + Sync>>;
     type Instant = RaftInstant;
     type TimeoutError = time::error::Elapsed;
     type Timeout<R, T: Future<Output = R> + OptionalSend> = time::Timeout<T>;
@@ -127,11 +150,19 @@ impl AsyncRuntime for RaftRuntime {
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {
-        time::sleep(scale_timeout(duration))
+        Self::sleep_until(<RaftInstant as openraft::Instant>::now() + duration)
     }
 
     fn sleep_until(deadline: RaftInstant) -> Self::Sleep {
-        Self::sleep(until(deadline))
+        Box::pin(async move {
+            loop {
+                let left = until(deadline);
+                time::sleep(scale_timeout(left).min(left.max(SLEEP_CHECK_INTERVAL))).await;
+                if until(deadline).is_zero() {
+                    return;
+                }
+            }
+        })
     }
 
     fn timeout<R, F: Future<Output = R> + OptionalSend>(duration: Duration, future: F) -> Self::Timeout<R, F> {
@@ -174,11 +205,11 @@ mod tests {
     fn a_slower_clock_continues_from_where_it_was() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
-        let mut clock = Clock { timeout_scale: 1, changed: None };
+        let mut clock = Clock::REAL;
         assert_eq!(clock.at(at(100)), at(100));
-        clock.change(at(100), 5);
+        clock.change(at(100), |clock| (clock.network_scale, clock.election_scale) = (2, 5));
         assert_eq!([100, 200, 600].map(|ms| clock.at(at(ms))), [100, 120, 200].map(at));
-        clock.change(at(600), 1);
+        clock.change(at(600), |clock| (clock.network_scale, clock.election_scale) = (1, 1));
         assert_eq!([600, 700].map(|ms| clock.at(at(ms))), [200, 300].map(at));
         assert_eq!(clock.at(at(500)), at(200), "read just before it changed");
     }

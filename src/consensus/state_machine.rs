@@ -165,6 +165,7 @@ mod tests {
     use openraft::{EntryPayload, StorageError};
     use tempfile::TempDir;
 
+    use super::super::election_backoff::ElectionBackoff;
     use super::super::log_storage::LogStorage;
     use super::super::types::{Proposal, RaftEntry};
     use super::*;
@@ -180,7 +181,7 @@ mod tests {
             let dir = tempfile::tempdir().expect("a directory");
             let log = Log::open(&dir.path().join("log"), LogOptions::default()).expect("an empty log");
             let machine = state_machine(dir.path(), CheckpointOptions::default());
-            Ok((dir, LogStorage::new(log), machine))
+            Ok((dir, LogStorage::new(log, ElectionBackoff::new(Duration::from_secs(1))), machine))
         }
     }
 

@@ -27,8 +27,17 @@ pub(super) fn endpoint(node: u64) -> Endpoint {
 
 /// Node 1 of a new cluster of one or two voters, once it is the leader.
 pub(super) async fn start_first_node(dir: &Path, timing: Timing, second: Option<ClusterNode>) -> Consensus {
-    let (node, peers, incoming_dir) = (NodeId::new(1), Peers::new(endpoint(1)), dir.join("incoming"));
     let log = Log::open(&dir.join("log"), LogOptions::default()).expect("an empty log");
+    start_first_node_on(log, dir, timing, second).await
+}
+
+pub(super) async fn start_first_node_on(
+    log: Log,
+    dir: &Path,
+    timing: Timing,
+    second: Option<ClusterNode>,
+) -> Consensus {
+    let (node, peers, incoming_dir) = (NodeId::new(1), Peers::new(endpoint(1)), dir.join("incoming"));
     let recovered = recover(log, &dir.join("state"), &incoming_dir, &peers, &[]).await.expect("an empty store");
     // The epoch identifies the cluster's history in SSE event ids.
     let (_, producer, _) = Broker::new(Epoch::from_seed([7; 16]), BrokerOptions::default());

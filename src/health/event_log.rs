@@ -152,8 +152,10 @@ impl EventLog {
             return None;
         }
         open.is_recorded = true;
-        let reduces_redundancy =
-            matches!(finding.code, FindingCode::NodeDown | FindingCode::NodePartitioned | FindingCode::DiskFull);
+        let reduces_redundancy = matches!(
+            finding.code,
+            FindingCode::NodeDown | FindingCode::NodePartitioned | FindingCode::DiskFull | FindingCode::DiskStalled
+        );
         let text = match outage {
             Some(outage) => {
                 outage.is_recorded = true;

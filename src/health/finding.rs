@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
+use uuid::Uuid;
 
 use super::{DownReason, Observations, ObservedNode, Severity};
 use crate::domain::{ClockOffset, NodeId, Timestamp};
@@ -17,10 +18,13 @@ pub(crate) const CERTIFICATE_WARNING_DAYS: u64 = 7;
 pub(crate) enum FindingCode {
     NoQuorum,
     NoLeader,
+    TwoClusters,
     NodeDown,
     #[serde(rename = "node_cut_off")]
     NodePartitioned,
     DiskFull,
+    DiskStalled,
+    RolloutHeld,
     #[serde(rename = "node_lags")]
     NodeLagging,
     CertificateExpired,
@@ -42,7 +46,7 @@ impl FindingCode {
     }
 
     pub(super) fn is_outage(self) -> bool {
-        matches!(self, Self::NoQuorum | Self::NoLeader)
+        matches!(self, Self::NoQuorum | Self::NoLeader | Self::TwoClusters)
     }
 
     /// The section of `docs/operations.md`.
@@ -50,7 +54,9 @@ impl FindingCode {
         match self {
             Self::NoQuorum | Self::NoLeader | Self::NodePartitioned => "no-leader",
             Self::NodeDown => "a-node-does-not-answer",
-            Self::DiskFull => "the-disk-is-full-or-fails",
+            Self::TwoClusters => "two-clusters-at-one-address",
+            Self::DiskFull | Self::DiskStalled => "the-disk-is-full-or-fails",
+            Self::RolloutHeld => "a-new-node-stays-unready",
             Self::NodeLagging => "a-node-is-behind",
             Self::CertificateExpired | Self::CertificateExpiring => "a-certificate-expires",
             Self::ConnectionLimit => "connections-are-turned-away",
@@ -98,8 +104,10 @@ impl Finding {
                 "Check the network: node {} is cut off from {names}, unless those machines are down.",
                 observations.node
             )
-        } else if missing.iter().all(|node| node.down_reason.is_none()) {
+        } else if missing.iter().all(|node| node.has(FindingCode::DiskFull)) {
             format!("Free disk space on {names}.")
+        } else if missing.iter().all(|node| node.down_reason.is_none()) {
+            format!("Check the disks of {names}.")
         } else {
             format!("Bring back {names}. If most voters are lost for good, see `repl recover --help`.")
         };
@@ -117,7 +125,21 @@ impl Finding {
     }
 
     pub(super) fn node_down(node: &ObservedNode, down_reason: &DownReason, writable: bool) -> Self {
+        let replaced;
         let (state, advice, cause) = match down_reason {
+            DownReason::Empty if writable => ("has lost its data", "It joins again by itself, under a new id.", None),
+            DownReason::Empty => {
+                ("has lost its data", "It can't join again without a majority of nodes that have theirs.", None)
+            }
+            DownReason::Replaced(by) => {
+                replaced = format!("is gone, and node {by} runs at its address");
+                (&*replaced, "That one takes its place once it has caught up, unless it is to stay a learner.", None)
+            }
+            DownReason::OtherCluster(cause) => (
+                "is gone, and a second cluster runs at its address",
+                "Unless that one replaces this cluster, start it empty with `--join`, not `--bootstrap`.",
+                Some(cause),
+            ),
             DownReason::Down => ("is down", "Start it again.", None),
             DownReason::Slow => ("is slow to respond", "If this lasts, check its CPU and its network.", None),
             DownReason::Failed(cause) => {
@@ -151,6 +173,27 @@ impl Finding {
     pub(crate) fn disk_full(node: NodeId) -> Self {
         let text = format!("The disk of node {node} is full.");
         Self::new(FindingCode::DiskFull, Some(node), text, "Free some space: the node then continues by itself.")
+    }
+
+    pub(crate) fn disk_stalled(node: NodeId) -> Self {
+        let text = format!("The disk of node {node} has stopped completing writes.");
+        let advice = "Check its volume: the node continues by itself when the write completes.";
+        Self::new(FindingCode::DiskStalled, Some(node), text, advice)
+    }
+
+    pub(crate) fn two_clusters(node: NodeId, other: Uuid) -> Self {
+        let text = format!("Node {node} is a cluster of its own, but cluster {other} calls it as a member.");
+        let advice = "If it was restored or recovered, stop that cluster's nodes. \
+                      If it has lost its data, start it with an empty data directory and `--join`, not `--bootstrap`.";
+        Self::new(FindingCode::TwoClusters, Some(node), text, advice)
+    }
+
+    pub(crate) fn rollout_held(node: NodeId, down: NodeId) -> Self {
+        let text =
+            format!("The new node {node} stays unready, so that no other node is stopped while node {down} is down.");
+        let advice =
+            format!("If it replaces that node, run `repl cluster remove {down}`. Otherwise bring that one back.");
+        Self::new(FindingCode::RolloutHeld, Some(node), text, &advice)
     }
 
     pub(super) fn clock_skew(node: NodeId, offset: ClockOffset) -> Self {
@@ -200,6 +243,8 @@ impl Finding {
             FindingCode::NodeDown => format!("Node {node} is back"),
             FindingCode::NodePartitioned => format!("Node {id} is in contact with the leader again"),
             FindingCode::DiskFull => format!("Node {id} has disk space again"),
+            FindingCode::DiskStalled => format!("The disk of node {id} works again"),
+            FindingCode::RolloutHeld => format!("Node {id} no longer holds back the rollout"),
             FindingCode::NodeLagging => format!("Node {id} has caught up"),
             FindingCode::CertificateExpired | FindingCode::CertificateExpiring => {
                 format!("Node {id} has a new certificate")
@@ -208,7 +253,11 @@ impl Finding {
             FindingCode::IssuerUnreachable => format!("Node {id} reaches the token issuer again"),
             FindingCode::AuthUnreachable => format!("Node {id} no longer has errors from the auth URL"),
             FindingCode::ClockSkew => format!("The clock of node {id} is right again"),
-            FindingCode::NoQuorum | FindingCode::NoLeader | FindingCode::RemovedNode | FindingCode::Other => {
+            FindingCode::NoQuorum
+            | FindingCode::NoLeader
+            | FindingCode::TwoClusters
+            | FindingCode::RemovedNode
+            | FindingCode::Other => {
                 return None;
             }
         })

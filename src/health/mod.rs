@@ -82,6 +82,10 @@ impl Health {
 
 /// Why nothing can be written.
 fn outage(observations: &Observations) -> Finding {
+    let mut reported = observations.nodes.iter().flat_map(|node| &node.findings);
+    if let Some(finding) = reported.find(|finding| finding.code.is_outage()) {
+        return finding.clone();
+    }
     let missing: Vec<&ObservedNode> = observations.voters().filter(|node| !node.is_available()).collect();
     if !missing.is_empty() && observations.voters().count() - missing.len() < observations.majority() {
         Finding::no_quorum(observations, &missing)
@@ -95,8 +99,8 @@ fn findings_of(node: &ObservedNode, writable: bool) -> Vec<Finding> {
         return vec![Finding::node_down(node, down_reason, writable)];
     }
     // Report only the root cause: a node with a full disk also loses the leader, and lags.
-    let should_keep_up = writable && node.is_available();
-    let partitioned = (!node.has_leader_contact).then(|| Finding::node_partitioned(node));
+    let should_keep_up = writable && !node.has(FindingCode::DiskFull);
+    let partitioned = (!node.has_leader_contact && node.is_available()).then(|| Finding::node_partitioned(node));
     let lags = node.lag.map(|lag| Finding::node_lagging(node.id, lag));
     let replication = partitioned.into_iter().chain(lags).filter(|_| should_keep_up);
     let clock = node.clock_offset.filter(|offset| offset.is_large()).map(|offset| Finding::clock_skew(node.id, offset));

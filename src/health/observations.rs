@@ -68,7 +68,12 @@ impl ObservedNode {
 
     /// Whether it can store entries.
     pub(super) fn is_available(&self) -> bool {
-        self.down_reason.is_none() && !self.findings.iter().any(|finding| finding.code == FindingCode::DiskFull)
+        self.down_reason.is_none() && !self.has(FindingCode::DiskFull) && !self.has(FindingCode::DiskStalled)
+    }
+
+    /// Whether it reports such a problem itself.
+    pub(super) fn has(&self, code: FindingCode) -> bool {
+        self.findings.iter().any(|finding| finding.code == code)
     }
 }
 
@@ -86,6 +91,12 @@ pub(crate) enum DownReason {
     Down,
     /// It has reported this fatal error, and exited.
     Failed(String),
+    /// A node without a cluster runs at its address: it has lost its data.
+    Empty,
+    /// This other member runs at its address.
+    Replaced(NodeId),
+    /// A node of another cluster runs at its address, and refuses calls with this error.
+    OtherCluster(String),
     /// Something listens there, but the handshake fails with this error.
     Rejected(String),
     /// It still sends traffic, but doesn't respond in time.

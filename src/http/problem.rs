@@ -18,7 +18,9 @@ use crate::domain::{
     TopicNameError, TopicSettings, UserIdError, json_error,
 };
 use crate::mercure::{SelectorError, UpdateError};
-use crate::node::{AdminCommandError, AdminCommandRefused, HistoryError, NotReady, VOTERS_MAX, WriteError};
+use crate::node::{
+    AdminCommandError, AdminCommandRefused, HistoryError, NotReady, ProbeFailure, VOTERS_MAX, WriteError,
+};
 use crate::state::{POLICIES_MAX, Refusal};
 use crate::trace;
 
@@ -353,6 +355,20 @@ impl From<NotReady> for Problem {
             | NotReady::NoRoom
             | NotReady::NoLeader
             | NotReady::Stopping => problem,
+        }
+    }
+}
+
+impl From<ProbeFailure> for Problem {
+    fn from(failure: ProbeFailure) -> Self {
+        match failure {
+            ProbeFailure::NotReady(reason) => reason.into(),
+            ProbeFailure::DiskStalled | ProbeFailure::TwoClusters => {
+                Self::new(Code::NotReady, format!("Use another node for now: {failure}."))
+            }
+            ProbeFailure::NoVote | ProbeFailure::RolloutHeld { .. } => {
+                Self::new(Code::NotReady, format!("Don't stop another node yet: {failure}."))
+            }
         }
     }
 }

@@ -3,14 +3,20 @@
 
 use std::time::Duration;
 
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::Node;
 use super::status::{ClusterView, NodeState};
+use super::{Node, ticker};
 
 /// Time for the response to a drain command to be written. An idle follower would close the connection before that.
 const RESPONSE_GRACE: Duration = Duration::from_millis(500);
+
+/// How long a change of voters may delay a stop: a learner that is nearly there catches up, and two entries are committed.
+const VOTER_CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How often that change is checked.
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Progress of a graceful stop.
 #[derive(Debug, Default)]
@@ -38,10 +44,11 @@ impl Node {
         sleep(RESPONSE_GRACE).await;
     }
 
-    /// Transfers leadership, and sends the streams to other nodes. Returns once all of them are closed, at the latest
-    /// after the [drain window](super::Settings::move_window); at once if there is no other node.
+    /// Lets a change of voters finish, transfers leadership, and sends the streams to other nodes. Returns once all of them
+    /// are closed, at the latest after the [drain window](super::Settings::move_window); at once if there is no other node.
     pub async fn drain(&self) {
         self.inner.drain.begun.cancel();
+        let _ = timeout(VOTER_CHANGE_TIMEOUT, self.wait_for_voter_change()).await;
         self.inner.consensus.transfer_leadership().await;
         let nodes = other_nodes(self.cluster());
         if nodes.is_empty() {
@@ -51,6 +58,22 @@ impl Node {
         migrations.begin(nodes, 1.0, window);
         // Streams that are still open then end with the server.
         migrations.wait_for_streams(window).await;
+    }
+
+    /// While a dead voter is being replaced, the majority may need every other voter.
+    async fn wait_for_voter_change(&self) {
+        let (consensus, mut checks) = (&self.inner.consensus, ticker(CHECK_INTERVAL));
+        loop {
+            let view = self.cluster();
+            let is_voter = view.voters().any(|voter| voter.id == view.node);
+            let is_up = |id| {
+                view.nodes.iter().any(|node| node.id == id && matches!(node.state, NodeState::Up | NodeState::Suspect))
+            };
+            if !(is_voter && view.leader.is_some() && consensus.is_changing_voters(is_up)) {
+                return;
+            }
+            checks.tick().await;
+        }
     }
 }
 

@@ -12,7 +12,7 @@ use super::wire::Join;
 use crate::consensus::wire::{self, Announce, AnnounceReply, JoinReply, kind};
 use crate::consensus::{ClusterNode, Peers};
 use crate::rpc::Channel;
-use crate::storage::Identity;
+use crate::storage::{DataDir, DataDirError, Identity};
 use crate::text::with_causes;
 
 /// Interval between attempts to join or to announce.
@@ -25,10 +25,12 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 const LOG_INTERVAL: Duration = Duration::from_secs(30);
 
 impl Node {
-    /// Announces this node's addresses until the membership has them, and saves those of the other nodes.
+    /// Announces this node's addresses until the membership has them, and saves those of the other nodes, and
+    /// their format versions.
     pub(super) async fn announce(self) {
         let consensus = &self.inner.consensus;
         let mut known = Vec::new();
+        let mut saved_formats = self.inner.dir.formats();
         let mut throttle = LogThrottle::default();
         while !self.inner.stop.is_cancelled() {
             let members = consensus.members_with_roles();
@@ -37,19 +39,18 @@ impl Node {
                 .filter(|(id, ..)| *id != consensus.node())
                 .map(|(_, member, _)| member.peer.clone())
                 .collect();
-            if !others.is_empty() && others != known {
-                // Saving waits for an fsync. On this thread, a hung disk would make the whole node unresponsive.
-                let (node, peers) = (self.clone(), others.clone());
-                let Ok(saved) = tokio::task::spawn_blocking(move || node.inner.dir.save_peers(&peers)).await else {
-                    return;
-                };
-                match saved {
-                    Ok(()) => known = others,
-                    Err(error) if throttle.allows("", &with_causes(&error)) => {
-                        warn!(error = &error as &dyn std::error::Error, "can't save the list of peers");
-                    }
-                    Err(_) => {}
-                }
+            if !others.is_empty()
+                && others != known
+                && self.save(&others, |dir, peers| dir.save_peers(peers), &mut throttle).await
+            {
+                known = others;
+            }
+            let formats = self.reported_formats();
+            if !formats.is_empty()
+                && formats != saved_formats
+                && self.save(&formats, DataDir::save_formats, &mut throttle).await
+            {
+                saved_formats = formats;
             }
             let own = members.iter().find(|(id, ..)| *id == consensus.node());
             let announced = own.is_some_and(|(_, member, _)| member.has_same_addresses(consensus.member()));
@@ -60,6 +61,24 @@ impl Node {
             }
             self.inner.stop.run_until_cancelled(sleep(JOIN_RETRY_INTERVAL)).await;
         }
+    }
+
+    /// Saves what is known of the other nodes. Returns whether that has worked.
+    async fn save<T: Clone + Send + Sync + 'static>(
+        &self,
+        known: &T,
+        save: fn(&DataDir, &T) -> Result<(), DataDirError>,
+        throttle: &mut LogThrottle,
+    ) -> bool {
+        // Saving waits for an fsync. On this thread, a hung disk would make the whole node unresponsive.
+        let (node, known) = (self.clone(), known.clone());
+        let Ok(saved) = tokio::task::spawn_blocking(move || save(&node.inner.dir, &known)).await else { return false };
+        if let Err(error) = &saved
+            && throttle.allows("", &with_causes(error))
+        {
+            warn!(error = error as &dyn std::error::Error, "can't save the list of peers");
+        }
+        saved.is_ok()
     }
 
     /// Tries the other nodes until one of them gives an authoritative response.

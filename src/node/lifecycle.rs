@@ -1,4 +1,4 @@
-//! Startup, readiness and shutdown of a node.
+//! Startup and shutdown of a node.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -18,6 +18,7 @@ use super::join::join;
 use super::migration::StreamMigrations;
 use super::monitor::Monitor;
 use super::presence::LocalPresence;
+use super::readiness::Rollout;
 use super::seeds::resolve;
 use super::status::PeerHealth;
 use super::stream::FrameCache;
@@ -71,37 +72,11 @@ pub enum NodeError {
     Stopped,
 }
 
-/// Why a node is not ready to serve.
-#[derive(Clone, Debug, Error, PartialEq, Eq)]
-pub enum NotReady {
-    /// It has not yet applied everything that was committed before it started.
-    #[error("the node is starting")]
-    Starting,
-    #[error("the node is {behind} log entries behind the leader")]
-    CatchingUp { behind: u64 },
-    /// The disk is full. The node continues by itself once there is free space.
-    #[error("the disk has no room for the node's log")]
-    NoRoom,
-    /// There is no leader, and none can be elected.
-    #[error(
-        "{} of {voters} voters respond, and {} are needed; no response from {}",
-        voters - missing.len(), voters / 2 + 1, names(missing)
-    )]
-    NoMajority { voters: usize, missing: Vec<NodeId> },
-    #[error("the node has no contact with a leader")]
-    NoLeader,
-    #[error("the node is stopping")]
-    Stopping,
-}
-
 /// The id of a cluster's first node.
 const FIRST_NODE: NodeId = NodeId::new(1);
 
 /// How often the leader looks for expired messages and idempotency keys.
 const TICK_INTERVAL: Duration = Duration::from_millis(500);
-
-/// How many log entries a ready node may lag behind: about as many as commit within a heartbeat.
-const READY_LAG: u64 = 256;
 
 impl Node {
     /// Starts a node from its data directory. If the directory is empty, the node bootstraps or joins a cluster.
@@ -122,7 +97,8 @@ impl Node {
         let log_options = log_options(&settings.checkpoint);
         let endpoint = settings.unidentified_endpoint(tasks.clone(), stop.clone());
         let unidentified = Peers::new(endpoint.clone());
-        let identity = match dir.identity()? {
+        let stored_identity = dir.identity()?;
+        let identity = match stored_identity {
             Some(identity) if is_empty(&dir.log_dir()) => {
                 return Err(NodeError::LogMissing { dir: settings.data_dir, node: identity.node });
             }
@@ -166,6 +142,7 @@ impl Node {
             Some(plan) => Some(plan.nodes().collect()),
             None => (node == FIRST_NODE).then(|| [(node, settings.member.clone())].into()),
         };
+        let has_joined = stored_identity.is_none() && initial_members.is_none();
         let repair_peers: Vec<String> = dir.peers().into_iter().chain(resolve(&settings.join).await).collect();
         let recovered = recover(log, &dir.state_dir(), &dir.incoming_dir(), &peers, &repair_peers).await?;
 
@@ -196,6 +173,7 @@ impl Node {
         dir.plan_file().remove()?;
         let (forwarder, forwarding) = Forwarder::new(consensus.clone());
         tasks.spawn(stop.clone().run_until_cancelled_owned(forwarding));
+        let rollout = Rollout::new(has_joined && !settings.member.is_permanent_learner());
         let inner = Inner {
             streams: Arc::default(),
             frame_cache: FrameCache::default(),
@@ -204,7 +182,8 @@ impl Node {
             consensus,
             forwarder,
             broker,
-            peer_health: PeerHealth::default(),
+            peer_health: PeerHealth::new(dir.formats()),
+            rollout,
             monitor: Monitor::default(),
             presence: LocalPresence::default(),
             presence_reports: Default::default(),
@@ -227,39 +206,6 @@ impl Node {
         node.inner.tasks.spawn(node.clone().clear_presence_of_lost_nodes());
         node.inner.tasks.spawn(node.clone().watch_leadership());
         Ok(node)
-    }
-
-    /// Whether this node serves requests: it has caught up, and is in contact with a leader that can commit.
-    ///
-    /// # Errors
-    /// The reason why it is not ready.
-    pub fn readiness(&self) -> Result<(), NotReady> {
-        if self.is_stopping() {
-            return Err(NotReady::Stopping);
-        }
-        let is_writable = self.is_writable();
-        // Checked first, since it may also be why the node is still starting.
-        if !is_writable && let Some((voters, missing)) = self.cluster().lost_majority() {
-            return Err(NotReady::NoMajority { voters, missing });
-        }
-        if !self.has_started_serving() {
-            return Err(NotReady::Starting);
-        }
-        if self.inner.consensus.is_disk_full() {
-            return Err(NotReady::NoRoom);
-        }
-        if !is_writable {
-            return Err(NotReady::NoLeader);
-        }
-        match self.behind() {
-            behind if behind > READY_LAG => Err(NotReady::CatchingUp { behind }),
-            _ => Ok(()),
-        }
-    }
-
-    fn behind(&self) -> u64 {
-        let applied = self.inner.consensus.progress().borrow().index.map_or(0, |index| index.get());
-        self.inner.consensus.leadership().committed.unwrap_or(0).saturating_sub(applied)
     }
 
     pub(super) fn has_started_serving(&self) -> bool {
@@ -396,10 +342,6 @@ async fn bootstrap_or_join(
         Some(identity) => Ok(identity),
         None => Ok(join(peers, &settings.join, &settings.member).await),
     }
-}
-
-fn names(nodes: &[NodeId]) -> String {
-    nodes.iter().map(|node| format!("node {node}")).collect::<Vec<_>>().join(", ")
 }
 
 /// Whether a directory is empty or missing.

@@ -5,7 +5,7 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `lifecycle` | startup, readiness and shutdown |
+//! | `lifecycle` | startup and shutdown |
 //! | `seeds`, `bootstrap`, `join` | finding other nodes, bootstrapping a cluster with them, or joining theirs |
 //! | `write`, `forward`, `admin_command` | send writes and an operator's commands to the leader |
 //! | `topics`, `history`, `stream` | reads |
@@ -13,7 +13,8 @@
 //! | `presence` | which users are online |
 //! | `policies` | topic policies |
 //! | `tickets` | stream tickets, and token revocations |
-//! | `status`, `cpu` | the status of all nodes |
+//! | `status`, `cpu`, `formats` | the status of all nodes |
+//! | `readiness` | whether this node serves, and whether the next one may be stopped |
 //! | `monitor` | the health of the cluster, its events and its load |
 //! | `balance`, `drain`, `migration` | moving streams to other nodes |
 //! | `verify` | checks that all nodes hold the same data |
@@ -30,6 +31,7 @@ mod bootstrap;
 mod cpu;
 mod disaster_recovery;
 mod drain;
+mod formats;
 mod forward;
 mod history;
 mod hub;
@@ -39,6 +41,7 @@ mod migration;
 mod monitor;
 mod policies;
 mod presence;
+mod readiness;
 mod seeds;
 mod settings;
 mod status;
@@ -63,11 +66,14 @@ use self::drain::Drain;
 use self::forward::Forwarder;
 pub use self::history::{HistoryError, HistoryPage, HistoryQuery, ReadError};
 use self::hub::UpdateIndex;
-pub use self::lifecycle::{NodeError, NotReady};
+pub use self::lifecycle::NodeError;
 use self::migration::StreamMigrations;
 use self::monitor::Monitor;
 use self::presence::LocalPresence;
 pub use self::presence::{PresenceTargets, PresenceUser};
+pub use self::readiness::NotReady;
+pub(crate) use self::readiness::ProbeFailure;
+use self::readiness::Rollout;
 pub use self::seeds::Seed;
 pub use self::settings::{Connections, Settings, TopicDefaults};
 use self::status::PeerHealth;
@@ -114,6 +120,7 @@ struct Inner {
     frame_cache: FrameCache,
     peer_health: PeerHealth,
     monitor: Monitor,
+    rollout: Rollout,
     presence: LocalPresence,
     /// Notified whenever this node has replicated presence changes.
     presence_reports: watch::Sender<()>,

@@ -50,6 +50,8 @@ pub(super) struct HealthReport {
     findings: Vec<Finding>,
     /// `None` while it replays its log.
     counters: Option<Counters>,
+    /// The newest format version of each other node, by its id.
+    pub(super) formats: BTreeMap<u64, u8>,
 }
 
 #[derive(Debug, Default)]
@@ -113,6 +115,7 @@ impl Node {
         let leadership = consensus.leadership();
         let stalled_term = match leadership.leader.filter(|_| consensus.has_leader_contact()) {
             None => return false,
+            Some(_) if consensus.other_cluster().is_some() => return false,
             Some(leader) if leader == consensus.node() => self.stalled_term(),
             Some(leader) => match self.inner.peer_health.report(leader) {
                 Some(report) => report.stalled_term,
@@ -124,15 +127,28 @@ impl Node {
 
     pub(super) fn own_report(&self) -> HealthReport {
         let consensus = &self.inner.consensus;
-        let disk_full = consensus.is_disk_full().then(|| Finding::disk_full(consensus.node()));
+        let findings = [
+            consensus.is_disk_full().then(|| Finding::disk_full(consensus.node())),
+            consensus.is_disk_stalled().then(|| Finding::disk_stalled(consensus.node())),
+            consensus.other_cluster().map(|other| Finding::two_clusters(consensus.node(), other)),
+            self.rollout_finding(),
+        ];
+        let formats = self.reported_formats().into_iter().map(|(node, format)| (node.get(), format)).collect();
         let (has_leader_contact, stalled_term) = (consensus.has_leader_contact(), self.stalled_term());
         let state = self.inner.monitor.lock();
         let returned = state.returned.values().map(|(_, finding)| finding);
         HealthReport {
             leaderless: !has_leader_contact && state.leaderless_samples >= LEADERLESS_SAMPLES,
             stalled_term,
-            findings: state.server_findings.iter().chain(returned).cloned().chain(disk_full).collect(),
+            findings: state
+                .server_findings
+                .iter()
+                .chain(returned)
+                .cloned()
+                .chain(findings.into_iter().flatten())
+                .collect(),
             counters: state.counters.clone(),
+            formats,
         }
     }
 
@@ -171,15 +187,15 @@ impl Node {
     /// See [`HealthReport::stalled_term`]. Set only after several samples, but cleared immediately.
     fn stalled_term(&self) -> Option<u64> {
         let consensus = &self.inner.consensus;
-        let (leadership, has_quorum, is_full) =
-            (consensus.leadership(), consensus.has_leader_contact(), consensus.is_disk_full());
+        let (leadership, has_quorum, can_store) =
+            (consensus.leadership(), consensus.has_leader_contact(), consensus.can_store());
         if leadership.leader != Some(consensus.node()) {
             return None;
         }
         // With a long election timeout, this is known before Raft gives up.
         let is_majority_down = self.is_majority_down();
         let state = self.inner.monitor.lock();
-        let is_stalled = is_full
+        let is_stalled = !can_store
             || is_majority_down
             || !has_quorum && state.leaderless_samples >= LEADERLESS_SAMPLES
             || state.committed == leadership.committed && state.stalled_samples >= STALLED_SAMPLES;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::cpu::{CpuMeter, cores};
@@ -19,19 +19,19 @@ use crate::consensus::wire::{self, kind};
 use crate::consensus::{ClusterNode, Role};
 use crate::domain::{ClockOffset, NodeId, Position, Timestamp};
 use crate::health::DownReason;
-use crate::rpc::{CallError, Channel, ConnectError, NotSent};
+use crate::rpc::{CallError, Channel, ConnectError, NotSent, Refusal};
 use crate::state::FormatVersion;
 use crate::text::with_causes;
 
 /// How often the other nodes are asked.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Timeout of a poll. A connection to a distant node takes several round trips to open: with a shorter timeout, every
 /// attempt would be closed before its first reply.
 const POLL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Poll interval for nodes that have never responded, and for a leader that can't commit.
-const FAST_POLL_INTERVAL: Duration = Duration::from_millis(200);
+pub(super) const FAST_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// After this time without a response a node is suspect: it has missed two requests.
 const SUSPECT_AFTER: Duration = Duration::from_millis(2_200);
@@ -136,6 +136,8 @@ impl ClusterView {
 pub(super) struct PeerHealth {
     peers: Mutex<PeerReplies>,
     own_cpu: Mutex<CpuMeter>,
+    /// The newest format versions that the nodes had reported before this one was started.
+    saved_formats: BTreeMap<NodeId, u8>,
 }
 
 /// The last reply of each node. Time in which this node was suspended doesn't count as silence of the others, or a node
@@ -148,6 +150,10 @@ struct PeerReplies {
 }
 
 impl PeerReplies {
+    fn format(&self, node: NodeId) -> Option<u8> {
+        Some(self.nodes.get(&node)?.status.as_ref()?.format)
+    }
+
     /// The newest position that another node has reported.
     fn newest(&self) -> Position {
         self.nodes.values().filter_map(|reply| Some(reply.status.as_ref()?.position)).max().unwrap_or_default()
@@ -194,6 +200,23 @@ impl LastReply {
 }
 
 impl PeerHealth {
+    pub(super) fn new(saved_formats: BTreeMap<NodeId, u8>) -> Self {
+        Self { saved_formats, ..Self::default() }
+    }
+
+    /// The newest format version that a node can read. If it has not responded since this one was started, the lowest
+    /// that this node or any other remembers: it may have been downgraded.
+    pub(super) fn format(&self, node: NodeId) -> Option<u8> {
+        let peers = self.peers();
+        let reports = peers.nodes.values().filter_map(|reply| reply.report.as_ref()?.formats.get(&node.get()));
+        peers.format(node).or_else(|| reports.chain(self.saved_formats.get(&node)).min().copied())
+    }
+
+    /// The same, as the node itself has last told this one.
+    pub(super) fn reported_format(&self, node: NodeId) -> Option<u8> {
+        self.peers().format(node).or_else(|| self.saved_formats.get(&node).copied())
+    }
+
     /// `None` if the node's version sends none.
     pub(super) fn report(&self, node: NodeId) -> Option<Arc<HealthReport>> {
         self.peers().nodes.get(&node).map_or_else(|| Some(Arc::default()), |reply| reply.report.clone())
@@ -308,29 +331,6 @@ impl Node {
         wire::encode(&(&status, Timestamp::now(), status.format, report))
     }
 
-    /// Waits until all nodes have reported whether they can read a data format version. Returns those that can't, or
-    /// that have never replied to this node. For a node that is down, its last reply counts.
-    pub(super) async fn nodes_not_supporting(&self, format: FormatVersion, deadline: Instant) -> Vec<NodeId> {
-        // A node that was just upgraded is asked again soon.
-        let upgrade_deadline = deadline.min(Instant::now() + 2 * POLL_INTERVAL);
-        loop {
-            let members = self.inner.consensus.members_with_roles().into_iter().map(|(id, ..)| id);
-            let others = members.filter(|id| *id != self.inner.consensus.node());
-            let peers = self.inner.peer_health.peers().clone();
-            let readable = |id: &NodeId| Some(peers.nodes.get(id)?.status.as_ref()?.format >= format.get());
-            let (known, silent): (Vec<NodeId>, Vec<NodeId>) = others.partition(|id| readable(id).is_some());
-            let older: Vec<NodeId> = known.into_iter().filter(|id| readable(id) == Some(false)).collect();
-            if older.is_empty() && silent.is_empty() {
-                return Vec::new();
-            }
-            let next = Instant::now() + FAST_POLL_INTERVAL;
-            if next >= deadline || !older.is_empty() && next >= upgrade_deadline {
-                return older.into_iter().chain(silent).collect();
-            }
-            sleep(FAST_POLL_INTERVAL).await;
-        }
-    }
-
     /// Asks the other nodes for their status until this one stops.
     pub(super) async fn poll_peers(self) {
         let mut ticks = ticker(FAST_POLL_INTERVAL);
@@ -403,6 +403,9 @@ fn state(reply: Option<&LastReply>, now: Instant) -> NodeState {
 fn down_reason(error: &CallError) -> DownReason {
     let cause = with_causes(error);
     match error {
+        CallError::Refused(Refusal::ForeignCluster { actual: None }) => DownReason::Empty,
+        CallError::Refused(Refusal::ForeignCluster { actual: Some(_) }) => DownReason::OtherCluster(cause),
+        CallError::Refused(Refusal::WrongNode { actual: Some(node) }) => DownReason::Replaced(*node),
         CallError::Refused(_) => DownReason::Rejected(cause),
         CallError::NotSent(NotSent::Connect(error)) => match &**error {
             ConnectError::Socket(error) if error.kind() == ErrorKind::ConnectionRefused => DownReason::Down,

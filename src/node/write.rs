@@ -302,7 +302,7 @@ impl Node {
         match consensus.leadership().leader {
             None => Err(ProposeError::NotLeader),
             // The command could be written, but not applied on this node.
-            Some(_) if consensus.is_disk_full() => Err(ProposeError::NotLeader),
+            Some(_) if !consensus.can_store() => Err(ProposeError::NotLeader),
             Some(leader) if leader == consensus.node() => {
                 self.commit(vec![command], trace::span(Kind::Internal, COMMIT).as_mut_slice()).await
             }

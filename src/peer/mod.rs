@@ -160,7 +160,7 @@ impl Service {
                 warn!(peer = %connection.address(), "ignored a request: the caller's certificate is for another address");
                 continue;
             }
-            // Heartbeats wait for the disk. If it hangs, they must leave permits for the requests that diagnose it.
+            // If the disk hangs, so do heartbeats. They must leave permits for the requests that diagnose it.
             if request.kind == kind::APPEND && workers.available_permits() <= REQUESTS_MAX / 2 {
                 continue;
             }

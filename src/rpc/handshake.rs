@@ -192,6 +192,9 @@ async fn accept_without_timeout(
         Finished { outcome: Err(Refusal::SecretMismatch), proof: [0; 32] }
     };
     if let Err(refusal) = finished.outcome {
+        if let (Refusal::ForeignCluster { .. }, Some(cluster), Some(_)) = (refusal, hello.cluster, hello.to) {
+            local.last_contact.record_other_cluster(cluster);
+        }
         return Err(refuse(stream, &finished.encode(), refusal).await);
     }
     stream.write_all(&finished.encode()).await?;

@@ -4,23 +4,39 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use tokio::time::Instant;
+use uuid::Uuid;
 
 use crate::domain::NodeId;
 
 /// When something was last received from each node: on any connection, whichever side has opened it. So a node that is too
 /// busy to answer some calls can be told apart from one that is gone. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub struct LastContact(Arc<Mutex<BTreeMap<NodeId, Instant>>>);
+pub struct LastContact(Arc<Mutex<Contacts>>);
+
+#[derive(Debug, Default)]
+struct Contacts {
+    nodes: BTreeMap<NodeId, Instant>,
+    other_cluster: Option<(Uuid, Instant)>,
+}
 
 impl LastContact {
     #[must_use]
     pub fn last(&self, node: NodeId) -> Option<Instant> {
-        self.lock().get(&node).copied()
+        self.lock().nodes.get(&node).copied()
     }
 
     /// Forgets nodes that have left.
     pub fn retain(&self, is_member: impl Fn(NodeId) -> bool) {
-        self.lock().retain(|node, _| is_member(*node));
+        self.lock().nodes.retain(|node, _| is_member(*node));
+    }
+
+    /// The other cluster whose node has last called this one as a member, with the same secret, and when.
+    pub(crate) fn other_cluster(&self) -> Option<(Uuid, Instant)> {
+        self.lock().other_cluster
+    }
+
+    pub(super) fn record_other_cluster(&self, cluster: Uuid) {
+        self.lock().other_cluster = Some((cluster, Instant::now()));
     }
 
     /// A recorder for a connection to `node`. Nothing is recorded for one that has no id yet.
@@ -28,7 +44,7 @@ impl LastContact {
         ContactRecorder { nodes: self.clone(), node }
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Instant>> {
+    fn lock(&self) -> MutexGuard<'_, Contacts> {
         self.0.lock().expect("nothing panics under this lock")
     }
 }
@@ -43,7 +59,7 @@ pub(super) struct ContactRecorder {
 impl ContactRecorder {
     pub(super) fn record(&self) {
         if let Some(node) = self.node {
-            self.nodes.lock().insert(node, Instant::now());
+            self.nodes.lock().nodes.insert(node, Instant::now());
         }
     }
 }

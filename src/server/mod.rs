@@ -401,7 +401,7 @@ fn status_line(node: &Node) -> String {
         Role::Follower => "follower",
         Role::Learner => "learner",
     });
-    let readiness = node.readiness().map_or_else(|reason| format!("not ready: {reason}"), |()| "ready".to_owned());
+    let readiness = node.probe().map_or_else(|reason| format!("not ready: {reason}"), |()| "ready".to_owned());
     format!("node {id}, {role}, {readiness}")
 }
 

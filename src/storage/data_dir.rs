@@ -5,6 +5,7 @@
 //! node.json   cluster and node, once the node belongs to a cluster; text, so that an operator can read it
 //! plan.json   the initial members of a cluster that is being bootstrapped
 //! peers       the last known addresses of the other nodes
+//! formats     the newest format version that each of them can read
 //! log/        the Raft log
 //! state/      the checkpoint store (and state-damaged-<n>/, damaged ones that were moved away)
 //! export/     snapshots being sent to other nodes
@@ -14,6 +15,7 @@
 //!
 //! The node id is only kept here, since it must never be used without the log and vote that belong to it.
 
+use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs;
 use std::io::{self, Write as _};
@@ -36,6 +38,7 @@ const DAMAGED_STATE_PREFIX: &str = "state-damaged-";
 const INCOMING: &str = "incoming";
 const EXPORT: &str = "export";
 const PEERS: &str = "peers";
+const FORMATS: &str = "formats";
 const PLAN: &str = "plan.json";
 const ADMIN: &str = "admin.sock";
 
@@ -177,6 +180,30 @@ impl DataDir {
         let text: String = addresses.iter().map(|address| format!("{address}\n")).collect();
         write_atomically(&file, |out| out.write_all(text.as_bytes())).map_err(io_error("cannot write", &file))
     }
+
+    /// The newest format version that each other node can read, as last known. Empty if the file can't be read or is
+    /// damaged: then the nodes are asked.
+    pub(crate) fn formats(&self) -> BTreeMap<NodeId, u8> {
+        let text = fs::read_to_string(self.path.join(FORMATS)).unwrap_or_default();
+        let entry = |line: &str| {
+            let (node, format) = line.strip_prefix("node ")?.split_once(' ')?;
+            Some((NodeId::new(node.parse().ok()?), format.parse().ok()?))
+        };
+        let formats = text.lines().filter_map(entry).collect();
+        if encode_formats(&formats) == text { formats } else { BTreeMap::new() }
+    }
+
+    /// Saves them, durably.
+    pub(crate) fn save_formats(&self, formats: &BTreeMap<NodeId, u8>) -> Result<(), DataDirError> {
+        let file = self.path.join(FORMATS);
+        write_atomically(&file, |out| out.write_all(encode_formats(formats).as_bytes()))
+            .map_err(io_error("cannot write", &file))
+    }
+}
+
+fn encode_formats(formats: &BTreeMap<NodeId, u8>) -> String {
+    let lines: String = formats.iter().map(|(node, format)| format!("node {node} {format}\n")).collect();
+    format!("{lines}crc32c {:08x}\n", crc32c::crc32c(lines.as_bytes()))
 }
 
 /// A file with the bootstrap plan that a node accepted before its cluster formed. Cheap to clone. [`DataDir`] locks it.
@@ -240,7 +267,7 @@ fn refuse_foreign(path: &Path) -> Result<(), DataDirError> {
 }
 
 fn is_ours(name: &OsStr) -> bool {
-    [DirectoryLock::FILE, LOG, STATE, INCOMING, EXPORT, PEERS, PLAN, ADMIN, LOST_AND_FOUND]
+    [DirectoryLock::FILE, LOG, STATE, INCOMING, EXPORT, PEERS, FORMATS, PLAN, ADMIN, LOST_AND_FOUND]
         .iter()
         .any(|ours| name == *ours)
         || [NODE, PLAN].iter().any(|file| name == temp_path(Path::new(file)).as_os_str())

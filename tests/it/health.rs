@@ -1,6 +1,6 @@
-//! Twelve faults, as the log, `/cluster` (which the console shows), the metrics and `repl check` report them.
+//! Faults, as the log, `/cluster` (which the console shows), the metrics and `repl check` report them.
 
-use std::slice;
+use std::{fs, slice};
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -11,19 +11,19 @@ use crate::cluster::{Cluster, FsyncFaults, ReservedAddress, STABLE_LEADER, TRANS
 use crate::ext4::Ext4;
 
 /// A node, and the token to query it with.
-struct Observer<'a> {
+pub(crate) struct Observer<'a> {
     cluster: &'a Cluster,
     node: usize,
     token: &'a str,
 }
 
-fn at(cluster: &Cluster, node: usize) -> Observer<'_> {
+pub(crate) fn at(cluster: &Cluster, node: usize) -> Observer<'_> {
     Observer { cluster, node, token: "unused" }
 }
 
 impl Observer<'_> {
     /// Waits until all four sources report the same fault, severity and advice. Returns `health` from `/cluster`.
-    async fn wait_for_fault(&self, code: &str, status: &str, text: &str, advice: &str) -> Value {
+    pub(crate) async fn wait_for_fault(&self, code: &str, status: &str, text: &str, advice: &str) -> Value {
         let says_both = |line: &str| line.contains(text) && line.contains(advice);
         let (exit_code, level) = if status == "critical" { (2, " ERROR ") } else { (1, " WARN ") };
         let health = wait_until(&format!("/cluster says: {text}"), async || {
@@ -192,6 +192,25 @@ async fn other_nodes_report_a_failed_disk_after_its_node_has_exited() {
 }
 
 #[tokio::test]
+async fn a_leader_whose_disk_hangs_is_reported_and_hands_over() {
+    let Some((cluster, fsync)) = with_fsync().await else { return };
+    let id = cluster.id(2);
+    cluster.nodes[0].admin(&["transfer-leader", &id.to_string()]).await;
+    cluster.client.publish(cluster.url(0), "orders", json!(0)).await;
+    fsync.hang();
+    cluster.client.publish(cluster.url(0), "orders", json!(1)).await;
+    cluster.nodes[2].wait_for_log("because the disk is stalled").await;
+    cluster.client.wait_for_new_leader(cluster.url(0), id).await;
+    let text = format!("The disk of node {id} has stopped completing writes.");
+    let health = at(&cluster, 0).wait_for_fault("disk_stalled", "warning", &text, "Check its volume").await;
+    assert_eq!(health["summary"], "Writes work. Can't lose another node.");
+    cluster.client.get(cluster.url(2), "/readyz").await.expect(503);
+    cluster.client.publish(cluster.url(0), "orders", json!(2)).await;
+    fsync.restore();
+    at(&cluster, 0).wait_for_recovery(&format!("The disk of node {id} works again")).await;
+}
+
+#[tokio::test]
 async fn a_node_whose_disk_hangs_is_reported_as_lagging() {
     let Some((cluster, fsync)) = with_fsync().await else { return };
     fsync.hang();
@@ -203,6 +222,18 @@ async fn a_node_whose_disk_hangs_is_reported_as_lagging() {
     assert_eq!(health["failureTolerance"], 0);
     fsync.restore();
     at(&cluster, 0).wait_for_recovery(&format!("Node {} has caught up", cluster.id(2))).await;
+}
+
+#[tokio::test]
+async fn an_idle_leader_whose_data_directory_is_gone_stops_and_is_reported() {
+    let mut cluster = Cluster::of(3).await;
+    let leader = cluster.leader().await;
+    fs::rename(cluster.nodes[leader].data_dir(), cluster.path("elsewhere")).expect("moved");
+    assert_eq!(cluster.nodes[leader].wait_for_exit().await.0, Some(1));
+    let text = format!("{} has stopped after a storage error.", name(&cluster, leader));
+    let health = at(&cluster, (leader + 1) % 3).wait_for_fault("node_down", "warning", &text, "its disk").await;
+    assert!(health.to_string().contains("deleted, moved or unmounted"), "{health}");
+    assert_eq!(health["summary"], "Writes work. Can't lose another node.");
 }
 
 #[tokio::test]

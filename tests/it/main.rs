@@ -55,9 +55,11 @@ mod reference;
 // Compatibility with the data and the API of released versions.
 mod released;
 mod resume;
+mod rollout;
 mod service;
 #[path = "../verify/skip.rs"]
 mod skip;
+mod slow_disk;
 mod soak;
 mod sources;
 mod streams;

@@ -42,7 +42,7 @@ use self::history::{History, PartitionWindow, StoredState};
 use self::world::{World, WriteResult};
 use super::options::Timing;
 use super::round_trips::timeout_scale_for;
-use super::runtime::set_timeout_scale;
+use super::runtime::set_network_scale;
 use crate::domain::{LogIndex, NodeId, Position, Selection, TopicName};
 use crate::state::{self, Reply};
 
@@ -85,7 +85,7 @@ async fn simulate(seed: u64, seconds: u64, dir: PathBuf) -> (History, usize) {
     let mut world = World::new(rng.u64(..), disks_ignore_fsync, high_latency, dir);
     if high_latency {
         // As real nodes do once they have measured it.
-        set_timeout_scale(timeout_scale_for(1, ROUND_TRIP, Timing::default().heartbeat));
+        set_network_scale(timeout_scale_for(1, ROUND_TRIP, Timing::default().heartbeat));
     }
     world.bootstrap().await;
     let topics = ["a", "b", "c"].map(str::to_owned);

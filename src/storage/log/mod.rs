@@ -24,7 +24,8 @@
 //! - A segment is complete on disk before the next one begins. Segments are deleted oldest first, after the purge record
 //!   that covers them is on disk.
 //! - After a failed write or fsync nothing more is written, and all callers get the error. Only a write to a full disk is
-//!   retried until there is space: to callers it looks like a slow disk.
+//!   retried until there is space: to callers it looks like a slow disk. The log also fails within two seconds if its newest
+//!   segment is deleted or unmounted.
 //! - Opening repairs one thing: it cuts off a torn last write that was never acknowledged. The log refuses to open with any
 //!   other damage, and names the file and the offset. Nothing is skipped.
 //!
@@ -54,6 +55,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use tokio::sync::watch;
@@ -141,6 +143,7 @@ impl Log {
             watermark,
             buffer: Vec::new(),
             waiting: VecDeque::new(),
+            looked_up: Instant::now(),
         };
         let writer = thread::Builder::new().name("repl-log".into()).spawn(move || writer.run());
         let writer = Some(writer.map_err(LogError::io("start the writer of", dir))?);
@@ -230,6 +233,16 @@ impl Log {
     /// Stops retrying writes to a full disk: the log [fails](Self::failed) instead.
     pub fn fail_on_full_disk(&self) {
         self.handle.shared.fail_on_full_disk();
+    }
+
+    /// For how long the current write has been under way, if there is one. The retries on a full disk count singly.
+    pub(crate) fn write_age(&self) -> Duration {
+        self.handle.shared.write_age()
+    }
+
+    /// How long the next flush is likely to take.
+    pub(crate) fn flush_time(&self) -> Duration {
+        self.handle.shared.last_fsync().max(self.write_age())
     }
 
     #[must_use]

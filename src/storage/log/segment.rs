@@ -10,7 +10,8 @@
 //! be deleted. A segment gets its final name only after this preamble is synced, so a missing one means corruption.
 
 use std::fs::{self, File, OpenOptions};
-use std::os::unix::fs::FileExt;
+use std::io;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -142,6 +143,22 @@ impl Segment {
         fs::rename(&temp, &path).map_err(LogError::io("rename", &path))?;
         sync_dir(dir)?;
         Ok((Self { number, path, file, salt }, body))
+    }
+
+    /// Fails if its path no longer leads to it. Writes and fsyncs go on succeeding in a directory that was deleted or
+    /// lazily unmounted, but the next start would not find them.
+    pub(super) fn look_up(&self) -> Result<(), LogError> {
+        let id = |metadata: fs::Metadata| (metadata.dev(), metadata.ino());
+        let is_gone = match (self.file.metadata().map(id), fs::metadata(&self.path).map(id)) {
+            (Ok(open), Ok(found)) => open != found,
+            // Other errors may pass. If they concern the file, a write reports them.
+            (_, found) => found.is_err_and(|error| error.kind() == io::ErrorKind::NotFound),
+        };
+        if is_gone {
+            let gone = io::Error::new(io::ErrorKind::NotFound, "it was deleted, moved or unmounted while in use");
+            return Err(LogError::io("find", &self.path)(gone));
+        }
+        Ok(())
     }
 
     /// Opens a segment and reads all of it.

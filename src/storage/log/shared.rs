@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use tokio::sync::watch;
@@ -46,6 +46,9 @@ struct State {
     closing: bool,
     /// Whether a full disk fails the log instead of being retried.
     fail_when_full: bool,
+    /// When the writer began its current step. `None` while it waits for records.
+    writing_since: Option<Instant>,
+    last_fsync: Duration,
     metrics: LogMetrics,
 }
 
@@ -93,6 +96,8 @@ impl Shared {
                 records_written: 0,
                 closing: false,
                 fail_when_full: false,
+                writing_since: None,
+                last_fsync: Duration::ZERO,
                 metrics,
             }),
             wake: Condvar::new(),
@@ -162,7 +167,8 @@ impl Shared {
         disk_full.is_some() && {
             let still_waits = |state: &mut State| !ends(state);
             let waited = self.wake.wait_timeout_while(self.lock(), DISK_FULL_RETRY_INTERVAL, still_waits);
-            let (state, _) = waited.expect("nothing panics while holding the lock");
+            let (mut state, _) = waited.expect("nothing panics while holding the lock");
+            state.writing_since = Some(Instant::now());
             !ends(&state)
         }
     }
@@ -171,6 +177,19 @@ impl Shared {
     pub(super) fn fail_on_full_disk(&self) {
         self.lock().fail_when_full = true;
         self.wake.notify_one();
+    }
+
+    /// Begins the next step of a write that has several flushes, so that a slow disk is not taken for one that hangs.
+    pub(super) fn record_progress(&self) {
+        self.lock().writing_since = Some(Instant::now());
+    }
+
+    pub(super) fn write_age(&self) -> Duration {
+        self.lock().writing_since.map_or(Duration::ZERO, |since| since.elapsed())
+    }
+
+    pub(super) fn last_fsync(&self) -> Duration {
+        self.lock().last_fsync
     }
 
     pub(super) fn metrics(&self) -> LogMetrics {
@@ -221,10 +240,19 @@ impl Shared {
         self.wake.notify_one();
     }
 
-    /// Waits for records with a callback. `None` when the log is closed and the queue is empty.
-    pub(super) fn next_batch(&self, bytes_max: usize) -> Option<Batch> {
-        let waits = |state: &mut State| state.callbacks == 0 && !state.closing;
-        let mut state = self.wake.wait_while(self.lock(), waits).expect("nothing panics while holding the lock");
+    /// Waits for records with a callback; the batch is empty after `wait_max`. `None` when the log is closed and the queue is
+    /// empty.
+    pub(super) fn next_batch(&self, bytes_max: usize, wait_max: Duration) -> Option<Batch> {
+        let waits = |state: &mut State| {
+            state.writing_since = None;
+            state.callbacks == 0 && !state.closing
+        };
+        let waited = self.wake.wait_timeout_while(self.lock(), wait_max, waits);
+        let (mut state, waited) = waited.expect("nothing panics while holding the lock");
+        state.writing_since = Some(Instant::now());
+        if waited.timed_out() {
+            return Some(Batch::default());
+        }
         let mut batch = Batch::default();
         let mut bytes = 0;
         while let Some(work) = state.queue.pop_front() {
@@ -258,6 +286,7 @@ impl Shared {
         state.records_written += written.records.len() as u64;
         if let Some(took) = written.fsync {
             state.metrics.fsyncs.record(took);
+            (state.last_fsync, state.writing_since) = (took, Some(Instant::now()));
             // An fsync covers all that was written before it.
             state.tail.evict(state.records_written, self.cache_bytes);
         }

@@ -31,7 +31,12 @@ pub(super) struct Writer {
     pub(super) buffer: Vec<u8>,
     /// The callbacks of the current write.
     pub(super) waiting: VecDeque<Done>,
+    /// When the segment was last found at its path.
+    pub(super) looked_up: Instant,
 }
+
+/// How often the segment is [looked up](Segment::look_up), also while nothing is written.
+const LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The preallocated bytes. Few, since they are synced together with records that callers are waiting for.
 static ZEROS: [u8; 256 * 1024] = [0; 256 * 1024];
@@ -47,21 +52,30 @@ impl Writer {
     /// Runs until the log is closed or fails. Everything that was queued during a write goes into the next one, so a slower
     /// disk gets larger batches without a timer.
     pub(super) fn run(mut self) {
-        while let Some(Batch { records, waiting }) = self.shared.next_batch(Self::BATCH_BYTES_MAX) {
-            self.waiting = waiting;
-            let outcome = self.write_when_there_is_space(&records).and_then(|()| {
-                while let Some(done) = self.waiting.pop_front() {
-                    done(Ok(()));
-                }
-                self.delete_purged()
-            });
-            if let Err(error) = outcome {
+        while let Some(batch) = self.shared.next_batch(Self::BATCH_BYTES_MAX, LOOKUP_INTERVAL) {
+            if let Err(error) = self.store(batch) {
                 return self.fail(error.into());
             }
         }
         if let Err(error) = self.trim() {
             self.fail(error.into());
         }
+    }
+
+    fn store(&mut self, Batch { records, waiting }: Batch) -> Result<(), LogError> {
+        self.waiting = waiting;
+        if self.looked_up.elapsed() >= LOOKUP_INTERVAL {
+            self.looked_up = Instant::now();
+            self.segment.look_up()?;
+        }
+        if records.is_empty() && self.waiting.is_empty() {
+            return Ok(());
+        }
+        self.write_when_there_is_space(&records)?;
+        while let Some(done) = self.waiting.pop_front() {
+            done(Ok(()));
+        }
+        self.delete_purged()
     }
 
     fn fail(&mut self, error: io::Error) {
@@ -153,9 +167,12 @@ impl Writer {
             self.shared.record_written(&Written { records: &[], locations: &[], fsync: Some(took) });
         }
         self.trim()?;
+        self.shared.record_progress();
         let state = self.shared.written_state();
         let (segment, body_offset) = Segment::create(&self.dir, self.segment.number + 1, self.end, &state)?;
+        self.shared.record_progress();
         self.watermark.record_durably(LogOffset { segment: segment.number, bytes: body_offset })?;
+        self.shared.record_progress();
         self.segment = Arc::new(segment);
         self.end = body_offset;
         self.synced_len = body_offset;
@@ -172,6 +189,7 @@ impl Writer {
             let bytes = segment.file.metadata().map_err(LogError::io("inspect", &segment.path))?.len();
             segment::delete(&self.dir, segment.number)?;
             self.shared.remove_segment(segment.number, bytes);
+            self.shared.record_progress();
         }
         Ok(())
     }

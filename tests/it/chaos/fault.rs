@@ -1,16 +1,21 @@
 //! The faults that are injected into the cluster.
 
+use std::time::Duration;
+
 use fastrand::Rng;
 use rustix::process::Signal;
 
 use super::history::{Clock, PartitionWindow};
 use super::load::{Load, PublishRequest, Publisher, Topics};
 use super::testbed::{NODES_MAX, Testbed, VOTERS};
-use crate::cluster::{Cluster, ClusterView};
+use crate::cluster::{Cluster, ClusterView, FsyncFaults};
 use crate::damage::{Damage, files_by_kind};
 
 /// Messages that have to be acknowledged during a fault that leaves a majority.
 const ACKS_DURING_FAULT: usize = 20;
+
+/// As on a throttled cloud volume.
+const SLOW_FSYNC: Duration = Duration::from_millis(150);
 
 /// Every fault ends with all voters running again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,6 +43,10 @@ pub(super) enum Fault {
     /// On all nodes at once: only what was fsynced is left.
     PowerCut,
     FullDisk,
+    /// Every fsync takes [`SLOW_FSYNC`] longer, on all nodes, and the leader is killed meanwhile.
+    SlowDisks,
+    /// No fsync of one node returns, until it has given up being ready.
+    HungDisk,
     /// A flipped bit in the newest log segment of a follower.
     DamageLog,
     /// A flipped bit in the checkpoint of a follower.
@@ -55,7 +64,7 @@ pub(super) enum Fault {
 }
 
 impl Fault {
-    const ALL: [Self; 22] = [
+    const ALL: [Self; 24] = [
         Self::KillLeader,
         Self::KillFollower,
         Self::KillMajority,
@@ -70,6 +79,8 @@ impl Fault {
         Self::PartialPartition,
         Self::PowerCut,
         Self::FullDisk,
+        Self::SlowDisks,
+        Self::HungDisk,
         Self::DamageLog,
         Self::DamageCheckpoint,
         Self::LoseDisk,
@@ -87,6 +98,7 @@ impl Fault {
                 testbed.has_network
             }
             Self::PowerCut | Self::FullDisk => !testbed.disks.is_empty(),
+            Self::SlowDisks | Self::HungDisk => !testbed.fsyncs.is_empty(),
             _ => true,
         };
         Self::ALL.into_iter().filter(is_possible).collect()
@@ -138,6 +150,20 @@ impl Injector<'_> {
                 self.testbed.disks[node].fill();
                 self.load.wait_for_acks(5 * ACKS_DURING_FAULT).await;
                 self.testbed.disks[node].free();
+            }
+            Fault::SlowDisks => {
+                self.testbed.fsyncs.iter().for_each(|fsync| fsync.delay(SLOW_FSYNC));
+                self.load.wait_for_acks(ACKS_DURING_FAULT).await;
+                self.kill(leader).await;
+                self.testbed.fsyncs.iter().for_each(FsyncFaults::restore);
+            }
+            Fault::HungDisk => {
+                let node = self.rng.usize(..VOTERS);
+                self.testbed.fsyncs[node].hang();
+                let cluster = &self.testbed.cluster;
+                cluster.client.wait_for_readyz(cluster.url(node), 503).await;
+                self.load.wait_for_acks(ACKS_DURING_FAULT).await;
+                self.testbed.fsyncs[node].restore();
             }
             Fault::DamageLog => self.damage(follower, "log/.seg").await,
             Fault::DamageCheckpoint => self.damage(follower, "state/state-/db").await,

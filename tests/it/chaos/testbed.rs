@@ -6,7 +6,7 @@ use std::fs;
 use super::history::{Message, StoredState};
 use super::hub::HISTORY_UPDATES;
 use super::load;
-use crate::cluster::{Cluster, ClusterView, Network, Node, hub, wait_until};
+use crate::cluster::{Cluster, ClusterView, FsyncFaults, Network, Node, hub, wait_until};
 use crate::ext4::{Ext4, PowerSwitch};
 use rustix::process::Signal;
 
@@ -25,6 +25,8 @@ pub(super) struct Testbed {
     pub(super) urls: Vec<String>,
     /// One for each voter, or empty.
     pub(super) disks: Vec<Ext4>,
+    /// The same.
+    pub(super) fsyncs: Vec<FsyncFaults>,
     pub(super) has_network: bool,
     /// Set if the nodes are a Mercure hub.
     pub(super) hub: Option<hub::KeyFile>,
@@ -40,10 +42,10 @@ impl Testbed {
         let has_network = network.is_some();
         let (key, history) = (hub::KeyFile::new(), HISTORY_UPDATES.to_string());
         let arguments = [&ARGUMENTS[..], &key.arguments(&["--mercure-history", &history])].concat();
-        let cluster = Cluster::build(VOTERS, &arguments, network, &disks).await;
-        let mut testbed = Self { urls: cluster.urls(), cluster, disks, has_network, hub: Some(key) };
-        testbed.allow_rejoining();
-        testbed
+        let mut cluster = Cluster::build(VOTERS, &arguments, network, &disks).await;
+        cluster.allow_rejoining();
+        let fsyncs = cluster.restart_with_fsync_faults().await.unwrap_or_default();
+        Self { urls: cluster.urls(), cluster, disks, fsyncs, has_network, hub: Some(key) }
     }
 
     /// One for each voter, or empty if this machine can't make them.
@@ -52,19 +54,9 @@ impl Testbed {
         disks.unwrap_or_default()
     }
 
-    /// Lets every node, including the first, rejoin through the others after it lost its data.
-    pub(super) fn allow_rejoining(&mut self) {
-        let nodes = &mut self.cluster.nodes;
-        let peers: Vec<String> = nodes.iter().map(|node| node.startup_info().peer.clone()).collect();
-        for (number, node) in nodes.iter_mut().enumerate() {
-            let others: Vec<String> = peers.iter().filter(|peer| **peer != peers[number]).cloned().collect();
-            node.join_via(&others);
-        }
-    }
-
     /// Without disks and a network of its own, and without a Mercure hub, which older builds lack.
     pub(super) fn of(cluster: Cluster) -> Self {
-        Self { urls: cluster.urls(), cluster, disks: Vec::new(), has_network: false, hub: None }
+        Self { urls: cluster.urls(), cluster, disks: Vec::new(), fsyncs: Vec::new(), has_network: false, hub: None }
     }
 
     pub(super) fn others(&self, node: usize) -> [usize; VOTERS - 1] {

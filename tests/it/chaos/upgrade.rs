@@ -32,7 +32,7 @@ async fn a_rolling_upgrade_keeps_the_guarantees() {
         cluster.nodes[node].start().await;
     }
     let mut testbed = Testbed::of(cluster);
-    testbed.allow_rejoining();
+    testbed.cluster.allow_rejoining();
     testbed.wait_for_recovery().await;
     let Cluster { client, nodes, .. } = &testbed.cluster;
     let old_has_policies = client.get(nodes[0].url(), "/policies").await.status == 200;

@@ -1,6 +1,7 @@
 /* Replaces fsync and fdatasync, by LD_PRELOAD, to simulate a disk that ignores them or fails.
  *
- * While the file that FSYNC_MODE names begins with "s", they are skipped; with "f", they fail; with "h", they hang. */
+ * While the file that FSYNC_MODE names begins with "s", they are skipped; with "f", they fail; with "h", they hang;
+ * with "d", they are delayed by the milliseconds that follow. */
 
 #include <errno.h>
 #include <fcntl.h>
@@ -8,19 +9,22 @@
 #include <sys/syscall.h>
 #include <unistd.h>
 
-static char read_mode(void) {
-    char mode = 0;
+static char read_mode(int *delay_ms) {
+    char text[16] = {0};
     int file = open(getenv("FSYNC_MODE"), O_RDONLY | O_CLOEXEC);
     if (file >= 0) {
-        if (read(file, &mode, 1) < 0) mode = 0;
+        if (read(file, text, sizeof text - 1) < 0) text[0] = 0;
         close(file);
     }
-    return mode;
+    *delay_ms = atoi(text + 1);
+    return text[0];
 }
 
 static int sync_by(long call, int fd) {
     char mode;
-    while ((mode = read_mode()) == 'h') usleep(10000);
+    int delay_ms;
+    while ((mode = read_mode(&delay_ms)) == 'h') usleep(10000);
+    if (mode == 'd') usleep(delay_ms * 1000);
     switch (mode) {
     case 's':
         return 0;

@@ -1,7 +1,8 @@
-//! Makes a node's fsync fail, hang, or do nothing.
+//! Makes a node's fsync slow, fail, hang, or do nothing.
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use super::preload::compile;
 
@@ -32,6 +33,11 @@ impl FsyncFaults {
     /// Calls wait until [`Self::restore`].
     pub(crate) fn hang(&self) {
         fs::write(&self.mode, "hang").expect("written");
+    }
+
+    /// Each call takes this much longer.
+    pub(crate) fn delay(&self, delay: Duration) {
+        fs::write(&self.mode, format!("d{}", delay.as_millis())).expect("written");
     }
 
     /// Calls work again.

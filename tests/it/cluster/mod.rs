@@ -161,6 +161,24 @@ impl Cluster {
         }
     }
 
+    /// Restarts all nodes, each with faults of its own. `None`, and a skip, if this machine can't inject them.
+    pub(crate) async fn restart_with_fsync_faults(&mut self) -> Option<Vec<FsyncFaults>> {
+        let faults = (1..=self.nodes.len()).map(|number| FsyncFaults::new(&self.path(&format!("node-{number}"))));
+        let faults: Vec<FsyncFaults> = faults.collect::<Option<_>>()?;
+        self.nodes.iter_mut().zip(&faults).for_each(|(node, faults)| node.set_fsync_faults(faults.clone()));
+        self.kill_and_restart_all().await;
+        Some(faults)
+    }
+
+    /// Lets every node, including the first, rejoin through the others after it lost its data.
+    pub(crate) fn allow_rejoining(&mut self) {
+        let peers: Vec<String> = self.nodes.iter().map(|node| node.startup_info().peer.clone()).collect();
+        for (number, node) in self.nodes.iter_mut().enumerate() {
+            let others: Vec<String> = peers.iter().filter(|peer| **peer != peers[number]).cloned().collect();
+            node.join_via(&others);
+        }
+    }
+
     /// Starts one more node, which joins through the first. Returns its index.
     pub(crate) async fn join(&mut self) -> usize {
         let number = self.prepare_next();

@@ -1,0 +1,45 @@
+//! Which data format versions the other nodes can read, also while they are down.
+
+use std::collections::BTreeMap;
+
+use tokio::time::{Instant, sleep};
+
+use super::Node;
+use super::status::{FAST_POLL_INTERVAL, POLL_INTERVAL};
+use crate::domain::NodeId;
+use crate::state::FormatVersion;
+
+impl Node {
+    /// Waits until it is known of all nodes whether they can read a data format version. Returns those that can't, or of
+    /// which nothing is known.
+    pub(super) async fn nodes_not_supporting(&self, format: FormatVersion, deadline: Instant) -> Vec<NodeId> {
+        // A node that was just upgraded is asked again soon.
+        let upgrade_deadline = deadline.min(Instant::now() + 2 * POLL_INTERVAL);
+        loop {
+            let (mut older, mut unknown) = (Vec::new(), Vec::new());
+            for node in self.other_members() {
+                match self.inner.peer_health.format(node) {
+                    Some(newest) if newest >= format.get() => {}
+                    Some(_) => older.push(node),
+                    None => unknown.push(node),
+                }
+            }
+            let next = Instant::now() + FAST_POLL_INTERVAL;
+            let gives_up = next >= deadline || !older.is_empty() && next >= upgrade_deadline;
+            if gives_up || older.is_empty() && unknown.is_empty() {
+                return [older, unknown].concat();
+            }
+            sleep(FAST_POLL_INTERVAL).await;
+        }
+    }
+
+    /// The newest version of each other member, as it has last told this node. Saved on disk, and sent to the others.
+    pub(super) fn reported_formats(&self) -> BTreeMap<NodeId, u8> {
+        self.other_members().filter_map(|node| Some((node, self.inner.peer_health.reported_format(node)?))).collect()
+    }
+
+    fn other_members(&self) -> impl Iterator<Item = NodeId> {
+        let consensus = &self.inner.consensus;
+        consensus.members_with_roles().into_iter().map(|(id, ..)| id).filter(|id| *id != consensus.node())
+    }
+}
