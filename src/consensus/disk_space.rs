@@ -57,15 +57,17 @@ impl Consensus {
         !self.is_disk_full() && !self.is_disk_stalled()
     }
 
-    /// Keeps this node from being the leader while it can't store, until `stop`.
+    /// Keeps this node from being the leader while it can't store, and ends consensus if the log fails. Runs until `stop`.
     pub(super) async fn watch_disk(self, stop: CancellationToken) {
         let disk_space = self.inner.replica.disk_space();
         let (mut log, mut checkpoints) = (self.inner.log.full(), disk_space.is_full.subscribe());
-        let mut could_store = true;
+        let (mut failed, mut could_store) = (self.inner.log.failed(), true);
         loop {
             tokio::select! {
                 Ok(()) = log.changed() => {}
                 Ok(()) = checkpoints.changed() => {}
+                // While nothing is written, openraft would not notice.
+                Ok(()) = failed.changed() => self.shut_down().await,
                 () = sleep(CHECK_INTERVAL) => {}
                 () = stop.cancelled() => {
                     self.inner.log.fail_on_full_disk();

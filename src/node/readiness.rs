@@ -48,7 +48,7 @@ pub(crate) enum ProbeFailure {
     TwoClusters,
     #[error("the node has no vote yet")]
     NoVote,
-    #[error("without {}, stopping another node would stop all writes", names(missing))]
+    #[error("the cluster can't spare one without {}, which must come back or be removed", names(missing))]
     RolloutHeld { missing: Vec<NodeId> },
 }
 

@@ -225,13 +225,13 @@ async fn a_node_whose_disk_hangs_is_reported_as_lagging() {
 }
 
 #[tokio::test]
-async fn an_idle_leader_whose_data_directory_is_gone_stops_and_is_reported() {
+async fn an_idle_node_whose_data_directory_is_gone_stops_and_is_reported() {
     let mut cluster = Cluster::of(3).await;
-    let leader = cluster.leader().await;
-    fs::rename(cluster.nodes[leader].data_dir(), cluster.path("elsewhere")).expect("moved");
-    assert_eq!(cluster.nodes[leader].wait_for_exit().await.0, Some(1));
-    let text = format!("{} has stopped after a storage error.", name(&cluster, leader));
-    let health = at(&cluster, (leader + 1) % 3).wait_for_fault("node_down", "warning", &text, "its disk").await;
+    let node = cluster.follower().await;
+    fs::rename(cluster.nodes[node].data_dir(), cluster.path("elsewhere")).expect("moved");
+    assert_eq!(cluster.nodes[node].wait_for_exit().await.0, Some(1));
+    let text = format!("{} has stopped after a storage error.", name(&cluster, node));
+    let health = at(&cluster, (node + 1) % 3).wait_for_fault("node_down", "warning", &text, "its disk").await;
     assert!(health.to_string().contains("deleted, moved or unmounted"), "{health}");
     assert_eq!(health["summary"], "Writes work. Can't lose another node.");
 }

@@ -46,7 +46,7 @@ test('a step that fails stops those that need it', (t) => {
 })
 
 const SKIPS = {
-  'a suite without Node.js': ['PATH=/nowhere needs_node; exit 1', 'all of it: needs Node.js 20 or newer'],
+  'a suite without Node.js': ['PATH=/nowhere needs_node; exit 1', 'first.sh: needs Node.js 20 or newer'],
   'a test of node:test': ['node_test a.test.mjs', 'it rains: no clouds'],
   'a test that cargo ignores': ['echo "test a::b ... ignored, too slow"', 'a::b: ignored, too slow'],
 }

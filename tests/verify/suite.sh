@@ -20,7 +20,7 @@ skip() { echo "SKIPPED $1: $2"; }
 # needs WHAT COMMAND… skips the rest of the script unless the command succeeds.
 needs() {
   "${@:2}" &>/dev/null && return
-  skip "all of it" "needs $1"
+  skip "$0" "needs $1"
   exit 0
 }
 

@@ -336,7 +336,7 @@ impl Shared {
         let queue = {
             let mut state = self.lock();
             self.failed.send_replace(Some(failure.clone()));
-            state.callbacks = 0;
+            (state.callbacks, state.writing_since) = (0, None);
             std::mem::take(&mut state.queue)
         };
         let queued = queue.into_iter().filter_map(|work| match work {
