@@ -90,7 +90,9 @@ class User {
   }
 
   async receives(...expected) {
-    await until(`${this.name} receives ${expected}`, async () => same(await this.lines(), expected))
+    await until(`${this.name} receives ${expected}`, async () => same(await this.lines(), expected)).catch(async (cause) => {
+      throw new Error(`${this.name} has ${await this.lines()}`, {cause})
+    })
   }
 
   async seesMembers(...members) {
@@ -230,8 +232,9 @@ test('the chat continues while three nodes become five, and three again', {skip}
     for (const user of [ada, bob]) {
       sent.push(`${sent.length + 1}`)
       await user.say(sent.at(-1))
+      // Before the other one speaks: a publish that is retried on another node would be overtaken.
+      for (const reader of [ada, bob]) await reader.receives(...sent)
     }
-    for (const user of [ada, bob]) await user.receives(...sent)
   }
   await talk()
   for (const voters of [4, 5]) {
