@@ -16,7 +16,7 @@ SEED ?= $(shell printf %d 0x$$(git -c 'safe.directory=*' rev-parse --short=7 HEA
 include tests/verify/steps.mk
 
 .DEFAULT_GOAL := help
-.PHONY: help run test verify fix packages chaos simulate upgrade failover soak soak-topics fuzz slowloris client-chaos golden licences pictures bench bench-production bench-publish bench-fanout bench-idle bench-storage bench-costs bench-outbox bench-batteries
+.PHONY: help run test verify repeat fix packages chaos simulate upgrade failover soak soak-topics fuzz slowloris client-chaos golden licences pictures bench bench-production bench-publish bench-fanout bench-idle bench-storage bench-costs bench-outbox bench-batteries
 
 help: ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/\1\t\2/p' $(MAKEFILE_LIST) | expand -t 12
@@ -36,6 +36,13 @@ test: ## Run the unit tests and most integration tests: for use while you work
 # Without incremental compilation and line numbers, which only slow down a build that is made once.
 verify: ## Install what tests need, and run every check and test. With STRICT=1, as in CI, a skip fails
 	@CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false tests/verify/all $(STEPS)
+
+# Other steps, or more often: make repeat STEPS="test-client test-browser" TIMES=10. Not test-balance, which needs idle cores.
+TIMES ?= 3
+
+repeat: STEPS = $(filter-out old-build test-doc,$(TESTS))
+repeat: ## Run each suite three times on busy cores, and count failures by test (STEPS="…" and TIMES=… choose)
+	@tests/verify/repeat "$(TIMES)" $(STEPS)
 
 fix: ## Format, and mend what clippy can mend
 	$(CARGO) clippy --workspace --fix --allow-dirty --allow-staged --all-targets

@@ -7,7 +7,7 @@ export default defineConfig({
     include: ['tests/**/*.test.{ts,tsx}'],
     // Nodes and browsers share two cores, so files run one after the other.
     fileParallelism: false,
-    reporters: ['default', skips],
+    reporters: ['default', skips, '../../tests/verify/reporters/vitest.js'],
     // Over twice the helpers' wait timeout, so that their clearer errors come first.
     testTimeout: 300_000,
     hookTimeout: 300_000,

@@ -1,16 +1,27 @@
-// `make verify` notices skips, and the faults that its linters are for.
+// `make verify` notices skips, failed tests, and the faults that its linters are for. `make repeat` counts failures.
 import assert from 'node:assert/strict'
-import {execFileSync, spawnSync} from 'node:child_process'
+import {execFileSync, spawn, spawnSync} from 'node:child_process'
 import {existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync} from 'node:fs'
 import {tmpdir} from 'node:os'
 import {dirname, join} from 'node:path'
 import test from 'node:test'
 import {fileURLToPath} from 'node:url'
 
+import {until} from '../browser/support/until.js'
+
 const ROOT = fileURLToPath(new URL('../..', import.meta.url))
 
-/** Runs a script of this repository in a new one that has these files. */
-function run(t, files, [script, ...args], env = {}) {
+/** Without the variables of the make, the step and the `node --test` that run this file. */
+const OUTER = /^(NODE_TEST_CONTEXT|MAKE.*|MFLAGS|ARGS|STEPS?|STRICT|FAILURES|.*SEED)$/
+const ENV = Object.fromEntries(Object.entries(process.env).filter(([name]) => !OUTER.test(name)))
+
+/** Results go to the new repository, but suites find what is installed for this one. */
+const OWN_TARGET = {CARGO_TARGET_DIR: undefined, INSTALLED: process.env.CARGO_TARGET_DIR}
+
+const FAILED = '\nFailed, each with the command that runs it alone:\n'
+
+/** A new repository with these files. */
+function repository(t, files) {
   const cwd = mkdtempSync(join(tmpdir(), 'repl-checks-'))
   t.after(() => rmSync(cwd, {recursive: true}))
   execFileSync('git', ['init', '--quiet'], {cwd})
@@ -18,30 +29,57 @@ function run(t, files, [script, ...args], env = {}) {
     mkdirSync(dirname(join(cwd, name)), {recursive: true})
     writeFileSync(join(cwd, name), text)
   }
-  // Without the variable that tells `node --test` that it is inside of a test.
-  const options = {cwd, encoding: 'utf8', env: {...process.env, NODE_TEST_CONTEXT: undefined, ...env}}
-  const {status, stdout, stderr} = spawnSync(join(ROOT, script), args, options)
-  return {status, output: stderr + stdout}
+  return cwd
 }
 
-/** Runs two steps, of which the second needs the first, and returns the report at the end. */
-function verify(t, command, STRICT, files = {}) {
-  const Makefile = `first:\n\t$(STEP) bash first.sh\nsecond: first\n\t$(STEP) true\n`
-  const script = `. '${ROOT}tests/verify/suite.sh'\n${command}`
-  const env = {STRICT, CARGO_TARGET_DIR: undefined}
-  const {status, output} = run(t, {Makefile, 'first.sh': script, ...files}, ['tests/verify/all', 'first', 'second'], env)
-  return {status, report: output.slice(output.lastIndexOf('\nstep '))}
+/** Runs a script of this repository in a new one that has these files. */
+function run(t, files, [script, ...args], env = {}) {
+  const cwd = repository(t, files)
+  const {status, stdout, stderr} = spawnSync(join(ROOT, script), args, {cwd, encoding: 'utf8', env: {...ENV, ...env}})
+  return {cwd, status, output: stderr + stdout}
+}
+
+/** The files of two steps, of which the second needs the first. */
+function steps(command) {
+  return {
+    Makefile: `first:\n\t$(STEP) env $(if $(SEED),REPL_CHAOS_SEED=$(SEED)) bash first.sh $(ARGS)\nsecond: first\n\t$(STEP) true\n`,
+    'first.sh': `CARGO_TARGET_DIR=$INSTALLED . '${ROOT}tests/verify/suite.sh'\n${command}`,
+  }
+}
+
+/** Runs both steps, and returns the report at the end. */
+function verify(t, command, env = {}, files = {}) {
+  const {cwd, status, output} = run(t, {...steps(command), ...files}, ['tests/verify/all', 'first', 'second'], {...OWN_TARGET, ...env})
+  return {cwd, status, output, report: output.slice(output.lastIndexOf('\nstep '))}
+}
+
+/** The command for each name. */
+function failuresOf(report) {
+  return Object.fromEntries([...report.matchAll(/^ {2}first: (.*)\n {4}(.*)$/gm)].map(([, name, command]) => [name, command]))
+}
+
+/** The living processes of a process group. */
+function processesOf(group) {
+  return readdirSync('/proc').filter(Number).flatMap((pid) => {
+    try {
+      const [state, , id] = readFileSync(`/proc/${pid}/stat`, 'utf8').split(') ').at(-1).split(' ')
+      return Number(id) === group && state !== 'Z' ? [{state, command: readFileSync(`/proc/${pid}/cmdline`, 'utf8')}] : []
+    } catch {
+      return [] // It has ended.
+    }
+  })
 }
 
 test('steps without skips pass, also strictly', (t) => {
-  const {status, report} = verify(t, 'needs_node', '1')
+  const {status, report} = verify(t, 'needs_node', {STRICT: '1'})
   assert.match(report, /^first[ \d]+passed\nsecond[ \d]+passed\nall[ \d]+passed\n\nNo skips\.\n$/m)
   assert.equal(status, 0)
 })
 
-test('a step that fails stops those that need it', (t) => {
-  const {status, report} = verify(t, 'false', '')
+test('a step that fails stops those that need it, and is named last with its target', (t) => {
+  const {status, report} = verify(t, 'false')
   assert.match(report, /^first[ \d]+FAILED\nsecond[ -]+not run\nall[ \d]+FAILED/m)
+  assert.ok(report.endsWith(`${FAILED}  first: see its output\n    make first\n`), report)
   assert.notEqual(status, 0)
 })
 
@@ -54,17 +92,163 @@ const SKIPS = {
 for (const [name, [command, line]] of Object.entries(SKIPS)) {
   test(`${name} is reported last, and fails with STRICT=1`, (t) => {
     const files = {'a.test.mjs': "import test from 'node:test'\ntest('it rains', (t) => t.skip('no clouds'))"}
-    const [lenient, strict] = ['', '1'].map((STRICT) => verify(t, command, STRICT, files))
-    for (const {report} of [lenient, strict]) assert.ok(report.endsWith(`\n  first: ${line}\n`), report)
+    const [lenient, strict] = ['', '1'].map((STRICT) => verify(t, command, {STRICT}, files))
+    assert.ok(lenient.report.endsWith(`\n  first: ${line}\n`), lenient.report)
+    assert.ok(strict.report.includes(`\n  first: ${line}\n${FAILED}  first: has skips`), strict.report)
     assert.deepEqual([lenient.status, strict.status], [0, 2])
   })
 }
+
+/** Has what means something to a shell, to make, or in a regular expression. */
+const ODD = 'it\'s "a" $(b) `c` \\d [e|f]* #1, 100% ü! - $'
+
+/** Both runners of JavaScript run this. Each test that runs leaves a line in the file `ran`. */
+const JAVASCRIPT = `import {appendFileSync} from 'node:fs'
+  const fail = (mark) => () => { appendFileSync('ran', mark + '\\n'); throw new Error() }
+  const ODD = ${JSON.stringify(ODD)}
+  test(ODD, fail('odd'))
+  test(ODD + ' too', () => appendFileSync('ran', 'passes\\n'))
+  describe('two\\nlines', () => test('inner', fail('inner')))
+  test('hangs', {timeout: 1}, () => new Promise((resolve) => (appendFileSync('ran', 'hangs\\n'), setTimeout(resolve, 100))))`
+const CRASH = "import {appendFileSync} from 'node:fs'\nappendFileSync('ran', 'crash\\n')\ntest('dies', () => process.kill(process.pid, 'SIGKILL'))"
+const IN_JAVASCRIPT = {
+  [`a.test.js: ${ODD}`]: 'odd',
+  'a.test.js: two lines > inner': 'inner',
+  'a.test.js: hangs': 'hangs',
+  'b.test.js: failed outside of its tests, crashed or timed out': 'crash',
+}
+
+/** For each runner: its command, its files, and for each failure that it must name, the only test that may then run. */
+const RUNNERS = {
+  'node:test': [
+    'node_test "$@"',
+    {
+      'package.json': '{"type": "module"}',
+      'a.test.js': `import {describe, test} from 'node:test'\n${JAVASCRIPT}
+        test('outer', (t) => t.test('sub', fail('sub')))`,
+      'b.test.js': `import test from 'node:test'\n${CRASH}`,
+    },
+    {...IN_JAVASCRIPT, 'a.test.js: outer > sub': 'sub'},
+  ],
+  vitest: [
+    `needs vitest has_npm_packages clients/ts
+      "$ROOT/clients/ts/node_modules/.bin/vitest" run --globals --reporter "$ROOT/tests/verify/reporters/vitest.js" "$@"`,
+    {'a.test.js': JAVASCRIPT, 'b.test.js': CRASH},
+    IN_JAVASCRIPT,
+  ],
+  pytest: [
+    'needs pytest has_python_packages clients/python; run_pytest "$@"',
+    {
+      'test_a.py': `import os, pytest
+def ran(mark): print(mark, file=open("ran", "a"), flush=True)
+@pytest.mark.parametrize("name", [${JSON.stringify(ODD)}, "passes"])
+def test_a(name): ran(name[:2]); assert name == "passes"
+def test_crash(): ran("crash"); os._exit(1)`,
+    },
+    {[`test_a.py::test_a[${ODD.replace('\\', '\\\\').replace('ü', '\\xfc')}]`]: 'it', 'test_a.py::test_crash': 'crash'},
+  ],
+}
+
+for (const [runner, [command, files, expected]] of Object.entries(RUNNERS)) {
+  test(`each failure of ${runner} is named last, with a command that runs it alone`, (t) => {
+    const {cwd, output, report} = verify(t, command, {}, files)
+    if (output.includes('SKIPPED')) return t.skip(`needs ${runner}`)
+    assert.ok(report.includes(FAILED), output)
+    const paste = (command) => {
+      writeFileSync(join(cwd, 'ran'), '')
+      assert.equal(spawnSync('sh', ['-c', command], {cwd, env: {...ENV, ...OWN_TARGET}}).status, 2, command)
+      return readFileSync(join(cwd, 'ran'), 'utf8').trim()
+    }
+    assert.deepEqual(Object.fromEntries(Object.entries(failuresOf(report)).map(([name, command]) => [name, paste(command)])), expected)
+  })
+}
+
+/** Of three binaries. The first has a test that prints progress, and one that quotes others. The second crashes. */
+const CARGO_OUTPUT = `test a::quotes ... FAILED
+test a::prints ... progress
+FAILED
+
+failures:
+
+---- a::quotes stdout ----
+test quoted ... FAILED
+failures:
+    quoted
+
+failures:
+    a::prints
+    a::quotes
+
+test result: FAILED. 0 passed; 2 failed; 0 ignored; 0 measured; 0 filtered out; finished in 0.00s
+
+error: test failed, to rerun pass \`--lib\`
+test b::fails ... FAILED
+
+thread 'b::recurses' (42) has overflowed its stack
+error: test failed, to rerun pass \`--bin b\`
+
+Caused by:
+  process didn't exit successfully: \`target/debug/deps/b\` (signal: 6, SIGABRT: process abort signal)
+
+failures:
+    src/c.rs - c::example (line 3)
+
+error: doctest failed, to rerun pass \`--doc\`
+`
+
+test('each failure of cargo is named last, also if its binary crashes', (t) => {
+  const {report} = verify(t, 'cat output; false', {}, {output: CARGO_OUTPUT})
+  const exact = (name) => [name, `make first ARGS='--exact ${name}'`]
+  assert.deepEqual(failuresOf(report), Object.fromEntries([
+    ...['a::prints', 'a::quotes', 'b::fails', 'b::recurses'].map(exact),
+    ['a test binary has crashed (signal 6, SIGABRT: process abort signal)', 'make first'],
+    ['src/c.rs - c::example (line 3)', "make first ARGS='src/c.rs'"],
+  ]))
+})
+
+test('the command of a failure has the seeds of its run', (t) => {
+  const {report} = verify(t, 'false', {SEED: '7', PROPTEST_RNG_SEED: '8'})
+  assert.ok(report.endsWith('\n    make first SEED=7 PROPTEST_RNG_SEED=8\n'), report)
+})
+
+test('repeated steps go on after failures, which are counted by step and by test', (t) => {
+  const files = {
+    ...steps('echo >>runs; echo "run $(wc -l <runs)"; RUN=$(wc -l <runs) node_test a.test.mjs'),
+    'a.test.mjs': `import assert from 'node:assert'\nimport test from 'node:test'
+      test('once', () => assert(process.env.RUN !== '1'))\ntest('twice', () => assert(process.env.RUN === '3'))`,
+  }
+  const {cwd, status, output} = run(t, files, ['tests/verify/repeat', '3', 'first', 'second'], OWN_TARGET)
+  assert.match(output, /^first +3 +2 +0\nsecond +3 +0 +0$/m)
+  assert.match(output, /\n {2}2 of 3 runs: first: a.test.mjs: twice\n {4}make first .*\n {2}1 of 3 runs: first: a.test.mjs: once\n.*\n$/)
+  assert.match(readFileSync(join(cwd, 'target/repeat/2/first.log'), 'utf8'), /^run 2$/m)
+  assert.equal(status, 2)
+})
+
+test('what a repeated step needs runs once', (t) => {
+  const {cwd, status} = run(t, steps('echo ran >>runs'), ['tests/verify/repeat', '2', 'second'], OWN_TARGET)
+  assert.deepEqual([status, readFileSync(join(cwd, 'runs'), 'utf8')], [0, 'ran\n'])
+})
+
+test('a repeated step runs beside a busy process for each core, and Ctrl-C ends them all', async (t) => {
+  const cwd = repository(t, steps('trap "exit 1" INT; echo ran >>runs; while :; do :; done'))
+  const {pid} = spawn(join(ROOT, 'tests/verify/repeat'), ['2', 'first'], {cwd, env: {...ENV, ...OWN_TARGET}, stdio: 'ignore', detached: true})
+  const cores = Number(execFileSync('nproc', {encoding: 'utf8'}))
+  const isBusy = ({state, command}) => state === 'R' && command.includes('/again\0')
+  try {
+    await until('the step', () => existsSync(join(cwd, 'runs')))
+    await until('busy cores', () => processesOf(pid).filter(isBusy).length >= cores)
+  } finally {
+    process.kill(-pid, 'SIGINT')
+  }
+  await until('all its processes to end', () => processesOf(pid).length === 0)
+  assert.ok(!existsSync(join(cwd, 'target/repeat/2')))
+})
 
 test('every test binary and every suite has a step', () => {
   const {packages} = JSON.parse(execFileSync('cargo', ['metadata', '--no-deps', '--format-version', '1'], {cwd: ROOT}))
   const binaries = packages.flatMap(({targets}) => targets).filter(({kind}) => kind.includes('test'))
   const suites = readdirSync(join(ROOT, 'tests')).filter((name) => existsSync(join(ROOT, 'tests', name, 'run')))
-  const make = (...targets) => execFileSync('make', ['--dry-run', ...targets], {cwd: ROOT, encoding: 'utf8'})
+  const make = (...targets) => execFileSync('make', ['--dry-run', ...targets], {cwd: ROOT, encoding: 'utf8', env: ENV})
   const commands = make(...make('verify').match(/tests\/verify\/all (.*)/)[1].split(/ +/))
   const expected = [...binaries.map(({name}) => `--test ${name} `), ...suites.map((name) => `tests/${name}/run`)]
   assert.deepEqual(expected.filter((text) => !commands.includes(text)), [])

@@ -7,11 +7,11 @@ TESTS := test-it test-browser test-durability test-unit test-bench test-doc test
 STEPS := setup client $(CHECKS) build $(TESTS) test-balance
 .PHONY: $(STEPS)
 
-# `all` sets it to a wrapper that records the step.
+# `all` and `repeat` set it to a wrapper that records the step.
 STEP :=
 
 # Only when all steps run. Those that compile go in turn, since cargo locks its folder.
-ifdef STEP
+ifdef IN_ORDER
 check-lints: check-format
 check-docs: check-lints
 build: check-docs
@@ -57,7 +57,7 @@ old-build: build
 	$(STEP) tests/verify/build-revision $(FROM) $(TARGET)/upgrade
 
 test-unit: build
-	$(STEP) $(CARGO_TEST) --lib --bins -- $(ARGS)
+	$(STEP) $(CARGO_TEST) --lib --bins --no-fail-fast -- $(ARGS)
 
 test-doc: build
 	$(STEP) $(CARGO_TEST) --doc -- $(ARGS)
@@ -76,7 +76,7 @@ test-upgrade: old-build
 		$(CARGO_TEST) --test it rolling_upgrade
 
 test-checks: setup
-	$(STEP) tests/verify/run
+	$(STEP) tests/verify/run $(ARGS)
 
 test-client: client build
 	$(STEP) clients/ts/run $(ARGS)

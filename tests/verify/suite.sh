@@ -31,10 +31,18 @@ needs_node() { needs "Node.js $NODE_MIN or newer" has_node; }
 
 wants_browser() { wants BROWSER "Chromium at $CHROMIUM (set CHROMIUM), and the packages of tests/browser" has_browser; }
 
-# Runs `node --test`, and reports its skips.
+# node_test ARGUMENT… runs `node --test`, and reports its skips and failures. Without a file among the arguments, it runs
+# the folder's tests, except for those that match GLOBIGNORE.
 node_test() {
+  local argument files=(*.test.js)
+  for argument; do [ ! -f "$argument" ] || files=(); done
   exec node --test --test-concurrency=1 --test-reporter=spec --test-reporter-destination=stdout \
-    --test-reporter="$ROOT/tests/verify/skips.js" --test-reporter-destination=stdout "$@"
+    --test-reporter="$ROOT/tests/verify/reporters/node.js" --test-reporter-destination=stdout "$@" "${files[@]}"
+}
+
+# run_pytest ARGUMENT… runs the pytest of the Python client, and reports its failures.
+run_pytest() {
+  PYTHONPATH=$ROOT/tests/verify/reporters exec "$(venv_of clients/python)/bin/python" -m pytest -p no:cacheprovider -p pytest_failures "$@"
 }
 
 has_node() { node -e "process.exit(+(parseInt(process.versions.node) < $NODE_MIN))" 2>/dev/null; }

@@ -1,0 +1,24 @@
+// A reporter for vitest that records failures.
+import {relative} from 'node:path'
+
+import {patternOf, record} from './record.js'
+
+export default class Failures {
+  onTestRunEnd(modules, unhandledErrors) {
+    for (const module of modules) {
+      const file = relative('.', module.moduleId)
+      for (const test of module.children.allTests('failed')) {
+        record(`${file}: ${test.fullName}`, file, `--testNamePattern=${patternOf(namesOf(test).join(' '))}`)
+      }
+      const hasCrashed = ['queued', 'pending'].includes(module.state())
+      const hasErrors = [module, ...module.children.allSuites()].some((suite) => suite.errors().length > 0)
+      if (hasCrashed || hasErrors || unhandledErrors.some((error) => error.VITEST_TEST_PATH === module.moduleId)) {
+        record(`${file}: failed outside of its tests, crashed or timed out`, file)
+      }
+    }
+  }
+}
+
+function namesOf({type, parent, name}) {
+  return type === 'module' ? [] : [...namesOf(parent), name]
+}
