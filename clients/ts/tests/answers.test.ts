@@ -176,8 +176,10 @@ describe('response', () => {
     }
     const clock = new FakeClock()
     const client = createClient({url: server.url, clock, answerMs: 1e9, keepAliveMs: 1e9})
+    // No time passes until the first message: a silent topic would get a second connection.
+    const opened = await response(client, 'news')
     let events = ''
-    void response(client, 'news').then(async (opened) => (events = await eventsOf(opened)))
+    void eventsOf(opened).then((text) => (events = text))
     await until('the end', () => {
       clock.advance(1_000)
       return events

@@ -312,11 +312,12 @@ describe('a publish', () => {
     await until('a few attempts', () => server.requests.length > 3)
     abort.abort(new Error('the user went away'))
     await expect(publish).rejects.toThrow('the user went away')
-    await expect(client.publish('news', 1, {patienceMs: 50})).rejects.toMatchObject({
+    client.close()
+    // The first client is in backoff, which may use up the patience before any attempt.
+    await expect(connect(server).publish('news', 1, {patienceMs: 50})).rejects.toMatchObject({
       name: 'UnavailableError',
       code: 'busy',
     })
-    client.close()
   })
 
   test('can be aborted at any stage, which does not count as a node failure', async () => {

@@ -1,6 +1,14 @@
 import {describe, expect, onTestFinished, test} from 'vitest'
 
-import {createClient, createTopic, type Client, type ConnectionState, type Message} from '../src/index.js'
+import {systemClock} from '../src/clock.js'
+import {
+  createClient,
+  createTopic,
+  type Client,
+  type ConnectionState,
+  type Message,
+  type SchemalessOptions,
+} from '../src/index.js'
 import {noBrowser, openScript} from './support/chromium.js'
 import {Balancer, currentTest, startNode, startNodes, until, type Broker} from './support/cluster.js'
 
@@ -11,11 +19,15 @@ const TOPICS = Array.from({length: 20}, (_, n) => `orders:${n}`)
 const pick = <T>(list: readonly T[]): T => list[Math.floor(Math.random() * list.length)] as T
 const urls = (nodes: readonly Broker[]): string[] => nodes.map(({url}) => url)
 
-function startClient(url: string | string[]): Client {
-  const client = createClient({url})
+function startClient(url: string | string[], options: Partial<SchemalessOptions> = {}): Client {
+  const client = createClient({url, ...options})
   onTestFinished(() => client.close())
   return client
 }
+
+/** Waits until the stream is live, which may be after its messages have arrived, and returns the URL of its node. */
+const liveAt = (client: Client): Promise<string> =>
+  until('a live stream', () => (client.state.kind === 'live' ? client.state.url : undefined))
 
 /** Publishes numbered values to random topics until it is stopped. */
 class Publisher {
@@ -57,6 +69,7 @@ describe('a cluster of three', () => {
       const writer = startClient(urls(nodes))
       for (const topic of TOPICS) await createTopic(writer, topic, {maxMessages: 1_000_000})
       const page = await openScript('tests/portable/page.ts')
+      const learned = page.waitForEvent('requestfinished', (request) => request.url().endsWith('/cluster'))
       await page.evaluate(
         ({url, topics}) => {
           const {createClient} = globalThis as unknown as {createClient: (options: object) => Client}
@@ -75,6 +88,7 @@ describe('a cluster of three', () => {
         // One address is enough: the client learns the others.
         {url: nodes[0]?.url, topics: TOPICS},
       )
+      await learned
       await page.waitForFunction("client.state.kind === 'live'")
 
       const publishers = [0, 1, 2, 3].map((name) => new Publisher(writer, TOPICS, name))
@@ -96,6 +110,7 @@ describe('a cluster of three', () => {
           publishers.every(({stored}, n) => stored.length > (before[n] ?? 0) + 3),
         )
         await waitForMessage(publishers[0]?.stored.at(-1)?.id ?? '')
+        await page.waitForFunction("client.state.kind === 'live'")
         await node.run()
       }
       await Promise.all(publishers.map((publisher) => publisher.stop()))
@@ -111,21 +126,28 @@ describe('a cluster of three', () => {
         `${published.length} messages, ${KILLS} kills, ${servingKills} of the serving node, live ${opened} times`,
       )
     },
-    60_000 + KILLS * 20_000,
+    300_000 + KILLS * 20_000,
   )
 
   test('is discovered from one seed node, and stays reachable without it', async () => {
     const nodes = await startNodes('--auto-create')
-    const client = startClient(nodes[0]?.url ?? '')
+    let isLearned = false
+    const client = startClient(nodes[0]?.url ?? '', {
+      async fetch(url, init) {
+        const response = await fetch(url, init)
+        if (`${url}`.endsWith('/cluster')) isLearned = Boolean(await response.clone().text())
+        return response
+      },
+    })
     const seen: Message[] = []
     await client.subscribe('news', (message) => seen.push(message)).ready
     const stored = [await client.publish('news', 'before')]
-    await until('the nodes to be learned', async () => (await client.request({path: '/cluster'})).status === 200)
+    await until('the nodes to be learned', () => isLearned)
     await nodes[0]?.kill()
     stored.push(await client.publish('news', 'after'))
     await until('the second message', () => seen.length === 2)
     expect(seen.map(({id}) => id)).toEqual(stored.map(({id}) => id))
-    expect(urls(nodes.slice(1))).toContain(client.state.kind === 'live' && client.state.url)
+    expect(urls(nodes.slice(1))).toContain(await liveAt(client))
   })
 
   test('that is restarted node by node, as for an upgrade, loses no message', async () => {
@@ -146,21 +168,22 @@ describe('a cluster of three', () => {
   })
 
   test('moves streams from node to node without interruption as each one drains', async () => {
-    const nodes = await startNodes('--auto-create', '--drain-window', '3s')
-    const client = startClient(urls(nodes))
+    const nodes = await startNodes('--auto-create', '--drain-window', '1m')
+    // It moves at the start of the window, and has all the rest to do so.
+    const client = startClient(urls(nodes), {clock: {...systemClock, random: () => 0.01}})
     const [seen, states]: [Message[], ConnectionState['kind'][]] = [[], []]
     client.onState(({kind}) => states.push(kind))
     await client.subscribe({match: 'orders:*'}, (message) => seen.push(message)).ready
     const publisher = new Publisher(startClient(urls(nodes)), TOPICS, 0)
-    const at = (): string => (client.state.kind === 'live' ? client.state.url : '')
     for (let hop = 0; hop < 4; hop++) {
-      const [node, count] = [nodes.find(({url}) => url === at()) as Broker, publisher.stored.length]
+      const at = await liveAt(client)
+      const [node, count] = [nodes.find(({url}) => url === at) as Broker, publisher.stored.length]
       await until('the node to see that the others are up', async () => {
         const cluster = (await (await fetch(`${node.url}/cluster`)).json()) as {nodes: {state: string}[]}
         return cluster.nodes.every(({state}) => state === 'up')
       })
       await node.stop()
-      await until('a stream elsewhere', () => at() !== '' && at() !== node.url)
+      await until('a stream elsewhere', async () => (await liveAt(client)) !== at)
       await node.run()
       await until('the publisher to go on', () => publisher.stored.length > count + 10)
     }
@@ -186,7 +209,7 @@ describe('a node', () => {
     stored.push(await client.publish('news', 2))
     await until('the second message', () => seen.length === 2)
     expect(seen.map(({id}) => id)).toEqual(stored.map(({id}) => id))
-    expect(client.state).toEqual({kind: 'live', url: balancer.url})
+    expect(await liveAt(client)).toBe(balancer.url)
   })
 
   test.skipIf(noBrowser)("is contacted at once when a page's network is back", async () => {

@@ -63,7 +63,12 @@ describe('publishes that are not awaited', () => {
       await node.run()
     }
     await Promise.all(results)
-    expect(await stored(client)).toEqual(range(results.length))
+    // The node that is asked may lag behind the one that acknowledged.
+    const values = await until('all messages', async () => {
+      const values = await stored(client)
+      return values.length >= results.length ? values : undefined
+    })
+    expect(values).toEqual(range(results.length))
   })
 
   test('are refused or repeated one by one', async () => {
@@ -196,7 +201,8 @@ describe('publishes that are not awaited', () => {
 
 describe('a latest value', () => {
   test('replaces the waiting one of its type, and has no key', async () => {
-    const {client, link} = await connect()
+    // No time passes, so no value goes stale.
+    const {client, link} = await connect(new FakeClock())
     const release = link.hold()
     const first = client.publish('news', 1, {latest: true})
     await until('the request', () => link.posts.length)

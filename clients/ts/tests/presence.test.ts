@@ -119,6 +119,8 @@ test('no member appears to leave while nodes are killed', async () => {
   const users = ['ada', 'bob', 'carl', 'dan']
   for (const as of users) connect(url, {as}).subscribe('room', () => {})
   await until('all are there', () => room.members.size === users.length)
+  for (const node of nodes)
+    for await (const members of connect(node.url).presence('room')) if (members.size === users.length) break
 
   for (const node of nodes) {
     await node.kill()

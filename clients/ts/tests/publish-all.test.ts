@@ -107,8 +107,11 @@ test('every call is stored whole and once, though the leader dies with its respo
   expect(queries).toContainEqual(expect.stringMatching(/^\?ageMs=\d+$/))
   for (const call of calls) expect(call.map((each) => position(each) - position(call[0] ?? each))).toEqual([0, 1, 2])
   for (const [n, topic] of topics.entries()) {
-    await until(`all of ${topic}`, async () => (await stored(client, topic)).length >= calls.length)
-    const messages = await stored(client, topic)
+    // Each read may go to another node, which may lag behind.
+    const messages = await until(`all of ${topic}`, async () => {
+      const messages = await stored(client, topic)
+      return messages.length >= calls.length ? messages : undefined
+    })
     expect(messages.map(({id}) => id).sort()).toEqual(calls.map((call) => call[n]?.id).sort())
   }
 })

@@ -16,7 +16,7 @@ import {ReplProvider, useConnection, useTopic, useTopics} from '../src/react/ind
 import {createMessageStore} from '../src/react/message-store.js'
 import {createRecentList, createLatestPerTopicList} from '../src/react/message-list.js'
 import {bundle} from './support/bundle.js'
-import {Chromium, noBrowser, openScript, waitForItems} from './support/chromium.js'
+import {Chromium, noBrowser, openScript, waitForItems, waitForText} from './support/chromium.js'
 import {startNode, until} from './support/cluster.js'
 import {assertMaxIterations} from './support/iterations.js'
 
@@ -43,8 +43,8 @@ test.skipIf(noBrowser)('a component in strict mode shows the last messages of it
   await page.evaluate(`start(${JSON.stringify(node.url)})`)
 
   await waitForItems(page, '2', '3', '4')
-  await page.waitForFunction("document.querySelector('#ready').textContent === 'true'")
-  await page.waitForFunction("document.querySelector('#state').textContent === 'live'")
+  await waitForText(page, '#ready', 'true')
+  await waitForText(page, '#state', 'live')
   await client.publish('a', 5)
   await waitForItems(page, '3', '4', '5')
 
@@ -57,7 +57,7 @@ test.skipIf(noBrowser)('a component in strict mode shows the last messages of it
     return subscribers.join() === '0,1'
   })
   await page.evaluate('setTopic(undefined)')
-  await page.waitForFunction("document.querySelector('#state').textContent === 'idle'")
+  await waitForText(page, '#state', 'idle')
 })
 
 test.skipIf(noBrowser)('a component that keeps more than 1,000 messages starts with all of them', async () => {
@@ -114,7 +114,7 @@ test.skipIf(noBrowser)(
     const page = await open()
     await waitForItems(page, 'orders:1 paid', 'orders:2 paid', 'orders:3 sent')
     expect(await page.evaluate('rendered')).toEqual([0, 3])
-    await page.waitForFunction("document.querySelector('#ready').textContent === 'true'")
+    await waitForText(page, '#ready', 'true')
 
     await publish(1, 3, 'sent')
     await publish(1, 2, 'packed')
@@ -145,7 +145,7 @@ test.skipIf(noBrowser)('a component starts with rows of a database, and continue
   const row = (id: number, version: number, state: string) => ({topic: `orders:${id}`, value: {version, state}})
   const initial = [row(1, 5, 'old'), row(2, 3, 'sent'), row(3, 1, 'paid')]
   const page = await open({from: {after}, initial})
-  await page.waitForFunction("document.querySelector('#ready').textContent === 'true'")
+  await waitForText(page, '#ready', 'true')
   await waitForItems(page, 'orders:1 old', 'orders:2 sent', 'orders:3 paid')
   await publish(2, 3, 'sent again')
   await waitForItems(page, 'orders:1 old', 'orders:2 sent again', 'orders:3 paid')

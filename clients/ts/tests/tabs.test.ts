@@ -87,7 +87,7 @@ const MODES = {
 
 describe.skipIf(noBrowser).each(Object.entries(MODES))('four tabs that share a stream through %s', (_, mode) => {
   test('have one stream, and survive closing any of them', async () => {
-    const node = await startNode('--auto-create')
+    const node = await startNode('--auto-create', '--max-messages', '1000000')
     const balancer = await Balancer.start(currentTest(), [node])
     const chromium = await Chromium.start({'/page': PAGE, ...distFiles()})
     const writer = createClient({url: node.url})

@@ -63,6 +63,11 @@ export async function openScript(file: string, ready = 'run'): Promise<Page> {
   return page
 }
 
+/** Waits until an element exists and has exactly this text. */
+export function waitForText(page: Page, selector: string, text: string): Promise<void> {
+  return page.locator(selector).getByText(text, {exact: true}).waitFor()
+}
+
 /** Waits until the page's list items are these. */
 export async function waitForItems(page: Page, ...wanted: readonly string[]): Promise<void> {
   const isShown = (wanted: string): boolean =>
