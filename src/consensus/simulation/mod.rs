@@ -3,8 +3,10 @@
 //!
 //! Three to five nodes run in one thread with paused time. Consensus, proposer, state machine and broker are the real code.
 //! The simulated network ([`net`]) delays and drops messages and gets partitioned; the simulated [`disk`] is slow, hangs, and
-//! loses what was not flushed. Nodes crash and restart, join as new [`members`], and leave for good. At the end, the
-//! [checker](checker) that also checks real processes verifies the history.
+//! loses what was not flushed. Nodes crash and restart, join as new [`members`], and leave for good.
+//!
+//! The [`publisher`]s, the [`visitors`] and the [`operator`]s together send every command that the state machine has. At the
+//! end, the [checker](checker) that also checks real processes verifies the history.
 //!
 //! Checkpoints, snapshots, sockets and HTTP need threads and files, and are not simulated: `tests/it/chaos` tests them
 //! with real processes.
@@ -14,39 +16,49 @@
 
 #[path = "../../../tests/it/chaos/checker.rs"]
 mod checker;
-mod clients;
+mod client;
 mod disk;
 #[allow(dead_code, reason = "no message is evicted in the simulation")]
 #[path = "../../../tests/it/chaos/history.rs"]
 mod history;
 mod members;
 mod net;
+mod operator;
+mod publisher;
 #[path = "../../../tests/verify/skip.rs"]
 mod skip;
+mod subscriber;
+mod visitors;
 mod world;
 
 use std::collections::BTreeSet;
-use std::env;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::Write;
+use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Mutex;
 use std::time::Duration;
+use std::{env, iter, thread};
 
+use serde::{Deserialize, Serialize};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use self::checker::check;
-use self::clients::{Publisher, Recorder, SimSubscriber, churn_topics, retained};
-use self::history::{History, PartitionWindow, StoredState};
-use self::world::{World, WriteResult};
+use self::client::{Client, Record, Recorder, all_commands, name};
+use self::history::{PartitionWindow, StoredState};
+use self::publisher::{Publisher, Source};
+use self::subscriber::{SimSubscriber, retained};
+use self::world::{Process, World};
 use super::options::Timing;
 use super::round_trips::timeout_scale_for;
 use super::runtime::set_network_scale;
 use crate::domain::{LogIndex, NodeId, Position, Selection, TopicName};
-use crate::state::{self, Reply};
 
-const PUBLISHERS: usize = 4;
+/// One publisher for each.
+const SOURCES: [Source; 5] = [Source::Api, Source::Api, Source::Api, Source::Outbox, Source::Hub];
 
 const SUBSCRIBERS: usize = 4;
 
@@ -78,8 +90,8 @@ fn setting(name: &str) -> Option<u64> {
     env::var(name).ok().map(|text| text.parse().expect("a number"))
 }
 
-/// Runs the simulation. Returns the recorded history, and how many nodes have joined or left.
-async fn simulate(seed: u64, seconds: u64, dir: PathBuf) -> (History, usize) {
+/// Runs the simulation. Returns the record, and how many nodes have joined or left.
+async fn simulate(seed: u64, seconds: u64, dir: PathBuf) -> (Record, usize) {
     let mut rng = fastrand::Rng::with_seed(seed);
     let [disks_ignore_fsync, high_latency] = [IGNORE_FSYNC, HIGH_LATENCY].map(|name| setting(name).is_some());
     let mut world = World::new(rng.u64(..), disks_ignore_fsync, high_latency, dir);
@@ -88,18 +100,21 @@ async fn simulate(seed: u64, seconds: u64, dir: PathBuf) -> (History, usize) {
         set_network_scale(timeout_scale_for(1, ROUND_TRIP, Timing::default().heartbeat));
     }
     world.bootstrap().await;
-    let topics = ["a", "b", "c"].map(str::to_owned);
-    let (record, stop) = (Recorder::default(), CancellationToken::new());
-    let net = world.net.clone();
-    let publisher =
-        |name: String, rng| Publisher { net: net.clone(), record: record.clone(), rng, name, topics: topics.to_vec() };
-    let publishers: Vec<_> = (0..PUBLISHERS)
-        .map(|number| tokio::spawn(publisher(number.to_string(), rng.fork()).run(stop.clone())))
-        .collect();
-    let churn = tokio::spawn(churn_topics(world.net.clone(), rng.fork(), stop.clone()));
+    let topics = ["a", "b", "c"].map(name);
+    let (recorder, stop, net) = (Recorder::default(), CancellationToken::new(), world.net.clone());
+    let client = |rng: &mut fastrand::Rng| Client { net: net.clone(), recorder: recorder.clone(), rng: rng.fork() };
+    let mut writers = JoinSet::new();
+    for (number, source) in SOURCES.into_iter().enumerate() {
+        let topics = if source == Source::Hub { vec![TopicName::hub()] } else { topics.to_vec() };
+        writers.spawn(Publisher::new(client(&mut rng), source, topics).run(number, stop.clone()));
+    }
+    writers.spawn(visitors::come_and_go(client(&mut rng), stop.clone()));
+    writers.spawn(operator::churn_topics(client(&mut rng), stop.clone()));
+    writers.spawn(operator::administer(client(&mut rng), stop.clone()));
     let subscribers: Vec<_> = (0..SUBSCRIBERS)
         .map(|number| {
-            let topics: BTreeSet<String> = topics[..1 + number % topics.len()].iter().cloned().collect();
+            let topics = topics[..1 + number % topics.len()].iter().map(|topic| topic.as_str().to_owned());
+            let topics: BTreeSet<String> = topics.collect();
             let (net, sentinel_count) = (world.net.clone(), topics.len());
             tokio::spawn(
                 SimSubscriber { net, rng: rng.fork(), topics, sentinel_count }.run(format!("subscriber {number}")),
@@ -107,7 +122,6 @@ async fn simulate(seed: u64, seconds: u64, dir: PathBuf) -> (History, usize) {
         })
         .collect();
 
-    let mut partition_windows = Vec::new();
     let end = Instant::now() + Duration::from_secs(seconds);
     while Instant::now() < end {
         sleep(Duration::from_millis(rng.u64(200..3_000))).await;
@@ -125,9 +139,10 @@ async fn simulate(seed: u64, seconds: u64, dir: PathBuf) -> (History, usize) {
             2 => crash_and_restart(&mut world, &nodes, duration).await,
             3 => {
                 world.net.isolate(one);
-                let begun = record.clock.now();
+                let begun = recorder.clock.now();
                 sleep(duration).await;
-                partition_windows.push(PartitionWindow { node: one.to_string(), begun, ended: record.clock.now() });
+                let window = PartitionWindow { node: one.to_string(), begun, ended: recorder.clock.now() };
+                recorder.lock().history.partition_windows.push(window);
                 world.net.heal();
             }
             4 => {
@@ -167,35 +182,27 @@ async fn simulate(seed: u64, seconds: u64, dir: PathBuf) -> (History, usize) {
         }
     }
     stop.cancel();
-    for publisher in publishers {
-        publisher.await.expect("no panic");
-    }
-    churn.await.expect("no panic");
+    writers.join_all().await;
     while !world.net.has_converged() {
         sleep(Duration::from_millis(100)).await;
     }
     world.stop_removed();
     let nodes = world.net.desired_members();
-    let mut last = publisher("last".to_owned(), rng.fork());
-    for topic in &topics {
-        last.publish(topic, &format!("last-{topic}"), false).await;
-    }
-    let mut history = History { partition_windows, ..History::default() };
+    Publisher::new(client(&mut rng), Source::Api, topics.to_vec()).publish_sentinels().await;
     for subscriber in subscribers {
-        history.subscribers.push(subscriber.await.expect("no panic"));
+        let subscriber = subscriber.await.expect("no panic");
+        recorder.lock().history.subscribers.push(subscriber);
     }
-    // `Mark` makes each node record a checksum of its state at that log entry.
-    let checksum_entry = loop {
-        let any = *nodes.first().expect("there are at least three");
-        if let WriteResult::Done(Reply::Marked { entry }) = world.net.write(any, state::Command::Mark.encode()).await {
-            break entry;
-        }
-    };
+    let checksum_entry = operator::finish(client(&mut rng)).await;
+    let topics = [topics.as_slice(), &[TopicName::hub()]].concat();
     for node in nodes {
-        history.nodes.insert(node.to_string(), stored_state(&world, node, &topics, checksum_entry).await);
+        let process = net.process(node).expect("it runs");
+        let state = stored_state(&process, &topics, checksum_entry).await;
+        let history = &mut recorder.lock().history;
+        history.nodes.insert(node.to_string(), state);
+        history.presence.insert(node.to_string(), visitors::presence(&process));
     }
-    history.attempts = std::mem::take(&mut *record.attempts.lock().expect("nobody panicked"));
-    (history, world.changes())
+    (std::mem::take(&mut *recorder.lock()), world.changes())
 }
 
 /// Adds a new node, or removes a member for good.
@@ -223,13 +230,12 @@ fn shuffled(world: &World, rng: &mut fastrand::Rng) -> Vec<NodeId> {
 }
 
 /// A node's messages, and the checksum of its state at `checksum_entry`.
-async fn stored_state(world: &World, node: NodeId, topics: &[String], checksum_entry: LogIndex) -> StoredState {
-    let process = world.net.process(node).expect("it runs");
+async fn stored_state(process: &Process, topics: &[TopicName], checksum_entry: LogIndex) -> StoredState {
     let mut progress = process.replica.progress();
     progress.wait_for(|progress| progress.index >= Some(checksum_entry)).await.expect("it runs");
-    let messages_of = |topic: &String| {
-        let selection = Selection::topic(TopicName::parse(topic).expect("a name"));
-        (topic.clone(), retained(&process, &selection, Position::ZERO, Position::new(u64::MAX)))
+    let messages_of = |topic: &TopicName| {
+        let selection = Selection::topic(topic.clone());
+        (topic.as_str().to_owned(), retained(process, &selection, Position::ZERO, Position::new(u64::MAX)))
     };
     let digest = process
         .replica
@@ -246,8 +252,9 @@ fn one_seed() {
     let simulation = simulate(seed, seconds, dir.into());
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
     let simulation = async { timeout(Duration::from_secs(seconds) + RECOVERY_TIMEOUT, simulation).await };
-    let (history, changes) = runtime.expect("a runtime").block_on(simulation).expect("the cluster is not stuck");
-    let violations = check(&history);
+    let (record, changes) = runtime.expect("a runtime").block_on(simulation).expect("the cluster is not stuck");
+    let Record { history, commands, mut violations } = record;
+    violations.extend(check(&history).iter().map(|violation| format!("{violation:?}")));
     assert!(
         violations.is_empty(),
         "seed {seed}: {} violations, including {:#?}",
@@ -256,20 +263,27 @@ fn one_seed() {
     );
     let mut hasher = DefaultHasher::new();
     format!("{history:?}").hash(&mut hasher);
-    let acknowledged = history.acknowledged().count();
-    let (history_hash, attempts) = (hasher.finish(), history.attempts.len());
-    let _ = writeln!(std::io::stdout(), "history {history_hash:016x} {acknowledged} {attempts} {changes}");
+    let (acknowledged, attempts) = (history.acknowledged().count(), history.attempts.len());
+    let presence_changes = history.presence.values().next().map_or(0, |presence| presence.log.len());
+    let batches = history.batches.len();
+    let result =
+        RunResult { history: hasher.finish(), acknowledged, attempts, batches, presence_changes, changes, commands };
+    let _ = writeln!(std::io::stdout(), "result {}", serde_json::to_string(&result).expect("JSON"));
 }
 
 /// The result of a seed.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct RunResult {
     /// Identifies the history.
-    history: String,
-    acknowledged: u64,
-    attempts: u64,
+    history: u64,
+    acknowledged: usize,
+    attempts: usize,
+    batches: usize,
+    presence_changes: usize,
     /// Nodes that have joined or left.
-    changes: u64,
+    changes: usize,
+    /// See [`Record::commands`].
+    commands: BTreeSet<String>,
 }
 
 /// Runs a seed in a process of its own, under these conditions.
@@ -288,16 +302,26 @@ fn run(library: &Path, seed: u64, seconds: u64, conditions: &[&str]) -> Result<R
     command.envs(conditions.iter().map(|condition| (condition, "1")));
     let output = command.output().expect("it starts");
     let text = String::from_utf8_lossy(&output.stdout);
-    let found = text.lines().find_map(|line| line.split_once("history ")).map(|(_, found)| found.split(' '));
-    match found.map(Iterator::collect::<Vec<_>>).as_deref() {
-        Some([history, acknowledged, attempts, changes]) => Ok(RunResult {
-            history: (*history).to_owned(),
-            acknowledged: acknowledged.parse().expect("a number"),
-            attempts: attempts.parse().expect("a number"),
-            changes: changes.parse().expect("a number"),
-        }),
-        _ => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
+    match text.lines().find_map(|line| line.split_once("result ")) {
+        Some((_, result)) => Ok(serde_json::from_str(result).expect("a result")),
+        None => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
     }
+}
+
+/// Runs one seed at a time on each core. Returns the results in the order of the seeds.
+fn run_all(library: &Path, seeds: impl Iterator<Item = u64> + Send, seconds: u64) -> Vec<RunResult> {
+    let seeds = Mutex::new(seeds);
+    let next = || seeds.lock().expect("nothing panics under this lock").next();
+    let work = || iter::from_fn(next).map(|seed| (seed, run(library, seed, seconds, &[]))).collect::<Vec<_>>();
+    let mut results: Vec<_> = thread::scope(|scope| {
+        let cores = thread::available_parallelism().map_or(1, NonZeroUsize::get);
+        let workers: Vec<_> = (0..cores).map(|_| scope.spawn(work)).collect();
+        workers.into_iter().flat_map(|worker| worker.join().expect("no panic")).collect()
+    });
+    results.sort_by_key(|(seed, _)| *seed);
+    let failed: Vec<u64> = results.iter().filter(|(_, result)| result.is_err()).map(|(seed, _)| *seed).collect();
+    let fail = |error| panic!("seeds {failed:?} failed; the first says: {error}");
+    results.into_iter().map(|(_, result)| result.unwrap_or_else(fail)).collect()
 }
 
 /// Compiles `random.c`. `None`, and a skip, if there is no C compiler.
@@ -322,21 +346,22 @@ fn simulated_clusters_keep_the_guarantees_and_are_reproducible() {
     let first = setting("REPL_SIMULATION_SEED").unwrap_or(1);
     let seeds = setting("REPL_SIMULATION_SEEDS").unwrap_or(1);
     let seconds = setting("REPL_SIMULATION_SECONDS").unwrap_or(RUN_SECS);
-    let (mut acknowledged, mut attempts, mut changes) = (0, 0, 0);
-    for seed in first..first + seeds {
-        let result = run(&library, seed, seconds, &[]).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
-        acknowledged += result.acknowledged;
-        attempts += result.attempts;
-        changes += result.changes;
-        if seed == first {
-            assert_eq!(run(&library, seed, seconds, &[]), Ok(result), "the same seed, the same history");
-        }
-    }
+    let mut results = run_all(&library, iter::once(first).chain(first..first + seeds), seconds);
+    let repetition = results.remove(0);
+    assert_eq!(results[0], repetition, "the same seed, the same history");
+    let sent: BTreeSet<String> = results.iter().flat_map(|result| result.commands.clone()).collect();
+    assert_eq!(sent, all_commands(), "every command has succeeded");
+    let sum = |count: fn(&RunResult) -> usize| results.iter().map(count).sum::<usize>();
+    let (acknowledged, attempts) = (sum(|result| result.acknowledged), sum(|result| result.attempts));
+    let (batches, presence_changes) = (sum(|result| result.batches), sum(|result| result.presence_changes));
+    assert!(batches > 0 && presence_changes > 0, "the rules for batches and for presence had something to check");
+    let changes = sum(|result| result.changes);
     // Not `eprintln`, which the test harness captures.
     let _ = writeln!(
         std::io::stderr(),
         "{seeds} seeds from {first} on, {seconds} simulated seconds each: {acknowledged} of {attempts} attempts were \
-         acknowledged, {changes} membership changes, no violations"
+         acknowledged, {batches} batches, {presence_changes} joins and leaves of users, {changes} membership changes, \
+         no violations"
     );
 }
 

@@ -14,13 +14,13 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
     VoteRequest, VoteResponse,
 };
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::super::runtime::scale_timeout;
 use super::super::state_machine::{Snapshot, SnapshotData};
 use super::super::types::{ClusterNode, TypeConfig, Vote};
 use super::world::Process;
-use crate::domain::NodeId;
+use crate::domain::{NodeId, Timestamp};
 
 /// The delay of a message between nodes of one site, in microseconds, and between continents.
 const NEAR_MICROS: Range<u64> = 0..5_000;
@@ -35,6 +35,7 @@ pub(super) struct SimNetwork(Arc<Mutex<Inner>>);
 
 struct Inner {
     rng: fastrand::Rng,
+    started: Instant,
     latency_micros: Range<u64>,
     cut: BTreeSet<(NodeId, NodeId)>,
     processes: BTreeMap<NodeId, Process>,
@@ -47,6 +48,7 @@ impl SimNetwork {
         let rng = fastrand::Rng::with_seed(seed);
         Self(Arc::new(Mutex::new(Inner {
             rng,
+            started: Instant::now(),
             latency_micros: if high_latency { FAR_MICROS } else { NEAR_MICROS },
             cut: BTreeSet::new(),
             processes: BTreeMap::new(),
@@ -56,6 +58,11 @@ impl SimNetwork {
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
         self.0.lock().expect("nothing panics under this lock")
+    }
+
+    /// The wall clock of all nodes and clients. That of the process stands still.
+    pub(super) fn now(&self) -> Timestamp {
+        Timestamp::now().plus(self.lock().started.elapsed())
     }
 
     pub(super) fn connect(&self, node: NodeId, process: Process) {

@@ -21,8 +21,8 @@ use super::disk::Disk;
 use super::members::{manage_membership, member};
 use super::net::{Network, SimNetwork};
 use crate::broker::{Broker, BrokerOptions};
-use crate::domain::{Epoch, NodeId, Timestamp};
-use crate::state::{DedupWindow, EncodedCommand, Machine, Quotas, Refusal, Reply};
+use crate::domain::{Epoch, NodeId};
+use crate::state::{DedupWindow, EncodedCommand, Machine, Outcome, Quotas};
 use crate::storage::Store;
 
 /// The first members. Others join later.
@@ -54,10 +54,15 @@ pub(super) struct Process {
 
 /// The outcome of a command.
 pub(super) enum WriteResult {
-    Done(Reply),
-    /// The command had no effect.
-    Refused,
+    /// Also by the node that it was sent to.
+    Applied(Outcome),
+    NotProposed,
     Unknown,
+}
+
+/// Identifies the cluster's history in cursors.
+pub(super) fn epoch() -> Epoch {
+    Epoch::from_seed([7; 16])
 }
 
 /// The simulated cluster.
@@ -102,8 +107,7 @@ impl World {
         let dir = self.dir.join(incarnation.to_string());
         let store = Store::open(&dir.join("state")).expect("an empty store");
         let exports = SnapshotExports::default();
-        // The epoch identifies the cluster's history in SSE event ids.
-        let (broker, producer, timer) = Broker::new(Epoch::from_seed([7; 16]), BrokerOptions::default());
+        let (broker, producer, timer) = Broker::new(epoch(), BrokerOptions::default());
         let replica = Replica::new(Machine::new(), StoreMetadata::default(), store);
         let machine = StateMachine::new(replica.clone(), exports, NO_CHECKPOINTS, producer, dir);
         let config = options::config(Uuid::from_u128(7), Timing::default()).expect("a valid config");
@@ -112,8 +116,9 @@ impl World {
         let log = disk.open();
         let raft = Raft::new(node, Arc::new(config), network, log, machine).await.expect("the log is whole");
         raft.runtime_config().elect(true);
+        let net = self.net.clone();
         let (proposer, proposing) =
-            Proposer::new(raft.clone(), Timestamp::now, DedupWindow::default(), Quotas::default());
+            Proposer::new(raft.clone(), move || net.now(), DedupWindow::default(), Quotas::default());
         let stop = CancellationToken::new();
         tokio::spawn(stop.clone().run_until_cancelled_owned(proposing));
         tokio::spawn(stop.clone().run_until_cancelled_owned(timer.run()));
@@ -169,7 +174,7 @@ impl SimNetwork {
     /// Sends a command to a node, which proposes it if it is the leader, and otherwise forwards it to the leader that
     /// it knows.
     pub(super) async fn write(&self, node: NodeId, command: EncodedCommand) -> WriteResult {
-        let Some(process) = self.process(node) else { return WriteResult::Refused };
+        let Some(process) = self.process(node) else { return WriteResult::NotProposed };
         let written = timeout(PUBLISH_TIMEOUT, self.write_via(node, &process, command)).await;
         // A crashed node doesn't respond.
         let is_alive = self.process(node).is_some_and(|now| now.incarnation == process.incarnation);
@@ -192,13 +197,11 @@ impl SimNetwork {
                 let mut progress = process.replica.progress();
                 let applied = progress.wait_for(|progress| progress.index >= Some(index)).await.is_ok();
                 match outcomes.into_iter().next() {
-                    Some(Ok(reply)) if applied => WriteResult::Done(reply),
-                    // No policy to delete, or a final message has closed the topic.
-                    Some(Err(Refusal::PolicyNotFound | Refusal::TopicEnded)) => WriteResult::Refused,
+                    Some(outcome) if applied => WriteResult::Applied(outcome),
                     outcome => panic!("{outcome:?}"),
                 }
             }
-            Err(ProposeError::NotLeader | ProposeError::Stopping) => WriteResult::Refused,
+            Err(ProposeError::NotLeader | ProposeError::Stopping) => WriteResult::NotProposed,
             Err(ProposeError::Unknown) => WriteResult::Unknown,
         }
     }
