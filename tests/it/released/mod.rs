@@ -7,7 +7,7 @@
 //!
 //! When an on-disk format changes, the old one is migrated, and the new one gets a folder. These files never change.
 //!
-//! [`api`] does the same for programs: it names all that the crate has made public.
+//! [`api`] does the same for programs: it names all that the crate has made public. a622645 added nothing to that.
 
 mod api;
 
@@ -22,7 +22,7 @@ use serde_json::{Value, json};
 use crate::cluster::{Client, Cluster, hub, with_timeout};
 use crate::sources::root;
 
-const RELEASED: [&str; 2] = ["b5a8546", "64f7c26"];
+const RELEASED: [&str; 3] = ["b5a8546", "64f7c26", "a622645"];
 
 fn file(commit: &str, name: &str) -> PathBuf {
     root().join("tests/it/released").join(commit).join(name)
