@@ -9,7 +9,7 @@ import {createApp} from '../../examples/answers/server/app.js'
 import {answer} from '../../examples/answers/server/model.js'
 import {Broker, startCluster} from './support/broker.js'
 import {saveScreenshot} from './support/screenshot.js'
-import {browse, skip} from './support/page.js'
+import {browse, hold, skip} from './support/page.js'
 import {until} from './support/until.js'
 
 const QUESTION = 'What happens to this answer if a server dies?'
@@ -105,6 +105,18 @@ test('an answer that fails says so, on a phone too, and markup in it stays text'
 
   await page.goto(`${url}#unknown`)
   await page.getByText('There is no such answer.').waitFor()
+})
+
+test('a question can be asked before the page knows the nodes', {skip}, async (t) => {
+  const url = await serve(t, [await Broker.start(t)], async function* () {
+    yield 'Yes'
+  })
+  const page = await browse(t, 'about:blank')
+  const release = await hold(page, '**/brokers')
+  await page.goto(url)
+  await ask(page, QUESTION)
+  release()
+  assert.equal(await read(page, 'Complete'), 'Yes')
 })
 
 test('an answer whose writer has fallen silent says so', {skip}, async (t) => {

@@ -11,7 +11,7 @@ import {Broker as BrokerClient} from '../../examples/chat/server/broker.js'
 import {Tokens} from '../../examples/chat/server/tokens.js'
 import {Broker} from './support/broker.js'
 import {saveScreenshot} from './support/screenshot.js'
-import {browse, skip} from './support/page.js'
+import {browse, hold, skip} from './support/page.js'
 import {until} from './support/until.js'
 
 const SECRET = '0123456789abcdef'.repeat(4)
@@ -184,8 +184,7 @@ test('two people talk in a room and in private, and still have everything after 
 test('a message can be sent before the list of users has loaded', {skip}, async (t) => {
   const chat = await Chat.start(t)
   let release
-  const released = new Promise((resolve) => (release = resolve))
-  const ada = await chat.signUp(t, 'Ada', (page) => page.route('**/people', async (route) => (await released, route.continue())))
+  const ada = await chat.signUp(t, 'Ada', async (page) => (release = await hold(page, '**/people')))
   await ada.say('First')
   await ada.receives('First')
   await chat.signUp(t, 'Bob')
@@ -309,14 +308,14 @@ test('the chat fits a phone, and shows the cluster', {skip}, async (t) => {
   await ada.say('From a phone')
   await ada.receives('From a phone')
   await saveScreenshot(ada.page, 'chat-phone')
-  assert.equal(await ada.page.locator('#sidebar').isVisible(), false)
+  await ada.page.locator('#sidebar').waitFor({state: 'hidden'})
   await ada.page.click('#menu')
   await ada.page.click('[data-conversation="room:lobby"]')
-  assert.equal(await ada.page.locator('#sidebar').isVisible(), false)
+  await ada.page.locator('#sidebar').waitFor({state: 'hidden'})
   assert.equal(await ada.page.evaluate(() => document.documentElement.scrollWidth > innerWidth), false)
   await ada.page.click('#show-info')
   await until('three nodes to be shown', async () => (await ada.page.locator('#nodes tr').count()) === 3)
   await until('a leader', async () => /leader/.test(await ada.page.textContent('#nodes')))
   await ada.page.click('#info button')
-  assert.equal(await ada.page.locator('#info').isVisible(), false)
+  await ada.page.locator('#info').waitFor({state: 'hidden'})
 })

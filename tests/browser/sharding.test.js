@@ -13,7 +13,7 @@ import {CHANNELS, sampleMessages} from '../../examples/sharding/people.js'
 import {MultiClusterClient, newId} from '../../examples/sharding/sharding.js'
 import {freePorts, REPL_BINARY} from './support/broker.js'
 import {saveScreenshot} from './support/screenshot.js'
-import {browse, skip} from './support/page.js'
+import {browse, hold, skip} from './support/page.js'
 import {until} from './support/until.js'
 
 /** Nothing expires unless a test says so. */
@@ -141,6 +141,16 @@ test('everybody gets each message once while clusters join, leave, die and come 
   await until('the page to show it', isShown).catch(async () => assert.deepEqual(await page.evaluate(shown), expected))
 })
 
+test('a cluster can be added before the page knows the others', {skip}, async (t) => {
+  const {url} = await start(t)
+  const page = await browse(t, 'about:blank')
+  const release = await hold(page, '**/chat')
+  await page.goto(url)
+  await page.click('#add')
+  release()
+  await page.locator('#cluster-3').waitFor()
+})
+
 // The operator is the program that changes the list of clusters.
 test('an operator that has just started continues with the newest list', async (t) => {
   const {demo} = await start(t)
@@ -169,7 +179,7 @@ test('the page shows where each channel is, is accessible in light and dark, and
   await say(3)
   await demo.add()
   await say(1)
-  await page.click('#cluster-1 .power')
+  await page.locator('#cluster-1 .power', {hasText: 'Kill'}).click()
   await page.locator('#cluster-1 .state', {hasText: 'down'}).waitFor()
   await say(1)
   await saveScreenshot(page, 'sharding')
@@ -179,7 +189,7 @@ test('the page shows where each channel is, is accessible in light and dark, and
   await channel.locator('input').fill('<b>Is</b> there any left?')
   await channel.locator('input').press('Enter')
   await channel.locator('li', {hasText: 'You<b>Is</b> there any left?'}).waitFor()
-  assert.equal(await channel.locator('h2 .badge').textContent(), demo.client.clustersFor(topic)[0])
+  await channel.locator('h2 .badge').getByText(demo.client.clustersFor(topic)[0], {exact: true}).waitFor()
 
   await page.evaluate(readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8'))
   for (const [width, height] of [[1280, 800], [360, 740]]) {

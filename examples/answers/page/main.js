@@ -10,7 +10,6 @@ const STATES = {
 
 const byId = (id) => document.getElementById(id)
 
-const client = createClient({url: await (await fetch('/brokers')).json()})
 let subscription
 
 /** Shows the answer whose id is in the URL: the text so far, and then each piece as it comes. */
@@ -63,6 +62,8 @@ byId('ask').addEventListener('submit', async (event) => {
   location.hash = id
 })
 
+// After the form's listener, so that the form works while this loads.
+const client = createClient({url: await (await fetch('/brokers')).json()})
 client.onState(({kind, url}) => {
   byId('connection').textContent = url ? `connected to ${url}` : kind === 'idle' ? '' : 'connecting…'
 })

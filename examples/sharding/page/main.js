@@ -96,11 +96,11 @@ function render() {
   }
 }
 
+document.getElementById('add').addEventListener('click', () => attempt(() => callApi('/add', {})))
 const {clusterList, channels} = await callApi('/chat')
 // Checks once a second whether a cluster is back.
 const client = new MultiClusterClient(clusterList, {backoffMaxMs: 1_000})
 channels.forEach(addChannel)
 client.subscribe(channels, show)
-document.getElementById('add').addEventListener('click', () => attempt(() => callApi('/add', {})))
 render()
 setInterval(render, RENDER_EVERY_MS)

@@ -62,6 +62,14 @@ export async function openPage(t, {file, host = 'localhost', query = '', context
   return browse(t, `http://${host}:${server.address().port}/${query}`, context)
 }
 
+/** Holds back a page's requests for these URLs, and returns a function that lets them go. */
+export async function hold(page, urls) {
+  let release
+  const released = new Promise((resolve) => (release = resolve))
+  await page.route(urls, (route) => released.then(() => route.continue()))
+  return release
+}
+
 /**
  * Subscribes with a plain `EventSource`, and records its events.
  *
