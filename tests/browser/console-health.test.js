@@ -13,7 +13,7 @@ import {Broker, leaderOf, startCluster} from './support/broker.js'
 import {checkAccessibility, issuer, open, tempDir, signIn} from './support/console.js'
 import {skip} from './support/page.js'
 import {skipWithout} from './support/proxy.js'
-import {until} from './support/until.js'
+import {until, untilEqual} from './support/until.js'
 
 const GREEN = {colour: 'rgb(228, 247, 237)', icon: 'icon.svg', title: 'Cluster'}
 const AMBER = {colour: 'rgb(251, 191, 36)', icon: 'warning.svg', title: '🟠'}
@@ -30,14 +30,14 @@ test('a killed follower is amber, a killed majority is red, and both stay in the
   await expectBanner(page, GREEN, HEALTHY)
   await first.kill()
   await expectBanner(page, AMBER, NO_REDUNDANCY, `${first.name} is down.`, `Start it again. If it is lost for good, run repl cluster remove ${first.id}.`)
-  assert.equal(await page.locator('#health .headline').innerText(), `Node ${first.id} is down. ${NO_REDUNDANCY}`)
+  await untilEqual('the headline', () => page.locator('#health .headline').innerText(), `Node ${first.id} is down. ${NO_REDUNDANCY}`)
   await page.locator('.topology .down', {hasText: `Node ${first.id}`}).waitFor()
   await page.getByRole('row', {name: /down no response for \d+ (s|min) – – –/}).waitFor()
   await checkAccessibility(page, 'a warning')
 
   await second.kill()
   await expectBanner(page, RED, 'Nothing can be written.', 'but writes need 2.', 'Bring back node')
-  assert.equal(await page.title(), '🔴 Nothing can be written. · repl')
+  await untilEqual('the title', () => page.title(), '🔴 Nothing can be written. · repl')
   const {width, height} = await page.locator('#health').boundingBox()
   assert.ok(width * height > (1280 * 800) / 4, 'a quarter of the window is red')
   await page.locator('.timeline .band.critical').first().waitFor()

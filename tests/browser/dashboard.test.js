@@ -73,8 +73,7 @@ function read() {
 
 /** The node that a page gets its changes from. */
 async function nodeOf(page) {
-  await page.locator('#connection[data-state=live]').waitFor()
-  return (await page.textContent('#connection')).split(' ').at(-1)
+  return (await page.locator('#connection[data-state=live]').textContent()).split(' ').at(-1)
 }
 
 test('the dashboard shows what the database has, whatever happens meanwhile', {skip}, async (t) => {

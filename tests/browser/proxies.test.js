@@ -8,7 +8,7 @@ import {createGunzip} from 'node:zlib'
 import {Broker, freePorts, startCluster} from './support/broker.js'
 import {browse, openPage, skip, subscribe} from './support/page.js'
 import {PROXIES, startProxy, skipWithout} from './support/proxy.js'
-import {until} from './support/until.js'
+import {until, untilEqual} from './support/until.js'
 
 const ROOT = new URL('../../', import.meta.url)
 const GUIDE = readFileSync(new URL('docs/reverse-proxy.md', ROOT), 'utf8')
@@ -127,7 +127,7 @@ test('the console and the manual work under a path prefix', {skip: skip || skipW
   await page.getByRole('link', {name: 'Manual'}).click()
   await page.getByRole('link', {name: 'Questions'}).first().click()
   await page.getByRole('heading', {level: 1, name: 'Questions'}).waitFor()
-  assert.equal(page.url(), `${url}/hub/docs/faq`)
+  await page.waitForURL(`${url}/hub/docs/faq`)
 })
 
 test(
@@ -152,9 +152,9 @@ test(
 
     // The check for readiness was a request too, so the first node varies. 40 streams are ten rounds in any case.
     for (let n = 0; n < 40; n++) await open('/sse?topic=chat')
-    assert.deepEqual(await counts(), [10, 10, 10, 10])
+    await untilEqual('even counts', counts, [10, 10, 10, 10])
     for (let n = 0; n < 10; n++) await open('/readers/sse?topic=chat')
-    assert.deepEqual(await counts(), [10, 10, 15, 15])
+    await untilEqual('more on two nodes', counts, [10, 10, 15, 15])
   },
 )
 

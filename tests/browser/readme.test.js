@@ -15,6 +15,9 @@ import {until} from './support/until.js'
 
 const ROOT = new URL('../../', import.meta.url)
 
+/** Downloads are slower than anything else that is waited for. */
+const INSTALL_TIMEOUT_MS = 900_000
+
 const README = Document.of('README.md')
 const CLIENT = Document.of('clients/ts/README.md')
 
@@ -166,7 +169,7 @@ test("a page is signed in by its application's session, also after it is revalid
 test('the README starts three nodes in one terminal, and a keypress stops them', async (t) => {
   const port = await freePorts(3)
   const command = substitute(DEV.run, {'target/release/repl dev': `exec '${REPL_BINARY}' dev --port ${port}`})
-  const cluster = spawn('bash', ['-ec', command], {stdio: ['pipe', 'pipe', 'inherit']})
+  const cluster = spawn('bash', ['-ec', command], {env: {...process.env, ...LONG_TIMEOUT_ENV}, stdio: ['pipe', 'pipe', 'inherit']})
   t.after(() => cluster.kill())
   const closed = once(cluster, 'close')
   let output = ''
@@ -345,7 +348,11 @@ test('the page on production makes a cluster with TLS, tokens, metrics and a bac
   await terminal.run('systemctl() { repl --config $host/repl.toml >$host/log 2>&1 & }')
   for (const host of ['127.0.0.1', '127.0.0.2', '127.0.0.3']) await terminal.run(`host=${host}\n${adapt(PRODUCTION.start)}`)
   await terminal.run(adapt(PRODUCTION.publish))
-  await until('a healthy cluster', async () => (await terminal.run('repl check --nodes 3 --ca-file ca.pem || true')).includes('OK'))
+  // Each node has its own view, which may be a second older than another's.
+  for (const host of ['127.0.0.1', '127.0.0.2', '127.0.0.3']) {
+    const check = `repl check --nodes 3 --server https://${host}:${port} --ca-file ca.pem || true`
+    await until(`a healthy cluster at ${host}`, async () => (await terminal.run(check)).includes('OK'))
+  }
   assert.match(await terminal.run(`(unset REPL_TOKEN\n${adapt(PRODUCTION.monitor)})`), /OK/)
   assert.match(readFileSync(join(terminal.dir, 'metrics.txt'), 'utf8'), /^repl_voters 3$/m)
   assert.match(await terminal.run(adapt(PRODUCTION.backup, '127.0.0.1')), /saved 1 topic with 1 message/)
@@ -426,7 +433,7 @@ test("the client's five-minute tutorial makes a live page", {skip}, async (t) =>
   if ((await project.run('npm view --silent create-vite version || echo none')).includes('none')) {
     return t.skip('npm has no create-vite here')
   }
-  await project.run(`(${substitute(LIVE.project, {'path/to': dir})}) </dev/null >&2`)
+  await project.run(`(${substitute(LIVE.project, {'path/to': dir})}) </dev/null`, INSTALL_TIMEOUT_MS)
   writeFileSync(join(project.dir, 'live/src/main.ts'), substitute(LIVE.main, {7375: port}))
   const vite = await freePorts()
   // What `npm run dev` runs, as one process that ends with its shell.
@@ -474,7 +481,7 @@ for (const [name, {run, readyText = 'node 3 is a voter'}] of Object.entries(EXAM
     const dir = mkdtempSync(join(tmpdir(), 'repl-example-'))
     const port = await freePorts(3)
     const page = await freePorts()
-    const env = {...process.env, PROGRAM: REPL_BINARY, BROKER_PORT: String(port), PORT: String(page), TMPDIR: dir}
+    const env = {...process.env, ...LONG_TIMEOUT_ENV, PROGRAM: REPL_BINARY, BROKER_PORT: String(port), PORT: String(page), TMPDIR: dir}
     const example = spawn('bash', ['-ec', run], {
       cwd: new URL(`examples/${name}`, ROOT),
       env,

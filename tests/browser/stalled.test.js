@@ -4,7 +4,7 @@ import test from 'node:test'
 
 import {Broker} from './support/broker.js'
 import {Subscriber} from './support/subscriber.js'
-import {until} from './support/until.js'
+import {until, untilEqual} from './support/until.js'
 
 /** All subscribers read `news`. One also reads `bulk`, which exceeds its socket's buffers when it stops reading. */
 const SUBSCRIBERS = 1_000
@@ -56,7 +56,7 @@ test('a stalled subscriber among a thousand delays no other, and costs the serve
 
   const closed = /^repl_http_connections_closed_total\{reason="stalled"\} 1$/m
   await until('the stalled connection to be closed', async () => closed.test(await metrics(node)))
-  assert.equal((await node.get('/topics/news')).subscribers, SUBSCRIBERS - 1)
+  await untilEqual('one subscriber less', async () => (await node.get('/topics/news')).subscribers, SUBSCRIBERS - 1)
 
   // The subscriber reads again. It gets what its socket had buffered, and resumes from there with a report of
   // the messages that it missed (a gap), then the retained ones.

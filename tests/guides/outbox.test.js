@@ -2,7 +2,6 @@
 // OUTBOX_TRANSACTIONS=100000 PROGRAM=$PWD/target/release/repl tests/guides/run --test-name-pattern=pgbench
 import assert from 'node:assert/strict'
 import {execFileSync} from 'node:child_process'
-import {randomUUID} from 'node:crypto'
 import {mkdtempSync, rmSync, writeFileSync} from 'node:fs'
 import {tmpdir} from 'node:os'
 import {join} from 'node:path'
@@ -58,7 +57,7 @@ test('the commands for the outbox do what its page says', {skip: NO_POSTGRES, ti
   const reader = workspace.runInTerminal(`repl sub orders:42 --from earliest --output json --server ${workspace.brokerUrl}`)
   await reader.waitForOutput('"sent"}')
   assert.deepEqual(reader.output.match(/(?<="value":)\{.*?\}/g), ['{"state":"paid"}', '{"id":42,"state":"sent"}'])
-  await workspace.runInTerminal(psql(takeOver.replace('THE NEW ID', randomUUID()))).waitForSuccess()
+  await workspace.runInTerminal(psql(takeOver.replace('THE NEW ID', 'aaaaaaaa-bbbb-4ccc-9ddd-eeeeeeeeeeee'))).waitForSuccess()
 })
 
 test("pgbench's commits reach a page once and in order, while leaders and the database are killed", {skip: noBrowser || NO_PACKAGES || NO_POSTGRES}, async (t) => {

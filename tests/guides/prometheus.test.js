@@ -41,6 +41,6 @@ ${substitute(settings, Object.fromEntries([1, 2, 3].map((n) => [`10.0.0.${n}:737
     await (await fetch(`${url}/topics`, {method: 'POST', headers, body: JSON.stringify({name: randomUUID()})})).text()
     return has('ALERTS{alertname="ReplLimitReached"}')
   })
-  assert.ok(await has('up{job="repl"} == 1'))
-  assert.ok(await has('repl_http_refusals_total{setting="max-creation-rate"} > 0'))
+  // On a busy machine, the latest scrape may have taken more than its second.
+  for (const query of ['up{job="repl"} == 1', 'repl_http_refusals_total{setting="max-creation-rate"} > 0']) await until(query, () => has(query))
 })

@@ -35,7 +35,8 @@ export function press(within, name) {
 }
 
 export async function signIn(page, token) {
-  await page.getByLabel('Token').fill(token)
+  // Not just any label with the word: after a sign-out, the old page may still be there.
+  await page.getByLabel(/^Token/).fill(token)
   await press(page, 'Sign in')
 }
 

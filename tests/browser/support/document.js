@@ -55,8 +55,8 @@ function blocksOf(page) {
   return blocks
 }
 
-/** Replaces words in a text, such as ports. */
+/** Replaces words in a text, such as ports. A number is not replaced within another, such as 8000 in the free port 18000. */
 export function substitute(text, replacements) {
-  const from = new RegExp(Object.keys(replacements).join('|'), 'g')
+  const from = new RegExp(Object.keys(replacements).map((word) => word.replace(/^\d+$/, '\\b$&\\b')).join('|'), 'g')
   return text.replace(from, (word) => replacements[word])
 }

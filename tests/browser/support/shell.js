@@ -4,7 +4,7 @@ import {mkdtempSync, rmSync, writeFileSync} from 'node:fs'
 import {tmpdir} from 'node:os'
 import {join} from 'node:path'
 
-import {until} from './until.js'
+import {until, WAIT_TIMEOUT_MS} from './until.js'
 
 /** A shell in a directory of its own, like a user's terminal. It exits when a command fails. */
 export class Shell {
@@ -18,11 +18,11 @@ export class Shell {
     // Makes curl fail on error responses, and hides its progress.
     writeFileSync(join(dir, '.curlrc'), 'fail-with-body\nsilent\nshow-error\n')
     this.#process = spawn('bash', ['-e'], {cwd: dir, env: {...process.env, ...env, CURL_HOME: dir}})
-    for (const stream of [this.#process.stdout, this.#process.stderr]) {
-      stream.setEncoding('utf8').on('data', (text) => (this.output += text))
-    }
+    this.#process.stdout.setEncoding('utf8').on('data', (text) => (this.output += text))
     // `run` reports if the shell has exited.
     this.#process.stdin.on('error', () => {})
+    // One pipe, since two have no order.
+    this.#process.stdin.write('exec 2>&1\n')
     // The shell kills its background jobs when it exits, and it exits with this process.
     this.#process.stdin.write('trap \'kill -9 $(jobs -p) 2>&- || true\' EXIT\n')
     const closed = once(this.#process, 'close')
@@ -35,18 +35,23 @@ export class Shell {
 
   /** Starts a long-running command in the background. */
   start(command) {
-    this.#process.stdin.write(`${command.trim()} &\n`)
+    this.#type(`${command.trim()} &\n`)
   }
 
   /** Runs commands, waits for the last one, and returns their output. */
-  async run(commands) {
+  async run(commands, timeoutMs = WAIT_TIMEOUT_MS) {
     const start = this.output.length
     const mark = `--- ${++this.#commands} done ---`
-    this.#process.stdin.write(`${commands}\necho '${mark}'\n`)
+    this.#type(`${commands}\necho '${mark}'\n`)
     await until(`the end of:\n${commands}`, () => {
       if (this.#process.exitCode !== null) throw new Error(`failed:\n${commands}\n${this.output}`)
       return this.output.includes(mark, start)
-    })
+    }, timeoutMs)
     return this.output.slice(start, this.output.indexOf(mark, start))
+  }
+
+  /** Where a page gives a node some seconds to start, it gets as long as in every other wait. */
+  #type(commands) {
+    this.#process.stdin.write(commands.replace(/--retry \d+(?= --retry-delay 1 )/g, `--retry ${WAIT_TIMEOUT_MS / 1000}`))
   }
 }

@@ -1,4 +1,6 @@
+import assert from 'node:assert/strict'
 import {setTimeout as pause} from 'node:timers/promises'
+import {isDeepStrictEqual} from 'node:util'
 
 /** Polling interval. */
 const POLL_INTERVAL_MS = 20
@@ -9,16 +11,39 @@ export const WAIT_TIMEOUT_MS = 120_000
 /**
  * Waits until a condition returns something truthy, and returns that.
  *
+ * A `TypeError` means “not yet”: it comes of reading what isn't there, and of a `fetch` that nobody answers. Any other
+ * error ends the wait.
+ *
  * @template T
  * @param {string} what What is being waited for, for the error message.
  * @param {() => T | Promise<T>} condition
  */
-export async function until(what, condition) {
-  const deadline = performance.now() + WAIT_TIMEOUT_MS
+export async function until(what, condition, timeoutMs = WAIT_TIMEOUT_MS) {
+  const deadline = performance.now() + timeoutMs
   for (;;) {
-    const result = await condition()
-    if (result) return result
-    if (performance.now() > deadline) throw new Error(`timed out after ${WAIT_TIMEOUT_MS} ms waiting for ${what}`)
+    let cause
+    try {
+      const result = await condition()
+      if (result) return result
+    } catch (error) {
+      if (!(error instanceof TypeError)) throw error
+      cause = error
+    }
+    if (performance.now() > deadline) throw new Error(`timed out after ${timeoutMs} ms waiting for ${what}`, {cause})
     await pause(POLL_INTERVAL_MS)
   }
+}
+
+/**
+ * Waits until something has a value. If it doesn't get it, the error shows the difference.
+ *
+ * @param {string} what
+ * @param {() => unknown} read
+ * @param {unknown} expected
+ */
+export async function untilEqual(what, read, expected) {
+  await until(what, async () => isDeepStrictEqual(await read(), expected)).catch(async (error) => {
+    assert.deepEqual(await read(), expected)
+    throw error
+  })
 }
