@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::cluster::{Cluster, ClusterView, Observation, Subscriber, Subscription, wait_until};
+use crate::cluster::{Cluster, ClusterView, Observation, STABLE_LEADER, Subscriber, Subscription, wait_until};
 
 const STREAMS: usize = 60;
 
@@ -13,7 +13,8 @@ fn connections(view: &ClusterView, id: u64) -> u64 {
 
 #[tokio::test]
 async fn streams_move_from_an_overloaded_node_and_miss_nothing() {
-    let cluster = Cluster::with(3, &["--drain-window", "2s"]).await;
+    // During an election, subscribers would go on to their second node.
+    let cluster = Cluster::with(3, &[["--drain-window", "2s"], STABLE_LEADER].concat()).await;
     let client = cluster.client.clone();
     let urls = cluster.urls();
     client.ensure_topic(&urls[0], "orders").await;
@@ -31,13 +32,16 @@ async fn streams_move_from_an_overloaded_node_and_miss_nothing() {
     for url in &urls {
         client.wait_for_view(url, "all streams are on one node", is_overloaded).await;
     }
-    let offered = async || {
-        let response = client.get(&urls[1], "/cluster/nodes?for=stream").await.expect(200);
-        response.json()["nodes"].as_array().expect("a list").iter().map(|node| node["id"].clone()).collect::<Vec<_>>()
+    // A node whose CPU is busy counts as loaded, however few streams it has.
+    let first_offered = async || {
+        let response = client.get(&urls[1], "/cluster/nodes?for=stream").await.expect(200).json();
+        let nodes = response["nodes"].as_array().expect("a list");
+        let are_idle = nodes.iter().all(|node| node["cpu"].as_f64() < Some(0.08));
+        (nodes.len() == 3 && are_idle).then(|| nodes[0]["id"].clone())
     };
-    wait_until("all nodes are offered", async || (offered().await.len() == 3).then_some(())).await;
     for _ in 0..20 {
-        assert_ne!(offered().await.first(), Some(&json!(overloaded)), "the overloaded node is not offered first");
+        let first = wait_until("three idle nodes are offered", &first_offered).await;
+        assert_ne!(first, overloaded, "the overloaded node is not offered first");
     }
 
     cluster.nodes[1].admin(&["rebalance"]).await;

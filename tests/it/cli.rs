@@ -3,6 +3,8 @@
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixListener};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::thread;
@@ -57,8 +59,13 @@ impl Running {
 
     /// Reads lines up to the one that contains `part`. Returns all of them.
     pub(crate) fn read_until(&self, part: &str) -> String {
+        self.read_until_all(&[part])
+    }
+
+    /// As [`Self::read_until`], for parts that come in any order.
+    fn read_until_all(&self, parts: &[&str]) -> String {
         let mut text = String::new();
-        while !text.contains(part) {
+        while !parts.iter().all(|part| text.contains(part)) {
             text += &self.lines.recv_timeout(DEADLINE).expect("a line within the deadline");
             text += "\n";
         }
@@ -257,17 +264,24 @@ fn the_banner_suggests_what_to_try_next() {
     golden::check("banner-everywhere.txt", &repl::cli::banner(&everywhere));
 }
 
-/// The first port of a range that is currently free for four development nodes.
-fn free_ports() -> u16 {
-    let is_free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
-    let free = |first: &u16| (0..4).all(|node| is_free(first + 10 * node) && is_free(first + 10 * node + 1));
-    (10_000..30_000).step_by(100).find(free).expect("eight free ports")
+/// The first port of a range for four development nodes, which is below the ephemeral ports, and sockets that keep it free:
+/// all suites of the repository hold such a socket for each of their ports.
+fn reserve_ports() -> (u16, Vec<UnixListener>) {
+    let reserve = |port: u16| {
+        let name = SocketAddr::from_abstract_name(format!("repl-test-port-{port}")).expect("a short name");
+        UnixListener::bind_addr(&name).ok().filter(|_| TcpListener::bind(("127.0.0.1", port)).is_ok())
+    };
+    let reserve_from = |first: u16| {
+        let ports = (0..4).flat_map(|node| [first + 10 * node, first + 10 * node + 1]);
+        Some((first, ports.map(reserve).collect::<Option<_>>()?))
+    };
+    (10_000..30_000).step_by(100).find_map(reserve_from).expect("eight free ports")
 }
 
 #[tokio::test]
 async fn key_presses_add_and_kill_nodes_of_a_development_cluster() {
     let temporary = tempfile::tempdir().expect("a temporary directory");
-    let first = free_ports();
+    let (first, _reservation) = reserve_ports();
     let url = |node: u16| format!("http://127.0.0.1:{}", first + 10 * (node - 1));
     let port = first.to_string();
     // Long enough that a new leader is elected only after a node was killed.
@@ -280,10 +294,10 @@ async fn key_presses_add_and_kill_nodes_of_a_development_cluster() {
     let banner = cluster.read_until("/topics/hello");
     assert!(banner.contains(&format!("console  {}/console", url(1))), "{banner}");
     press("a");
-    let text = cluster.read_until("node 3 is a voter");
-    assert!(text.contains(&format!("node 3 is ready at {}", url(3))), "{text}");
+    cluster.read_until_all(&["node 3 is a voter", &format!("node 3 is ready at {}", url(3))]);
 
     let client = Client::new();
+    client.wait_for_readyz(&url(3), 200).await;
     let mut messages = vec![client.publish(&url(3), "orders", json!(1)).await];
     press("1");
     let mut text = cluster.read_until("is the leader in term");

@@ -9,7 +9,7 @@ use repl::storage::{Log, LogOptions};
 use reqwest::Method;
 use serde_json::json;
 
-use crate::cluster::{Cluster, wait_until};
+use crate::cluster::{Cluster, STABLE_LEADER, wait_until};
 
 #[tokio::test]
 async fn replicas_are_identical_during_writes_and_after_restarts_and_replacements() {
@@ -60,8 +60,8 @@ async fn replicas_are_identical_during_writes_and_after_restarts_and_replacement
 
 #[tokio::test]
 async fn a_message_that_differs_on_one_node_is_found() {
-    // The message is changed in the log, so no checkpoint may contain it.
-    let mut cluster = Cluster::with(3, &["--checkpoint-interval", "1h"]).await;
+    // The message is changed in the log, so no checkpoint may contain it, and no retry may add it again.
+    let mut cluster = Cluster::with(3, &[&["--checkpoint-interval", "1h"], &STABLE_LEADER[..]].concat()).await;
     let client = cluster.client.clone();
     client.ensure_topic(cluster.url(0), "orders").await;
     client.ensure_topic(cluster.url(0), "billing").await;

@@ -46,7 +46,8 @@ async fn a_backup_taken_under_load_restores_as_a_new_cluster() {
     let mut cluster = Cluster::with(3, &["--checkpoint-bytes", "32KiB"]).await;
     let client = cluster.client.clone();
     client.ensure_topic(cluster.url(0), "orders").await;
-    let before = client.publish_all(cluster.url(0), "orders", 0..50).await;
+    // Through the node that saves the backup: another one may be ahead of it.
+    let before = client.publish_all(cluster.url(2), "orders", 0..50).await;
     let publishing = tokio::spawn({
         let (client, node) = (client.clone(), cluster.url(1).to_owned());
         async move { client.publish_all(&node, "orders", 50..400).await }

@@ -3,7 +3,7 @@
 use rustix::process::Signal;
 use serde_json::json;
 
-use crate::cluster::{Cluster, Observation, Publisher, Subscriber, Subscription};
+use crate::cluster::{Cluster, Observation, Publisher, STABLE_LEADER, Subscriber, Subscription};
 
 /// The time for streams to move. Longer than any test, so that a test which waits for its end fails.
 const ENDLESS_DRAIN: [&str; 2] = ["--drain-window", "1h"];
@@ -18,7 +18,8 @@ fn closed_between_events(seen: &Observation) -> bool {
 #[tokio::test]
 async fn a_draining_node_moves_its_streams_and_still_takes_writes() {
     for by_command in [false, true] {
-        let mut cluster = Cluster::with(3, &ENDLESS_DRAIN).await;
+        let mut cluster = Cluster::with(3, &[ENDLESS_DRAIN, STABLE_LEADER].concat()).await;
+        cluster.wait_for_views("all nodes are up", |view| view.nodes.iter().all(|node| node.state == "up")).await;
         let client = cluster.client.clone();
         let leader = cluster.leader().await;
         let other = (leader + 1) % 3;

@@ -40,8 +40,7 @@ async fn writes_continue_while_one_disk_is_full_and_its_node_recovers_by_itself(
     // With the full disk on the leader, and then on a follower.
     for leader in [0, 1] {
         let to = cluster.id(leader).to_string();
-        cluster.nodes[2].admin(&["transfer-leader", &to]).await;
-        assert_eq!(cluster.leader().await, leader);
+        assert_eq!(cluster.nodes[2].admin(&["transfer-leader", &to]).await, format!("node {to} is the leader\n"));
         fill(&disk, &cluster).await;
         for number in 0..100 {
             messages.push(client.publish(cluster.url(2), "orders", json!(vec![number; 1_000])).await);

@@ -24,7 +24,7 @@ async fn a_client_behind_a_trusted_proxy_is_limited_alone_and_named_to_the_opera
     })
     .await;
     assert_eq!(finding["cause"], "--max-creation-rate has refused 192.0.2.1");
-    assert!(cluster.nodes[0].log().contains("the limit --max-creation-rate has refused a client"));
+    cluster.nodes[0].wait_for_log("the limit --max-creation-rate has refused a client").await;
     assert!(client.metric(url, r#"repl_http_refusals_total{setting="max-creation-rate"}"#).await >= Some(3));
 }
 

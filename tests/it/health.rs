@@ -2,7 +2,6 @@
 
 use std::{fs, slice};
 
-use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use crate::ca::TestCa;
@@ -28,9 +27,10 @@ impl Observer<'_> {
         let (exit_code, level) = if status == "critical" { (2, " ERROR ") } else { (1, " WARN ") };
         let health = wait_until(&format!("/cluster says: {text}"), async || {
             let health = self.json("/cluster").await["health"].take();
-            let matches = |finding: &&Value| finding["code"] == code && says_both(&finding.to_string());
+            let matches = |finding: &&Value| {
+                finding["code"] == code && finding["status"] == status && says_both(&finding.to_string())
+            };
             let finding = health["findings"].as_array()?.iter().find(matches)?;
-            assert_eq!(finding["status"], status);
             let (page, section) = finding["help"].as_str()?.split_once('#')?;
             assert!(self.get(&format!("/docs/{page}")).await.contains(&format!("id=\"{section}\"")), "{finding}");
             (health["status"] == status).then_some(health)
@@ -90,7 +90,7 @@ async fn with_fsync() -> Option<(Cluster, FsyncFaults)> {
     cluster.prepare_next();
     cluster.nodes[2].set_fsync_faults(fsync.clone());
     cluster.nodes[2].start().await;
-    cluster.wait_for_views("three voters", |view| view.voters() == 3).await;
+    cluster.wait_for_voters(3).await;
     cluster.client.ensure_topic(cluster.url(0), "orders").await;
     Some((cluster, fsync))
 }
@@ -155,9 +155,11 @@ async fn a_follower_is_not_ready_if_its_leader_is_reachable_but_cannot_commit() 
     let mut cluster = Cluster::with(2, &["--election-timeout", "1m"]).await;
     let third = cluster.join().await;
     let fourth = cluster.join().await;
-    cluster.wait_for_views("four voters", |view| view.voters() == 4).await;
+    cluster.wait_for_voters(4).await;
     cluster.client.ensure_topic(cluster.url(0), "orders").await;
-    [third, fourth].into_iter().for_each(|node| cluster.nodes[node].signal(Signal::STOP));
+    for node in [third, fourth] {
+        cluster.nodes[node].suspend().await;
+    }
     cluster.client.send(cluster.client.publish_request(cluster.url(0), "orders", &json!(1))).await.expect(504);
     cluster.client.wait_for_readyz(cluster.url(1), 503).await;
     let view = at(&cluster, 1).json("/cluster").await;

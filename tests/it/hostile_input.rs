@@ -145,7 +145,7 @@ async fn no_input_stops_a_node() {
             assert!((400..500).contains(&response.status) && response.code().is_some(), "{path}: {response:?}");
         }
         for path in paths {
-            let response = cluster.client.get(&url, path).await;
+            let response = cluster.client.wait_until_refused(&url, path).await;
             assert!((400..500).contains(&response.status) && response.code().is_some(), "{path}: {response:?}");
         }
         for address in [url.trim_start_matches("http://"), cluster.nodes[node].startup_info().peer.as_str()] {

@@ -274,9 +274,8 @@ async fn without_a_majority_nothing_is_acknowledged_and_a_pending_write_is_not_r
     cluster.wait_until_replicated("orders", &[]).await;
     let subscriber = Subscriber::live(&client, &url, "/topics/orders/sse").await;
 
-    others.iter().for_each(|node| cluster.nodes[*node].signal(Signal::STOP));
     for node in &others {
-        cluster.nodes[*node].wait_until_suspended().await;
+        cluster.nodes[*node].suspend().await;
     }
     let publish = || client.publish_request(&url, "orders", &json!("paid")).header("Idempotency-Key", "order-1");
     let unknown = client.send(publish()).await.expect(504);
@@ -368,7 +367,7 @@ async fn writes_in_flight_to_a_paused_leader_are_retried_with_the_next() {
     // Opens a connection to the leader.
     client.ensure_topic(&follower, "orders").await;
 
-    cluster.nodes[leader].signal(Signal::STOP);
+    cluster.nodes[leader].suspend().await;
     let publish = |number: u32| {
         let request = client.publish_request(&follower, "orders", &json!(number));
         let client = client.clone();
@@ -394,7 +393,7 @@ async fn a_write_in_flight_is_not_retried_once_its_idempotency_key_may_have_expi
     // Opens a connection to the leader.
     client.ensure_topic(&follower, "orders").await;
 
-    cluster.nodes[leader].signal(Signal::STOP);
+    cluster.nodes[leader].suspend().await;
     let publish = client.publish_request(&follower, "orders", &json!(1)).header("Idempotency-Key", "one");
     assert_eq!(client.send(publish).await.expect(504).json()["outcome"], "unknown");
     cluster.nodes[leader].signal(Signal::CONT);
@@ -411,7 +410,7 @@ async fn a_topic_change_or_deletion_of_unknown_outcome_is_not_retried() {
     client.ensure_topic_with_retention(&follower, "changed", 7).await;
     client.ensure_topic(&follower, "deleted").await;
 
-    cluster.nodes[leader].signal(Signal::STOP);
+    cluster.nodes[leader].suspend().await;
     let write = |method: Method, topic: &str| client.request(method, &format!("{follower}/topics/{topic}"));
     let change = write(Method::PATCH, "changed").json(&json!({ "retention": { "maxMessages": 8 } }));
     let (changed, deleted) = tokio::join!(client.send(change), client.send(write(Method::DELETE, "deleted")));

@@ -27,7 +27,7 @@ async fn idle_connections_that_exhaust_descriptors_block_neither_publishes_nor_o
         cluster.nodes[number].limit_descriptors(DESCRIPTORS);
         cluster.nodes[number].start().await;
     }
-    cluster.wait_for_views("3 voters", |view| view.voters() == 3 && view.leader.is_some()).await;
+    cluster.wait_for_voters(3).await;
     let client = cluster.client.clone();
     client.ensure_topic(cluster.url(0), "orders").await;
     let peers: Vec<_> =
@@ -114,7 +114,8 @@ async fn peer_connections_beyond_the_limit_are_closed() {
     }
     assert!(connected().await.is_none());
     let rejected = r#"repl_peer_callers_turned_away_total{reason="full"}"#;
-    assert_eq!(client.metric(node.url(), rejected).await, Some(1));
+    let counted = async || client.metric(node.url(), rejected).await.filter(|count| *count > 0);
+    assert_eq!(wait_until("it is counted", counted).await, 1);
     assert!(responds(&peers[0]).await, "open connections keep working");
     client.publish(node.url(), "orders", json!("still accepted")).await;
 

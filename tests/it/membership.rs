@@ -42,7 +42,7 @@ async fn a_single_node_grows_to_three_and_the_cluster_survives_its_first_node() 
         cluster.join().await;
         messages.extend(client.publish_all(cluster.url(0), "orders", 20..30).await);
     }
-    cluster.wait_for_views("three voters", |view| view.voters() == 3).await;
+    cluster.wait_for_voters(3).await;
     cluster.wait_until_replicated("orders", &messages).await;
     subscriber.assert_receives(&messages).await;
     assert_eq!(subscriber.streams(), 1);

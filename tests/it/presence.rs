@@ -169,7 +169,13 @@ async fn every_watcher_sees_a_thousand_users_of_a_killed_node_leave_once() {
     }
     let stays = reader(&client, "stays", &[&urls[others[0]]]);
     let users: Vec<String> = (0..MEMBERS).map(|number| format!("user-{number}")).collect();
-    let readers: Vec<Subscriber> = users.iter().map(|user| reader(&client, user, &[&urls[victim]])).collect();
+    let mut readers = Vec::new();
+    // One by one: a thousand that reconnect without backoff can keep a busy node from ever serving again.
+    for user in &users {
+        let reader = reader(&client, user, &[&urls[victim]]);
+        reader.wait_for_event("repl.ready").await;
+        readers.push(reader);
+    }
     let all: BTreeSet<String> = users.iter().cloned().chain(["stays".to_owned()]).collect();
     for watcher in &watchers {
         wait_for_members(watcher, &all).await;
@@ -183,7 +189,8 @@ async fn every_watcher_sees_a_thousand_users_of_a_killed_node_leave_once() {
     let [one, other] = [&watchers[0], &watchers[1]].map(|watcher| MemberList::of(&watcher.seen()));
     assert_eq!(one.left, users.iter().map(|user| (user.clone(), 1)).collect(), "each user once, and no other");
     assert_eq!((one.version, &one.left, &one.joined), (other.version, &other.left, &other.joined));
-    let lines: Vec<String> = others.into_iter().flat_map(|node| presumed_dead(&cluster, node)).collect();
+    let logged = || others.into_iter().flat_map(|node| presumed_dead(&cluster, node)).collect::<Vec<_>>();
+    let lines = wait_until("it is logged", async || Some(logged()).filter(|lines| !lines.is_empty())).await;
     assert!(lines.len() == 1 && lines[0].contains("members=1000"), "one log entry for all of them: {lines:?}");
     cluster.nodes[victim].start().await;
     wait_for_listed_members(&client, &urls[victim], &names(&["stays"])).await;

@@ -3,7 +3,7 @@
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::cluster::{Cluster, Message};
+use crate::cluster::{Cluster, Message, STABLE_LEADER};
 
 #[tokio::test]
 async fn a_publish_to_a_follower_is_readable_there_at_once_and_stored_on_all_nodes() {
@@ -49,7 +49,7 @@ async fn a_publish_retried_with_its_idempotency_key_is_stored_once() {
 
 #[tokio::test]
 async fn a_lagging_node_refuses_a_retry_whose_idempotency_key_was_evicted() {
-    let mut cluster = Cluster::with(3, &["--key-max-count", "1"]).await;
+    let mut cluster = Cluster::with(3, &[&["--key-max-count", "1"], &STABLE_LEADER[..]].concat()).await;
     let client = cluster.client.clone();
     let leader = cluster.leader().await;
     let follower = (leader + 1) % 3;
@@ -58,8 +58,7 @@ async fn a_lagging_node_refuses_a_retry_whose_idempotency_key_was_evicted() {
         client.publish_request(cluster.url(node), "orders", &json!(1)).header("Idempotency-Key", key)
     };
     client.send(publish(follower, "first")).await.expect(201);
-    cluster.nodes[follower].signal(Signal::STOP);
-    cluster.nodes[follower].wait_until_suspended().await;
+    cluster.nodes[follower].suspend().await;
     client.send(publish(leader, "second")).await.expect(201);
     // `ageMs` is the time since the first attempt.
     let again = publish(follower, "first").query(&[("ageMs", 60_000)]);

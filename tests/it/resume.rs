@@ -43,7 +43,7 @@ async fn a_node_that_lags_behind_a_cursor_catches_up_before_it_streams() {
     let subscriber = Subscriber::start(&client, Subscription::new(urls, "/topics/orders/sse"));
     subscriber.wait_for_event("repl.ready").await;
 
-    cluster.nodes[follower].signal(Signal::STOP);
+    cluster.nodes[follower].suspend().await;
     let mut messages = client.publish_all(cluster.url(leader), "orders", 0..50).await;
     subscriber.assert_receives(&messages).await;
     subscriber.reconnect_to(1);

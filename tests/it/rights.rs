@@ -8,13 +8,13 @@ use reqwest::{Method, RequestBuilder};
 use serde_json::{Value, json};
 
 use crate::cluster::hub::PATH;
-use crate::cluster::{Cluster, wait_until, with_timeout};
+use crate::cluster::{Cluster, STABLE_LEADER, wait_until, with_timeout};
 
 const SECRETS: [&str; 2] = ["the-secret-that-signs-most-tokens-here", "another-secret-that-is-replaced-later"];
 
 /// Nodes that accept both secrets, on both APIs.
 async fn cluster(size: usize) -> Cluster {
-    let mut cluster = Cluster::without_nodes(&[]);
+    let mut cluster = Cluster::without_nodes(&STABLE_LEADER);
     let mut arguments = ["--auto-create", "--inboxes", "--mercure-legacy-tokens", "--mercure-subscriptions"]
         .map(str::to_owned)
         .to_vec();
@@ -32,6 +32,7 @@ async fn cluster(size: usize) -> Cluster {
         let peer = cluster.nodes[0].startup_info().peer.clone();
         cluster.add(&[&arguments[..], &["--join", &peer]].concat()).await;
     }
+    cluster.wait_for_voters(size).await;
     cluster
 }
 

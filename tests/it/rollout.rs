@@ -70,8 +70,6 @@ async fn a_replacement_at_a_new_address_serves_but_is_not_ready_until_the_dead_v
 async fn the_first_node_takes_no_writes_as_a_second_cluster_while_the_old_members_call_it() {
     let mut cluster = Cluster::with(3, &["--auto-create", "--publish-timeout", "1s"]).await;
     let client = cluster.client.clone();
-    // Until the change of voters is complete, the other two can't elect a leader.
-    cluster.nodes[0].wait_for_log("learner 3 became a voter").await;
     cluster.nodes[0].kill();
     cluster.nodes[0].wipe();
     cluster.nodes[0].start().await;

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::interval;
 
-use crate::cluster::{Client, Cluster, Event, POLL_INTERVAL, Parser, Usage, wait_until};
+use crate::cluster::{Client, Cluster, Event, Message, POLL_INTERVAL, Parser, Usage, wait_until};
 
 const TOPICS: u64 = 10;
 
@@ -198,7 +198,9 @@ async fn resources_stay_bounded_under_sustained_load() {
     for (topic, (reader, count)) in topics.iter().zip(&readers) {
         let published = batches / TOPICS * BATCH;
         reader.wait_for_count(published, "the last message", count).await;
-        let kept = client.messages(cluster.url(0), topic).await.expect("a page");
+        // The node may lag behind that of the reader.
+        let has_all = |kept: &Vec<Message>| kept.last().is_some_and(|last| last.seq >= published);
+        let kept = wait_until(topic, async || client.messages(cluster.url(0), topic).await.filter(has_all)).await;
         let last: Option<&Value> = kept.last().map(|message| &message.value["number"]);
         assert_eq!((kept.len() as u64, last), (RETAINED, Some(&json!(BATCH - 1))));
         assert_eq!(kept.last().map(|message| message.seq), Some(published), "no message is lost or duplicated");
@@ -216,7 +218,8 @@ async fn resources_stay_bounded_while_topics_come_and_go() {
     let client = cluster.client.clone();
     let topic_defaults = json!({ "autoCreate": true, "expireAfterSeconds": 5, "retention": { "maxMessages": 1 } });
     let request = client.request(Method::PUT, &format!("{}/policies/orders:*", cluster.url(0))).json(&topic_defaults);
-    client.send(request).await.expect(201);
+    let response = client.send_with_retries(request).await;
+    assert!(matches!(response.status, 200 | 201), "{response:?}");
     let mut readers = Vec::new();
     for node in cluster.urls() {
         let (published, expired) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));

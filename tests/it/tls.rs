@@ -155,7 +155,7 @@ async fn nodes_with_certificates_form_a_cluster_and_others_are_refused() {
         cluster.nodes[node].set_arguments(&with_tls(&["--join", &peer], &right));
         cluster.nodes[node].start().await;
     }
-    cluster.wait_for_views("three voters", |view| view.voters() == 3 && view.leader.is_some()).await;
+    cluster.wait_for_voters(3).await;
 
     let client = cluster.client.clone();
     client.ensure_topic(cluster.url(0), "orders").await;

@@ -54,11 +54,11 @@ async fn creating_an_existing_topic_does_not_disturb_its_subscribers() {
 #[tokio::test]
 async fn a_topic_that_nobody_publishes_to_expires_on_all_nodes() {
     // A topic doesn't expire while it remembers an idempotency key.
-    let cluster = Cluster::with(3, &["--key-max-age", "1s"]).await;
+    let cluster = Cluster::with(3, &[["--key-max-age", "1s"], STABLE_LEADER].concat()).await;
     let (client, node) = (&cluster.client, cluster.url(0));
     let topic_defaults = json!({ "autoCreate": true, "expireAfterSeconds": 1 });
     client
-        .send(client.request(Method::PUT, &format!("{node}/policies/answers:*")).json(&topic_defaults))
+        .send_with_retries(client.request(Method::PUT, &format!("{node}/policies/answers:*")).json(&topic_defaults))
         .await
         .expect(201);
     let subscriber = Subscriber::live(client, cluster.url(1), "/sse?match=answers:*").await;

@@ -106,7 +106,8 @@ async fn publish(cluster: &Cluster, node: usize, values: impl Iterator<Item = u6
 async fn messages_arrive_in_order_through_an_outage_of_the_receiver_and_the_death_of_the_leader() {
     let receiver = Receiver::start().await;
     let mut cluster = receiver.cluster(3).await;
-    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let leader = cluster.leader().await;
+    let follower = (leader + 1) % 3;
     cluster.client.publish(cluster.url(follower), "other", json!("unmatched")).await;
     publish(&cluster, follower, 1..=10).await;
     receiver.wait_for(10).await;

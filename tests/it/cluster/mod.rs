@@ -105,7 +105,7 @@ impl Cluster {
             }
             cluster.nodes[number].start().await;
         }
-        cluster.wait_for_views(&format!("{size} voters"), |view| view.voters() == size && view.leader.is_some()).await;
+        cluster.wait_for_voters(size).await;
         cluster
     }
 
@@ -233,6 +233,15 @@ impl Cluster {
     pub(crate) async fn wait_for_views(&self, what: &str, matches: impl Fn(&ClusterView) -> bool) {
         for node in &self.nodes {
             self.client.wait_for_view(node.url(), what, &matches).await;
+        }
+    }
+
+    /// Waits until every node sees this many voters and a leader, and any node may fail. Nodes are listed as voters
+    /// earlier, while their cluster still needs a majority of the former ones.
+    pub(crate) async fn wait_for_voters(&self, count: usize) {
+        self.wait_for_views(&format!("{count} voters"), |view| view.voters() == count && view.leader.is_some()).await;
+        for node in &self.nodes {
+            self.client.wait_for_readyz(node.url(), 200).await;
         }
     }
 

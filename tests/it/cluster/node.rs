@@ -190,6 +190,12 @@ impl Node {
         kill_process(self.pid(), signal).expect("it is our child");
     }
 
+    /// Suspends the process until SIGCONT. After the signal alone, it may go on for a while on a busy machine.
+    pub(crate) async fn suspend(&self) {
+        self.signal(Signal::STOP);
+        self.wait_until_suspended().await;
+    }
+
     /// Waits until no thread runs after a SIGSTOP. Threads that wait for the disk are stopped when their I/O completes.
     pub(crate) async fn wait_until_suspended(&self) {
         let tasks = format!("/proc/{}/task", self.child.as_ref().expect("it runs").id());

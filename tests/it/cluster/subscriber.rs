@@ -138,9 +138,9 @@ impl Subscriber {
         assert_eq!(self.ids(), ids);
     }
 
-    /// How many streams were opened so far.
+    /// How many streams have had an event so far. That leaves out those which a node closes at once, as in an election.
     pub(crate) fn streams(&self) -> usize {
-        count(&self.seen(), |seen| *seen == Observation::Opened)
+        self.seen().windows(2).filter(|pair| matches!(pair, [Observation::Opened, Observation::Event(_)])).count()
     }
 }
 
