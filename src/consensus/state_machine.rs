@@ -176,6 +176,7 @@ mod tests {
 
     use super::super::election_backoff::ElectionBackoff;
     use super::super::log_storage::LogStorage;
+    use super::super::testing::TEST_TIMEOUT;
     use super::super::types::{Proposal, RaftEntry};
     use super::*;
     use crate::broker::{Broker, BrokerOptions};
@@ -236,7 +237,7 @@ mod tests {
             let encoded = Entry::join(time, DedupWindow::default(), Quotas::default(), &[publish.encode()]);
             let entry = RaftEntry::new(log_id, EntryPayload::Normal(Proposal(encoded)));
             let applied = self.machine.apply(stream::iter([Ok((entry, None))]));
-            tokio::time::timeout(Duration::from_secs(10), applied).await.expect("within 10 s").expect("applied");
+            tokio::time::timeout(TEST_TIMEOUT, applied).await.expect("in time").expect("applied");
             log_id
         }
     }

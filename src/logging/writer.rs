@@ -84,8 +84,12 @@ impl LogWriter {
 
     /// Waits until all lines are written, or the time is up.
     pub(super) fn flush(&self) {
+        self.flush_within(FLUSH_TIMEOUT);
+    }
+
+    fn flush_within(&self, timeout: Duration) {
         let is_busy = |pending: &mut Pending| pending.is_writing || !pending.lines.is_empty();
-        let _ = self.shared.changed.wait_timeout_while(self.pending(), FLUSH_TIMEOUT, is_busy);
+        let _ = self.shared.changed.wait_timeout_while(self.pending(), timeout, is_busy);
     }
 
     fn pending(&self) -> MutexGuard<'_, Pending> {
@@ -125,7 +129,7 @@ mod tests {
 
     use super::*;
 
-    const DEADLINE: Duration = Duration::from_secs(10);
+    const DEADLINE: Duration = Duration::from_secs(60);
 
     /// An output whose reader takes one line at a time, and is gone when the receiver is dropped.
     struct Pipe(SyncSender<Vec<u8>>);
@@ -177,7 +181,7 @@ mod tests {
         drop(reader);
         log(&writer, b"one\n");
         log(&writer, b"two\n");
-        writer.flush();
+        writer.flush_within(DEADLINE);
         assert_eq!(lost.get(), 2);
     }
 
@@ -203,10 +207,10 @@ mod tests {
         let (disk, lost) = (Disk::default(), Counter::default());
         let writer = LogWriter::start(disk.clone(), lost.clone());
         log(&writer, b"incomplete\n");
-        writer.flush();
+        writer.flush_within(DEADLINE);
         disk.0.lock().expect("no panic").1 = true;
         log(&writer, b"whole\n");
-        writer.flush();
+        writer.flush_within(DEADLINE);
         assert_eq!((disk.0.lock().expect("no panic").0.as_slice(), lost.get()), (&b"incom\nwhole\n"[..], 1));
     }
 }

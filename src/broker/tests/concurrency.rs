@@ -4,26 +4,37 @@
 use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+
 use super::*;
 
 const TOPICS: [&str; 4] = ["t:0", "t:1", "t:2", "t:3"];
 const MESSAGES: u64 = 20_000;
+
+/// Only a test that fails waits so long.
+const DEADLINE: Duration = Duration::from_secs(60);
 
 /// Message `n` goes to topic `n % 4` and has position `n`, so what a selection of topics must see is known.
 fn is_selected(selection: &Selection, position: u64) -> bool {
     selection.contains(&name(TOPICS[usize::try_from(position % 4).expect("small")]))
 }
 
-/// Reads until the last message, with a new subscription after every `reads_max` reads. Returns the number of messages.
-async fn read(broker: Broker, selection: Selection, reads_max: usize) -> usize {
+/// Reads until the last message, with a new subscription after every `reads_max` reads. Drops `unread` at its first message.
+async fn read(
+    broker: Broker,
+    selection: Selection,
+    mut subscription: Subscription,
+    reads_max: usize,
+    unread: mpsc::Sender<()>,
+) {
     let last = (1..=MESSAGES).rev().find(|position| is_selected(&selection, *position)).expect("some message");
-    let mut count = 0;
+    let mut unread = Some(unread);
     loop {
-        let mut subscription = broker.subscribe(selection.clone(), PayloadFormat::Full);
         let mut at = subscription.start_position().get();
         for _ in 0..reads_max {
             if at >= last {
-                return count;
+                return;
             }
             let delivery = subscription.next().await;
             if delivery == Delivery::Behind {
@@ -34,9 +45,11 @@ async fn read(broker: Broker, selection: Selection, reads_max: usize) -> usize {
                 let expected = (at + 1..).find(|position| is_selected(&selection, *position)).expect("unbounded");
                 assert_eq!(id, expected.to_string(), "after {at}");
                 at = expected;
-                count += 1;
+                drop(unread.take());
             }
         }
+        drop(subscription);
+        subscription = broker.subscribe(selection.clone(), PayloadFormat::Full);
     }
 }
 
@@ -44,11 +57,19 @@ async fn read(broker: Broker, selection: Selection, reads_max: usize) -> usize {
 async fn no_subscription_misses_or_repeats_a_message_however_it_races_with_delivery() {
     let mut fixture = Fixture::with(BrokerOptions::default());
     fixture.run_timer();
+    let (unread, mut all_unread) = mpsc::channel(1);
     let readers: Vec<_> = ["t:0", "t:1", "t:0 t:1", "t:1 t:2 t:3", "t:*", "t:0 **"]
         .iter()
         .flat_map(|selection| [(*selection, 3), (*selection, 50), (*selection, usize::MAX)])
-        .map(|(selection, reads_max)| tokio::spawn(read(fixture.broker.clone(), select(selection), reads_max)))
+        .map(|(selection, reads_max)| {
+            let first = fixture.subscribe(selection);
+            tokio::spawn(read(fixture.broker.clone(), select(selection), first, reads_max, unread.clone()))
+        })
         .collect();
+    // On a busy machine, the publisher might otherwise be done before a reader has begun.
+    drop(unread);
+    fixture.publish(&["t:1", "t:2", "t:3", "t:0"]);
+    timeout(DEADLINE, all_unread.recv()).await.expect("each reader gets a message");
     let broker = fixture.broker.clone();
     let publisher = std::thread::spawn(move || {
         let mut size = 0;
@@ -66,8 +87,7 @@ async fn no_subscription_misses_or_repeats_a_message_however_it_races_with_deliv
         fixture
     });
     for reader in readers {
-        let count = tokio::time::timeout(Duration::from_secs(60), reader).await.expect("in time").expect("no panic");
-        assert!(count > 0);
+        timeout(DEADLINE, reader).await.expect("in time").expect("no panic");
     }
     let fixture = publisher.join().expect("no panic");
     let stats = broker.stats();
@@ -97,7 +117,7 @@ fn a_message_that_arrives_while_a_subscription_goes_idle_wakes_it() {
         });
         for round in 1..=ROUNDS {
             fixture.publish(&["a"]);
-            let deadline = Instant::now() + Duration::from_secs(10);
+            let deadline = Instant::now() + DEADLINE;
             while seen_up_to.load(Ordering::SeqCst) < round {
                 assert!(Instant::now() < deadline, "{selection}: asleep before message {round}");
                 std::thread::yield_now();

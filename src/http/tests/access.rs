@@ -11,7 +11,10 @@ pub(super) fn patterns(texts: &[&str]) -> Vec<Pattern> {
     texts.iter().map(|text| Pattern::parse(text).expect(text)).collect()
 }
 
-/// A token valid for 30 seconds.
+/// Longer than any test takes.
+pub(super) const TOKEN_LIFE: Duration = Duration::from_secs(600);
+
+/// A token that is valid for [`TOKEN_LIFE`].
 pub(super) fn token(publish: &[&str], subscribe: &[&str], manage: &[&str], admin: bool) -> String {
     sign(&NewToken {
         publish: patterns(publish),
@@ -29,7 +32,7 @@ pub(super) fn token_of(subject: &str, publish: &[&str]) -> String {
 
 pub(super) fn new_token() -> NewToken {
     let now = Timestamp::now();
-    let expires_at = now.plus(Duration::from_secs(30));
+    let expires_at = now.plus(TOKEN_LIFE);
     NewToken { subject: Some("ada".to_owned()), issued_at: now, expires_at, ..NewToken::default() }
 }
 

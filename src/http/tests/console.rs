@@ -79,7 +79,11 @@ async fn the_status_stream_has_the_cluster_its_topics_and_the_counters() {
 
     api.post("/topics/news", r#"{"value":1}"#).await;
     api.post("/topics/none", r#"{"value":1}"#).await;
-    let after = sample(&mut body).await;
+    let mut after = sample(&mut body).await;
+    // A sample that took long is still recent at the next tick.
+    while after == before {
+        after = sample(&mut body).await;
+    }
     assert!(after["timeMs"].as_u64() > before["timeMs"].as_u64());
     assert_eq!(after["topicCount"], 1);
     assert_eq!(after.pointer("/topics/0/name"), Some(&Value::from("news")));

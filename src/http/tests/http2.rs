@@ -111,7 +111,7 @@ async fn a_client_that_first_sends_all_of_a_large_body_can_read_the_refusal() {
 /// With a connection each, and all on one: the broker writes for the former, and only queues for the latter.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn streams_of_a_popular_topic_get_every_byte_once_however_they_read() {
-    let (server, mut shared) = start(Limits::default()).await;
+    let (server, mut shared) = start(Limits { write_stall_timeout: WAIT_TIMEOUT * 6, ..Limits::default() }).await;
     let mut streams = Vec::new();
     for _ in 0..SUBSCRIBERS_MIN {
         streams.extend([shared.subscribe().await, Client::connect(&server).await.subscribe().await]);

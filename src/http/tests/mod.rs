@@ -92,6 +92,7 @@ async fn node() -> Node {
 async fn app(options: Options) -> App {
     let mut registry = Registry::with_prefix("repl");
     let metrics = Metrics::register(&mut registry);
+    let options = Options { write_timeout: WAIT_TIMEOUT, ..options };
     App { node: node().await, options, metrics, registry, stop: CancellationToken::new() }
 }
 

@@ -8,12 +8,11 @@ use super::sockets::{Client, Server};
 use super::*;
 use crate::broker::{Chunk, PayloadFormat, SUBSCRIBERS_MIN, Sink};
 use crate::domain::{Position, RevocationTarget, Selection, Timestamp, TokenIdentity, TopicName};
-use crate::http::Limits;
 use crate::node::{PresenceTargets, Start, StreamAuth, StreamRequest};
 
 /// Subscribers that have caught up with the topic `t`: just enough for the broker to write to their sockets directly.
 async fn subscribed() -> (Server, Vec<Client>) {
-    let server = Server::with(Limits::default()).await;
+    let server = Server::start().await;
     server.api.post("/topics", r#"{"name":"t"}"#).await;
     let mut clients = Vec::new();
     for _ in 0..SUBSCRIBERS_MIN {

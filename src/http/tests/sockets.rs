@@ -15,7 +15,7 @@ use super::*;
 use crate::http::{Limits, StartupGate, serve};
 use crate::tls::Acceptor;
 
-/// A timeout that a test can wait for, and that a busy machine doesn't miss.
+/// A timeout before which nothing has to happen: a busy machine may pause for longer.
 pub(super) const TINY_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// The API on a port of its own.
@@ -27,8 +27,10 @@ pub(super) struct Server {
 }
 
 impl Server {
-    async fn start() -> Self {
-        Self::with(Limits::default()).await
+    /// With the default limits, except for those that a test on a busy machine may be too slow for.
+    pub(super) async fn start() -> Self {
+        let patience = WAIT_TIMEOUT * 6;
+        Self::with(Limits { write_stall_timeout: patience, drain_timeout: patience, ..Limits::default() }).await
     }
 
     pub(super) async fn with(limits: Limits) -> Self {
@@ -252,7 +254,7 @@ async fn a_head_that_takes_too_long_closes_the_connection_even_if_bytes_keep_com
 
 #[tokio::test]
 async fn a_connection_is_kept_between_requests_until_the_idle_timeout() {
-    let server = Server::with(Limits { idle_timeout: TINY_TIMEOUT, ..Limits::default() }).await;
+    let server = Server::with(Limits { idle_timeout: SHORT_TIMEOUT, ..Limits::default() }).await;
     let mut client = server.connect().await;
     for _ in 0..2 {
         client.check_alive().await;
@@ -264,7 +266,7 @@ async fn a_connection_is_kept_between_requests_until_the_idle_timeout() {
 
 #[tokio::test]
 async fn an_http_2_connection_is_closed_after_the_idle_timeout() {
-    let server = Server::with(Limits { idle_timeout: TINY_TIMEOUT, ..Limits::default() }).await;
+    let server = Server::with(Limits { idle_timeout: SHORT_TIMEOUT, ..Limits::default() }).await;
     let mut client = connect_http_2(server.connect().await.0).await;
     get_over_http_2(&mut client, &server.url("/livez")).await;
     server.wait_for_metric(r#"repl_http_connections_closed_total{reason="idle"} 1"#).await;
@@ -274,7 +276,7 @@ async fn an_http_2_connection_is_closed_after_the_idle_timeout() {
 #[tokio::test]
 async fn an_open_stream_is_never_idle() {
     let server =
-        Server::with(Limits { idle_timeout: TINY_TIMEOUT, head_timeout: TINY_TIMEOUT, ..Limits::default() }).await;
+        Server::with(Limits { idle_timeout: SHORT_TIMEOUT, head_timeout: SHORT_TIMEOUT, ..Limits::default() }).await;
     let mut stream = server.connect().await;
     stream.subscribe("/sse?topic=t").await;
     // Once a connection without a request is closed, the stream would have timed out, too.

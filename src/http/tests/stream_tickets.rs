@@ -1,6 +1,6 @@
 //! Stream tickets and revocations.
 
-use super::access::token;
+use super::access::{TOKEN_LIFE, token};
 use super::*;
 
 /// Creates a ticket.
@@ -72,10 +72,9 @@ async fn a_ticket_never_allows_more_or_lives_longer_than_its_token() {
     }
     let many = serde_json::json!({ "topics": vec!["a"; 257] }).to_string();
     assert_eq!(make(Some(&reader), &many).await.code(), "invalid-body");
-    // The token expires in half a minute.
     let response = make(Some(&reader), r#"{"topics":["a"],"lifeSeconds":86400}"#).await;
     let expires_at = response.at("/expiresAt").as_str().map(crate::domain::Timestamp::parse_rfc3339);
-    let latest = crate::domain::Timestamp::now().plus(Duration::from_secs(30));
+    let latest = crate::domain::Timestamp::now().plus(TOKEN_LIFE);
     assert!(expires_at.is_some_and(|at| at.is_ok_and(|at| at <= latest)), "{response:?}");
 }
 

@@ -3,6 +3,7 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use proptest::prelude::*;
+use tokio::net::TcpSocket;
 
 use super::super::handshake;
 use super::*;
@@ -121,9 +122,10 @@ async fn many_large_responses_all_arrive() {
 
 #[tokio::test]
 async fn a_call_to_an_address_where_nobody_listens_was_certainly_not_sent() {
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-    let address = listener.local_addr().expect("bound").to_string();
-    drop(listener);
+    // Bound, so that no other test gets the port.
+    let socket = TcpSocket::new_v4().expect("a socket");
+    socket.bind(([127, 0, 0, 1], 0).into()).expect("a free port");
+    let address = socket.local_addr().expect("bound").to_string();
     match with_timeout(peer(&address, None).call(0, payload("x"), TEST_TIMEOUT)).await {
         Err(CallError::NotSent(NotSent::Connect(error))) => match &*error {
             ConnectError::Socket(error) => assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused),
