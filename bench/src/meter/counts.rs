@@ -16,7 +16,7 @@ pub(crate) struct Counters(BTreeMap<String, f64>);
 pub(crate) struct Snapshot {
     at: Instant,
     /// CPU time of all processes of the system.
-    servers: Duration,
+    pub(crate) servers: Duration,
     /// CPU time of this process, the load generator.
     load: Duration,
     counters: Counters,

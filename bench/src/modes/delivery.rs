@@ -129,7 +129,10 @@ pub(crate) async fn measure(running: &RunningSystem, subscribers: usize, options
     readers.measure(true);
     load.measure(true);
     sleep_seconds(options.seconds).await;
-    wait_until(|| load.acknowledged() > published && window.deliveries() > delivered).await;
+    wait_until(|| {
+        load.acknowledged() > published && window.deliveries() > delivered && running.has_worked_since(&before)
+    })
+    .await;
     readers.measure(false);
     load.measure(false);
     let (published_after, delivered_after, reads_after, bytes_after) = progress();

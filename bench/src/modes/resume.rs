@@ -8,7 +8,7 @@ use serde::Serialize;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::{measure_each, sleep_seconds};
+use super::{measure_each, sleep_seconds, wait_until};
 use crate::load::message::{PayloadCodec, SequenceTag};
 use crate::load::pace::Pace;
 use crate::load::publishers::{Load, Publishers};
@@ -96,7 +96,9 @@ async fn measure(options: &Options, running: &RunningSystem, count: usize) -> Re
     let (subscribe_endpoint, cursor) = fall_behind(running, count, options.behind, &codec).await?;
 
     let baseline = publish(options, running).await?;
+    let acknowledged = baseline.acknowledged();
     sleep_seconds(options.seconds).await;
+    wait_until(|| baseline.acknowledged() > acknowledged).await;
     let baseline = baseline.stop().await?;
 
     let storm = publish(options, running).await?;

@@ -5,7 +5,7 @@ use anyhow::{Context, Result};
 use serde::Serialize;
 
 use super::delivery::{self, LoadLimit};
-use super::{measure_each, sleep_seconds};
+use super::{measure_each, sleep_seconds, wait_until};
 use crate::load::pace::Pace;
 use crate::load::publishers::{Load, Publishers};
 use crate::meter::counts::to_f64;
@@ -106,6 +106,7 @@ async fn measure(
     sleep_seconds(options.warm_up_seconds).await;
     let (before, acknowledged) = (running.begin().await?, load.acknowledged());
     sleep_seconds(options.seconds).await;
+    wait_until(|| load.acknowledged() > acknowledged && running.has_worked_since(&before)).await;
     let published = load.acknowledged() - acknowledged;
     let interval = running.end(before, "publish", published).await?;
     let totals = load.stop().await?;

@@ -59,8 +59,16 @@ impl RunningSystem {
     /// CPU time and metrics of all its processes.
     pub(crate) async fn snapshot(&self) -> Result<Snapshot> {
         let counters = self.counters().await?;
-        let cpu_time: Result<Duration> = self.pids().into_iter().map(process::cpu_time).sum();
-        Snapshot::new(cpu_time?, counters)
+        Snapshot::new(self.cpu_time()?, counters)
+    }
+
+    /// Whether its processes have used enough CPU time since then for the kernel to count it.
+    pub(crate) fn has_worked_since(&self, then: &Snapshot) -> bool {
+        self.cpu_time().is_ok_and(|now| now > then.servers)
+    }
+
+    fn cpu_time(&self) -> Result<Duration> {
+        self.pids().into_iter().map(process::cpu_time).sum()
     }
 
     /// Begins a measurement.
