@@ -8,8 +8,9 @@ use std::task::{Context, Poll, ready};
 
 use axum::BoxError;
 use axum::body::Body;
-use axum::http::header::CONNECTION;
+use axum::http::header::{CONNECTION, CONTENT_TYPE};
 use axum::http::{HeaderValue, Request, Response, Version};
+use http_body::Body as _;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::{HttpService, service_fn};
@@ -23,6 +24,7 @@ use super::body::{RequestBody, ResponseBody};
 use super::connection_state::ConnectionState;
 use super::drive::{Protocol, drive};
 use super::linger::linger;
+use super::shared_socket::SharedSocket;
 use super::socket::Socket;
 use super::sse_writer::SseWriter;
 use super::stream_socket::StreamSocket;
@@ -33,7 +35,8 @@ use crate::http::limits::Remote;
 type NextStream<S> = Arc<Mutex<Option<S>>>;
 
 struct Http1<'a, I, C: HttpService<Incoming>> {
-    connection: Pin<&'a mut http1::Connection<TokioIo<Socket<I>>, C>>,
+    connection: Pin<&'a mut http1::Connection<TokioIo<SharedSocket<I>>, C>>,
+    socket: &'a SharedSocket<I>,
     state: &'a ConnectionState,
 }
 
@@ -59,11 +62,12 @@ where
         handle(request, remote, &state, &admission, Arc::clone(&next), Arc::clone(server))
     });
     let stall_timeout = server.limits.write_stall_timeout;
-    let socket = TokioIo::new(Socket::new(socket, first_bytes, Arc::clone(&state), HEAD_BYTES_MAX, stall_timeout));
-    let mut connection = Box::pin(http1_builder().serve_connection(socket, service));
-    let driven = drive(&mut Http1 { connection: connection.as_mut(), state: &state }, &state, remote, server).await;
-    let http1::Parts { io, read_buf, .. } = Pin::into_inner(connection).into_parts();
-    let mut socket = io.into_inner().into_inner();
+    let socket = SharedSocket::new(Socket::new(socket, first_bytes, Arc::clone(&state), HEAD_BYTES_MAX, stall_timeout));
+    let mut connection = Box::pin(http1_builder().serve_connection(TokioIo::new(socket.clone()), service));
+    let mut http1 = Http1 { connection: connection.as_mut(), socket: &socket, state: &state };
+    let driven = drive(&mut http1, &state, remote, server).await;
+    let read_buf = Pin::into_inner(connection).into_parts().read_buf;
+    let mut socket = socket.into_inner().expect("hyper's clone is dropped");
     if driven == Err(CloseReason::HeadersTooLarge) && state.is_head_too_large() {
         refuse_head(&mut socket, &read_buf, server).await;
     }
@@ -116,7 +120,11 @@ fn handle<S: Service>(
                 if !is_read {
                     in_flight.leave_body_unread();
                 }
-                (response.into_response().map(|body| ResponseBody::new(body, in_flight)), !is_read)
+                let response = response.into_response();
+                if is_stream(&response) {
+                    in_flight.stream_through_hyper();
+                }
+                (response.map(|body| ResponseBody::new(body, in_flight)), !is_read)
             }
         };
         if is_last {
@@ -126,13 +134,24 @@ fn handle<S: Service>(
     }
 }
 
+/// Whether a response consists of events that are yet to come.
+fn is_stream(response: &Response<Body>) -> bool {
+    response.body().size_hint().exact().is_none()
+        && response.headers().get(CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"text/event-stream"))
+}
+
 impl<C: HttpService<Incoming, ResBody = ResponseBody>, I> Protocol for Http1<'_, I, C>
 where
     C::Error: Into<BoxError>,
     I: AsyncRead + AsyncWrite + Unpin,
 {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<CloseReason> {
-        let Err(error) = ready!(self.connection.as_mut().poll(cx)) else { return Poll::Ready(CloseReason::Client) };
+        let served = self.connection.as_mut().poll(cx);
+        // hyper reads nothing while it responds, so only a failed write would show that a stream's reader has left.
+        if served.is_pending() && self.state.is_streaming() {
+            return self.socket.poll_closed(cx).map(|()| CloseReason::Client);
+        }
+        let Err(error) = ready!(served) else { return Poll::Ready(CloseReason::Client) };
         debug!(error = &error as &dyn std::error::Error, "a connection failed");
         let is_too_large = error.is_parse_too_large() || self.state.is_head_too_large();
         Poll::Ready(if is_too_large { CloseReason::HeadersTooLarge } else { CloseReason::Client })
@@ -145,7 +164,7 @@ where
 
 fn http1_builder() -> http1::Builder {
     let mut builder = http1::Builder::new();
-    // A client that has closed its side may still wait for the response.
+    // A client that has closed its side may still wait for the response, unless that is a stream.
     // The socket refuses a head that is too large one byte before hyper would, whose response has no body.
     builder.timer(TokioTimer::new()).header_read_timeout(None).max_buf_size(HEAD_BYTES_MAX + 1).half_close(true);
     builder

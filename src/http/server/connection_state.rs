@@ -38,6 +38,8 @@ struct Activity {
     /// Whether the next byte begins a head. Not over HTTP/2, where it may begin a ping.
     expects_head: bool,
     has_read: bool,
+    /// The response in flight is a stream that hyper writes.
+    is_streaming: bool,
     deadline: Instant,
     /// Wakes the connection's task when the last request in flight ends.
     waker: Option<Waker>,
@@ -55,6 +57,7 @@ impl ConnectionState {
                 head_bytes: 0,
                 expects_head: false,
                 has_read: false,
+                is_streaming: false,
                 deadline,
                 waker: None,
             }),
@@ -143,6 +146,11 @@ impl ConnectionState {
         self.is_stream.load(Ordering::Relaxed) && self.is_flushed.load(Ordering::Relaxed)
     }
 
+    /// Whether hyper is writing the events of a stream.
+    pub(super) fn is_streaming(&self) -> bool {
+        self.activity().is_streaming
+    }
+
     /// Counts a request as in flight until the result is dropped.
     pub(super) fn begin_request(self: &Arc<Self>, version: Version) -> InFlight {
         let mut activity = self.activity();
@@ -172,6 +180,11 @@ impl InFlight {
         self.state.is_stream.store(true, Ordering::Relaxed);
     }
 
+    /// The response is a stream, and hyper writes all of it.
+    pub(super) fn stream_through_hyper(&self) {
+        self.state.activity().is_streaming = true;
+    }
+
     /// The request is answered before its body was read to the end.
     pub(super) fn leave_body_unread(&self) {
         self.state.has_unread_body.store(true, Ordering::Relaxed);
@@ -182,6 +195,7 @@ impl Drop for InFlight {
     fn drop(&mut self) {
         let mut activity = self.state.activity();
         activity.requests_in_flight -= 1;
+        activity.is_streaming = false;
         activity.expects_head = self.is_http1;
         activity.deadline = Instant::now() + self.state.idle_timeout;
         // HTTP/1 responses end while the connection is polled, which then looks at `deadline` anyway.

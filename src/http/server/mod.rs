@@ -18,6 +18,7 @@ mod first_request;
 mod http2;
 mod idle;
 mod linger;
+mod shared_socket;
 mod socket;
 mod sse_writer;
 mod stream_socket;

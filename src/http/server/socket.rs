@@ -13,6 +13,9 @@ use tokio::time::{Sleep, sleep};
 use super::CloseReason;
 use super::connection_state::ConnectionState;
 
+/// How much is read ahead to see whether the client has left. Some clients pipeline a request or two.
+const READ_AHEAD_BYTES_MAX: usize = 16 * 1024;
+
 /// Reports reads and flushes to the [`ConnectionState`]. A write fails if it makes no progress for too long, because
 /// the client doesn't read or has disappeared.
 #[derive(Debug)]
@@ -64,6 +67,20 @@ impl<S: Unpin> Socket<S> {
 }
 
 impl<S: AsyncRead + Unpin> Socket<S> {
+    /// Ready when the client has closed its side. What it has sent before is kept for later reads.
+    pub(super) fn poll_closed(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let mut buffer = [0; 1024];
+        while self.first_bytes.len() < READ_AHEAD_BYTES_MAX {
+            let mut buf = ReadBuf::new(&mut buffer);
+            let read = Pin::new(&mut self.inner).poll_read(cx, &mut buf);
+            if std::task::ready!(self.report_timeout(read)).is_err() || buf.filled().is_empty() {
+                return Poll::Ready(());
+            }
+            self.first_bytes = [&self.first_bytes, buf.filled()].concat().into();
+        }
+        Poll::Pending
+    }
+
     fn read(&mut self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         if self.first_bytes.is_empty() {
             return Pin::new(&mut self.inner).poll_read(cx, buf);

@@ -198,6 +198,51 @@ async fn a_stream_ends_when_its_client_disconnects_even_if_nothing_is_sent() {
     server.stop().await;
 }
 
+/// Requests for each kind of stream that hyper writes, of the topic `t`.
+pub(super) const STREAMS_THROUGH_HYPER: [&str; 5] = [
+    "GET /sse?topic=t HTTP/1.0\r\n\r\n",
+    "GET /sse?topic=t&compress=gzip HTTP/1.0\r\nAccept-Encoding: gzip\r\n\r\n",
+    "GET /sse?topic=t HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1\r\n\r\nx",
+    "GET /topics/t/sse?format=raw HTTP/1.1\r\nHost: localhost\r\n\r\n",
+    "GET /console/feed HTTP/1.1\r\nHost: localhost\r\n\r\n",
+];
+
+impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
+    /// Closes only its side of a stream, so that no failed write can tell the server.
+    pub(super) async fn check_leaving_is_noticed(mut self, request: &str) {
+        self.write(request).await;
+        let mut status = [0; 12];
+        self.0.read_exact(&mut status).await.expect("a response");
+        assert!(status.ends_with(b" 200"), "{request}");
+        self.0.shutdown().await.expect("shut down");
+        self.read_until_closed().await;
+    }
+}
+
+#[tokio::test]
+async fn every_kind_of_stream_ends_when_its_client_closes_without_waiting_for_a_failed_write() {
+    let server = Server::start().await;
+    server.api.post("/topics", r#"{"name":"t"}"#).await;
+    for request in STREAMS_THROUGH_HYPER {
+        server.connect().await.check_leaving_is_noticed(request).await;
+    }
+    server.wait_for_metric("repl_http_streams 0").await;
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn a_request_that_is_sent_during_a_raw_stream_is_answered_after_it() {
+    let server = Server::start().await;
+    server.api.post("/topics", r#"{"name":"t"}"#).await;
+    let mut client = server.connect().await;
+    client.send_get("/topics/t/sse?format=raw").await;
+    client.read_until("\r\n\r\n").await;
+    client.send_get("/livez").await;
+    server.api.post("/topics/t", r#"{"value":"last","end":true}"#).await;
+    assert!(client.read_until("alive").await.contains("data: last"));
+    server.stop().await;
+}
+
 #[tokio::test]
 async fn what_a_client_sends_during_a_stream_is_ignored_up_to_a_limit() {
     let server = Server::start().await;

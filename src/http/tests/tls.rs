@@ -13,7 +13,9 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use super::sockets::{Client, Server, TINY_TIMEOUT, connect_http_2, get_over_http_2, publish_too_much};
+use super::sockets::{
+    Client, STREAMS_THROUGH_HYPER, Server, TINY_TIMEOUT, connect_http_2, get_over_http_2, publish_too_much,
+};
 use super::*;
 use crate::http::Limits;
 use crate::tls::Acceptor;
@@ -75,6 +77,16 @@ async fn a_stream_over_http_1_can_use_tls() {
     client.read_until(&format!("data: \"{value}\"\n\n")).await;
     tls.server.stop().await;
     assert!(client.read_until_closed().await.ends_with("0\r\n\r\n"), "the last chunk");
+}
+
+#[tokio::test]
+async fn every_kind_of_stream_over_tls_ends_when_its_client_closes() {
+    let tls = TlsServer::start(Limits::default()).await;
+    tls.server.api.post("/topics", r#"{"name":"t"}"#).await;
+    for request in STREAMS_THROUGH_HYPER {
+        tls.http_1().await.check_leaving_is_noticed(request).await;
+    }
+    tls.server.stop().await;
 }
 
 #[tokio::test]

@@ -9,7 +9,7 @@ use crate::broker::frame::{self, Control};
 use crate::broker::{Chunk, Cut, Encoding};
 use crate::domain::TopicName;
 
-/// Over HTTP/1.1 only a failed write shows that the reader of a raw stream has left, and frees their place.
+/// The readers of raw streams know nothing of `--keep-alive`, and may give up soon: httpx after 5 s of silence.
 const HEARTBEAT_INTERVAL_MAX: Duration = Duration::from_secs(2);
 
 impl Stream {
