@@ -7,6 +7,7 @@
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::{Instant, timeout_at};
 
+use super::http2::PREFACE;
 use super::{CloseReason, HEAD_BYTES_MAX, Server};
 use crate::http::limits::Remote;
 
@@ -25,6 +26,8 @@ pub(super) async fn read<S, I: AsyncRead + Unpin>(
     let deadline = Instant::now() + server.limits.head_timeout;
     let idle = server.admission.idle.add(remote.rate_limit_ip, false, deadline);
     tokio::select! {
+        // A request that has arrived is answered.
+        biased;
         head = timeout_at(deadline, read_head(socket)) => head.map_err(|_| CloseReason::Idle)?.ok_or(CloseReason::Client),
         () = idle.closed() => Err(CloseReason::Idle),
         () = server.stop.cancelled() => Err(CloseReason::Stopped),
@@ -54,6 +57,10 @@ async fn read_head<I: AsyncRead + Unpin>(socket: &mut I) -> Option<Vec<u8>> {
 
 /// Whether this is a whole head, too long, or no head at all. `checked`: how many bytes were checked before.
 fn is_enough(bytes: &[u8], checked: usize) -> bool {
+    // The preface of HTTP/2 has a blank line in its middle.
+    if PREFACE.starts_with(bytes) {
+        return bytes == PREFACE;
+    }
     // Like hyper, this accepts lines that end without CR.
     let new = bytes.get(checked.saturating_sub(2)..).unwrap_or_default();
     let is_whole = new.windows(2).any(|pair| pair == b"\n\n") || new.windows(3).any(|three| three == b"\n\r\n");
@@ -85,7 +92,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_head_is_read_to_its_end_in_pieces_of_any_size() {
-        for head in ["GET / HTTP/1.1\r\nhost: a\r\n\r\n", "GET / HTTP/1.1\n\n", "PRI * HTTP/2.0\r\n\r\n"] {
+        for head in ["GET / HTTP/1.1\r\nhost: a\r\n\r\n", "GET / HTTP/1.1\n\n", "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"] {
             for piece in 1..=head.len() {
                 assert_eq!(read_in_pieces(head.as_bytes(), piece).await.as_deref(), Some(head.as_bytes()), "{piece}");
             }

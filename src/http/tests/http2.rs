@@ -4,11 +4,11 @@ use std::future::poll_fn;
 
 use h2::client::{Builder, SendRequest};
 use h2::{Reason, RecvStream};
-use tokio::io::AsyncReadExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::AbortHandle;
 use tokio::time::{pause, resume};
 
-use super::sockets::{Server, publish_too_much};
+use super::sockets::{self, Server, TINY_TIMEOUT, publish_too_much};
 use super::*;
 use crate::broker::SUBSCRIBERS_MIN;
 use crate::http::Limits;
@@ -180,18 +180,75 @@ async fn a_response_that_waits_for_its_window_ends_with_its_client() {
 }
 
 #[tokio::test]
-async fn a_client_that_answers_no_ping_is_closed() {
-    let server = Server::with(Limits { head_timeout: WAIT_TIMEOUT * 6, ..Limits::default() }).await;
-    let mut silent = server.connect().await;
-    // The preface, and empty settings.
-    silent.write("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").await;
-    // Their acknowledgement.
+async fn a_client_that_expects_100_continue_gets_it_unless_its_head_is_refused() {
+    let (_server, Client(mut client, _)) = start(Limits::default()).await;
+    let mut publish = |media_type| {
+        let request = Request::post("http://localhost/topics/t").header("expect", "100-Continue");
+        client
+            .send_request(request.header("content-type", media_type).body(()).expect("a request"), false)
+            .expect("sent")
+    };
+    let (mut response, mut body) = publish("application/json");
+    let interim = timeout(WAIT_TIMEOUT, poll_fn(|cx| response.poll_informational(cx))).await.expect("in time");
+    assert_eq!(interim.expect("an interim response").expect("no error").status(), StatusCode::CONTINUE);
+    body.send_data(r#"{"value":1}"#.into(), true).expect("queued");
+    assert_eq!(response.await.expect("a response").status(), StatusCode::CREATED);
+
+    let (response, _body) = publish("image/png");
+    assert_eq!(response.await.expect("a response").status(), StatusCode::UNSUPPORTED_MEDIA_TYPE);
+}
+
+/// A client that has had the response to one request, and answers nothing, like one that reads only during its requests.
+async fn silent_client(server: &Server) -> sockets::Client {
+    let mut client = server.connect().await;
+    // The preface, empty settings, and the headers of `GET /livez` on stream 1.
+    client.write("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0\0\0\x15\x01\x05\0\0\0\x01").await;
+    client.0.write_all(b"\x82\x86\x04\x06/livez\x01\x09localhost").await.expect("written");
     let mut read = Vec::new();
-    while !read.windows(5).any(|bytes| bytes == [0, 0, 0, 4, 1]) {
-        read.push(silent.0.read_u8().await.expect("a byte"));
+    while !read.ends_with(b"alive") {
+        read.push(client.0.read_u8().await.expect("a byte"));
     }
+    client
+}
+
+/// Checks that the last frame is a GOAWAY with this error code, which names stream 1.
+async fn check_goaway(mut client: sockets::Client, reason: Reason) {
+    let mut read = Vec::new();
+    client.0.read_to_end(&mut read).await.expect("closed without a reset");
+    let goaway = [&[0, 0, 8, 7, 0, 0, 0, 0, 0, 0, 0, 0, 1][..], &u32::from(reason).to_be_bytes()].concat();
+    assert!(read.ends_with(&goaway), "{read:?}");
+}
+
+#[tokio::test]
+async fn a_client_that_answers_no_ping_is_closed_with_goaway() {
+    let server = Server::with(Limits::default()).await;
+    let silent = silent_client(&server).await;
     pause();
-    silent.0.read_to_end(&mut read).await.expect("closed");
+    check_goaway(silent, Reason::NO_ERROR).await;
     resume();
     server.wait_for_metric(r#"repl_http_connections_closed_total{reason="stalled"} 1"#).await;
+}
+
+#[tokio::test]
+async fn an_idle_connection_is_closed_with_goaway() {
+    let server = Server::with(Limits { idle_timeout: TINY_TIMEOUT, ..Limits::default() }).await;
+    check_goaway(silent_client(&server).await, Reason::NO_ERROR).await;
+    server.wait_for_metric(r#"repl_http_connections_closed_total{reason="idle"} 1"#).await;
+}
+
+#[tokio::test]
+async fn a_connection_that_outlasts_the_drain_timeout_is_told_its_last_request() {
+    let server = Server::with(Limits { drain_timeout: TINY_TIMEOUT, ..Limits::default() }).await;
+    let silent = silent_client(&server).await;
+    server.stop().await;
+    check_goaway(silent, Reason::NO_ERROR).await;
+}
+
+#[tokio::test]
+async fn a_client_that_goes_on_sending_after_its_error_can_read_the_goaway() {
+    let server = Server::with(Limits::default()).await;
+    let mut client = silent_client(&server).await;
+    // Empty DATA frames on stream 0, more than the kernels buffer.
+    client.0.write_all(&vec![0; 16_000_000]).await.expect("no reset");
+    check_goaway(client, Reason::PROTOCOL_ERROR).await;
 }

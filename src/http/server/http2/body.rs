@@ -4,11 +4,12 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use axum::http::HeaderMap;
-use axum::http::header::CONTENT_LENGTH;
+use axum::http::header::{CONTENT_LENGTH, EXPECT};
 use bytes::Bytes;
 use h2::RecvStream;
 use http_body::{Body, Frame, SizeHint};
 use tokio::runtime::Handle;
+use tokio::sync::oneshot;
 
 use crate::http::server::linger::linger_with;
 
@@ -17,12 +18,19 @@ pub(super) struct RequestBody {
     stream: Option<RecvStream>,
     /// What is left of its `Content-Length`, to which `h2` holds the client.
     announced: Option<u64>,
+    /// Told when the body is first read, if the client waits for that.
+    wanted: Option<oneshot::Sender<()>>,
 }
 
 impl RequestBody {
-    pub(super) fn new(headers: &HeaderMap, stream: RecvStream) -> Self {
+    /// The body, and a signal to send `100 Continue` if the client expects it (RFC 9110, section 10.1.1). As over HTTP/1.1, a
+    /// request that is refused for its head gets only that response.
+    pub(super) fn new(headers: &HeaderMap, stream: RecvStream) -> (Self, Option<oneshot::Receiver<()>>) {
         let announced = headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
-        Self { stream: Some(stream), announced }
+        let expects =
+            headers.get_all(EXPECT).iter().any(|value| value.as_bytes().eq_ignore_ascii_case(b"100-continue"));
+        let (wanted, signal) = (expects && !stream.is_end_stream()).then(oneshot::channel).unzip();
+        (Self { stream: Some(stream), announced, wanted }, signal)
     }
 }
 
@@ -31,6 +39,10 @@ impl Body for RequestBody {
     type Error = h2::Error;
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, h2::Error>>> {
+        if let Some(wanted) = self.wanted.take() {
+            // Its request may have been answered.
+            let _ = wanted.send(());
+        }
         let Some(stream) = &mut self.stream else { return Poll::Ready(None) };
         let Some(bytes) = ready!(poll_data(stream, cx)).transpose()? else { return Poll::Ready(None) };
         self.announced = self.announced.map(|left| left.saturating_sub(bytes.len() as u64));

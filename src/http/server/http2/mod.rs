@@ -3,34 +3,39 @@
 //! hyper would wake two tasks for each delivery: the stream's, which queues a frame, and the connection's, which writes it.
 //! Here whoever queues a frame also writes it (`shared`), so the broker's write groups reach HTTP/2 streams (`responder`).
 //! The connection's task only reads, and finishes the writes that had to wait.
+//!
+//! However the server ends a connection, its last frame is a GOAWAY with the last request that may have been handled. So a
+//! client knows which ones it can send again (RFC 9113, section 6.8).
 
 mod body;
 mod request;
 mod responder;
 mod shared;
 
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
-use h2::server::{Builder, Handshake};
+use h2::server::Builder;
 use h2::{Ping, PingPong};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, Sleep, sleep};
 use tracing::debug;
 
-use self::responder::Data;
 use self::shared::SharedConnection;
 use crate::http::limits::Remote;
 use crate::http::server::admission::{AddressShare, ConnectionAdmission};
 use crate::http::server::connection_state::ConnectionState;
 use crate::http::server::drive::{Protocol, drive};
+use crate::http::server::linger::linger;
+use crate::http::server::shared_socket::SharedSocket;
 use crate::http::server::socket::Socket;
 use crate::http::server::{CloseReason, HEAD_BYTES_MAX, Server, Service};
 
-/// The start of the connection preface (RFC 9113, section 3.4).
-pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\n";
+/// The connection preface (RFC 9113, section 3.4).
+pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// Concurrent requests on one connection. Streams count, and a page may open many.
 const STREAMS_MAX: u32 = 256;
@@ -46,7 +51,7 @@ trait Io: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
 
 impl<I: AsyncRead + AsyncWrite + Send + Unpin + 'static> Io for I {}
 
-/// Serves requests until the connection is closed.
+/// Serves requests until the connection is closed. `first_bytes` begin with the [`PREFACE`], so the handshake waits for nothing.
 pub(super) fn run<S: Service, I: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
     socket: I,
     first_bytes: Vec<u8>,
@@ -57,22 +62,38 @@ pub(super) fn run<S: Service, I: AsyncRead + AsyncWrite + Send + Unpin + 'static
     let state = Arc::new(ConnectionState::new(&server.limits));
     // `h2` limits the size of heads.
     let socket = Socket::new(socket, first_bytes, Arc::clone(&state), usize::MAX, server.limits.write_stall_timeout);
+    let mut socket = SharedSocket::new(socket);
     let handshake = Builder::new()
         .max_concurrent_streams(STREAMS_MAX)
         .max_header_list_size(u32::try_from(HEAD_BYTES_MAX).expect("a small constant"))
         .initial_window_size(WINDOW_BYTES)
         .initial_connection_window_size(WINDOW_BYTES)
-        .handshake(socket);
+        .handshake(socket.clone());
     let admission = ConnectionAdmission::new(&server.admission, remote, share);
-    let (phase, server) = (Phase::Handshake(Box::pin(handshake)), Arc::clone(server));
+    let (mut handshake, server) = (Box::pin(handshake), Arc::clone(server));
     async move {
-        let mut http2 = Http2 { phase, client: Client { remote, admission, state: &state, server: &server } };
-        drive(&mut http2, &state, remote, &server).await.err().unwrap_or(CloseReason::Client)
+        let opened = poll_fn(|cx| {
+            handshake.as_mut().poll(cx).map_ok(|mut connection| {
+                let keep_alive = KeepAlive::new(connection.ping_pong().expect("taken only here"));
+                (Arc::new(SharedConnection::new(connection, Arc::clone(&state), cx.waker())), keep_alive)
+            })
+        });
+        let Ok((connection, keep_alive)) = opened.await.inspect_err(log_failure) else { return CloseReason::Client };
+        drop(handshake);
+        let client = Client { remote, admission, state: &state, server: &server };
+        let mut http2 = Http2 { connection, keep_alive, client };
+        let reason = drive(&mut http2, &state, remote, &server).await.err().unwrap_or(CloseReason::Client);
+        drop(http2);
+        if reason != CloseReason::Stalled {
+            Box::pin(server.abort.run_until_cancelled(linger(&mut socket))).await;
+        }
+        reason
     }
 }
 
 struct Http2<'a, S, I: Io> {
-    phase: Phase<I>,
+    connection: Arc<SharedConnection<I>>,
+    keep_alive: KeepAlive,
     client: Client<'a, S>,
 }
 
@@ -84,54 +105,25 @@ struct Client<'a, S> {
     server: &'a Arc<Server<S>>,
 }
 
-enum Phase<I: Io> {
-    Handshake(Pin<Box<Handshake<Socket<I>, Data>>>),
-    Open(Arc<SharedConnection<I>>, KeepAlive),
-    Closed,
-}
-
 impl<S: Service, I: Io> Protocol for Http2<'_, S, I> {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<CloseReason> {
-        loop {
-            match &mut self.phase {
-                Phase::Handshake(handshake) => match ready!(handshake.as_mut().poll(cx)) {
-                    Ok(mut connection) => {
-                        let keep_alive = KeepAlive::new(connection.ping_pong().expect("taken only here"));
-                        let shared = SharedConnection::new(connection, Arc::clone(self.client.state), cx.waker());
-                        self.phase = Phase::Open(Arc::new(shared), keep_alive);
-                    }
-                    Err(error) => {
-                        debug!(error = &error as &dyn std::error::Error, "a connection failed");
-                        self.phase = Phase::Closed;
-                    }
-                },
-                Phase::Open(connection, keep_alive) => {
-                    if keep_alive.poll_timed_out(cx, self.client.state).is_ready() {
-                        return Poll::Ready(CloseReason::Stalled);
-                    }
-                    match ready!(connection.poll_accept()) {
-                        Some((request, respond)) => request::spawn(request, respond, connection, &self.client),
-                        None => return Poll::Ready(CloseReason::Client),
-                    }
-                }
-                Phase::Closed => return Poll::Ready(CloseReason::Client),
-            }
+        if self.keep_alive.poll_timed_out(cx, self.client.state).is_ready() {
+            return Poll::Ready(CloseReason::Stalled);
         }
+        while let Some((request, respond)) = ready!(self.connection.poll_accept()) {
+            request::spawn(request, respond, &self.connection, &self.client);
+        }
+        Poll::Ready(CloseReason::Client)
     }
 
     fn shut_down(&mut self) {
-        match &self.phase {
-            Phase::Open(connection, _) => connection.shut_down(),
-            Phase::Handshake(_) | Phase::Closed => self.phase = Phase::Closed,
-        }
+        self.connection.shut_down();
     }
 }
 
 impl<S, I: Io> Drop for Http2<'_, S, I> {
     fn drop(&mut self) {
-        if let Phase::Open(connection, _) = &self.phase {
-            connection.close();
-        }
+        self.connection.close();
     }
 }
 
@@ -159,4 +151,8 @@ impl KeepAlive {
             self.timer.as_mut().reset(Instant::now() + PING_INTERVAL);
         }
     }
+}
+
+fn log_failure(error: &h2::Error) {
+    debug!(error = error as &dyn std::error::Error, "a connection failed");
 }

@@ -6,11 +6,12 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use axum::body::Body;
 use axum::http::header::{ACCEPT, CONTENT_LENGTH, DATE};
-use axum::http::{HeaderValue, Request, Response, Version, response};
+use axum::http::{HeaderValue, Request, Response, StatusCode, Version, response};
 use h2::server::SendResponse;
 use h2::{Reason, RecvStream};
 use http_body::Body as _;
 use http_body_util::BodyExt;
+use tokio::sync::oneshot;
 
 use super::body::RequestBody;
 use super::responder::{Data, Responder};
@@ -38,13 +39,13 @@ pub(super) fn spawn<S: Service, I: Io>(
     // When thousands of streams reconnect at once, publishes must not queue behind their requests.
     let is_stream = head.headers.get(ACCEPT).is_some_and(|accept| accept == "text/event-stream");
     let runtime = if is_stream { &client.server.stream_runtime } else { &client.server.request_runtime };
-    let body = Body::new(RequestBody::new(&head.headers, stream));
-    let request = Request::from_parts(head, body);
+    let (body, is_body_wanted) = RequestBody::new(&head.headers, stream);
+    let request = Request::from_parts(head, Body::new(body));
     let connection = Arc::clone(connection);
     let handle = async move {
         let response = tokio::select! {
             biased;
-            _ = poll_fn(|cx| respond.poll_reset(cx)) => return,
+            () = until_reset(&mut respond, is_body_wanted) => return,
             response = server.service.handle(request) => response,
         };
         let stall_timeout = server.limits.write_stall_timeout;
@@ -75,6 +76,21 @@ pub(super) fn spawn<S: Service, I: Io>(
         }
     };
     client.server.tasks.spawn_on(handle, runtime);
+}
+
+/// Waits until the client resets the request. Meanwhile, asks a client that waits for it to send the body.
+async fn until_reset(respond: &mut SendResponse<Data>, is_body_wanted: Option<oneshot::Receiver<()>>) {
+    if let Some(is_body_wanted) = is_body_wanted {
+        tokio::select! {
+            _ = poll_fn(|cx| respond.poll_reset(cx)) => return,
+            Ok(()) = is_body_wanted => {}
+        }
+        let mut interim = Response::new(());
+        *interim.status_mut() = StatusCode::CONTINUE;
+        // It fails only after a reset.
+        let _ = respond.send_informational(interim);
+    }
+    let _ = poll_fn(|cx| respond.poll_reset(cx)).await;
 }
 
 fn with_date(mut head: response::Parts) -> Response<()> {

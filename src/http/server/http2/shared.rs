@@ -1,17 +1,19 @@
 //! An HTTP/2 connection to which the tasks of its responses, and the broker, write without waking the connection's task.
 
+use std::future::poll_fn;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Wake, Waker, ready};
 
 use axum::http::Request;
-use h2::RecvStream;
+use futures_util::FutureExt;
 use h2::server::{Connection, SendResponse};
-use tracing::debug;
+use h2::{Reason, RecvStream};
+use tokio::task::coop::unconstrained;
 
-use super::Io;
 use super::responder::Data;
+use super::{Io, log_failure};
 use crate::http::server::connection_state::ConnectionState;
-use crate::http::server::socket::Socket;
+use crate::http::server::shared_socket::SharedSocket;
 
 /// With more responses in flight, as on a proxy's connection, frames are left to the connection's task, which writes those of
 /// many responses at once.
@@ -25,7 +27,7 @@ tokio::task_local! {
 /// The connection's task holds one reference, and so does each response in flight.
 pub(super) struct SharedConnection<I> {
     /// `None` once it is closed.
-    connection: Mutex<Option<Connection<Socket<I>, Data>>>,
+    connection: Mutex<Option<Connection<SharedSocket<I>, Data>>>,
     state: Arc<ConnectionState>,
     /// Whoever polls the connection uses this waker, so `h2` and the socket always wake the connection's task.
     task: Waker,
@@ -47,7 +49,11 @@ impl Wake for UnlessWriting {
 }
 
 impl<I: Io> SharedConnection<I> {
-    pub(super) fn new(connection: Connection<Socket<I>, Data>, state: Arc<ConnectionState>, task: &Waker) -> Self {
+    pub(super) fn new(
+        connection: Connection<SharedSocket<I>, Data>,
+        state: Arc<ConnectionState>,
+        task: &Waker,
+    ) -> Self {
         Self { connection: Mutex::new(Some(connection)), state, task: Arc::new(UnlessWriting(task.clone())).into() }
     }
 
@@ -87,16 +93,15 @@ impl<I: Io> SharedConnection<I> {
         }
     }
 
-    /// Closes the socket, and fails the requests in flight.
+    /// Fails the requests in flight, and sends GOAWAY unless `h2` has done so. It doesn't wait for a socket that is full.
     pub(super) fn close(&self) {
-        *self.lock() = None;
+        let Some(mut connection) = self.lock().take() else { return };
+        connection.abrupt_shutdown(Reason::NO_ERROR);
+        // An exhausted tokio coop budget would look like a full socket.
+        let _ = unconstrained(poll_fn(|cx| connection.poll_closed(cx))).now_or_never();
     }
 
-    fn lock(&self) -> MutexGuard<'_, Option<Connection<Socket<I>, Data>>> {
+    fn lock(&self) -> MutexGuard<'_, Option<Connection<SharedSocket<I>, Data>>> {
         self.connection.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-fn log_failure(error: &h2::Error) {
-    debug!(error = error as &dyn std::error::Error, "a connection failed");
 }
