@@ -239,7 +239,7 @@ impl HeaderName {
 
 impl ParseValue for HeaderName {
     const NAME: &str = "NAME";
-    const EXPECTED: &str = "the name of a header that carries credentials, such as X-Api-Key";
+    const EXPECTED: &str = "the name of a request header, such as X-Api-Key or X-Forwarded-For";
 
     fn parse(text: &str) -> Option<Self> {
         let name = text.to_ascii_lowercase();

@@ -63,6 +63,9 @@ pub(super) fn check(settings: &Settings, added: &AddedSettings, sources: &Source
     if !added.auth_site.is_empty() && settings.auth_url.is_none() {
         return requires("auth_site", "auth_url");
     }
+    if added.trusted_proxy_header.is_some() && added.trusted_proxy.is_empty() {
+        return requires("trusted_proxy_header", "trusted_proxy");
+    }
     if added.outbox_ca.is_some() && added.outbox_url_file.is_none() {
         return requires("outbox_ca", "outbox_url_file");
     }

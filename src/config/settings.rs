@@ -53,6 +53,9 @@ settings! {
         /// Address or network of a reverse proxy. Its connections are not limited by address. Limits and logs use the client
         /// that it names in X-Forwarded-For or Forwarded.
         trusted_proxy: Vec<IpNet> = Unset("none: these headers mean nothing");
+        /// The only header in which a --trusted-proxy names the client, such as X-Forwarded-For, Forwarded or X-Real-IP. The
+        /// proxy that clients connect to must write it.
+        trusted_proxy_header: Option<HeaderName> = Unset("X-Forwarded-For and Forwarded, if they agree");
         /// Address at which monitors get /metrics, /livez, /readyz and /cluster, without a token and without TLS.
         metrics_listen: Option<SocketAddr> = Unset("none");
     }

@@ -54,7 +54,7 @@ pub use self::api::Api;
 pub use self::code::Code;
 use self::code::ProblemType;
 pub use self::hub::Hub;
-pub(crate) use self::limits::Limit;
+pub(crate) use self::limits::{Limit, Proxies};
 pub use self::limits::{RateLimiter, StreamLimit};
 pub use self::metrics::Metrics;
 pub(crate) use self::monitoring::serve_monitoring;

@@ -14,6 +14,7 @@ use tower::ServiceExt;
 use super::access::Caller;
 use super::api::default_to_no_store;
 use super::body::Json;
+use super::limits::Proxies;
 use super::routes::cluster::ClusterBody;
 use super::routes::events::Events;
 use super::routes::{health, metrics_page};
@@ -27,7 +28,7 @@ const CONNECTIONS_MAX: usize = 64;
 pub(crate) async fn serve_monitoring(listener: TcpListener, gate: StartupGate, stop: CancellationToken) {
     let limits = Limits { connections_max: CONNECTIONS_MAX, ..Limits::default() };
     let port = MonitoringPort { gate, router: OnceLock::new() };
-    server::run(listener, None, port, limits, Vec::new(), stop, Handle::current()).await;
+    server::run(listener, None, port, limits, Proxies::default(), stop, Handle::current()).await;
 }
 
 struct MonitoringPort {

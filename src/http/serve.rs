@@ -1,12 +1,11 @@
 //! Serves the API on a listener.
 
 use axum::extract::Request;
-use ipnet::IpNet;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
-use super::limits::Remote;
+use super::limits::{Proxies, Remote};
 use super::routes::events::Events;
 use super::server::{self, CloseReason, Limits, Service, ServiceResponse};
 use super::{Metrics, Problem, StartupGate};
@@ -25,12 +24,12 @@ pub async fn serve(
     stop: CancellationToken,
     stream_runtime: Handle,
 ) {
-    serve_behind(Vec::new(), listener, tls, ClientPort { gate, metrics }, limits, stop, stream_runtime).await;
+    serve_behind(Proxies::default(), listener, tls, ClientPort { gate, metrics }, limits, stop, stream_runtime).await;
 }
 
 /// As [`serve`], with trusted proxies.
 pub(crate) async fn serve_behind(
-    proxies: Vec<IpNet>,
+    proxies: Proxies,
     listener: TcpListener,
     tls: Option<Acceptor>,
     port: ClientPort,

@@ -223,7 +223,7 @@ pub(crate) async fn run_with(
     descriptors::preallocate(&clients, limits.connections_max);
     let gate = StartupGate::new(&options);
     let serving = tokio::spawn(http::serve_behind(
-        added.trusted_proxy.clone(),
+        options::proxies(&added),
         clients,
         tls.clone(),
         ClientPort { gate: gate.clone(), metrics: metrics.clone() },

@@ -11,12 +11,16 @@ use super::{ServerError, descriptors};
 use crate::auth::TokenVerifier;
 use crate::config::{AddedSettings, HeaderName, JoinTarget, Settings};
 use crate::domain::Pattern;
-use crate::http::{self, ForwardAuth, Limits, Metrics, Origin, RateLimiter, StreamLimit};
+use crate::http::{self, ForwardAuth, Limits, Metrics, Origin, Proxies, RateLimiter, StreamLimit};
 use crate::node::{self, CheckpointOptions, ClusterNode, Connections, Seed, Timing, TopicDefaults};
 use crate::rpc::Secret;
 use crate::state::{DedupWindow, Quotas};
 use crate::tls::MutualTls;
 use crate::trace::Tracer;
+
+pub(super) fn proxies(added: &AddedSettings) -> Proxies {
+    Proxies::new(added.trusted_proxy.clone(), added.trusted_proxy_header.as_ref().map(HeaderName::as_str))
+}
 
 pub(super) fn connection_limits(settings: &Settings) -> Limits {
     Limits {

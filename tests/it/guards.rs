@@ -29,6 +29,27 @@ async fn a_client_behind_a_trusted_proxy_is_limited_alone_and_named_to_the_opera
 }
 
 #[tokio::test]
+async fn clients_behind_proxies_that_write_different_headers_are_told_apart_by_the_named_one() {
+    let settings = ["--trusted-proxy", "10.0.0.0/8,127.0.0.1", "--max-creation-rate", "1"];
+    for (header, expected) in
+        [(&[][..], [201, 429, 429]), (&["--trusted-proxy-header", "X-Forwarded-For"], [201, 201, 429])]
+    {
+        let mut cluster = Cluster::without_nodes(&[]);
+        cluster.add(&[&settings[..], header].concat()).await;
+        for (clients, status) in ["192.0.2.1", "192.0.2.2", "192.0.2.3, 192.0.2.2"].into_iter().zip(expected) {
+            let request = cluster.client.request(Method::POST, &format!("{}/topics", cluster.url(0)));
+            let request =
+                request.header("x-forwarded-for", format!("{clients}, 10.0.0.1")).header("forwarded", "for=10.0.0.1");
+            let name = clients.replace([',', ' '], "-");
+            cluster.client.send(request.json(&json!({ "name": name }))).await.expect(status);
+        }
+        if header.is_empty() {
+            cluster.nodes[0].wait_for_log("--trusted-proxy-header").await;
+        }
+    }
+}
+
+#[tokio::test]
 async fn the_port_for_monitors_needs_no_token_and_has_nothing_else() {
     let mut cluster = Cluster::without_nodes(&[]);
     let secret = cluster.write_token_secret();

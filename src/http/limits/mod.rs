@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 pub(super) use self::client_ip::{ClientIp, Remote};
 pub(super) use self::concurrency::{ConcurrencyLimit, Permit};
-pub(super) use self::proxies::Proxies;
+pub(crate) use self::proxies::Proxies;
 pub(crate) use self::refusals::{Limit, Refusals, Refusing};
 pub(super) use self::token_buckets::TokenBuckets;
 

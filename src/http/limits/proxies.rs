@@ -17,6 +17,8 @@ const X_FORWARDED_FOR: &str = "x-forwarded-for";
 pub(crate) struct Proxies {
     /// Their headers name the client.
     pub(crate) trusted: Vec<IpNet>,
+    /// The only header that does so, in lower case. `None`: `Forwarded` and `X-Forwarded-For`, where they agree.
+    pub(crate) header: Option<String>,
     /// See [`crate::http::Limits::limits_loopback`].
     pub(crate) limits_loopback: bool,
 }
@@ -31,6 +33,10 @@ enum Named {
 }
 
 impl Proxies {
+    pub(crate) fn new(trusted: Vec<IpNet>, header: Option<&str>) -> Self {
+        Self { trusted, header: header.map(str::to_owned), limits_loopback: false }
+    }
+
     pub(crate) fn remote(&self, address: SocketAddr) -> Remote {
         let is_exempt = self.trusts(address) || !self.limits_loopback && address.ip().to_canonical().is_loopback();
         let rate_limit_ip = (!is_exempt).then(|| ClientIp::from(address.ip()));
@@ -39,8 +45,9 @@ impl Proxies {
 
     /// The client of a request on a connection from `peer`.
     pub(crate) fn client(&self, peer: Remote, headers: &HeaderMap) -> Remote {
-        // Either may be the operator's mistake, or a stranger's doing, who must not be able to fill the log.
+        // Each may be the operator's mistake, or a stranger's doing, who must not be able to fill the log.
         static UNTRUSTED: Once = Once::new();
+        static MISSING: Once = Once::new();
         static UNCLEAR: Once = Once::new();
         if !peer.is_proxied {
             if !self.trusted.is_empty() && headers.contains_key(X_FORWARDED_FOR) {
@@ -48,26 +55,48 @@ impl Proxies {
             }
             return peer;
         }
-        let client = |address| Remote { is_proxied: true, ..self.remote(address) };
-        let standard = self.last_untrusted(entries(headers, FORWARDED.as_str()).map(forwarded_for));
-        match (standard, self.last_untrusted(entries(headers, X_FORWARDED_FOR).map(address))) {
-            (Named::Nobody, Named::Nobody) => peer,
-            (Named::Client(one), Named::Nobody) | (Named::Nobody, Named::Client(one)) => client(one),
-            (Named::Client(one), Named::Client(other)) if one.ip() == other.ip() => client(one),
-            // Most proxies pass on the header that they don't set, so either may be made up. Such requests share one limit.
-            _ => {
+        let named = match &self.header {
+            Some(header) => self.last_untrusted(headers, header),
+            None => self.agreed(headers),
+        };
+        match named {
+            Named::Client(address) => Remote { is_proxied: true, ..self.remote(address) },
+            Named::Nobody => {
+                if headers.contains_key(X_FORWARDED_FOR) && self.header.is_some() {
+                    MISSING.call_once(|| {
+                        warn!(client = %peer, "a request has X-Forwarded-For, but no --trusted-proxy-header: not limiting it by address");
+                    });
+                }
+                peer
+            }
+            // Such requests share one limit.
+            Named::Unknown => {
                 UNCLEAR.call_once(|| {
-                    warn!(client = %peer, "Forwarded and X-Forwarded-For don't agree on an address: limiting this proxy as one client");
+                    warn!(
+                        client = %peer,
+                        "the forwarding headers don't agree on an address: limiting this proxy as one client. Name the header that \
+                         all your proxies write in --trusted-proxy-header"
+                    );
                 });
                 Remote { rate_limit_ip: Some(ClientIp::from(peer.address.ip())), ..peer }
             }
         }
     }
 
+    /// Most proxies pass on the header that they don't set, so either may be made up, even if the other names only proxies.
+    fn agreed(&self, headers: &HeaderMap) -> Named {
+        match [FORWARDED.as_str(), X_FORWARDED_FOR].map(|name| self.last_untrusted(headers, name)) {
+            [named, Named::Nobody] | [Named::Nobody, named] => named,
+            [Named::Client(one), Named::Client(other)] if one.ip() == other.ip() => Named::Client(one),
+            _ => Named::Unknown,
+        }
+    }
+
     /// Each proxy appends the address that it sees, so whatever is left of an untrusted one may be made up.
-    fn last_untrusted(&self, from_right: impl Iterator<Item = Option<SocketAddr>>) -> Named {
+    fn last_untrusted(&self, headers: &HeaderMap, name: &str) -> Named {
+        let parse = if name == FORWARDED.as_str() { forwarded_for } else { address };
         let mut named = Named::Nobody;
-        for hop in from_right {
+        for hop in entries(headers, name).map(parse) {
             named = hop.map_or(Named::Unknown, Named::Client);
             if !hop.is_some_and(|hop| self.trusts(hop)) {
                 break;
@@ -115,7 +144,11 @@ mod tests {
     use crate::fuzz::Target;
 
     fn client(peer: &str, lines: &[(&'static str, &[u8])]) -> String {
-        let proxies = Proxies { trusted: vec!["10.0.0.0/8".parse().expect("a network")], limits_loopback: false };
+        client_by(None, peer, lines)
+    }
+
+    fn client_by(header: Option<&str>, peer: &str, lines: &[(&'static str, &[u8])]) -> String {
+        let proxies = Proxies::new(vec!["10.0.0.0/8".parse().expect("a network")], header);
         let mut headers = HeaderMap::new();
         for (name, value) in lines {
             HeaderValue::from_bytes(value).into_iter().for_each(|value| _ = headers.append(*name, value));
@@ -150,6 +183,25 @@ mod tests {
         assert_eq!(with((X_FORWARDED_FOR, b"6.6.6.6")), "192.0.2.1");
         assert_eq!(with(("forwarded", b"for=192.0.2.1")), "192.0.2.1");
         assert_eq!(with(("forwarded", b"for=6.6.6.6")), "[::ffff:10.0.0.1]:7");
+    }
+
+    #[test]
+    fn of_two_proxies_headers_only_the_named_one_counts() {
+        let lines: [(_, &[u8]); 3] = [
+            (X_FORWARDED_FOR, b"6.6.6.6, 192.0.2.1, 10.1.1.1"),
+            ("forwarded", b"for=10.1.1.1"),
+            ("x-real-ip", b"192.0.2.2"),
+        ];
+        for (header, expected) in [
+            (None, "10.0.0.1:7"),
+            (Some(X_FORWARDED_FOR), "192.0.2.1"),
+            (Some("forwarded"), "10.1.1.1, not limited"),
+            (Some("x-real-ip"), "192.0.2.2"),
+            (Some("x-absent"), "10.0.0.1:7, not limited"),
+        ] {
+            assert_eq!(client_by(header, "10.0.0.1:7", &lines), expected, "{header:?}");
+            assert_eq!(client_by(header, "192.0.2.9:7", &lines), "192.0.2.9:7", "{header:?}");
+        }
     }
 
     #[test]

@@ -37,7 +37,6 @@ use axum::http::header::COOKIE;
 use axum::http::request::Parts;
 use axum::response::Response;
 use futures_util::stream;
-use ipnet::IpNet;
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -207,7 +206,7 @@ pub(super) async fn run(
     tls: Option<Acceptor>,
     service: impl Service,
     limits: Limits,
-    trusted_proxies: Vec<IpNet>,
+    proxies: Proxies,
     stop: CancellationToken,
     stream_runtime: Handle,
 ) {
@@ -217,7 +216,7 @@ pub(super) async fn run(
     let server = Arc::new(Server {
         service,
         limits,
-        proxies: Proxies { trusted: trusted_proxies, limits_loopback: limits.limits_loopback },
+        proxies: Proxies { limits_loopback: limits.limits_loopback, ..proxies },
         admission,
         tasks: tasks.clone(),
         stop,
