@@ -226,7 +226,7 @@ settings! {
         /// New connections allowed per second and IP address, with bursts of up to ten seconds' worth.
         max_connection_rate: u64 = Value("100"), from "1", to "1000000";
         /// Messages allowed per second and user (the token's subject; without a token, the IP address), with bursts of up to ten
-        /// seconds' worth.
+        /// seconds' worth. A larger batch passes, and the user then waits for the rest.
         max_publish_rate: Option<u64> = Unset("no limit"), from "1", to "1000000";
         /// New topics and short-lived stream tickets allowed per minute and user (the token's subject; without a token,
         /// the IP address), with bursts of up to one minute's worth.

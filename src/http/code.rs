@@ -276,7 +276,7 @@ impl Code {
         }
     }
 
-    /// After how many seconds a retry may help. An election takes one or two; a full quota only frees up once something
+    /// After how many seconds a retry may help, at the earliest: a rate limit may say more. An election takes one or two; a full quota only frees up once something
     /// is deleted or expires.
     #[must_use]
     pub fn retry_after_seconds(self) -> Option<u64> {

@@ -1,6 +1,7 @@
 //! Errors as clients see them: `application/problem+json` (RFC 9457).
 
 use std::error::Error;
+use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::header::{CONTENT_TYPE, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
@@ -39,6 +40,8 @@ pub struct Problem {
     extras: Vec<(&'static str, Value)>,
     /// It is sent as a stream that only says when to reconnect.
     is_retry: bool,
+    /// For `Retry-After`, if this is longer than what the code says.
+    wait: Duration,
 }
 
 impl Problem {
@@ -48,7 +51,7 @@ impl Problem {
     }
 
     fn of(kind: ProblemType, detail: String) -> Self {
-        Self { kind: Box::new(kind), detail, extras: Vec::new(), is_retry: false }
+        Self { kind: Box::new(kind), detail, extras: Vec::new(), is_retry: false, wait: Duration::ZERO }
     }
 
     /// Adds a member to the JSON object.
@@ -61,6 +64,11 @@ impl Problem {
     /// The same problem under another code, where the Mercure protocol demands another status.
     pub(super) fn with_code(self, code: Code) -> Self {
         Self { kind: Box::new(code.into()), ..self }
+    }
+
+    /// Says how long a limit will go on refusing the request.
+    pub(super) fn retry_after(self, wait: Duration) -> Self {
+        Self { wait, ..self }
     }
 
     /// Names the setting of the limit that a body has exceeded. Other problems stay as they are.
@@ -217,7 +225,7 @@ impl IntoResponse for Problem {
         if self.is_retry {
             return retry_later();
         }
-        let kind = *self.kind;
+        let (kind, wait) = (*self.kind, self.wait);
         debug!(code = kind.code, "sent an error response");
         // The trace id lets operators find the request in the log.
         let problem = match trace::current() {
@@ -232,7 +240,10 @@ impl IntoResponse for Problem {
         let headers = response.headers_mut();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static(PROBLEM_JSON));
         if let Some(seconds) = kind.nearest.retry_after_seconds() {
-            headers.insert(RETRY_AFTER, HeaderValue::from(seconds));
+            headers.insert(
+                RETRY_AFTER,
+                HeaderValue::from(seconds.max(wait.as_secs() + u64::from(wait.subsec_nanos() > 0))),
+            );
         }
         if let Some(challenge) = kind.nearest.challenge() {
             headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static(challenge));

@@ -13,7 +13,7 @@ use super::server::ConnectionAdmission;
 use super::{App, Code, Problem};
 use crate::auth::{Grants, Principal, Rights};
 use crate::domain::{TokenIdentity, TopicName, lookup_hash};
-use crate::node::{Payer, WriteError};
+use crate::node::{Payer, Stored, WriteError};
 use crate::state::Refusal;
 
 /// A [`Caller`], and where it connects from.
@@ -94,7 +94,26 @@ impl App {
             Code::PublishRate,
             "Nothing was written. Publish more slowly: this exceeds the limit for one user (`--max-publish-rate`). A backend \
              needs a token with `repl.service`.",
-        ))
+        )
+        .retry_after(self.options.publish_rates.wait(requester.limit_key(), messages)))
+    }
+
+    /// Call it with the outcome of a batch that has passed [`Self::check_publish_rate`]. Messages that it certainly hasn't stored
+    /// leave no debt, which their retry would have to wait for.
+    pub(super) fn settle_publish_rate(
+        &self,
+        requester: &Requester,
+        messages: usize,
+        outcome: Result<&[Stored], &Problem>,
+    ) {
+        let unused = match outcome {
+            Ok(stored) => stored.iter().filter(|stored| stored.repeated).count(),
+            Err(problem) if matches!(problem.code(), Code::OutcomeUnknown | Code::Internal) => 0,
+            Err(_) => messages,
+        };
+        if unused > 0 {
+            self.options.publish_rates.forgive(requester.limit_key(), messages, unused);
+        }
     }
 
     /// Whether the topic may be created now. One that exists, as far as this node knows, doesn't count.
@@ -112,7 +131,8 @@ impl App {
             Code::CreationRate,
             "Nothing was created. Create topics and tickets more slowly: this exceeds the limit for one user \
              (`--max-creation-rate`). A backend needs a token with `repl.service`.",
-        ))
+        )
+        .retry_after(self.options.creation_rates.wait(requester.limit_key(), 1)))
     }
 
     /// Records a write that a limit of the cluster has refused.

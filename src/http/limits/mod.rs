@@ -9,6 +9,7 @@ mod refusals;
 mod token_buckets;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 pub(super) use self::client_ip::{ClientIp, Remote};
 pub(super) use self::concurrency::{ConcurrencyLimit, Permit};
@@ -32,7 +33,7 @@ pub(super) enum RateLimitKey {
 pub struct RateLimiter(Option<Arc<TokenBuckets<RateLimitKey>>>);
 
 impl RateLimiter {
-    /// Messages that a client may publish per second. Allows a burst of ten seconds' worth.
+    /// Messages that a client may publish per second. Allows a burst of ten seconds' worth, or a larger batch as a debt.
     #[must_use]
     pub fn for_publishes(per_second: u32) -> Self {
         Self::new(f64::from(per_second), f64::from(per_second) * f64::from(PUBLISH_BURST_SECONDS))
@@ -53,6 +54,18 @@ impl RateLimiter {
     pub(super) fn take(&self, key: impl FnOnce() -> Option<RateLimitKey>, amount: usize) -> bool {
         let Some(buckets) = &self.0 else { return true };
         key().is_none_or(|key| buckets.take(key, amount))
+    }
+
+    /// How long the client has to wait for `amount` tokens.
+    pub(super) fn wait(&self, key: Option<RateLimitKey>, amount: usize) -> Duration {
+        self.0.as_ref().zip(key).map_or(Duration::ZERO, |(buckets, key)| buckets.wait(&key, amount))
+    }
+
+    /// See [`TokenBuckets::forgive`].
+    pub(super) fn forgive(&self, key: Option<RateLimitKey>, taken: usize, unused: usize) {
+        if let Some((buckets, key)) = self.0.as_ref().zip(key) {
+            buckets.forgive(&key, taken, unused);
+        }
     }
 
     /// Returns tokens that were taken.

@@ -3,7 +3,8 @@
 use std::collections::HashMap;
 use std::fmt;
 use std::hash::Hash;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use tokio::time::Instant;
 
@@ -19,6 +20,7 @@ pub(crate) struct TokenBuckets<K> {
 
 #[derive(Clone, Copy)]
 struct Bucket {
+    /// Negative for a debt.
     tokens: f64,
     updated: Instant,
 }
@@ -29,10 +31,10 @@ impl<K: Eq + Hash> TokenBuckets<K> {
         Self { per_second, burst, buckets: Mutex::default() }
     }
 
-    /// Takes `amount` tokens, or none if there are fewer. More than `burst` counts as `burst`, or it would never be allowed.
+    /// Takes `amount` tokens, or none if there are fewer. More than `burst` takes a full bucket, and the rest becomes a debt.
     pub(crate) fn take(&self, key: K, amount: usize) -> bool {
         let now = Instant::now();
-        let mut buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut buckets = self.lock();
         if buckets.len() >= BUCKETS_MAX && !buckets.contains_key(&key) {
             buckets.retain(|_, bucket| self.refilled(*bucket, now) < self.burst);
             // So many active keys are an attack, which must not cause other clients to be refused.
@@ -42,22 +44,46 @@ impl<K: Eq + Hash> TokenBuckets<K> {
         }
         let bucket = buckets.entry(key).or_insert(Bucket { tokens: self.burst, updated: now });
         let tokens = self.refilled(*bucket, now);
-        let amount = f64::from(u32::try_from(amount).unwrap_or(u32::MAX)).min(self.burst);
-        let is_enough = amount <= tokens;
+        let amount = as_tokens(amount);
+        let is_enough = amount.min(self.burst) <= tokens;
         *bucket = Bucket { tokens: if is_enough { tokens - amount } else { tokens }, updated: now };
         is_enough
     }
 
+    /// How long it is until `amount` tokens can be taken.
+    pub(crate) fn wait(&self, key: &K, amount: usize) -> Duration {
+        let tokens = self.lock().get(key).map_or(self.burst, |bucket| self.refilled(*bucket, Instant::now()));
+        let missing = as_tokens(amount).min(self.burst) - tokens;
+        Duration::try_from_secs_f64(missing.max(0.0) / self.per_second).unwrap_or_default()
+    }
+
     /// Returns a token that was taken.
     pub(crate) fn give_back(&self, key: &K) {
-        if let Some(bucket) = self.buckets.lock().unwrap_or_else(PoisonError::into_inner).get_mut(key) {
-            bucket.tokens += 1.0;
+        self.add(key, 1.0);
+    }
+
+    /// Returns `unused` of the tokens that were `taken` at once, as far as they have become a debt.
+    pub(crate) fn forgive(&self, key: &K, taken: usize, unused: usize) {
+        self.add(key, (as_tokens(taken) - self.burst).clamp(0.0, as_tokens(unused)));
+    }
+
+    fn add(&self, key: &K, tokens: f64) {
+        if let Some(bucket) = self.lock().get_mut(key) {
+            bucket.tokens += tokens;
         }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HashMap<K, Bucket>> {
+        self.buckets.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn refilled(&self, bucket: Bucket, now: Instant) -> f64 {
         (bucket.tokens + now.duration_since(bucket.updated).as_secs_f64() * self.per_second).min(self.burst)
     }
+}
+
+fn as_tokens(amount: usize) -> f64 {
+    f64::from(u32::try_from(amount).unwrap_or(u32::MAX))
 }
 
 impl<K> fmt::Debug for TokenBuckets<K> {
@@ -68,8 +94,6 @@ impl<K> fmt::Debug for TokenBuckets<K> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use tokio::time::advance;
 
     use super::*;
@@ -83,8 +107,20 @@ mod tests {
         assert!(!buckets.take("a", 3), "a refusal takes nothing");
         assert!(buckets.take("a", 2) && !buckets.take("a", 1));
         advance(Duration::from_secs(100)).await;
-        assert!(buckets.take("a", 1_000), "more than a full bucket takes a full one");
-        assert!(!buckets.take("a", 1));
+        assert!(buckets.take("a", 10) && !buckets.take("a", 1));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn more_than_a_full_bucket_becomes_a_debt() {
+        let buckets = TokenBuckets::new(2.0, 10.0);
+        assert!(buckets.take("a", 1_000));
+        assert_eq!([1, 10, 1_000].map(|amount| buckets.wait(&"a", amount).as_millis()), [495_500, 500_000, 500_000]);
+        advance(Duration::from_secs(499)).await;
+        assert!(!buckets.take("a", 1_000));
+        advance(Duration::from_secs(1)).await;
+        assert!(buckets.take("a", 1_000));
+        buckets.forgive(&"a", 1_000, 1_000);
+        assert_eq!(buckets.wait(&"a", 10), Duration::from_secs(5), "the bucket stays empty");
     }
 
     #[tokio::test(start_paused = true)]

@@ -19,7 +19,7 @@ use crate::http::limits::Limit;
 use crate::http::path::TopicNameSchema;
 use crate::http::requester::Requester;
 use crate::http::{App, Code, Problem};
-use crate::node::LinesError;
+use crate::node::{LinesError, Stored};
 use crate::state::{Line, LineRefusal, Refusal};
 
 /// A message to publish, and its topic.
@@ -89,7 +89,7 @@ struct Ends {
 pub(crate) async fn publish(
     State(app): State<Arc<App>>,
     requester: Requester,
-    Age(age): Age,
+    age: Age,
     request: Request,
 ) -> Result<Response, Problem> {
     requester.caller.check_may_publish()?;
@@ -98,41 +98,56 @@ pub(crate) async fn publish(
         return Err(body::unsupported(NDJSON));
     }
     let text = publish::read_batch(&head.headers, body).await?;
-    let (numbers, texts): (Vec<_>, Vec<_>) = publish::numbered_lines(&text)?.into_iter().unzip();
-    app.check_publish_rate(&requester, texts.len())?;
-    let (mut messages, mut ends) = (Vec::with_capacity(texts.len()), Ends::default());
-    for (number, text) in numbers.iter().zip(texts) {
-        let line = app.admit_line(&requester, text, &mut ends).await;
-        messages.push(line.map_err(|problem| with_topic_of(text, problem.at_line(*number)))?);
-    }
-    let about = |problem: Problem, index: usize, topic: &TopicName| {
-        problem.at_line(*numbers.get(index).expect("each line has a number")).with("topic", topic.as_str())
-    };
-    let lines = app.node.lines(messages, app.write_deadline()).await?;
-    let mut created = BTreeSet::new();
-    for index in app.node.creating_lines(&lines) {
-        let topic = &lines.get(index).expect("one of the lines").topic;
-        if app.is_rated_creation(&requester.caller, topic) && created.insert(topic) {
-            app.check_creation_rate(&requester).map_err(|problem| {
-                // Otherwise each retry would use up what has been refilled, and none would succeed.
-                app.options.creation_rates.give_back(requester.limit_key(), created.len() - 1);
-                about(problem, index, topic)
-            })?;
-        }
-    }
-    let parts: Vec<_> = lines.iter().map(Line::part).collect();
-    let deadline = app.publish_deadline(&parts, age).await?;
-    app.node.check_room(&parts)?;
-    let mut stored = app.node.publish_lines(lines, deadline).await.map_err(|error| match error {
-        LinesError::Refused(index, topic, refusal) => about(app.refuse_line(&requester, index, refusal), index, &topic),
-        LinesError::Write(error) => error.into(),
-    })?;
+    let lines = publish::numbered_lines(&text)?;
+    app.check_publish_rate(&requester, lines.len())?;
+    let stored = store(&app, &requester, &lines, age).await;
+    app.settle_publish_rate(&requester, lines.len(), stored.as_deref());
+    let mut stored = stored?;
     let status = app.conclude_publish(&requester.caller, &mut stored);
     let messages = stored.into_iter().map(|stored| {
         let BatchMessage { id, seq, repeated } = app.batch_message(&stored);
         StoredLine { topic: stored.message.topic.into(), id, seq, repeated }
     });
     Ok((status, Json(LinesBody { messages: messages.collect() })).into_response())
+}
+
+async fn store(
+    app: &App,
+    requester: &Requester,
+    numbered: &[(usize, &[u8])],
+    Age(age): Age,
+) -> Result<Vec<Stored>, Problem> {
+    let (mut messages, mut ends) = (Vec::with_capacity(numbered.len()), Ends::default());
+    for (number, text) in numbered {
+        let line = app.admit_line(requester, text, &mut ends).await;
+        messages.push(line.map_err(|problem| with_topic_of(text, problem.at_line(*number)))?);
+    }
+    let about = |problem: Problem, index: usize, topic: &TopicName| {
+        problem.at_line(numbered.get(index).expect("each line has a number").0).with("topic", topic.as_str())
+    };
+    let lines = app.node.lines(messages, app.write_deadline()).await?;
+    let (mut created, mut creations) = (BTreeSet::new(), Vec::new());
+    for index in app.node.creating_lines(&lines) {
+        let topic = &lines.get(index).expect("one of the lines").topic;
+        if app.is_rated_creation(&requester.caller, topic) && created.insert(topic) {
+            creations.push((index, topic));
+        }
+    }
+    for (taken, (index, topic)) in creations.iter().enumerate() {
+        app.check_creation_rate(requester).map_err(|problem| {
+            let rates = &app.options.creation_rates;
+            // Otherwise each retry would use up what has been refilled, and none would succeed.
+            rates.give_back(requester.limit_key(), taken);
+            about(problem.retry_after(rates.wait(requester.limit_key(), creations.len())), *index, topic)
+        })?;
+    }
+    let parts: Vec<_> = lines.iter().map(Line::part).collect();
+    let deadline = app.publish_deadline(&parts, age).await?;
+    app.node.check_room(&parts)?;
+    app.node.publish_lines(lines, deadline).await.map_err(|error| match error {
+        LinesError::Refused(index, topic, refusal) => about(app.refuse_line(requester, index, refusal), index, &topic),
+        LinesError::Write(error) => error.into(),
+    })
 }
 
 pub(crate) fn line(text: &[u8], message_bytes_max: usize) -> Result<(TopicName, NewMessage), Problem> {

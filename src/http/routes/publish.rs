@@ -117,36 +117,18 @@ pub(crate) async fn publish(
     publication: Publication,
 ) -> Result<Response, Problem> {
     let batch = matches!(publication, Publication::Batch(_));
-    let (lines, mut messages) = match publication {
+    let (lines, messages) = match publication {
         Publication::One(message) => (Vec::new(), vec![message]),
         Publication::Batch(messages) => messages.into_iter().unzip(),
-    };
-    let at_line = |problem: Problem, at: usize| match lines.get(at) {
-        Some(line) => problem.at_line(*line),
-        None => problem,
     };
     if unescaped_slashes.is_some() {
         app.check_path(&topic.name)?;
     }
-    app.check_publish_rate(&requester, messages.len())?;
-    if app.is_rated_creation(&requester.caller, &topic.name) {
-        app.check_topic_rate(&requester, &topic.name)?;
-    }
-    if messages.iter().any(|message| message.end) {
-        Box::pin(app.check_end(&requester.caller, &topic.name, &mut false)).await?;
-    }
-    app.attribute(&requester.caller, &topic.name, &mut messages);
-    let parts = [(&topic.name, messages.as_slice())];
-    let deadline = app.publish_deadline(&parts, age).await?;
-    if let Some((line, bytes_max)) = app.node.find_too_large(&topic.name, &messages, deadline).await? {
-        return Err(at_line(exceeds_retention_bytes(bytes_max), line));
-    }
-    app.node.check_room(&parts)?;
-    let stored = app.node.publish(topic.name, messages, deadline).await;
-    let mut stored = stored.inspect_err(|error| app.record_quota(&requester, error)).map_err(|error| match error {
-        WriteError::Refused(Refusal::KeyReused { line }) => at_line(error.into(), line),
-        _ => error.into(),
-    })?;
+    let count = messages.len();
+    app.check_publish_rate(&requester, count)?;
+    let stored = store(&app, &requester, topic.name, messages, &lines, age).await;
+    app.settle_publish_rate(&requester, count, stored.as_deref());
+    let mut stored = stored?;
     let status = app.conclude_publish(&requester.caller, &mut stored);
     Ok(match stored.as_slice() {
         [one] if !batch => (status, [(CONTENT_TYPE, JSON)], app.message_json(&one.message)).into_response(),
@@ -154,6 +136,39 @@ pub(crate) async fn publish(
             let messages = stored.iter().map(|stored| app.batch_message(stored)).collect();
             (status, Json(BatchBody { messages })).into_response()
         }
+    })
+}
+
+/// `lines`: the numbers of the messages' lines, if they are a batch.
+async fn store(
+    app: &App,
+    requester: &Requester,
+    topic: TopicName,
+    mut messages: Vec<NewMessage>,
+    lines: &[usize],
+    age: Option<(Duration, Instant)>,
+) -> Result<Vec<Stored>, Problem> {
+    let at_line = |problem: Problem, at: usize| match lines.get(at) {
+        Some(line) => problem.at_line(*line),
+        None => problem,
+    };
+    if app.is_rated_creation(&requester.caller, &topic) {
+        app.check_topic_rate(requester, &topic)?;
+    }
+    if messages.iter().any(|message| message.end) {
+        Box::pin(app.check_end(&requester.caller, &topic, &mut false)).await?;
+    }
+    app.attribute(&requester.caller, &topic, &mut messages);
+    let parts = [(&topic, messages.as_slice())];
+    let deadline = app.publish_deadline(&parts, age).await?;
+    if let Some((line, bytes_max)) = app.node.find_too_large(&topic, &messages, deadline).await? {
+        return Err(at_line(exceeds_retention_bytes(bytes_max), line));
+    }
+    app.node.check_room(&parts)?;
+    let stored = app.node.publish(topic, messages, deadline).await;
+    stored.inspect_err(|error| app.record_quota(requester, error)).map_err(|error| match error {
+        WriteError::Refused(Refusal::KeyReused { line }) => at_line(error.into(), line),
+        _ => error.into(),
     })
 }
 

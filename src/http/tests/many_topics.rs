@@ -107,6 +107,28 @@ async fn rate_limits_count_lines_and_new_topics() {
 }
 
 #[tokio::test]
+async fn a_batch_beyond_the_burst_leaves_a_debt_for_what_it_has_stored() {
+    let api = Api::with(Options { publish_rates: RateLimiter::for_publishes(1), ..Options::default() }).await;
+    api.post("/topics", r#"{"name":"t"}"#).await;
+    // The status of 1,000 lines, and the minutes until the next batch may follow.
+    let check = async |client: u8, path: &str, line: &dyn Fn(usize) -> Value| {
+        let publish = async || {
+            let mut request = ndjson(path, lines((0..1_000).map(line)));
+            request.extensions_mut().insert(remote([192, 0, 2, client]));
+            api.send(request).await
+        };
+        let status = publish().await.status.as_u16();
+        (status, publish().await.header("retry-after").parse::<u64>().unwrap_or_default() / 60)
+    };
+    let keyed = |key: usize| json!({ "value": 1, "key": key.to_string() });
+    assert!(matches!(check(1, "/topics/t", &keyed).await, (201, 15..=16)));
+    assert!(matches!(check(2, "/messages", &|_| to("t")).await, (201, 15..=16)));
+    assert_eq!(check(3, "/topics/t", &keyed).await, (200, 0));
+    assert_eq!(check(4, "/topics/missing", &keyed).await, (404, 0));
+    assert_eq!(check(5, "/messages", &|_| to("missing")).await, (404, 0));
+}
+
+#[tokio::test]
 async fn the_total_limit_counts_the_lines_of_a_topic_together() {
     let api = Api::start().await;
     api.app().node.limit_total_bytes(Some(25_000));

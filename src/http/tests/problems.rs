@@ -155,7 +155,10 @@ async fn created_too_fast() -> TestResponse {
     let api = Api::with(Options { creation_rates: RateLimiter::for_creations(1), ..Options::default() }).await;
     assert_eq!(api.send(create("a")).await.status, StatusCode::CREATED);
     assert_eq!(api.send(create("a")).await.status, StatusCode::OK);
-    let refused = api.send(create("b")).await;
+    let mut refused = api.send(create("b")).await;
+    // It counts down from a minute.
+    let wait = refused.headers.insert("retry-after", 60.into());
+    assert_ne!(wait, Some(1.into()));
     api.check_metric(r#"repl_http_problems_total{code="creation-rate"} 1"#).await;
     refused
 }

@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use serde_json::Value;
 
-use self::code::ProblemType;
+use self::code::{Code, ProblemType};
 use super::{page, wrapped};
 
 #[allow(dead_code, unreachable_pub, reason = "the library doesn't export its newer problem types")]
@@ -27,7 +27,9 @@ pub(super) fn problems(api: &Value, old: &str) -> String {
         let _ = write!(text, "\n## {name}\n\n{}: {title}.\n\n", status.as_u16());
         text += &wrapped(&format!("- **When**: {}", condition.trim()), "  ");
         text += &wrapped(&format!("- **What to do**: {}", advice.trim()), "  ");
-        if let Some(seconds) = nearest.retry_after_seconds() {
+        if matches!(nearest, Code::PublishRate | Code::CreationRate) {
+            text += "- **Retry**: when the limit allows this request (`Retry-After`).\n";
+        } else if let Some(seconds) = nearest.retry_after_seconds() {
             text += &format!("- **Retry**: after {seconds} s (`Retry-After`).\n");
         }
         let returned_by: Vec<_> = operations.iter().filter(|operation| operation.codes.contains(&name)).collect();
