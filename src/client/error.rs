@@ -101,6 +101,11 @@ impl ClientError {
         }
     }
 
+    /// Whether the user has published too much. That passes after [`Self::retry_after`].
+    pub(super) fn is_publish_rate(&self) -> bool {
+        matches!(self, Self::Problem { code, .. } if code == "publish-rate")
+    }
+
     /// Whether the attempt to connect failed.
     pub(super) fn is_connect_error(&self) -> bool {
         matches!(self, Self::Unanswered { source, .. } if source.is_connect())

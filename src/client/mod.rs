@@ -59,7 +59,8 @@ pub struct Options {
     /// CA certificates (PEM) to trust in addition to the system's.
     pub authorities: Vec<u8>,
     /// The retry timeout: how long to retry a request, and to try to connect a stream. By default, each server is tried
-    /// once until the first connection succeeds; after that, requests are retried for 30 s and streams forever.
+    /// once until the first connection succeeds; after that, requests are retried for 30 s and streams forever. Waiting
+    /// for the publish rate doesn't count against that default.
     pub patience: Option<Duration>,
 }
 
@@ -132,18 +133,26 @@ impl Client {
     ) -> Result<Value, ClientError> {
         let retry_timeout = self.retry_timeout.unwrap_or(DEFAULT_RETRY_TIMEOUT);
         let (begun, mut reported) = (Instant::now(), false);
-        let deadline = begun + retry_timeout;
+        let (mut deadline, mut is_in_doubt) = (begun + retry_timeout, false);
         let mut backoff = Backoff::default();
         let mut last = ClientError::Timeout(retry_timeout);
         loop {
             let response = async { read(self.server(), self.request(method.clone(), route, &customize).await?).await };
-            last = match timeout_at(deadline, with_response_timeout(response)).await {
+            let error = match timeout_at(deadline, with_response_timeout(response)).await {
                 Ok(Err(error)) if error.is_temporary(idempotent) => error,
                 Ok(result) => return result,
                 Err(_) => return Err(last),
             };
             let servers = self.next_server();
-            let pause = backoff.pause(servers).max(last.retry_after());
+            let pause = backoff.pause(servers).max(error.retry_after());
+            // If an earlier attempt may have been stored, the caller has to learn that, and its keys may expire meanwhile.
+            if !(is_in_doubt && error.is_publish_rate()) {
+                last = error;
+            }
+            is_in_doubt |= !last.is_temporary(Idempotent::NO);
+            if self.retry_timeout.is_none() && last.is_publish_rate() {
+                deadline += pause;
+            }
             // More likely the address is wrong, or no broker was started, than that all nodes are restarting.
             let never_connected = self.retry_timeout.is_none() && !self.has_connected.load(Ordering::Relaxed);
             if never_connected && last.is_connect_error() && backoff.all_failed(servers) {
@@ -152,7 +161,7 @@ impl Client {
             if Instant::now() + pause >= deadline {
                 return Err(last);
             }
-            if !reported && begun.elapsed() >= REPORT_RETRY_AFTER {
+            if !reported && begun.elapsed().max(pause) > REPORT_RETRY_AFTER {
                 reported = true;
                 (self.on_retry)(&last);
             }

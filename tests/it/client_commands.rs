@@ -68,6 +68,30 @@ async fn topics_are_changed_and_deleted_by_pattern() {
     }
 }
 
+#[tokio::test]
+async fn pub_waits_out_a_debt_unless_it_has_a_retry_timeout() {
+    let mut cluster = Cluster::without_nodes(&[]);
+    let secret = cluster.write_token_secret();
+    cluster.add(&["--token-secret-file", &secret, "--auto-create", "--max-publish-rate", "1"]).await;
+    let token = cli::stdout_of(&["token", "create", "--secret-file", &secret, "--publish", "a", "--subject", "ada"]);
+    let publish = |args: &[&str]| {
+        let mut command = repl(cluster.url(0), &[&["pub"], args].concat());
+        command.env("REPL_TOKEN", token.trim());
+        command
+    };
+    let lines = "{\"topic\":\"a\",\"value\":1}\n".repeat(1_000);
+    assert_eq!(run_with_input(publish(&["--jsonl"]), &lines).await.0, Some(0));
+    assert_eq!(run(publish(&["a", "1", "--retry-timeout", "1m"])).await.0, Some(1));
+
+    let mut waiting = publish(&["a", "1"]).stderr(Stdio::piped()).spawn().expect("it runs");
+    let stderr = BufReader::new(waiting.stderr.take().expect("a pipe"));
+    let report = with_timeout("a report", spawn_blocking(|| stderr.lines().next())).await;
+    waiting.kill().expect("killed");
+    waiting.wait().expect("it ends");
+    let report = report.expect("no panic").expect("a line").expect("UTF-8");
+    assert!(report.starts_with("repl: retrying: ") && report.contains("publish-rate"), "{report}");
+}
+
 /// A server that gives the same response to every request, and closes the connection. Returns its address.
 pub(crate) fn unrelated_server(response: String) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");

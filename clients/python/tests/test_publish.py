@@ -108,6 +108,30 @@ def test_a_rate_limit_is_waited_out(connect, start, topic):
     assert client.publish_batch(topic, range(5))[-1].seq == 105
 
 
+@pytest.mark.parametrize("method", ["publish_batch", "pipe"])
+def test_a_debt_that_outlasts_idempotency_keys_is_waited_out_by_default(node, topic, monkeypatch, method):
+    refusals, slept, now = 2, 0, time.time
+
+    def sleep(seconds):
+        nonlocal slept
+        slept += seconds
+
+    def limit(request):
+        nonlocal refusals
+        if (refusals := refusals - 1) < 0:
+            return httpx.request(request.method, request.url, headers=request.headers, content=request.content)
+        return httpx.Response(429, headers={"Retry-After": "1000"}, json={"code": "publish-rate"})
+
+    monkeypatch.setattr(time, "sleep", sleep)
+    monkeypatch.setattr(time, "time", lambda: now() + slept)
+    with Client(node.url, http=httpx.Client(transport=httpx.MockTransport(limit))) as client:
+        getattr(client, method)(topic, [1, 2])
+        assert node.values(topic)[:2] == [1, 2]
+        refusals = 1
+        with pytest.raises(UnavailableError, match="publish-rate"):
+            getattr(client, method)(topic + "-2", [1], patience=600)
+
+
 def answering(response):
     """A client of something that always gives this response."""
     return Client("http://broker.invalid", http=httpx.Client(transport=httpx.MockTransport(lambda _: response)))

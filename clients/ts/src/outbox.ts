@@ -55,6 +55,8 @@ interface Queue {
   readonly latest: Set<Line>
   /** The last backoff, and its cause. */
   wait?: {readonly endsAt: number; readonly error: UnavailableError}
+  /** The end of the last wait that a rate limit has asked for. The default retry timeout begins anew then. */
+  limitedUntil?: number
   /** Called when a line has left. */
   onSettled?(line: Line): void
 }
@@ -111,7 +113,10 @@ export function createOutbox(
         type,
         json,
         key,
-        isLate: (waitMs) => ageMs() + waitMs > patienceMs,
+        isLate: (waitMs) =>
+          ageMs() + waitMs > patienceMs &&
+          (patienceMs !== PUBLISH_RETRY_TIMEOUT_MS ||
+            clock.now() + waitMs > (queue.limitedUntil ?? -Infinity) + patienceMs),
         hasUserChanged: watchUser(tokens),
         resolve(acknowledgement) {
           leave()
@@ -192,6 +197,7 @@ async function send(context: Context, topic: string, queue: Queue, batch: readon
         context.nodes.retryAll()
       }
       queue.wait = {endsAt: context.clock.now() + ms, error}
+      if (error.status === 429 && error.retryMs) queue.limitedUntil = queue.wait.endsAt
       for (const line of queue.lines) if (line.isLate(ms)) line.reject(error)
       return ms
     },

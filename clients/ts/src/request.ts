@@ -3,6 +3,7 @@ import {stopwatch} from './clock.js'
 import type {Context} from './context.js'
 import {ReplError, type UnavailableError} from './error.js'
 import {send, type ApiResponse, type Request} from './http.js'
+import {PUBLISH_RETRY_TIMEOUT_MS} from './publish.js'
 import {abortable, sleep, throwIfAborted} from './signal.js'
 import {userOf, watchUser} from './token.js'
 
@@ -30,14 +31,20 @@ export function request(
   const {clock, states, tokens} = context
   const {signal, method, path} = init
   const ageMs = stopwatch(clock)
+  /** How long a rate limit has held it back, before any attempt may have taken effect. */
+  let limitedMs = 0
+  let isInDoubt = false
   /** The path for retries. A node refuses a publish if it may have forgotten its idempotency key by then. */
   const nextPath = (): string => {
     const isPublish = method === 'POST' && /^\/(topics\/|messages)/.test(path)
-    return isPublish ? `${path}${path.includes('?') ? '&' : '?'}ageMs=${Math.ceil(ageMs())}` : path
+    const sentMs = Math.max(0, Math.ceil(ageMs() - limitedMs))
+    return isPublish ? `${path}${path.includes('?') ? '&' : '?'}ageMs=${sentMs}` : path
   }
   const beforeWait = (ms: number, error: UnavailableError): number => {
     if (custom) return custom.beforeWait(ms, error)
-    if (ageMs() + ms > retryTimeoutMs) throw error
+    // A publisher's default only keeps retries within the time for which the broker remembers keys.
+    const isPatient = retryTimeoutMs === PUBLISH_RETRY_TIMEOUT_MS && path.startsWith('/topics/')
+    if (ageMs() + ms - (isPatient ? limitedMs : 0) > retryTimeoutMs) throw error
     return ms
   }
   let attempts = 0
@@ -61,6 +68,8 @@ export function request(
     },
     pause: async (ms, error) => {
       sender = user
+      isInDoubt ||= error.status !== 429
+      if (!isInDoubt) limitedMs += error.retryMs
       ms = beforeWait(ms, error)
       throwIfAborted(signal)
       states.reportFailure(ageMs() + ms, error)

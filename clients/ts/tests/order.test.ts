@@ -197,6 +197,26 @@ describe('publishes that are not awaited', () => {
     await Promise.all(range(100).map((n) => client.publish('news', n)))
     expect(await stored(client)).toEqual(range(100))
   })
+
+  test.each(['client', 'publisher'])('of a %s wait out a debt that outlasts idempotency keys', async (kind) => {
+    const [{url}, clock] = [await startNode('--auto-create'), new FakeClock()]
+    let refusals = 2
+    const limited: typeof fetch = async (url, init) =>
+      init?.method === 'POST' && refusals-- > 0
+        ? new Response('{"code": "publish-rate"}', {status: 429, headers: {'Retry-After': '1000'}})
+        : fetch(url, init)
+    const client = createClient({url, fetch: limited, clock, answerMs: 1e9})
+    client.onState(() => {})
+    const publisher = createPublisher(client, 'news')
+    const results = []
+    for (const n of range(2)) {
+      results.push(kind === 'client' ? client.publish('news', n) : publisher.publish(n))
+      await until('the wait', () => clock.timers.includes(1e6))
+      clock.advance(1e6)
+    }
+    await Promise.all(results)
+    expect(await stored(client)).toEqual(range(2))
+  })
 })
 
 describe('a latest value', () => {

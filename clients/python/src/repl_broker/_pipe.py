@@ -13,10 +13,10 @@ from inspect import isawaitable
 from ._errors import RefusedError, ReplError
 from ._messages import NewMessage
 from ._publish import BATCH_BYTES_MAX, BATCH_LINES_MAX, PATIENCE, line_of, publish
-from ._session import Session
+from ._session import DefaultPatience, Session
 
 # How many seconds a batch is retried by default. The broker remembers idempotency keys for ten minutes.
-PIPE_PATIENCE = 9 * 60.0
+PIPE_PATIENCE: float = DefaultPatience(9 * 60)
 
 # How many seconds an interrupted pipe waits for its last pieces, and then again for its final message.
 INTERRUPTED_PATIENCE = 3.0

@@ -8,10 +8,10 @@ from urllib.parse import quote
 
 from ._errors import RefusedError, UnavailableError
 from ._messages import Acknowledgement, NewMessage
-from ._session import Attempts, Session
+from ._session import Attempts, DefaultPatience, Session
 
 # How many seconds a publish is retried by default: much longer than an election, yet somebody may be waiting for it.
-PATIENCE = 30.0
+PATIENCE: float = DefaultPatience(30)
 
 # The broker's limits for a batch.
 BATCH_LINES_MAX, BATCH_BYTES_MAX = 1_000, 4 * 1024 * 1024
@@ -81,7 +81,7 @@ async def _post(session: Session, path: str, lines: Sequence[bytes], patience: f
     while True:
         async with attempts:
             # A node refuses a retry if it may have forgotten the keys by now.
-            query = {"ageMs": [str(math.ceil(attempts.age * 1000))]} if attempts.is_repeated else {}
+            query = {"ageMs": [str(math.ceil(attempts.sent_age * 1000))]} if attempts.is_repeated else {}
             response = await attempts.send("POST", path, query=query, headers=headers, content=content)
             return _acknowledgements(await session.io.read(response))
 

@@ -22,6 +22,10 @@ TokenSource: TypeAlias = str | Callable[[], str | Awaitable[str]] | None
 log = logging.getLogger("repl_broker")
 
 
+class DefaultPatience(float):
+    """Seconds of patience that the caller has not chosen. Waiting for the publish rate doesn't use them up."""
+
+
 class Session:
     """What the operations of a client share. It needs no lock: a race costs one more attempt, or one more token."""
 
@@ -89,6 +93,8 @@ class Attempts:
         self._session = session
         self._patience = patience
         self._started = time.monotonic(), time.time()
+        self._limited = 0.0
+        self._is_in_doubt = False
         self._failures = 0
         self._is_token_renewed = False
         self._not_before: dict[str, float] = {}
@@ -102,6 +108,11 @@ class Attempts:
     def age(self) -> float:
         """Seconds since the start. One clock stands still while the machine sleeps, and the other may be set back."""
         return max(time.monotonic() - self._started[0], time.time() - self._started[1])
+
+    @property
+    def sent_age(self) -> float:
+        """Seconds since the first attempt that may have taken effect."""
+        return max(0, self.age - self._limited)
 
     async def send(
         self,
@@ -172,6 +183,11 @@ class Attempts:
             self._url = nodes.choose()
         backoff = random.uniform(0, min(BACKOFF_MIN * 2 ** min(self._failures, 16), BACKOFF_MAX))
         wait = max(backoff, self._not_before.get(self._url, now) - now)
+        self._is_in_doubt |= error.code != "publish-rate"
+        if not self._is_in_doubt:
+            self._limited += wait
+        if error.code == "publish-rate" and isinstance(self._patience, DefaultPatience):
+            self._patience = DefaultPatience(self._patience + wait)
         if self.age + wait > self._patience:
             raise error
         # A single failure is routine: a node is restarted, or a token expires.
