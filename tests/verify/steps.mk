@@ -3,7 +3,7 @@
 # Started in this order, as far as their prerequisites allow: cheap checks first, then the longest tests.
 CHECKS := check-format check-scripts check-client check-python check-lints check-docs
 TESTS := test-it test-browser test-durability test-unit test-bench test-doc test-client old-build test-guides test-openapi \
-	test-mercure test-python test-packages test-upgrade test-checks
+	test-h2spec test-mercure test-python test-packages test-upgrade test-checks
 STEPS := setup client $(CHECKS) build $(TESTS) test-balance
 .PHONY: $(STEPS)
 
@@ -91,5 +91,5 @@ test-balance: client build
 # The examples and guides use the client.
 test-browser test-guides: client
 
-test-browser test-guides test-mercure test-openapi test-packages: test-%: setup build
+test-browser test-guides test-h2spec test-mercure test-openapi test-packages: test-%: setup build
 	$(STEP) tests/$*/run $(ARGS)

@@ -7,6 +7,7 @@ TARGET=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-$ROOT/target}")
 NODE_MIN=20
 PYTHON_MIN=3.11
 DOTNET_PREFIX=$TARGET/dotnet
+H2SPEC=$TARGET/h2spec/h2spec
 LARAVEL=(php-cli php-laravel-framework php-guzzlehttp-guzzle)
 SYMFONY=(php-cli php-symfony-{framework-bundle,twig-bundle,dotenv,mercure,http-client})
 export CHROMIUM=${CHROMIUM:-/usr/bin/chromium} PROGRAM=${PROGRAM:-$TARGET/debug/repl}
@@ -56,6 +57,8 @@ has_dotnet() {
   [ ! -d "$DOTNET_PREFIX/lib/dotnet" ] || export DOTNET_ROOT=$DOTNET_PREFIX/lib/dotnet PATH=$DOTNET_PREFIX/lib/dotnet:$PATH
   dotnet --list-sdks 2>/dev/null | grep -q '^[1-9][0-9]\.'
 }
+
+has_h2spec() { cmp -s "$ROOT/tests/h2spec/go.mod" "$H2SPEC.installed-from"; }
 
 # These take a folder, from the root of the repository. Its packages must match its lock file.
 has_npm_packages() { cmp -s "$ROOT/$1"/{package-lock.json,node_modules/.installed-from}; }
