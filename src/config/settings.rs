@@ -194,7 +194,7 @@ settings! {
         /// Topics that track who is subscribed (presence), as patterns. Applies to new topics, unless their creator chooses
         /// otherwise.
         presence: Vec<Pattern> = Unset("none");
-        /// How long users still count as present after they disconnect, or after their node fails.
+        /// How long users still count as present after they disconnect. After a fault, it begins when clients can be back.
         presence_grace: Duration = Value("10s"), from "100ms";
         /// How long idempotency keys are remembered.
         key_max_age: Duration = Value("10m"), from "1s";

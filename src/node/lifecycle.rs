@@ -194,6 +194,7 @@ impl Node {
             pacing: Default::default(),
             monitor: Monitor::default(),
             presence: LocalPresence::default(),
+            return_times: Default::default(),
             presence_reports: Default::default(),
             mercure_index: Default::default(),
             dir,
@@ -211,7 +212,8 @@ impl Node {
         node.inner.tasks.spawn(node.clone().announce());
         node.inner.tasks.spawn(node.clone().tick());
         node.inner.tasks.spawn(node.clone().report_presence());
-        node.inner.tasks.spawn(node.clone().clear_presence_of_lost_nodes());
+        node.inner.tasks.spawn(node.clone().expire_members());
+        node.inner.tasks.spawn(node.clone().move_members_when_isolated());
         node.inner.tasks.spawn(node.clone().watch_leadership());
         let stop = &node.inner.stop;
         node.inner.tasks.spawn(stop.clone().run_until_cancelled_owned(node.clone().watch_space()));

@@ -1,4 +1,5 @@
-//! Sending streams to other nodes: all of them before a stop, some of them when another node has fewer.
+//! Sending streams to other nodes: all of them before a stop, some of them when another node has fewer, and those
+//! of members when this node is [isolated](super::isolation).
 //!
 //! Each stream immediately gets a `repl.move` event with the target nodes. A client that supports it reconnects in the
 //! first third of the migration window. Streams that are still open in the second half are closed one by one, and their
@@ -20,10 +21,20 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 pub(super) struct StreamMigration {
     /// URLs of the target nodes.
     nodes: Vec<String>,
-    /// The fraction of all streams to move.
-    share: f64,
+    streams: Streams,
+    /// Whether streams that stay are closed.
+    closes: bool,
     pub(super) window: Duration,
     begun: Instant,
+}
+
+/// Which streams move.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Streams {
+    /// This fraction of all.
+    Share(f64),
+    /// Those that make somebody a member of a topic.
+    Members,
 }
 
 impl StreamMigration {
@@ -35,12 +46,16 @@ impl StreamMigration {
     }
 
     pub(super) fn is_for_all(&self) -> bool {
-        self.share >= 1.0
+        matches!(self.streams, Streams::Share(1.0..))
+    }
+
+    pub(super) fn is_for_members(&self) -> bool {
+        self.streams == Streams::Members
     }
 
     /// When to close a stream that is still open.
-    pub(super) fn end(&self) -> Instant {
-        self.begun + self.window.mul_f64(0.5 + 0.5 * fastrand::f64())
+    pub(super) fn end(&self) -> Option<Instant> {
+        self.closes.then(|| self.begun + self.window.mul_f64(0.5 + 0.5 * fastrand::f64()))
     }
 }
 
@@ -57,7 +72,21 @@ pub(super) struct StreamMigrations {
 impl StreamMigrations {
     /// Sends a share of the streams to these nodes within a window.
     pub(super) fn begin(&self, nodes: Vec<String>, share: f64, window: Duration) {
-        let migration = StreamMigration { nodes, share, window, begun: Instant::now() };
+        self.announce(StreamMigration {
+            nodes,
+            streams: Streams::Share(share),
+            closes: true,
+            window,
+            begun: Instant::now(),
+        });
+    }
+
+    /// As [`Self::begin`], for the streams of members.
+    pub(super) fn begin_for_members(&self, nodes: Vec<String>, window: Duration, closes: bool) {
+        self.announce(StreamMigration { nodes, streams: Streams::Members, closes, window, begun: Instant::now() });
+    }
+
+    fn announce(&self, migration: StreamMigration) {
         let mut latest = self.latest.lock().expect(LOCK);
         *latest = Some(Arc::new(migration));
         self.count.fetch_add(1, Ordering::Release);
@@ -105,7 +134,10 @@ impl MigrationListener {
         }
         let latest = migrations.latest.lock().expect(LOCK);
         self.seen = migrations.count.load(Ordering::Acquire);
-        latest.clone().filter(|migration| fastrand::f64() < migration.share)
+        latest.clone().filter(|migration| match migration.streams {
+            Streams::Share(share) => fastrand::f64() < share,
+            Streams::Members => true,
+        })
     }
 }
 
@@ -152,9 +184,15 @@ mod tests {
 
     #[test]
     fn streams_are_closed_in_the_second_half_of_the_window() {
-        let migration = StreamMigration { nodes: Vec::new(), share: 1.0, window: WINDOW, begun: Instant::now() };
+        let migration = StreamMigration {
+            nodes: Vec::new(),
+            streams: Streams::Share(1.0),
+            closes: true,
+            window: WINDOW,
+            begun: Instant::now(),
+        };
         for _ in 0..100 {
-            let end = migration.end() - migration.begun;
+            let end = migration.end().expect("it closes") - migration.begun;
             assert!((WINDOW / 2..=WINDOW).contains(&end), "{end:?}");
         }
     }

@@ -12,7 +12,7 @@
 //! | `pacing` | charges long searches to their clients |
 //! | `housekeeping` | limits that take a command to enforce |
 //! | `hub` | the Mercure hub |
-//! | `presence` | which users are online |
+//! | `presence`, `grace`, `isolation` | which users are online, and when they leave |
 //! | `webhook` | how far the webhook has delivered |
 //! | `policies` | topic policies |
 //! | `tickets` | stream tickets, and token revocations |
@@ -39,9 +39,11 @@ mod disaster_recovery;
 mod drain;
 mod formats;
 mod forward;
+mod grace;
 mod history;
 mod housekeeping;
 mod hub;
+mod isolation;
 mod join;
 mod lifecycle;
 mod lines;
@@ -81,6 +83,7 @@ pub(crate) use self::capacity::NoRoom;
 pub use self::disaster_recovery::{DisasterRecoveryError, force_new_cluster, restore_backup};
 use self::drain::Drain;
 use self::forward::Forwarder;
+use self::grace::ReturnTimes;
 pub use self::history::{HistoryError, HistoryPage, HistoryQuery, ReadError};
 use self::hub::HubIndex;
 pub use self::lifecycle::NodeError;
@@ -148,6 +151,7 @@ struct Inner {
     sender_patterns: OnceLock<Vec<Pattern>>,
     pacing: Pacing,
     presence: LocalPresence,
+    return_times: std::sync::Mutex<Option<ReturnTimes>>,
     /// Notified whenever this node has replicated presence changes.
     presence_reports: watch::Sender<()>,
     mercure_index: Mutex<HubIndex>,

@@ -54,6 +54,8 @@ pub(super) struct HealthReport {
     /// The newest format version of each other node, by its id.
     pub(super) formats: BTreeMap<u64, u8>,
     pub(super) disk: Option<Disk>,
+    /// See [`Node::return_times_after_restart`].
+    pub(super) return_times: BTreeMap<u64, Duration>,
     /// See [`Node::share_settings`].
     settings: BTreeMap<String, String>,
 }
@@ -164,6 +166,7 @@ impl Node {
         let (findings, disk) = (findings.into_iter().flatten().chain(self.capacity_findings()), self.own_disk());
         let formats = self.reported_formats().into_iter().map(|(node, format)| (node.get(), format)).collect();
         let (has_leader_contact, stalled_term) = (consensus.has_leader_contact(), self.stalled_term());
+        let return_times = self.return_times_after_restart();
         let state = self.inner.monitor.lock();
         let returned = state.returned.values().map(|(_, finding)| finding);
         HealthReport {
@@ -173,6 +176,7 @@ impl Node {
             counters: state.counters.clone(),
             formats,
             disk,
+            return_times,
             settings: state.settings.clone(),
         }
     }

@@ -1,4 +1,4 @@
-//! Presence: reports the users with streams on this node to the cluster, and clears those of lost nodes.
+//! Presence: reports the users with streams on this node to the cluster.
 //!
 //! A user is a member of the topics that their streams select by name ([`LocalPresence`]). Changes go to the log in
 //! batches, one entry for each interval in which there are any. After the last stream of a user ends, they stay a member
@@ -6,9 +6,9 @@
 //!
 //! The replicated state records which node reported each member. A node reconciles that with its own streams
 //! periodically, and when the state signals that they may differ. So after a restart it removes the users that have not
-//! reconnected within the grace period, and it reports all its users again if the cluster considered it lost.
+//! reconnected in time, and it reports all its users again if the cluster considered it lost.
 //!
-//! The leader removes the members of a node that has been silent for the grace period, in one entry.
+//! When the grace period runs, and what happens to the members of a lost node, is up to [`super::grace`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -17,9 +17,8 @@ use std::time::Duration;
 
 use tokio::task::yield_now;
 use tokio::time::Instant;
-use tracing::{info, warn};
+use tracing::warn;
 
-use super::status::DOWN_AFTER;
 use super::{Node, WriteError, ticker};
 use crate::domain::{MemberData, NodeId, Timestamp, TopicName, UserId};
 use crate::state::{Command, Machine, PresenceEntry, Reply, Roster, UserStatus};
@@ -31,10 +30,7 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(250);
 const BATCH_MAX: usize = 1_000;
 
 /// Timeout for writing one entry.
-const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// How often the leader looks for lost nodes.
-const LOST_NODES_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How often all members are compared with the state, even if it reports no difference: members that exceeded a limit may
 /// fit in now, and the state may have been replaced by a snapshot.
@@ -118,6 +114,30 @@ impl LocalPresence {
         PresenceGuard { presence: self.clone(), user, data, topics, grace }
     }
 
+    /// Removes members whose grace period is over.
+    pub(super) fn expire(&self, now: Instant) {
+        let LocalMembers { members, expiring, changed } = &mut *self.lock();
+        while expiring.first().is_some_and(|(expires, _)| *expires <= now)
+            && let Some((_, membership)) = expiring.pop_first()
+        {
+            members.remove(&membership);
+            changed.insert(membership);
+        }
+    }
+
+    /// Lets none of the members that have no stream now expire before this time.
+    pub(super) fn keep_absent_until(&self, until: Instant) {
+        let LocalMembers { members, expiring, .. } = &mut *self.lock();
+        while expiring.first().is_some_and(|(expires, _)| *expires < until)
+            && let Some((_, membership)) = expiring.pop_first()
+        {
+            if let Some(member) = members.get_mut(&membership) {
+                member.expires = Some(until);
+            }
+            expiring.insert((until, membership));
+        }
+    }
+
     fn lock(&self) -> MutexGuard<'_, LocalMembers> {
         self.0.lock().expect("nothing panics under this lock")
     }
@@ -162,16 +182,6 @@ impl LocalMembers {
         }
     }
 
-    /// Removes members whose grace period is over.
-    fn expire(&mut self, now: Instant) {
-        while self.expiring.first().is_some_and(|(expires, _)| *expires <= now)
-            && let Some((_, membership)) = self.expiring.pop_first()
-        {
-            self.members.remove(&membership);
-            self.changed.insert(membership);
-        }
-    }
-
     /// Compares the local members with those that the replicated state lists for this node. Their data is not compared:
     /// for a user with streams on several nodes, the last report wins.
     fn compare(&mut self, known: &BTreeSet<Membership>, expires: Instant) {
@@ -180,7 +190,8 @@ impl LocalMembers {
         };
         self.changed.extend(self.members.iter().filter(is_missing).map(|(membership, _)| membership.clone()));
         for membership in known {
-            if !self.members.contains_key(membership) {
+            // One that has changed has expired, and is yet to be reported.
+            if !self.members.contains_key(membership) && !self.changed.contains(membership) {
                 let member = LocalMember { expires: Some(expires), ..LocalMember::default() };
                 self.members.insert(membership.clone(), member);
                 self.expiring.insert((expires, membership.clone()));
@@ -256,15 +267,15 @@ impl Node {
                     topics.into_iter().for_each(|topic| self.inner.presence.lock().report_again(topic));
                 }
                 Some(_) | None => {
+                    let back_by = if compared.is_none() { self.back_after_start() } else { now };
                     compared = Some((resets, now));
                     let known = self.reported_members().await;
-                    self.inner.presence.lock().compare(&known, now + self.inner.settings.presence_grace);
+                    self.inner.presence.lock().compare(&known, back_by + self.inner.settings.presence_grace);
                 }
             }
             let partly_left = replica
                 .read(|machine| machine.partly_left_since(mem::replace(&mut partial_leaves, machine.partial_leaves())));
             self.inner.presence.lock().report_data_again(partly_left);
-            self.inner.presence.lock().expire(now);
             loop {
                 let changes = self.inner.presence.lock().take_changes();
                 if changes.is_empty() {
@@ -313,36 +324,6 @@ impl Node {
             reply => unreachable!("unexpected reply to a presence report: {reply:?}"),
         }
     }
-
-    /// While this node is the leader, removes the members of nodes that are lost.
-    pub(super) async fn clear_presence_of_lost_nodes(self) {
-        let consensus = &self.inner.consensus;
-        let lost_after = self.inner.settings.presence_grace.max(DOWN_AFTER);
-        // Nodes removed from the cluster aren't polled, so their timeout starts when this task first notices them.
-        let mut removed: BTreeMap<NodeId, Instant> = BTreeMap::new();
-        let mut ticks = ticker(LOST_NODES_INTERVAL);
-        while self.inner.stop.run_until_cancelled(ticks.tick()).await.is_some() {
-            if !consensus.is_leader() {
-                continue;
-            }
-            let nodes: Vec<NodeId> = consensus.replica().read(|machine| machine.nodes_with_presence().collect());
-            removed.retain(|node, _| nodes.contains(node));
-            for node in nodes.into_iter().filter(|node| *node != consensus.node()) {
-                let silence = self.inner.peer_health.silence(node);
-                let silence = silence.unwrap_or_else(|| removed.entry(node).or_insert_with(Instant::now).elapsed());
-                if silence < lost_after {
-                    continue;
-                }
-                // Not retried, since the node may be back by then. If it fails, the next tick checks again.
-                let cleared =
-                    self.write(&Command::clear_node_presence(node), false, Instant::now() + WRITE_TIMEOUT).await;
-                // `Dismissed`: the node's presence was cleared.
-                if let Ok(Reply::Dismissed { members: removed_count }) = cleared {
-                    info!(peer = node.get(), members = removed_count, "removed the members of a lost node");
-                }
-            }
-        }
-    }
 }
 
 /// The changes missing from the replicated state: members that joined, and members that left.
@@ -386,7 +367,7 @@ mod tests {
     }
 
     fn expire(presence: &LocalPresence, after: Duration) {
-        presence.lock().expire(Instant::now() + after);
+        presence.expire(Instant::now() + after);
     }
 
     #[tokio::test(start_paused = true)]
@@ -420,6 +401,21 @@ mod tests {
         let _bob = join(&presence, "bob");
         expire(&presence, GRACE);
         assert_eq!(changes(&presence), [("bob".to_owned(), true), ("carl".to_owned(), false)]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_outage_keeps_only_the_users_who_were_absent_in_it() {
+        let presence = LocalPresence::default();
+        let [ada, bob] = [join(&presence, "ada"), join(&presence, "bob")];
+        changes(&presence);
+        drop(ada);
+        presence.keep_absent_until(Instant::now() + 2 * GRACE);
+        drop(bob);
+        expire(&presence, GRACE);
+        assert_eq!(changes(&presence), [("bob".to_owned(), false)]);
+        expire(&presence, 2 * GRACE);
+        presence.lock().compare(&BTreeSet::from([(topic(), presence_user("ada").user)]), Instant::now() + GRACE);
+        assert_eq!(changes(&presence), [("ada".to_owned(), false)]);
     }
 
     #[tokio::test(start_paused = true)]

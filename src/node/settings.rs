@@ -40,7 +40,7 @@ pub struct Settings {
     /// When to flush the in-memory state to the store.
     pub checkpoint: CheckpointOptions,
     pub new_topics: TopicDefaults,
-    /// How long a user counts as present after their last stream has ended, or their node has been lost.
+    /// How long a user counts as present after their last stream has ended. After a fault, it begins when clients can be back.
     pub presence_grace: Duration,
     /// A stream that is idle for this long is sent an SSE comment.
     pub keep_alive: Duration,

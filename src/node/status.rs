@@ -247,6 +247,18 @@ impl PeerHealth {
         }
     }
 
+    /// Whether the process of a node is known to have ended, unlike one that just doesn't respond.
+    pub(super) fn has_exited(&self, node: NodeId) -> bool {
+        match self.down_reason(node) {
+            DownReason::Down
+            | DownReason::Failed(_)
+            | DownReason::Empty
+            | DownReason::Replaced(_)
+            | DownReason::OtherCluster(_) => true,
+            DownReason::Rejected(_) | DownReason::Slow | DownReason::Unreachable(_) => false,
+        }
+    }
+
     /// A fatal error is kept until the node responds again.
     pub(super) fn record_down_reason(&self, node: NodeId, down_reason: DownReason) {
         if let Some(reply) = self.peers().nodes.get_mut(&node)

@@ -6,7 +6,12 @@ use std::process::{Command, Stdio};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::cluster::{Client, Cluster, Event, Network, Observation, Subscriber, Subscription, wait_until};
+use crate::cluster::{
+    Client, Cluster, Event, Network, Observation, STABLE_LEADER, Subscriber, Subscription, wait_until,
+};
+
+/// Too short for any client to come back in.
+const SHORT_GRACE: [&str; 2] = ["--presence-grace", "100ms"];
 
 /// The members of a topic, as computed from `repl.presence` events.
 #[derive(Debug, Default)]
@@ -86,9 +91,17 @@ fn reader(client: &Client, user: &str, nodes: &[&String]) -> Subscriber {
     Subscriber::start(client, Subscription::new(nodes.iter().map(|node| node.as_str()), &path))
 }
 
+/// Lets a user open and close a tab on a node that serves. The grace of these members would have run out before theirs.
+async fn assert_members_outlast_a_visit(client: &Client, node: &String, members: &[&str]) {
+    let visitor = reader(client, "visitor", &[node]);
+    wait_for_listed_members(client, node, &names(&[members, &["visitor"]].concat())).await;
+    drop(visitor);
+    wait_for_listed_members(client, node, &names(members)).await;
+}
+
 #[tokio::test]
 async fn users_stay_present_when_a_users_node_is_killed() {
-    let mut cluster = Cluster::with(3, &["--presence-grace", "12s"]).await;
+    let mut cluster = Cluster::with(3, &SHORT_GRACE).await;
     let client = cluster.client.clone();
     let urls = cluster.urls();
     create_room(&cluster).await;
@@ -156,8 +169,7 @@ async fn users_stay_present_when_a_users_node_is_killed() {
 #[tokio::test]
 async fn every_watcher_sees_a_thousand_users_of_a_killed_node_leave_once() {
     const MEMBERS: usize = 1_000;
-    // The grace period must outlast scheduling pauses on a loaded machine.
-    let mut cluster = Cluster::with(3, &["--presence-grace", "30s"]).await;
+    let mut cluster = Cluster::with(3, &[SHORT_GRACE, STABLE_LEADER].concat()).await;
     let client = cluster.client.clone();
     let urls = cluster.urls();
     create_room(&cluster).await;
@@ -199,7 +211,7 @@ async fn every_watcher_sees_a_thousand_users_of_a_killed_node_leave_once() {
 
 #[tokio::test]
 async fn after_a_restart_of_all_nodes_exactly_the_users_who_reconnect_are_present() {
-    let mut cluster = Cluster::with(3, &["--presence-grace", "12s"]).await;
+    let mut cluster = Cluster::with(3, &SHORT_GRACE).await;
     let client = cluster.client.clone();
     let urls = cluster.urls();
     create_room(&cluster).await;
@@ -210,8 +222,15 @@ async fn after_a_restart_of_all_nodes_exactly_the_users_who_reconnect_are_presen
     }
     let since = client.get(&urls[0], "/users/ada/presence").await.json()["since"].clone();
 
-    drop(bob);
+    // Nodes that are suspended can't notice that the streams end.
+    for node in &cluster.nodes {
+        node.signal(Signal::STOP);
+        node.wait_until_suspended().await;
+    }
+    drop((ada, bob));
     cluster.kill_and_restart_all().await;
+    assert_members_outlast_a_visit(&client, &urls[2], &["ada", "bob"]).await;
+    let ada = reader(&client, "ada", &[&urls[1]]);
     for url in &urls {
         wait_for_listed_members(&client, url, &names(&["ada"])).await;
         let user = client.get(url, "/users/ada/presence").await.json();
@@ -224,8 +243,48 @@ async fn after_a_restart_of_all_nodes_exactly_the_users_who_reconnect_are_presen
 }
 
 #[tokio::test]
+async fn nobody_leaves_who_was_refused_while_the_majority_was_lost() {
+    let mut cluster = Cluster::with(3, &SHORT_GRACE).await;
+    let client = cluster.client.clone();
+    let urls = cluster.urls();
+    create_room(&cluster).await;
+    let [ada, bob] = [("ada", 0), ("bob", 2)].map(|(user, node)| reader(&client, user, &[&urls[node]]));
+    wait_for_listed_members(&client, &urls[0], &names(&["ada", "bob"])).await;
+
+    cluster.nodes[1].kill();
+    cluster.nodes[2].kill();
+    ada.wait_for_event("repl.move").await;
+    assert_eq!(ada.streams(), 1, "her stream is still open");
+    drop((ada, bob));
+    cluster.nodes[1].start().await;
+    assert_members_outlast_a_visit(&client, &urls[1], &["ada", "bob"]).await;
+}
+
+#[tokio::test]
+async fn a_node_that_is_cut_off_sends_its_members_away_before_they_would_leave() {
+    let Some(network) = Network::new(3) else { return };
+    let mut cluster = Cluster::build(3, &SHORT_GRACE, Some(network), &[]).await;
+    let client = cluster.client.clone();
+    let urls = cluster.urls();
+    create_room(&cluster).await;
+    let isolated = cluster.leader().await;
+    let other = &urls[(isolated + 1) % 3];
+    let watcher = Subscriber::live(&client, other, "/sse?presence=room").await;
+    let nobody = Subscriber::live(&client, &urls[isolated], "/sse?topic=room").await;
+    // Like an `EventSource`, she ignores `repl.move`.
+    let ada = reader(&client, "ada", &[&urls[isolated], other]);
+    wait_for_members(&watcher, &names(&["ada"])).await;
+
+    cluster.network().isolate(isolated);
+    ada.wait_for_streams(2).await;
+    assert_members_outlast_a_visit(&client, other, &["ada"]).await;
+    assert!(!MemberList::of(&watcher.seen()).left.contains_key("ada"));
+    assert_eq!(nobody.streams(), 1, "a stream that is no member stays");
+}
+
+#[tokio::test]
 async fn a_node_that_was_presumed_dead_registers_its_users_again() {
-    let mut cluster = Cluster::with(3, &["--presence-grace", "3s"]).await;
+    let mut cluster = Cluster::with(3, &[SHORT_GRACE, STABLE_LEADER].concat()).await;
     let client = cluster.client.clone();
     let urls = cluster.urls();
     create_room(&cluster).await;
@@ -247,7 +306,7 @@ async fn a_node_that_was_presumed_dead_registers_its_users_again() {
 
 #[tokio::test]
 async fn a_resumed_stream_gets_the_current_members_and_continues_from_its_last_id() {
-    let cluster = Cluster::with(3, &["--presence-grace", "100ms"]).await;
+    let cluster = Cluster::with(3, &SHORT_GRACE).await;
     let client = cluster.client.clone();
     let urls = cluster.urls();
     create_room(&cluster).await;
@@ -360,7 +419,7 @@ async fn occupancy_counts_the_streams_of_all_nodes_even_without_presence() {
 
 #[tokio::test]
 async fn users_of_a_removed_node_have_the_grace_period_to_reconnect() {
-    let mut cluster = Cluster::with(3, &["--presence-grace", "8s"]).await;
+    let mut cluster = Cluster::with(3, &[SHORT_GRACE, STABLE_LEADER].concat()).await;
     let client = cluster.client.clone();
     let urls = cluster.urls();
     create_room(&cluster).await;

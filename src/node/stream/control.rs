@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use super::{Phase, Stream, raw};
 use crate::broker::frame::{self, AuthReason, Control, GapReason};
 use crate::domain::{Cursor, Position, TopicName};
-use crate::state::{Gap, Missed};
+use crate::state::{Gap, Machine, Missed};
 
 /// Maximum number of topics that one `repl.gap` names.
 const GAP_TOPICS_MAX: usize = 100;
@@ -118,10 +118,19 @@ impl Stream {
         if self.is_raw() && !migration.is_for_all() {
             return false;
         }
+        if migration.is_for_members() && !self.is_member() {
+            return false;
+        }
         let within_ms = u64::try_from(migration.window.as_millis()).unwrap_or(u64::MAX);
         self.push_control(&Control::Move { nodes: &migration.nodes(), within_ms });
-        self.end = Some(migration.end());
+        self.end = migration.end();
         self.reset_timer();
         true
+    }
+
+    /// Whether this stream makes its user a member of a topic, or is listed by the hub.
+    fn is_member(&self) -> bool {
+        let has_presence = |machine: &Machine| self.selection.topics.iter().any(|topic| machine.has_presence(topic));
+        (self.presence.is_some() || self.hub.is_some()) && self.node.inner.consensus.replica().read(has_presence)
     }
 }

@@ -129,7 +129,7 @@ pub struct Stream {
     registration: Registration,
     /// This field and the next three are boxed, since most streams don't have them.
     auth: Option<Box<ActiveAuth>>,
-    _presence: Option<Box<PresenceGuard>>,
+    presence: Option<Box<PresenceGuard>>,
     presence_targets: Option<Box<PresenceTargets>>,
     /// `Some` for a stream of the Mercure hub.
     hub: Option<Box<HubStream>>,
@@ -178,7 +178,7 @@ impl Node {
         Ok(self.open_stream(request, format, subscription, None))
     }
 
-    fn check_serving(&self) -> Result<(), NotServing> {
+    pub(super) fn check_serving(&self) -> Result<(), NotServing> {
         match self.readiness() {
             // A node's data is correct even if it lags behind the leader.
             Ok(()) | Err(NotReady::CatchingUp { .. }) => Ok(()),
@@ -238,7 +238,7 @@ impl Node {
             migration: self.inner.migrations.listen(),
             registration,
             auth: auth.map(|auth| Box::new(ActiveAuth::new(self, auth))),
-            _presence: presence,
+            presence,
             presence_targets: (!presence_targets.is_empty()).then(|| Box::new(presence_targets)),
             hub,
             ends_with_topic: false,
