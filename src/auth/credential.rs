@@ -40,6 +40,12 @@ impl Credential {
         self.publishes().next().is_some()
     }
 
+    /// Whether it is that of an operator or a backend, who set the system up, and not of a user, whose rights come and go.
+    pub(crate) fn is_operator_or_backend(&self) -> bool {
+        let Principal { bearer, rights, .. } = &*self.principal;
+        rights.admin || self.is_service || bearer.subject.is_none() || rights.manage.contains(&Pattern::all())
+    }
+
     /// Whether it may publish to this topic only because it is an inbox.
     pub(crate) fn relies_on_inboxes(&self, topic: &TopicName) -> bool {
         self.implied.is_some() && !self.publishes().any(|pattern| pattern.matches(topic))

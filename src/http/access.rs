@@ -151,9 +151,16 @@ impl Caller {
         self.require(|principal| !principal.rights.publish.is_empty(), "Publishing isn't allowed")
     }
 
-    /// Whether the caller may have the joins and leaves of some topics appended to a log. The right to write to inboxes is for
-    /// messages that name their sender, and isn't enough. Nor may they come to see members that they couldn't before.
+    /// Whether the caller may have the joins and leaves of some topics appended to a log. The setting outlasts their token,
+    /// so it isn't for users. An inbox is for messages that name their sender, and any topic of such a name becomes one with
+    /// `--inboxes`. Nor may the caller come to see members that they couldn't before.
     pub(super) fn check_presence_log(&self, log: &TopicName, logged: &Selection) -> Result<(), Problem> {
+        self.require(
+            |_| matches!(self, Self::Authenticated(credential) if credential.is_operator_or_backend()),
+            "`presenceLog` is for operators and backends (`admin` or `service`), and isn't allowed",
+        )?;
+        let may_name = |principal: &Principal| principal.rights.admin || !log.is_inbox();
+        self.require(may_name, "An inbox as `presenceLog` needs the `admin` permission, and isn't allowed")?;
         let is_implied = self.credential().is_some_and(|credential| credential.relies_on_inboxes(log));
         let may_publish = |principal: &Principal| principal.rights.allow(Action::Publish, log) && !is_implied;
         self.require(may_publish, "`presenceLog` needs the permission to publish to that topic, and isn't allowed")?;

@@ -15,7 +15,7 @@ export interface RequestOptions {
 export interface TopicSettings {
   /** Whether the cluster tracks who is subscribed. */
   readonly presence?: boolean
-  /** The topic to which joins and leaves are appended. Setting it needs the right to publish there. `null`: none. */
+  /** The topic to which joins and leaves are appended. For operators and backends that may publish there. `null`: none. */
   readonly presenceLog?: string | null
   /** The topic is deleted after this long without a publish. `null`: never. */
   readonly expireAfterSeconds?: number | null

@@ -49,7 +49,7 @@ pub(crate) struct NewTopic {
     #[serde(default, deserialize_with = "body::end_after")]
     #[schema(value_type = Option<u32>, minimum = 1, maximum = 86400)]
     end_after_seconds: Option<Option<u32>>,
-    /// The topic to which joins and leaves are appended. Needs the permission to publish there. `null`: none. Default:
+    /// The topic to which joins and leaves are appended. For operators and backends that may publish there. `null`: none. Default:
     /// from the topic policy, or else none.
     #[serde(default, deserialize_with = "body::presence_log")]
     #[schema(value_type = Option<TopicNameSchema>)]
@@ -76,7 +76,7 @@ pub(crate) struct SettingsPatch {
     #[serde(default, deserialize_with = "body::end_after")]
     #[schema(value_type = Option<u32>, minimum = 1, maximum = 86400)]
     end_after_seconds: Option<Option<u32>>,
-    /// The topic to which joins and leaves are appended. Needs the permission to publish there. `null`: none.
+    /// The topic to which joins and leaves are appended. For operators and backends that may publish there. `null`: none.
     #[serde(default, deserialize_with = "body::presence_log")]
     #[schema(value_type = Option<TopicNameSchema>)]
     presence_log: Option<Option<TopicName>>,

@@ -2,9 +2,9 @@
 
 use serde_json::json;
 
-use super::access::{new_token, patterns, sign, with_policy};
+use super::access::{new_token, patterns, sign, signing_key, with_policy};
 use super::*;
-use crate::auth::{NewToken, TokenPolicy};
+use crate::auth::{AddedRights, NewToken, TokenPolicy};
 use crate::domain::{JsonText, MemberData};
 
 /// Opens a stream, and reads it until it is live.
@@ -219,6 +219,32 @@ async fn naming_a_presence_log_needs_the_right_to_publish_there_and_reveals_no_m
             json(Method::PUT, "/policies/room", r#"{"presenceLog":"log"}"#),
         ] {
             assert_eq!(api.send_as(&token, request).await.code(), code);
+        }
+    }
+}
+
+#[tokio::test]
+async fn only_operators_and_backends_name_a_presence_log_and_only_operators_an_inbox() {
+    let api = Api::with_auth(&["room", "log"]).await;
+    let user = || NewToken { publish: patterns(&["**"]), manage: patterns(&["room", "new", "log"]), ..new_token() };
+    let service = signing_key().sign_with(&user(), AddedRights { service: true, lift: false }).expect("signed");
+    let (no, ok) = ("forbidden", "");
+    for (token, codes) in [
+        (sign(&user()), [no, no]),
+        (service, [ok, no]),
+        (sign(&NewToken { subject: None, ..user() }), [ok, no]),
+        (sign(&NewToken { manage: patterns(&["**"]), ..user() }), [ok, no]),
+        (sign(&NewToken { admin: true, ..user() }), [ok, ok]),
+    ] {
+        for (log, code) in ["log", "inbox:bob"].into_iter().zip(codes) {
+            for request in [
+                json(Method::POST, "/topics", format!(r#"{{"name":"new","presenceLog":"{log}"}}"#)),
+                json(Method::PATCH, "/topics/room", format!(r#"{{"presenceLog":"{log}"}}"#)),
+                json(Method::PATCH, "/topics?match=room", format!(r#"{{"presenceLog":"{log}"}}"#)),
+            ] {
+                assert_eq!(api.send_as(&token, request).await.code(), code, "{log}");
+            }
+            api.send_as(&token, request(Method::DELETE, "/topics/new", "")).await;
         }
     }
 }
