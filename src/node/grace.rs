@@ -11,12 +11,12 @@ use std::sync::MutexGuard;
 use std::time::Duration;
 
 use tokio::task::JoinHandle;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use tracing::info;
 
 use super::presence::WRITE_TIMEOUT;
 use super::status::DOWN_AFTER;
-use super::{Node, ticker};
+use super::{Node, NodeState, NodeView, Role, ticker};
 use crate::domain::NodeId;
 use crate::state::{Command, Machine, Reply};
 
@@ -151,8 +151,8 @@ impl Node {
         let (consensus, grace) = (&self.inner.consensus, self.inner.settings.presence_grace);
         let mut ticks = ticker(OBSERVE_INTERVAL);
         let mut removal: Option<JoinHandle<()>> = None;
-        let started = ReturnTimes::new(self.long_return_time(), consensus.leadership().term, self.back_after_start());
-        *self.return_times() = Some(started);
+        let back_by = self.back_after_start().await;
+        *self.return_times() = Some(ReturnTimes::new(self.long_return_time(), consensus.leadership().term, back_by));
         while self.inner.stop.run_until_cancelled(ticks.tick()).await.is_some() {
             let with_members: Vec<NodeId> = consensus.replica().read(|machine| machine.nodes_with_presence().collect());
             let observation = self.observe(&with_members);
@@ -180,11 +180,20 @@ impl Node {
 
     /// By when the clients that were away at this node's start can be back. Only a leader that ran meanwhile can tell that
     /// it was no power cut, and no outage of the whole cluster.
-    pub(super) fn back_after_start(&self) -> Instant {
+    pub(super) async fn back_after_start(&self) -> Instant {
         let consensus = &self.inner.consensus;
         if consensus.replica().read(Machine::member_count) == 0 {
             return Instant::now();
         }
+        // A node may serve before its first poll is answered.
+        let is_awaited = |node: &NodeView| node.role == Role::Leader && node.state == NodeState::Suspect;
+        let mut ticks = ticker(OBSERVE_INTERVAL);
+        let answered = async {
+            while self.cluster().nodes.iter().any(is_awaited) {
+                ticks.tick().await;
+            }
+        };
+        let _ = timeout(DOWN_AFTER, answered).await;
         let report = consensus.leadership().leader.and_then(|leader| self.inner.peer_health.report(leader));
         let told = report.and_then(|report| report.return_times.get(&consensus.node().get()).copied());
         Instant::now() + told.unwrap_or_else(|| self.long_return_time())

@@ -267,7 +267,7 @@ impl Node {
                     topics.into_iter().for_each(|topic| self.inner.presence.lock().report_again(topic));
                 }
                 Some(_) | None => {
-                    let back_by = if compared.is_none() { self.back_after_start() } else { now };
+                    let back_by = if compared.is_none() { self.back_after_start().await } else { now };
                     compared = Some((resets, now));
                     let known = self.reported_members().await;
                     self.inner.presence.lock().compare(&known, back_by + self.inner.settings.presence_grace);
