@@ -9,7 +9,7 @@ use super::Node;
 use crate::consensus::Replica;
 use crate::domain::{Message, Position, TopicName};
 use crate::state::{CodecError, HistoryRange, MessageSource, PageLimit, TopicId, rows};
-use crate::storage::{Store, StoreError};
+use crate::storage::StoreError;
 
 /// Size limit of a page. Without it, a full page of large messages could reach 64 MiB.
 const PAGE_BYTES_MAX: u64 = 4 * 1024 * 1024;
@@ -64,20 +64,29 @@ impl Node {
         let HistoryQuery { after, before, limit, reverse } = query;
         let range = HistoryRange { after: after.unwrap_or_default(), before, reverse };
         let limit = PageLimit { messages: limit, bytes: PAGE_BYTES_MAX };
-        let page = replica.read(|machine| machine.history(topic, range, limit)).ok_or(HistoryError::TopicNotFound)?;
-        // Each slot is a message in memory, or its location in the store.
-        let next = page.slots.last().filter(|_| page.more).map(MessageSource::position);
-        Ok(HistoryPage { messages: load(replica, page.slots).await?, next })
+        loop {
+            let page = replica.read(|machine| machine.history(topic, range, limit));
+            let page = page.ok_or(HistoryError::TopicNotFound)?;
+            // Each slot is a message in memory, or its location in the store.
+            let next = page.slots.last().filter(|_| page.more).map(MessageSource::position);
+            if let Some(messages) = load(replica, page.slots).await? {
+                return Ok(HistoryPage { messages, next });
+            }
+        }
     }
 }
 
-/// Loads messages from their `sources`, in the same order. Skips those evicted in the meantime.
-pub(super) async fn load(replica: &Replica, sources: Vec<MessageSource>) -> Result<Vec<Arc<Message>>, ReadError> {
+/// Loads all messages of a page from their `sources`, in the same order. `None` if a checkpoint has deleted one that was
+/// evicted in the meantime: plan the page again, since the rest would have a hole.
+pub(super) async fn load(
+    replica: &Replica,
+    sources: Vec<MessageSource>,
+) -> Result<Option<Vec<Arc<Message>>>, ReadError> {
     if sources.iter().all(|source| matches!(source, MessageSource::Memory(_))) {
-        return Ok(sources.into_iter().filter_map(in_memory).collect());
+        return Ok(Some(sources.into_iter().filter_map(in_memory).collect()));
     }
-    let store = replica.store();
-    tokio::task::spawn_blocking(move || read(&store, sources)).await.expect("reading never panics")
+    let replica = replica.clone();
+    tokio::task::spawn_blocking(move || read(&replica, sources)).await.expect("reading never panics")
 }
 
 fn in_memory(source: MessageSource) -> Option<Arc<Message>> {
@@ -87,7 +96,8 @@ fn in_memory(source: MessageSource) -> Option<Arc<Message>> {
     }
 }
 
-fn read(store: &Store, sources: Vec<MessageSource>) -> Result<Vec<Arc<Message>>, ReadError> {
+fn read(replica: &Replica, sources: Vec<MessageSource>) -> Result<Option<Vec<Arc<Message>>>, ReadError> {
+    let store = replica.store();
     let mut messages = Vec::with_capacity(sources.len());
     // For each topic, the messages of the last row (key-value record in the store) that were not returned yet.
     let mut rows: BTreeMap<TopicId, BTreeMap<Position, Message>> = BTreeMap::new();
@@ -102,9 +112,13 @@ fn read(store: &Store, sources: Vec<MessageSource>) -> Result<Vec<Arc<Message>>,
                     let found = rows::decode_messages(&name, &key, &value)?;
                     *row = found.into_iter().map(|message| (message.position, message)).collect();
                 }
-                messages.extend(row.remove(&position).map(Arc::new));
+                match row.remove(&position) {
+                    Some(message) => messages.push(Arc::new(message)),
+                    None if replica.read(|machine| machine.loss(&name, position)).is_some() => return Ok(None),
+                    None => return Err(store.lacks(&format!("message {position} of {name}")).into()),
+                }
             }
         }
     }
-    Ok(messages)
+    Ok(Some(messages))
 }

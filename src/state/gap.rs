@@ -1,6 +1,7 @@
 //! Gaps: messages that a client has missed and can't read any more.
 
 use super::Machine;
+use super::history::before;
 use super::tombstones::LastOffsets;
 use super::topic::Topic;
 use crate::domain::{Position, Selection, TopicName};
@@ -34,6 +35,11 @@ impl Machine {
         }
         // It may never have existed, or its tombstone was dropped.
         self.tombstones.last_offsets(name).gap(cursor).non_empty()
+    }
+
+    /// Why the message that a topic had at this position can't be read any more. `None` while it can.
+    pub(crate) fn loss(&self, name: &TopicName, position: Position) -> Option<Missed> {
+        self.gap(name, before(position))?.missed
     }
 
     /// What a client has missed after `cursor`: the topics with gaps among the selected names and patterns, each

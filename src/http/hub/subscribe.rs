@@ -63,6 +63,7 @@ async fn open(app: &Arc<App>, context: &HubContext, parts: &Parts) -> Result<Res
     let request = HubStreamRequest {
         filter,
         start,
+        is_complete: resumed_after.as_ref().is_some_and(|id| id != event_id::EARLIEST),
         auth: grants.as_deref().map(|grants| StreamAuth {
             bearer: grants.identity.clone(),
             expires_at: grants.expires_at.unwrap_or(Timestamp::MAX),

@@ -97,6 +97,32 @@ async fn private_updates_reach_only_those_who_may_read_them_live_and_from_histor
 }
 
 #[tokio::test]
+async fn a_stream_without_control_events_ends_at_a_gap_so_that_the_next_response_tells_of_it() {
+    let retention = Retention { max_messages: 3, ..Retention::default() };
+    let api = Api::with_hub(Hub { storage_settings: retention.into(), ..hub() }).await;
+    // Each is a page.
+    let publish = async |name: &str| api.update(&format!("topic=t&data={name}{}", "-".repeat(40_000))).await;
+    let ids = [publish("a").await, publish("b").await, publish("c").await];
+    let open = async |id: &str, more: &str| api.hub_stream(&format!("topic=t&lastEventID={id}{more}"), None).await;
+    let (unread, mut slow) = (open(&ids[0], "").await, open("earliest", "").await.into_body());
+    let mut told = open("earliest", "&repl=events").await.into_body();
+    for body in [&mut slow, &mut told] {
+        read_until(body, "data: a").await;
+    }
+    publish("d").await;
+    api.update(END).await;
+
+    assert_eq!(unread.headers()["last-event-id"], ids[0]);
+    for body in [unread.into_body(), slow] {
+        assert!(!read_to_end(body).await.contains("data"));
+    }
+    assert!(read_until(&mut told, "data: c").await.starts_with("event: repl.gap\n"));
+    let resumed = open(&ids[0], "").await;
+    assert_eq!(resumed.headers()["last-event-id"], "earliest");
+    assert_eq!(data(resumed).await.len(), 2);
+}
+
+#[tokio::test]
 async fn a_client_resumes_after_any_id_and_is_told_if_updates_may_be_missing() {
     let api = Api::with_hub(hub()).await;
     let evicted = api.update("topic=t0").await;

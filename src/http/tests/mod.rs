@@ -6,6 +6,7 @@ mod compression;
 mod connections;
 mod console;
 mod fuzz;
+mod gaps;
 mod history;
 mod http2;
 mod isolation;

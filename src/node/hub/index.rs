@@ -27,14 +27,15 @@ pub(in crate::node) struct HubIndex {
 }
 
 impl Node {
-    /// The next updates after `after`, and up to `upto`, that pass a filter. Empty only if there are none.
+    /// The next updates after `after`, and up to `upto`, that pass a filter, and how far the search has come. Empty only if
+    /// there are none.
     pub(in crate::node) async fn next_updates(
         &self,
         filter: &StreamFilter,
         mut after: Position,
         upto: Position,
         payer: Payer,
-    ) -> Result<VecDeque<MessageRef>, ReadError> {
+    ) -> Result<(VecDeque<MessageRef>, Position), ReadError> {
         let mut found = VecDeque::new();
         while found.is_empty() && after < upto {
             let Candidates { updates, searched, lookups } =
@@ -49,7 +50,7 @@ impl Node {
             after = searched;
             self.pace(payer, work).await;
         }
-        Ok(found)
+        Ok((found, after))
     }
 
     /// The update that a client means by an id that a publisher has chosen. Publishers may choose the same ids, so it is the
@@ -82,7 +83,7 @@ impl Node {
         // The client may mean an evicted update. Then this one must not make it skip the updates of another publisher.
         let mut after = Position::ZERO;
         loop {
-            let skipped = self.next_updates(filter, after, position, payer).await?;
+            let (skipped, _) = self.next_updates(filter, after, position, payer).await?;
             let Some(last) = skipped.back() else { return Ok(Some(position)) };
             let index = self.inner.mercure_index.lock().await;
             let mut updates = skipped.iter().filter_map(|one| index.updates.update(one.position));
@@ -110,8 +111,10 @@ impl Node {
             let mut after = index.position.max(positions.back().copied().unwrap_or_default());
             while after < newest {
                 let page = replica.read(|machine| machine.read(&topic, after, newest, PAGE));
-                after = page.slots.last().filter(|_| page.more).map_or(newest, MessageSource::position);
-                for message in history::load(replica, page.slots).await? {
+                let end = page.slots.last().filter(|_| page.more).map_or(newest, MessageSource::position);
+                let Some(messages) = history::load(replica, page.slots).await? else { continue };
+                after = end;
+                for message in messages {
                     if let Some(envelope) = Envelope::of(&message) {
                         index.updates.insert(message.position, envelope);
                         positions.push_back(message.position);

@@ -1,15 +1,17 @@
 //! The history phase of a stream: sends stored messages page by page, and reports gaps (missed messages) between them.
 //!
-//! Event ids pair a position with the epoch, which changes on a restore.
+//! A page and the gaps before it are read from the same state, and the page is sent whole or not at all. So a message is
+//! never sent after a gap that includes it: each gap stands for one hole of its topic.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use super::{Phase, Stream};
 use crate::broker::Chunk;
 use crate::broker::frame;
-use crate::domain::{Position, TopicName};
+use crate::domain::{Message, Position, TopicName};
 use crate::node::history::{self, ReadError};
-use crate::state::{Gap, MessageRef, MessageSource, Missed, PageLimit};
+use crate::state::{Gap, Machine, MessageRef, MessageSource, Missed, Page, PageLimit};
 
 /// Page size. A stream whose client doesn't read holds one page in memory, plus the locations of the next messages.
 const PAGE: PageLimit = PageLimit { messages: 256, bytes: 64 * 1024 };
@@ -38,28 +40,30 @@ impl Stream {
             return Ok(());
         };
         let replica = self.node.inner.consensus.replica();
-        // Each slot is a message in memory, or its location in the store.
-        let sources = replica.read(|machine| machine.read_refs(&self.backlog, PAGE)).slots;
-        let last = sources.last().map_or(end, MessageSource::position);
-        let mut positions: Vec<Position> = sources.iter().map(MessageSource::position).collect();
-        let cache = &self.node.inner.frame_cache;
-        if let Some((page, count)) = cache.page(self.format, positions.iter().copied()) {
-            positions.truncate(count);
-            self.push_history(page, &positions, positions.last().copied().unwrap_or(last));
-            return Ok(());
+        let (sources, gaps) = replica.read(|machine| self.plan_page(machine));
+        let mut last = sources.last().map_or(end, MessageSource::position);
+        let positions: Vec<Position> = sources.iter().map(MessageSource::position).collect();
+        let page = if let Some((page, count)) = self.node.inner.frame_cache.page(self.format, positions.iter().copied())
+        {
+            last = positions.get(count - 1).copied().unwrap_or(last);
+            page
+        } else {
+            let Some(messages) = history::load(replica, sources).await? else { return Ok(()) };
+            if self.is_revoked() {
+                return Ok(());
+            }
+            self.encode_page(&messages)
+        };
+        let covered = self.backlog.partition_point(|message| message.position <= last);
+        let mut topics = self.backlog.range(..covered).map(|message| &message.topic);
+        let page = page.with_topic(topics.next().filter(|first| topics.all(|topic| topic == *first)).cloned());
+        self.backlog.drain(..covered);
+        let next = positions.first().copied().or(self.unread.first()).unwrap_or(upto.next());
+        self.announce_gaps(gap_reason, gaps, false, next);
+        if !positions.is_empty() {
+            self.push_page(page);
         }
-        let messages = history::load(replica, sources).await?;
-        if self.is_revoked() {
-            return Ok(());
-        }
-        let (mut frames, mut ends) = (String::new(), Vec::with_capacity(messages.len()));
-        for message in &messages {
-            frame::message_as(message, self.node.epoch(), self.format, &mut frames);
-            ends.push((message.position, frames.len()));
-        }
-        let page = self.node.inner.frame_cache.insert(self.format, frames.as_bytes(), &ends);
-        positions = messages.iter().map(|message| message.position).collect();
-        self.push_history(page, &positions, last);
+        self.position = last;
         Ok(())
     }
 
@@ -69,40 +73,39 @@ impl Stream {
         self.history_bytes >= self.history_bytes_max
     }
 
-    /// Queues the page with the messages at `sent`. First reports a gap if any messages up to `last` were evicted after
-    /// the lookup.
-    fn push_history(&mut self, page: Chunk, sent: &[Position], last: Position) {
-        let Phase::History { upto, gap_reason } = self.phase else { return };
-        let covered = self.backlog.partition_point(|message| message.position <= last);
-        let mut topics = self.backlog.range(..covered).map(|message| &message.topic);
-        let page = page.with_topic(topics.next().filter(|first| topics.all(|topic| topic == *first)).cloned());
-        let gone = self.backlog.drain(..covered).filter(|message| sent.binary_search(&message.position).is_err());
-        let gone: Vec<_> = gone.collect();
-        if !gone.is_empty() {
-            let later = || self.backlog.front().map(|message| message.position).or(self.unread.first());
-            let next = sent.first().copied().or_else(later).unwrap_or(upto.next());
-            self.announce_gaps(gap_reason, self.gaps_at(gone), false, next);
+    /// Where the messages of the next page are, and the gaps of the topics that have lost located ones before its end.
+    fn plan_page(&self, machine: &Machine) -> (Vec<MessageSource>, Vec<(TopicName, Gap)>) {
+        let Page { slots: sources, more } = machine.read_refs(&self.backlog, PAGE);
+        let end = sources.last().filter(|_| more).map(MessageSource::position);
+        let covered = self.backlog.iter().take_while(|message| end.is_none_or(|end| message.position <= end));
+        let mut gaps = BTreeMap::new();
+        for MessageRef { topic, position } in covered {
+            if sources.binary_search_by_key(position, MessageSource::position).is_err() {
+                gaps.entry(topic.clone()).or_insert_with(|| {
+                    let missed = machine.loss(topic, *position);
+                    Gap { deleted: matches!(missed, Some(Missed::Deleted { .. })), missed }
+                });
+            }
         }
-        if !sent.is_empty() {
-            self.history_bytes += page.as_ref().len() as u64;
-            self.pending.push_back(page);
-            self.pending.extend(self.reached_replay_limit().then(|| REPLAY_LIMIT.into()));
-            // When thousands of streams replay at once, a thread handling a publish would otherwise wait for the end
-            // of this thread's time slice, which takes milliseconds.
-            std::thread::yield_now();
-        }
-        self.position = last;
+        (sources, gaps.into_iter().collect())
     }
 
-    /// Why these messages are gone, for each of their topics.
-    fn gaps_at(&self, gone: Vec<MessageRef>) -> Vec<(TopicName, Gap)> {
-        let firsts: BTreeMap<_, _> = gone.into_iter().rev().map(|message| (message.topic, message.position)).collect();
-        self.node.inner.consensus.replica().read(|machine| {
-            let gap = |(topic, first): (TopicName, Position)| {
-                let missed = machine.gap(&topic, Position::new(first.get() - 1))?.missed;
-                Some((topic, Gap { deleted: matches!(missed, Some(Missed::Deleted { .. })), missed }))
-            };
-            firsts.into_iter().filter_map(gap).collect()
-        })
+    fn encode_page(&self, messages: &[Arc<Message>]) -> Chunk {
+        let (mut frames, mut ends) = (String::new(), Vec::with_capacity(messages.len()));
+        for message in messages {
+            frame::message_as(message, self.node.epoch(), self.format, &mut frames);
+            ends.push((message.position, frames.len()));
+        }
+        self.node.inner.frame_cache.insert(self.format, frames.as_bytes(), &ends)
+    }
+
+    fn push_page(&mut self, page: Chunk) {
+        let bytes = page.as_ref().len() as u64;
+        self.push_messages(page);
+        self.history_bytes += bytes;
+        self.pending.extend(self.reached_replay_limit().then(|| REPLAY_LIMIT.into()));
+        // When thousands of streams replay at once, a thread handling a publish would otherwise wait for the end
+        // of this thread's time slice, which takes milliseconds.
+        std::thread::yield_now();
     }
 }

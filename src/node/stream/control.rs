@@ -38,8 +38,12 @@ impl Stream {
         if !evicted.is_empty() {
             self.announce_gap(requested, gap_reason, &evicted, next);
         }
-        if !recreated.is_empty() || has_unnamed_gap {
+        if !recreated.is_empty() {
             self.announce_gap(requested, GapReason::Recreated, &recreated, next);
+        }
+        // On its own, since clients take a gap that names topics for one of those alone.
+        if has_unnamed_gap {
+            self.announce_gap(requested, GapReason::Recreated, &[], next);
         }
         for topic in deleted {
             self.push_control(&Control::Topic { topic: &topic, deleted: true });
@@ -67,6 +71,7 @@ impl Stream {
         let topics = topics.get(..GAP_TOPICS_MAX).unwrap_or(topics);
         self.resumed_with_gap = self.resumed_with_gap.map(|_| true);
         self.push_control(&Control::Gap { requested, first_available, reason, topics });
+        self.is_concluded |= self.hub.as_ref().is_some_and(|hub| hub.ends_at_gap());
     }
 
     pub(super) fn push_control(&mut self, control: &Control<'_>) {

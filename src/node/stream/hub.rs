@@ -16,6 +16,8 @@ use crate::node::{Node, PresenceTargets, PresenceUser, ReadError};
 pub(crate) struct HubStreamRequest {
     pub(crate) filter: StreamFilter,
     pub(crate) start: Start,
+    /// Whether the response says that no update after the client's id is missing.
+    pub(crate) is_complete: bool,
     pub(crate) auth: Option<StreamAuth>,
     /// Listed as active subscriptions while the stream is open.
     pub(crate) subscriptions: Vec<PresenceUser>,
@@ -29,18 +31,34 @@ pub(crate) struct HubStreamRequest {
 pub(super) struct HubStream {
     filter: Arc<StreamFilter>,
     pub(super) control_events: bool,
+    /// Whether the client has an id, and takes what follows it for complete.
+    pub(super) is_complete: bool,
+    /// The updates up to here that pass the filter have been located.
+    searched: Position,
     _subscriptions: Box<[PresenceGuard]>,
+}
+
+impl HubStream {
+    /// Without control events, only the headers of a response can tell of a gap. So the client has to reconnect.
+    pub(super) fn ends_at_gap(&self) -> bool {
+        self.is_complete && !self.control_events
+    }
 }
 
 impl Node {
     /// Opens a stream of the hub.
     pub(crate) fn hub_stream(&self, request: HubStreamRequest) -> Result<Stream, NotServing> {
         self.check_serving()?;
-        let HubStreamRequest { filter, start, auth, subscriptions, control_events, address } = request;
+        let HubStreamRequest { filter, start, is_complete, auth, subscriptions, control_events, address } = request;
         let (subscription, filter) = self.inner.broker.subscribe_filtered(filter);
         let selection = Selection { topics: filter.hub_topics().collect(), ..Selection::default() };
-        let hub =
-            HubStream { filter, control_events, _subscriptions: self.register_active_subscriptions(subscriptions) };
+        let hub = HubStream {
+            filter,
+            control_events,
+            is_complete,
+            searched: Position::ZERO,
+            _subscriptions: self.register_active_subscriptions(subscriptions),
+        };
         let request = StreamRequest {
             selection,
             format: PayloadFormat::Value,
@@ -63,17 +81,19 @@ impl Node {
 impl Stream {
     /// Fills the backlog with the next matching updates up to the position `upto`, and reports missed ones (gaps).
     pub(super) async fn locate_updates(&mut self, upto: Position, gap_reason: GapReason) -> Result<(), ReadError> {
-        let Some(hub) = &self.hub else { return Ok(()) };
-        self.backlog = self.node.next_updates(&hub.filter, self.position, upto, self.payer).await?;
+        let Some(hub) = &mut self.hub else { return Ok(()) };
+        let after = self.position.max(hub.searched);
+        if after >= upto {
+            return Ok(());
+        }
+        (self.backlog, hub.searched) = self.node.next_updates(&hub.filter, after, upto, self.payer).await?;
         // Read after the search, to include updates that were evicted during it.
-        let (gaps, first) = self.node.inner.consensus.replica().read(|machine| {
-            let gap = |topic: &TopicName| Some((topic.clone(), machine.gap(topic, self.position)?));
-            (
-                self.selection.topics.iter().filter_map(gap).collect(),
-                machine.first(&self.selection, self.position, upto),
-            )
+        let (gaps, next) = self.node.inner.consensus.replica().read(|machine| {
+            let gap = |topic: &TopicName| Some((topic.clone(), machine.gap(topic, after)?));
+            let kept = self.backlog.iter().find(|update| machine.loss(&update.topic, update.position).is_none());
+            let next = kept.map(|update| update.position).or_else(|| machine.first(&self.selection, after, upto));
+            (self.selection.topics.iter().filter_map(gap).collect(), next.unwrap_or(upto.next()))
         });
-        let next = self.backlog.front().map(|message| message.position).or(first).unwrap_or(upto.next());
         self.announce_gaps(gap_reason, gaps, false, next);
         Ok(())
     }

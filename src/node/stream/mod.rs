@@ -410,7 +410,7 @@ impl Stream {
                 Delivery::Frames { .. } if self.is_revoked() => {}
                 Delivery::Frames { chunk, position } => {
                     self.position = self.position.max(position);
-                    self.pending.push_back(chunk);
+                    self.push_messages(chunk);
                     if self.ends_with_topic && self.node.inner.broker.may_include_final_message(position) {
                         self.end_if_topic_ended();
                     }
@@ -425,6 +425,13 @@ impl Stream {
             () = revocation(auth) => {}
         }
         Ok(())
+    }
+
+    fn push_messages(&mut self, frames: Chunk) {
+        if let Some(hub) = &mut self.hub {
+            hub.is_complete = true;
+        }
+        self.pending.push_back(frames);
     }
 
     fn begin_waiting(&mut self) {

@@ -197,6 +197,11 @@ impl Store {
         row.map(|row| Ok((row.key, row.read()?))).transpose()
     }
 
+    /// The error for something that must be in the store, and isn't.
+    pub(crate) fn lacks(&self, what: &str) -> StoreError {
+        StoreError::Damaged { dir: self.inner.directory.path().to_owned(), what: format!("{what} is missing") }
+    }
+
     /// Whether there is a packed row with this key, even a damaged one.
     pub(crate) fn has_packed_row(&self, key: &PackedKey) -> bool {
         self.segments().index.get(key).is_some()

@@ -1,0 +1,127 @@
+//! Messages that are lost while history is being read. The tests choose the moment, by holding up the store's reader.
+
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::sync::mpsc;
+
+use futures_util::FutureExt;
+use serde_json::json;
+use tokio::runtime::Builder;
+
+use super::*;
+
+/// Lets `read` come as far as the store, where it waits until `meanwhile` is done.
+async fn interrupt<T>(read: impl Future<Output = T>, meanwhile: impl Future<Output = ()>) -> T {
+    let readers = Builder::new_current_thread().enable_time().max_blocking_threads(1).build().expect("a runtime");
+    let (release, released) = mpsc::channel::<()>();
+    readers.spawn_blocking(move || released.recv());
+    let mut read = pin!(tokio::task::unconstrained(read));
+    {
+        let _context = readers.enter();
+        assert!(read.as_mut().now_or_never().is_none(), "it waits for the store");
+    }
+    meanwhile.await;
+    drop(release);
+    let result = read.await;
+    readers.shutdown_background();
+    result
+}
+
+impl Api {
+    /// 100 messages for each topic, in turns of ten. Each turn is a row of the store, and four messages are a page.
+    async fn with_stored(topics: &[&str]) -> Self {
+        let api = Self::with_topics(topics).await;
+        for first in (1..=100).step_by(10) {
+            for topic in topics {
+                let line = |seq| format!("{}\n", json!({ "value": [topic, seq, "x".repeat(15_000)] }));
+                let lines: String = (first..first + 10).map(line).collect();
+                assert_eq!(api.post_lines(&format!("/topics/{topic}"), lines).await.code(), "");
+            }
+        }
+        api.checkpoint().await;
+        api
+    }
+
+    async fn checkpoint(&self) {
+        self.app().node.consensus().export().await.expect("a checkpoint");
+    }
+
+    async fn keep(&self, topic: &str, messages: u64) {
+        let change = json!({ "retention": { "maxMessages": messages } }).to_string();
+        assert_eq!(self.patch(&format!("/topics/{topic}"), change).await.code(), "");
+    }
+
+    /// A stream that has sent its first page.
+    async fn replaying(&self, query: &str) -> (Body, String) {
+        let mut body = self.get_raw(&format!("/sse?{query}&after=earliest"), None).await.into_body();
+        let text = read_until(&mut body, "\n\n").await;
+        (body, text)
+    }
+}
+
+/// For each topic, the runs of messages without a hole, and the gaps that name it: `1-4 gap 11-100`.
+fn runs(stream: &str) -> BTreeMap<String, String> {
+    let mut topics: BTreeMap<String, Vec<Option<(u64, u64)>>> = BTreeMap::new();
+    for data in stream.lines().filter_map(|line| line.strip_prefix("data: ")) {
+        let data: Value = serde_json::from_str(data).expect("JSON");
+        let mut runs_of = |topic: &Value, seq: Option<u64>| {
+            let runs = topics.entry(topic.as_str().expect("a name").to_owned()).or_default();
+            match (runs.last_mut(), seq) {
+                (Some(Some((_, last))), Some(seq)) if *last + 1 == seq => *last = seq,
+                _ => runs.push(seq.map(|seq| (seq, seq))),
+            }
+        };
+        data["topics"].as_array().into_iter().flatten().for_each(|topic| runs_of(topic, None));
+        if let Some([topic, seq, _]) = data.get("value").unwrap_or(&data).as_array().map(Vec::as_slice) {
+            runs_of(topic, seq.as_u64());
+        }
+    }
+    let text = |run: &Option<(u64, u64)>| run.map_or("gap".to_owned(), |(first, last)| format!("{first}-{last}"));
+    topics.into_iter().map(|(topic, runs)| (topic, runs.iter().map(text).collect::<Vec<_>>().join(" "))).collect()
+}
+
+#[tokio::test]
+async fn what_expires_while_the_page_after_a_gap_is_loaded_has_a_gap_of_its_own() {
+    let api = Api::with_stored(&["a", "b", "c"]).await;
+    let mut streams = Vec::new();
+    for query in ["topic=a", "topic=b&topic=none&format=value", "match=c&format=text"] {
+        streams.push(api.replaying(query).await);
+    }
+    for (topic, (mut body, mut text)) in ["a", "b", "c"].into_iter().zip(streams) {
+        api.keep(topic, 90).await;
+        text += &interrupt(next(&mut body), api.keep(topic, 50)).await;
+        text += &read_until(&mut body, "repl.ready").await;
+        assert_eq!(runs(&text)[topic], "1-4 gap 11-14 gap 51-100");
+    }
+}
+
+#[tokio::test]
+async fn a_deletion_during_a_replay_is_a_gap_in_its_topic_alone() {
+    let api = Api::with_stored(&["a", "b"]).await;
+    let (mut body, mut text) = api.replaying("match=*").await;
+    api.keep("a", 95).await;
+    let recreate = async {
+        assert_eq!(api.delete("/topics/a").await.code(), "");
+        assert_eq!(api.post("/topics", r#"{"name":"a"}"#).await.code(), "");
+    };
+    text += &interrupt(next(&mut body), recreate).await;
+    text += &read_until(&mut body, "repl.ready").await;
+    let runs = runs(&text);
+    assert_eq!([&runs["a"], &runs["b"]], ["1-4 gap 6-9 gap", "1-100"]);
+}
+
+#[tokio::test]
+async fn a_page_whose_rows_are_deleted_while_it_is_loaded_is_planned_again() {
+    let api = Api::with_stored(&["a"]).await;
+    let evict = async |kept| {
+        api.keep("a", kept).await;
+        api.checkpoint().await;
+    };
+    let (mut body, mut text) = api.replaying("topic=a").await;
+    text += &interrupt(next(&mut body), evict(50)).await;
+    text += &read_until(&mut body, "repl.ready").await;
+    assert_eq!(runs(&text)["a"], "1-4 gap 51-100");
+
+    let page = interrupt(api.get("/topics/a/messages?limit=2"), evict(10)).await;
+    assert_eq!([page.at("/messages/0/seq"), page.at("/messages/1/seq")], [91, 92]);
+}
