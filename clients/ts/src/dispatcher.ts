@@ -8,6 +8,9 @@ import {runCallback, type Subscriber} from './subscriber.js'
 /** Topics whose subscribers are cached. */
 const ROUTES_MAX = 10_000
 
+/** A gap names at most this many topics, and leaves out the others. */
+const GAP_TOPICS_MAX = 100
+
 /** Dispatches the events of one stream to its subscribers, and tracks its position. */
 export interface Dispatcher {
   /** Everything up to here has been dispatched. */
@@ -37,11 +40,11 @@ export function createDispatcher(): Dispatcher {
   /** Named topics that have ended (had their final message), for subscribers that are added later. */
   const ended = new Set<string>()
   /**
-   * Deletions deferred until the stream reaches a subscriber's resume cursor. The broker reports them before the
-   * history, without a position. If a message of the topic follows that the subscriber has already received, the
-   * deletion is older than that message, and is dropped.
+   * Gaps and deletions, by topic, deferred until the stream reaches a subscriber's resume cursor. The broker reports them
+   * before the history, without a position. If a message of the topic follows that the subscriber has already received,
+   * they are older than that message, and are dropped.
    */
-  const deletions = new Map<Subscriber, Set<string>>()
+  const deferred = new Map<Subscriber, Map<string, (() => void)[]>>()
   let selection: Selection = union([])
 
   const route = (topic: string): readonly Subscriber[] => {
@@ -54,14 +57,19 @@ export function createDispatcher(): Dispatcher {
     return found
   }
 
-  /** Moves a subscriber to a position, and reports the deletions that are due. Returns `false` for a duplicate. */
+  const defer = (subscriber: Subscriber, topic: string, report: () => void): void => {
+    const held = deferred.get(subscriber) ?? new Map<string, (() => void)[]>()
+    deferred.set(subscriber, held.set(topic, [...(held.get(topic) ?? []), report]))
+  }
+
+  /** Moves a subscriber to a position, and reports what was deferred until then. Returns `false` for a duplicate. */
   const advance = (subscriber: Subscriber, id: Cursor, topic = ''): boolean => {
     const isNew = !subscriber.resumeAfter || isAfter(id, subscriber.resumeAfter)
-    const held = deletions.get(subscriber)
+    const held = deferred.get(subscriber)
     if (!isNew) held?.delete(topic)
     if (held && (isNew || id === subscriber.resumeAfter)) {
-      deletions.delete(subscriber)
-      for (const topic of held) runCallback(() => subscriber.deleted(topic))
+      deferred.delete(subscriber)
+      for (const reports of held.values()) reports.forEach(runCallback)
     }
     if (!isNew) return false
     subscriber.resumeAfter = undefined
@@ -78,7 +86,7 @@ export function createDispatcher(): Dispatcher {
       routes.clear()
       snapshots.clear()
       ended.clear()
-      deletions.clear()
+      deferred.clear()
       return (selection = union(attached))
     },
     add(subscriber) {
@@ -94,7 +102,7 @@ export function createDispatcher(): Dispatcher {
     },
     remove(subscriber) {
       attached.delete(subscriber)
-      deletions.delete(subscriber)
+      deferred.delete(subscriber)
       routes.clear()
     },
     has: (subscriber) => attached.has(subscriber),
@@ -115,7 +123,7 @@ export function createDispatcher(): Dispatcher {
           selection = {...selection, topics: selection.topics.filter((topic) => topic !== event.topic)}
         for (const subscriber of route(event.topic)) {
           if (subscriber.resumeAfter && isAfter(subscriber.resumeAfter, id))
-            deletions.set(subscriber, (deletions.get(subscriber) ?? new Set<string>()).add(event.topic))
+            defer(subscriber, event.topic, () => subscriber.deleted(event.topic))
           else runCallback(() => subscriber.deleted(event.topic))
         }
       } else if (type === 'repl.end') {
@@ -132,9 +140,11 @@ export function createDispatcher(): Dispatcher {
       } else if (type === 'repl.gap') {
         for (const subscriber of attached) {
           const topics = event.topics.filter((topic) => selects(subscriber.selection, topic))
-          // A subscriber that is past the gap (a range of lost messages) has also received those in it.
-          const misses = !subscriber.resumeAfter || isAfter(event.firstAvailable, subscriber.resumeAfter)
-          if (misses && (topics[0] || !event.topics[0])) runCallback(() => subscriber.gap({...event, topics}))
+          const mayBeAny = !event.topics[0] || event.topics[GAP_TOPICS_MAX - 1]
+          // The first available message may be of another topic, and come before those that are lost.
+          if (!mayBeAny && subscriber.resumeAfter && !isAfter(event.firstAvailable, subscriber.resumeAfter))
+            for (const topic of topics) defer(subscriber, topic, () => subscriber.gap({...event, topics: [topic]}))
+          else if (mayBeAny || topics[0]) runCallback(() => subscriber.gap({...event, topics}))
         }
       } else {
         for (const subscriber of attached) {

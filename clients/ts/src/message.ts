@@ -37,7 +37,7 @@ export interface Gap {
    * is from another cluster, or from before a disaster recovery. `recreated`: the topic was deleted and created again.
    */
   readonly reason: 'retention' | 'overrun' | 'epoch' | 'recreated'
-  /** The topics affected; empty if it could be any. */
+  /** The topics affected, at most 100; empty if it could be any. */
   readonly topics: readonly string[]
 }
 

@@ -352,4 +352,40 @@ describe('a stream', () => {
     expect(other.gaps).toMatchObject([second])
     client.close()
   })
+
+  test('reports each gap, also to subscribers whose topics a full list has left out', async () => {
+    const server = await MockServer.start()
+    const gap = (position: number, topics: string[]): string =>
+      frame(position, {requested: 'aaaaaaaa-5', firstAvailable: 'aaaaaaaa-99', reason: 'overrun', topics}, 'repl.gap')
+    const others = Array.from({length: 100}, (_, n) => `other-${n}`)
+    server.onStream = ({response}) => {
+      open(response)
+      response.write(ready(5) + gap(5, ['news']) + message(9) + gap(9, ['news']) + gap(9, others) + message(99))
+    }
+    const client = connect(server)
+    const seen = collect(client)
+    await until('the last message', () => seen.messages.length === 2)
+    expect(seen.gaps).toMatchObject([{topics: ['news']}, {topics: ['news']}, {topics: []}])
+    client.close()
+  })
+
+  test('reports a gap to a subscriber with a later cursor, unless their topic goes on before it', async () => {
+    const server = await MockServer.start()
+    const gap = {requested: 'aaaaaaaa-1', firstAvailable: 'aaaaaaaa-2', reason: 'retention', topics: ['whole', 'cut']}
+    server.onStream = ({response}) => {
+      open(response)
+      response.write(frame(1, gap, 'repl.gap') + message(2) + message(3, 'whole') + message(9, 'cut') + ready(9))
+    }
+    const client = connect(server)
+    const seen: string[] = []
+    for (const [topic, position] of Object.entries({news: 1, whole: 5, cut: 5})) {
+      client.subscribe(topic, ({id}) => seen.push(id), {
+        from: {after: `aaaaaaaa-${position}`},
+        onGap: ({topics}) => seen.push(`gap in ${topics.join()}`),
+      })
+    }
+    await until('the last message', () => seen.includes('aaaaaaaa-9'))
+    expect(seen).toEqual(['aaaaaaaa-2', 'gap in cut', 'aaaaaaaa-9'])
+    client.close()
+  })
 })
