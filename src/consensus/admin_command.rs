@@ -155,8 +155,8 @@ impl Consensus {
         if self.wait_for(|metrics| self.has_caught_up(metrics, target)).await.is_err() {
             return Err(not_caught_up);
         }
-        let (successor, _paused) = self.catch_up(to).await.ok_or(not_caught_up)?;
-        self.transfer_to(successor, "an operator has asked for it").await;
+        let (successor, paused) = self.catch_up(to).await.ok_or(not_caught_up)?;
+        self.transfer_to(successor, "an operator has asked for it", Some(paused)).await;
         match self.leader() {
             Some((leader, _)) if leader == successor => Ok(()),
             // Another node was elected.

@@ -159,17 +159,15 @@ impl Consensus {
     pub(super) async fn step_down(&self) {
         // Without a working disk, proposals never complete.
         let ready = if self.can_store() { self.catch_up(None).await } else { None };
-        let successor = match &ready {
-            Some((successor, _paused)) => Some(*successor),
-            None => self.successor(&self.inner.raft.metrics().borrow_watched()),
-        };
+        let (successor, paused) = ready.unzip();
+        let successor = successor.or_else(|| self.successor(&self.inner.raft.metrics().borrow_watched()));
         if let Some(successor) = successor {
             let reason = match () {
                 () if self.is_disk_full() => "the disk is full",
                 () if self.is_disk_stalled() => "the disk is stalled",
                 () => "this node is leaving",
             };
-            self.transfer_to(successor, reason).await;
+            self.transfer_to(successor, reason, paused).await;
         }
     }
 
@@ -191,10 +189,14 @@ impl Consensus {
 
     /// Transfers leadership, and waits until another node is the leader. From now on this node proposes nothing, so if
     /// `successor` fails to take over, the others hold an election as if this node were dead.
-    pub(super) async fn transfer_to(&self, successor: NodeId, reason: &str) {
+    pub(super) async fn transfer_to(&self, successor: NodeId, reason: &str, paused: Option<OwnedRwLockWriteGuard<()>>) {
         info!("handing leadership to node {successor}, because {reason}");
-        self.record_transfer(self.leadership().term);
+        let term = self.leadership().term;
+        self.record_transfer(term);
         if self.inner.raft.trigger().transfer_leader(successor).await.is_ok() {
+            // The proposals that have waited learn at once that they must go to the successor.
+            self.inner.proposer.resign(term);
+            drop(paused);
             let elsewhere = self.wait(|now| now.stopped || now.leader.is_some_and(|leader| leader != self.inner.node));
             let _ = TypeConfig::timeout(MAJORITY_TIMEOUT, elsewhere).await;
         }
@@ -207,6 +209,12 @@ impl Consensus {
     /// Whether the leader of a term has stepped down voluntarily.
     pub(crate) fn was_transferred(&self, term: u64) -> bool {
         self.inner.transferred_term.load(Ordering::Relaxed) == term
+    }
+
+    /// Whether the leader of the previous term has stepped down voluntarily.
+    pub(crate) fn term_began_with_transfer(&self) -> bool {
+        let term = self.leadership().term;
+        term > 1 && self.was_transferred(term - 1)
     }
 
     /// The responsive voter with the longest log, other than this node. `None` unless this node is the leader.

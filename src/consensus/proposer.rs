@@ -4,7 +4,9 @@
 //! flushed, the next batch grows: an entry costs far more than a command in it.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
+use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use tokio::sync::{OwnedRwLockWriteGuard, RwLock};
 use tokio::time::Instant;
@@ -26,6 +28,8 @@ pub(super) struct Proposer {
     commit_latency: DurationHistogram,
     /// Each proposal holds a read lock until it is applied; [`Self::pause`] takes the write lock.
     gate: Arc<RwLock<()>>,
+    /// The last term in which this node has handed over its leadership.
+    resigned_term: Arc<AtomicU64>,
 }
 
 impl Proposer {
@@ -36,13 +40,17 @@ impl Proposer {
         dedup_window: DedupWindow,
         quotas: Quotas,
     ) -> (Self, impl Future<Output = ()> + Send) {
-        let gate = Arc::<RwLock<()>>::default();
-        let task_gate = gate.clone();
+        let (gate, resigned_term) = (Arc::<RwLock<()>>::default(), Arc::<AtomicU64>::default());
+        let shared = (raft, gate.clone(), resigned_term.clone());
         let propose = move |commands: Vec<EncodedCommand>, _| {
             let encoded_entry = Entry::join(clock(), dedup_window, quotas, &commands);
-            let (raft, gate) = (raft.clone(), task_gate.clone());
+            let (raft, gate, resigned_term) = shared.clone();
             async move {
                 let _guard = gate.read().await;
+                // Raft would refuse it too, but only after it has flushed its vote. By then the caller may have given up.
+                if !leads_after(&raft, resigned_term.load(Ordering::Relaxed)) {
+                    return Err(ProposeError::NotLeader);
+                }
                 raft.client_write(Proposal(encoded_entry))
                     .await
                     .map(|written| written.data)
@@ -50,12 +58,17 @@ impl Proposer {
             }
         };
         let (batcher, batching) = Batcher::new(ENTRIES_IN_FLIGHT, propose);
-        (Self { batcher, commit_latency: DurationHistogram::default(), gate }, batching)
+        (Self { batcher, commit_latency: DurationHistogram::default(), gate, resigned_term }, batching)
     }
 
     /// Waits until all pending proposals are applied here. Further proposals wait until the guard is dropped.
     pub(super) async fn pause(&self) -> OwnedRwLockWriteGuard<()> {
         self.gate.clone().write_owned().await
+    }
+
+    /// Refuses all further proposals of this term.
+    pub(super) fn resign(&self, term: u64) {
+        self.resigned_term.store(term, Ordering::Relaxed);
     }
 
     /// Proposes commands, in one entry and in this order, and waits until they are applied here.
@@ -72,6 +85,13 @@ impl Proposer {
     pub(super) fn commit_latency(&self) -> &DurationHistogram {
         &self.commit_latency
     }
+}
+
+/// Whether this node is the leader of a later term.
+fn leads_after(raft: &Raft, term: u64) -> bool {
+    let metrics = raft.metrics();
+    let metrics = metrics.borrow_watched();
+    metrics.current_leader == Some(metrics.id) && metrics.current_term > term
 }
 
 fn classify(error: &RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> ProposeError {

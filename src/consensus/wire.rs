@@ -32,6 +32,7 @@ pub(crate) mod kind {
     pub(crate) const DISCOVER: u8 = 17;
     pub(crate) const FAILED: u8 = 18; // Reports the sender's fatal error.
     pub(crate) const READ_MESSAGES: u8 = 19; // To repair a damaged store.
+    pub(crate) const STOPPING: u8 = 20; // The sender takes no more writes. Older nodes don't respond.
 }
 
 /// An append request without its entries.

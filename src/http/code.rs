@@ -215,7 +215,7 @@ catalogue! {
     /// The node is stopping.
     /// Nothing was written. Use another node.
     Stopping: SERVICE_UNAVAILABLE, "stopping", "The node is stopping";
-    /// The write may or may not have been stored.
+    /// The write may or may not have been stored: a node failed while it was in flight, or `--publish-timeout` has passed.
     /// Send it again with the same `Idempotency-Key`. Without one, first check whether it was done.
     OutcomeUnknown: GATEWAY_TIMEOUT, "outcome-unknown", "The outcome of the write is unknown";
 }

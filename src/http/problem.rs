@@ -270,9 +270,9 @@ impl From<WriteError> for Problem {
             WriteError::Unknown { waited } => Self::new(
                 Code::OutcomeUnknown,
                 format!(
-                    "The cluster did not confirm the write within {} ms (`--publish-timeout`). It may still be applied. Retrying is safe for creating \
-                     a topic and for publishing with the same Idempotency-Key. Check the topic before you change or \
-                     delete it again.",
+                    "The cluster did not confirm the write within {} ms. It may still be applied. Retrying is safe for \
+                     creating a topic and for publishing with the same Idempotency-Key. Check the topic before you \
+                     change or delete it again.",
                     waited.as_millis()
                 ),
             )

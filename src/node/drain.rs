@@ -1,13 +1,19 @@
-//! The first step of a graceful stop: new clients are sent to other nodes, another node becomes the leader, and open
-//! streams move. Writes are served until the end.
+//! A graceful stop, up to the end of consensus. First new clients are sent to other nodes, another node becomes the leader,
+//! and open streams move; writes are served meanwhile. Then new writes are refused, and those in flight are answered.
 
 use std::time::Duration;
 
-use tokio::time::{sleep, timeout};
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tracing::warn;
 
 use super::status::{ClusterView, NodeState};
 use super::{Node, ticker};
+use crate::consensus::wire::{self, kind};
+use crate::domain::NodeId;
+use crate::rpc::Channel;
 
 /// Time for the response to a drain command to be written. An idle follower would close the connection before that.
 const RESPONSE_GRACE: Duration = Duration::from_millis(500);
@@ -18,16 +24,34 @@ const VOTER_CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often that change is checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
+/// How long writes in flight may delay a stop: each waits for up to three flushes, and a disk that takes 5 s for one is stalled.
+const WRITES_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// How long another node may take to confirm that it forwards no more writes to this one.
+const NOTICE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Time for a node to close its peer port after its notice has timed out.
+const CLOSE_MARGIN: Duration = Duration::from_millis(500);
+
 /// Progress of a graceful stop.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Drain {
     /// An operator has requested the stop.
     requested: CancellationToken,
     /// New clients are sent elsewhere.
     begun: CancellationToken,
+    /// The writes in flight, including those that other nodes have forwarded. Closed once new ones are refused.
+    pub(super) writes: TaskTracker,
+    /// No more entries will be applied: the node stops, or the cluster has expelled it.
+    pub(super) detached: CancellationToken,
 }
 
 impl Drain {
+    pub(super) fn new(stop: &CancellationToken) -> Self {
+        let (requested, begun, writes) = Default::default();
+        Self { requested, begun, writes, detached: stop.child_token() }
+    }
+
     pub(super) fn has_begun(&self) -> bool {
         self.begun.is_cancelled()
     }
@@ -58,6 +82,48 @@ impl Node {
         migrations.begin(nodes, 1.0, window);
         // Streams that are still open then end with the server.
         migrations.wait_for_streams(window).await;
+    }
+
+    /// Refuses new writes, and waits until those in flight have their outcomes, on whichever node they began.
+    pub(crate) async fn finish_writes(&self) {
+        let Drain { begun, writes, .. } = &self.inner.drain;
+        begun.cancel();
+        writes.close();
+        if timeout(WRITES_TIMEOUT, writes.wait()).await.is_err() {
+            warn!("writes are still in flight, stopping without their outcome");
+        }
+        // An expelled node doesn't lead, and its id may be that of another process.
+        if self.expelled().is_none() {
+            self.give_notice().await;
+        }
+    }
+
+    /// A node that still takes this one for the leader couldn't tell whether a call that meets the closing port was carried out.
+    async fn give_notice(&self) {
+        let ClusterView { node, nodes, .. } = self.cluster();
+        let others = nodes.iter().filter(|other| other.id != node && other.state != NodeState::Down);
+        let peers = self.inner.consensus.peers();
+        let others: Vec<_> =
+            others.map(|other| peers.connect(&other.peer_addr, Some(other.id), Channel::Status)).collect();
+        join_all(others.iter().map(|peer| peer.call(kind::STOPPING, wire::encode(&node), NOTICE_TIMEOUT))).await;
+    }
+
+    /// Returns once no write of this node depends on another one that is about to stop.
+    pub(crate) async fn take_notice(&self, node: NodeId, deadline: Instant) {
+        let consensus = &self.inner.consensus;
+        let calls = self.inner.forwarder.calls_to(node);
+        calls.close();
+        let _ = timeout_at(deadline, calls.wait()).await;
+        if consensus.leadership().leader == Some(node) {
+            // Writes wait until they are applied here, and no other node may come to say that they are committed.
+            let _ = self.read_barrier(deadline).await;
+        }
+        // The only voter leads again after its restart, maybe in the same term.
+        let consensus = consensus.clone();
+        self.inner.tasks.spawn(self.inner.stop.clone().run_until_cancelled_owned(async move {
+            let _ = timeout_at(deadline + CLOSE_MARGIN, consensus.wait(|now| now.leader != Some(node))).await;
+            calls.reopen();
+        }));
     }
 
     /// While a dead voter is being replaced, the majority may need every other voter.
@@ -93,7 +159,6 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::domain::NodeId;
     use crate::node::status::testing::node;
 
     #[test]

@@ -3,7 +3,11 @@
 //! One hop, one deadline: a node that doesn't lead sends encoded commands over the peer port, many in one call, and knows
 //! afterwards whether they may have been written.
 
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
 use tokio::time::{Duration, Instant, sleep};
+use tokio_util::task::TaskTracker;
 
 use super::wire::{Propose, ProposeReply};
 use crate::consensus::wire::{self, kind};
@@ -25,21 +29,41 @@ type Context = (Instant, Option<TraceContext>);
 
 /// Forwards commands in batches. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(super) struct Forwarder(Batcher<Context>);
+pub(super) struct Forwarder {
+    batcher: Batcher<Context>,
+    calls: Calls,
+}
+
+/// The calls in flight to each node that has been the leader.
+#[derive(Clone, Debug, Default)]
+struct Calls(Arc<Mutex<BTreeMap<NodeId, TaskTracker>>>);
+
+impl Calls {
+    fn to(&self, node: NodeId) -> TaskTracker {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(node).or_default().clone()
+    }
+}
 
 impl Forwarder {
     /// The forwarder, and its task, which ends when every handle is gone.
     pub(super) fn new(consensus: Consensus) -> (Self, impl Future<Output = ()> + Send) {
-        let forward = move |commands, contexts| forward(consensus.clone(), commands, contexts);
+        let calls = Calls::default();
+        let task_calls = calls.clone();
+        let forward = move |commands, contexts| forward(consensus.clone(), task_calls.clone(), commands, contexts);
         let (batcher, batching) = Batcher::new(CALLS_IN_FLIGHT, forward);
-        (Self(batcher), batching)
+        (Self { batcher, calls }, batching)
+    }
+
+    /// The calls in flight to a node. While they are closed, it doesn't count as the leader.
+    pub(super) fn calls_to(&self, node: NodeId) -> TaskTracker {
+        self.calls.to(node)
     }
 
     /// Forwards a command for the leader to propose. The result holds exactly one outcome.
     pub(super) async fn propose(&self, command: EncodedCommand, deadline: Instant) -> Result<Proposed, ProposeError> {
         let mut span = trace::span(Kind::Client, "forward");
         let trace = span.as_ref().and_then(Span::context_to_propagate);
-        let proposed = self.0.propose(vec![command], (deadline, trace)).await;
+        let proposed = self.batcher.propose(vec![command], (deadline, trace)).await;
         span.iter_mut().filter(|_| proposed.is_err()).for_each(Span::fail);
         proposed
     }
@@ -47,12 +71,18 @@ impl Forwarder {
 
 async fn forward(
     consensus: Consensus,
+    calls: Calls,
     commands: Vec<EncodedCommand>,
     contexts: Vec<Context>,
 ) -> Result<Proposed, ProposeError> {
     let (leader, member) = consensus.leader().ok_or(ProposeError::NotLeader)?;
     if leader == consensus.node() {
         // It has become the leader in the meantime: the caller retries here.
+        return Err(ProposeError::NotLeader);
+    }
+    let calls = calls.to(leader);
+    let _in_flight = calls.token();
+    if calls.is_closed() {
         return Err(ProposeError::NotLeader);
     }
     let peer = consensus.peers().connect(&member.peer, Some(leader), Channel::Forward);

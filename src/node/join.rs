@@ -32,6 +32,7 @@ impl Node {
         let mut known = Vec::new();
         let mut saved_formats = self.inner.dir.formats();
         let mut throttle = LogThrottle::default();
+        let mut applied = None;
         while !self.inner.stop.is_cancelled() {
             let members = consensus.members_with_roles();
             let others: Vec<String> = members
@@ -54,8 +55,10 @@ impl Node {
             }
             let own = members.iter().find(|(id, ..)| *id == consensus.node());
             let announced = own.is_some_and(|(_, member, _)| member.has_same_addresses(consensus.member()));
-            // A node that has no contact with a leader may have been removed.
-            if !announced || !consensus.has_leader_contact() {
+            let applied_before = std::mem::replace(&mut applied, consensus.progress().borrow().index);
+            let are_writes_stuck = applied == applied_before && !self.inner.drain.writes.is_empty();
+            // A node that has no contact with a leader, or doesn't get the entries of its writes, may have been removed.
+            if !announced || !consensus.has_leader_contact() || are_writes_stuck {
                 let throttle = (!announced).then_some(&mut throttle);
                 self.announce_once(&known, throttle).await;
             }
@@ -86,7 +89,7 @@ impl Node {
         let consensus = &self.inner.consensus;
         let announce = Announce { node: consensus.node(), member: consensus.member().clone() };
         if consensus.is_leader() && consensus.has_leader_contact() {
-            return self.stop_if_rejected(consensus.announce(announce).await);
+            return self.stop_if_rejected(consensus.announce(announce).await).await;
         }
         let leader = consensus.leader().map(|(_, member)| member.peer);
         let mut addresses = resolve(&self.inner.settings.join).await;
@@ -98,10 +101,10 @@ impl Node {
                 Ok(AnnounceReply::NotLeader { leader: None }) => {}
                 Ok(AnnounceReply::NotLeader { leader: Some(leader) }) => {
                     if let Ok(reply) = ask(&leader).await {
-                        return self.stop_if_rejected(reply);
+                        return self.stop_if_rejected(reply).await;
                     }
                 }
-                Ok(reply) => return self.stop_if_rejected(reply),
+                Ok(reply) => return self.stop_if_rejected(reply).await,
                 Err(error) => {
                     if throttle.as_mut().is_some_and(|throttle| throttle.allows(address, &error)) {
                         warn!(peer = address, error, "can't announce this node's address yet, retrying");
@@ -112,10 +115,12 @@ impl Node {
     }
 
     /// Stops this node if it was removed from the cluster, or another process runs under its id.
-    fn stop_if_rejected(&self, reply: AnnounceReply) {
+    async fn stop_if_rejected(&self, reply: AnnounceReply) {
         match reply {
             AnnounceReply::Expelled(reason) => {
                 let _ = self.inner.expelled.set(reason);
+                self.inner.drain.detached.cancel();
+                self.finish_writes().await;
                 self.inner.stop.cancel();
             }
             AnnounceReply::Done | AnnounceReply::NotLeader { .. } => {}

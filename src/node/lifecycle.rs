@@ -199,7 +199,7 @@ impl Node {
             mercure_index: Default::default(),
             dir,
             serving: CancellationToken::new(),
-            drain: Drain::default(),
+            drain: Drain::new(&stop),
             // Moves SSE clients to other nodes.
             migrations: StreamMigrations::default(),
             expelled: OnceLock::new(),

@@ -19,14 +19,15 @@
 //! | `status`, `cpu`, `formats` | the status of all nodes |
 //! | `readiness` | whether this node serves, and whether the next one may be stopped |
 //! | `monitor` | the health of the cluster, its events and its load |
-//! | `balance`, `drain`, `migration` | moving streams to other nodes |
+//! | `balance`, `migration` | moving streams to other nodes |
+//! | `drain` | a graceful stop |
 //! | `capacity` | refuses publishes before disks are full |
 //! | `repair` | finds damage on this node's disk, and repairs it from other nodes |
 //! | `verify` | checks that all nodes hold the same data |
 //! | `disaster_recovery` | backups, and recovery of a cluster that lost its majority |
 //!
 //! Invariants:
-//! - A write is acknowledged only after this node has applied it.
+//! - A write is acknowledged only after this node has applied it, unless the node is leaving.
 //! - A write that may have happened is never reported as failed.
 //! - A stream has every message of its topics after its cursor, in order and once, or reports what it missed (a gap).
 

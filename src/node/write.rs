@@ -5,7 +5,7 @@ use std::time::Duration;
 use thiserror::Error;
 use tokio::time::{Instant, timeout_at};
 
-use super::Node;
+use super::{Drain, Node};
 use crate::consensus::{ProposeError, Proposed};
 use crate::domain::{
     AddedTopicChange, AddedTopicSettings, Expiry, KeyScope, LogIndex, Message, NewMessage, NodeId, SettingsChange,
@@ -304,7 +304,8 @@ impl Node {
             }
         };
         // Rare steps are boxed: the future of a publish is copied several times, and is as large as its largest step.
-        Box::pin(timeout_at(deadline, caught_up)).await.map_err(|_| WriteError::NoLeader)
+        let caught_up = Box::pin(timeout_at(deadline, self.inner.drain.detached.run_until_cancelled(caught_up)));
+        caught_up.await.map_err(|_| WriteError::NoLeader)?.ok_or(WriteError::Stopping)
     }
 
     /// The default settings of a topic that a publish creates. `None` if a publish doesn't create it.
@@ -354,19 +355,26 @@ impl Node {
                 return Err(WriteError::NotUpgraded { nodes });
             }
         }
-        let mut may_be_written = false;
+        let Drain { writes, detached, .. } = &self.inner.drain;
+        let (_in_flight, mut may_be_written, mut attempt_deadline) = (writes.token(), false, deadline);
         loop {
+            if writes.is_closed() && !may_be_written {
+                return Err(WriteError::Stopping);
+            }
             if may_be_written && !publish.is_empty() {
                 let dedup_window = self.shortest_dedup_window(publish, deadline).await.map_err(|_| unknown())?;
                 if dedup_window <= started.elapsed() {
                     return Err(unknown());
                 }
             }
-            let attempt = timeout_at(deadline, self.propose(command.clone(), deadline)).await;
+            let attempt = timeout_at(attempt_deadline, self.propose(command.clone(), attempt_deadline)).await;
             match attempt {
                 Ok(Ok(proposed)) => {
-                    let applied = timeout_at(deadline, self.wait_until_applied(Some(proposed.index))).await;
-                    applied.map_err(|_| unknown())?;
+                    // It is committed. A node that is leaving may never apply it, and won't be read from much longer.
+                    let applied = detached.run_until_cancelled(self.wait_until_applied(Some(proposed.index)));
+                    if timeout_at(attempt_deadline, applied).await.is_err() && !self.is_stopping() {
+                        return Err(unknown());
+                    }
                     let outcome: Outcome = proposed.outcomes.into_iter().next().expect("each command has an outcome");
                     return outcome.map_err(WriteError::Refused);
                 }
@@ -379,6 +387,10 @@ impl Node {
                 return Err(if may_be_written { unknown() } else { WriteError::NoLeader });
             }
             self.wait_for_leader().await;
+            // On slow disks a planned change of leader takes seconds. The rest of the time might end with the outcome unknown.
+            if self.inner.consensus.term_began_with_transfer() {
+                attempt_deadline = deadline + started.elapsed();
+            }
         }
     }
 
@@ -401,6 +413,11 @@ impl Node {
         commands: Vec<EncodedCommand>,
         traces: Vec<TraceContext>,
     ) -> Result<Proposed, ProposeError> {
+        let writes = &self.inner.drain.writes;
+        let _in_flight = writes.token();
+        if writes.is_closed() {
+            return Err(ProposeError::Stopping);
+        }
         let span = |parent| self.inner.settings.tracer.span(parent, Kind::Server, || COMMIT.into());
         let mut spans: Vec<Span> = traces.into_iter().map(span).collect();
         self.inner.consensus.record_forwarded();

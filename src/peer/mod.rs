@@ -215,6 +215,10 @@ impl Service {
                 self.node.record_fault(wire::decode(payload).ok()?);
                 Some(Bytes::new())
             }
+            (_, kind::STOPPING) => {
+                self.node.take_notice(wire::decode(payload).ok()?, deadline).await;
+                Some(Bytes::new())
+            }
             (_, kind) => self.consensus.handle_request(kind, payload).await,
         }
     }

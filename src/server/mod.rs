@@ -2,7 +2,8 @@
 //!
 //! The port for clients opens first, and responds that the node is starting, so that an `EventSource` that reconnects
 //! too early tries again. On shutdown, the node transfers leadership and moves its streams to other nodes while it
-//! still serves. Then the remaining streams end between two events, consensus stops, and the state is saved.
+//! still serves. Then it refuses new writes, and answers those in flight. Only then do the remaining streams end between
+//! two events, consensus stops, and the state is saved.
 
 mod admin;
 mod descriptors;
@@ -319,6 +320,7 @@ pub(crate) async fn run_with(
                 let reporter = Reporter { listen, peer_listen, member, data_dir, serves_tls, requires_auth };
                 reporter.run(&node, report, stop, &stopping).await?;
                 wait_for("clients to move to other nodes", node.drain()).await;
+                wait_for("writes in flight", node.finish_writes()).await;
                 Ok(())
             }
             .await;

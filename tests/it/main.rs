@@ -52,6 +52,7 @@ mod mercure;
 mod metrics;
 mod monitor;
 mod outbox;
+mod planned_stop;
 mod presence;
 mod proxies;
 mod publish;

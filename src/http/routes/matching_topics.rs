@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use axum::extract::State;
-use futures_util::{StreamExt, TryStreamExt, stream};
+use futures_util::{StreamExt, stream};
 use serde::Serialize;
 use utoipa::{IntoParams, ToSchema};
 
@@ -103,12 +103,22 @@ async fn write_all(
     let mut topics =
         app.node.search(search, |topic, added| write.changes(topic, added), TOPICS_MAX + 1, requester.payer()).await;
     topics.iter().try_for_each(|topic| caller.check(Some(Action::Manage), &topic.name))?;
-    let more = (topics.len() > TOPICS_MAX).then_some(true);
+    let has_more = topics.len() > TOPICS_MAX;
     topics.truncate(TOPICS_MAX);
-    let written =
+    let mut writes =
         stream::iter(topics).map(|topic| write.clone().run(Arc::clone(app), topic.name)).buffer_unordered(WRITES_MAX);
-    let topics = written.try_fold(0, async |sum, one| Ok(sum + one)).await?;
-    Ok(Json(BulkResult { topics, more }))
+    let (mut topics, mut is_stopping) = (0, false);
+    while let Some(written) = writes.next().await {
+        match written {
+            // The others may have been written, or still be in flight.
+            Err(WriteError::Stopping) => is_stopping = true,
+            written => topics += written?,
+        }
+    }
+    if is_stopping && topics == 0 {
+        return Err(WriteError::Stopping.into());
+    }
+    Ok(Json(BulkResult { topics, more: (has_more || is_stopping).then_some(true) }))
 }
 
 impl Write {

@@ -127,7 +127,8 @@ fn handle<S: Service>(
                 (response.map(|body| ResponseBody::new(body, in_flight)), !is_read)
             }
         };
-        if is_last {
+        // The tasks are closed after the listener, so a client that connects again is refused, and not reset.
+        if is_last || server.tasks.is_closed() {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
         Ok(response)

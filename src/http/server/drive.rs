@@ -20,7 +20,7 @@ pub(super) trait Protocol {
     fn shut_down(&mut self);
 }
 
-/// Polls a connection until a stream takes it over. After `stop`, requests in flight still complete; after `abort`,
+/// Polls a connection until a stream takes it over. After `closing`, requests in flight still complete; after `abort`,
 /// they are dropped.
 ///
 /// # Errors
@@ -32,7 +32,7 @@ pub(super) async fn drive<S>(
     server: &Server<S>,
 ) -> Result<(), CloseReason> {
     let mut timer = pin!(sleep_until(Instant::now() + server.limits.head_timeout));
-    let mut stopping = pin!(server.stop.cancelled());
+    let mut stopping = pin!(server.closing.cancelled());
     let mut aborting = pin!(server.abort.cancelled());
     let mut closing = None;
     let mut idle: Option<Idle<'_>> = None;

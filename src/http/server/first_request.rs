@@ -30,7 +30,7 @@ pub(super) async fn read<S, I: AsyncRead + Unpin>(
         biased;
         head = timeout_at(deadline, read_head(socket)) => head.map_err(|_| CloseReason::Idle)?.ok_or(CloseReason::Client),
         () = idle.closed() => Err(CloseReason::Idle),
-        () = server.stop.cancelled() => Err(CloseReason::Stopped),
+        () = server.closing.cancelled() => Err(CloseReason::Stopped),
     }
 }
 

@@ -65,6 +65,10 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// delay noticing that a client doesn't read.
 const UNSENT_BYTES_MAX: u32 = 128 * 1024;
 
+/// How long idle connections stay open after a stop. A request that is under way gets a response; if it met a closed
+/// connection, its client couldn't tell that nothing was done.
+const STOP_GRACE: Duration = Duration::from_millis(250);
+
 /// Connection limits and timeouts.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
@@ -220,6 +224,7 @@ pub(super) async fn run(
         admission,
         tasks: tasks.clone(),
         stop,
+        closing: abort.child_token(),
         abort,
         request_runtime,
         stream_runtime,
@@ -257,7 +262,12 @@ pub(super) async fn run(
     }
     drop(listener);
     tasks.close();
-    if timeout(limits.drain_timeout, tasks.wait()).await.is_err() {
+    let closed = async {
+        let _ = timeout(STOP_GRACE, tasks.wait()).await;
+        server.closing.cancel();
+        tasks.wait().await;
+    };
+    if timeout(limits.drain_timeout, closed).await.is_err() {
         warn!("connections are still open after the drain timeout, closing them");
         server.abort.cancel();
         tasks.wait().await;
@@ -272,6 +282,8 @@ struct Server<S> {
     admission: Arc<Admission>,
     tasks: TaskTracker,
     stop: CancellationToken,
+    /// Closes connections once they are idle, [`STOP_GRACE`] after `stop`.
+    closing: CancellationToken,
     /// Closes what is still open [`Limits::drain_timeout`] after `stop`.
     abort: CancellationToken,
     request_runtime: Handle,

@@ -484,7 +484,7 @@ async fn a_client_that_does_not_read_is_listed_as_slow_until_it_does() {
 }
 
 #[tokio::test]
-async fn a_stop_ends_streams_cleanly_and_closes_idle_connections_at_once() {
+async fn a_stop_ends_streams_cleanly_and_closes_idle_connections() {
     let server = Server::with(Limits { drain_timeout: WAIT_TIMEOUT * 6, ..Limits::default() }).await;
     let mut stream = server.connect().await;
     stream.subscribe("/sse?topic=t").await;
@@ -495,6 +495,17 @@ async fn a_stop_ends_streams_cleanly_and_closes_idle_connections_at_once() {
     assert!(stream.read_until_closed().await.ends_with("0\r\n\r\n"), "the last chunk");
     assert_eq!(idle.read_until_closed().await, "");
     assert!(TcpStream::connect(address).await.is_err());
+}
+
+#[tokio::test]
+async fn a_request_that_crosses_a_stop_is_answered_and_is_the_last_of_its_connection() {
+    let server = Server::start().await;
+    let mut client = server.connect().await;
+    client.check_alive().await;
+    server.stop.cancel();
+    client.send_get("/livez").await;
+    let response = client.read_until_closed().await;
+    assert!(response.starts_with("HTTP/1.1 200 ") && response.contains("connection: close"), "{response}");
 }
 
 #[tokio::test]
