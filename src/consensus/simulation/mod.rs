@@ -43,7 +43,7 @@ use std::{env, iter, thread};
 
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
 use self::checker::check;
@@ -134,6 +134,12 @@ async fn simulate(seed: u64, seconds: u64, dir: PathBuf) -> (Record, usize) {
         let [one, two, ..] = nodes[..] else { unreachable!("there are at least three") };
         let duration = Duration::from_millis(rng.u64(50..3_000));
         match rng.u32(..9) {
+            _ if disks_ignore_fsync => {
+                // One power cut for all. Positions then have to pass the subscribers' cursors again, or the run is stuck.
+                sleep_until(end).await;
+                crash_and_restart(&mut world, &nodes, duration).await;
+                sleep(Duration::from_secs(seconds)).await;
+            }
             0 => crash_and_restart(&mut world, &[one], duration).await,
             1 => crash_and_restart(&mut world, &[one, two], duration).await,
             2 => crash_and_restart(&mut world, &nodes, duration).await,
@@ -377,8 +383,7 @@ fn nodes_on_different_continents_elect_leaders_and_keep_the_guarantees() {
 fn a_lying_disk_is_detected() {
     let dir = tempfile::tempdir().expect("a directory");
     let Some(library) = build_preload_library(dir.path()) else { return };
-    let broken = |seed| {
-        run(&library, seed, RUN_SECS, &[IGNORE_FSYNC]).is_err_and(|error| error.contains(" violations, including"))
-    };
+    let broken =
+        |seed| run(&library, seed, 5, &[IGNORE_FSYNC]).is_err_and(|error| error.contains(" violations, including"));
     assert!((1..=5).any(broken), "disks that forget what they have acknowledged go unnoticed");
 }
