@@ -6,12 +6,12 @@ ARGS ?=
 
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 # The revision that the test of an upgrade starts from: the last release.
-FROM ?= 64f7c26
+FROM ?= a622645
 
 # Property tests try the same cases in each run. Other ones: make test PROPTEST_RNG_SEED=2.
 export PROPTEST_RNG_SEED ?= 1
-# Each commit has its own faults in the chaos tests, the same in each run. Other ones: make verify SEED=2.
-SEED ?= $(shell printf %d 0x$$(git -c 'safe.directory=*' rev-parse --short=7 HEAD 2>/dev/null || echo 0))
+# The chaos test has the same worlds in each run. One more: make verify SEED=5.
+SEED ?=
 
 include tests/verify/steps.mk
 
@@ -55,18 +55,14 @@ packages: ## Write a release to target/packages: program, Debian package, client
 	$(if $(PROGRAM),,deploy/packages/compile)
 	deploy/packages/assemble "$(or $(PROGRAM),$(TARGET)/dist/repl)" "$(PACKAGES)"
 
-# Fewer faults: make chaos SEEDS="7 8" ROUNDS=24.
-SEEDS ?= 1 2 3
-ROUNDS ?= 120
-CUTS ?= 50
+# Another search: make chaos SEED=2. Only some worlds: make chaos WORLDS="1007 1012". Another build: make chaos PROGRAM=path/to/repl.
+WORLDS_MIN ?= 36
 
-chaos: ## Inject 360 faults of 24 kinds into a cluster, cut its power 50 times, and check every guarantee (some kinds need root)
-	set -e; for seed in $(SEEDS); do \
-		REPL_CHAOS_SEED=$$seed REPL_CHAOS_ROUNDS=$(ROUNDS) REPL_CHAOS_MESSAGES=350 $(CARGO_TEST) --test it guarantees_under_faults; \
-	done
-	REPL_CHAOS_KINDS=PowerCut REPL_CHAOS_ROUNDS=$(CUTS) $(CARGO_TEST) --test it guarantees_under_faults
+chaos: ## Search random worlds of settings, features, clients and faults for a broken promise (needs root; at most 30 minutes)
+	$(if $(PROGRAM),,$(CARGO) build --release --locked)
+	tests/verify/own-network env REPL_CHAOS_PROGRAM=$(abspath $(or $(PROGRAM),$(TARGET)/release/repl)) REPL_CHAOS_SEED=$(SEED) \
+		REPL_CHAOS_SEARCH=$(WORLDS_MIN) REPL_CHAOS_WORLDS="$(WORLDS)" $(CARGO_TEST) --test it guarantees_under_faults
 
-upgrade: export REPL_CHAOS_MESSAGES = 350
 upgrade: test-upgrade ## Upgrade a cluster from a released build (FROM=revision) under load, and check every guarantee
 
 simulate: ## Simulate a cluster under faults with 100 seeds, 60 seconds each

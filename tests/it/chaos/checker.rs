@@ -7,7 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::history::{
-    History, HubHistory, LogicalTime, Message, Outcome, Presence, PresenceEvent, Seen, StoredState, Subscriber,
+    Attempt, History, HubHistory, LogicalTime, Message, Outcome, PartitionWindow, Presence, PresenceEvent, Seen,
+    StoredState, Subscriber,
 };
 
 /// A broken guarantee.
@@ -61,6 +62,17 @@ pub(crate) enum Violation {
     AckedWhileIsolated {
         node: String,
         key: String,
+    },
+    /// While a node was being stopped, a publisher was left without an outcome.
+    UnknownAtStop {
+        stopped: String,
+        node: String,
+        key: String,
+    },
+    /// A gap names a topic that has evicted nothing.
+    FalseGap {
+        subscriber: String,
+        topic: String,
     },
     /// A subscriber missed messages of its topics without a gap event.
     SilentGap {
@@ -122,6 +134,7 @@ pub(crate) fn check(history: &History) -> Vec<Violation> {
     violations.extend(check_responses(history));
     violations.extend(check_real_time(history));
     violations.extend(check_partitions(history));
+    violations.extend(check_stops(history));
     violations.extend(check_hub(&history.hub));
     if let Some(state) = history.nodes.values().next() {
         let delivered = deliverable(history, state);
@@ -173,27 +186,29 @@ fn check_keys(history: &History, node: &str, state: &StoredState) -> Vec<Violati
     let possible = history.attempts.iter().filter(|attempt| attempt.outcome != Outcome::Refused);
     let possible: BTreeSet<&String> = possible.map(|attempt| &attempt.key).collect();
     let mut violations = Vec::new();
-    let mut stored = BTreeMap::new();
+    let (mut keys, mut stored) = (BTreeSet::new(), BTreeMap::new());
     for message in state.topics.values().flatten() {
         if !possible.contains(&message.key) {
             violations.push(Violation::Phantom { node: node(), key: message.key.clone() });
         }
-        if stored.insert(&message.key, message).is_some() {
+        stored.insert((&message.key, message.position), message);
+        if !keys.insert(&message.key) && !history.forgettable.contains(&message.key) {
             violations.push(Violation::Duplicated { node: node(), key: message.key.clone() });
         }
     }
-    // `bounded` has the topics whose oldest messages retention may evict.
-    let is_evicted = |message: &Message| {
-        let oldest = state.topics.get(&message.topic).and_then(|messages| messages.first());
-        history.bounded.contains(&message.topic) && oldest.is_some_and(|oldest| message.seq < oldest.seq)
-    };
-    let must_exist = |message: &Message| !history.deleted.contains(&message.topic) && !is_evicted(message);
-    let lost = history
-        .acknowledged()
-        .filter(|(_, acknowledged)| stored.get(&acknowledged.key) != Some(acknowledged) && must_exist(acknowledged));
+    let must_exist =
+        |message: &Message| !history.deleted.contains(&message.topic) && !is_evicted(history, state, message);
+    let is_stored = |message: &Message| stored.get(&(&message.key, message.position)) == Some(&message);
+    let lost = history.acknowledged().filter(|(_, acknowledged)| !is_stored(acknowledged) && must_exist(acknowledged));
     let lost: BTreeSet<&String> = lost.map(|(_, acknowledged)| &acknowledged.key).collect();
     violations.extend(lost.into_iter().map(|key| Violation::Lost { node: node(), key: key.clone() }));
     violations
+}
+
+/// Whether a message is older than all that retention has left of its topic.
+fn is_evicted(history: &History, state: &StoredState, message: &Message) -> bool {
+    let kept = state.topics.get(&message.topic).filter(|_| history.bounded.contains(&message.topic));
+    kept.is_some_and(|kept| kept.first().is_none_or(|oldest| message.seq < oldest.seq))
 }
 
 /// All lines of a request to many topics are stored, next to each other, or none is.
@@ -208,7 +223,8 @@ fn check_batches(history: &History, node: &str, state: &StoredState) -> Vec<Viol
         let is_scattered = positions.windows(2).any(|pair| pair[1] != pair[0] + 1);
         is_scattered.then(|| Violation::ScatteredBatch { node: node.to_owned(), positions })
     };
-    history.batches.iter().filter_map(violation).collect()
+    let batches = history.batches.iter().filter(|keys| !keys.iter().any(|key| history.forgettable.contains(key)));
+    batches.filter_map(violation).collect()
 }
 
 /// Replays a presence log: each change fits those before it, and together they give the members.
@@ -240,7 +256,7 @@ fn check_responses(history: &History) -> Vec<Violation> {
     let mut violations = Vec::new();
     for (_, acknowledged) in history.acknowledged() {
         let before = *first.entry(&acknowledged.key).or_insert(acknowledged);
-        if before != acknowledged {
+        if before != acknowledged && !history.forgettable.contains(&acknowledged.key) {
             violations.push(Violation::ConflictingAcks {
                 key: acknowledged.key.clone(),
                 ids: [before.id.clone(), acknowledged.id.clone()],
@@ -296,12 +312,31 @@ fn check_partitions(history: &History) -> Vec<Violation> {
     violations
 }
 
-/// What subscribers should receive: stored messages, and those that were evicted. By topic and position.
+/// A planned stop leaves no outcome unknown, on any node.
+fn check_stops(history: &History) -> Vec<Violation> {
+    let during = |stop: &PartitionWindow| {
+        let unanswered = history.unanswered.iter().filter(|attempt| stop.overlaps(attempt));
+        let violation = |Attempt { node, key, .. }: &Attempt| Violation::UnknownAtStop {
+            stopped: stop.node.clone(),
+            node: node.clone(),
+            key: key.clone(),
+        };
+        unanswered.map(violation).collect::<Vec<_>>()
+    };
+    history.stop_windows.iter().flat_map(during).collect()
+}
+
+/// What subscribers should receive, by topic and position: stored messages, and those that were evicted. If the outcome of
+/// such a one was unknown, only subscribers can tell of it.
 fn deliverable<'a>(history: &'a History, state: &'a StoredState) -> BTreeMap<&'a str, BTreeMap<u64, &'a Message>> {
-    let evicted = history
-        .acknowledged()
-        .map(|(_, acknowledged)| acknowledged)
-        .filter(|acknowledged| history.bounded.contains(&acknowledged.topic));
+    let unknown = history.attempts.iter().filter(|attempt| attempt.outcome == Outcome::Unknown);
+    let unknown: BTreeSet<&String> = unknown.map(|attempt| &attempt.key).collect();
+    let seen = history.subscribers.iter().flat_map(|subscriber| &subscriber.seen).filter_map(|seen| match seen {
+        Seen::Message(message) => unknown.contains(&message.key).then_some(message),
+        Seen::Gap { .. } => None,
+    });
+    let acknowledged = history.acknowledged().map(|(_, acknowledged)| acknowledged);
+    let evicted = seen.chain(acknowledged).filter(|message| is_evicted(history, state, message));
     let mut topics: BTreeMap<&str, BTreeMap<u64, &Message>> = BTreeMap::new();
     for message in evicted.chain(state.topics.values().flatten()) {
         topics.entry(&message.topic).or_default().insert(message.position, message);
@@ -309,6 +344,7 @@ fn deliverable<'a>(history: &'a History, state: &'a StoredState) -> BTreeMap<&'a
     topics
 }
 
+/// A hole in a topic needs a gap that names it: after the last message of that topic, and before any later message.
 fn check_subscriber(
     history: &History,
     subscriber: &Subscriber,
@@ -321,19 +357,18 @@ fn check_subscriber(
     let indexes: BTreeMap<u64, usize> = expected.iter().enumerate().map(|(index, one)| (one.position, index)).collect();
 
     let mut violations = Vec::new();
-    let gap = |from: usize, to: usize, announced: u64| {
-        // A gap event only covers messages of topics that retention applies to.
-        let is_covered_by_gap =
-            |message: &Message| message.position < announced && history.bounded.contains(&message.topic);
-        let silent = expected[from..to].iter().filter(|message| !is_covered_by_gap(message));
+    let gap = |from: usize, to: usize, announced: &BTreeSet<&String>| {
+        let silent = expected[from..to].iter().filter(|message| !announced.contains(&message.topic));
         let missing: Vec<String> = silent.map(|message| message.id.clone()).collect();
         (!missing.is_empty()).then(|| Violation::SilentGap { subscriber: name(), missing })
     };
-    let (mut next, mut announced, mut received) = (0, 0, BTreeSet::new());
+    let (mut next, mut announced, mut received) = (0, BTreeSet::new(), BTreeSet::new());
     for seen in &subscriber.seen {
         let message = match seen {
-            Seen::Gap { first_available } => {
-                announced = *first_available;
+            Seen::Gap { topics } => {
+                announced.extend(topics.intersection(&history.bounded));
+                let false_gap = |topic: &String| Violation::FalseGap { subscriber: name(), topic: topic.clone() };
+                violations.extend(topics.difference(&history.bounded).map(false_gap));
                 continue;
             }
             Seen::Message(message) => message,
@@ -342,7 +377,8 @@ fn check_subscriber(
         match index {
             None => violations.push(Violation::Unknown { subscriber: name(), id: message.id.clone() }),
             Some(index) if index >= next => {
-                violations.extend(gap(next, index, announced));
+                violations.extend(gap(next, index, &announced));
+                announced.remove(&message.topic);
                 next = index + 1;
             }
             Some(_) if received.contains(&message.position) => {
@@ -352,7 +388,7 @@ fn check_subscriber(
         }
         received.insert(message.position);
     }
-    violations.extend(gap(next, expected.len(), announced));
+    violations.extend(gap(next, expected.len(), &announced));
     violations
 }
 

@@ -106,9 +106,7 @@ fn a_message_that_is_stored_twice_is_a_duplicate() {
         on_both(history, "a", |messages| messages.push(repeated.clone()));
         seen(history).push(Seen::Message(repeated));
     };
-    let violations = both(|node| Violation::Duplicated { node, key: key(2) });
-    let lost = both(|node| Violation::Lost { node, key: key(2) });
-    check_tampered(again, &[violations[0].clone(), lost[0].clone(), violations[1].clone(), lost[1].clone()]);
+    check_tampered(again, &both(|node| Violation::Duplicated { node, key: key(2) }));
 }
 
 #[test]
@@ -147,6 +145,7 @@ fn messages_evicted_by_retention_are_not_lost_but_a_hole_among_the_others_is() {
     let remove_one = |history: &mut History| {
         evict(history);
         on_both(history, "a", |messages| drop(messages.remove(1)));
+        seen(history).remove(7);
     };
     let out_of_order = both(|node| Violation::OutOfOrder { node, topic: "a".to_owned(), id: id(10) });
     let lost = both(|node| Violation::Lost { node, key: key(8) });
@@ -224,26 +223,59 @@ fn a_message_missing_from_a_stream_is_a_silent_gap() {
     check_tampered(|history| seen(history).clear(), &[silent_gap(&[1, 2, 3, 4, 5, 6, 7, 8, 9, 10])]);
 }
 
+fn gap(topics: &[&str]) -> Seen {
+    Seen::Gap { topics: topics.iter().map(|&topic| topic.to_owned()).collect() }
+}
+
 #[test]
-fn an_announced_gap_is_not_a_violation() {
-    let announce = |at: usize, count: usize, first_available: u64| {
+fn a_hole_needs_a_gap_that_names_its_topic_before_any_later_message() {
+    // In place of the messages 5 and 6.
+    let announce = |topics: &'static [&str]| {
         move |history: &mut History| {
             history.bounded = ["a", "b"].map(str::to_owned).into();
-            drop(seen(history).splice(at..at + count, [Seen::Gap { first_available }]));
+            drop(seen(history).splice(4..6, [gap(topics)]));
         }
     };
-    check_tampered(announce(4, 2, 7), &[]);
+    check_tampered(announce(&["a", "b"]), &[]);
+    check_tampered(announce(&["b"]), &[silent_gap(&[6])]);
     let unbounded = |history: &mut History| {
-        announce(4, 2, 7)(history);
+        announce(&["a", "b"])(history);
         history.bounded.remove("a");
     };
-    check_tampered(unbounded, &[silent_gap(&[6])]);
-    check_tampered(announce(4, 2, 6), &[silent_gap(&[6])]);
+    check_tampered(unbounded, &[Violation::FalseGap { subscriber: reader(), topic: "a".to_owned() }, silent_gap(&[6])]);
     let late = |history: &mut History| {
-        announce(4, 2, 7)(history);
+        announce(&["a", "b"])(history);
         seen(history).swap(4, 5);
     };
     check_tampered(late, &[silent_gap(&[5, 6])]);
+}
+
+#[test]
+fn a_second_hole_needs_a_second_gap() {
+    let two_holes = |history: &mut History| {
+        history.bounded.insert("a".to_owned());
+        seen(history).remove(7);
+        seen(history)[3] = gap(&["a"]);
+    };
+    check_tampered(two_holes, &[silent_gap(&[8])]);
+    let two_gaps = |history: &mut History| {
+        two_holes(history);
+        seen(history).insert(6, gap(&["a"]));
+    };
+    check_tampered(two_gaps, &[]);
+}
+
+#[test]
+fn an_attempt_without_an_outcome_is_found_if_a_node_was_being_stopped() {
+    let stop = |begun, ended| {
+        move |history: &mut History| {
+            history.unanswered.push(attempt(&message("a", 2, 1), 200, Outcome::Unknown));
+            history.stop_windows.push(PartitionWindow { node: "two".to_owned(), begun, ended });
+        }
+    };
+    let violation = Violation::UnknownAtStop { stopped: "two".to_owned(), node: "one".to_owned(), key: key(2) };
+    check_tampered(stop(190, 210), &[violation]);
+    check_tampered(stop(210, 220), &[]);
 }
 
 #[test]

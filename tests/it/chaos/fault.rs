@@ -1,23 +1,25 @@
-//! The faults that are injected into the cluster.
+//! The kinds of faults, and which of them can happen together. The [injector](super::injector) carries them out.
 
+use std::fmt;
 use std::time::Duration;
 
 use fastrand::Rng;
-use rustix::process::Signal;
 
-use super::history::{Clock, PartitionWindow};
-use super::load::{Load, PublishRequest, Publisher, Topics};
-use super::testbed::{NODES_MAX, Testbed, VOTERS};
-use crate::cluster::{Cluster, ClusterView, FsyncFaults, wait_until};
-use crate::damage::{Damage, files_by_kind};
+use super::world::{Feature, MIB, World, one_of};
 
-/// Messages that have to be acknowledged during a fault that leaves a majority.
-const ACKS_DURING_FAULT: usize = 20;
+/// Seconds that a disturbance lasts. The longest outlasts the timeouts of clients, and the time for a finding.
+const LENGTHS: [u64; 7] = [1, 1, 2, 3, 7, 14, 36];
 
-/// As on a throttled cloud volume.
-const SLOW_FSYNC: Duration = Duration::from_millis(150);
+/// What happens to a world at one time.
+#[derive(Clone, Debug)]
+pub(super) struct Disturbance {
+    /// They begin in this order, and end in the opposite one.
+    pub(super) faults: Vec<Fault>,
+    pub(super) length: Duration,
+    /// Whether publishers make no pauses while the faults begin.
+    pub(super) rush: bool,
+}
 
-/// Every fault ends with all voters running again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Fault {
     /// By SIGKILL.
@@ -31,9 +33,12 @@ pub(super) enum Fault {
     /// By SIGTERM, for a clean shutdown.
     StopLeader,
     StopFollower,
-    /// The same for a given node, which may start with another build. Only for upgrades, so not in [`Self::ALL`].
+    /// The same for a given node, which then starts with another build. Only for upgrades, so not in [`Self::ALL`].
     Restart(usize),
-    /// Cut off from the others in both directions.
+    /// Its machine loses power: it answers nobody, and closes no socket.
+    SilenceLeader,
+    SilenceFollower,
+    /// Cut off from the other nodes in both directions, but not from clients.
     IsolateLeader,
     IsolateFollower,
     /// The leader can send, but receives nothing.
@@ -42,15 +47,22 @@ pub(super) enum Fault {
     PartialPartition,
     /// On all nodes at once: only what was fsynced is left.
     PowerCut,
+    /// Another program fills the disk of one node.
     FullDisk,
-    /// Every fsync takes [`SLOW_FSYNC`] longer, on all nodes, and the leader is killed meanwhile.
+    /// Topics grow until publishes are refused, and are then deleted.
+    Hoard,
+    /// Every fsync of every node takes longer.
     SlowDisks,
-    /// No fsync of one node returns, until it has given up being ready.
+    /// No fsync of one node returns.
     HungDisk,
-    /// A flipped bit in the newest log segment of a follower.
+    /// A node is killed, and a bit flips in the newest segment of its log.
     DamageLog,
-    /// A flipped bit in the checkpoint of a follower.
+    /// The same in the database of its checkpoint.
     DamageCheckpoint,
+    /// The same in a segment of its stored messages.
+    DamageMessage,
+    /// Half of such a segment turns to zeros while the node runs.
+    DamageSegment,
     /// A follower loses its data, and rejoins as a new node.
     LoseDisk,
     /// Any node is removed from the cluster, and rejoins as a new one.
@@ -59,12 +71,33 @@ pub(super) enum Fault {
     GrowAndShrink,
     TransferLeader,
     Backup,
-    /// Subscribers stop reading during a burst of messages.
-    Stall,
+    /// Megabytes are published to the topics that evict, as fast as the cluster takes them.
+    Flood,
+    /// The receiver of the webhook refuses everything.
+    ReceiverDown,
+    /// The database of the outbox is killed.
+    DatabaseDown,
+    /// The process that serves the outbox's connection is suspended.
+    DatabaseHangs,
+    /// Row-level security hides the rows of the outbox.
+    RowsHidden,
+}
+
+/// What a fault acts on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Target {
+    Leader,
+    Follower,
+    AnyNode,
+    /// Several nodes, or it needs all of them.
+    Cluster,
+    Database,
+    /// Something that stops no node.
+    Surroundings,
 }
 
 impl Fault {
-    const ALL: [Self; 24] = [
+    pub(super) const ALL: [Self; 33] = [
         Self::KillLeader,
         Self::KillFollower,
         Self::KillMajority,
@@ -73,233 +106,149 @@ impl Fault {
         Self::PauseFollower,
         Self::StopLeader,
         Self::StopFollower,
+        Self::SilenceLeader,
+        Self::SilenceFollower,
         Self::IsolateLeader,
         Self::IsolateFollower,
         Self::DropLeaderInbound,
         Self::PartialPartition,
         Self::PowerCut,
         Self::FullDisk,
+        Self::Hoard,
         Self::SlowDisks,
         Self::HungDisk,
         Self::DamageLog,
         Self::DamageCheckpoint,
+        Self::DamageMessage,
+        Self::DamageSegment,
         Self::LoseDisk,
         Self::Remove,
         Self::GrowAndShrink,
         Self::TransferLeader,
         Self::Backup,
-        Self::Stall,
+        Self::Flood,
+        Self::ReceiverDown,
+        Self::DatabaseDown,
+        Self::DatabaseHangs,
+        Self::RowsHidden,
     ];
 
-    /// The faults that can be injected on this machine.
-    pub(super) fn possible(testbed: &Testbed) -> Vec<Self> {
-        let is_possible = |fault: &Self| match fault {
-            Self::IsolateLeader | Self::IsolateFollower | Self::DropLeaderInbound | Self::PartialPartition => {
-                testbed.has_network
+    pub(super) fn target(self) -> Target {
+        match self {
+            Self::KillLeader | Self::PauseLeader | Self::StopLeader | Self::SilenceLeader | Self::IsolateLeader => {
+                Target::Leader
             }
-            Self::PowerCut | Self::FullDisk => !testbed.disks.is_empty(),
-            Self::SlowDisks | Self::HungDisk => !testbed.fsyncs.is_empty(),
-            _ => true,
-        };
-        Self::ALL.into_iter().filter(is_possible).collect()
+            Self::KillFollower
+            | Self::PauseFollower
+            | Self::StopFollower
+            | Self::SilenceFollower
+            | Self::IsolateFollower
+            | Self::DamageSegment
+            | Self::LoseDisk => Target::Follower,
+            Self::FullDisk | Self::HungDisk | Self::DamageLog | Self::DamageCheckpoint | Self::DamageMessage => {
+                Target::AnyNode
+            }
+            Self::KillMajority
+            | Self::KillAll
+            | Self::Restart(_)
+            | Self::DropLeaderInbound
+            | Self::PartialPartition
+            | Self::PowerCut
+            | Self::Hoard
+            | Self::Remove
+            | Self::GrowAndShrink
+            | Self::TransferLeader
+            | Self::Backup => Target::Cluster,
+            Self::DatabaseDown | Self::DatabaseHangs | Self::RowsHidden => Target::Database,
+            Self::SlowDisks | Self::Flood | Self::ReceiverDown => Target::Surroundings,
+        }
+    }
+
+    /// Whether the world has what the fault acts on.
+    pub(super) fn fits(self, world: &World) -> bool {
+        match self {
+            Self::PowerCut | Self::FullDisk => world.disk_bytes.is_some(),
+            Self::Hoard => world.disk_bytes.is_some_and(|bytes| bytes <= 64 * MIB),
+            Self::Backup => world.has(Feature::Backups),
+            Self::ReceiverDown => world.has(Feature::Webhook),
+            _ if self.target() == Target::Database => world.has(Feature::Outbox),
+            _ if world.nodes > 1 => true,
+            Self::IsolateLeader => false,
+            _ => matches!(self.target(), Target::Leader | Target::AnyNode | Target::Surroundings),
+        }
+    }
+
+    pub(super) fn needs_network(self) -> bool {
+        matches!(
+            self,
+            Self::SilenceLeader
+                | Self::SilenceFollower
+                | Self::IsolateLeader
+                | Self::IsolateFollower
+                | Self::DropLeaderInbound
+                | Self::PartialPartition
+        )
+    }
+
+    pub(super) fn needs_fsyncs(self) -> bool {
+        matches!(self, Self::SlowDisks | Self::HungDisk)
+    }
+
+    pub(super) fn destroys_data(self) -> bool {
+        matches!(
+            self,
+            Self::DamageLog | Self::DamageCheckpoint | Self::DamageMessage | Self::DamageSegment | Self::LoseDisk
+        )
+    }
+
+    /// How many nodes can't write while it lasts.
+    fn nodes_lost(self, nodes: usize) -> usize {
+        match (self, self.target()) {
+            (Self::KillMajority | Self::KillAll | Self::PowerCut | Self::Hoard, _) => nodes,
+            (_, Target::Database | Target::Surroundings) | (Self::Backup, _) => 0,
+            (_, Target::Leader | Target::Follower | Target::AnyNode | Target::Cluster) => 1,
+        }
+    }
+
+    /// Whether `next` can begin while this one lasts. No promise covers the loss of two disks.
+    fn allows(self, next: Self, nodes: usize) -> bool {
+        match (self.target(), next.target()) {
+            (Target::Database, Target::Database) | (Target::Leader, Target::Leader) => false,
+            (Target::Database | Target::Surroundings, _) => self != next,
+            (Target::Cluster, _) | (_, Target::Cluster | Target::Database | Target::Surroundings) => false,
+            (Target::AnyNode, Target::Leader) => false,
+            _ => nodes > 1 && !(self.destroys_data() && next.destroys_data()),
+        }
     }
 }
 
-/// Injects faults into a cluster under load, and records network partitions for the checker.
-pub(super) struct Injector<'a> {
-    pub(super) testbed: &'a mut Testbed,
-    pub(super) load: &'a mut Load,
-    pub(super) publisher: &'a mut Publisher,
-    pub(super) topics: &'a Topics,
-    pub(super) clock: &'a Clock,
-    pub(super) rng: &'a mut Rng,
-    pub(super) partition_windows: &'a mut Vec<PartitionWindow>,
+impl Disturbance {
+    pub(super) fn brief(fault: Fault) -> Self {
+        Self { faults: vec![fault], length: Duration::ZERO, rush: true }
+    }
+
+    /// One of these faults, or two. Where floods are among them, one comes with half of all others.
+    pub(super) fn draw(rng: &mut Rng, kinds: &[Fault], nodes: usize) -> Self {
+        let mut faults = vec![one_of(rng, kinds)];
+        let before: Vec<Fault> = kinds.iter().copied().filter(|fault| fault.allows(faults[0], nodes)).collect();
+        if rng.bool() {
+            faults.splice(..0, rng.choice(before));
+        }
+        if kinds.contains(&Fault::Flood) && !faults.contains(&Fault::Flood) && rng.bool() {
+            faults.insert(0, Fault::Flood);
+        }
+        Self { faults, length: Duration::from_secs(one_of(rng, &LENGTHS)), rush: rng.bool() }
+    }
+
+    /// How many nodes can't write while it lasts, at most.
+    pub(super) fn nodes_lost(&self, nodes: usize) -> usize {
+        self.faults.iter().map(|fault| fault.nodes_lost(nodes)).sum()
+    }
 }
 
-impl Injector<'_> {
-    pub(super) async fn inject(&mut self, fault: Fault) {
-        let leader = self.testbed.cluster.leader().await;
-        let [one, other] = self.testbed.others(leader);
-        let follower = if self.rng.bool() { one } else { other };
-        match fault {
-            Fault::KillLeader => self.kill(leader).await,
-            Fault::KillFollower => self.kill(follower).await,
-            Fault::KillMajority => self.kill_together(&[leader, follower]).await,
-            Fault::KillAll => self.kill_together(&[leader, one, other]).await,
-            Fault::PauseLeader => self.pause(leader).await,
-            Fault::PauseFollower => self.pause(follower).await,
-            Fault::StopLeader => self.stop(leader).await,
-            Fault::StopFollower => self.stop(follower).await,
-            Fault::Restart(node) => self.stop(node).await,
-            Fault::IsolateLeader => self.isolate(leader).await,
-            Fault::IsolateFollower => self.isolate(follower).await,
-            Fault::DropLeaderInbound => {
-                [one, other].iter().for_each(|node| self.cluster().network().cut_one_way(*node, leader));
-                self.heal_after_acks().await;
-            }
-            Fault::PartialPartition => {
-                self.cluster().network().cut(leader, follower);
-                self.heal_after_acks().await;
-            }
-            Fault::PowerCut => {
-                self.testbed.cut_power().await;
-                self.testbed.start_together(&[leader, one, other]).await;
-            }
-            Fault::FullDisk => {
-                let node = self.rng.usize(..VOTERS);
-                self.testbed.disks[node].fill();
-                // Also the space that the node then frees.
-                let ballast = self.testbed.cluster.nodes[node].data_dir().join("ballast");
-                wait_until("the ballast is gone", async || (!ballast.exists()).then_some(())).await;
-                self.testbed.disks[node].fill();
-                self.load.wait_for_acks(5 * ACKS_DURING_FAULT).await;
-                self.testbed.disks[node].free();
-            }
-            Fault::SlowDisks => {
-                self.testbed.fsyncs.iter().for_each(|fsync| fsync.delay(SLOW_FSYNC));
-                self.load.wait_for_acks(ACKS_DURING_FAULT).await;
-                self.kill(leader).await;
-                self.testbed.fsyncs.iter().for_each(FsyncFaults::restore);
-            }
-            Fault::HungDisk => {
-                let node = self.rng.usize(..VOTERS);
-                self.testbed.fsyncs[node].hang();
-                let cluster = &self.testbed.cluster;
-                cluster.client.wait_for_readyz(cluster.url(node), 503).await;
-                self.load.wait_for_acks(ACKS_DURING_FAULT).await;
-                self.testbed.fsyncs[node].restore();
-            }
-            Fault::DamageLog => self.damage(follower, "log/.seg").await,
-            Fault::DamageCheckpoint => self.damage(follower, "state/state-/db").await,
-            Fault::LoseDisk => {
-                self.cluster().nodes[follower].kill();
-                self.load.wait_for_acks(ACKS_DURING_FAULT).await;
-                self.rejoin(follower).await;
-            }
-            Fault::Remove => {
-                let node = self.rng.usize(..VOTERS);
-                let [via, _] = self.testbed.others(node);
-                self.remove(node, via).await;
-                self.load.wait_for_acks(ACKS_DURING_FAULT).await;
-                self.rejoin(node).await;
-            }
-            Fault::GrowAndShrink => self.grow_and_shrink(leader).await,
-            Fault::TransferLeader => {
-                for node in [one, other, leader] {
-                    let id = self.cluster().id(node).to_string();
-                    self.cluster().nodes[follower].admin(&["transfer-leader", &id]).await;
-                    self.load.wait_for_acks(ACKS_DURING_FAULT).await;
-                }
-            }
-            Fault::Backup => self.back_up(follower).await,
-            Fault::Stall => {
-                for number in 0..Self::BURST {
-                    // The `bounded` topic retains only its newest messages.
-                    let (topic, key) = (self.topics.bounded.clone(), format!("burst-{number}"));
-                    let request = PublishRequest { topic, key, bytes: Self::BURST_BYTES, no_retry_if_unknown: false };
-                    self.publisher.publish(&request).await;
-                }
-            }
-        }
-    }
-
-    /// More than socket buffers hold for a subscriber that doesn't read.
-    const BURST: usize = 150;
-    const BURST_BYTES: usize = 60_000;
-
-    fn cluster(&mut self) -> &mut Cluster {
-        &mut self.testbed.cluster
-    }
-
-    async fn kill(&mut self, node: usize) {
-        self.cluster().nodes[node].kill();
-        // Sometimes it restarts before the others notice.
-        if self.rng.bool() {
-            self.load.wait_for_acks(ACKS_DURING_FAULT).await;
-        }
-        self.cluster().nodes[node].start().await;
-    }
-
-    async fn kill_together(&mut self, nodes: &[usize]) {
-        nodes.iter().for_each(|node| self.cluster().nodes[*node].kill());
-        self.testbed.start_together(nodes).await;
-    }
-
-    async fn pause(&mut self, node: usize) {
-        self.cluster().nodes[node].signal(Signal::STOP);
-        self.load.wait_for_acks(ACKS_DURING_FAULT).await;
-        self.cluster().nodes[node].signal(Signal::CONT);
-    }
-
-    async fn stop(&mut self, node: usize) {
-        assert_eq!(self.cluster().nodes[node].stop().await, Some(0));
-        self.load.wait_for_acks(ACKS_DURING_FAULT).await;
-        self.cluster().nodes[node].start().await;
-    }
-
-    async fn isolate(&mut self, node: usize) {
-        self.cluster().network().isolate(node);
-        let begun = self.clock.now();
-        self.load.wait_for_acks(ACKS_DURING_FAULT).await;
-        let ended = self.clock.now();
-        self.cluster().network().heal();
-        let node = self.cluster().url(node).to_owned();
-        self.partition_windows.push(PartitionWindow { node, begun, ended });
-    }
-
-    async fn heal_after_acks(&mut self) {
-        self.load.wait_for_acks(ACKS_DURING_FAULT).await;
-        self.cluster().network().heal();
-    }
-
-    /// The node repairs itself, or refuses to start and is replaced.
-    async fn damage(&mut self, node: usize, kind: &str) {
-        self.cluster().nodes[node].kill();
-        let mut files = files_by_kind(&self.cluster().nodes[node].data_dir());
-        let newest = files.remove(&format!("{kind}, the newest")).or_else(|| files.remove(kind));
-        Damage::BitInMiddle.apply(&newest.expect("a file of this kind"));
-        self.load.wait_for_acks(ACKS_DURING_FAULT).await;
-        if !self.cluster().nodes[node].try_start().await {
-            self.rejoin(node).await;
-        } else {
-            self.cluster().nodes[node].wait_until_serving().await;
-        }
-    }
-
-    /// Starts a stopped node without its data, and waits until it votes under its new id.
-    async fn rejoin(&mut self, node: usize) {
-        self.cluster().nodes[node].wipe();
-        let new = self.cluster().nodes[node].start().await.node;
-        let url = self.cluster().url(node).to_owned();
-        let votes = |view: &ClusterView| view.ids(|member| member.role != "learner").contains(&new);
-        self.cluster().client.wait_for_view(&url, "the new node votes", votes).await;
-    }
-
-    async fn remove(&mut self, node: usize, via: usize) {
-        let id = self.cluster().id(node).to_string();
-        self.cluster().nodes[via].admin(&["remove", &id]).await;
-        assert_eq!(self.cluster().nodes[node].wait_for_exit().await.0, Some(3));
-    }
-
-    async fn grow_and_shrink(&mut self, via: usize) {
-        for node in VOTERS..NODES_MAX {
-            assert_eq!(self.cluster().join().await, node);
-        }
-        self.cluster().wait_for_views("all vote", |view: &ClusterView| view.voters() == NODES_MAX).await;
-        self.load.wait_for_acks(ACKS_DURING_FAULT).await;
-        for node in VOTERS..NODES_MAX {
-            self.remove(node, via).await;
-            self.cluster().nodes[node].wipe();
-        }
-        self.cluster().nodes.truncate(VOTERS);
-    }
-
-    async fn back_up(&mut self, node: usize) {
-        let file = self.cluster().path("backup");
-        let file = file.to_str().expect("ASCII").to_owned();
-        for args in [&["backup", "save", "--force", &file][..], &["backup", "verify", &file]] {
-            let (code, text) = self.cluster().nodes[node].run(args).await;
-            assert_eq!(code, Some(0), "{text}");
-        }
+impl fmt::Display for Disturbance {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let faults: Vec<String> = self.faults.iter().map(|fault| format!("{fault:?}")).collect();
+        write!(f, "{} {:?}{}", faults.join(" + "), self.length, if self.rush { " in a rush" } else { "" })
     }
 }

@@ -1,6 +1,7 @@
 //! The record of a run: what publishers and subscribers received, and what the nodes store in the end.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -13,11 +14,17 @@ pub(crate) struct History {
     pub(crate) attempts: Vec<Attempt>,
     pub(crate) nodes: BTreeMap<String, StoredState>,
     pub(crate) subscribers: Vec<Subscriber>,
-    /// Topics whose oldest messages may have been evicted. All publishes to them were retried until acknowledged.
+    /// Topics whose oldest messages may have been evicted.
     pub(crate) bounded: BTreeSet<String>,
     /// Topics whose deletion was acknowledged, and that were not created again.
     pub(crate) deleted: BTreeSet<String>,
     pub(crate) partition_windows: Vec<PartitionWindow>,
+    /// From a SIGTERM to the exit, while no other node had a fault.
+    pub(crate) stop_windows: Vec<PartitionWindow>,
+    /// Attempts that were answered 504 before their deadline, or whose connection broke although they were stored.
+    pub(crate) unanswered: Vec<Attempt>,
+    /// Keys that a topic may have forgotten before a request with them arrived.
+    pub(crate) forgettable: BTreeSet<String>,
     pub(crate) hub: HubHistory,
     /// The keys of each request to many topics, in the order of its lines. Each line has attempts of its own.
     pub(crate) batches: Vec<Vec<String>>,
@@ -121,18 +128,24 @@ pub(crate) struct Subscriber {
 #[derive(Clone, Debug)]
 pub(crate) enum Seen {
     Message(Message),
-    /// A `repl.gap` event: messages before this position are missing.
+    /// A `repl.gap` event: the next messages of these topics are missing.
     Gap {
-        first_available: u64,
+        topics: BTreeSet<String>,
     },
 }
 
-/// A node was cut off from all others from `begun` to `ended`.
+/// A node was cut off from all others, or was stopping, from `begun` to `ended`.
 #[derive(Clone, Debug)]
 pub(crate) struct PartitionWindow {
     pub(crate) node: String,
     pub(crate) begun: LogicalTime,
     pub(crate) ended: LogicalTime,
+}
+
+impl PartitionWindow {
+    pub(crate) fn overlaps(&self, attempt: &Attempt) -> bool {
+        attempt.begun < self.ended && self.begun < attempt.ended
+    }
 }
 
 /// A logical timestamp.
@@ -155,5 +168,20 @@ impl History {
             Outcome::Acknowledged(message) => Some((attempt, message)),
             Outcome::Refused | Outcome::Unknown => None,
         })
+    }
+}
+
+/// A line for each record, for `grep`.
+impl fmt::Display for History {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.attempts.iter().try_for_each(|attempt| writeln!(f, "{attempt:?}"))?;
+        for (node, state) in &self.nodes {
+            state.topics.values().flatten().try_for_each(|message| writeln!(f, "{node} stores {message:?}"))?;
+        }
+        for Subscriber { name, seen, .. } in &self.subscribers {
+            seen.iter().try_for_each(|seen| writeln!(f, "{name} saw {seen:?}"))?;
+        }
+        let (attempts, nodes, subscribers) = Default::default();
+        writeln!(f, "{:#?}", Self { attempts, nodes, subscribers, ..self.clone() })
     }
 }

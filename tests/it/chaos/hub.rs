@@ -1,105 +1,95 @@
-//! Publishers and subscribers that use the Mercure hub during faults, and record what they see.
+//! Publishers and subscribers of the Mercure hub.
 
-use fastrand::Rng;
-use tokio::task::JoinSet;
-use tokio::time::{MissedTickBehavior, interval, timeout};
+use std::time::Duration;
+
 use tokio_util::sync::CancellationToken;
 
+use super::caller::{Call, Caller};
+use super::event_source::EventSource;
 use super::history::{HubHistory, Update};
-use super::load::ATTEMPT_TIMEOUT;
-use crate::cluster::hub;
-use crate::cluster::{Client, POLL_INTERVAL, Subscriber, Subscription, with_timeout};
+use super::scene::{Actor, pass};
+use crate::cluster::{hub, with_timeout};
 
 const PUBLISHERS: usize = 2;
 
-/// Updates per publisher and round (one injected fault).
-const UPDATES_MAX: usize = 1_000;
-
-/// Retention limit: large enough for a round, small enough that a long run doesn't fill the disks.
-pub(super) const HISTORY_UPDATES: usize = PUBLISHERS * UPDATES_MAX + 1;
+/// Between two updates of a publisher.
+const PAUSE: Duration = Duration::from_millis(200);
 
 /// Updates after which a subscriber moves to another node.
 const UPDATES_PER_STREAM: usize = 10;
 
+const TOPIC: &str = "chaos";
 const LAST: &str = "last";
 
-/// Runs in the background.
-pub(super) struct HubLoad {
-    publisher: Publisher,
-    publishers: JoinSet<Vec<Update>>,
-    subscribers: Vec<(String, Subscriber)>,
-    stop: CancellationToken,
+pub(super) struct Hub {
+    caller: Caller,
+    publishers: Vec<Actor<Vec<Update>>>,
+    subscribers: Vec<(String, Actor<Vec<Update>>)>,
 }
 
-impl HubLoad {
-    pub(super) fn start(client: &Client, nodes: &[String], rng: &mut Rng, topic: &str) -> Self {
+impl Hub {
+    pub(super) fn start(mut caller: Caller) -> Self {
         // `repl=events` opts in to the broker's control events, so the second one also resumes from their ids.
-        let paths = [hub::history_of(topic), format!("{}?match={topic}&last_event_id=earliest&repl=events", hub::PATH)];
+        let paths = [hub::history_of(TOPIC), format!("{}?match={TOPIC}&last_event_id=earliest&repl=events", hub::PATH)];
         let subscribers = paths.map(|path| {
-            let mut subscription = Subscription::new(nodes.iter().map(String::as_str), &path);
-            subscription.messages_per_stream = Some(UPDATES_PER_STREAM);
-            rng.shuffle(&mut subscription.nodes);
-            (path, Subscriber::start(client, subscription))
+            let subscriber = subscribe(caller.fork(), &path, UPDATES_PER_STREAM);
+            (path, subscriber)
         });
-        let mut publisher =
-            || Publisher { client: client.clone(), nodes: nodes.to_vec(), topic: topic.to_owned(), rng: rng.fork() };
-        let stop = CancellationToken::new();
-        let publishers = (0..PUBLISHERS).map(|number| publisher().run(number, stop.clone())).collect();
-        Self { publisher: publisher(), publishers, subscribers: subscribers.into(), stop }
+        let start = |number| Actor::start(|stop| publish_until(caller.fork(), number, stop));
+        Self { publishers: (0..PUBLISHERS).map(start).collect(), subscribers: subscribers.into(), caller }
     }
 
     /// Publishes a last update, and waits until all subscribers and nodes have it.
     pub(super) async fn stop(mut self) -> HubHistory {
-        self.stop.cancel();
-        let mut history = HubHistory { publishers: self.publishers.join_all().await, ..HubHistory::default() };
-        history.publishers.push(vec![self.publisher.publish(LAST.to_owned()).await]);
+        let mut history = HubHistory::default();
+        for publisher in self.publishers {
+            history.publishers.push(publisher.stop("an acknowledgement of the hub").await);
+        }
+        let last = with_timeout("the last update", publish(&mut self.caller, LAST.to_owned())).await;
+        history.publishers.push(vec![last]);
         // Only a stream shows what the hub of a node stores.
-        let Publisher { client, nodes, topic, .. } = &self.publisher;
-        let path = hub::history_of(topic);
-        let replays = nodes.iter().map(|node| (format!("{node}{path}"), Subscriber::of(client, node, &path)));
-        for (name, subscriber) in self.subscribers.into_iter().chain(replays) {
-            history.subscribers.insert(name, hub::read_until(&subscriber, LAST).await);
+        for node in self.caller.scene.nodes.clone() {
+            let mut caller = self.caller.fork();
+            caller.scene.nodes = vec![node.clone()];
+            self.subscribers.push((node, subscribe(caller, &hub::history_of(TOPIC), usize::MAX)));
+        }
+        for (name, subscriber) in self.subscribers {
+            let updates = subscriber.stop(&format!("{name} has the last update of the hub")).await;
+            history.subscribers.insert(name, updates);
         }
         history
     }
 }
 
-struct Publisher {
-    client: Client,
-    nodes: Vec<String>,
-    topic: String,
-    rng: Rng,
-}
-
-impl Publisher {
-    async fn run(mut self, number: usize, stop: CancellationToken) -> Vec<Update> {
-        let mut ticks = interval(POLL_INTERVAL);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut updates = Vec::new();
-        while updates.len() < UPDATES_MAX && !stop.is_cancelled() {
-            ticks.tick().await;
-            updates.push(self.publish(format!("{number}-{}", updates.len())).await);
-        }
-        updates
-    }
-
-    /// Retries on random nodes, with the same idempotency key, until the update is acknowledged.
-    async fn publish(&mut self, data: String) -> Update {
-        let Self { client, nodes, topic, rng } = self;
-        let mut attempts = interval(POLL_INTERVAL);
-        let acknowledged = async {
-            loop {
-                attempts.tick().await;
-                let node = rng.choice(&*nodes).expect("a node");
-                let request = hub::publish_request(client, node, &[("topic", topic), ("data", &data)]);
-                let request = request.header("Idempotency-Key", format!("{topic}-{data}"));
-                if let Ok(Ok(response)) = timeout(ATTEMPT_TIMEOUT, client.try_send(request)).await
-                    && !matches!(response.status, 503 | 504)
-                {
-                    return response.expect(200).text;
+/// Ends with the last update.
+fn subscribe(mut caller: Caller, path: &str, updates_per_stream: usize) -> Actor<Vec<Update>> {
+    caller.token = None;
+    let mut source = EventSource::new(caller, path);
+    Actor::start(|_| async move {
+        let mut updates: Vec<Update> = Vec::new();
+        while updates.last().is_none_or(|update| update.data != LAST) {
+            let event = source.next().await.expect("the hub takes anonymous subscribers");
+            if event.kind == "message" {
+                updates.push(Update { id: event.id, data: event.data });
+                if updates.len().is_multiple_of(updates_per_stream) {
+                    source.leave();
                 }
             }
-        };
-        Update { id: with_timeout("an acknowledgement of the hub", acknowledged).await, data }
+        }
+        updates
+    })
+}
+
+async fn publish_until(mut caller: Caller, number: usize, stop: CancellationToken) -> Vec<Update> {
+    let mut updates = Vec::new();
+    while stop.run_until_cancelled(pass(PAUSE)).await.is_some() {
+        updates.push(publish(&mut caller, format!("{number}-{}", updates.len())).await);
     }
+    updates
+}
+
+async fn publish(caller: &mut Caller, data: String) -> Update {
+    caller.token = Some(hub::token());
+    let call = Call::post_as(hub::PATH, "application/x-www-form-urlencoded", format!("topic={TOPIC}&data={data}"));
+    Update { id: caller.insist(&call.header("idempotency-key", &data), &[200]).await.text, data }
 }

@@ -5,27 +5,38 @@
 
 use fastrand::Rng;
 
+use super::breach::Breach;
+use super::caller::Caller;
 use super::checker::{Violation, check};
-use super::fault::Fault;
-use super::history::{Clock, History};
-use super::load::{PublishRequest, Publisher, sentinel_key};
-use super::round::Run;
-use super::testbed::{Testbed, VOTERS};
-use crate::cluster::{Bug, BuggyProxy, Cluster, FsyncFaults, Node, wait_until};
+use super::fault::{Disturbance, Fault};
+use super::history::History;
+use super::publisher::{Publish, Publisher};
+use super::run::Run;
+use super::testbed::Testbed;
+use super::this_build;
+use super::topics::Topics;
+use super::world::{MIB, World};
+use crate::cluster::{Bug, BuggyProxy, FsyncFaults, Node, wait_until, with_timeout};
 
-/// Few, so that one bug causes few violations.
+const VOTERS: usize = 3;
+
+/// Before each power cut.
 const MESSAGES: usize = 100;
 
-/// Runs one round (a fault under load) through buggy proxies.
+/// Runs a plain world through buggy proxies.
 async fn violations_of(bug: Bug) -> Vec<Violation> {
-    let mut testbed = Testbed::of(Cluster::of(VOTERS).await);
-    let mut proxies = Vec::new();
-    for url in &testbed.urls {
+    let mut testbed = Testbed::new(World::plain(1), &this_build()).await;
+    testbed.start_nodes().await;
+    let (mut scene, mut proxies) = (testbed.scene(), Vec::new());
+    for url in &scene.nodes {
         proxies.push(BuggyProxy::to(url, bug, &testbed.cluster.client).await);
     }
-    testbed.urls = proxies.iter().map(|proxy| proxy.url.clone()).collect();
-    let (_, violations) = Run::new(testbed, Rng::new(), MESSAGES).round(Fault::TransferLeader).await;
-    violations
+    scene.nodes = proxies.iter().map(|proxy| proxy.url.clone()).collect();
+    let mut run = Run::start(&testbed, &scene).await;
+    run.disturb(&mut testbed, &Disturbance::brief(Fault::TransferLeader)).await;
+    Box::pin(run.judge(&testbed)).await;
+    let violation = |breach| if let Breach::Guarantee(violation) = breach { Some(violation) } else { None };
+    testbed.journal.entries().breaches.into_iter().filter_map(violation).collect()
 }
 
 #[tokio::test]
@@ -62,11 +73,10 @@ async fn an_ignored_idempotency_key_is_noticed() {
 }
 
 /// Publishes, cuts the power, and returns all violations. `None` if a node notices the loss itself and refuses to start.
-async fn violations_after_power_cut(testbed: &mut Testbed, topic: &str) -> Option<Vec<Violation>> {
-    let mut publisher = Publisher::new(&testbed.cluster.client, &testbed.urls, Clock::default(), Rng::new());
-    let request = |key: String| PublishRequest { topic: topic.to_owned(), key, bytes: 0, no_retry_if_unknown: false };
+async fn violations_after_power_cut(testbed: &mut Testbed, topics: &Topics) -> Option<Vec<Violation>> {
+    let (mut publisher, topic) = (Publisher::new(Caller::new(&testbed.scene(), &mut Rng::new())), &topics.unbounded[0]);
     for number in 0..MESSAGES {
-        publisher.publish(&request(format!("{topic}-{number}"))).await;
+        with_timeout("a publish", publisher.publish(&mut Publish::single(topic, &number.to_string()))).await;
     }
     testbed.cut_power().await;
     let nodes = &mut testbed.cluster.nodes;
@@ -78,32 +88,31 @@ async fn violations_after_power_cut(testbed: &mut Testbed, topic: &str) -> Optio
     if !all_serve.await {
         return None;
     }
-    publisher.publish(&request(sentinel_key(topic))).await;
-    let mut nodes = testbed.stored_states(&[&topic.to_owned()]).await;
-    nodes.values_mut().for_each(|state| state.topics.retain(|name, _| name == topic));
-    Some(check(&History { attempts: publisher.attempts, nodes, ..History::default() }))
+    with_timeout("a publish", publisher.publish(&mut Publish::single(topic, "last"))).await;
+    let mut history = History { nodes: testbed.stored_states(topics).await, ..History::default() };
+    publisher.report(&mut history);
+    Some(check(&history))
 }
 
 #[tokio::test]
 async fn a_skipped_fsync_is_noticed_after_a_power_cut() {
-    let disks = Testbed::disks();
-    if disks.is_empty() {
+    // The faults only say what the testbed needs.
+    let disturbances = [Fault::PowerCut, Fault::HungDisk].map(Disturbance::brief).into();
+    let (checkpoint_bytes, checkpoint_interval) = (16 * MIB, std::time::Duration::from_secs(600));
+    let world =
+        World { disk_bytes: Some(96 * MIB), checkpoint_bytes, checkpoint_interval, disturbances, ..World::plain(1) };
+    let mut testbed = Testbed::new(world, &this_build()).await;
+    testbed.start_nodes().await;
+    if !testbed.can_inject(Fault::PowerCut) || !testbed.can_inject(Fault::HungDisk) {
         return;
     }
-    let mut cluster = Cluster::build(VOTERS, &[], None, &disks).await;
-    let Some(fsync) = FsyncFaults::new(&cluster.path("")) else { return };
-    for node in &mut cluster.nodes {
-        node.set_fsync_faults(fsync.clone());
-        assert_eq!(node.stop().await, Some(0));
-        node.start().await;
-    }
+    let [before, after] = ["before", "after"].map(|name| Topics { unbounded: vec![name.to_owned()], bounded: vec![] });
     for topic in ["before", "after"] {
-        cluster.client.ensure_topic(cluster.url(0), topic).await;
+        testbed.cluster.client.ensure_topic(testbed.cluster.url(0), topic).await;
     }
-    let mut testbed = Testbed { disks, ..Testbed::of(cluster) };
-    assert_eq!(violations_after_power_cut(&mut testbed, "before").await, Some(Vec::new()));
-    fsync.skip();
-    if let Some(violations) = violations_after_power_cut(&mut testbed, "after").await {
+    assert_eq!(violations_after_power_cut(&mut testbed, &before).await, Some(Vec::new()));
+    testbed.fsyncs.iter().for_each(FsyncFaults::skip);
+    if let Some(violations) = violations_after_power_cut(&mut testbed, &after).await {
         assert!(violations.iter().any(|violation| matches!(violation, Violation::Lost { .. })), "{violations:#?}");
     }
 }

@@ -1,98 +1,81 @@
-//! Chaos tests: clients publish and subscribe on random nodes while [faults](fault) are injected one by one. After each fault, the
-//! [`checker`] verifies the [`history`] of the round.
+//! The chaos test, which searches for the places where features meet.
 //!
-//! Set by environment variables: `REPL_CHAOS_ROUNDS`, `REPL_CHAOS_MESSAGES` (acknowledged in each round, at least),
-//! `REPL_CHAOS_SEED`, and `REPL_CHAOS_KINDS` (names of faults, separated by commas). `make chaos` does a long run. A seed fixes the
-//! order of the faults and nothing else, since the processes, the kernel and the disk are real.
+//! A seed draws a [world](world): settings, features, clients and faults. It [runs](run) with real processes, and
+//! [rules](breach) of safety, [honesty] and [rest] judge it. A seed fixes the world and nothing else, since the processes, the
+//! kernel and the disks are real. docs/reliability.md describes the rules.
+//!
+//! | Variable | Meaning |
+//! |---|---|
+//! | `REPL_CHAOS_WORLDS` | The seeds of the worlds, in place of the fixed ones. |
+//! | `REPL_CHAOS_SEED` | One more world. |
+//! | `REPL_CHAOS_SEARCH` | A long run: at least so many worlds of `REPL_CHAOS_SEED`, and more until each [situation] has occurred. |
+//! | `REPL_CHAOS_PROGRAM` | Another build of `repl`. |
 
-mod answer;
-mod batches;
+mod answers;
+mod backup;
+mod breach;
+mod caller;
 mod checker;
 mod checker_tests;
+mod churn;
+mod event_source;
 mod fault;
 pub(crate) mod history;
-// Load on the Mercure hub.
+mod honesty;
 mod hub;
 mod injected_bugs;
+mod injector;
+mod journal;
 mod load;
+mod outbox;
 mod presence;
-mod round;
+mod publisher;
+mod rest;
+mod revocations;
+mod run;
+mod scene;
+mod situation;
+mod subscribers;
+mod swarm;
 mod testbed;
+mod topics;
 mod upgrade;
+mod webhook;
+mod world;
 
-use std::collections::BTreeMap;
 use std::env;
 use std::io::Write;
+use std::path::PathBuf;
 
-use fastrand::Rng;
+use self::swarm::{Plan, swarm};
 
-use self::fault::Fault;
-use self::round::{Run, Stats};
-use self::testbed::Testbed;
+/// The worlds of `make verify`.
+const FIXED_WORLDS: [u64; 4] = [2, 3, 4, 1006];
 
-/// A number from the environment.
-fn setting(name: &str, default: u64) -> u64 {
-    env::var(name).map_or(default, |text| text.parse().expect("a number"))
+#[test]
+fn a_cluster_keeps_its_guarantees_under_faults() {
+    let program = env::var_os("REPL_CHAOS_PROGRAM").map_or_else(this_build, PathBuf::from);
+    let seed = numbers("REPL_CHAOS_SEED").pop();
+    let plan = match (numbers("REPL_CHAOS_WORLDS"), numbers("REPL_CHAOS_SEARCH").pop()) {
+        (chosen, _) if !chosen.is_empty() => Plan::Worlds(chosen),
+        (_, Some(worlds_min)) => Plan::Search { seed: seed.unwrap_or(1), worlds_min },
+        (_, None) => Plan::Worlds(FIXED_WORLDS.into_iter().chain(seed).collect()),
+    };
+    let verdict = swarm(&plan, &program);
+    print_progress(&verdict.summary);
+    assert!(verdict.failures.is_empty(), "\n{}", verdict.failures.join("\n"));
+}
+
+fn this_build() -> PathBuf {
+    env!("CARGO_BIN_EXE_repl").into()
+}
+
+/// From the environment, separated by spaces.
+fn numbers(name: &str) -> Vec<u64> {
+    env::var(name).unwrap_or_default().split_whitespace().map(|text| text.parse().expect("a number")).collect()
 }
 
 /// Prints to standard error. Not `eprintln`, which the test harness captures.
 fn print_progress(text: &str) {
     let _ = writeln!(std::io::stderr(), "{text}");
-}
-
-#[tokio::test]
-async fn a_cluster_keeps_its_guarantees_under_faults() {
-    let seed = setting("REPL_CHAOS_SEED", fastrand::u64(..1_000_000));
-    let rounds = setting("REPL_CHAOS_ROUNDS", 6);
-    let messages = setting("REPL_CHAOS_MESSAGES", 150).try_into().expect("a number");
-    let mut rng = Rng::with_seed(seed);
-    let testbed = Testbed::new().await;
-    let wanted = env::var("REPL_CHAOS_KINDS").ok();
-    let is_wanted =
-        |fault: &Fault| wanted.as_ref().is_none_or(|wanted| wanted.split(',').any(|name| name == format!("{fault:?}")));
-    let kinds: Vec<Fault> = Fault::possible(&testbed).into_iter().filter(is_wanted).collect();
-    assert!(!kinds.is_empty(), "no such kind, or not on this machine");
-    print_progress(&format!("seed {seed}: {rounds} rounds of {} kinds", kinds.len()));
-
-    let mut run = Run::new(testbed, rng.fork(), messages);
-    let mut stats_by_fault: BTreeMap<Fault, Stats> = BTreeMap::new();
-    let mut remaining = Vec::new();
-    for round in 1..=rounds {
-        if remaining.is_empty() {
-            remaining.clone_from(&kinds);
-            rng.shuffle(&mut remaining);
-        }
-        let fault = remaining.pop().expect("it was just filled");
-        let (stats, violations) = run.round(fault).await;
-        stats_by_fault.entry(fault).or_default().add(stats);
-        assert!(
-            violations.is_empty(),
-            "seed {seed}, round {round}, {fault:?}: {} violations, among them {:#?}",
-            violations.len(),
-            &violations[..violations.len().min(10)]
-        );
-    }
-    report(seed, &stats_by_fault);
-}
-
-fn report(seed: u64, stats_by_fault: &BTreeMap<Fault, Stats>) {
-    let row = |name: &str, stats: &Stats| {
-        let Stats { rounds, acknowledged, unknown, refused, reconnects, hub_updates, batches, presence_changes } =
-            stats;
-        format!(
-            "{name:<17} {rounds:>6} {acknowledged:>12} {unknown:>8} {refused:>8} {reconnects:>10} {hub_updates:>11} \
-             {batches:>7} {presence_changes:>16}\n"
-        )
-    };
-    let mut total = Stats::default();
-    let mut table = format!(
-        "{:<17} rounds acknowledged  unknown  refused reconnects hub-updates batches presence-changes\n",
-        format!("seed {seed}")
-    );
-    for (fault, stats) in stats_by_fault {
-        table += &row(&format!("{fault:?}"), stats);
-        total.add(*stats);
-    }
-    table += &row("all", &total);
-    print_progress(&format!("{table}no violation"));
 }

@@ -1,114 +1,157 @@
-//! Users who come and go during faults, in two topics that share a presence log.
+//! Users in two rooms that share a presence log. Residents keep their page open all the time, and visitors come and go.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
 
-use fastrand::Rng;
-use reqwest::Method;
-use serde_json::{Value, json};
-use tokio::task::JoinHandle;
-use tokio::time::{MissedTickBehavior, interval};
+use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
-use super::history::{Presence, PresenceChange};
-use super::load::text;
+use super::breach::Breach;
+use super::caller::{Call, Caller};
+use super::event_source::{Break, EventSource};
+use super::history::{Presence, PresenceChange, PresenceEvent};
+use super::scene::{Actor, pass, user_token};
+use super::situation::Situation;
 use super::testbed::Testbed;
-use crate::cluster::{Client, Cluster, POLL_INTERVAL, Subscriber, Subscription, wait_until};
+use super::topics::{self, text};
+use super::world::one_of;
+use crate::cluster::{Client, wait_until};
 
-const USERS: usize = 6;
+const ROOMS: [&str; 2] = ["presence:a", "presence:b"];
+const LOG: &str = "presence:log";
 
-/// More than there are users, so that some have streams on two nodes.
-const STREAMS: usize = 9;
+const RESIDENTS: usize = 6;
+const VISITORS: usize = 4;
 
-/// Retention that is large enough to evict nothing.
-const LOG_MESSAGES: u64 = 1_000_000;
+/// More than there are visitors, so that some have streams on two nodes.
+const VISITORS_PAGES: usize = 6;
 
-/// Runs in the background.
-pub(super) struct Visitors {
-    rooms: [String; 2],
-    log: String,
-    /// Returns the streams that are still open.
-    visits: JoinHandle<Vec<Option<Subscriber>>>,
-    stop: CancellationToken,
+/// Between two pages that are opened or closed.
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// What a leave may take beyond the grace: far more than it needs, and less than a node takes to notice a silent client.
+const LEAVE_SLACK: Duration = Duration::from_secs(20);
+
+pub(super) struct Users {
+    /// Dropping one closes it.
+    _residents_pages: Vec<Actor<()>>,
+    residents: BTreeSet<String>,
+    visits: Actor<()>,
 }
 
-impl Visitors {
-    /// `None` while a node is too old for `presenceLog`.
-    pub(super) async fn start(testbed: &Testbed, rng: Rng, round: usize) -> Option<Self> {
-        let (client, url) = (&testbed.cluster.client, testbed.cluster.url(0));
-        let (log, rooms) = (format!("presence:{round}:log"), ["a", "b"].map(|room| format!("presence:{round}:{room}")));
-        client.ensure_topic_with_retention(url, &log, LOG_MESSAGES).await;
-        for room in &rooms {
-            let create = json!({ "name": room, "presence": true, "presenceLog": log });
-            let created = client.request(Method::POST, &format!("{url}/topics")).json(&create);
-            let created = client.send_with_retries(created).await;
-            // Only the testbed of an upgrade can have old nodes, and it has no hub.
-            if testbed.hub.is_none() && (created.status == 400 || created.code().as_deref() == Some("not-upgraded")) {
-                return None;
-            }
-            assert!(created.status < 300, "{created:?}");
+impl Users {
+    pub(super) async fn start(mut caller: Caller, testbed: &Testbed, residents_stay: bool) -> Self {
+        topics::create(&mut caller, LOG, None).await;
+        for room in ROOMS {
+            let create = json!({ "name": room, "presence": true, "presenceLog": LOG });
+            caller.insist(&Call::post("/topics", &create), &[200, 201]).await;
         }
-        let stop = CancellationToken::new();
-        let visits = tokio::spawn(visit(client.clone(), testbed.urls.clone(), rooms.clone(), round, rng, stop.clone()));
-        Some(Self { rooms, log, visits, stop })
+        let count = if residents_stay { RESIDENTS } else { 0 };
+        let residents: BTreeSet<String> = (0..count).map(|number| format!("resident-{number}")).collect();
+        let pages = residents.iter().map(|user| open_page(caller.fork(), user)).collect();
+        close_tabs(&mut caller, testbed).await;
+        wait_for_users(testbed, "all residents are members", |users| users.is_superset(&residents)).await;
+        Self { _residents_pages: pages, residents, visits: Actor::start(|stop| visit(caller, stop)) }
     }
 
-    /// Returns what each node has, and deletes the topics.
-    pub(super) async fn stop(mut self, cluster: &Cluster) -> BTreeMap<String, Presence> {
-        self.stop.cancel();
-        let _streams = (&mut self.visits).await.expect("no panic");
-        let (client, mut nodes) = (&cluster.client, BTreeMap::new());
-        for url in cluster.urls() {
-            let presence = wait_until("a presence log that stands still", async || self.read(client, &url).await).await;
-            nodes.insert(url, presence);
+    pub(super) fn close_visitors_pages(&self) {
+        self.visits.tell_to_stop();
+    }
+
+    /// Waits until all visitors have left. Returns what each node has.
+    pub(super) async fn stop(self, testbed: &Testbed) -> BTreeMap<String, Presence> {
+        self.visits.stop("the visits end").await;
+        wait_for_users(testbed, "all visitors leave", |users| *users == self.residents).await;
+        let mut nodes = BTreeMap::new();
+        for url in testbed.cluster.urls() {
+            let presence = async || read(&testbed.cluster.client, &url).await;
+            nodes.insert(url.clone(), wait_until("a presence log that stands still", presence).await);
         }
-        for topic in self.rooms.iter().chain([&self.log]) {
-            let url = format!("{}/topics/{topic}", cluster.url(0));
-            client.send_with_retries(client.request(Method::DELETE, &url)).await;
+        let leaves = nodes.values().flat_map(|node| &node.log).filter(|change| change.event == PresenceEvent::Left);
+        for user in leaves.map(|change| change.user.clone()).collect::<BTreeSet<_>>().intersection(&self.residents) {
+            testbed.journal.breach(Breach::FalseLeave { user: user.clone() });
         }
         nodes
     }
-
-    /// `None` if the log is empty, or has grown while the members were read.
-    async fn read(&self, client: &Client, node: &str) -> Option<Presence> {
-        let messages = client.messages(node, &self.log).await.filter(|messages| !messages.is_empty())?;
-        let mut members = BTreeSet::new();
-        for room in &self.rooms {
-            let response = client.get(node, &format!("/topics/{room}/presence")).await;
-            let roster = Some(response).filter(|response| response.status == 200)?.json();
-            let users = roster["members"].as_array().expect("a list").iter();
-            members.extend(users.map(|member| (room.clone(), text(&member["id"]))));
-        }
-        let log = messages.iter().flat_map(|message| changes(&message.value)).collect();
-        (client.messages(node, &self.log).await? == messages).then_some(Presence { log, members })
-    }
 }
 
-/// Opens and closes streams at random. The first one stays open, so that somebody joins in any case.
-async fn visit(
-    client: Client,
-    nodes: Vec<String>,
-    [a, b]: [String; 2],
-    round: usize,
-    mut rng: Rng,
-    stop: CancellationToken,
-) -> Vec<Option<Subscriber>> {
-    let selections = [format!("topic={a}"), format!("topic={b}"), format!("topic={a}&topic={b}")];
-    let open = |stream: usize, rng: &mut Rng| {
-        let path = format!("/sse?{}&as=user-{round}-{}", rng.choice(&selections).expect("one"), stream % USERS);
-        let mut subscription = Subscription::new(nodes.iter().map(String::as_str), &path);
-        rng.shuffle(&mut subscription.nodes);
-        Subscriber::start(&client, subscription)
+/// A closed tab leaves after the grace, over each protocol. An election extends the grace, so nothing is judged after one.
+async fn close_tabs(caller: &mut Caller, testbed: &Testbed) {
+    let (world, client, url) = (caller.scene.world.clone(), &testbed.cluster.client, testbed.cluster.url(0));
+    let open = |protocol| {
+        let (mut caller, user) = (caller.fork(), format!("tab-{protocol:?}"));
+        caller.protocol = protocol;
+        (user.clone(), open_page(caller, &user))
     };
-    let mut streams: Vec<_> = (0..STREAMS).map(|stream| Some(open(stream, &mut rng))).collect();
-    let mut ticks = interval(2 * POLL_INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    while stop.run_until_cancelled(ticks.tick()).await.is_some() {
-        let stream = rng.usize(1..STREAMS);
-        streams[stream] = streams[stream].is_none().then(|| open(stream, &mut rng));
+    let (tabs, pages): (BTreeSet<String>, Vec<_>) = world.protocols.iter().copied().map(open).unzip();
+    wait_for_users(testbed, "open tabs are members", |users| users.is_superset(&tabs)).await;
+    let (term, due) = (client.metric(url, "repl_raft_term").await, Instant::now() + world.grace + LEAVE_SLACK);
+    drop(pages);
+    let users = wait_for_users(testbed, "closed tabs leave", |users| users.is_disjoint(&tabs) || due < Instant::now());
+    let users = users.await;
+    if client.metric(url, "repl_raft_term").await == term {
+        users.intersection(&tabs).for_each(|user| testbed.journal.breach(Breach::LateLeave { user: user.clone() }));
     }
-    streams
 }
 
-fn changes(value: &Value) -> Vec<PresenceChange> {
-    serde_json::from_value(value["changes"].clone()).expect("changes")
+/// Opens and closes pages at random.
+async fn visit(mut caller: Caller, stop: CancellationToken) {
+    let mut pages: [Option<Actor<()>>; VISITORS_PAGES] = Default::default();
+    while stop.run_until_cancelled(pass(PAUSE)).await.is_some() {
+        let page = caller.rng.usize(..VISITORS_PAGES);
+        pages[page] = pages[page].is_none().then(|| open_page(caller.fork(), &format!("visitor-{}", page % VISITORS)));
+    }
+}
+
+fn open_page(mut caller: Caller, user: &str) -> Actor<()> {
+    let [a, b] = ROOMS;
+    let rooms = one_of(&mut caller.rng, &[format!("topic={a}"), format!("topic={b}"), format!("topic={a}&topic={b}")]);
+    caller.token = caller.token.map(|_| user_token(user));
+    let path = if caller.token.is_some() { format!("/sse?{rooms}") } else { format!("/sse?{rooms}&as={user}") };
+    let (scene, mut source) = (caller.scene.clone(), EventSource::new(caller, &path));
+    let is_resident = user.starts_with("resident-");
+    Actor::start(|_| async move {
+        let mut away_since: Option<Instant> = None;
+        loop {
+            match source.next_or_break().await {
+                Ok(_) => {
+                    let was_long = away_since.take().is_some_and(|since| since.elapsed() > scene.world.grace);
+                    scene.journal.count_if(is_resident && was_long, Situation::AwayBeyondGrace);
+                }
+                Err(Break::Ended | Break::Lost) => away_since = away_since.or(Some(Instant::now())),
+                Err(Break::Refused(status)) => {
+                    return scene.journal.breach(Breach::Unexpected(format!("{path}: {status}")));
+                }
+            }
+        }
+    })
+}
+
+/// Waits for a condition on the members of both rooms, as the first node knows them.
+async fn wait_for_users(testbed: &Testbed, what: &str, holds: impl Fn(&BTreeSet<String>) -> bool) -> BTreeSet<String> {
+    wait_until(what, async || {
+        let members = members(&testbed.cluster.client, testbed.cluster.url(0)).await?;
+        Some(members.into_iter().map(|(_, user)| user).collect()).filter(&holds)
+    })
+    .await
+}
+
+/// `None` if the log has grown while the members were read.
+async fn read(client: &Client, node: &str) -> Option<Presence> {
+    let (messages, members) = (client.messages(node, LOG).await?, members(client, node).await?);
+    let changes = messages.iter().map(|message| serde_json::from_value(message.value["changes"].clone()));
+    let log = changes.flat_map(|changes: Result<Vec<PresenceChange>, _>| changes.expect("changes")).collect();
+    (client.messages(node, LOG).await? == messages).then_some(Presence { log, members })
+}
+
+/// Pairs of a room and a user.
+async fn members(client: &Client, node: &str) -> Option<BTreeSet<(String, String)>> {
+    let mut members = BTreeSet::new();
+    for room in ROOMS {
+        let response = client.get(node, &format!("/topics/{room}/presence")).await;
+        let roster = Some(response).filter(|response| response.status == 200)?.json();
+        let users = roster["members"].as_array().expect("a list").iter();
+        members.extend(users.map(|member| (room.to_owned(), text(&member["id"]))));
+    }
+    Some(members)
 }

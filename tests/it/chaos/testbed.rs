@@ -1,78 +1,150 @@
-//! The cluster under test: three voters, with disks and a network of their own where this machine allows it.
+//! The machines of a world: its nodes, with disks and a network of their own, the webhook's receiver and the database.
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use super::history::{Message, StoredState};
-use super::hub::HISTORY_UPDATES;
-use super::load;
-use crate::cluster::{Cluster, ClusterView, FsyncFaults, Network, Node, hub, wait_until};
-use crate::ext4::{Ext4, PowerSwitch};
 use rustix::process::Signal;
+use rustls::RootCertStore;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
 
-/// Nodes of the cluster between faults.
-pub(super) const VOTERS: usize = 3;
+use super::breach::Breach;
+use super::churn::DOOMED;
+use super::fault::Fault;
+use super::history::{Clock, StoredState};
+use super::honesty::Flows;
+use super::journal::Journal;
+use super::outbox;
+use super::scene::{Scene, TOKEN_SECRET, backend_token};
+use super::topics::{self, Topics, position, text};
+use super::webhook::Receiver;
+use super::world::{Feature, Retention, World};
+use crate::ca::TestCa;
+use crate::cluster::{Client, Cluster, ClusterView, FsyncFaults, Message, Network, Node, Postgres, hub, wait_until};
+use crate::ext4::{Ext4, PowerSwitch};
 
 /// Nodes of the cluster during a fault.
 pub(super) const NODES_MAX: usize = 5;
 
-/// Small enough for checkpoints and purged log segments around every fault, and for users to leave within a round.
-pub(super) const ARGUMENTS: [&str; 6] =
-    ["--checkpoint-bytes", "64KiB", "--checkpoint-interval", "500ms", "--presence-grace", "100ms"];
-
 pub(super) struct Testbed {
+    /// Dropped first, as its nodes use the rest.
     pub(super) cluster: Cluster,
-    /// The URLs of the voters, for publishers and subscribers.
-    pub(super) urls: Vec<String>,
-    /// One for each voter, or empty.
+    pub(super) world: Arc<World>,
+    pub(super) program: PathBuf,
+    /// One for each node, or none.
     pub(super) disks: Vec<Ext4>,
     /// The same.
     pub(super) fsyncs: Vec<FsyncFaults>,
-    pub(super) has_network: bool,
-    /// Set if the nodes are a Mercure hub.
-    pub(super) hub: Option<hub::KeyFile>,
+    pub(super) receiver: Option<Receiver>,
+    pub(super) postgres: Option<Postgres>,
+    pub(super) journal: Journal,
+    pub(super) flows: Flows,
+    roots: Option<Arc<RootCertStore>>,
+    _hub_key: Option<hub::KeyFile>,
 }
 
 impl Testbed {
-    /// Enough for a node, and quickly filled.
-    const DISK_BYTES: u64 = 96 << 20;
+    /// Prepares everything but the nodes. What this machine can't offer is a skip, and is left out.
+    pub(super) async fn new(world: World, program: &Path) -> Self {
+        let (mut cluster, journal, flows) = (Cluster::without_nodes(&[]), Journal::default(), Flows::default());
+        let network = world.faults().any(Fault::needs_network).then(|| Network::new(NODES_MAX)).flatten();
+        let own_host = network.as_ref().map_or("127.0.0.1".to_owned(), Network::own_address);
+        let hosts = network.iter().flat_map(|network| (0..NODES_MAX).map(|node| network.address(node)));
+        let hosts: Vec<String> = hosts.chain(["127.0.0.1".to_owned()]).collect();
+        let disk = |_| world.disk_bytes.and_then(Ext4::new);
+        let disks = (0..world.nodes).map(disk).collect::<Option<_>>().unwrap_or_default();
 
-    pub(super) async fn new() -> Self {
-        let disks = Self::disks();
-        let network = Network::new(NODES_MAX);
-        let has_network = network.is_some();
-        let (key, history) = (hub::KeyFile::new(), HISTORY_UPDATES.to_string());
-        let arguments = [&ARGUMENTS[..], &key.arguments(&["--mercure-history", &history])].concat();
-        let mut cluster = Cluster::build(VOTERS, &arguments, network, &disks).await;
-        cluster.allow_rejoining();
-        let fsyncs = cluster.restart_with_fsync_faults().await.unwrap_or_default();
-        Self { urls: cluster.urls(), cluster, disks, fsyncs, has_network, hub: Some(key) }
+        let mut arguments = world.arguments();
+        let mut name_file = |flag: &str, file: &Path| arguments.extend([flag.to_owned(), file.display().to_string()]);
+        let authority = world.has(Feature::Tls).then(TestCa::new);
+        if let Some(authority) = &authority {
+            let files = authority.issue(&cluster.path(""), "node", &Vec::from_iter(hosts.iter().map(String::as_str)));
+            name_file("--tls-cert", &files.certificate);
+            name_file("--tls-key", &files.key);
+        }
+        if world.has(Feature::Revocations) {
+            fs::write(cluster.path("token-secret"), TOKEN_SECRET).expect("written");
+            name_file("--token-secret-file", &cluster.path("token-secret"));
+        }
+        let postgres = if world.has(Feature::Outbox) { outbox::database(&cluster.path("url")).await } else { None };
+        if postgres.is_some() {
+            name_file("--outbox-url-file", &cluster.path("url"));
+        }
+        let hub_key = world.has(Feature::Hub).then(hub::KeyFile::new);
+        arguments.extend(hub_key.iter().flat_map(|key| key.arguments(&[])).map(str::to_owned));
+        let mut receiver = None;
+        if world.has(Feature::Webhook) {
+            let secret = cluster.path("webhook-secret");
+            let started = Receiver::start(world.receiver, &own_host, &secret, &journal, &flows).await;
+            arguments.extend(receiver.insert(started).arguments.clone());
+        }
+
+        let pem = authority.map(|authority| authority.pem);
+        cluster.client = Client::with(pem.as_deref(), backend_token(&world).as_deref());
+        cluster.configure(arguments, network);
+        let (world, program, fsyncs, roots) =
+            (Arc::new(world), program.to_owned(), Vec::new(), pem.as_deref().map(roots));
+        Self { cluster, world, program, disks, fsyncs, receiver, postgres, journal, flows, roots, _hub_key: hub_key }
     }
 
-    /// One for each voter, or empty if this machine can't make them.
-    pub(super) fn disks() -> Vec<Ext4> {
-        let disks: Option<Vec<Ext4>> = (0..VOTERS).map(|_| Ext4::new(Self::DISK_BYTES)).collect();
-        disks.unwrap_or_default()
+    pub(super) async fn start_nodes(&mut self) {
+        for number in 0..self.world.nodes {
+            self.cluster.prepare_on(self.disks.get(number));
+            let directory = self.cluster.path(&format!("node-{}", number + 1));
+            let node = &mut self.cluster.nodes[number];
+            if self.world.faults().any(Fault::needs_fsyncs)
+                && let Some(fsync) = FsyncFaults::new(&directory)
+            {
+                node.set_fsync_faults(fsync.clone());
+                self.fsyncs.push(fsync);
+            }
+            node.set_program(&self.program);
+            node.start().await;
+        }
+        self.cluster.allow_rejoining();
+        self.wait_for_recovery().await;
     }
 
-    /// Without disks and a network of its own, and without a Mercure hub, which older builds lack.
-    pub(super) fn of(cluster: Cluster) -> Self {
-        Self { urls: cluster.urls(), cluster, disks: Vec::new(), fsyncs: Vec::new(), has_network: false, hub: None }
+    pub(super) fn scene(&self) -> Scene {
+        let (world, nodes, roots) = (Arc::clone(&self.world), self.cluster.urls(), self.roots.clone());
+        Scene { world, nodes, roots, journal: self.journal.clone(), flows: self.flows.clone(), clock: Clock::default() }
     }
 
-    pub(super) fn others(&self, node: usize) -> [usize; VOTERS - 1] {
-        [(node + 1) % VOTERS, (node + 2) % VOTERS]
+    /// Whether this machine has what the fault needs.
+    pub(super) fn can_inject(&self, fault: Fault) -> bool {
+        match fault {
+            Fault::PowerCut | Fault::FullDisk | Fault::Hoard => !self.disks.is_empty(),
+            Fault::DatabaseDown | Fault::DatabaseHangs | Fault::RowsHidden => self.postgres.is_some(),
+            _ if fault.needs_fsyncs() => !self.fsyncs.is_empty(),
+            _ => !fault.needs_network() || self.cluster.has_network(),
+        }
     }
 
     /// Waits until all nodes vote and are ready.
-    pub(super) async fn wait_for_recovery(&mut self) {
+    pub(super) async fn wait_for_recovery(&self) {
         let voters = self.cluster.ids();
         let all_vote =
             |view: &ClusterView| view.leader.is_some() && view.ids(|member| member.role != "learner") == voters;
-        self.cluster.wait_for_views("all vote", all_vote).await;
+        self.cluster.wait_for_views("all nodes vote", all_vote).await;
         for node in &self.cluster.nodes {
             self.cluster.client.wait_for_readyz(node.url(), 200).await;
         }
+    }
+
+    /// Waits until every node has all messages that any of them has now.
+    pub(super) async fn wait_until_level(&self) {
+        let positions = async || {
+            let mut positions = Vec::new();
+            for node in &self.cluster.nodes {
+                let response = self.cluster.client.get(node.url(), "/cursor").await;
+                positions.push(position(Some(response).filter(|one| one.status == 200)?.json()["cursor"].as_str()?));
+            }
+            Some(positions)
+        };
+        let newest = wait_until("all nodes tell their cursor", positions).await.into_iter().max();
+        wait_until("all nodes catch up", async || (positions().await?.into_iter().min() >= newest).then_some(())).await;
     }
 
     /// Discards what was written without an fsync, on all nodes at once. All processes are suspended first, so that no node
@@ -89,43 +161,42 @@ impl Testbed {
         self.disks.iter().for_each(Ext4::restart);
     }
 
-    /// Starts several nodes before waiting for any of them, as they may need each other.
-    pub(super) async fn start_together(&mut self, nodes: &[usize]) {
-        nodes.iter().for_each(|node| self.cluster.nodes[*node].spawn());
-        for node in nodes {
-            self.cluster.nodes[*node].wait_until_serving().await;
-        }
-    }
-
-    /// What every node stores, once it has the last message of each of these topics.
-    pub(super) async fn stored_states(&self, topics: &[&String]) -> BTreeMap<String, StoredState> {
-        let digests = self.digests().await;
-        let mut nodes = BTreeMap::new();
+    /// What every node stores, once nothing is published any more and all that ages has expired. Of the topics that are
+    /// deleted in time, it has only the names.
+    pub(super) async fn stored_states(&self, topics: &Topics) -> BTreeMap<String, StoredState> {
+        self.wait_until_level().await;
+        let (digests, mut nodes) = (self.digests().await, BTreeMap::new());
         for node in &self.cluster.nodes {
-            let mut state =
-                StoredState { digest: digests[&node.startup_info().node].clone(), ..StoredState::default() };
-            for topic in self.topics(node.url()).await {
-                let last = load::sentinel_key(&topic);
-                let is_awaited = topics.contains(&&topic);
-                let messages = wait_until("the last message of each topic on each node", async || {
-                    let messages = self.cluster.client.messages(node.url(), &topic).await?;
-                    let has_last = messages.iter().any(|message| message.value["key"] == last.as_str());
-                    (has_last || !is_awaited).then_some(messages)
-                });
-                let messages: Vec<Message> = messages.await.iter().map(load::stored).collect();
-                state.topics.insert(topic, messages);
+            let (url, digest) = (node.url(), digests[&node.startup_info().node].clone());
+            let mut stored: BTreeMap<_, _> =
+                self.topics(url, DOOMED).await.into_iter().map(|name| (name, vec![])).collect();
+            for topic in topics.all() {
+                let ages = matches!(topics.retention(&topic), Some(Retention::Seconds(_)));
+                let is_final = |messages: &Vec<Message>| !ages || messages.is_empty();
+                let messages = async || self.cluster.client.messages(url, &topic).await.filter(is_final);
+                stored.insert(topic.clone(), wait_until(&format!("the final messages of {topic}"), messages).await);
             }
-            nodes.insert(node.url().to_owned(), state);
+            self.check_times(stored.values().flatten().collect());
+            let convert =
+                |(topic, messages): (String, Vec<Message>)| (topic, messages.iter().map(topics::to_history).collect());
+            nodes.insert(url.to_owned(), StoredState { topics: stored.into_iter().map(convert).collect(), digest });
         }
         nodes
     }
 
-    /// The topics of a node, except the short-lived `answers:*`, which may expire at any moment, and `presence:*`.
-    async fn topics(&self, url: &str) -> Vec<String> {
-        let page = self.cluster.client.get(url, "/topics?limit=1000").await.expect(200).json();
-        let topics = page["topics"].as_array().expect("a list");
-        let names = topics.iter().map(|topic| topic["name"].as_str().expect("a name").to_owned());
-        names.filter(|name| !name.starts_with("answers:") && !name.starts_with("presence:")).collect()
+    /// The names of the topics of a node that match a pattern with a final `*`.
+    pub(super) async fn topics(&self, url: &str, pattern: &str) -> Vec<String> {
+        let path = format!("/topics?prefix={}", pattern.trim_end_matches('*'));
+        let page = async || Some(self.cluster.client.get(url, &path).await).filter(|response| response.status == 200);
+        let page = wait_until("the list of topics", page).await.json();
+        page["topics"].as_array().expect("a list").iter().map(|topic| text(&topic["name"])).collect()
+    }
+
+    fn check_times(&self, mut messages: Vec<&Message>) {
+        messages.sort_by_cached_key(|message| position(&message.id));
+        if let Some(pair) = messages.windows(2).find(|pair| pair[1].created_at < pair[0].created_at) {
+            self.journal.breach(Breach::TimeWentBack { id: pair[1].id.clone() });
+        }
     }
 
     /// The state checksum of each node by id, from `repl cluster verify`, once it could compare all of them.
@@ -142,9 +213,10 @@ impl Testbed {
         })
         .await
     }
+}
 
-    /// Writes a file that is kept if the test fails.
-    pub(super) fn write_report(&self, name: &str, text: &str) {
-        fs::write(self.cluster.path(name), text).expect("written");
-    }
+fn roots(pem: &str) -> Arc<RootCertStore> {
+    let mut roots = RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_slice(pem.as_bytes()).expect("PEM")).expect("a certificate");
+    Arc::new(roots)
 }

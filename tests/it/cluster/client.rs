@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use reqwest::header::AUTHORIZATION;
 use reqwest::{Method, RequestBuilder};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde::Deserialize;
@@ -103,9 +104,18 @@ impl ClusterView {
 
 impl Client {
     pub(crate) fn new() -> Self {
+        Self::with(None, None)
+    }
+
+    /// Trusts only this certificate authority (PEM), and sends this token with every request.
+    pub(crate) fn with(authority: Option<&str>, token: Option<&str>) -> Self {
         raise_open_file_limit();
-        let http = reqwest::Client::builder().no_proxy().connect_timeout(REQUEST_TIMEOUT).build();
-        Self { http: http.expect("a client") }
+        let mut http = reqwest::Client::builder().no_proxy().connect_timeout(REQUEST_TIMEOUT);
+        if let Some(pem) = authority {
+            http = http.tls_certs_only([reqwest::Certificate::from_pem(pem.as_bytes()).expect("a certificate")]);
+        }
+        let header = token.map(|token| (AUTHORIZATION, format!("Bearer {token}").parse().expect("a header")));
+        Self { http: http.default_headers(header.into_iter().collect()).build().expect("a client") }
     }
 
     pub(crate) fn request(&self, method: Method, url: &str) -> RequestBuilder {

@@ -35,7 +35,7 @@ pub(crate) use self::client::{Client, ClusterView, Message, Response};
 pub(crate) use self::fsync::FsyncFaults;
 pub(crate) use self::idle_connections::{IdleConnections, SlowHeaders};
 pub(crate) use self::network::Network;
-pub(crate) use self::node::{Node, Usage};
+pub(crate) use self::node::{Node, Usage, disk_bytes};
 pub(crate) use self::postgres::Postgres;
 pub(crate) use self::proxy::Proxy;
 pub(crate) use self::publisher::Publisher;
@@ -91,22 +91,33 @@ impl Cluster {
     /// As [`Self::with`], in `network` if there is one, and with the data of the first nodes on `disks`.
     pub(crate) async fn build(size: usize, arguments: &[&str], network: Option<Network>, disks: &[Ext4]) -> Self {
         let mut cluster = Self::without_nodes(arguments);
-        if network.is_some() {
-            let secret = cluster.path("secret");
-            fs::write(&secret, "a secret that is long enough").expect("written");
-            let secret = secret.to_str().expect("a UTF-8 path");
-            cluster.arguments.extend(["--insecure", "--cluster-secret-file", secret].map(str::to_owned));
-        }
-        cluster.network = network;
+        cluster.configure(Vec::new(), network);
         for number in 0..size {
-            cluster.prepare_next();
-            if let Some(disk) = disks.get(number) {
-                symlink(disk.path(), cluster.nodes[number].data_dir()).expect("linked");
-            }
+            cluster.prepare_on(disks.get(number));
             cluster.nodes[number].start().await;
         }
         cluster.wait_for_voters(size).await;
         cluster
+    }
+
+    /// Gives all nodes more arguments, and a network. Call it before the first one is added.
+    pub(crate) fn configure(&mut self, arguments: Vec<String>, network: Option<Network>) {
+        self.arguments.extend(arguments);
+        if network.is_some() {
+            let secret = self.path("secret");
+            fs::write(&secret, "a secret that is long enough").expect("written");
+            let secret = secret.to_str().expect("a UTF-8 path");
+            self.arguments.extend(["--insecure", "--cluster-secret-file", secret].map(str::to_owned));
+        }
+        self.network = network;
+    }
+
+    /// As [`Self::prepare_next`], with its data on `disk` if there is one.
+    pub(crate) fn prepare_on(&mut self, disk: Option<&Ext4>) {
+        let number = self.prepare_next();
+        if let Some(disk) = disk {
+            symlink(disk.path(), self.nodes[number].data_dir()).expect("linked");
+        }
     }
 
     /// Adds a node without starting it. The first one bootstraps the cluster, and later ones join through it. Returns its index.
@@ -121,6 +132,10 @@ impl Cluster {
         self.prepare(&[&addresses, &role[..]].concat());
         self.nodes[number].set_namespace(namespace);
         number
+    }
+
+    pub(crate) fn has_network(&self) -> bool {
+        self.network.is_some()
     }
 
     pub(crate) fn network(&self) -> &Network {
@@ -145,6 +160,12 @@ impl Cluster {
     /// A path in the directory of this cluster.
     pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.directory.path().join(name)
+    }
+
+    /// Keeps its directory, with the logs of the nodes, when it is dropped. Returns its path.
+    pub(crate) fn keep(&mut self) -> &Path {
+        self.directory.disable_cleanup(true);
+        self.directory.path()
     }
 
     /// Writes a file for `--token-secret-file`. Returns its path.
@@ -256,8 +277,7 @@ impl Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         if thread::panicking() {
-            self.directory.disable_cleanup(true);
-            eprintln!("--- data and logs of the nodes are kept in {}", self.directory.path().display());
+            eprintln!("--- data and logs of the nodes are kept in {}", self.keep().display());
         }
     }
 }

@@ -1,7 +1,7 @@
 //! A virtual network that can be partitioned: each node in a network namespace, connected by a bridge.
 //!
 //! A link is cut, in one direction, by a neighbour entry for an address that doesn't exist. Packets are lost without a reset, as
-//! when a switch fails. The test itself reaches every node all the time.
+//! when a switch fails. The test itself reaches every node that is plugged in.
 
 use std::process::Command;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -13,6 +13,8 @@ const CLIENT_PORT: u16 = 7375;
 
 /// No interface has this address.
 const BLACKHOLE_MAC: &str = "02:00:00:00:ff:ff";
+
+const BRIDGE_MAC: &str = "02:00:00:00:00:fe";
 
 /// Makes names and addresses unique within this process.
 static NETWORKS: AtomicU8 = AtomicU8::new(0);
@@ -44,8 +46,9 @@ impl Network {
 
     fn create(&self) -> Result<(), String> {
         let bridge = &self.name;
-        ip(&format!("link add {bridge} type bridge"))?;
-        ip(&format!("addr add {}.254/24 dev {bridge}", self.subnet))?;
+        // Without an address of its own, a bridge takes that of a port, and changes it when that one is unplugged.
+        ip(&format!("link add {bridge} address {BRIDGE_MAC} type bridge"))?;
+        ip(&format!("addr add {}/24 dev {bridge}", self.own_address()))?;
         ip(&format!("link set {bridge} up"))?;
         for node in 0..self.size {
             let (namespace, link, address) = (self.namespace(node), format!("{bridge}v{node}"), self.address(node));
@@ -64,7 +67,12 @@ impl Network {
         format!("{}n{node}", self.name)
     }
 
-    fn address(&self, node: usize) -> String {
+    /// The address of the test itself.
+    pub(crate) fn own_address(&self) -> String {
+        format!("{}.254", self.subnet)
+    }
+
+    pub(crate) fn address(&self, node: usize) -> String {
         format!("{}.{}", self.subnet, node + 1)
     }
 
@@ -94,7 +102,16 @@ impl Network {
         (0..self.size).filter(|other| *other != node).for_each(|other| self.cut(node, other));
     }
 
-    /// Restores all links.
+    /// Takes a node off the network: nothing reaches it or leaves it, not even from the test.
+    pub(crate) fn unplug(&self, node: usize) {
+        ip(&format!("link set {}v{node} nomaster", self.name)).expect("the link is there");
+    }
+
+    pub(crate) fn plug(&self, node: usize) {
+        ip(&format!("link set {0}v{node} master {0}", self.name)).expect("the link is there");
+    }
+
+    /// Restores all links that were cut.
     pub(crate) fn heal(&self) {
         for from in 0..self.size {
             let namespace = self.namespace(from);

@@ -219,10 +219,16 @@ impl Node {
 
     /// Runs `repl` with these arguments and the data directory of this node. Returns its exit code and its output.
     pub(crate) async fn run(&self, args: &[&str]) -> (Option<i32>, String) {
-        let mut command = Command::new(&self.program);
-        command.env_clear().args(args).arg("--data-dir").arg(self.data_dir());
+        let mut command = self.command(args);
         let output = tokio::task::spawn_blocking(move || command.output()).await.expect("no panic").expect("it runs");
         (output.status.code(), String::from_utf8([output.stdout, output.stderr].concat()).expect("UTF-8"))
+    }
+
+    /// The command of [`Self::run`], for the caller to start.
+    pub(crate) fn command(&self, args: &[&str]) -> Command {
+        let mut command = Command::new(&self.program);
+        command.env_clear().args(args).arg("--data-dir").arg(self.data_dir());
+        command
     }
 
     /// As [`Self::try_admin`], with retries while the error is transient, as on a busy machine. Returns the output.
@@ -342,6 +348,10 @@ impl Node {
         String::from_utf8_lossy(&fs::read(self.log_file()).unwrap_or_default()).into_owned()
     }
 
+    pub(crate) fn last_line(&self) -> String {
+        self.log().lines().last().unwrap_or_default().to_owned()
+    }
+
     fn pid(&self) -> Pid {
         Pid::from_child(self.child.as_ref().expect("it runs"))
     }
@@ -362,7 +372,7 @@ impl Node {
 }
 
 /// Ignores files that are deleted meanwhile.
-fn disk_bytes(dir: &Path) -> u64 {
+pub(crate) fn disk_bytes(dir: &Path) -> u64 {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     entries
         .map(|entry| match entry.metadata() {

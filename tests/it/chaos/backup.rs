@@ -1,0 +1,68 @@
+//! Backups: one that is saved under load, one that is restored, and one whose reader stalls.
+
+use std::io::Read;
+use std::process::{Child, Stdio};
+
+use super::breach::Breach;
+use super::history::{Message, StoredState};
+use super::testbed::Testbed;
+use super::topics::{self, Topics};
+use crate::cluster::{Client, Node, Subscriber, Subscription, wait_until};
+
+/// `repl backup save -` into a pipe that nobody reads. Dropping it ends the command.
+pub(super) struct StalledBackup(Child);
+
+/// Saves a backup on a node, and verifies it. Returns its path.
+pub(super) async fn save(testbed: &Testbed, node: usize) -> Option<String> {
+    let file = testbed.cluster.path("backup").to_str().expect("UTF-8").to_owned();
+    run(testbed, &testbed.cluster.nodes[node], &["backup", "save", "--force", &file]).await?;
+    run(testbed, &testbed.cluster.nodes[node], &["backup", "verify", &file]).await?;
+    Some(file)
+}
+
+/// A new cluster that is restored from a backup has all messages, and tells old cursors that it is another one.
+pub(super) async fn restore(testbed: &Testbed, topics: &Topics, stored: &StoredState) -> Option<()> {
+    let file = save(testbed, 0).await?;
+    let (client, mut node) = (Client::new(), Node::new(&testbed.cluster.path("restored"), &[]));
+    node.set_program(&testbed.program);
+    run(testbed, &node, &["backup", "restore", &file]).await?;
+    let url = node.start().await.url;
+    let without_epoch = |message: Message| (message.position, message.seq, message.key);
+    for topic in &topics.unbounded {
+        let restored = wait_until("the restored messages", async || client.messages(&url, topic).await).await;
+        let expected = &stored.topics[topic];
+        if !restored.iter().map(topics::to_history).map(without_epoch).eq(expected.iter().cloned().map(without_epoch)) {
+            testbed.journal.breach(Breach::BadBackup(format!("it has other messages of {topic}")));
+        }
+        let subscription = Subscription::new([url.as_str()], &format!("/sse?topic={topic}&tail=1"));
+        let subscriber = Subscriber::start(&client, subscription.after(&expected.last()?.id));
+        if subscriber.wait_for_event("repl.gap").await.json()["reason"] != "epoch" {
+            testbed.journal.breach(Breach::BadBackup("an old cursor gets no gap of the epoch".to_owned()));
+        }
+    }
+    Some(())
+}
+
+async fn run(testbed: &Testbed, node: &Node, args: &[&str]) -> Option<()> {
+    let (code, text) = node.run(args).await;
+    if code != Some(0) {
+        testbed.journal.breach(Breach::BadBackup(format!("{}: {text}", args[1])));
+    }
+    (code == Some(0)).then_some(())
+}
+
+impl StalledBackup {
+    pub(super) fn start(node: &Node) -> Self {
+        let mut command = node.command(&["backup", "save", "-"]);
+        let mut backup = Self(command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("it starts"));
+        backup.0.stdout.as_mut().expect("piped").read_exact(&mut [0]).expect("the backup begins");
+        backup
+    }
+}
+
+impl Drop for StalledBackup {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}

@@ -1,0 +1,134 @@
+//! Rest: when the clients are gone and the topics are deleted, each node goes back to what it held before the load.
+
+use std::fs;
+use std::time::{Duration, Instant};
+
+use serde_json::json;
+
+use super::backup::StalledBackup;
+use super::breach::Breach;
+use super::caller::{Call, Caller, Failure};
+use super::honesty::{self, Flow};
+use super::scene::pass;
+use super::testbed::Testbed;
+use super::topics;
+use super::world::{Feature, KIB, MIB};
+use crate::cluster::{DEADLINE, Node, Usage, disk_bytes, with_timeout};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// For the connections of the test itself, and for files of the log.
+const DESCRIPTORS_SLACK: u64 = 24;
+
+/// Caches fill, and the allocator keeps pages.
+const MEMORY_SLACK_KIB: u64 = 96 * KIB;
+
+/// The log allocates ahead, and sled compacts only when it has grown by 24 MiB.
+const DISK_SLACK_KIB: u64 = 48 * KIB;
+
+/// What segments may hold when only the updates of the hub are left.
+const SEGMENTS_BYTES_MAX: u64 = MIB;
+
+const HOARD: &str = "hoard";
+
+/// The most that any node uses.
+pub(super) fn usage(testbed: &Testbed) -> Usage {
+    let most = |one: Usage, other: Usage| Usage {
+        memory_kib: one.memory_kib.max(other.memory_kib),
+        descriptors: one.descriptors.max(other.descriptors),
+        disk_kib: one.disk_kib.max(other.disk_kib),
+    };
+    testbed.cluster.nodes.iter().map(Node::usage).reduce(most).expect("a node")
+}
+
+/// Publishes to a topic that keeps everything, until there is no room or it has sent so many bytes.
+pub(super) async fn hoard(caller: &mut Caller, bytes: u64) {
+    topics::create(caller, HOARD, None).await;
+    let line = json!({ "value": "x".repeat(50_000) }).to_string();
+    let body = format!("{line}\n{line}");
+    let (mut requests, path) = (bytes / body.len() as u64, format!("/topics/{HOARD}"));
+    let call = Call::post_as(&path, "application/x-ndjson", body);
+    while requests > 0 {
+        let node = caller.any_node();
+        match caller.call(&node, &call).await.map(|response| response.status) {
+            Ok(507) => break,
+            Ok(503) | Err(Failure::NotSent) => pass(POLL_INTERVAL).await,
+            // An unknown outcome is most likely stored, too.
+            _ => requests -= 1,
+        }
+    }
+}
+
+pub(super) async fn delete_hoard(caller: &mut Caller) {
+    caller.insist(&Call::delete(&format!("/topics/{HOARD}")), &[204, 404]).await;
+}
+
+/// Deletes all topics, and waits until each node is at rest.
+pub(super) async fn check(testbed: &Testbed, mut caller: Caller, before: Usage) {
+    let (world, nodes) = (caller.scene.world.clone(), &testbed.cluster.nodes);
+    // So that every world has space to free.
+    with_timeout("a hoard", hoard(&mut caller, 2 * SEGMENTS_BYTES_MAX)).await;
+    testbed.wait_until_level().await;
+    let mut stalled_backup = world.has(Feature::StalledBackup).then(|| StalledBackup::start(&nodes[0]));
+    with_timeout("all topics are deleted", caller.insist(&Call::delete("/topics?match=**"), &[200])).await;
+
+    // Only a checkpoint frees space.
+    let checkpoint_due = Instant::now() + world.checkpoint_interval;
+    let mut least_stored = u64::MAX;
+    loop {
+        let stored = nodes.iter().map(segments_bytes).max().expect("a node");
+        testbed.flows.expect(Flow::Space, stored > SEGMENTS_BYTES_MAX && checkpoint_due < Instant::now());
+        if stored < least_stored {
+            least_stored = stored;
+            testbed.flows.moved(Flow::Space);
+        }
+        stalled_backup.take_if(|_| stored <= SEGMENTS_BYTES_MAX || testbed.flows.stands_still(Flow::Space));
+        let mut breaches = Vec::new();
+        for (index, node) in nodes.iter().enumerate() {
+            let unrest = unrest(testbed, &mut caller, node, before).await;
+            breaches.extend(unrest.map(|what| Breach::NotAtRest { node: index, what }));
+        }
+        if breaches.is_empty() || checkpoint_due + DEADLINE < Instant::now() {
+            breaches.into_iter().for_each(|breach| testbed.journal.breach(breach));
+            break;
+        }
+        pass(POLL_INTERVAL).await;
+    }
+    testbed.flows.expect(Flow::Space, false);
+    for node in (0..nodes.len()).filter(|node| set_aside_bytes(&nodes[*node]) > 0) {
+        testbed.journal.breach(Breach::SetAsideStays { node });
+    }
+    testbed.journal.note(format_args!("at rest: {:?}, before the load: {before:?}", usage(testbed)));
+}
+
+/// What is not at rest on a node.
+async fn unrest(testbed: &Testbed, caller: &mut Caller, node: &Node, before: Usage) -> Option<String> {
+    let now = node.usage();
+    let limits = [
+        ("descriptors", now.descriptors, before.descriptors + DESCRIPTORS_SLACK),
+        ("KiB of memory", now.memory_kib, before.memory_kib + MEMORY_SLACK_KIB),
+        ("KiB of disk", now.disk_kib.saturating_sub(set_aside_bytes(node) / KIB), before.disk_kib + DISK_SLACK_KIB),
+        ("bytes of segments", segments_bytes(node), SEGMENTS_BYTES_MAX),
+    ];
+    if let Some((what, used, limit)) = limits.into_iter().find(|(_, used, limit)| used > limit) {
+        return Some(format!("{used} {what}, more than {limit}"));
+    }
+    for gauge in ["repl_http_streams", "repl_presence_members", "repl_slow_subscribers"] {
+        let value = testbed.cluster.client.metric(node.url(), &format!("{gauge} ")).await;
+        if value != Some(0) {
+            return Some(format!("{gauge} is {value:?}"));
+        }
+    }
+    let findings = honesty::findings(caller, node.url()).await;
+    findings.as_ref().is_none_or(|codes| !codes.is_empty()).then(|| format!("the findings {findings:?}"))
+}
+
+fn segments_bytes(node: &Node) -> u64 {
+    disk_bytes(&node.data_dir().join("state/segments"))
+}
+
+fn set_aside_bytes(node: &Node) -> u64 {
+    let entries = fs::read_dir(node.data_dir()).expect("a directory").flatten();
+    let set_aside = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with("state-damaged-"));
+    set_aside.map(|entry| disk_bytes(&entry.path())).sum()
+}

@@ -1,0 +1,74 @@
+//! The situations that the rules need. A rule proves nothing in a run that never brought its situation about.
+
+use super::fault::Fault;
+use super::honesty::Flow;
+use super::world::{Feature, Protocol};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Situation {
+    Fault(Fault),
+    Feature(Feature),
+    Stream(Protocol),
+    /// It stood still for 30 s, and a finding named it.
+    NamedStandstill(Flow),
+    TwoFaultsAtOnce,
+    StopWithWritesInFlight,
+    UnknownOutcome,
+    /// A publish with an unknown outcome was sent again, and had been stored.
+    RetryOfStored,
+    KeyExpired,
+    NoRoom,
+    /// A subscriber that had received messages opened another stream.
+    Resume,
+    /// A subscriber gave up a stream that had been silent for 30 s.
+    SilentStream,
+    GapByCount,
+    GapBySize,
+    GapByAge,
+    /// On one connection, with messages between them.
+    GapAfterGap,
+    GapOfPattern,
+    /// Before `repl.ready`, a gap came right before a message that was older than two checkpoints.
+    StoreReadDuringEviction,
+    RawStreamResumed,
+    RevokedWhileReading,
+    /// A user whose page stayed open had no stream for longer than the grace.
+    AwayBeyondGrace,
+    WebhookGap,
+    /// The receiver got a message again that it had acknowledged.
+    WebhookRepeat,
+    /// A node started without its data, or without its checkpoint.
+    NodeRebuilt,
+}
+
+impl Situation {
+    pub(super) fn all() -> impl Iterator<Item = Self> {
+        let others = [
+            Self::NamedStandstill(Flow::Publishes),
+            Self::NamedStandstill(Flow::Rows),
+            Self::NamedStandstill(Flow::Webhook),
+            Self::TwoFaultsAtOnce,
+            Self::StopWithWritesInFlight,
+            Self::UnknownOutcome,
+            Self::RetryOfStored,
+            Self::KeyExpired,
+            Self::NoRoom,
+            Self::Resume,
+            Self::SilentStream,
+            Self::GapByCount,
+            Self::GapBySize,
+            Self::GapByAge,
+            Self::GapAfterGap,
+            Self::GapOfPattern,
+            Self::StoreReadDuringEviction,
+            Self::RawStreamResumed,
+            Self::RevokedWhileReading,
+            Self::AwayBeyondGrace,
+            Self::WebhookGap,
+            Self::WebhookRepeat,
+            Self::NodeRebuilt,
+        ];
+        let faults = Fault::ALL.into_iter().map(Self::Fault);
+        faults.chain(Feature::ALL.map(Self::Feature)).chain(Protocol::ALL.map(Self::Stream)).chain(others)
+    }
+}

@@ -1,0 +1,194 @@
+//! The subscribers of a world: each selection of topics at each pace. They record all that they see.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::time::Duration;
+
+use tokio::sync::watch;
+
+use super::breach::Breach;
+use super::caller::Caller;
+use super::event_source::EventSource;
+use super::history::{self, Seen};
+use super::scene::{Actor, pass};
+use super::situation::Situation;
+use super::topics::{self, Topics, position, texts};
+use super::world::{Feature, Pace, Retention, one_of};
+use crate::cluster::{self, Event};
+
+/// Enough for the broker to form a write group on at least one node.
+const POPULAR_SUBSCRIBERS: usize = 24;
+
+/// What a slow subscriber reads in a second: one of these. It pauses after each tenth.
+const SLOW_BYTES: [usize; 3] = [100_000, 400_000, 1_500_000];
+
+/// After how many messages a subscriber stalls or moves on.
+const MESSAGES_PER_TURN: Range<usize> = 20..80;
+
+/// The longest outlasts the node's patience.
+const STALL_SECONDS: [u64; 4] = [1, 2, 6, 28];
+
+/// How long a subscriber stays away before it resumes.
+const ABSENCE_MS: [u64; 4] = [0, 0, 200, 2000];
+
+/// No event says that a gap covers the last message. So a subscriber that has waited this long after one asks again.
+const QUIET_AFTER_GAP: Duration = Duration::from_secs(1);
+
+pub(super) struct Subscribers {
+    /// By name.
+    subscribers: Vec<(String, Actor<history::Subscriber>)>,
+    /// The positions of the last messages, in the order of [`Topics::all`], once they are published.
+    ends: watch::Sender<Option<Vec<u64>>>,
+}
+
+struct Subscriber {
+    source: EventSource,
+    record: history::Subscriber,
+    topics: Topics,
+    pace: Pace,
+    ends: watch::Receiver<Option<Vec<u64>>>,
+    /// The stream that it reads.
+    stream: Stream,
+}
+
+#[derive(Default)]
+struct Stream {
+    number: usize,
+    is_live: bool,
+    has_messages: bool,
+    has_message_after_gap: bool,
+    has_gap: bool,
+}
+
+impl Subscribers {
+    pub(super) fn start(caller: &mut Caller, topics: &Topics) -> Self {
+        let (world, all, ends) = (caller.scene.world.clone(), topics.all(), watch::Sender::new(None));
+        let one = |topic: &String| (format!("/topics/{topic}/sse?"), vec![topic.clone()]);
+        let several = match world.has(Feature::Patterns) {
+            true => format!("/sse?match={}&", topics::PATTERN),
+            false => format!("/sse?{}", all.iter().map(|topic| format!("topic={topic}&")).collect::<String>()),
+        };
+        let selections = topics.bounded_names().iter().map(one).chain([(several, all)]).collect::<Vec<_>>();
+        let each =
+            selections.into_iter().flat_map(|selection| world.paces.iter().map(move |pace| (selection.clone(), *pace)));
+        let crowd = if world.has(Feature::PopularTopic) { POPULAR_SUBSCRIBERS } else { 1 };
+        let popular = std::iter::repeat_n((one(&topics.unbounded[0]), world.paces[0]), crowd);
+        let start = |((path, selected), pace): ((String, Vec<String>), Pace)| {
+            let compress = if world.has(Feature::Gzip) && caller.rng.bool() { "&compress=gzip" } else { "" };
+            let path = format!("{path}after=earliest{compress}");
+            let source = EventSource::new(caller.fork(), &path);
+            let name = format!("{pace:?} {:?} {path}", source.caller.protocol);
+            let record =
+                history::Subscriber { name: name.clone(), topics: BTreeSet::from_iter(selected), seen: vec![] };
+            let (topics, ends, stream) = (topics.clone(), ends.subscribe(), Stream::default());
+            (name, Actor::start(|_| Subscriber { source, record, topics, pace, ends, stream }.run()))
+        };
+        Self { subscribers: each.chain(popular).map(start).collect(), ends }
+    }
+
+    /// Lets all read quickly up to the last messages.
+    pub(super) async fn stop(self, ends: Vec<u64>) -> Vec<history::Subscriber> {
+        self.ends.send_replace(Some(ends));
+        let mut records = Vec::new();
+        for (name, subscriber) in self.subscribers {
+            records.push(subscriber.stop(&format!("{name} catches up")).await);
+        }
+        records
+    }
+}
+
+impl Subscriber {
+    async fn run(mut self) -> history::Subscriber {
+        let (mut ends, mut cursor) = (self.ends.clone(), 0);
+        tokio::select! {
+            () = self.read_at_pace(&mut cursor) => {}
+            _ = ends.wait_for(Option::is_some) => {}
+        }
+        let Some(ends) = ends.borrow().clone() else { return self.record };
+        let own = self.topics.all().into_iter().zip(ends).filter(|(topic, _)| self.record.topics.contains(topic));
+        let end = own.map(|(_, end)| end).max().expect("a topic");
+        while cursor < end {
+            let may_be_over = self.stream.has_gap && matches!(self.record.seen.last(), Some(Seen::Gap { .. }));
+            tokio::select! {
+                event = self.next(&mut cursor) => if event.is_none() { break },
+                () = pass(QUIET_AFTER_GAP), if may_be_over => {
+                    self.source.leave();
+                    self.stream.has_gap = false;
+                }
+            }
+        }
+        self.record
+    }
+
+    /// Returns only if the stream is refused.
+    async fn read_at_pace(&mut self, cursor: &mut u64) {
+        let slow_bytes = one_of(&mut self.source.caller.rng, &SLOW_BYTES) / 10;
+        loop {
+            let (mut messages, mut bytes) = (self.source.caller.rng.usize(MESSAGES_PER_TURN), 0);
+            while if self.pace == Pace::Slow { bytes < slow_bytes } else { messages > 0 } {
+                let Some(event) = self.next(cursor).await else { return };
+                messages = messages.saturating_sub(usize::from(event.kind == "message"));
+                bytes += event.data.len();
+            }
+            let rng = &mut self.source.caller.rng;
+            let pause = match self.pace {
+                Pace::Quick => continue,
+                Pace::Slow => Duration::from_millis(100),
+                Pace::Stalling => Duration::from_secs(one_of(rng, &STALL_SECONDS)),
+                Pace::Resuming => Duration::from_millis(one_of(rng, &ABSENCE_MS)),
+            };
+            if self.pace == Pace::Resuming {
+                self.source.leave();
+            }
+            pass(pause).await;
+        }
+    }
+
+    /// Reads and records an event. `None` if the stream is refused.
+    async fn next(&mut self, cursor: &mut u64) -> Option<Event> {
+        let event = self.source.next().await;
+        let journal = &self.source.caller.scene.journal;
+        let refused = |status: &u16| journal.breach(Breach::Unexpected(format!("{}: {status}", self.record.name)));
+        let event = event.inspect_err(refused).ok()?;
+        *cursor = position(&event.id);
+        if self.stream.number != self.source.streams {
+            journal.count_if(self.stream.has_messages, Situation::Resume);
+            self.stream = Stream { number: self.source.streams, ..Stream::default() };
+        }
+        match event.kind.as_str() {
+            "message" => self.record_message(&serde_json::from_str(&event.data).expect("a message"), &event.id),
+            "repl.gap" => self.record_gap(texts(&event.json()["topics"])),
+            "repl.ready" => self.stream.is_live = true,
+            _ => {}
+        }
+        Some(event)
+    }
+
+    fn record_message(&mut self, message: &cluster::Message, id: &str) {
+        assert_eq!(message.id, id);
+        let scene = &self.source.caller.scene;
+        if !self.stream.is_live && matches!(self.record.seen.last(), Some(Seen::Gap { .. })) {
+            let created: jiff::Timestamp = message.created_at.parse().expect("a time");
+            let is_stored = created + 2 * scene.world.checkpoint_interval < jiff::Timestamp::now();
+            scene.journal.count_if(is_stored, Situation::StoreReadDuringEviction);
+        }
+        self.stream.has_messages = true;
+        self.stream.has_message_after_gap = self.stream.has_gap;
+        self.record.seen.push(Seen::Message(topics::to_history(message)));
+    }
+
+    fn record_gap(&mut self, topics: BTreeSet<String>) {
+        let journal = &self.source.caller.scene.journal;
+        journal.count_if(self.stream.has_message_after_gap, Situation::GapAfterGap);
+        journal.count_if(self.record.name.contains("match="), Situation::GapOfPattern);
+        for retention in topics.iter().filter_map(|topic| self.topics.retention(topic)) {
+            journal.count(match retention {
+                Retention::Messages(_) => Situation::GapByCount,
+                Retention::Bytes(_) => Situation::GapBySize,
+                Retention::Seconds(_) => Situation::GapByAge,
+            });
+        }
+        (self.stream.has_gap, self.stream.has_message_after_gap) = (true, false);
+        self.record.seen.push(Seen::Gap { topics });
+    }
+}

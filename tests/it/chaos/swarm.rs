@@ -1,0 +1,161 @@
+//! Runs worlds side by side, each on a thread of its own, and gives the verdict.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::panic::AssertUnwindSafe;
+use std::path::Path;
+use std::sync::Mutex;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use futures_util::FutureExt;
+use tokio::runtime::Builder;
+use tokio::time::timeout;
+
+use super::breach::Breach;
+use super::journal::Entries;
+use super::situation::Situation;
+use super::testbed::Testbed;
+use super::world::World;
+use super::{print_progress, run};
+
+/// A world waits for most of its time.
+const WORLDS_PER_CORE: usize = 3;
+
+/// With both, and two builds, a search ends within 30 minutes.
+const SEARCH_TIME: Duration = Duration::from_secs(12 * 60);
+const WORLD_TIME_MAX: Duration = Duration::from_secs(7 * 60);
+
+/// The worlds of a search have the seeds from its own times this.
+const WORLDS_PER_SEARCH: u64 = 1000;
+
+/// How much of the breaches a failure prints.
+const BREACHES_SHOWN: usize = 3;
+const BREACH_CHARS_SHOWN: usize = 300;
+
+pub(super) enum Plan {
+    Worlds(Vec<u64>),
+    Search { seed: u64, worlds_min: u64 },
+}
+
+pub(super) struct Verdict {
+    pub(super) summary: String,
+    pub(super) failures: Vec<String>,
+}
+
+#[derive(Default)]
+struct Tally {
+    begun: u64,
+    acknowledged: usize,
+    situations: BTreeMap<Situation, usize>,
+    /// By the name of a rule and whether the breach is known: the numbers of the worlds that had one, counted from 1.
+    breaches: BTreeMap<(bool, String), Vec<u64>>,
+    failures: Vec<String>,
+}
+
+pub(super) fn swarm(plan: &Plan, program: &Path) -> Verdict {
+    let (tally, begun) = (Mutex::new(Tally::default()), Instant::now());
+    let next = || tally.lock().expect("no panic").next(plan, begun.elapsed());
+    let work = || {
+        while let Some((number, seed)) = next() {
+            let (world, runtime) = (World::draw(seed), Builder::new_current_thread().enable_all().build());
+            let (entries, failure) = runtime.expect("a runtime").block_on(visit(world.clone(), program));
+            tally.lock().expect("no panic").add(number, &world, entries, failure);
+        }
+    };
+    thread::scope(|scope| {
+        for _ in 0..WORLDS_PER_CORE * thread::available_parallelism().map_or(1, usize::from).min(4) {
+            scope.spawn(work);
+        }
+    });
+    let mut tally = tally.into_inner().expect("no panic");
+    let missing = tally.missing();
+    if matches!(plan, Plan::Search { .. }) && !missing.is_empty() {
+        tally.failures.push(format!("these situations never occurred: {missing:?}"));
+    }
+    Verdict { summary: tally.summary(plan, begun.elapsed()), failures: tally.failures }
+}
+
+/// Runs a world. Returns its journal, and the report if it has failed.
+async fn visit(world: World, program: &Path) -> (Entries, Option<String>) {
+    let (begun, mut testbed) = (Instant::now(), Testbed::new(world, program).await);
+    // The helpers of the tests panic when they have waited in vain.
+    match timeout(WORLD_TIME_MAX, AssertUnwindSafe(run::live(&mut testbed)).catch_unwind()).await {
+        Ok(Ok(())) => {}
+        Ok(Err(panic)) => {
+            let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
+            testbed.journal.breach(Breach::Stuck(text.unwrap_or_default().to_owned()));
+        }
+        Err(_) => testbed.journal.breach(Breach::Stuck(format!("no end within {WORLD_TIME_MAX:?}"))),
+    }
+    let (entries, failure) = (testbed.journal.entries(), failure(&mut testbed));
+    let result = failure.as_ref().map_or(format!("world {} passed", testbed.world.seed), String::clone);
+    print_progress(&format!("{:>4} s  {result}", begun.elapsed().as_secs()));
+    (entries, failure)
+}
+
+/// If the world has a breach that is not known, keeps its files and describes it.
+pub(super) fn failure(testbed: &mut Testbed) -> Option<String> {
+    let (Entries { mut breaches, timeline, .. }, world) = (testbed.journal.entries(), &testbed.world);
+    breaches.retain(|breach| !breach.is_known(world));
+    if breaches.is_empty() {
+        return None;
+    }
+    let (count, directory) = (breaches.len(), testbed.cluster.keep());
+    fs::write(directory.join("timeline"), format!("{world}\n{timeline}")).expect("written");
+    breaches.dedup_by_key(|breach| breach.name());
+    let show = |breach| format!("  breach:   {:.BREACH_CHARS_SHOWN$}\n", format!("{breach:?}").replace("\\n", " "));
+    let (seed, shown) = (world.seed, breaches.iter().take(BREACHES_SHOWN).map(show).collect::<String>());
+    Some(format!(
+        "world {seed} FAILED, with {count} breaches\n{world}\n{shown}  kept:     {}\n  again:    make chaos WORLDS={seed}",
+        directory.display()
+    ))
+}
+
+impl Tally {
+    /// The number and the seed of the next world.
+    fn next(&mut self, plan: &Plan, elapsed: Duration) -> Option<(u64, u64)> {
+        let seed = match plan {
+            Plan::Worlds(seeds) => *seeds.get(usize::try_from(self.begun).ok()?)?,
+            Plan::Search { seed, worlds_min } => {
+                let goes_on = elapsed < SEARCH_TIME && (self.begun < *worlds_min || !self.missing().is_empty());
+                goes_on.then_some(seed * WORLDS_PER_SEARCH + self.begun)?
+            }
+        };
+        self.begun += 1;
+        Some((self.begun, seed))
+    }
+
+    fn add(&mut self, number: u64, world: &World, entries: Entries, failure: Option<String>) {
+        self.acknowledged += entries.acknowledged;
+        for (situation, count) in entries.situations {
+            *self.situations.entry(situation).or_default() += count;
+        }
+        for breach in entries.breaches {
+            let worlds = self.breaches.entry((breach.is_known(world), breach.name())).or_default();
+            if let Err(index) = worlds.binary_search(&number) {
+                worlds.insert(index, number);
+            }
+        }
+        self.failures.extend(failure);
+    }
+
+    fn missing(&self) -> Vec<Situation> {
+        Situation::all().filter(|situation| !self.situations.contains_key(situation)).collect()
+    }
+
+    fn summary(&self, plan: &Plan, elapsed: Duration) -> String {
+        let mut lines = Vec::new();
+        if matches!(plan, Plan::Search { .. }) {
+            lines.extend(self.situations.iter().map(|(situation, count)| format!("{count:>8}  {situation:?}")));
+        }
+        for ((is_known, name), worlds) in &self.breaches {
+            let kind = if *is_known { "known" } else { "BREACH" };
+            lines.push(format!("{kind:>8}  {name}, in {} worlds, first in number {}", worlds.len(), worlds[0]));
+        }
+        let Self { begun, acknowledged, failures, .. } = self;
+        let seconds = elapsed.as_secs();
+        lines.push(format!("{begun} worlds, {acknowledged} messages, {seconds} s: {} failures", failures.len()));
+        lines.join("\n")
+    }
+}
