@@ -26,8 +26,11 @@ const MEMORY_SLACK_KIB: u64 = 96 * KIB;
 /// The log allocates ahead, and sled compacts only when it has grown by 24 MiB.
 const DISK_SLACK_KIB: u64 = 48 * KIB;
 
-/// What segments may hold when only the updates of the hub are left.
+/// What segments may hold when no topic is left.
 const SEGMENTS_BYTES_MAX: u64 = MIB;
+
+/// The updates of the hub stay. Beside living rows, the store tolerates dead ones of the size of a segment.
+const SEGMENTS_BYTES_MAX_WITH_HUB: u64 = 17 * MIB;
 
 const HOARD: &str = "hoard";
 
@@ -77,12 +80,12 @@ pub(super) async fn check(testbed: &Testbed, mut caller: Caller, before: Usage) 
     let mut least_stored = u64::MAX;
     loop {
         let stored = nodes.iter().map(segments_bytes).max().expect("a node");
-        testbed.flows.expect(Flow::Space, stored > SEGMENTS_BYTES_MAX && checkpoint_due < Instant::now());
+        testbed.flows.expect(Flow::Space, stored > segments_bytes_max(testbed) && checkpoint_due < Instant::now());
         if stored < least_stored {
             least_stored = stored;
             testbed.flows.moved(Flow::Space);
         }
-        stalled_backup.take_if(|_| stored <= SEGMENTS_BYTES_MAX || testbed.flows.stands_still(Flow::Space));
+        stalled_backup.take_if(|_| stored <= segments_bytes_max(testbed) || testbed.flows.stands_still(Flow::Space));
         let mut breaches = Vec::new();
         for (index, node) in nodes.iter().enumerate() {
             let unrest = unrest(testbed, &mut caller, node, before).await;
@@ -108,7 +111,7 @@ async fn unrest(testbed: &Testbed, caller: &mut Caller, node: &Node, before: Usa
         ("descriptors", now.descriptors, before.descriptors + DESCRIPTORS_SLACK),
         ("KiB of memory", now.memory_kib, before.memory_kib + MEMORY_SLACK_KIB),
         ("KiB of disk", now.disk_kib.saturating_sub(set_aside_bytes(node) / KIB), before.disk_kib + DISK_SLACK_KIB),
-        ("bytes of segments", segments_bytes(node), SEGMENTS_BYTES_MAX),
+        ("bytes of segments", segments_bytes(node), segments_bytes_max(testbed)),
     ];
     if let Some((what, used, limit)) = limits.into_iter().find(|(_, used, limit)| used > limit) {
         return Some(format!("{used} {what}, more than {limit}"));
@@ -121,6 +124,10 @@ async fn unrest(testbed: &Testbed, caller: &mut Caller, node: &Node, before: Usa
     }
     let findings = honesty::findings(caller, node.url()).await;
     findings.as_ref().is_none_or(|codes| !codes.is_empty()).then(|| format!("the findings {findings:?}"))
+}
+
+fn segments_bytes_max(testbed: &Testbed) -> u64 {
+    if testbed.world.has(Feature::Hub) { SEGMENTS_BYTES_MAX_WITH_HUB } else { SEGMENTS_BYTES_MAX }
 }
 
 fn segments_bytes(node: &Node) -> u64 {
