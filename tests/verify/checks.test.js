@@ -233,7 +233,7 @@ test('a repeated step runs beside a busy process for each core, and Ctrl-C ends 
   const cwd = repository(t, steps('trap "exit 1" INT; echo ran >>runs; while :; do :; done'))
   const {pid} = spawn(join(ROOT, 'tests/verify/repeat'), ['2', 'first'], {cwd, env: {...ENV, ...OWN_TARGET}, stdio: 'ignore', detached: true})
   const cores = Number(execFileSync('nproc', {encoding: 'utf8'}))
-  const isBusy = ({state, command}) => state === 'R' && command.includes('/again\0')
+  const isBusy = ({state, command}) => state === 'R' && command.includes('/repeat\0')
   try {
     await until('the step', () => existsSync(join(cwd, 'runs')))
     await until('busy cores', () => processesOf(pid).filter(isBusy).length >= cores)
