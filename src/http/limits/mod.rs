@@ -56,6 +56,11 @@ impl RateLimiter {
         key().is_none_or(|key| buckets.take(key, amount))
     }
 
+    /// The most that the client can take without a debt, if it is limited.
+    pub(super) fn burst(&self, key: Option<&RateLimitKey>) -> Option<usize> {
+        key.and(self.0.as_ref()).map(|buckets| buckets.burst())
+    }
+
     /// How long the client has to wait for `amount` tokens.
     pub(super) fn wait(&self, key: Option<RateLimitKey>, amount: usize) -> Duration {
         self.0.as_ref().zip(key).map_or(Duration::ZERO, |(buckets, key)| buckets.wait(&key, amount))

@@ -50,6 +50,11 @@ impl<K: Eq + Hash> TokenBuckets<K> {
         is_enough
     }
 
+    #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a count of tokens")]
+    pub(crate) fn burst(&self) -> usize {
+        self.burst as usize
+    }
+
     /// How long it is until `amount` tokens can be taken.
     pub(crate) fn wait(&self, key: &K, amount: usize) -> Duration {
         let tokens = self.lock().get(key).map_or(self.burst, |bucket| self.refilled(*bucket, Instant::now()));

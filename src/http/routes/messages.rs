@@ -133,9 +133,16 @@ async fn store(
             creations.push((index, topic));
         }
     }
+    let rates = &app.options.creation_rates;
+    if let Some(max) = rates.burst(requester.limit_key().as_ref())
+        && let Some((index, topic)) = creations.get(max)
+    {
+        app.metrics.refused(Limit::CreationRate, requester);
+        let detail = format!("Nothing was stored. Create at most {max} topics in one request (`--max-creation-rate`).");
+        return Err(about(Problem::new(Code::TooLarge, detail), *index, topic));
+    }
     for (taken, (index, topic)) in creations.iter().enumerate() {
         app.check_creation_rate(requester).map_err(|problem| {
-            let rates = &app.options.creation_rates;
             // Otherwise each retry would use up what has been refilled, and none would succeed.
             rates.give_back(requester.limit_key(), taken);
             about(problem.retry_after(rates.wait(requester.limit_key(), creations.len())), *index, topic)

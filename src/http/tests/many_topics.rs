@@ -100,7 +100,9 @@ async fn rate_limits_count_lines_and_new_topics() {
         request.extensions_mut().insert(remote([192, 0, 2, client]));
         api.send(request).await
     };
-    assert_eq!(refusal(&publish(1, &["a", "a", "b", "c"]).await), json!(["creation-rate", 4, "c"]));
+    assert_eq!(refusal(&publish(1, &["a", "a", "b", "c"]).await), json!(["too-large", 4, "c"]));
+    assert_eq!(publish(1, &["a"]).await.status, StatusCode::CREATED);
+    assert_eq!(refusal(&publish(1, &["b", "c"]).await), json!(["creation-rate", 2, "c"]));
     assert_eq!(publish(1, &["a", "b"]).await.status, StatusCode::CREATED, "a refusal uses up no creations");
     assert_eq!(publish(2, &["a"; 200]).await.status, StatusCode::CREATED);
     assert_eq!(publish(2, &["a"]).await.code(), "publish-rate");
