@@ -89,6 +89,8 @@ pub(super) struct Claims {
     pub(super) iat: Option<NumericDate>,
     iss: Option<String>,
     sub: Option<String>,
+    /// Whether it has a `sub`, or the claim that takes its place.
+    is_personal: bool,
     jti: Option<String>,
     aud: Option<Audience>,
     repl: RightsClaim,
@@ -119,6 +121,7 @@ impl Claims {
             iat: raw.get("iat")?,
             iss: raw.get("iss")?,
             sub: name(subject)?,
+            is_personal: [subject, "sub"].into_iter().any(|claim| !matches!(name(claim), Ok(None))),
             jti: name("jti")?,
             // The access tokens of Amazon Cognito only name the application that they were issued to.
             aud: raw.get("aud")?.or_else(|| raw.get("client_id").ok().flatten().map(Audience::One)),
@@ -165,7 +168,8 @@ impl Claims {
             },
             expires_at: Some(expires_at),
         });
-        Ok(Credential { principal, is_service: self.repl.service, may_lift: self.repl.lift, key: None, implied })
+        let (is_service, is_personal, may_lift) = (self.repl.service, self.is_personal, self.repl.lift);
+        Ok(Credential { principal, is_service, is_personal, may_lift, key: None, implied })
     }
 }
 

@@ -11,6 +11,8 @@ pub(crate) struct Credential {
     pub(crate) principal: Arc<Principal>,
     /// A backend, to which the limits for one user don't apply.
     pub(crate) is_service: bool,
+    /// Whether it was issued to a person, who may have no subject: a guest's session, or a token that lacks the claim for it.
+    pub(super) is_personal: bool,
     /// Whether it may lift revocations, if it also has `admin`.
     pub(crate) may_lift: bool,
     /// The key that has verified the token. A ticket has that of the token that created it.
@@ -21,7 +23,8 @@ pub(crate) struct Credential {
 
 impl From<Arc<Principal>> for Credential {
     fn from(principal: Arc<Principal>) -> Self {
-        Self { principal, is_service: false, may_lift: false, key: None, implied: None }
+        let is_personal = principal.bearer.subject.is_some();
+        Self { principal, is_service: false, is_personal, may_lift: false, key: None, implied: None }
     }
 }
 
@@ -42,8 +45,8 @@ impl Credential {
 
     /// Whether it is that of an operator or a backend, who set the system up, and not of a user, whose rights come and go.
     pub(crate) fn is_operator_or_backend(&self) -> bool {
-        let Principal { bearer, rights, .. } = &*self.principal;
-        rights.admin || self.is_service || bearer.subject.is_none() || rights.manage.contains(&Pattern::all())
+        let rights = &self.principal.rights;
+        rights.admin || self.is_service || !self.is_personal || rights.manage.contains(&Pattern::all())
     }
 
     /// Whether it may publish to this topic only because it is an inbox.

@@ -45,6 +45,7 @@ pub(super) fn accept(
     claims.iat.get_or_insert(NumericDate(requested_at));
     let policy = TokenPolicy { audience: None, issuer: None, ..*policy };
     let mut credential = claims.accept(&policy, now).map_err(|error| raw.bad(error.claim(), &error))?;
+    credential.is_personal = true;
     // Browsers always send their cookies, so sessions keep the anonymous permissions on public topics.
     let rights = &mut Arc::make_mut(&mut credential.principal).rights;
     rights.subscribe.extend_from_slice(&anonymous.subscribe);
@@ -89,6 +90,13 @@ mod tests {
         ] {
             assert_eq!(check(json), expected, "{json}");
         }
+    }
+
+    #[test]
+    fn a_guest_is_no_backend() {
+        let (json, now) = (br#"{"sub":null,"exp":1800000060}"#, Timestamp::from_millis(NOW_SECONDS * 1_000));
+        let guest = accept(json, &TokenPolicy::default(), &Rights::default(), now, now).unwrap().unwrap();
+        assert!(!guest.is_operator_or_backend());
     }
 
     #[test]

@@ -408,6 +408,18 @@ fn tokens_with_an_audience_are_counted_if_none_is_required() {
     assert_eq!(verifier.unchecked_audiences(), 1);
 }
 
+#[test]
+fn a_token_with_sub_is_no_backend_even_without_the_claim_of_its_subject() {
+    let verifier =
+        TokenVerifier::new(KeySet::secret(SECRET).expect("a secret"), TokenPolicy::default(), Rights::default());
+    let verifier = verifier.with_subject_claim("oid".to_owned());
+    let is_backend = |mut claims: Value| {
+        claims["exp"] = json!(NOW_SECONDS + 60);
+        verifier.credential(&sign(&claims), now()).expect("accepted").is_operator_or_backend()
+    };
+    assert_eq!([json!({}), json!({ "sub": "ada" }), json!({ "oid": "ada" })].map(is_backend), [true, false, false]);
+}
+
 /// The shapes are those of the issuers' documentation.
 #[test]
 fn tokens_are_taken_as_issuers_write_them() {

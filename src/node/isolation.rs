@@ -24,7 +24,7 @@ impl Node {
             seconds = if self.is_writable() { 0 } else { seconds + 1 };
             if seconds == ASK_AFTER_SECONDS {
                 self.move_members(ASK_WINDOW, false);
-            } else if seconds == CLOSE_AFTER_SECONDS && self.may_have_majority_elsewhere() {
+            } else if seconds >= CLOSE_AFTER_SECONDS && self.may_have_majority_elsewhere() {
                 self.move_members(Duration::ZERO, true);
             }
         }
