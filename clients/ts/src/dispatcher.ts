@@ -144,7 +144,9 @@ export function createDispatcher(): Dispatcher {
           // The first available message may be of another topic, and come before those that are lost.
           if (!mayBeAny && subscriber.resumeAfter && !isAfter(event.firstAvailable, subscriber.resumeAfter))
             for (const topic of topics) defer(subscriber, topic, () => subscriber.gap({...event, topics: [topic]}))
-          else if (mayBeAny || topics[0]) runCallback(() => subscriber.gap({...event, topics}))
+          else if (topics[0]) runCallback(() => subscriber.gap({...event, topics}))
+          // On its own, since a subscriber can't tell that its part of the list is cut short.
+          if (mayBeAny) runCallback(() => subscriber.gap({...event, topics: []}))
         }
       } else {
         for (const subscriber of attached) {

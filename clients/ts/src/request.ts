@@ -69,7 +69,8 @@ export function request(
     pause: async (ms, error) => {
       sender = user
       isInDoubt ||= error.status !== 429
-      if (!isInDoubt) limitedMs += error.retryMs
+      // A wait for a node that has failed comes with the error of the last attempt, too.
+      if (!isInDoubt) limitedMs += Math.min(ms, error.retryMs)
       ms = beforeWait(ms, error)
       throwIfAborted(signal)
       states.reportFailure(ageMs() + ms, error)

@@ -360,12 +360,13 @@ describe('a stream', () => {
     const others = Array.from({length: 100}, (_, n) => `other-${n}`)
     server.onStream = ({response}) => {
       open(response)
-      response.write(ready(5) + gap(5, ['news']) + message(9) + gap(9, ['news']) + gap(9, others) + message(99))
+      response.write(ready(5) + gap(5, ['news']) + message(9) + gap(9, ['news']) + gap(9, others))
+      response.write(gap(9, ['news', ...others.slice(1)]) + message(99))
     }
     const client = connect(server)
     const seen = collect(client)
     await until('the last message', () => seen.messages.length === 2)
-    expect(seen.gaps).toMatchObject([{topics: ['news']}, {topics: ['news']}, {topics: []}])
+    expect(seen.gaps.map(({topics}) => topics)).toEqual([['news'], ['news'], [], ['news'], []])
     client.close()
   })
 
