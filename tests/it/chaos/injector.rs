@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
@@ -21,7 +21,7 @@ use super::testbed::{NODES_MAX, Testbed};
 use super::topics::Topics;
 use super::world::one_of;
 use super::{backup, outbox, rest};
-use crate::cluster::{Cluster, ClusterView, FsyncFaults, Node, Postgres, wait_until, with_timeout};
+use crate::cluster::{Cluster, ClusterView, FsyncFaults, Node, Postgres, wait_until, with_timeout, within};
 use crate::damage::{Damage, files_by_kind};
 
 /// Requests that have to be acknowledged during faults that leave a majority, and after all faults.
@@ -32,6 +32,9 @@ const SLOW_FSYNC: Duration = Duration::from_millis(150);
 
 /// How long a node may take to notice that its disk is full, and to free its ballast.
 const BALLAST_PATIENCE: Duration = Duration::from_secs(5);
+
+/// It takes some 500 publishes, one after the other, to fill the disks.
+const HOARD_TIME_MAX: Duration = Duration::from_secs(4 * 60);
 
 /// A little more than a standstill may last without a finding.
 const REPAIR_PATIENCE: Duration = Duration::from_secs(35);
@@ -138,7 +141,9 @@ impl<'a> Injector<'a> {
                 self.down.extend(0..nodes);
             }
             Fault::FullDisk => self.fill_disk(node).await,
-            Fault::Hoard => with_timeout("publishes are refused", rest::hoard(&mut self.caller, u64::MAX)).await,
+            Fault::Hoard => {
+                within(HOARD_TIME_MAX, "publishes are refused", rest::hoard(&mut self.caller, u64::MAX)).await
+            }
             Fault::SlowDisks => self.testbed.fsyncs.iter().for_each(|fsync| fsync.delay(SLOW_FSYNC)),
             Fault::HungDisk => self.testbed.fsyncs[node].hang(),
             Fault::DamageLog | Fault::DamageCheckpoint | Fault::DamageMessage => {
@@ -239,6 +244,9 @@ impl<'a> Injector<'a> {
             false => Some(false),
         });
         let (serves, last_line) = (serves.await, process.last_line());
+        if is_single && !serves && last_line.contains(" is lost (") {
+            put_store_back(&process.data_dir());
+        }
         if is_single && *fault == Fault::DamageMessage && !serves {
             self.testbed.journal.breach(Breach::DamageSpread { last_line });
         }
@@ -372,6 +380,13 @@ impl<'a> Injector<'a> {
     fn postgres(&mut self) -> &mut Postgres {
         self.testbed.postgres.as_mut().expect("the world has a database")
     }
+}
+
+/// In place of the empty one that a node has made after it set its damaged store aside.
+fn put_store_back(data_dir: &Path) {
+    let set_aside = (1..).map(|number| data_dir.join(format!("state-damaged-{number}")));
+    let (newest, store) = (set_aside.take_while(|path| path.exists()).last(), data_dir.join("state"));
+    fs::remove_dir_all(&store).and_then(|()| fs::rename(newest.expect("a store"), &store)).expect("moved");
 }
 
 impl Drop for Injector<'_> {

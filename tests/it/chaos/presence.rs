@@ -15,7 +15,7 @@ use super::situation::Situation;
 use super::testbed::Testbed;
 use super::topics::{self, text};
 use super::world::one_of;
-use crate::cluster::{Client, wait_until};
+use crate::cluster::{Client, poll_until, wait_until, within};
 
 const ROOMS: [&str; 2] = ["presence:a", "presence:b"];
 const LOG: &str = "presence:log";
@@ -31,6 +31,9 @@ const PAUSE: Duration = Duration::from_millis(200);
 
 /// What a leave may take beyond the grace: far more than it needs, and less than a node takes to notice a silent client.
 const LEAVE_SLACK: Duration = Duration::from_secs(20);
+
+/// After a fault users have up to 70 s. Each election begins them anew, and a busy machine has several.
+const LEAVES_TIME_MAX: Duration = Duration::from_secs(4 * 60);
 
 pub(super) struct Users {
     /// Dropping one closes it.
@@ -61,7 +64,8 @@ impl Users {
     /// Waits until all visitors have left. Returns what each node has.
     pub(super) async fn stop(self, testbed: &Testbed) -> BTreeMap<String, Presence> {
         self.visits.stop("the visits end").await;
-        wait_for_users(testbed, "all visitors leave", |users| *users == self.residents).await;
+        let only_residents = async || users(testbed).await.filter(|users| *users == self.residents);
+        within(LEAVES_TIME_MAX, "all visitors leave", poll_until(only_residents)).await;
         let mut nodes = BTreeMap::new();
         for url in testbed.cluster.urls() {
             let presence = async || read(&testbed.cluster.client, &url).await;
@@ -127,13 +131,14 @@ fn open_page(mut caller: Caller, user: &str) -> Actor<()> {
     })
 }
 
-/// Waits for a condition on the members of both rooms, as the first node knows them.
 async fn wait_for_users(testbed: &Testbed, what: &str, holds: impl Fn(&BTreeSet<String>) -> bool) -> BTreeSet<String> {
-    wait_until(what, async || {
-        let members = members(&testbed.cluster.client, testbed.cluster.url(0)).await?;
-        Some(members.into_iter().map(|(_, user)| user).collect()).filter(&holds)
-    })
-    .await
+    wait_until(what, async || users(testbed).await.filter(&holds)).await
+}
+
+/// The members of both rooms, as the first node knows them.
+async fn users(testbed: &Testbed) -> Option<BTreeSet<String>> {
+    let members = members(&testbed.cluster.client, testbed.cluster.url(0)).await?;
+    Some(members.into_iter().map(|(_, user)| user).collect())
 }
 
 /// `None` if the log has grown while the members were read.

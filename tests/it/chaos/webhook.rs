@@ -2,11 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use axum::Router;
+use axum::extract::ConnectInfo;
 use axum::http::{HeaderMap, StatusCode};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -67,6 +69,7 @@ struct State {
 }
 
 struct Request {
+    connection: SocketAddr,
     id: String,
     at: Instant,
     body: Body,
@@ -91,8 +94,8 @@ impl Receiver {
         let state = State { manner, is_down: false, requests: Vec::new(), bodies: BTreeMap::new(), journal, flows };
         let state = Arc::new(Mutex::new(state));
         let shared = Arc::clone(&state);
-        let router = Router::new().fallback(async move |headers: HeaderMap, body: String| {
-            let status = shared.lock().expect("no panic").take(&headers, &body);
+        let router = Router::new().fallback(async move |ConnectInfo(connection), headers: HeaderMap, body: String| {
+            let status = shared.lock().expect("no panic").take(connection, &headers, &body);
             if manner == Manner::Slow {
                 pass(SLOW_RESPONSE).await;
             }
@@ -104,11 +107,8 @@ impl Receiver {
         let settings = ["--webhook-url", &url, "--webhook-secret-file", secret.to_str().expect("UTF-8")];
         let patterns = [topics::PATTERN, DOOMED, BULK_TOPIC].into_iter().flat_map(|topics| ["--webhook-match", topics]);
         let arguments = settings.into_iter().chain(patterns).map(str::to_owned).collect();
-        Self {
-            arguments,
-            state,
-            _server: AbortOnDropHandle::new(tokio::spawn(axum::serve(listener, router).into_future())),
-        }
+        let server = axum::serve(listener, router.into_make_service_with_connect_info::<SocketAddr>());
+        Self { arguments, state, _server: AbortOnDropHandle::new(tokio::spawn(server.into_future())) }
     }
 
     pub(super) fn set_down(&self, is_down: bool) {
@@ -123,12 +123,16 @@ impl Receiver {
         wait_until("the webhook catches up", async || self.lock().acknowledged().any(has_end).then_some(())).await;
         let (state, all) = (self.lock(), BTreeSet::from_iter(topics.all()));
         let (mut seen, mut last) = (Vec::new(), 0);
-        for Request { body: Body { messages, gap }, .. } in state.acknowledged() {
+        // An old leader may post beside the new one. A gap lasts until the next message of its topic from the same sender.
+        let mut gaps = BTreeMap::<SocketAddr, BTreeSet<String>>::new();
+        for Request { connection, body: Body { messages, gap }, .. } in state.acknowledged() {
+            let missing = gaps.entry(*connection).or_default();
             if let Some(Gap { topics: named }) = gap {
-                let is_cut = named.len() >= GAP_TOPICS_MAX;
-                seen.push(Seen::Gap { topics: if is_cut { topics.bounded_names() } else { named & &all } });
+                missing.extend(if named.len() >= GAP_TOPICS_MAX { topics.bounded_names() } else { named & &all });
             }
+            seen.extend((!missing.is_empty()).then(|| Seen::Gap { topics: missing.clone() }));
             for message in messages.iter().filter(|message| all.contains(&message.topic)) {
+                missing.remove(&message.topic);
                 let message = topics::to_history(message);
                 if message.position > last {
                     last = message.position;
@@ -171,7 +175,7 @@ impl Receiver {
 }
 
 impl State {
-    fn take(&mut self, headers: &HeaderMap, text: &str) -> StatusCode {
+    fn take(&mut self, connection: SocketAddr, headers: &HeaderMap, text: &str) -> StatusCode {
         let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
         let (id, body) = (header("webhook-id").to_owned(), serde_json::from_str::<Body>(text).expect("a batch"));
         let signed = Hmac::<Sha256>::new_from_slice(SECRET).expect("a key");
@@ -190,7 +194,7 @@ impl State {
         if status.is_success() {
             self.flows.moved(Flow::Webhook);
         }
-        self.requests.push(Request { id, at: Instant::now(), body, status });
+        self.requests.push(Request { connection, id, at: Instant::now(), body, status });
         status
     }
 

@@ -42,7 +42,7 @@ impl FsyncFaults {
 
     /// Calls work again.
     pub(crate) fn restore(&self) {
-        fs::remove_file(&self.mode).expect("a mode was set");
+        fs::write(&self.mode, "").expect("written");
     }
 
     /// The environment of a node that uses it.

@@ -43,7 +43,7 @@ pub(crate) use self::reserved_address::ReservedAddress;
 pub(crate) use self::sse::{Event, Parser};
 pub(crate) use self::stalled_subscriber::StalledSubscriber;
 pub(crate) use self::subscriber::{Observation, Subscriber, Subscription};
-pub(crate) use self::wait::{DEADLINE, POLL_INTERVAL, wait_until, with_timeout};
+pub(crate) use self::wait::{DEADLINE, POLL_INTERVAL, poll_until, wait_until, with_timeout, within};
 pub(crate) use self::wall_clock::WallClock;
 use crate::ext4::Ext4;
 

@@ -11,20 +11,27 @@ pub(crate) const DEADLINE: Duration = Duration::from_secs(90);
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Polls until there is a result.
-pub(crate) async fn wait_until<T>(what: &str, mut poll: impl AsyncFnMut() -> Option<T>) -> T {
+pub(crate) async fn wait_until<T>(what: &str, poll: impl AsyncFnMut() -> Option<T>) -> T {
+    with_timeout(what, poll_until(poll)).await
+}
+
+/// The same without a deadline.
+pub(crate) async fn poll_until<T>(mut poll: impl AsyncFnMut() -> Option<T>) -> T {
     let mut polls = interval(POLL_INTERVAL);
-    let result = async {
-        loop {
-            polls.tick().await;
-            if let Some(result) = poll().await {
-                return result;
-            }
+    loop {
+        polls.tick().await;
+        if let Some(result) = poll().await {
+            return result;
         }
-    };
-    with_timeout(what, result).await
+    }
 }
 
 /// Waits for a future until the deadline.
 pub(crate) async fn with_timeout<T>(what: &str, future: impl Future<Output = T>) -> T {
-    timeout(DEADLINE, future).await.unwrap_or_else(|_| panic!("not within {} s: {what}", DEADLINE.as_secs()))
+    within(DEADLINE, what, future).await
+}
+
+/// The same for something that may take longer.
+pub(crate) async fn within<T>(time: Duration, what: &str, future: impl Future<Output = T>) -> T {
+    timeout(time, future).await.unwrap_or_else(|_| panic!("not within {} s: {what}", time.as_secs()))
 }
