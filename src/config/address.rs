@@ -239,7 +239,7 @@ impl HeaderName {
 
 impl ParseValue for HeaderName {
     const NAME: &str = "NAME";
-    const EXPECTED: &str = "the name of a request header, such as X-Api-Key or X-Forwarded-For";
+    const EXPECTED: &str = "the name of one request header that proxies pass on, such as X-Forwarded-For";
 
     fn parse(text: &str) -> Option<Self> {
         let name = text.to_ascii_lowercase();

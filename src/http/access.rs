@@ -161,9 +161,13 @@ impl Caller {
         )?;
         let may_name = |principal: &Principal| principal.rights.admin || !log.is_inbox();
         self.require(may_name, "An inbox as `presenceLog` needs the `admin` permission, and isn't allowed")?;
-        let is_implied = self.credential().is_some_and(|credential| credential.relies_on_inboxes(log));
-        let may_publish = |principal: &Principal| principal.rights.allow(Action::Publish, log) && !is_implied;
+        let may_publish = |principal: &Principal| principal.rights.allow(Action::Publish, log);
         self.require(may_publish, "`presenceLog` needs the permission to publish to that topic, and isn't allowed")?;
+        let is_implied = self.credential().is_some_and(|credential| credential.relies_on_inboxes(log));
+        self.require(
+            |_| !is_implied,
+            "An inbox as `presenceLog` needs `publish` for it in the token, and isn't allowed",
+        )?;
         let learns_nothing = |Principal { rights, .. }: &Principal| {
             !rights.allow(Action::Subscribe, log)
                 || rights.readable(logged.clone()).is_ok_and(|readable| readable.patterns == logged.patterns)

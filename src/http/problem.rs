@@ -261,7 +261,9 @@ impl From<WriteError> for Problem {
                 "Nothing was written. Retry: a leader is elected within seconds if a majority of the voters is up and \
                  connected; see /cluster.",
             ),
-            WriteError::Stopping => Self::new(Code::Stopping, "Nothing was written. Retry on another node."),
+            WriteError::Stopping => {
+                Self::new(Code::Stopping, "Nothing was written. Retry on another node, or when this one is back.")
+            }
             WriteError::NotUpgraded { nodes } => Self::new(
                 Code::NotUpgraded,
                 "Nothing was written. Upgrade the nodes that `nodes` lists, or start them, and try again.",

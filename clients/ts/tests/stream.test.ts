@@ -366,7 +366,7 @@ describe('a stream', () => {
     const client = connect(server)
     const seen = collect(client)
     await until('the last message', () => seen.messages.length === 2)
-    expect(seen.gaps.map(({topics}) => topics)).toEqual([['news'], ['news'], [], ['news'], []])
+    expect(seen.gaps).toMatchObject([['news'], ['news'], [], ['news'], []].map((topics) => ({topics})))
     client.close()
   })
 

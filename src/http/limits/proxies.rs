@@ -11,6 +11,7 @@ use tracing::warn;
 use super::{ClientIp, Remote};
 
 const X_FORWARDED_FOR: &str = "x-forwarded-for";
+const USUAL_HEADERS: [&str; 3] = [X_FORWARDED_FOR, "forwarded", "x-real-ip"];
 
 /// The addresses that stand for many clients, and so are not limited as one.
 #[derive(Debug, Default)]
@@ -62,9 +63,11 @@ impl Proxies {
         match named {
             Named::Client(address) => Remote { is_proxied: true, ..self.remote(address) },
             Named::Nobody => {
-                if headers.contains_key(X_FORWARDED_FOR) && self.header.is_some() {
+                // A request that has none of the usual ones either is the proxy's own, such as a health check.
+                let is_forwarded = || USUAL_HEADERS.into_iter().any(|name| headers.contains_key(name));
+                if let Some(header) = self.header.as_ref().filter(|_| is_forwarded()) {
                     MISSING.call_once(|| {
-                        warn!(client = %peer, "a request has X-Forwarded-For, but no --trusted-proxy-header: not limiting it by address");
+                        warn!(client = %peer, header, "a forwarded request lacks the --trusted-proxy-header: not limiting it by address");
                     });
                 }
                 peer
@@ -72,11 +75,15 @@ impl Proxies {
             // Such requests share one limit.
             Named::Unknown => {
                 UNCLEAR.call_once(|| {
-                    warn!(
-                        client = %peer,
-                        "the forwarding headers don't agree on an address: limiting this proxy as one client. Name the header that \
-                         all your proxies write in --trusted-proxy-header"
-                    );
+                    if let Some(header) = &self.header {
+                        warn!(client = %peer, header, "the --trusted-proxy-header holds no address: limiting this proxy as one client");
+                    } else {
+                        warn!(
+                            client = %peer,
+                            "the forwarding headers don't agree on an address: limiting this proxy as one client. Name the header \
+                             that all your proxies write in --trusted-proxy-header"
+                        );
+                    }
                 });
                 Remote { rate_limit_ip: Some(ClientIp::from(peer.address.ip())), ..peer }
             }
