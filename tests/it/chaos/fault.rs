@@ -71,7 +71,7 @@ pub(super) enum Fault {
     GrowAndShrink,
     TransferLeader,
     Backup,
-    /// Megabytes are published to the topics that evict, as fast as the cluster takes them.
+    /// Megabytes are published to a topic that evicts, as fast as the cluster takes them. That may outlast the disturbance.
     Flood,
     /// The receiver of the webhook refuses everything.
     ReceiverDown,

@@ -6,6 +6,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use futures_util::future::join_all;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::timeout;
 
@@ -33,7 +34,8 @@ const SLOW_FSYNC: Duration = Duration::from_millis(150);
 /// How long a node may take to notice that its disk is full, and to free its ballast.
 const BALLAST_PATIENCE: Duration = Duration::from_secs(5);
 
-/// It takes some 500 publishes, one after the other, to fill the disks.
+/// It takes some 500 publishes to fill the disks.
+const HOARDERS: usize = 6;
 const HOARD_TIME_MAX: Duration = Duration::from_secs(4 * 60);
 
 /// A little more than a standstill may last without a finding.
@@ -141,9 +143,7 @@ impl<'a> Injector<'a> {
                 self.down.extend(0..nodes);
             }
             Fault::FullDisk => self.fill_disk(node).await,
-            Fault::Hoard => {
-                within(HOARD_TIME_MAX, "publishes are refused", rest::hoard(&mut self.caller, u64::MAX)).await
-            }
+            Fault::Hoard => self.hoard().await,
             Fault::SlowDisks => self.testbed.fsyncs.iter().for_each(|fsync| fsync.delay(SLOW_FSYNC)),
             Fault::HungDisk => self.testbed.fsyncs[node].hang(),
             Fault::DamageLog | Fault::DamageCheckpoint | Fault::DamageMessage => {
@@ -201,7 +201,6 @@ impl<'a> Injector<'a> {
             Fault::SlowDisks => self.testbed.fsyncs.iter().for_each(FsyncFaults::restore),
             Fault::HungDisk => self.testbed.fsyncs[node].restore(),
             Fault::GrowAndShrink => self.shrink().await,
-            Fault::Flood => self.load.end_flood(),
             Fault::ReceiverDown => self.testbed.receiver.iter().for_each(|receiver| receiver.set_down(false)),
             Fault::DatabaseDown => self.postgres().start().await,
             Fault::DatabaseHangs => self.resume_database(),
@@ -321,6 +320,12 @@ impl<'a> Injector<'a> {
         let is_gone = wait_until("the ballast is gone", async || (!ballast.exists()).then_some(()));
         let _ = timeout(BALLAST_PATIENCE, is_gone).await;
         self.testbed.disks[node].fill();
+    }
+
+    async fn hoard(&mut self) {
+        let mut callers = [(); HOARDERS].map(|()| self.caller.fork());
+        let hoards = join_all(callers.iter_mut().map(|caller| rest::hoard(caller, u64::MAX)));
+        within(HOARD_TIME_MAX, "publishes are refused", hoards).await;
     }
 
     async fn grow(&mut self) {

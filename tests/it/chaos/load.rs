@@ -14,7 +14,7 @@ use super::honesty::Flow;
 use super::publisher::{Form, Line, Publish, Publisher};
 use super::scene::{Actor, pass};
 use super::topics::Topics;
-use super::world::{Feature, MIB, one_of};
+use super::world::{Feature, one_of};
 use crate::cluster::with_timeout;
 
 const PUBLISHERS: usize = 6;
@@ -29,9 +29,10 @@ const CYCLE: usize = 8;
 const BATCH_LINES: Range<usize> = 2..6;
 const PADDING_BYTES: Range<usize> = 0..400;
 
-const FLOOD_BYTES: u64 = 8 * MIB;
+/// More than any topic keeps by count or size.
+const FLOOD_BATCHES: usize = 150;
 const FLOOD_LINES: usize = 20;
-const FLOOD_PADDING_BYTES: [usize; 3] = [1000, 3000, 6000];
+const FLOOD_PADDING_BYTES: [usize; 3] = [1000, 4000, 6000];
 
 pub(super) struct Load {
     caller: Caller,
@@ -78,12 +79,8 @@ impl Load {
 
     pub(super) fn begin_flood(&mut self) {
         let (publisher, name) = (Publisher::new(self.caller.fork()), format!("flood-{}", self.publishers.len()));
-        let topics = self.topics.bounded_names().into_iter().collect();
-        self.publishers.push(Actor::start(|stop| flood(publisher, name, topics, stop)));
-    }
-
-    pub(super) fn end_flood(&self) {
-        self.publishers[PUBLISHERS..].iter().for_each(Actor::tell_to_stop);
+        let (topic, _) = one_of(&mut self.caller.rng, &self.topics.bounded);
+        self.publishers.push(Actor::start(|stop| flood(publisher, name, topic, stop)));
     }
 
     /// Waits until `more` further requests are acknowledged.
@@ -170,11 +167,9 @@ impl Steady {
     }
 }
 
-async fn flood(mut publisher: Publisher, name: String, topics: Vec<String>, stop: CancellationToken) -> Publisher {
+async fn flood(mut publisher: Publisher, name: String, topic: String, stop: CancellationToken) -> Publisher {
     let padding_bytes = one_of(&mut publisher.caller.rng, &FLOOD_PADDING_BYTES);
-    let batches = FLOOD_BYTES / (FLOOD_LINES * padding_bytes) as u64;
-    for batch in (0..batches).take_while(|_| !stop.is_cancelled()) {
-        let topic = one_of(&mut publisher.caller.rng, &topics);
+    for batch in (0..FLOOD_BATCHES).take_while(|_| !stop.is_cancelled()) {
         let line = |index| Line { topic: topic.clone(), key: format!("{name}-{batch}-{index}"), padding_bytes };
         let mut publish = Publish::new(Form::Batch, (0..FLOOD_LINES).map(line).collect());
         if publisher.publish(&mut publish).await.is_some() {

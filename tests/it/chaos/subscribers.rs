@@ -19,8 +19,9 @@ use crate::cluster::{self, Event};
 /// Enough for the broker to form a write group on at least one node.
 const POPULAR_SUBSCRIBERS: usize = 24;
 
-/// What a slow subscriber reads in a second: one of these. It pauses after each tenth.
-const SLOW_BYTES: [usize; 3] = [100_000, 400_000, 1_500_000];
+/// A slow subscriber reads this much, and then pauses. Each has one of these pauses.
+const SLOW_BYTES: usize = 160_000;
+const SLOW_PAUSE_MS: [u64; 3] = [100, 300, 1000];
 
 /// After how many messages a subscriber stalls or moves on.
 const MESSAGES_PER_TURN: Range<usize> = 20..80;
@@ -122,10 +123,10 @@ impl Subscriber {
 
     /// Returns only if the stream is refused.
     async fn read_at_pace(&mut self, cursor: &mut u64) {
-        let slow_bytes = one_of(&mut self.source.caller.rng, &SLOW_BYTES) / 10;
+        let slow_pause = Duration::from_millis(one_of(&mut self.source.caller.rng, &SLOW_PAUSE_MS));
         loop {
             let (mut messages, mut bytes) = (self.source.caller.rng.usize(MESSAGES_PER_TURN), 0);
-            while if self.pace == Pace::Slow { bytes < slow_bytes } else { messages > 0 } {
+            while if self.pace == Pace::Slow { bytes < SLOW_BYTES } else { messages > 0 } {
                 let Some(event) = self.next(cursor).await else { return };
                 messages = messages.saturating_sub(usize::from(event.kind == "message"));
                 bytes += event.data.len();
@@ -133,7 +134,7 @@ impl Subscriber {
             let rng = &mut self.source.caller.rng;
             let pause = match self.pace {
                 Pace::Quick => continue,
-                Pace::Slow => Duration::from_millis(100),
+                Pace::Slow => slow_pause,
                 Pace::Stalling => Duration::from_secs(one_of(rng, &STALL_SECONDS)),
                 Pace::Resuming => Duration::from_millis(one_of(rng, &ABSENCE_MS)),
             };
