@@ -27,8 +27,8 @@ pub(crate) async fn poll_until<T>(mut poll: impl AsyncFnMut() -> Option<T>) -> T
 }
 
 /// Waits for a future until the deadline.
-pub(crate) async fn with_timeout<T>(what: &str, future: impl Future<Output = T>) -> T {
-    within(DEADLINE, what, future).await
+pub(crate) fn with_timeout<T>(what: &str, future: impl Future<Output = T>) -> impl Future<Output = T> {
+    within(DEADLINE, what, future)
 }
 
 /// The same for something that may take longer.
