@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use rustix::process::{Pid, Signal, kill_process};
+use tempfile::TempDir;
 use tokio::time::timeout;
 
 use super::breach::Breach;
@@ -22,7 +23,7 @@ use super::testbed::{NODES_MAX, Testbed};
 use super::topics::Topics;
 use super::world::one_of;
 use super::{backup, outbox, rest};
-use crate::cluster::{Cluster, ClusterView, FsyncFaults, Node, Postgres, wait_until, with_timeout, within};
+use crate::cluster::{Cluster, ClusterView, FsyncFaults, Node, Postgres, copy_dir, wait_until, with_timeout, within};
 use crate::damage::{Damage, files_by_kind};
 
 /// Requests that have to be acknowledged during faults that leave a majority, and after all faults.
@@ -58,6 +59,8 @@ struct Damaged {
     fault: Fault,
     file: PathBuf,
     intact: Vec<u8>,
+    /// Of all data of a single node, from before the damage.
+    copy: Option<TempDir>,
 }
 
 impl<'a> Injector<'a> {
@@ -235,27 +238,25 @@ impl<'a> Injector<'a> {
         }
     }
 
-    /// If the node refuses to start, one of three is replaced. A single one gets its file back, and must then be whole.
-    async fn start_damaged(&mut self, Damaged { node, fault, file, intact }: &Damaged) {
-        let (is_single, process) = (self.testbed.world.nodes == 1, self.node(*node));
+    /// If the node refuses to start, one of three is replaced. A single one is restored from its copy, and must then be whole.
+    async fn start_damaged(&mut self, Damaged { node, fault, file, intact, copy }: &Damaged) {
+        let process = self.node(*node);
         let serves = wait_until("the damaged node serves or exits", async || match process.is_running() {
             true => process.is_ready().then_some(true),
             false => Some(false),
         });
         let (serves, last_line) = (serves.await, process.last_line());
-        if is_single && !serves && last_line.contains(" is lost (") {
-            put_store_back(&process.data_dir());
-        }
-        if is_single && *fault == Fault::DamageMessage && !serves {
-            self.testbed.journal.breach(Breach::DamageSpread { last_line });
-        }
         // No other node could repair a message.
-        if is_single && (!serves || *fault == Fault::DamageMessage) {
+        if copy.is_some() && *fault == Fault::DamageMessage {
             let _ = File::options().write(true).open(file).and_then(|file| file.write_all_at(intact, 0));
+            if !serves {
+                self.testbed.journal.breach(Breach::DamageSpread { last_line });
+            }
         }
         if !serves {
-            if !is_single {
-                self.wipe(*node);
+            self.wipe(*node);
+            if let Some(copy) = copy {
+                copy_dir(copy.path(), &self.node(*node).data_dir());
             }
             self.node(*node).spawn();
         }
@@ -302,6 +303,8 @@ impl<'a> Injector<'a> {
         else {
             return;
         };
+        let copy = (self.testbed.world.nodes == 1).then(|| TempDir::new().expect("a directory"));
+        copy.iter().for_each(|copy| copy_dir(&directory, copy.path()));
         if fault == Fault::DamageSegment {
             // In place, since the node may be reading it. It may also have deleted it by now.
             let (zeros, middle) = (vec![0; intact.len() / 2], intact.len() as u64 / 2);
@@ -310,7 +313,7 @@ impl<'a> Injector<'a> {
             Damage::BitInMiddle.apply(&file);
         }
         self.testbed.journal.note(format_args!("{} of {} bytes is damaged", file.display(), intact.len()));
-        self.damaged = Some(Damaged { node, fault, file, intact });
+        self.damaged = Some(Damaged { node, fault, file, intact, copy });
     }
 
     /// Also takes the space that the node then frees. Without a majority it may write nothing, and so free nothing.
@@ -385,13 +388,6 @@ impl<'a> Injector<'a> {
     fn postgres(&mut self) -> &mut Postgres {
         self.testbed.postgres.as_mut().expect("the world has a database")
     }
-}
-
-/// In place of the empty one that a node has made after it set its damaged store aside.
-fn put_store_back(data_dir: &Path) {
-    let set_aside = (1..).map(|number| data_dir.join(format!("state-damaged-{number}")));
-    let (newest, store) = (set_aside.take_while(|path| path.exists()).last(), data_dir.join("state"));
-    fs::remove_dir_all(&store).and_then(|()| fs::rename(newest.expect("a store"), &store)).expect("moved");
 }
 
 impl Drop for Injector<'_> {
