@@ -388,7 +388,10 @@ fn check_subscriber(
         }
         received.insert(message.position);
     }
-    violations.extend(gap(next, expected.len(), &announced));
+    // A subscriber stops at the last acknowledged message. One whose outcome was unknown may be stored later still.
+    let acknowledged = history.acknowledged().filter_map(|(_, message)| indexes.get(&message.position));
+    let end = acknowledged.max().map_or(0, |last| last + 1);
+    violations.extend(gap(next, end.max(next), &announced));
     violations
 }
 

@@ -223,6 +223,18 @@ fn a_message_missing_from_a_stream_is_a_silent_gap() {
     check_tampered(|history| seen(history).clear(), &[silent_gap(&[1, 2, 3, 4, 5, 6, 7, 8, 9, 10])]);
 }
 
+#[test]
+fn a_subscriber_need_not_wait_for_an_unknown_outcome_after_the_last_acknowledgement() {
+    let unknown_and_unseen = |index: usize| {
+        move |history: &mut History| {
+            history.attempts[index].outcome = Outcome::Unknown;
+            seen(history).remove(index);
+        }
+    };
+    check_tampered(unknown_and_unseen(9), &[]);
+    check_tampered(unknown_and_unseen(8), &[silent_gap(&[9])]);
+}
+
 fn gap(topics: &[&str]) -> Seen {
     Seen::Gap { topics: topics.iter().map(|&topic| topic.to_owned()).collect() }
 }

@@ -13,7 +13,7 @@ use rustls::pki_types::pem::PemObject;
 use super::breach::Breach;
 use super::churn::DOOMED;
 use super::fault::Fault;
-use super::history::{Clock, StoredState};
+use super::history::{self, Clock, StoredState};
 use super::honesty::Flows;
 use super::journal::Journal;
 use super::outbox;
@@ -161,27 +161,36 @@ impl Testbed {
         self.disks.iter().for_each(Ext4::restart);
     }
 
-    /// What every node stores, once nothing is published any more and all that ages has expired. Of the topics that are
-    /// deleted in time, it has only the names.
+    /// What every node stores, once nothing is published any more and all that ages has expired.
     pub(super) async fn stored_states(&self, topics: &Topics) -> BTreeMap<String, StoredState> {
-        self.wait_until_level().await;
-        let (digests, mut nodes) = (self.digests().await, BTreeMap::new());
-        for node in &self.cluster.nodes {
-            let (url, digest) = (node.url(), digests[&node.startup_info().node].clone());
-            let mut stored: BTreeMap<_, _> =
-                self.topics(url, DOOMED).await.into_iter().map(|name| (name, vec![])).collect();
-            for topic in topics.all() {
-                let ages = matches!(topics.retention(&topic), Some(Retention::Seconds(_)));
-                let is_final = |messages: &Vec<Message>| !ages || messages.is_empty();
-                let messages = async || self.cluster.client.messages(url, &topic).await.filter(is_final);
-                stored.insert(topic.clone(), wait_until(&format!("the final messages of {topic}"), messages).await);
+        loop {
+            self.wait_until_level().await;
+            let (digests, mut nodes) = (self.digests().await, BTreeMap::new());
+            for node in &self.cluster.nodes {
+                let (topics, digest) = (self.stored(node.url(), topics).await, &digests[&node.startup_info().node]);
+                nodes.insert(node.url().to_owned(), StoredState { topics, digest: digest.clone() });
             }
-            self.check_times(stored.values().flatten().collect());
-            let convert =
-                |(topic, messages): (String, Vec<Message>)| (topic, messages.iter().map(topics::to_history).collect());
-            nodes.insert(url.to_owned(), StoredState { topics: stored.into_iter().map(convert).collect(), digest });
+            // A write whose outcome was unknown may have arrived meanwhile, from the socket of a node that was cut off.
+            self.wait_until_level().await;
+            let first = self.cluster.url(0);
+            if self.stored(first, topics).await == nodes[first].topics {
+                return nodes;
+            }
         }
-        nodes
+    }
+
+    /// The messages of a node. Of the topics that are deleted in time, it has only the names.
+    async fn stored(&self, url: &str, topics: &Topics) -> BTreeMap<String, Vec<history::Message>> {
+        let mut stored: BTreeMap<_, _> =
+            self.topics(url, DOOMED).await.into_iter().map(|name| (name, vec![])).collect();
+        for topic in topics.all() {
+            let ages = matches!(topics.retention(&topic), Some(Retention::Seconds(_)));
+            let is_final = |messages: &Vec<Message>| !ages || messages.is_empty();
+            let messages = async || self.cluster.client.messages(url, &topic).await.filter(is_final);
+            stored.insert(topic.clone(), wait_until(&format!("the final messages of {topic}"), messages).await);
+        }
+        self.check_times(stored.values().flatten().collect());
+        stored.into_iter().map(|(topic, messages)| (topic, messages.iter().map(topics::to_history).collect())).collect()
     }
 
     /// The names of the topics of a node that match a pattern with a final `*`.
