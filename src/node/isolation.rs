@@ -24,8 +24,13 @@ impl Node {
             seconds = if self.is_writable() { 0 } else { seconds + 1 };
             if seconds == ASK_AFTER_SECONDS {
                 self.move_members(ASK_WINDOW, false);
-            } else if seconds >= CLOSE_AFTER_SECONDS && self.may_have_majority_elsewhere() {
-                self.move_members(Duration::ZERO, true);
+            } else if seconds == CLOSE_AFTER_SECONDS {
+                if self.may_have_majority_elsewhere() {
+                    self.move_members(Duration::ZERO, true);
+                } else {
+                    // The next tick looks again. Streams are told only once, since that wakes them all.
+                    seconds -= 1;
+                }
             }
         }
     }
