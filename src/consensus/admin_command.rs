@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use tracing::info;
 
 use super::membership::{CAUGHT_UP_ENTRIES, Change, VOTERS_MAX};
-use super::runtime::RaftInstant;
+use super::timing::runtime::RaftInstant;
 use super::types::{Metrics, TypeConfig};
 use super::{Consensus, Role};
 use crate::domain::NodeId;

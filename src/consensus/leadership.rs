@@ -14,7 +14,7 @@ use super::Consensus;
 use super::types::{ClusterNode, Metrics, TypeConfig};
 use crate::domain::NodeId;
 
-/// Timeout for one round trip to a majority and the flush of a vote, [scaled up on a slow network](super::runtime). If
+/// Timeout for one round trip to a majority and the flush of a vote, [scaled up on a slow network](super::timing::runtime). If
 /// it takes longer, the cluster isn't healthy.
 pub(super) const MAJORITY_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -98,7 +98,7 @@ impl Consensus {
         member == self.inner.node || last_ack.is_some_and(|at| at.into_inner().elapsed() < age)
     }
 
-    /// How long a node may be silent before it counts as unreachable; [scaled up on a slow network](super::runtime).
+    /// How long a node may be silent before it counts as unreachable; [scaled up on a slow network](super::timing::runtime).
     pub(super) fn contact_timeout(&self) -> Duration {
         self.inner.timing.election_max * 2
     }

@@ -15,8 +15,8 @@ use tokio::time::{MissedTickBehavior, interval};
 use tracing::{info, warn};
 use uuid::Uuid;
 
+use super::transport::wire::{Announce, AnnounceReply, Expelled, JoinReply, kind};
 use super::types::{ClusterNode, Membership, Metrics, Raft};
-use super::wire::{Announce, AnnounceReply, Expelled, JoinReply, kind};
 use super::{Consensus, Peers, ProposeError};
 use crate::domain::NodeId;
 use crate::rpc::Channel;
@@ -214,7 +214,7 @@ pub(super) async fn find_duplicate(peers: &Peers, node: NodeId, before: &str, no
     let before = peers.connect(before, Some(node), Channel::Status);
     let response = before.call(kind::IDENTIFY, Bytes::new(), IDENTIFY_TIMEOUT).await.ok()?;
     // It is the same process if both addresses lead to it.
-    let peer: String = super::wire::decode(&response).ok()?;
+    let peer: String = super::transport::wire::decode(&response).ok()?;
     (peer != now).then_some(Expelled::Doubled { address: peer })
 }
 

@@ -19,38 +19,21 @@
 
 mod admin_command;
 pub(crate) mod batcher;
-mod checkpoint;
 mod codec;
-mod compaction;
-mod disk_space;
-mod election_backoff;
-mod exports;
+mod disk;
 mod leadership;
-mod log_clock;
-mod log_storage;
 mod membership;
-mod network;
-mod new_cluster;
 mod options;
-mod peers;
-mod piggyback;
 mod proposer;
 mod read_index;
-mod receive;
-mod recovery;
-mod repair;
-mod replica;
 mod revocations;
-mod round_trips;
-mod runtime;
 #[cfg(test)]
 mod simulation;
-mod snapshot;
-mod state_machine;
 #[cfg(test)]
 mod testing;
+mod timing;
+mod transport;
 mod types;
-pub(crate) mod wire;
 
 use std::collections::BTreeMap;
 use std::io::{self, Seek as _};
@@ -70,37 +53,38 @@ use uuid::Uuid;
 
 pub use self::admin_command::{AdminCommand, AdminCommandRefused};
 pub(crate) use self::batcher::Batcher;
-pub use self::checkpoint::CheckpointOptions;
 pub use self::codec::CodecError;
-pub use self::compaction::CompactionError;
-pub(crate) use self::disk_space::Headroom;
-use self::election_backoff::ElectionBackoff;
-use self::exports::SnapshotExports;
-pub use self::leadership::Leadership;
-pub(crate) use self::log_clock::LogClock;
-use self::log_storage::LogStorage;
-pub use self::membership::VOTERS_MAX;
-use self::network::Network;
-pub use self::new_cluster::{
+pub use self::disk::checkpoint::CheckpointOptions;
+pub use self::disk::compaction::CompactionError;
+pub(crate) use self::disk::disk_space::Headroom;
+use self::disk::exports::SnapshotExports;
+use self::disk::log_storage::LogStorage;
+pub use self::disk::new_cluster::{
     BackupSummary, NewClusterError, RecoveryPoint, force_new_cluster, inspect_backup, restore,
 };
+pub use self::disk::recovery::{Recovered, RecoveryError, recover};
+pub use self::disk::replica::{CheckpointError, Progress, Replica};
+pub use self::disk::snapshot::SnapshotError;
+use self::disk::state_machine::StateMachine;
+pub use self::leadership::Leadership;
+pub use self::membership::VOTERS_MAX;
 pub use self::options::{Options, Timing};
-pub use self::peers::Peers;
-use self::piggyback::Piggyback;
 use self::proposer::Proposer;
 use self::read_index::FollowerAcks;
-pub use self::recovery::{Recovered, RecoveryError, recover};
-pub use self::replica::{CheckpointError, Progress, Replica};
 pub(crate) use self::revocations::{RevocationSignal, RevocationWatch};
-use self::round_trips::RoundTrips;
-use self::runtime::RaftInstant;
-pub use self::snapshot::SnapshotError;
-use self::state_machine::StateMachine;
+use self::timing::election_backoff::ElectionBackoff;
+pub(crate) use self::timing::log_clock::LogClock;
+use self::timing::runtime::RaftInstant;
+use self::transport::network::Network;
+pub use self::transport::peers::Peers;
+use self::transport::piggyback::Piggyback;
+use self::transport::round_trips::RoundTrips;
+pub(crate) use self::transport::wire;
 pub use self::types::{ClusterNode, ProposeError, Proposed};
 use self::types::{LogId, Raft};
 // Why the cluster rejects a node.
-pub use self::wire::Expelled;
-use self::wire::SnapshotOffer;
+pub use self::transport::wire::Expelled;
+use self::transport::wire::SnapshotOffer;
 use crate::broker::Producer;
 pub use crate::compat::consensus::*;
 use crate::domain::{LogIndex, NodeId};
@@ -406,7 +390,7 @@ impl Consensus {
             let why = "the newest messages can't be saved first: the disk is full or stalled";
             return Err(io::Error::new(io::ErrorKind::StorageFull, why).into());
         }
-        Ok(exports::export(replica).await?.1)
+        Ok(disk::exports::export(replica).await?.1)
     }
 
     /// Takes a checkpoint if the store doesn't hold everything up to `min_id`, which is applied. Goes through Raft, so
@@ -416,7 +400,7 @@ impl Consensus {
         let deadline = tokio::time::Instant::now() + CHECKPOINT_TIMEOUT;
         // openraft ignores a trigger while it takes a snapshot, which may be older.
         while replica.last_checkpoint().applied < min_id {
-            if !self.can_store() || !checkpoint::has_room(replica).await || deadline.elapsed() > Duration::ZERO {
+            if !self.can_store() || !disk::checkpoint::has_room(replica).await || deadline.elapsed() > Duration::ZERO {
                 return false;
             }
             if raft.trigger().snapshot().await.is_err() {

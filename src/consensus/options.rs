@@ -6,8 +6,8 @@ use std::time::Duration;
 use openraft::{Config, SnapshotPolicy};
 use uuid::Uuid;
 
-use super::checkpoint::CheckpointOptions;
-use super::peers::Peers;
+use super::disk::checkpoint::CheckpointOptions;
+use super::transport::peers::Peers;
 use super::types::ClusterNode;
 use crate::domain::NodeId;
 use crate::state::{DedupWindow, Quotas};

@@ -77,7 +77,7 @@ mod tests {
     use tokio::time::timeout;
 
     use super::super::testing::{TEST_TIMEOUT, endpoint, start_first_node};
-    use super::super::wire::{self, AppendReply, kind};
+    use super::super::transport::wire::{self, AppendReply, kind};
     use super::super::{ClusterNode, Timing};
     use super::*;
     use crate::rpc::{Channel, Connection, Request};

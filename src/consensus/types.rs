@@ -16,11 +16,11 @@ openraft::declare_raft_types!(
         R = Proposed,
         NodeId = NodeId,
         Node = ClusterNode,
-        AsyncRuntime = super::runtime::RaftRuntime,
+        AsyncRuntime = super::timing::runtime::RaftRuntime,
         LeaderId = openraft::impls::leader_id_std::LeaderId<Self::Term, Self::NodeId>,
 );
 
-pub(crate) type Raft = openraft::Raft<TypeConfig, super::state_machine::StateMachine>;
+pub(crate) type Raft = openraft::Raft<TypeConfig, super::disk::state_machine::StateMachine>;
 pub(crate) type LogId = openraft::type_config::alias::LogIdOf<TypeConfig>;
 pub(crate) type Vote = openraft::type_config::alias::VoteOf<TypeConfig>;
 pub(crate) type RaftEntry = openraft::type_config::alias::EntryOf<TypeConfig>;

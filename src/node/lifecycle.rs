@@ -11,18 +11,18 @@ use tokio_util::task::TaskTracker;
 use tracing::{debug, error, info};
 use uuid::Uuid;
 
-use super::bootstrap::{self, Bootstrap};
-use super::capacity::Capacity;
-use super::drain::Drain;
-use super::forward::Forwarder;
-use super::join::join;
+use super::cluster::bootstrap::{self, Bootstrap};
+use super::cluster::capacity::Capacity;
+use super::cluster::drain::Drain;
+use super::cluster::join::join;
+use super::cluster::monitor::Monitor;
+use super::cluster::readiness::Rollout;
+use super::cluster::seeds::resolve;
+use super::cluster::status::PeerHealth;
 use super::migration::StreamMigrations;
-use super::monitor::Monitor;
 use super::presence::LocalPresence;
-use super::readiness::Rollout;
-use super::seeds::resolve;
-use super::status::PeerHealth;
 use super::stream::FrameCache;
+use super::write::forward::Forwarder;
 use super::{Inner, Node, Role, Settings, ticker};
 use crate::broker::{Broker, BrokerOptions};
 use crate::consensus::{

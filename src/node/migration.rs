@@ -1,5 +1,5 @@
 //! Sending streams to other nodes: all of them before a stop, some of them when another node has fewer, and those
-//! of members when this node is [isolated](super::isolation).
+//! of members when this node is [isolated](super::presence::isolation).
 //!
 //! Each stream immediately gets a `repl.move` event with the target nodes. A client that supports it reconnects in the
 //! first third of the migration window. Streams that are still open in the second half are closed one by one, and their

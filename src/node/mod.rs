@@ -6,65 +6,38 @@
 //! | file | content |
 //! |---|---|
 //! | `lifecycle` | startup and shutdown |
-//! | `seeds`, `bootstrap`, `join` | finding other nodes, bootstrapping a cluster with them, or joining theirs |
-//! | `write`, `lines`, `forward`, `admin_command` | send writes and an operator's commands to the leader |
+//! | `cluster` | forming or joining a cluster, its status and health, repairs, and leaving it |
+//! | `write` | sends writes to the leader |
 //! | `topics`, `history`, `stream` | reads |
 //! | `pacing` | charges long searches to their clients |
 //! | `housekeeping` | limits that take a command to enforce |
 //! | `hub` | the Mercure hub |
-//! | `presence`, `grace`, `isolation` | which users are online, and when they leave |
+//! | `presence` | which users are online, and when they leave |
 //! | `webhook` | how far the webhook has delivered |
 //! | `policies` | topic policies |
-//! | `tickets` | stream tickets, and token revocations |
-//! | `status`, `cpu`, `formats` | the status of all nodes |
-//! | `readiness` | whether this node serves, and whether the next one may be stopped |
-//! | `monitor` | the health of the cluster, its events and its load |
-//! | `balance`, `migration` | moving streams to other nodes |
-//! | `drain` | a graceful stop |
-//! | `capacity` | refuses publishes before disks are full |
-//! | `repair` | finds damage on this node's disk, and repairs it from other nodes |
-//! | `verify` | checks that all nodes hold the same data |
-//! | `disaster_recovery` | backups, and recovery of a cluster that lost its majority |
+//! | `tickets`, `revocations` | stream tickets, and token revocations |
+//! | `migration` | moving streams to other nodes |
 //!
 //! Invariants:
 //! - A write is acknowledged only after this node has applied it, unless the node is leaving.
 //! - A write that may have happened is never reported as failed.
 //! - A stream has every message of its topics after its cursor, in order and once, or reports what it missed (a gap).
 
-mod admin_command;
-mod balance;
-mod bootstrap;
-mod capacity;
-mod cpu;
-mod disaster_recovery;
-mod drain;
-mod formats;
-mod forward;
-mod grace;
+mod cluster;
 mod history;
 mod housekeeping;
 mod hub;
-mod isolation;
-mod join;
 mod lifecycle;
-mod lines;
 mod migration;
-mod monitor;
 mod pacing;
 mod policies;
 mod presence;
-mod readiness;
-mod repair;
 mod revocations;
-mod seeds;
 mod settings;
-mod status;
 mod stream;
 mod tickets;
 mod topics;
-mod verify;
 mod webhook;
-pub(crate) mod wire;
 mod write;
 
 use std::convert::Infallible;
@@ -77,38 +50,39 @@ use tokio::time::{Duration, Interval, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-pub use self::admin_command::AdminCommandError;
-pub use self::bootstrap::Bootstrap;
-use self::capacity::Capacity;
-pub(crate) use self::capacity::NoRoom;
-pub use self::disaster_recovery::{DisasterRecoveryError, force_new_cluster, restore_backup};
-use self::drain::Drain;
-use self::forward::Forwarder;
-use self::grace::ReturnTimes;
+pub use self::cluster::admin_command::AdminCommandError;
+pub use self::cluster::bootstrap::Bootstrap;
+use self::cluster::capacity::Capacity;
+pub(crate) use self::cluster::capacity::NoRoom;
+pub use self::cluster::disaster_recovery::{DisasterRecoveryError, force_new_cluster, restore_backup};
+use self::cluster::drain::Drain;
+use self::cluster::monitor::Monitor;
+pub use self::cluster::readiness::NotReady;
+pub(crate) use self::cluster::readiness::ProbeFailure;
+use self::cluster::readiness::Rollout;
+pub use self::cluster::seeds::Seed;
+use self::cluster::status::PeerHealth;
+pub use self::cluster::status::{ClusterView, NodeState, NodeView};
+pub use self::cluster::verify::{Difference, Verification};
+pub(crate) use self::cluster::wire;
 pub use self::history::{HistoryError, HistoryPage, HistoryQuery, ReadError};
 use self::hub::HubIndex;
 pub use self::lifecycle::NodeError;
-pub(crate) use self::lines::{FeedError, LinesError};
 use self::migration::StreamMigrations;
-use self::monitor::Monitor;
 use self::pacing::Pacing;
 pub(crate) use self::pacing::Payer;
 use self::presence::LocalPresence;
+use self::presence::grace::ReturnTimes;
 pub use self::presence::{PresenceTargets, PresenceUser};
-pub use self::readiness::NotReady;
-pub(crate) use self::readiness::ProbeFailure;
-use self::readiness::Rollout;
-pub use self::seeds::Seed;
 pub use self::settings::{Connections, Settings, TopicDefaults};
-use self::status::PeerHealth;
-pub use self::status::{ClusterView, NodeState, NodeView};
 pub(crate) use self::stream::HubStreamRequest;
 use self::stream::{FrameCache, StreamRegistry};
 pub use self::stream::{
     NotServing, Start, Stream, StreamAuth, StreamMetadata, StreamPhase, StreamRequest, StreamStats, StreamView,
 };
 pub use self::topics::{SubscriberCount, TopicView};
-pub use self::verify::{Difference, Verification};
+use self::write::forward::Forwarder;
+pub(crate) use self::write::lines::{FeedError, LinesError};
 pub use self::write::{Created, Stored, WriteError};
 use crate::broker::{Broker, BrokerStats};
 pub use crate::compat::node::*;

@@ -9,7 +9,7 @@ use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::seeds::Seed;
+use super::cluster::seeds::Seed;
 use crate::consensus::{CheckpointOptions, ClusterNode, Timing};
 use crate::domain::{Pattern, Retention, TopicName, TopicSettings};
 use crate::rpc::{Endpoint, Secret};

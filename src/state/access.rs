@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::expiring_map::{ExpiringMap, Item};
-use super::outcome::{Outcome, Refusal, Reply};
+use super::log::outcome::{Outcome, Refusal, Reply};
+use super::persist::expiring_map::{ExpiringMap, Item};
 use super::{Machine, Quotas};
 use crate::domain::{MemberData, Pattern, RevocationTarget, TicketId, Timestamp, TokenIdentity};
 

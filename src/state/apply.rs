@@ -1,11 +1,11 @@
 use std::collections::BTreeMap;
 
-use super::keys::IdempotencyRecord;
-use super::outcome::{Event, Outcome, Published, Refusal, Reply};
-use super::policies::{NewTopic, PolicyRow};
-use super::tombstones::{LastOffsets, Tombstone};
-use super::topic::{Topic, TopicId};
-use super::topic_map::Due;
+use super::log::outcome::{Event, Outcome, Published, Refusal, Reply};
+use super::topics::keys::IdempotencyRecord;
+use super::topics::policies::{NewTopic, PolicyRow};
+use super::topics::tombstones::{LastOffsets, Tombstone};
+use super::topics::topic::{Topic, TopicId};
+use super::topics::topic_map::Due;
 use super::{AddedCommand, AnyCommand, AnyEntry, Command, DedupWindow, Entry, FormatVersion, Machine};
 use crate::domain::{
     AddedTopicChange, AddedTopicSettings, Expiry, Fingerprint, IdempotencyKey, LogIndex, NewMessage, NodeId, Position,

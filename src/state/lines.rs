@@ -5,8 +5,8 @@ use std::slice;
 
 use serde::{Deserialize, Serialize};
 
-use super::outcome::{Event, Outcome, Published, Reply};
-use super::topic::TopicId;
+use super::log::outcome::{Event, Outcome, Published, Reply};
+use super::topics::topic::TopicId;
 use super::{DedupWindow, Machine};
 use crate::domain::{Fingerprint, IdempotencyKey, NewMessage, TopicName, TopicSettings};
 

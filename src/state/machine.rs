@@ -6,16 +6,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::access::Access;
-use super::digest::RecentDigests;
-use super::forgotten::Forgotten;
-use super::lost_keys::LostKeys;
-use super::payloads::Payloads;
-use super::policies::Policies;
+use super::persist::digest::RecentDigests;
 use super::presence::Presence;
 use super::presence_log::LostChanges;
-use super::tombstones::{TOMBSTONES_MAX, Tombstones};
-use super::topic::{TopicId, TopicInfo};
-use super::topic_map::TopicMap;
+use super::topics::forgotten::Forgotten;
+use super::topics::lost_keys::LostKeys;
+use super::topics::payloads::Payloads;
+use super::topics::policies::Policies;
+use super::topics::tombstones::{TOMBSTONES_MAX, Tombstones};
+use super::topics::topic::{TopicId, TopicInfo};
+use super::topics::topic_map::TopicMap;
 use super::{AddedCommand, DedupWindow, FormatVersion, OutboxBatch, Part, Quotas};
 use crate::domain::{
     Cursor, Epoch, Fingerprint, IdempotencyKey, LogIndex, NewMessage, NodeId, Pattern, Position, Timestamp, TopicName,
@@ -250,7 +250,7 @@ impl Machine {
 
     /// The topics that match a pattern, sorted by name.
     pub fn matching(&self, pattern: &Pattern) -> impl Iterator<Item = TopicInfo> {
-        self.topics.matching(pattern).map(super::topic::Topic::info)
+        self.topics.matching(pattern).map(super::topics::topic::Topic::info)
     }
 
     /// The topics whose names start with `prefix` and are greater than `after`, sorted by name, at most `limit`.
@@ -265,7 +265,7 @@ impl Machine {
             .take_while(|topic| topic.name.as_str().starts_with(prefix))
             .filter(|topic| !topic.name.is_hub())
             .take(limit)
-            .map(super::topic::Topic::info)
+            .map(super::topics::topic::Topic::info)
             .collect()
     }
 }

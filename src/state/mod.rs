@@ -32,74 +32,50 @@
 
 mod access;
 mod apply;
-mod checkpoint;
-mod codec;
-mod command;
-mod digest;
-mod entry;
-mod expiring_map;
-mod expiry;
-mod forgotten;
-mod format;
-mod gap;
-mod history;
-mod key_counts;
-mod keys;
 mod lines;
-mod lost_keys;
+mod log;
 mod machine;
-mod name_index;
 mod outbox;
-mod outcome;
-mod packing;
-mod payloads;
-mod policies;
+mod persist;
 mod presence;
 mod presence_log;
-mod queue;
-mod repair;
-mod restore;
-mod row_set;
-pub mod rows;
-mod search;
-mod sums;
-mod survey;
+mod read;
 #[cfg(test)]
 mod tests;
-mod tombstones;
-mod topic;
-mod topic_map;
+mod topics;
 
 pub(crate) use access::Revocation;
 pub use access::{REVOCATIONS_MAX, TICKETS_MAX, Ticket};
-pub use checkpoint::Checkpoint;
-pub use codec::CodecError;
-pub(crate) use command::{AddedCommand, AnyCommand};
-pub use command::{Command, EncodedCommand};
-pub use digest::{Digest, DigestCheckpoint, TopicDigest};
-pub(crate) use entry::AnyEntry;
-pub use entry::{DedupWindow, Entry, Quotas};
-pub use expiry::EXPIRY_STEPS_PER_ENTRY_MAX;
-pub use format::FormatVersion;
+pub use log::codec::CodecError;
+pub(crate) use log::command::{AddedCommand, AnyCommand};
+pub use log::command::{Command, EncodedCommand};
+pub(crate) use log::entry::AnyEntry;
+pub use log::entry::{DedupWindow, Entry, Quotas};
+pub use log::format::FormatVersion;
+pub use persist::checkpoint::Checkpoint;
+pub use persist::digest::{Digest, DigestCheckpoint, TopicDigest};
+pub use topics::expiry::EXPIRY_STEPS_PER_ENTRY_MAX;
 // A gap is a range of messages that a client has missed and can no longer read.
-pub use gap::{Gap, Missed};
-pub use history::{HistoryRange, MessageRef, MessageSource, Page, PageLimit};
 pub(crate) use lines::{Line, LineRefusal, Part};
+pub use log::outcome::{Event, Outcome, Published, Refusal, Reply, decode_outcome, encode_outcome};
 pub use machine::Machine;
 pub(crate) use outbox::{OutboxBatch, OutboxRow};
-pub use outcome::{Event, Outcome, Published, Refusal, Reply, decode_outcome, encode_outcome};
-pub use policies::POLICIES_MAX;
-pub(crate) use policies::PolicyRow;
+pub(crate) use persist::repair::{MissingMessages, PackedRows, RowContent, pack_for_repair};
+pub(crate) use persist::restore::MachineBuilder;
+pub use persist::restore::{Inconsistency, RestoreError};
 pub use presence::{
     MEMBERS_MAX, MEMBERS_PER_TOPIC_MAX, MEMBERSHIPS_PER_USER_MAX, PresenceEntry, PresentUser, Roster, RosterChange,
     UserStatus,
 };
-pub(crate) use repair::{MissingMessages, PackedRows, RowContent, pack_for_repair};
-pub(crate) use restore::MachineBuilder;
-pub use restore::{Inconsistency, RestoreError};
-pub(crate) use search::Search;
-pub(crate) use survey::{Found, Survey, Unread, Wanted};
-pub use tombstones::TOMBSTONES_MAX;
-pub use topic::{TopicId, TopicInfo};
+pub use read::gap::{Gap, Missed};
+pub use read::history::{HistoryRange, MessageRef, MessageSource, Page, PageLimit};
+pub(crate) use read::search::Search;
+pub(crate) use read::survey::{Found, Survey, Unread, Wanted};
+pub use topics::policies::POLICIES_MAX;
+pub(crate) use topics::policies::PolicyRow;
+pub use topics::tombstones::TOMBSTONES_MAX;
+pub use topics::topic::{TopicId, TopicInfo};
+
+pub use persist::rows;
 
 pub use crate::compat::state::*;

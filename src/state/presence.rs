@@ -11,10 +11,10 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::outcome::{Event, Outcome, Reply};
+use super::log::outcome::{Event, Outcome, Reply};
+use super::persist::row_set::RowSet;
 use super::presence_log::{MemberChange, MemberEvent};
-use super::row_set::RowSet;
-use super::topic::TopicId;
+use super::topics::topic::TopicId;
 use super::{DedupWindow, Machine};
 use crate::domain::{Headers, MemberData, NewMessage, NodeId, Position, Timestamp, TopicName, UserId};
 

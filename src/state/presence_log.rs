@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::outcome::Event;
-use super::topic::TopicId;
+use super::log::outcome::Event;
+use super::topics::topic::TopicId;
 use super::{DedupWindow, Machine};
 use crate::domain::{EventType, Headers, JsonText, NewMessage, Timestamp, TopicName, UserId};
 

@@ -54,7 +54,7 @@ pub(crate) async fn run(options: &Options) -> Result<Report<Options, Measurement
         "--auto-create=true",
         &format!("--max-messages={}", options.history),
         "--checkpoint-interval=1s",
-        "--log-level=warn,repl::consensus::checkpoint=debug",
+        "--log-level=warn,repl::consensus::disk::checkpoint=debug",
     ]);
     for topics in &options.topics {
         let measure = async |running: &mut RunningSystem| measure(options, running, *topics).await;

@@ -9,7 +9,7 @@ use tokio::time::sleep;
 use super::history::{Clock, History};
 use super::net::SimNetwork;
 use super::world::WriteResult;
-use crate::consensus::replica::Replica;
+use crate::consensus::disk::replica::Replica;
 use crate::domain::{NodeId, Retention, SettingsChange, TopicName, TopicSettings};
 use crate::state::{AddedCommand, AnyCommand, Command, Outcome};
 

@@ -53,8 +53,8 @@ use self::publisher::{Publisher, Source};
 use self::subscriber::{SimSubscriber, retained};
 use self::world::{Process, World};
 use super::options::Timing;
-use super::round_trips::timeout_scale_for;
-use super::runtime::set_network_scale;
+use super::timing::runtime::set_network_scale;
+use super::transport::round_trips::timeout_scale_for;
 use crate::domain::{LogIndex, NodeId, Position, Selection, TopicName};
 
 /// One publisher for each.

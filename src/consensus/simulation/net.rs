@@ -16,8 +16,8 @@ use openraft::raft::{
 };
 use tokio::time::{Instant, sleep, timeout};
 
-use super::super::runtime::scale_timeout;
-use super::super::state_machine::{Snapshot, SnapshotData};
+use super::super::disk::state_machine::{Snapshot, SnapshotData};
+use super::super::timing::runtime::scale_timeout;
 use super::super::types::{ClusterNode, TypeConfig, Vote};
 use super::world::Process;
 use crate::domain::{NodeId, Timestamp};

@@ -10,12 +10,12 @@ use tokio::time::timeout;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use uuid::Uuid;
 
-use super::super::checkpoint::CheckpointOptions;
-use super::super::exports::SnapshotExports;
+use super::super::disk::checkpoint::CheckpointOptions;
+use super::super::disk::exports::SnapshotExports;
+use super::super::disk::replica::{Replica, StoreMetadata};
+use super::super::disk::state_machine::StateMachine;
 use super::super::options::{self, Timing};
 use super::super::proposer::Proposer;
-use super::super::replica::{Replica, StoreMetadata};
-use super::super::state_machine::StateMachine;
 use super::super::types::{ProposeError, Proposed, Raft};
 use super::disk::Disk;
 use super::members::{manage_membership, member};

@@ -6,7 +6,7 @@ use super::entry_at;
 use super::restore::{commands, rows};
 use crate::domain::NodeId;
 use crate::fuzz::Target;
-use crate::state::codec::encode_unversioned;
+use crate::state::log::codec::encode_unversioned;
 use crate::state::{AnyEntry, EncodedCommand, Machine, Refusal, Reply, decode_outcome, encode_outcome};
 
 #[test]
@@ -54,7 +54,7 @@ fn fuzz_snapshot_rows() {
     }
     .run(|input| {
         // Mutated rows (key-value records) may be in any order.
-        if let Ok(rows) = crate::state::codec::decode_unversioned::<Vec<(Vec<u8>, Vec<u8>)>>(input) {
+        if let Ok(rows) = crate::state::log::codec::decode_unversioned::<Vec<(Vec<u8>, Vec<u8>)>>(input) {
             let _ = Machine::restore(rows.into_iter().map(Ok::<_, Infallible>));
         }
     });

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::domain::{LogIndex, Message};
-use crate::state::rows::{self, RowChange, RowKey, TopicRow};
+use crate::state::persist::rows::{self, RowChange, RowKey, TopicRow};
 use crate::state::{AnyEntry, Checkpoint, Entry, Event, Machine, MessageSource, Outcome, RestoreError};
 
 /// The key-value records of the checkpoint store.

@@ -8,7 +8,7 @@ use crate::domain::{
     Headers, IdempotencyKey, JsonText, LogIndex, NewMessage, NodeId, Pattern, RevocationTarget, TicketId, Timestamp,
     TokenIdentity, TopicPolicy, TopicSettings, UserId,
 };
-use crate::state::rows::{self, RESERVED_CONSENSUS, RowKey};
+use crate::state::persist::rows::{self, RESERVED_CONSENSUS, RowKey};
 use crate::state::{CodecError, Command, Inconsistency, Machine, PresenceEntry, RestoreError, Ticket};
 
 /// Commands that produce rows (the store's key-value records) of every kind.

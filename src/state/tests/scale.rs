@@ -12,8 +12,8 @@ use crate::domain::{
     AddedTopicChange, EndPermission, EndingChange, Headers, IdempotencyKey, JsonText, LogIndex, NewMessage, Pattern,
     Position, Selection, Timestamp, TopicName, TopicSettings,
 };
-use crate::state::forgotten::Forgotten;
-use crate::state::keys::{IdempotencyKeys, IdempotencyRecord};
+use crate::state::topics::forgotten::Forgotten;
+use crate::state::topics::keys::{IdempotencyKeys, IdempotencyRecord};
 use crate::state::{
     AddedCommand, AnyCommand, AnyEntry, Command, DedupWindow, EncodedCommand, Entry, Found, Machine, Quotas, Search,
     Survey, TOMBSTONES_MAX, Wanted,

@@ -1,0 +1,141 @@
+//! A disk that is full or stalled: the node stays a member, but takes no part in Raft until it can store again.
+//!
+//! The log keeps what it could not write and retries, so to openraft the disk is just slow. A checkpoint
+//! is put off, and waits only when memory is used up or another node needs it. Left at that, this
+//! node would be a leader that flushes nothing, or a voter that never responds. So it transfers leadership if it has
+//! it, stops its heartbeats in case that failed, and starts no elections. openraft itself may be blocked: it flushes
+//! each vote before it does anything else.
+
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+use tracing::{error, info};
+
+use crate::consensus::Consensus;
+
+/// A write that takes longer means that the disk is stalled. By then publishes have timed out, by default.
+const STALLED_AFTER: Duration = Duration::from_secs(5);
+
+/// How often a disk is checked.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// How long a snapshot that doesn't fit is reported. The leader offers it again much sooner.
+const REFUSED_SNAPSHOT_TTL: Duration = Duration::from_secs(30);
+
+/// The free space above the watermark.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Headroom {
+    #[default]
+    Plenty,
+    /// Deleted messages leave the disk at once, and the log keeps only what followers are known to need.
+    Low,
+    /// The log keeps nothing for followers.
+    None,
+}
+
+/// Whether checkpoints wait for disk space.
+#[derive(Debug, Default)]
+pub(in crate::consensus) struct DiskSpace {
+    is_full: watch::Sender<bool>,
+    headroom: watch::Sender<Headroom>,
+    /// The size of the snapshot that was last refused for lack of space, and when.
+    refused_snapshot: watch::Sender<Option<(u64, Instant)>>,
+    /// Cancelled when the node stops.
+    stopping: CancellationToken,
+}
+
+impl DiskSpace {
+    /// Waits a moment for space. `false` if the node stops: then the checkpoint is attempted anyway.
+    pub(in crate::consensus) async fn wait(&self) -> bool {
+        self.is_full.send_replace(true);
+        self.stopping.run_until_cancelled(sleep(CHECK_INTERVAL)).await.is_some()
+    }
+
+    pub(super) fn end_waiting(&self) {
+        self.is_full.send_if_modified(std::mem::take);
+    }
+
+    pub(super) fn headroom(&self) -> Headroom {
+        *self.headroom.borrow()
+    }
+
+    pub(in crate::consensus) fn record_refused_snapshot(&self, bytes: u64) {
+        self.refused_snapshot.send_replace(Some((bytes, Instant::now())));
+    }
+}
+
+impl Consensus {
+    pub(crate) fn set_headroom(&self, headroom: Headroom) {
+        self.inner.replica.disk_space().headroom.send_replace(headroom);
+    }
+
+    /// The size of a snapshot that this node needs, and has no room for.
+    pub(crate) fn refused_snapshot(&self) -> Option<u64> {
+        let (bytes, at) = (*self.inner.replica.disk_space().refused_snapshot.borrow())?;
+        (at.elapsed() < REFUSED_SNAPSHOT_TTL).then_some(bytes)
+    }
+
+    /// Bytes that the log has written since the start.
+    pub(crate) fn written_bytes(&self) -> u64 {
+        self.inner.log.written_bytes()
+    }
+
+    /// Whether the log or a checkpoint can't be written for lack of disk space.
+    #[must_use]
+    pub fn is_disk_full(&self) -> bool {
+        self.inner.log.full().borrow().is_some() || *self.inner.replica.disk_space().is_full.borrow()
+    }
+
+    /// Whether a write to the log is overdue.
+    pub(crate) fn is_disk_stalled(&self) -> bool {
+        self.inner.log.write_age() >= STALLED_AFTER
+    }
+
+    /// Whether the disk is neither full nor stalled.
+    pub(crate) fn can_store(&self) -> bool {
+        !self.is_disk_full() && !self.is_disk_stalled()
+    }
+
+    /// Keeps this node from being the leader while it can't store, and ends consensus if the log fails. Runs until `stop`.
+    pub(in crate::consensus) async fn watch_disk(self, stop: CancellationToken) {
+        let disk_space = self.inner.replica.disk_space();
+        let (mut log, mut checkpoints) = (self.inner.log.full(), disk_space.is_full.subscribe());
+        let (mut failed, mut could_store) = (self.inner.log.failed(), true);
+        loop {
+            tokio::select! {
+                Ok(()) = log.changed() => {}
+                Ok(()) = checkpoints.changed() => {}
+                // While nothing is written, openraft would not notice.
+                Ok(()) = failed.changed() => self.shut_down().await,
+                () = sleep(CHECK_INTERVAL) => {}
+                () = stop.cancelled() => {
+                    self.inner.log.fail_on_full_disk();
+                    disk_space.stopping.cancel();
+                    return;
+                }
+            }
+            let can_store = self.can_store();
+            if can_store == could_store {
+                continue;
+            }
+            could_store = can_store;
+            let raft_config = self.inner.raft.runtime_config();
+            raft_config.elect(can_store);
+            if can_store {
+                info!("the disk works again");
+            } else if self.is_disk_full() {
+                let error = log.borrow_and_update().clone();
+                let error = error.unwrap_or_else(|| "can't write a checkpoint".to_owned());
+                error!(error, "disk full, suspending Raft participation until space is freed");
+            } else {
+                error!("disk stalled, suspending Raft participation until the write completes");
+            }
+            if !can_store {
+                self.transfer_leadership().await;
+            }
+            raft_config.heartbeat(can_store);
+        }
+    }
+}

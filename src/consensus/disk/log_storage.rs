@@ -1,0 +1,189 @@
+//! openraft's log traits, implemented by [`storage::Log`](crate::storage::Log).
+
+use std::fmt::Debug;
+use std::io;
+use std::ops::{Bound, RangeBounds};
+
+use bytes::Bytes;
+use futures_util::{FutureExt, Stream, StreamExt, stream};
+use openraft::OptionalSend;
+use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
+use tokio::sync::oneshot;
+
+use crate::consensus::codec;
+use crate::consensus::timing::election_backoff::ElectionBackoff;
+use crate::consensus::types::{LogId, RaftEntry, TypeConfig, Vote};
+use crate::domain::LogIndex;
+use crate::storage::Log;
+
+/// Size limit of the entries in one append request or apply batch. A larger entry is read alone.
+const READ_BYTES_MAX: u64 = 4 * 1024 * 1024;
+
+/// The log as openraft sees it. Every clone is a handle to the same log.
+#[derive(Clone, Debug)]
+pub(in crate::consensus) struct LogStorage {
+    log: Log,
+    backoff: ElectionBackoff,
+}
+
+impl LogStorage {
+    pub(in crate::consensus) fn new(log: Log, backoff: ElectionBackoff) -> Self {
+        Self { log, backoff }
+    }
+
+    /// As [`Self::read`], but fails if the first entry was purged. openraft doesn't check that, and would send or apply the
+    /// next entry under the wrong index.
+    async fn read_from(&self, from: u64, to_exclusive: u64, max_bytes: Option<u64>) -> io::Result<Vec<RaftEntry>> {
+        let entries = self.read(from, to_exclusive, max_bytes).await?;
+        if entries.first().is_some_and(|first| first.log_id.index != from) {
+            return Err(io::Error::other(format!("entry {from} has been purged while it was needed")));
+        }
+        Ok(entries)
+    }
+
+    async fn read(&self, from: u64, to_exclusive: u64, max_bytes: Option<u64>) -> io::Result<Vec<RaftEntry>> {
+        let (from, to_exclusive) = (LogIndex::new(from), LogIndex::new(to_exclusive));
+        let records = match self.log.read_cached(from, to_exclusive, max_bytes) {
+            Some(records) => records,
+            // Blocks for tens of milliseconds: each entry is a read, and 4 MiB hold many small ones.
+            None => {
+                let log = self.log.clone();
+                let read = tokio::task::spawn_blocking(move || log.read(from, to_exclusive, max_bytes));
+                read.await.map_err(io::Error::other)?.map_err(io::Error::other)?
+            }
+        };
+        records.iter().map(|(index, bytes)| codec::decode_entry(index.get(), bytes)).collect()
+    }
+}
+
+/// Queues a write to the log and waits until it is on disk.
+async fn write_and_flush(queue: impl FnOnce(Box<dyn FnOnce(io::Result<()>) + Send>)) -> io::Result<()> {
+    let (done, wait) = oneshot::channel();
+    queue(Box::new(move |result| {
+        let _ = done.send(result);
+    }));
+    wait.await.unwrap_or_else(|_| Err(io::Error::other("the log has stopped")))
+}
+
+fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
+    let from = match range.start_bound() {
+        Bound::Included(from) => *from,
+        Bound::Excluded(from) => from + 1,
+        Bound::Unbounded => 0,
+    };
+    let to = match range.end_bound() {
+        Bound::Included(to) => to + 1,
+        Bound::Excluded(to) => *to,
+        Bound::Unbounded => u64::MAX,
+    };
+    (from, to)
+}
+
+impl RaftLogReader<TypeConfig> for LogStorage {
+    async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = io::Result<RaftEntry>> + OptionalSend
+    where
+        RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
+    {
+        let (from, to) = bounds(&range);
+        let storage = self.clone();
+        // In chunks: a node that was down has gigabytes to apply.
+        let chunks = stream::unfold(from, move |from| {
+            let storage = storage.clone();
+            async move {
+                if from >= to {
+                    return None;
+                }
+                match storage.read_from(from, to, Some(READ_BYTES_MAX)).await {
+                    Ok(entries) if entries.is_empty() => None,
+                    Ok(entries) => {
+                        let next = from + u64::try_from(entries.len()).expect("fewer entries than indexes");
+                        Some((stream::iter(entries.into_iter().map(Ok).collect::<Vec<_>>()), next))
+                    }
+                    Err(error) => Some((stream::iter(vec![Err(error)]), to)),
+                }
+            }
+        });
+        Box::pin(chunks.flatten())
+    }
+
+    async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
+        &mut self,
+        range: RB,
+    ) -> io::Result<Vec<RaftEntry>> {
+        let (from, to) = bounds(&range);
+        self.read(from, to, None).await
+    }
+
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<RaftEntry>> {
+        self.read_from(start, end, Some(READ_BYTES_MAX)).await
+    }
+
+    async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
+        self.log.state().vote.map(|bytes| codec::decode(&bytes).map_err(io::Error::other)).transpose()
+    }
+}
+
+impl RaftLogStorage<TypeConfig> for LogStorage {
+    type LogReader = Self;
+
+    async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
+        let state = self.log.state();
+        let last_purged_log_id = state
+            .purged
+            .as_ref()
+            .map(|(_, encoded_id)| codec::decode::<LogId>(encoded_id).map_err(io::Error::other))
+            .transpose()?;
+        let last_log_id = match state.last() {
+            Some(last) => self.read(last.get(), last.get() + 1, None).await?.first().map(|entry| entry.log_id),
+            None => None,
+        };
+        Ok(LogState { last_purged_log_id, last_log_id: last_log_id.or(last_purged_log_id) })
+    }
+
+    async fn get_log_reader(&mut self) -> Self {
+        self.clone()
+    }
+
+    async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
+        // Before, so that the flush doesn't use up the timeout; and after, in case the disk has only now become slow.
+        let back_off = || self.backoff.record_vote(vote.leader_id.term, self.log.flush_time());
+        back_off();
+        write_and_flush(|done| self.log.save_vote(codec::encode(vote), done)).await?;
+        back_off();
+        Ok(())
+    }
+
+    async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
+        if let Some(committed) = committed {
+            self.log.save_committed(codec::encode(&committed));
+        }
+        Ok(())
+    }
+
+    async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
+        self.log.state().committed.map(|bytes| codec::decode(&bytes).map_err(io::Error::other)).transpose()
+    }
+
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> io::Result<()>
+    where
+        I: IntoIterator<Item = RaftEntry> + OptionalSend,
+        I::IntoIter: OptionalSend,
+    {
+        let records: Vec<(LogIndex, Bytes)> =
+            entries.into_iter().map(|entry| (LogIndex::new(entry.log_id.index), codec::encode_entry(&entry))).collect();
+        self.log.append(records, move |result| callback.io_completed(result));
+        Ok(())
+    }
+
+    async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
+        let from = LogIndex::new(last.map_or(0, |last| last.index + 1));
+        write_and_flush(|done| self.log.truncate_from(from, done)).await
+    }
+
+    /// Doesn't wait for the flush, during which openraft would send and answer no heartbeat. A purge that a crash undoes
+    /// leaves only entries that the checkpoint covers, and a later write is never flushed before it.
+    async fn purge(&mut self, upto: LogId) -> io::Result<()> {
+        let purged = write_and_flush(|done| self.log.purge(LogIndex::new(upto.index), codec::encode(&upto), done));
+        purged.now_or_never().unwrap_or(Ok(()))
+    }
+}

@@ -1,0 +1,13 @@
+//! What consensus keeps: the log, the replica and its checkpoints, snapshots, and the way back from them at a start.
+
+pub(super) mod checkpoint;
+pub(super) mod compaction;
+pub(super) mod disk_space;
+pub(super) mod exports;
+pub(super) mod log_storage;
+pub(super) mod new_cluster;
+pub(super) mod recovery;
+pub(super) mod repair;
+pub(super) mod replica;
+pub(super) mod snapshot;
+pub(super) mod state_machine;

@@ -1,0 +1,187 @@
+//! Disaster recovery: a new cluster from a backup, or from one node of a cluster that has lost its majority.
+//!
+//! Either way, an entry is appended to a node's log that makes it the only member, in a later term than any before. The
+//! node then starts as usual, elects itself, and commits everything in its log, including entries that may not have
+//! reached a majority: they may have been acknowledged. The caller gives the new cluster another id, so that nodes of
+//! the old one are refused and its cursors (SSE event ids) are recognized as belonging to another history.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+use std::sync::mpsc;
+
+use openraft::EntryPayload;
+use openraft::entry::RaftEntry as _;
+use thiserror::Error;
+
+use super::replica::StoreMetadata;
+use super::snapshot::{self, SnapshotError};
+use crate::consensus::codec;
+use crate::consensus::types::{LogId, Membership, RaftEntry, Vote};
+use crate::domain::{LogIndex, NodeId, Position, Timestamp, TopicName};
+use crate::state::{self, Machine};
+use crate::storage::{Log, LogError, Store, StoreError, exported_rows};
+
+/// No new cluster could be made.
+#[derive(Debug, Error)]
+pub enum NewClusterError {
+    /// The key-value records of the backup or the checkpoint can't be read.
+    #[error(transparent)]
+    Rows(#[from] SnapshotError),
+    #[error("it contains no applied entries")]
+    Empty,
+    #[error("the checkpoint is lost or older than the log, which reaches back only to entry {first}")]
+    Hole { first: LogIndex },
+    /// The node was removed from the cluster, or never joined it.
+    #[error("node {node} is not a member of its cluster")]
+    NotMember { node: NodeId },
+    #[error(transparent)]
+    Log(#[from] LogError),
+    /// The log could not be written, or is of another version.
+    #[error("can't read or write the log")]
+    Io(#[from] io::Error),
+}
+
+impl From<StoreError> for NewClusterError {
+    fn from(error: StoreError) -> Self {
+        Self::Rows(error.into())
+    }
+}
+
+/// Summary of a backup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BackupSummary {
+    /// The last applied entry.
+    pub entry: LogIndex,
+    /// The position of the newest message.
+    pub position: Position,
+    /// The timestamp of the last applied entry.
+    pub time: Timestamp,
+    pub topics: usize,
+    /// Retained messages, including those of the Mercure hub.
+    pub messages: u64,
+}
+
+impl BackupSummary {
+    fn of(machine: &Machine) -> Self {
+        let topics = machine.topics("", None, usize::MAX);
+        let of_hub = TopicName::hub_topics().map(|name| machine.topic(&name));
+        Self {
+            entry: machine.applied(),
+            position: machine.position(),
+            time: machine.time(),
+            topics: topics.len(),
+            messages: topics.iter().chain(of_hub.iter().flatten()).map(|topic| topic.messages).sum(),
+        }
+    }
+}
+
+/// The point in the old cluster's log from which a new cluster continues.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RecoveryPoint {
+    /// The last entry.
+    pub entry: LogIndex,
+    /// The timestamp of that entry.
+    pub time: Timestamp,
+}
+
+/// Reads and checks a whole backup. Blocks.
+///
+/// # Errors
+/// The file is damaged, truncated, not a backup, or of another version.
+pub fn inspect_backup(backup: &Path) -> Result<BackupSummary, NewClusterError> {
+    Ok(BackupSummary::of(&read(backup)?.0))
+}
+
+fn read(backup: &Path) -> Result<(Machine, StoreMetadata, LogId), NewClusterError> {
+    let (machine, checkpoint_meta) = snapshot::read(exported_rows(backup)?)?;
+    let applied = checkpoint_meta.applied.ok_or(NewClusterError::Empty)?;
+    Ok((machine, checkpoint_meta, applied))
+}
+
+/// Writes a backup to an empty log and an empty store. Returns its summary and the id of the only member, a former voter.
+/// Blocks.
+///
+/// # Errors
+/// As [`inspect_backup`]: then nothing was written. Or the disk can't be written.
+pub fn restore(backup: &Path, log: &Log, state_dir: &Path) -> Result<(BackupSummary, NodeId), NewClusterError> {
+    let (machine, checkpoint_meta, applied) = read(backup)?;
+    let membership = checkpoint_meta.membership.membership();
+    let node = membership.voter_ids().min().ok_or(NewClusterError::Empty)?;
+    Store::open(state_dir)?.import(backup)?;
+    write_and_flush(|done| log.purge(LogIndex::new(applied.index), codec::encode(&applied), done))?;
+    append_sole_member(log, applied, membership, node)?;
+    Ok((BackupSummary::of(&machine), node))
+}
+
+/// Makes a node the only member of its cluster. `None` if it already is. Calls `before_write` between the checks and
+/// the first write. Blocks.
+///
+/// # Errors
+/// The node's data is incomplete, or the disk can't be written.
+pub fn force_new_cluster(
+    log: &Log,
+    state_dir: &Path,
+    node: NodeId,
+    before_write: impl FnOnce() -> io::Result<()>,
+) -> Result<Option<RecoveryPoint>, NewClusterError> {
+    let (machine, checkpoint_meta) = snapshot::load(&Store::open(state_dir)?)?;
+    let purged: Option<LogId> =
+        log.state().purged.map(|(_, bytes)| codec::decode(&bytes)).transpose().map_err(io_error)?;
+    if checkpoint_meta.applied < purged {
+        return Err(NewClusterError::Hole { first: log.state().first });
+    }
+    let mut last = checkpoint_meta.applied.max(purged);
+    let mut membership = checkpoint_meta.membership.membership().clone();
+    let mut time = machine.time();
+    let mut next = log.state().first;
+    while let Some((index, bytes)) = log.read(next, next.next(), None)?.into_iter().next() {
+        let entry = codec::decode_entry(index.get(), &bytes)?;
+        last = last.max(Some(entry.log_id));
+        match entry.payload {
+            EntryPayload::Membership(changed) => membership = changed,
+            EntryPayload::Normal(proposal) => {
+                time = time.max(state::AnyEntry::decode(&proposal.0).map_err(io_error)?.time);
+            }
+            EntryPayload::Blank => {}
+        }
+        next = next.next();
+    }
+    let last = last.ok_or(NewClusterError::Empty)?;
+    if membership.get_node(&node).is_none() {
+        return Err(NewClusterError::NotMember { node });
+    }
+    if membership.nodes().count() == 1 && membership.voter_ids().eq([node]) {
+        return Ok(None);
+    }
+    before_write()?;
+    append_sole_member(log, last, &membership, node)?;
+    Ok(Some(RecoveryPoint { entry: LogIndex::new(last.index), time }))
+}
+
+/// Appends an entry that makes `node` the only member to a log that ends with `last`.
+fn append_sole_member(log: &Log, last: LogId, members: &Membership, node: NodeId) -> Result<(), NewClusterError> {
+    let mut member = members.get_node(&node).cloned().unwrap_or_default();
+    member.set_permanent_learner(false);
+    let vote: Option<Vote> = log.state().vote.map(|bytes| codec::decode(&bytes)).transpose().map_err(io_error)?;
+    let term = vote.map_or(0, |vote| vote.leader_id.term).max(*last.leader_id) + 1;
+    let sole_member = Membership::new(vec![[node].into()], BTreeMap::from([(node, member)])).map_err(io_error)?;
+    let log_id = LogId { leader_id: term.into(), index: last.index + 1 };
+    let entry = RaftEntry::new(log_id, EntryPayload::Membership(sole_member));
+    log.append(vec![(LogIndex::new(log_id.index), codec::encode_entry(&entry))], |_| {});
+    // Both are written at once.
+    write_and_flush(|done| log.save_vote(codec::encode(&Vote::new(term, node)), done))
+}
+
+/// Queues a write to the log and blocks until it is on disk.
+fn write_and_flush(queue: impl FnOnce(Box<dyn FnOnce(io::Result<()>) + Send>)) -> Result<(), NewClusterError> {
+    let (done, wait) = mpsc::channel();
+    queue(Box::new(move |result| {
+        let _ = done.send(result);
+    }));
+    Ok(wait.recv().unwrap_or_else(|_| Err(io::Error::other("the log has stopped")))?)
+}
+
+fn io_error(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> NewClusterError {
+    io::Error::other(error).into()
+}

@@ -1,0 +1,286 @@
+//! The applied state of this node: the state machine in memory, and the store on disk.
+//!
+//! Only [`state_machine`](super::state_machine) and checkpoints write to the [`Replica`]; everything else reads it. It holds
+//! what this node *has applied*, which says nothing about what the cluster has committed.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::{Arc, OnceLock, RwLock};
+use std::time::Instant;
+
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+use tokio::sync::{Mutex, MutexGuard, watch};
+
+use super::disk_space::DiskSpace;
+use crate::consensus::revocations::{RevocationWatch, RevocationWatchers};
+use crate::consensus::types::{LogId, RaftEntry, StoredMembership};
+use crate::domain::{LogIndex, NodeId, Position, TokenIdentity};
+use crate::state::{AnyCommand, AnyEntry, Command, Event, Machine, Outcome};
+use crate::storage::{Store, StoreError};
+
+/// How far this node has applied.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Progress {
+    /// The last entry, `None` before the first.
+    pub index: Option<LogIndex>,
+    /// The position of the last message.
+    pub position: Position,
+}
+
+/// A checkpoint failed. The data on disk is intact; this node must stop.
+#[derive(Clone, Debug, Error)]
+#[error("the checkpoint could not be written")]
+pub struct CheckpointError(#[source] Arc<StoreError>);
+
+/// The applied state. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Replica {
+    inner: Arc<Inner>,
+}
+
+#[derive(Debug)]
+struct Inner {
+    /// With the standard lock, a search that takes one short step after another gets it back before the woken writer runs, and
+    /// can keep entries from being applied for many steps.
+    state: parking_lot::RwLock<State>,
+    /// Replaced when a snapshot is installed.
+    store: RwLock<Store>,
+    last_checkpoint: RwLock<StoreMetadata>,
+    failure: OnceLock<CheckpointError>,
+    disk_space: DiskSpace,
+    /// Held during a checkpoint, a repair, the installation of a snapshot, and to freeze one: one at a time.
+    store_lock: Mutex<()>,
+    progress: watch::Sender<Progress>,
+    /// Changes when tokens are revoked: [`Machine::revocations`].
+    revocation_version: watch::Sender<u64>,
+    last_revocation: RwLock<Instant>,
+    revocation_watchers: Arc<RevocationWatchers>,
+}
+
+/// The state machine and Raft's metadata.
+#[derive(Debug)]
+pub(in crate::consensus) struct State {
+    pub(in crate::consensus) machine: Machine,
+    pub(in crate::consensus) applied: Option<LogId>,
+    pub(in crate::consensus) membership: StoredMembership,
+    pub(in crate::consensus) departed: BTreeSet<NodeId>,
+    /// Stays set if a write panics, since this lock isn't poisoned. Half an entry must be neither served nor saved.
+    is_torn: bool,
+}
+
+/// The Raft metadata saved with a checkpoint.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::consensus) struct StoreMetadata {
+    /// The last entry that the store holds.
+    pub(in crate::consensus) applied: Option<LogId>,
+    pub(in crate::consensus) membership: StoredMembership,
+    /// The former members. They can never rejoin: what they acknowledged no longer counts, and they could form a quorum
+    /// under a stale membership.
+    pub(in crate::consensus) departed: BTreeSet<NodeId>,
+}
+
+impl Replica {
+    pub(in crate::consensus) fn new(machine: Machine, checkpoint_meta: StoreMetadata, store: Store) -> Self {
+        let revocation_version = watch::Sender::new(machine.revocations());
+        let state = State::new(machine, &checkpoint_meta);
+        let progress = watch::Sender::new(state.progress());
+        let inner = Inner {
+            state: parking_lot::RwLock::new(state),
+            store: RwLock::new(store),
+            last_checkpoint: RwLock::new(checkpoint_meta),
+            failure: OnceLock::new(),
+            disk_space: DiskSpace::default(),
+            store_lock: Mutex::new(()),
+            progress,
+            revocation_version,
+            last_revocation: RwLock::new(Instant::now()),
+            revocation_watchers: Arc::default(),
+        };
+        Self { inner: Arc::new(inner) }
+    }
+
+    /// Reads the state machine. `read` must be short: applying waits for it.
+    pub fn read<T>(&self, read: impl FnOnce(&Machine) -> T) -> T {
+        self.read_state(|state| read(&state.machine))
+    }
+
+    /// The store, which holds everything up to the last checkpoint. Don't keep it: a snapshot may replace it.
+    #[must_use]
+    pub fn store(&self) -> Store {
+        self.inner.store.read().expect(LOCK).clone()
+    }
+
+    /// Watches this node's applied index and message position.
+    #[must_use]
+    pub fn progress(&self) -> watch::Receiver<Progress> {
+        self.inner.progress.subscribe()
+    }
+
+    /// Watches token revocations. Updated before later messages reach any subscriber.
+    #[must_use]
+    pub fn revocations(&self) -> watch::Receiver<u64> {
+        self.inner.revocation_version.subscribe()
+    }
+
+    /// Watches the revocations that may cover one credential.
+    pub(crate) fn watch_revocations(&self, identity: &TokenIdentity) -> RevocationWatch {
+        self.inner.revocation_watchers.watch(identity)
+    }
+
+    /// Makes every watcher check its credential.
+    pub(crate) fn signal_all_credentials(&self) {
+        self.inner.revocation_watchers.signal_all();
+    }
+
+    /// When this node last applied a revocation, or was started.
+    pub(crate) fn last_revocation(&self) -> Instant {
+        *self.inner.last_revocation.read().expect(LOCK)
+    }
+
+    pub(in crate::consensus) fn read_state<T>(&self, read: impl FnOnce(&State) -> T) -> T {
+        let state = self.inner.state.read();
+        assert!(!state.is_torn, "{LOCK}");
+        read(&state)
+    }
+
+    pub(super) fn write_state<T>(&self, write: impl FnOnce(&mut State) -> T) -> T {
+        let mut state = self.inner.state.write();
+        assert!(!std::mem::replace(&mut state.is_torn, true), "{LOCK}");
+        let written = write(&mut state);
+        state.is_torn = false;
+        written
+    }
+
+    pub(in crate::consensus) fn last_checkpoint(&self) -> StoreMetadata {
+        self.inner.last_checkpoint.read().expect(LOCK).clone()
+    }
+
+    pub(super) fn set_last_checkpoint(&self, checkpoint_meta: StoreMetadata) {
+        *self.inner.last_checkpoint.write().expect(LOCK) = checkpoint_meta;
+    }
+
+    /// Why the store can't be written, if it can't.
+    pub(in crate::consensus) fn failure(&self) -> Option<CheckpointError> {
+        self.inner.failure.get().cloned()
+    }
+
+    /// Records that the store can't be written. Keeps the first reason.
+    pub(in crate::consensus) fn fail(&self, error: StoreError) -> CheckpointError {
+        let error = CheckpointError(Arc::new(error));
+        let _ = self.inner.failure.set(error.clone());
+        error
+    }
+
+    pub(in crate::consensus) fn disk_space(&self) -> &DiskSpace {
+        &self.inner.disk_space
+    }
+
+    /// Waits until nothing else changes the store's rows.
+    pub(super) async fn lock_store(&self) -> MutexGuard<'_, ()> {
+        self.inner.store_lock.lock().await
+    }
+
+    /// Applies a group of committed entries. Returns the outcomes of each, and the events for the broker. Call
+    /// [`Self::publish_progress`] once the broker has them.
+    ///
+    /// # Errors
+    /// An entry can't be decoded. This node must stop.
+    pub(in crate::consensus) fn apply(&self, entries: Vec<RaftEntry>) -> io::Result<(Vec<Vec<Outcome>>, Vec<Event>)> {
+        let (mut decoded, mut revoked) = (Vec::with_capacity(entries.len()), Vec::new());
+        for entry in entries {
+            let change = match entry.payload {
+                openraft::EntryPayload::Blank => Change::Nothing,
+                openraft::EntryPayload::Normal(proposal) => {
+                    let entry = AnyEntry::decode(&proposal.0).map_err(io::Error::other)?;
+                    for command in &entry.commands {
+                        if let AnyCommand::Released(Command::Revoke { whom, .. }) = command {
+                            revoked.push(whom.clone());
+                        }
+                    }
+                    Change::Commands(entry)
+                }
+                openraft::EntryPayload::Membership(membership) => {
+                    Change::Membership(StoredMembership::new(Some(entry.log_id), membership))
+                }
+            };
+            decoded.push((entry.log_id, change));
+        }
+
+        let mut events: Vec<Event> = Vec::new();
+        let (outcomes, revocation_version) = self.write_state(|state| {
+            let apply = |(log_id, change)| state.apply(log_id, change, &mut events);
+            (decoded.into_iter().map(apply).collect(), state.machine.revocations())
+        });
+        if *self.inner.revocation_version.borrow() != revocation_version {
+            self.announce_revocations(revocation_version);
+            revoked.iter().for_each(|target| self.inner.revocation_watchers.signal(target));
+        }
+        Ok((outcomes, events))
+    }
+
+    /// Updates [`Self::progress`]. The broker must get the events first: otherwise a stream that goes live at its
+    /// resume cursor would receive earlier messages again.
+    pub(super) fn publish_progress(&self) {
+        self.inner.progress.send_replace(self.read_state(State::progress));
+    }
+
+    /// Switches to the content of an installed snapshot, within [`Self::lock_store`]. Call [`Self::publish_progress`] afterwards.
+    pub(in crate::consensus) fn replace(&self, machine: Machine, checkpoint_meta: StoreMetadata, store: Store) {
+        self.write_state(|state| {
+            *self.inner.store.write().expect(LOCK) = store;
+            *state = State::new(machine, &checkpoint_meta);
+        });
+        self.set_last_checkpoint(checkpoint_meta);
+        // The snapshot replaces all revocations; they are not diffed.
+        self.announce_revocations(self.read(Machine::revocations));
+        self.signal_all_credentials();
+    }
+
+    fn announce_revocations(&self, revocation_version: u64) {
+        *self.inner.last_revocation.write().expect(LOCK) = Instant::now();
+        self.inner.revocation_version.send_replace(revocation_version);
+    }
+}
+
+const LOCK: &str = "applying an entry never panics";
+
+enum Change {
+    Nothing,
+    Commands(AnyEntry),
+    Membership(StoredMembership),
+}
+
+impl State {
+    fn new(machine: Machine, checkpoint_meta: &StoreMetadata) -> Self {
+        let StoreMetadata { applied, membership, departed } = checkpoint_meta.clone();
+        Self { machine, applied, membership, departed, is_torn: false }
+    }
+
+    /// The metadata of a store that holds this state.
+    pub(super) fn metadata(&self) -> StoreMetadata {
+        StoreMetadata { applied: self.applied, membership: self.membership.clone(), departed: self.departed.clone() }
+    }
+
+    fn apply(&mut self, log_id: LogId, change: Change, events: &mut Vec<Event>) -> Vec<Outcome> {
+        let index = LogIndex::new(log_id.index);
+        self.applied = Some(log_id);
+        match change {
+            Change::Nothing => self.machine.skip(index),
+            Change::Membership(membership) => {
+                self.machine.skip(index);
+                let is_member = |node: &NodeId| membership.membership().get_node(node).is_some();
+                let left = self.membership.membership().nodes().map(|(node, _)| *node).filter(|node| !is_member(node));
+                self.departed.extend(left);
+                membership.membership().nodes().for_each(|(node, _)| self.machine.reserve_node_id(*node));
+                self.membership = membership;
+            }
+            Change::Commands(entry) => return self.machine.apply_any(index, entry, events),
+        }
+        Vec::new()
+    }
+
+    fn progress(&self) -> Progress {
+        Progress { index: self.applied.map(|applied| LogIndex::new(applied.index)), position: self.machine.position() }
+    }
+}

@@ -1,0 +1,281 @@
+//! openraft's state machine, implemented by [`Replica`]: this node's applied state and its checkpoint store.
+
+use std::path::PathBuf;
+use std::{io, iter};
+
+use futures_util::{FutureExt, Stream, StreamExt};
+use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
+use openraft::{EntryPayload, OptionalSend};
+
+use super::checkpoint::{self, CheckpointOptions};
+use super::exports::SnapshotExports;
+use super::replica::{Replica, StoreMetadata};
+use super::snapshot;
+use crate::broker::Producer;
+use crate::consensus::types::{LogId, Proposed, SnapshotMeta, StoredMembership, TypeConfig};
+use crate::domain::LogIndex;
+use crate::state::Machine;
+use crate::storage::Store;
+
+/// Entries applied under one lock and delivered to the broker as one batch. The bound keeps readers from waiting for long
+/// while a node catches up.
+const GROUP_ENTRIES_MAX: usize = 256;
+
+/// A group also ends when its entries reach this size, which bounds the memory for decoding them.
+const GROUP_BYTES_MAX: usize = 4 * 1024 * 1024;
+
+pub(in crate::consensus) type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotData>;
+
+#[derive(Clone, Debug)]
+pub(in crate::consensus) enum SnapshotData {
+    /// The local checkpoint store, exported only when a follower needs it.
+    Store(Store),
+    /// A file from another node.
+    Received(PathBuf),
+}
+
+#[derive(Debug)]
+pub(in crate::consensus) struct StateMachine {
+    replica: Replica,
+    exports: SnapshotExports,
+    checkpoints: CheckpointOptions,
+    /// Passes applied messages to subscribers, in order of position.
+    producer: Producer,
+    incoming_dir: PathBuf,
+}
+
+/// Takes a checkpoint when openraft wants a snapshot.
+#[derive(Debug)]
+pub(in crate::consensus) struct CheckpointBuilder(Replica);
+
+impl StateMachine {
+    pub(in crate::consensus) fn new(
+        replica: Replica,
+        exports: SnapshotExports,
+        checkpoints: CheckpointOptions,
+        mut producer: Producer,
+        incoming_dir: PathBuf,
+    ) -> Self {
+        producer.reset(replica.read(Machine::position));
+        Self { replica, exports, checkpoints, producer, incoming_dir }
+    }
+
+    /// Takes a checkpoint if the regular ones can't keep up, or haven't started yet: openraft replays the log before anything
+    /// else runs. This must not wait for other tasks, which may themselves wait for applying.
+    async fn bound_memory(&self) -> io::Result<()> {
+        let has_backlog = self.replica.read(|machine| self.checkpoints.has_backlog(machine));
+        if has_backlog { checkpoint::take(&self.replica).await.map_err(io::Error::other) } else { Ok(()) }
+    }
+}
+
+impl RaftStateMachine<TypeConfig> for StateMachine {
+    type SnapshotData = SnapshotData;
+    type SnapshotBuilder = CheckpointBuilder;
+
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
+        Ok(self.replica.read_state(|state| (state.applied, state.membership.clone())))
+    }
+
+    async fn apply<Strm>(&mut self, stream: Strm) -> io::Result<()>
+    where
+        Strm: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
+    {
+        let mut stream = stream.fuse();
+        while let Some(first) = stream.next().await {
+            self.bound_memory().await?;
+            let (mut entries, mut responders, mut bytes) = (Vec::new(), Vec::new(), 0);
+            for item in iter::once(first).chain(iter::from_fn(|| stream.next().now_or_never().flatten())) {
+                let (entry, responder) = item?;
+                if let EntryPayload::Normal(proposal) = &entry.payload {
+                    bytes += proposal.0.len();
+                }
+                responders.push((LogIndex::new(entry.log_id.index), responder));
+                entries.push(entry);
+                if entries.len() == GROUP_ENTRIES_MAX || bytes >= GROUP_BYTES_MAX {
+                    break;
+                }
+            }
+            let (outcomes, events) = self.replica.apply(entries)?;
+            let wake_on_drop = self.producer.stage(&events);
+            self.replica.publish_progress();
+            for ((index, responder), outcomes) in responders.into_iter().zip(outcomes) {
+                if let Some(responder) = responder {
+                    responder.send(Proposed { index, outcomes });
+                }
+            }
+            if let Some(wake_on_drop) = wake_on_drop {
+                // Lets this thread answer publishers first. Once SSE streams run, it may wait milliseconds for a core.
+                tokio::task::yield_now().await;
+                drop(wake_on_drop);
+            }
+        }
+        Ok(())
+    }
+
+    async fn get_snapshot_builder(&mut self) -> CheckpointBuilder {
+        CheckpointBuilder(self.replica.clone())
+    }
+
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: SnapshotData) -> io::Result<()> {
+        let file = match data {
+            SnapshotData::Received(file) => file,
+            SnapshotData::Store(store) => {
+                let file = self.incoming_dir.join("copy");
+                let copy = file.clone();
+                let export = tokio::task::spawn_blocking(move || store.export(&copy));
+                export.await.expect("an export never panics").map_err(io::Error::other)?;
+                file
+            }
+        };
+        snapshot::install(&self.replica, file, meta).await?;
+        // There is now a gap between any older exported snapshot and the log.
+        self.exports.withdraw_before(meta.last_log_id.map_or(0, |last| last.index));
+        self.producer.reset(self.replica.read(Machine::position));
+        self.replica.publish_progress();
+        Ok(())
+    }
+
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
+        // openraft asks for it when a follower needs one, and then counts the entries up to this metadata as replicated.
+        let meta = self.exports.current().unwrap_or_else(|| self.replica.last_checkpoint().into());
+        Ok(Some(snapshot(meta, &self.replica)).filter(|snapshot| snapshot.meta.last_log_id.is_some()))
+    }
+}
+
+impl RaftSnapshotBuilder<TypeConfig> for CheckpointBuilder {
+    type SnapshotData = SnapshotData;
+
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
+        let Self(replica) = self;
+        checkpoint::take(replica).await.map_err(io::Error::other)?;
+        // The last checkpoint *is* the snapshot.
+        Ok(snapshot(replica.last_checkpoint().into(), replica))
+    }
+}
+
+fn snapshot(meta: SnapshotMeta, replica: &Replica) -> Snapshot {
+    Snapshot { meta, snapshot: SnapshotData::Store(replica.store()) }
+}
+
+impl From<StoreMetadata> for SnapshotMeta {
+    fn from(checkpoint_meta: StoreMetadata) -> Self {
+        Self { last_log_id: checkpoint_meta.applied, last_membership: checkpoint_meta.membership }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+    use std::time::Duration;
+
+    use futures_util::stream;
+    use openraft::StorageError;
+    use openraft::entry::RaftEntry as _;
+    use openraft::testing::log::{StoreBuilder, Suite};
+    use tempfile::TempDir;
+
+    use super::super::log_storage::LogStorage;
+    use super::*;
+    use crate::broker::{Broker, BrokerOptions};
+    use crate::consensus::testing::TEST_TIMEOUT;
+    use crate::consensus::timing::election_backoff::ElectionBackoff;
+    use crate::consensus::types::{Proposal, RaftEntry};
+    use crate::domain::{Epoch, Headers, JsonText, NewMessage, Timestamp, TopicName, TopicSettings};
+    use crate::state::{Command, DedupWindow, Entry, Quotas};
+    use crate::storage::{Log, LogOptions};
+
+    struct Builder;
+
+    impl StoreBuilder<TypeConfig, LogStorage, StateMachine, TempDir> for Builder {
+        async fn build(&self) -> Result<(TempDir, LogStorage, StateMachine), StorageError<TypeConfig>> {
+            let dir = tempfile::tempdir().expect("a directory");
+            let log = Log::open(&dir.path().join("log"), LogOptions::default()).expect("an empty log");
+            let machine = state_machine(dir.path(), CheckpointOptions::default());
+            Ok((dir, LogStorage::new(log, ElectionBackoff::new(Duration::from_secs(1))), machine))
+        }
+    }
+
+    /// A state machine that has applied nothing.
+    fn state_machine(dir: &Path, checkpoints: CheckpointOptions) -> StateMachine {
+        let store = Store::open(&dir.join("state")).expect("an empty store");
+        let exports = SnapshotExports::default();
+        // The epoch identifies the cluster's history in SSE event ids.
+        let (_, producer, _) = Broker::new(Epoch::from_seed([7; 16]), BrokerOptions::default());
+        let replica = Replica::new(Machine::new(), StoreMetadata::default(), store);
+        StateMachine::new(replica, exports, checkpoints, producer, dir.to_owned())
+    }
+
+    #[tokio::test]
+    async fn log_and_state_machine_keep_openrafts_contract() {
+        Suite::<TypeConfig, _, _, _, _>::test_all(Builder).await.expect("the suite passes");
+    }
+
+    const OPTIONS: CheckpointOptions =
+        CheckpointOptions { bytes: 1_000, rows: 100, interval: Duration::from_secs(30), log_keep_segments: 4 };
+
+    struct Fixture {
+        machine: StateMachine,
+        next: u64,
+        _dir: TempDir,
+    }
+
+    impl Fixture {
+        fn new() -> Self {
+            let dir = tempfile::tempdir().expect("a directory");
+            Self { machine: state_machine(dir.path(), OPTIONS), next: 1, _dir: dir }
+        }
+
+        /// Applies a kilobyte of messages, while nothing else runs, as when openraft replays the log.
+        async fn apply(&mut self) -> LogId {
+            let log_id = LogId { leader_id: 1.into(), index: self.next };
+            self.next += 1;
+            let value = JsonText::parse(&format!("\"{}\"", "x".repeat(1_000))).expect("JSON");
+            let message = NewMessage::new(value, Headers::default(), None, None);
+            let topic = TopicName::parse("orders").expect("a name");
+            let publish = Command::Publish { topic, messages: vec![message], create: Some(TopicSettings::default()) };
+            let time = Timestamp::from_millis(self.next);
+            let encoded = Entry::join(time, DedupWindow::default(), Quotas::default(), &[publish.encode()]);
+            let entry = RaftEntry::new(log_id, EntryPayload::Normal(Proposal(encoded)));
+            let applied = self.machine.apply(stream::iter([Ok((entry, None))]));
+            tokio::time::timeout(TEST_TIMEOUT, applied).await.expect("in time").expect("applied");
+            log_id
+        }
+    }
+
+    #[tokio::test]
+    async fn replaying_a_long_log_never_blocks_and_takes_little_memory() {
+        let mut fixture = Fixture::new();
+        for _ in 0..20 {
+            fixture.apply().await;
+        }
+        assert!(fixture.machine.replica.read(Machine::changed_bytes) <= 5 * 1_100);
+        assert!(fixture.machine.replica.last_checkpoint().applied.is_some_and(|applied| applied.index > 10));
+    }
+
+    #[tokio::test]
+    async fn followers_are_offered_the_current_snapshot_while_the_log_has_the_entries_after_it() {
+        let mut fixture = Fixture::new();
+        let first = fixture.apply().await;
+        fixture.machine.get_snapshot_builder().await.build_snapshot().await.expect("built");
+        let (replica, exports) = (fixture.machine.replica.clone(), fixture.machine.exports.clone());
+        let offer = exports.offer(&replica, Some(first)).await.expect("exported");
+        assert_eq!(offer.meta.last_log_id, Some(first));
+
+        let second = fixture.apply().await;
+        fixture.machine.get_snapshot_builder().await.build_snapshot().await.expect("built");
+        let snapshot = fixture.machine.get_current_snapshot().await.expect("read").expect("there is one");
+        assert_eq!(snapshot.meta, offer.meta);
+        assert_eq!(exports.offer(&replica, Some(first)).await.expect("the current one"), offer);
+        // Not the older one, if a follower needs more.
+        let newer = exports.offer(&replica, Some(second)).await.expect("exported");
+        assert_eq!(newer.meta.last_log_id, Some(second));
+
+        fixture.apply().await;
+        fixture.machine.get_snapshot_builder().await.build_snapshot().await.expect("built");
+        exports.withdraw_before(second.index);
+        assert_eq!(exports.current(), Some(newer.meta));
+        exports.withdraw_before(second.index + 1);
+        let snapshot = fixture.machine.get_current_snapshot().await.expect("read").expect("there is one");
+        assert!(snapshot.meta.last_log_id > Some(second));
+    }
+}

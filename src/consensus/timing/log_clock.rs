@@ -1,0 +1,347 @@
+//! The clock that the leader uses to timestamp log entries.
+//!
+//! Log time (the timestamp of the last entry) never runs backwards. If the leader used its wall clock as is, a brief
+//! jump forward would freeze all later timestamps, and nothing would expire any more. So:
+//!
+//! - A jump of the clock is accepted once it has lasted for [a hundredth](JUMP_DELAY_DIVISOR) of its length. Until then
+//!   the monotonic clock is used, which can't be set, and continues while the machine sleeps.
+//! - A leader whose clock is [far](ClockOffset::TOLERANCE) from the median of all nodes' clocks uses the median.
+//! - If the log is ahead anyway, its time advances [a tenth slower](slowed) until the clocks have caught up.
+//!
+//! Followers have the same clock, since they may be the next leader.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use rustix::time::{ClockId, clock_gettime};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tracing::{info, warn};
+
+use crate::consensus::codec::{CodecError, decode, decode_first, encode};
+use crate::consensus::disk::replica::Replica;
+use crate::domain::{ClockOffset, NodeId, Timestamp};
+use crate::state::Machine;
+
+/// A jump is accepted after this fraction of its length: a VM that was paused for a night keeps the old time for
+/// five more minutes, and a clock that is a year ahead for an hour has no effect.
+const JUMP_DELAY_DIVISOR: u32 = 100;
+
+/// The clock of a node. Cheap to clone.
+#[derive(Clone, Debug)]
+pub(crate) struct LogClock {
+    replica: Replica,
+    clocks: Arc<Mutex<Clocks>>,
+}
+
+/// The clocks of the nodes. Each is stored as its wall time minus this machine's uptime, which changes only if a
+/// clock is set.
+#[derive(Debug)]
+struct Clocks {
+    /// This machine's clock, without a jump that is not accepted yet.
+    own: Timestamp,
+    /// The monotonic clock's time at the jump.
+    jumped: Option<Duration>,
+    others: BTreeMap<NodeId, Timestamp>,
+    /// While the log is ahead: a log time, and the monotonic time at which it was read.
+    ahead: Option<(Timestamp, Duration)>,
+    /// Whether a warning was logged that this machine's clock and the log disagree.
+    has_warned: bool,
+}
+
+/// The current time, by different clocks.
+#[derive(Clone, Copy, Debug)]
+struct Readings {
+    /// This machine's clock.
+    wall: Timestamp,
+    /// The time according to the clocks of all nodes.
+    cluster: Timestamp,
+    /// The same, unless the log is ahead.
+    log: Timestamp,
+}
+
+impl LogClock {
+    pub(in crate::consensus) fn new(replica: Replica) -> Self {
+        let clocks = Clocks::new(Timestamp::now().minus(monotonic()));
+        Self { replica, clocks: Arc::new(Mutex::new(clocks)) }
+    }
+
+    /// The time for the next entry of the log.
+    pub(crate) fn now(&self) -> Timestamp {
+        self.readings().log
+    }
+
+    /// The time that the log will have when this machine's clock shows `time`: the same, unless one of the two is wrong.
+    pub(crate) fn to_log_time(&self, time: Timestamp) -> Timestamp {
+        self.readings().to_log_time(time)
+    }
+
+    /// The opposite of [`Self::to_log_time`].
+    pub(crate) fn to_wall_time(&self, time: Timestamp) -> Timestamp {
+        self.readings().to_wall_time(time)
+    }
+
+    /// Whether log time is far ahead of the clocks.
+    pub(crate) fn is_ahead(&self) -> bool {
+        let Readings { cluster, log, .. } = self.readings();
+        ClockOffset::between(cluster, log).is_large()
+    }
+
+    /// How far this machine's clock is from log time.
+    pub(crate) fn offset(&self) -> ClockOffset {
+        self.readings().offset()
+    }
+
+    /// The same for another node's clock, if that is known.
+    pub(crate) fn offset_of(&self, node: NodeId) -> Option<ClockOffset> {
+        let log = self.now();
+        let started = self.clocks.lock().expect(LOCK).others.get(&node).copied()?;
+        Some(ClockOffset::between(started.plus(monotonic()), log))
+    }
+
+    /// Decodes another node's response, and notes the time that [`with_time`] may have added.
+    pub(crate) fn decode_and_record_time<T: DeserializeOwned>(
+        &self,
+        node: NodeId,
+        response: &[u8],
+    ) -> Result<T, CodecError> {
+        let (response, rest) = decode_first(response)?;
+        if let Ok(time) = decode::<Timestamp>(rest) {
+            self.clocks.lock().expect(LOCK).others.insert(node, time.minus(monotonic()));
+        }
+        Ok(response)
+    }
+
+    /// Forgets the clocks of nodes that have left.
+    pub(crate) fn retain(&self, is_member: impl Fn(NodeId) -> bool) {
+        self.clocks.lock().expect(LOCK).others.retain(|node, _| is_member(*node));
+    }
+
+    fn readings(&self) -> Readings {
+        let log = self.replica.read(Machine::time);
+        let mut clocks = self.clocks.lock().expect(LOCK);
+        let readings = clocks.read(Timestamp::now(), monotonic(), log);
+        let offset = readings.offset();
+        let had_warned = std::mem::replace(&mut clocks.has_warned, offset.is_large());
+        drop(clocks);
+        match (had_warned, offset.is_large()) {
+            (false, true) => warn!("this machine's clock is {offset}; timestamps and expiry use cluster time"),
+            (true, false) => info!("this machine's clock is back in sync with the cluster"),
+            (false, false) | (true, true) => {}
+        }
+        readings
+    }
+}
+
+const LOCK: &str = "nothing panics under this lock";
+
+/// Encodes a response to another node, with the time of this machine's clock. Older versions ignore that.
+pub(crate) fn with_time(response: &impl Serialize) -> Bytes {
+    encode(&(response, Timestamp::now()))
+}
+
+/// The monotonic clock: the time since this machine was started, including sleep.
+fn monotonic() -> Duration {
+    clock_gettime(ClockId::Boottime).try_into().unwrap_or_default()
+}
+
+impl Clocks {
+    fn new(own: Timestamp) -> Self {
+        Self { own, jumped: None, others: BTreeMap::new(), ahead: None, has_warned: false }
+    }
+
+    /// `now`: the monotonic clock's time. `log`: that of the last entry.
+    fn read(&mut self, wall: Timestamp, now: Duration, log: Timestamp) -> Readings {
+        let boot_time = wall.minus(now);
+        let jump = distance(boot_time, self.own);
+        let jumped = *self.jumped.get_or_insert(now);
+        if jump <= ClockOffset::TOLERANCE || now.saturating_sub(jumped) >= jump / JUMP_DELAY_DIVISOR {
+            self.own = boot_time;
+            self.jumped = None;
+        }
+        let cluster = self.trusted().plus(now);
+        let log = if cluster < log { self.slewed_time(log, now) } else { cluster };
+        Readings { wall, cluster, log }
+    }
+
+    /// This machine's clock, unless it is far from the median.
+    fn trusted(&self) -> Timestamp {
+        let mut all: Vec<Timestamp> = self.others.values().copied().chain([self.own]).collect();
+        all.sort_unstable();
+        // The earlier one of two, since log time can't go back.
+        let median = all.get((all.len() - 1) / 2).copied().unwrap_or(self.own);
+        if distance(self.own, median) > ClockOffset::TOLERANCE { median } else { self.own }
+    }
+
+    /// Log time while it is ahead of the clocks, and so advances more slowly.
+    fn slewed_time(&mut self, log: Timestamp, now: Duration) -> Timestamp {
+        let time = self.ahead.map(|(time, then)| time.plus(slowed(now.saturating_sub(then))));
+        time.filter(|time| *time >= log).unwrap_or_else(|| {
+            self.ahead = Some((log, now));
+            log
+        })
+    }
+}
+
+impl Readings {
+    fn offset(self) -> ClockOffset {
+        ClockOffset::between(self.wall, self.log)
+    }
+
+    fn to_log_time(self, time: Timestamp) -> Timestamp {
+        let left = time.since(self.wall);
+        self.log.plus(slowed(left)).max(self.cluster.plus(left))
+    }
+
+    fn to_wall_time(self, time: Timestamp) -> Timestamp {
+        let left = (time.since(self.log) * 10 / 9).min(time.since(self.cluster));
+        self.wall.plus(left)
+    }
+}
+
+/// Scales elapsed time to the slewed rate, 90%.
+fn slowed(time: Duration) -> Duration {
+    time * 9 / 10
+}
+
+fn distance(one: Timestamp, other: Timestamp) -> Duration {
+    one.since(other).max(other.since(one))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+    const HOUR: Duration = Duration::from_secs(3_600);
+    const YEAR: Duration = Duration::from_secs(365 * 86_400);
+
+    /// When the machine was started, by an accurate clock.
+    fn true_boot_time() -> Timestamp {
+        Timestamp::from_millis(1_800_000_000_000)
+    }
+
+    /// A leader, whose clock may be wrong.
+    struct Leader {
+        clocks: Clocks,
+        now: Duration,
+        log: Timestamp,
+    }
+
+    impl Leader {
+        /// An hour after its machine was started, with the time of the last entry.
+        fn starting_after(log: Timestamp) -> Self {
+            Self { clocks: Clocks::new(true_boot_time()), now: HOUR, log }
+        }
+
+        fn read(&mut self, skew: impl Fn(Timestamp) -> Timestamp) -> Readings {
+            self.clocks.read(skew(true_boot_time().plus(self.now)), self.now, self.log)
+        }
+
+        /// Writes an entry every second, with `skew` applied to its clock.
+        fn lead(&mut self, time: Duration, skew: impl Fn(Timestamp) -> Timestamp) {
+            for _ in 0..time.as_secs() {
+                self.now += SECOND;
+                self.log = self.log.max(self.read(&skew).log);
+            }
+        }
+
+        /// How far the log is ahead of the right time, in seconds.
+        fn seconds_ahead(&self) -> i64 {
+            ClockOffset::between(self.log, true_boot_time().plus(self.now)).as_millis() / 1_000
+        }
+    }
+
+    #[test]
+    fn a_clock_that_is_wrong_for_a_while_leaves_no_trace() {
+        let mut leader = Leader::starting_after(true_boot_time());
+        for skew in [Timestamp::plus, Timestamp::minus] {
+            leader.lead(HOUR, |time| skew(time, YEAR));
+            assert_eq!(leader.seconds_ahead(), 0);
+            leader.lead(SECOND, |time| time);
+            assert_eq!(leader.seconds_ahead(), 0);
+        }
+    }
+
+    #[test]
+    fn a_clock_that_was_set_is_followed_after_a_hundredth_of_the_jump() {
+        let mut leader = Leader::starting_after(true_boot_time());
+        leader.lead(35 * SECOND, |time| time.plus(HOUR));
+        assert_eq!(leader.seconds_ahead(), 0);
+        leader.lead(2 * SECOND, |time| time.plus(HOUR));
+        assert_eq!(leader.seconds_ahead(), 3_600);
+    }
+
+    #[test]
+    fn the_time_since_the_last_entry_is_not_a_jump() {
+        let mut leader = Leader::starting_after(true_boot_time().minus(YEAR));
+        leader.lead(SECOND, |time| time);
+        assert_eq!(leader.seconds_ahead(), 0);
+    }
+
+    #[test]
+    fn a_log_that_is_ahead_advances_more_slowly_until_the_clocks_have_caught_up() {
+        let mut leader = Leader::starting_after(true_boot_time().plus(2 * HOUR));
+        leader.lead(SECOND, |time| time);
+        let ahead = leader.seconds_ahead();
+        leader.lead(100 * SECOND, |time| time);
+        assert_eq!(leader.seconds_ahead(), ahead - 10);
+        leader.lead(10 * HOUR, |time| time);
+        assert_eq!(leader.seconds_ahead(), 0);
+    }
+
+    #[test]
+    fn entries_within_a_millisecond_do_not_stop_a_log_that_is_ahead() {
+        let mut leader = Leader::starting_after(true_boot_time().plus(YEAR));
+        let started = leader.log;
+        for _ in 0..10_000 {
+            leader.now += Duration::from_micros(100);
+            leader.log = leader.read(|time| time).log;
+        }
+        assert!(leader.log.since(started) >= Duration::from_millis(890));
+    }
+
+    #[test]
+    fn the_median_is_used_if_the_leaders_clock_is_far_from_it() {
+        let check = |others: &[Timestamp], expected: Timestamp| {
+            let mut clocks = Clocks::new(true_boot_time());
+            clocks.others = (2..).map(NodeId::new).zip(others.iter().copied()).collect();
+            assert_eq!(clocks.trusted(), expected, "{others:?}");
+        };
+        let [behind, ahead] = [true_boot_time().minus(HOUR), true_boot_time().plus(HOUR)];
+        check(&[], true_boot_time());
+        check(&[behind, ahead], true_boot_time());
+        check(&[true_boot_time(), behind], true_boot_time());
+        check(&[behind, behind], behind);
+        check(&[ahead, ahead.plus(SECOND)], ahead);
+        check(&[true_boot_time().minus(SECOND), true_boot_time().minus(SECOND)], true_boot_time());
+        // With two clocks, the earlier one is used.
+        check(&[ahead], true_boot_time());
+        check(&[behind], behind);
+    }
+
+    #[test]
+    fn lifetimes_are_kept_whichever_clock_is_wrong() {
+        for log in [true_boot_time(), true_boot_time().plus(3 * HOUR), true_boot_time().plus(YEAR)] {
+            let mut leader = Leader::starting_after(log);
+            for skew in [Timestamp::plus, Timestamp::minus] {
+                let skew = |time| skew(time, YEAR);
+                let readings = leader.read(skew);
+                let expires_at = readings.to_log_time(readings.wall.plus(24 * HOUR));
+                leader.lead(23 * HOUR, skew);
+                let readings = leader.read(skew);
+                assert!(distance(readings.to_wall_time(expires_at), readings.wall.plus(HOUR)) <= SECOND);
+                leader.lead(HOUR + SECOND, skew);
+                assert!(leader.log >= expires_at);
+            }
+        }
+    }
+
+    #[test]
+    fn an_older_version_ignores_the_time_after_a_response() {
+        let response = (7_u64, "a response".to_owned());
+        assert_eq!(decode::<(u64, String)>(&with_time(&response)).expect("a response"), response);
+    }
+}

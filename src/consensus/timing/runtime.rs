@@ -1,0 +1,216 @@
+//! The clock by which openraft measures time. It runs slower on a slow network, and during an election on slow disks.
+//!
+//! openraft takes its timeouts at the start and never changes them, and none fits every network: 60 ms for the response
+//! to a heartbeat are plenty between machines of one site, and never enough between two continents. So the timeouts
+//! stay, and the clock changes. While it runs seven times slower, openraft waits seven times as long for everything,
+//! and the ratios between heartbeat, response and election timeouts, which keep a leader stable, don't change.
+//!
+//! Safety never depends on this clock. Nodes whose clocks run at different rates work together.
+
+use std::ops::{Add, AddAssign, Sub, SubAssign};
+use std::pin::Pin;
+use std::sync::RwLock;
+use std::time::Duration;
+
+use openraft::impls::TokioRuntime;
+use openraft::{AsyncRuntime, OptionalSend};
+use tokio::time::{self, Instant};
+
+/// openraft's runtime has no state of its own, so there is one clock for the whole process.
+static CLOCK: RwLock<Clock> = RwLock::new(Clock::REAL);
+
+const LOCK: &str = "nothing panics under this lock";
+
+/// How often a sleep looks at a slowed clock. It must end in time if the clock speeds up, or a leader's next heartbeat would
+/// come after its followers' timeouts.
+const SLEEP_CHECK_INTERVAL: Duration = Duration::from_millis(20);
+
+#[derive(Clone, Copy, Debug)]
+struct Clock {
+    /// The factor that [the round trips](crate::consensus::transport::round_trips) ask for.
+    network_scale: u32,
+    /// The factor that [the current election](super::election_backoff) asks for.
+    election_scale: u32,
+    /// When the larger one changed last, and what this clock showed then.
+    changed: Option<(Instant, Instant)>,
+}
+
+impl Clock {
+    const REAL: Self = Self { network_scale: 1, election_scale: 1, changed: None };
+
+    /// The factor by which this clock runs slower than real time.
+    fn timeout_scale(&self) -> u32 {
+        self.network_scale.max(self.election_scale).max(1)
+    }
+
+    /// This clock's reading at a given real time.
+    fn at(&self, time: Instant) -> Instant {
+        self.changed.map_or(time, |(then, shown)| shown + time.saturating_duration_since(then) / self.timeout_scale())
+    }
+
+    /// Runs at another rate from now on.
+    fn change(&mut self, now: Instant, change: impl FnOnce(&mut Self)) {
+        let before = *self;
+        change(self);
+        if self.timeout_scale() != before.timeout_scale() {
+            self.changed = Some((now, before.at(now)));
+        }
+    }
+}
+
+pub(in crate::consensus) fn network_scale() -> u32 {
+    CLOCK.read().expect(LOCK).network_scale
+}
+
+pub(in crate::consensus) fn set_network_scale(scale: u32) {
+    CLOCK.write().expect(LOCK).change(Instant::now(), |clock| clock.network_scale = scale);
+}
+
+pub(super) fn set_election_scale(scale: u32) {
+    // Unit tests share this clock between many nodes, some of them on paused time.
+    if !cfg!(test) {
+        CLOCK.write().expect(LOCK).change(Instant::now(), |clock| clock.election_scale = scale);
+    }
+}
+
+/// Converts a duration on this clock to real time.
+pub(in crate::consensus) fn scale_timeout(duration: Duration) -> Duration {
+    duration.saturating_mul(CLOCK.read().expect(LOCK).timeout_scale())
+}
+
+/// An instant on this clock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct RaftInstant(Instant);
+
+impl openraft::Instant for RaftInstant {
+    fn now() -> Self {
+        Self(CLOCK.read().expect(LOCK).at(Instant::now()))
+    }
+}
+
+impl Add<Duration> for RaftInstant {
+    type Output = Self;
+
+    fn add(self, duration: Duration) -> Self {
+        Self(self.0 + duration)
+    }
+}
+
+impl AddAssign<Duration> for RaftInstant {
+    fn add_assign(&mut self, duration: Duration) {
+        self.0 += duration;
+    }
+}
+
+impl Sub<Duration> for RaftInstant {
+    type Output = Self;
+
+    fn sub(self, duration: Duration) -> Self {
+        Self(self.0 - duration)
+    }
+}
+
+impl SubAssign<Duration> for RaftInstant {
+    fn sub_assign(&mut self, duration: Duration) {
+        self.0 -= duration;
+    }
+}
+
+impl Sub for RaftInstant {
+    type Output = Duration;
+
+    fn sub(self, earlier: Self) -> Duration {
+        self.0 - earlier.0
+    }
+}
+
+/// Tokio, with this clock.
+#[derive(Debug)]
+pub(crate) struct RaftRuntime(TokioRuntime);
+
+impl AsyncRuntime for RaftRuntime {
+    type JoinError = <TokioRuntime as AsyncRuntime>::JoinError;
+    type JoinHandle<T: OptionalSend + 'static> = <TokioRuntime as AsyncRuntime>::JoinHandle<T>;
+    type Sleep = Pin<Box<dyn Future<Output = ()> + Send + Sync>>;
+    type Instant = RaftInstant;
+    type TimeoutError = time::error::Elapsed;
+    type Timeout<R, T: Future<Output = R> + OptionalSend> = time::Timeout<T>;
+    type ThreadLocalRng = <TokioRuntime as AsyncRuntime>::ThreadLocalRng;
+    type Mpsc = <TokioRuntime as AsyncRuntime>::Mpsc;
+    type Watch = <TokioRuntime as AsyncRuntime>::Watch;
+    type Oneshot = <TokioRuntime as AsyncRuntime>::Oneshot;
+    type Mutex<T: OptionalSend + 'static> = <TokioRuntime as AsyncRuntime>::Mutex<T>;
+
+    fn spawn<T>(future: T) -> Self::JoinHandle<T::Output>
+    where
+        T: Future + OptionalSend + 'static,
+        T::Output: OptionalSend + 'static,
+    {
+        TokioRuntime::spawn(future)
+    }
+
+    fn sleep(duration: Duration) -> Self::Sleep {
+        Self::sleep_until(<RaftInstant as openraft::Instant>::now() + duration)
+    }
+
+    fn sleep_until(deadline: RaftInstant) -> Self::Sleep {
+        Box::pin(async move {
+            loop {
+                let left = until(deadline);
+                time::sleep(scale_timeout(left).min(left.max(SLEEP_CHECK_INTERVAL))).await;
+                if until(deadline).is_zero() {
+                    return;
+                }
+            }
+        })
+    }
+
+    fn timeout<R, F: Future<Output = R> + OptionalSend>(duration: Duration, future: F) -> Self::Timeout<R, F> {
+        time::timeout(scale_timeout(duration), future)
+    }
+
+    fn timeout_at<R, F: Future<Output = R> + OptionalSend>(deadline: RaftInstant, future: F) -> Self::Timeout<R, F> {
+        Self::timeout(until(deadline), future)
+    }
+
+    fn is_panic(error: &Self::JoinError) -> bool {
+        TokioRuntime::is_panic(error)
+    }
+
+    fn thread_rng() -> Self::ThreadLocalRng {
+        TokioRuntime::thread_rng()
+    }
+
+    fn new(threads: usize) -> Self {
+        Self(TokioRuntime::new(threads))
+    }
+
+    fn block_on<F, T>(&mut self, future: F) -> T
+    where
+        F: Future<Output = T>,
+    {
+        self.0.block_on(future)
+    }
+}
+
+fn until(deadline: RaftInstant) -> Duration {
+    openraft::Instant::saturating_duration_since(&deadline, openraft::Instant::now())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slower_clock_continues_from_where_it_was() {
+        let start = Instant::now();
+        let at = |ms| start + Duration::from_millis(ms);
+        let mut clock = Clock::REAL;
+        assert_eq!(clock.at(at(100)), at(100));
+        clock.change(at(100), |clock| (clock.network_scale, clock.election_scale) = (2, 5));
+        assert_eq!([100, 200, 600].map(|ms| clock.at(at(ms))), [100, 120, 200].map(at));
+        clock.change(at(600), |clock| (clock.network_scale, clock.election_scale) = (1, 1));
+        assert_eq!([600, 700].map(|ms| clock.at(at(ms))), [200, 300].map(at));
+        assert_eq!(clock.at(at(500)), at(200), "read just before it changed");
+    }
+}

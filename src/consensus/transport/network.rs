@@ -1,0 +1,327 @@
+//! openraft's network, implemented by [`rpc`](crate::rpc): one connection each for appends, control traffic (heartbeats
+//! and votes) and snapshots, so that none delays another.
+//!
+//! openraft's timeouts are [scaled up on a slow network](crate::consensus::timing::runtime); those of this module use real time.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{FutureExt, Stream, StreamExt};
+use openraft::OptionalSend;
+use openraft::base::{BoxFuture, BoxStream};
+use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
+use openraft::network::v2::RaftNetworkV2;
+use openraft::network::{RPCOption, RPCTypes, RaftNetworkFactory};
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError, StreamAppendResult,
+    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+};
+use serde::de::DeserializeOwned;
+use tokio::time::Instant;
+
+use super::peers::Peers;
+use super::piggyback::Piggyback;
+use super::wire::{self, AppendReply, InstallSnapshot, kind};
+use crate::consensus::disk::exports::SnapshotExports;
+use crate::consensus::disk::replica::Replica;
+use crate::consensus::disk::state_machine::{Snapshot, SnapshotData};
+use crate::consensus::read_index::FollowerAcks;
+use crate::consensus::timing::log_clock::LogClock;
+use crate::consensus::timing::runtime::scale_timeout;
+use crate::consensus::types::{ClusterNode, LogId, TypeConfig, Vote};
+use crate::domain::NodeId;
+use crate::rpc::{CallError, Channel, Peer, Unanswered};
+
+/// Append requests to one follower that wait for a response. The follower's disk is the bottleneck; a few hide the
+/// latency of the network.
+const APPENDS_IN_FLIGHT: usize = 16;
+
+/// Timeout of one append, which the follower flushes. Any healthy disk is much faster: a slower follower counts as
+/// down, and its connection as broken.
+const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Timeout for fetching and installing a whole snapshot. Then the leader offers it again, and the follower resumes the
+/// download.
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+
+/// An append of this size takes longer to send than it takes to ask whether the follower needs it.
+const PROBE_BYTES_MIN: usize = 1024 * 1024;
+
+type RpcError = RPCError<TypeConfig>;
+
+/// Opens the connections to the other nodes.
+#[derive(Clone, Debug)]
+pub(in crate::consensus) struct Network {
+    pub(in crate::consensus) peers: Peers,
+    /// This node's state machine and store, from which snapshots are exported.
+    pub(in crate::consensus) replica: Replica,
+    /// Timestamps log entries. It learns the other nodes' time from their responses.
+    pub(in crate::consensus) clock: LogClock,
+    /// Lets the commit index travel with the next entry.
+    pub(in crate::consensus) piggyback: Piggyback,
+    pub(in crate::consensus) follower_acks: FollowerAcks,
+    pub(in crate::consensus) exports: SnapshotExports,
+    /// The address at which others read this node's snapshots.
+    pub(in crate::consensus) own_address: String,
+}
+
+/// One connection to one node.
+#[derive(Clone, Debug)]
+pub(in crate::consensus) struct Connection {
+    network: Network,
+    target: NodeId,
+    /// The node's address when openraft made this connection. openraft keeps the connection while this node is the
+    /// leader, even if the address changes.
+    address: String,
+    channel: Channel,
+}
+
+impl Network {
+    fn connect(&self, channel: Channel, target: NodeId, member: &ClusterNode) -> Connection {
+        Connection { network: self.clone(), target, address: member.peer.clone(), channel }
+    }
+}
+
+impl RaftNetworkFactory<TypeConfig> for Network {
+    type Network = Connection;
+
+    async fn new_client(&mut self, target: NodeId, member: &ClusterNode) -> Connection {
+        self.connect(Channel::Append, target, member)
+    }
+
+    async fn new_heartbeat_client(&mut self, target: NodeId, member: &ClusterNode) -> Connection {
+        self.connect(Channel::Control, target, member)
+    }
+
+    async fn new_snapshot_client(&mut self, target: NodeId, member: &ClusterNode) -> Connection {
+        self.connect(Channel::Snapshot, target, member)
+    }
+}
+
+impl Connection {
+    fn peer(&self) -> Peer {
+        let peers = &self.network.peers;
+        let current = peers.address(self.target);
+        peers.connect(current.as_deref().unwrap_or(&self.address), Some(self.target), self.channel)
+    }
+
+    /// The connection for votes and transfers of leadership. openraft would use the append connection, where they would
+    /// wait behind megabytes until it is too late.
+    fn control(&self) -> Self {
+        Self { channel: Channel::Control, ..self.clone() }
+    }
+
+    async fn call<T: DeserializeOwned>(
+        &self,
+        kind: u8,
+        request: Bytes,
+        timeout: Duration,
+        action: RPCTypes,
+    ) -> Result<T, RpcError> {
+        let reply =
+            self.peer().call(kind, request, timeout).await.map_err(|error| self.error(&error, action, timeout))?;
+        self.network.clock.decode_and_record_time(self.target, &reply).map_err(|error| NetworkError::new(&error).into())
+    }
+
+    fn error(&self, error: &CallError, action: RPCTypes, timeout: Duration) -> RpcError {
+        match error {
+            // After this error openraft waits before it retries.
+            CallError::NotSent(_) | CallError::Refused(_) => Unreachable::new(error).into(),
+            CallError::Unanswered(Unanswered::Expired { .. }) => {
+                let id = self.network.peers.local().node.unwrap_or_default();
+                Timeout { action, id, target: self.target, timeout }.into()
+            }
+            CallError::Unanswered(_) | CallError::TooLarge { .. } => NetworkError::new(error).into(),
+        }
+    }
+
+    /// Encodes an append, without its entries if they are large and the follower has them.
+    ///
+    /// A new leader finds the end of a follower's log by resending entries (up to about twenty appends), and nothing
+    /// commits until then. An empty append works as well, by the Log Matching Property (Raft, section 5.3).
+    async fn encode_missing(&self, session: u64, request: AppendEntriesRequest<TypeConfig>) -> Bytes {
+        let (whole, last) = (wire::encode_append(session, &request), request.entries.last().map(|entry| entry.log_id));
+        let is_from_earlier_term = last.is_some_and(|last| last.leader_id.term < request.vote.leader_id.term);
+        if !is_from_earlier_term || whole.len() < PROBE_BYTES_MIN {
+            return whole;
+        }
+        let empty =
+            wire::encode_append(session, &AppendEntriesRequest { prev_log_id: last, entries: Vec::new(), ..request });
+        // Sent outside the session (the current run of pipelined appends), which a conflict would end.
+        let probed = self
+            .control()
+            .call::<AppendReply>(kind::APPEND, empty.clone(), APPEND_TIMEOUT, RPCTypes::AppendEntries)
+            .await;
+        if matches!(probed, Ok(Ok(matching)) if matching == last) { empty } else { whole }
+    }
+
+    /// Makes the follower install a snapshot with at least the entries up to `min_id`, which openraft then counts as
+    /// replicated.
+    async fn send_snapshot(
+        &mut self,
+        vote: Vote,
+        min_id: Option<LogId>,
+    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        // Don't export anything for a follower that is unreachable.
+        if let Err(error) = self.peer().call(kind::STATUS, Bytes::new(), APPEND_TIMEOUT).await {
+            return Err(Unreachable::new(&error).into());
+        }
+        let network = &self.network;
+        // A damaged store is being repaired: openraft tries again.
+        let offer = network.exports.offer(&network.replica, min_id).await.map_err(|error| Unreachable::new(&error))?;
+        let request = wire::encode(&InstallSnapshot { vote, offer, source: network.own_address.clone() });
+        let reply: Result<Vote, String> =
+            match self.call(kind::INSTALL_SNAPSHOT, request, SNAPSHOT_TIMEOUT, RPCTypes::InstallSnapshot).await {
+                Ok(reply) => reply,
+                Err(RPCError::Timeout(error)) => return Err(error.into()),
+                Err(RPCError::Unreachable(error)) => return Err(error.into()),
+                Err(RPCError::Network(error)) => return Err(error.into()),
+                Err(RPCError::RemoteError(error)) => match error.source {},
+            };
+        match reply {
+            Ok(vote) => Ok(SnapshotResponse::new(vote)),
+            Err(reason) => Err(Unreachable::from_string(reason).into()),
+        }
+    }
+}
+
+impl RaftNetworkV2<TypeConfig> for Connection {
+    type SnapshotData = SnapshotData;
+
+    async fn append_entries(
+        &mut self,
+        request: AppendEntriesRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
+        let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
+        let request = wire::encode_append(self.network.peers.next_session(), &request);
+        let reply: AppendReply =
+            self.call(kind::APPEND, request, scale_timeout(option.soft_ttl()), RPCTypes::AppendEntries).await?;
+        Ok(match reply {
+            Ok(matching) if matching == last => AppendEntriesResponse::Success,
+            Ok(matching) => AppendEntriesResponse::PartialSuccess(matching),
+            Err(StreamAppendError::Conflict(_)) => AppendEntriesResponse::Conflict,
+            Err(StreamAppendError::HigherVote(vote)) => AppendEntriesResponse::HigherVote(vote),
+        })
+    }
+
+    fn stream_append<'s, S>(
+        &'s mut self,
+        input: S,
+        _option: RPCOption,
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RpcError>>, RpcError>>
+    where
+        S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
+    {
+        let session = self.network.peers.next_session();
+        let (this, peer) = (&*self, self.peer());
+        let replies = this
+            .network
+            .piggyback
+            .filter(input, |request| request.entries.is_empty())
+            // Queued one after another, so that they arrive in order; the responses are awaited concurrently.
+            .then(move |request| {
+                let (peer, term, sent_at) = (peer.clone(), request.vote.leader_id.term, Instant::now());
+                async move {
+                    let request = this.encode_missing(session, request).await;
+                    (peer.send(kind::APPEND, request, APPEND_TIMEOUT).await, term, sent_at)
+                }
+            })
+            .map(move |(sent, term, sent_at)| async move {
+                let error = |error: CallError| this.error(&error, RPCTypes::AppendEntries, APPEND_TIMEOUT);
+                let reply = sent.map_err(error)?.response().await.map_err(error)?;
+                let reply: AppendReply = wire::decode(&reply).map_err(|error| NetworkError::new(&error))?;
+                if let Ok(_) | Err(StreamAppendError::Conflict(_)) = reply {
+                    this.network.follower_acks.record(this.target, term, sent_at);
+                }
+                Ok(reply)
+            })
+            .buffered(APPENDS_IN_FLIGHT);
+        async move { Ok(replies.boxed()) }.boxed()
+    }
+
+    async fn vote(
+        &mut self,
+        request: VoteRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Result<VoteResponse<TypeConfig>, RpcError> {
+        self.control().call(kind::VOTE, wire::encode(&request), scale_timeout(option.soft_ttl()), RPCTypes::Vote).await
+    }
+
+    async fn pre_vote(
+        &mut self,
+        request: VoteRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Result<VoteResponse<TypeConfig>, RpcError> {
+        self.control()
+            .call(kind::PRE_VOTE, wire::encode(&request), scale_timeout(option.soft_ttl()), RPCTypes::Vote)
+            .await
+    }
+
+    async fn full_snapshot(
+        &mut self,
+        vote: Vote,
+        snapshot: Snapshot,
+        cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
+        _option: RPCOption,
+    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        tokio::select! {
+            closed = cancel => Err(closed.into()),
+            sent = self.send_snapshot(vote, snapshot.meta.last_log_id) => sent,
+        }
+    }
+
+    async fn transfer_leader(
+        &mut self,
+        request: TransferLeaderRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Result<TransferLeaderResponse<TypeConfig>, RpcError> {
+        self.control()
+            .call(
+                kind::TRANSFER_LEADER,
+                wire::encode(&request),
+                scale_timeout(option.soft_ttl()),
+                RPCTypes::TransferLeader,
+            )
+            .await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpListener;
+
+    use super::*;
+    use crate::consensus::disk::replica::StoreMetadata;
+    use crate::consensus::testing::endpoint;
+    use crate::rpc;
+    use crate::state::Machine;
+    use crate::storage::Store;
+
+    #[tokio::test]
+    async fn a_vote_does_not_wait_behind_entries() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let [own, other] = [1, 2].map(endpoint);
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let member = ClusterNode { peer: listener.local_addr().expect("bound").to_string(), ..ClusterNode::default() };
+        let store = Store::open(&dir.path().join("state")).expect("an empty store");
+        let replica = Replica::new(Machine::new(), StoreMetadata::default(), store);
+        let mut network = Network {
+            peers: Peers::new(own),
+            clock: LogClock::new(replica.clone()),
+            replica,
+            exports: SnapshotExports::default(),
+            piggyback: Piggyback::default(),
+            follower_acks: FollowerAcks::default(),
+            own_address: String::new(),
+        };
+        // openraft sends votes through the client that it uses for entries.
+        let mut client = network.new_client(NodeId::new(2), &member).await;
+        let request = VoteRequest::new(Vote::new(1, NodeId::new(1)), None);
+        tokio::spawn(async move { client.vote(request, RPCOption::new(Duration::from_secs(10))).await });
+        let (stream, _) = listener.accept().await.expect("a caller");
+        let mut accepted = rpc::Connection::accept(&other, stream, |_| None).await.expect("a node");
+        assert_eq!(accepted.next_request().await.map(|request| request.kind), Some(kind::VOTE));
+        assert_eq!(accepted.hello().channel(), Channel::Control);
+    }
+}

@@ -1,0 +1,116 @@
+//! The connections to the other nodes: one for each node and channel (traffic class), shared by all callers.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use crate::domain::NodeId;
+use crate::rpc::{Channel, Endpoint, Peer, Target};
+
+/// Far more than a cluster needs. Beyond this the cache is cleared, which drops connections to stale addresses.
+const CONNECTIONS_MAX: usize = 256;
+
+/// The address, the node expected there, and the channel.
+type Key = (String, Option<NodeId>, Channel);
+
+/// The connections to the other nodes. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Peers {
+    local: Endpoint,
+    connections: Arc<Mutex<HashMap<Key, Peer>>>,
+    addresses: Arc<Mutex<Addresses>>,
+    sessions: Arc<AtomicU64>,
+}
+
+/// The peer addresses of the members.
+#[derive(Debug, Default)]
+struct Addresses {
+    /// The addresses in the Raft membership.
+    members: BTreeMap<NodeId, String>,
+    /// The new addresses that members have announced. Their votes may be needed to update the membership.
+    moved: BTreeMap<NodeId, String>,
+}
+
+impl Peers {
+    #[must_use]
+    pub fn new(local: Endpoint) -> Self {
+        Self { local, connections: Arc::default(), addresses: Arc::default(), sessions: Arc::default() }
+    }
+
+    /// This node's identity and credentials.
+    #[must_use]
+    pub fn local(&self) -> &Endpoint {
+        &self.local
+    }
+
+    /// The connection to a peer address, where `node` is expected, if known; or to where that node has moved. The first call
+    /// opens it.
+    #[must_use]
+    pub fn connect(&self, address: &str, node: Option<NodeId>, channel: Channel) -> Peer {
+        let moved = node.and_then(|node| self.lock().moved.get(&node).cloned());
+        let address = moved.as_deref().unwrap_or(address);
+        let mut connections = self.connections.lock().expect("nothing panics under this lock");
+        if connections.len() > CONNECTIONS_MAX {
+            connections.clear();
+        }
+        let peer = connections
+            .entry((address.to_owned(), node, channel))
+            .or_insert_with(|| Peer::new(self.local.clone(), Target::new(address.to_owned(), node, channel)));
+        peer.clone()
+    }
+
+    /// Sets the peer addresses from the Raft membership.
+    pub(in crate::consensus) fn set_addresses(&self, members: BTreeMap<NodeId, String>) {
+        let addresses = &mut *self.lock();
+        addresses.moved.retain(|node, _| members.get(node) == addresses.members.get(node));
+        addresses.members = members;
+    }
+
+    /// Records the address that a member has announced. It is used until the membership gives the member another one.
+    pub(in crate::consensus) fn moved(&self, node: NodeId, address: &str) {
+        self.lock().moved.insert(node, address.to_owned());
+    }
+
+    /// Relies on the membership alone, since there is a leader that keeps it up to date.
+    pub(in crate::consensus) fn forget_moved(&self) {
+        self.lock().moved.clear();
+    }
+
+    /// The current peer address of a member, if known.
+    pub(in crate::consensus) fn address(&self, node: NodeId) -> Option<String> {
+        let addresses = self.lock();
+        addresses.moved.get(&node).or_else(|| addresses.members.get(&node)).cloned()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Addresses> {
+        self.addresses.lock().expect("nothing panics under this lock")
+    }
+
+    /// An id for a run of pipelined appends, unique since this node started.
+    pub(super) fn next_session(&self) -> u64 {
+        self.sessions.fetch_add(1, Ordering::Relaxed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_node_is_called_where_it_has_moved_until_the_membership_says_otherwise() {
+        let (peers, node) = (Peers::new(Endpoint::default()), NodeId::new(2));
+        let called = || peers.connect("a:1", Some(node), Channel::Control).target().address.clone();
+        let listed = |address: &str| peers.set_addresses([(node, address.to_owned())].into());
+        listed("a:1");
+        assert_eq!(called(), "a:1");
+        peers.moved(node, "b:1");
+        listed("a:1");
+        assert_eq!((called(), peers.address(node).as_deref()), ("b:1".to_owned(), Some("b:1")));
+        assert_eq!(peers.connect("a:1", None, Channel::Control).target().address, "a:1", "no id: as asked");
+        listed("c:1");
+        assert_eq!(peers.address(node).as_deref(), Some("c:1"));
+        peers.moved(node, "d:1");
+        peers.forget_moved();
+        assert_eq!(peers.address(node).as_deref(), Some("c:1"));
+    }
+}

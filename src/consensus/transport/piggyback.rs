@@ -1,0 +1,118 @@
+//! Lets the commit index travel with the next entry instead of in a request of its own.
+//!
+//! After each commit, openraft sends every follower an append without entries. While entries follow each other closely, that
+//! doubles the requests, although the next entry carries the same index a moment later. So the leader briefly holds such an
+//! append back, but only if the last one was followed by an entry that soon, and if no follower has forwarded a write lately.
+//! Subscribers and reads on followers may then see a message up to 2 ms later.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures_util::{Stream, StreamExt, stream};
+use tokio::time::{Instant, timeout};
+
+/// How long an empty append waits for an entry. The timer may add another millisecond.
+const HOLD_MAX: Duration = Duration::from_millis(1);
+
+/// Nothing is held back for this long after a forwarded write. If a commit takes longer, the delay is negligible.
+const PAUSE: Duration = Duration::from_millis(100);
+
+const LOCK: &str = "nothing panics under this lock";
+
+/// Shared by the connections to all followers.
+#[derive(Clone, Debug, Default)]
+pub(in crate::consensus) struct Piggyback {
+    paused_until: Arc<Mutex<Option<Instant>>>,
+}
+
+impl Piggyback {
+    /// Call it when a follower forwards a write: it answers its client only once it has learnt of the commit.
+    pub(in crate::consensus) fn pause(&self) {
+        *self.paused_until.lock().expect(LOCK) = Some(Instant::now() + PAUSE);
+    }
+
+    fn is_paused(&self) -> bool {
+        self.paused_until.lock().expect(LOCK).is_some_and(|until| Instant::now() < until)
+    }
+
+    /// The consecutive appends to one follower, without the empty ones that the next one replaces.
+    pub(in crate::consensus) fn filter<T>(
+        &self,
+        appends: impl Stream<Item = T> + Unpin,
+        is_empty: fn(&T) -> bool,
+    ) -> impl Stream<Item = T> {
+        stream::unfold((appends.fuse(), Load::Light), move |(mut appends, load)| async move {
+            let began = Instant::now();
+            let mut append = appends.next().await?;
+            let is_busy = load == Load::Busy || load == Load::JustCommitted && began.elapsed() < HOLD_MAX;
+            if is_empty(&append)
+                && load == Load::Busy
+                && !self.is_paused()
+                && let Ok(Some(next)) = timeout(HOLD_MAX, appends.next()).await
+            {
+                append = next;
+            }
+            let load = match (is_empty(&append), is_busy) {
+                (true, _) => Load::JustCommitted,
+                (false, true) => Load::Busy,
+                (false, false) => Load::Light,
+            };
+            Some((append, (appends, load)))
+        })
+    }
+}
+
+/// What the last appends predict.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Load {
+    Light,
+    /// The last append was empty. The time until the next entry decides.
+    JustCommitted,
+    /// An entry followed the last commit within [`HOLD_MAX`].
+    Busy,
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::sleep_until;
+
+    use super::*;
+
+    const ENTRY: &str = "entry";
+    const COMMIT: &str = "commit";
+
+    /// Feeds in appends at the given times, in milliseconds. Returns those that are sent, and when.
+    async fn sent(piggyback: &Piggyback, appends: &[(u64, &'static str)]) -> Vec<(u64, &'static str)> {
+        let start = Instant::now();
+        let appends = stream::iter(appends).then(|(ms, append)| async move {
+            sleep_until(start + Duration::from_millis(*ms)).await;
+            *append
+        });
+        let sent = piggyback.filter(Box::pin(appends), |append| *append == COMMIT);
+        sent.map(|append| (u64::try_from(start.elapsed().as_millis()).expect("small"), append)).collect().await
+    }
+
+    const BURST: [(u64, &str); 8] =
+        [(0, ENTRY), (2, COMMIT), (2, ENTRY), (4, COMMIT), (4, ENTRY), (6, COMMIT), (50, ENTRY), (52, COMMIT)];
+
+    #[tokio::test(start_paused = true)]
+    async fn commits_in_a_burst_travel_with_entries_and_the_last_one_follows_soon() {
+        let expected = [(0, ENTRY), (2, COMMIT), (2, ENTRY), (4, ENTRY), (7, COMMIT), (50, ENTRY), (52, COMMIT)];
+        assert_eq!(sent(&Piggyback::default(), &BURST).await, expected);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn commits_of_occasional_entries_are_not_delayed() {
+        let appends = [(0, COMMIT), (5, ENTRY), (6, COMMIT), (10, ENTRY), (11, COMMIT), (20, ENTRY)];
+        assert_eq!(sent(&Piggyback::default(), &appends).await, appends);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn commits_are_not_delayed_while_followers_forward_writes() {
+        let piggyback = Piggyback::default();
+        piggyback.pause();
+        assert_eq!(sent(&piggyback, &BURST).await, BURST);
+        tokio::time::advance(PAUSE).await;
+        assert_ne!(sent(&piggyback, &BURST).await, BURST);
+    }
+}

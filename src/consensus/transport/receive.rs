@@ -1,0 +1,304 @@
+//! Handles Raft's requests from the peer port.
+
+use std::collections::VecDeque;
+use std::io::ErrorKind;
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+use futures_util::{StreamExt, pin_mut};
+use openraft::Instant as _;
+use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest};
+use serde::Serialize;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::sleep;
+use tokio_stream::wrappers::ReceiverStream;
+use tracing::warn;
+
+use super::wire::{self, AppendReply, InstallSnapshot, ReadSnapshot, kind};
+use crate::consensus::disk::snapshot;
+use crate::consensus::disk::state_machine::{Snapshot, SnapshotData};
+use crate::consensus::timing::log_clock::with_time;
+use crate::consensus::timing::runtime::RaftInstant;
+use crate::consensus::types::{Raft, TypeConfig, Vote};
+use crate::consensus::{Consensus, SnapshotError};
+use crate::rpc::{Channel, Replier, Request};
+
+/// Queue capacity of one session (a run of pipelined appends).
+const SESSION_QUEUE: usize = 64;
+
+impl Consensus {
+    /// Handles one of Raft's requests. `None` if the kind isn't Raft's or the body can't be decoded.
+    pub(crate) async fn handle_request(&self, kind: u8, body: &Bytes) -> Option<Bytes> {
+        let raft = &self.inner.raft;
+        match kind {
+            kind::APPEND => {
+                let (_, request) = wire::decode_append(body.clone()).ok()?;
+                let heartbeat = request.entries.is_empty().then_some(request.vote);
+                let reply = tokio::select! {
+                    biased;
+                    reply = append(raft, request) => reply?,
+                    Some(reply) = self.answer_before_flush(heartbeat) => reply,
+                };
+                self.record_append(&reply);
+                Some(wire::encode(&reply))
+            }
+            kind::VOTE => reply(raft.vote(wire::decode(body).ok()?).await),
+            kind::PRE_VOTE => reply(raft.pre_vote(wire::decode(body).ok()?).await),
+            kind::IDENTIFY => Some(wire::encode(&self.inner.member.peer)),
+            kind::TRANSFER_LEADER => {
+                let request: TransferLeaderRequest<TypeConfig> = wire::decode(body).ok()?;
+                self.record_transfer(request.from_leader().leader_id.term);
+                reply(raft.handle_transfer_leader(request).await)
+            }
+            kind::INSTALL_SNAPSHOT => Some(wire::encode(&self.install_snapshot(wire::decode(body).ok()?).await)),
+            kind::OPEN_SNAPSHOT => {
+                let offer = self.offer_snapshot(wire::decode(body).ok()?).await;
+                Some(wire::encode(&offer.map_err(|error| error.to_string())))
+            }
+            kind::READ_SNAPSHOT => {
+                let request: ReadSnapshot = wire::decode(body).ok()?;
+                Some(wire::encode(&self.inner.exports.read(&request).await.ok()?))
+            }
+            _ => None,
+        }
+    }
+
+    /// Receives the appends of one connection.
+    pub(crate) fn appends(&self) -> AppendPipeline {
+        AppendPipeline { consensus: self.clone(), session: None }
+    }
+
+    /// openraft answers a heartbeat only when all earlier entries are flushed, so on slow disks a leader would take its
+    /// followers for gone. This reply confirms the `leader`, and no entry. `None` if this node can't store: then it
+    /// is of no use to the leader.
+    async fn answer_before_flush(&self, leader: Option<Vote>) -> Option<AppendReply> {
+        let leader = leader?;
+        // Time for openraft's own reply, which may be a refusal.
+        sleep(self.inner.timing.heartbeat / 6).await;
+        // Not `with_raft_state`, which logs an error if it is cancelled.
+        let (sender, vote) = oneshot::channel();
+        self.inner.raft.external_request(|state| sender.send(*state.vote_ref()).unwrap_or_default()).await.ok()?;
+        (vote.await.ok()? == leader && self.can_store()).then_some(Ok(None))
+    }
+
+    /// Records that the leader has sent an append, unless it was refused: then it may come from a former leader.
+    fn record_append(&self, reply: &AppendReply) {
+        if reply.is_ok() {
+            *self.inner.last_append.lock().expect(LOCK) = RaftInstant::now();
+        }
+    }
+
+    async fn install_snapshot(&self, request: InstallSnapshot) -> Result<Vote, String> {
+        let InstallSnapshot { vote, offer, source } = request;
+        // After its timeout the leader asks again while the first attempt still runs.
+        let _guard = self.inner.installing.lock().await;
+        let replica = &self.inner.replica;
+        let snapshot = if replica.read_state(|state| state.applied) >= offer.meta.last_log_id {
+            // The response to a successful attempt was lost. openraft won't read this snapshot.
+            SnapshotData::Store(replica.store())
+        } else {
+            let source = self.inner.peers.connect(&source, None, Channel::Snapshot);
+            let file = snapshot::fetch(&source, &offer, &self.inner.incoming_dir).await.map_err(|error| {
+                if matches!(&error, SnapshotError::File(error) if error.kind() == ErrorKind::StorageFull) {
+                    replica.disk_space().record_refused_snapshot(offer.bytes);
+                }
+                warn!(error = &error as &dyn std::error::Error, "can't fetch the snapshot");
+                error.to_string()
+            })?;
+            SnapshotData::Received(file)
+        };
+        let snapshot = Snapshot { meta: offer.meta, snapshot };
+        let installed = self.inner.raft.install_full_snapshot(vote, snapshot).await;
+        installed.map(|response| response.vote).map_err(|error| error.to_string())
+    }
+}
+
+/// `None` after a fatal error: this node is stopping.
+async fn append(raft: &Raft, request: AppendEntriesRequest<TypeConfig>) -> Option<AppendReply> {
+    let replies = raft.stream_append(futures_util::stream::iter([request]));
+    pin_mut!(replies);
+    replies.next().await?.ok()
+}
+
+/// Encodes a reply, with this node's time: a new leader needs it to timestamp entries. `None` after a fatal error.
+fn reply<T: Serialize, E>(result: Result<T, E>) -> Option<Bytes> {
+    result.ok().map(|reply| with_time(&reply))
+}
+
+/// Passes the appends of one connection to openraft in order, without waiting for one to be flushed before the next.
+///
+/// A *session* is a run of consecutive appends. It ends with the first one that openraft refuses; the rest of it is
+/// dropped, and the leader starts a new session.
+#[derive(Debug)]
+pub(crate) struct AppendPipeline {
+    consensus: Consensus,
+    session: Option<Session>,
+}
+
+#[derive(Debug)]
+struct Session {
+    number: u64,
+    requests: mpsc::Sender<AppendEntriesRequest<TypeConfig>>,
+    /// Reply handles, in request order.
+    repliers: Arc<Mutex<VecDeque<Replier>>>,
+}
+
+impl AppendPipeline {
+    /// Queues an append, which is answered once it is flushed. `None` if the body can't be decoded.
+    pub(crate) async fn push(&mut self, request: Request) -> Option<()> {
+        let (number, append) = wire::decode_append(request.payload).ok()?;
+        if self.session.as_ref().is_none_or(|session| session.number != number) {
+            self.session = Some(Session::start(&self.consensus, number));
+        }
+        let session = self.session.as_ref()?;
+        session.repliers.lock().expect(LOCK).push_back(request.replier);
+        if session.requests.send(append).await.is_err() {
+            // The session has ended: its pending appends get no response.
+            session.repliers.lock().expect(LOCK).clear();
+        }
+        Some(())
+    }
+}
+
+const LOCK: &str = "nothing panics under these locks";
+
+impl Session {
+    fn start(consensus: &Consensus, number: u64) -> Self {
+        let (requests, receiver) = mpsc::channel(SESSION_QUEUE);
+        let repliers = Arc::new(Mutex::new(VecDeque::<Replier>::new()));
+        let waiting = repliers.clone();
+        let replies = consensus.inner.raft.stream_append(ReceiverStream::new(receiver));
+        let consensus = consensus.clone();
+        tokio::spawn(async move {
+            pin_mut!(replies);
+            while let Some(Ok(reply)) = replies.next().await {
+                consensus.record_append(&reply);
+                let Some(replier) = waiting.lock().expect(LOCK).pop_front() else { return };
+                let _ = replier.respond(wire::encode(&reply));
+            }
+            waiting.lock().expect(LOCK).clear();
+        });
+        Self { number, requests, repliers }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::poll;
+
+    use super::super::wire::SnapshotOffer;
+    use super::*;
+    use crate::consensus::Timing;
+    use crate::consensus::testing::{TEST_TIMEOUT, start_first_node, start_first_node_on};
+    use crate::consensus::types::{LogId, Membership, RaftEntry};
+    use crate::domain::NodeId;
+    use crate::state::Command;
+    use crate::storage::{Log, LogOptions};
+
+    /// The vote of another node that is the leader in this term.
+    fn vote(term: u64) -> Vote {
+        Vote::new_committed(term, NodeId::new(2))
+    }
+
+    #[tokio::test]
+    async fn a_snapshot_of_applied_entries_is_not_fetched() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let consensus = start_first_node(dir.path(), Timing::default(), None).await;
+        let applied: Option<LogId> = consensus.inner.replica.read_state(|state| state.applied);
+        let meta = crate::consensus::types::SnapshotMeta { last_log_id: applied, ..Default::default() };
+        let offer = SnapshotOffer { meta, bytes: 1_000_000, digest: [7; 32] };
+        // No node listens there.
+        let request = InstallSnapshot { vote: vote(9), offer, source: "127.0.0.1:1".to_owned() };
+        let response =
+            consensus.handle_request(kind::INSTALL_SNAPSHOT, &wire::encode(&request)).await.expect("a response");
+        assert_eq!(wire::decode::<Result<Vote, String>>(&response).expect("readable"), Ok(vote(9)));
+    }
+
+    #[tokio::test]
+    async fn only_an_accepted_append_counts_as_contact_with_the_leader() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let consensus = start_first_node(dir.path(), Timing::default(), None).await;
+        let append = async |term: u64| {
+            let (entries, prev_log_id, leader_commit) = (Vec::new(), None, None);
+            let request = AppendEntriesRequest { vote: vote(term), prev_log_id, entries, leader_commit };
+            let response =
+                consensus.handle_request(kind::APPEND, &wire::encode_append(1, &request)).await.expect("a response");
+            wire::decode::<AppendReply>(&response).expect("readable").is_ok()
+        };
+        let last_append = || *consensus.inner.last_append.lock().expect(LOCK);
+        let before = last_append();
+        assert!(!append(0).await, "from a former leader");
+        assert_eq!(last_append(), before);
+        assert!(append(9).await);
+        assert!(last_append() > before);
+    }
+
+    #[tokio::test]
+    async fn a_heartbeat_does_not_wait_for_the_flush_of_earlier_entries() {
+        static DISK: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+        let sync = |file: &std::fs::File| {
+            drop(DISK.blocking_lock());
+            file.sync_data()
+        };
+        let dir = tempfile::tempdir().expect("a directory");
+        // Opening flushes too.
+        let path = dir.path().join("log");
+        let log = tokio::task::spawn_blocking(move || Log::open(&path, LogOptions { sync, ..LogOptions::default() }));
+        let log = log.await.expect("no panic").expect("an empty log");
+        let timing = Timing { election_min: TEST_TIMEOUT, election_max: 2 * TEST_TIMEOUT, ..Timing::default() };
+        let consensus = start_first_node_on(log, dir.path(), timing, None).await;
+        let voters = Membership::new_with_defaults(vec![[1, 2].map(NodeId::new).into()], []);
+        consensus.read_index().await.expect("its first entries are applied");
+        let applied = consensus.inner.replica.read_state(|state| state.applied).expect("an entry");
+        let id = |after: u64| LogId { leader_id: 9.into(), index: applied.index + after };
+        let append = async |prev: LogId, entries: Vec<RaftEntry>| {
+            let request = AppendEntriesRequest { vote: vote(9), prev_log_id: Some(prev), entries, leader_commit: None };
+            let response = consensus.handle_request(kind::APPEND, &wire::encode_append(1, &request)).await;
+            wire::decode::<AppendReply>(&response.expect("a response")).expect("readable")
+        };
+        let joined = vec![RaftEntry { log_id: id(1), payload: openraft::EntryPayload::Membership(voters) }];
+        assert_eq!(append(applied, joined).await, Ok(Some(id(1))));
+
+        let disk = DISK.lock().await;
+        let entry = vec![RaftEntry { log_id: id(2), payload: openraft::EntryPayload::Blank }];
+        let mut appended = Box::pin(append(id(1), entry));
+        assert!(poll!(&mut appended).is_pending());
+        consensus.wait(|now| now.last == Some(id(2).index)).await;
+        let heartbeat = tokio::time::timeout(TEST_TIMEOUT, append(id(1), Vec::new())).await;
+        assert_eq!(heartbeat, Ok(Ok(None)), "it confirms no entry");
+        assert!(poll!(&mut appended).is_pending(), "an entry is confirmed only when it is flushed");
+        drop(disk);
+        assert_eq!(appended.await, Ok(Some(id(2))));
+    }
+
+    #[tokio::test]
+    async fn proposals_wait_while_a_successor_catches_up() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let consensus = start_first_node(dir.path(), Timing::default(), None).await;
+        // Any command will do: a tick only expires old data.
+        let mut propose = Box::pin(consensus.propose(vec![Command::Tick.encode()]));
+        let paused = consensus.inner.proposer.pause().await;
+        let last_log_index = consensus.leadership().last;
+        assert!(poll!(&mut propose).is_pending());
+        drop(paused);
+        tokio::time::timeout(TEST_TIMEOUT, propose).await.expect("in time").expect("it is the leader");
+        assert!(consensus.leadership().last > last_log_index);
+    }
+
+    #[tokio::test]
+    async fn a_follower_has_no_leadership_to_transfer_and_does_not_wait() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let timing = Timing { election_min: TEST_TIMEOUT, election_max: 2 * TEST_TIMEOUT, ..Timing::default() };
+        let consensus = start_first_node(dir.path(), timing, None).await;
+        let voters = Membership::new_with_defaults(vec![[1, 2].map(NodeId::new).into()], []);
+        consensus.read_index().await.expect("its first entries are applied");
+        let prev_log_id = consensus.inner.replica.read_state(|state| state.applied);
+        let log_id = LogId { leader_id: 9.into(), index: prev_log_id.expect("an entry").index + 1 };
+        let entries = vec![RaftEntry { log_id, payload: openraft::EntryPayload::Membership(voters) }];
+        let request = AppendEntriesRequest { vote: vote(9), prev_log_id, entries, leader_commit: None };
+        consensus.handle_request(kind::APPEND, &wire::encode_append(1, &request)).await.expect("a response");
+        consensus.wait(|now| now.leader == Some(NodeId::new(2))).await;
+        assert!(consensus.has_leader_contact());
+        assert!(poll!(Box::pin(consensus.transfer_leadership())).is_ready());
+    }
+}

@@ -1,0 +1,111 @@
+//! Adapts Raft's timing to the network: its timeouts are [scaled up](crate::consensus::timing::runtime) if the other voters are far away.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use tracing::info;
+
+use crate::consensus::Consensus;
+use crate::consensus::membership::VOTERS_MAX;
+use crate::consensus::timing::runtime;
+use crate::domain::NodeId;
+
+/// Round-trip samples kept per node. The shortest is the network latency; the others waited for a busy node.
+const SAMPLES: usize = 5;
+
+/// A node that always takes longer is overloaded rather than far away. The others don't slow down for it.
+const ROUND_TRIP_MAX: Duration = Duration::from_millis(400);
+
+/// The last round trips to the other nodes.
+#[derive(Debug, Default)]
+pub(in crate::consensus) struct RoundTrips(BTreeMap<NodeId, VecDeque<Duration>>);
+
+impl RoundTrips {
+    fn record(&mut self, node: NodeId, round_trip: Duration) {
+        let recent = self.0.entry(node).or_default();
+        recent.truncate(SAMPLES - 1);
+        recent.push_front(round_trip.min(ROUND_TRIP_MAX));
+    }
+
+    /// The farthest node that `include` accepts, and the round trip to it.
+    fn farthest(&self, include: impl Fn(NodeId) -> bool) -> Option<(Duration, NodeId)> {
+        let shortest = |(node, recent): (&NodeId, &VecDeque<Duration>)| Some((*recent.iter().min()?, *node));
+        self.0.iter().filter(|(node, _)| include(**node)).filter_map(shortest).max()
+    }
+}
+
+/// The factor by which timeouts must be scaled, so that the response to a heartbeat may take one and a half round trips
+/// before the next one is due. `current` is kept as long as it is about right.
+pub(in crate::consensus) fn timeout_scale_for(current: u32, round_trip: Duration, heartbeat: Duration) -> u32 {
+    let needed = |round_trip: Duration| {
+        let heartbeats = (round_trip * 3 / 2).as_micros().div_ceil(heartbeat.as_micros().max(1));
+        u32::try_from(heartbeats).unwrap_or(u32::MAX).max(1)
+    };
+    current.clamp(needed(round_trip), needed(round_trip * 5 / 4))
+}
+
+impl Consensus {
+    /// Records how long another node took to respond to a small request.
+    pub fn record_round_trip(&self, node: NodeId, round_trip: Duration) {
+        let membership = self.members();
+        let (voters, timing) = (membership.voter_ids().count(), self.inner.timing);
+        // Includes learners that will soon be promoted.
+        let votes = |node: NodeId| {
+            membership.voter_ids().any(|voter| voter == node)
+                || voters < VOTERS_MAX
+                    && membership.get_node(&node).is_some_and(|member| !member.is_permanent_learner())
+        };
+        let mut round_trips = self.inner.round_trips.lock().expect("nothing panics under this lock");
+        round_trips.record(node, round_trip);
+        let Some((farthest, peer)) = round_trips.farthest(votes) else { return };
+        let before = runtime::network_scale();
+        let now = timeout_scale_for(before, farthest, timing.heartbeat);
+        if now != before {
+            runtime::set_network_scale(now);
+            info!(
+                peer = peer.get(),
+                elapsed_ms = u64::try_from(farthest.as_millis()).unwrap_or(u64::MAX),
+                "adjusted timeouts to the farthest voter: a heartbeat every {} ms, failover within {} ms",
+                (timing.heartbeat * now).as_millis(),
+                (timing.election_max * 2 * now).as_millis(),
+            );
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const fn ms(ms: u64) -> Duration {
+        Duration::from_millis(ms)
+    }
+
+    #[test]
+    fn heartbeats_get_one_and_a_half_round_trips_for_their_responses() {
+        let scales = |now, round_trips: [u64; 6]| round_trips.map(|trip| timeout_scale_for(now, ms(trip), ms(60)));
+        // On a local network nothing changes.
+        assert_eq!(scales(1, [0, 1, 40, 41, 100, 250]), [1, 1, 1, 2, 3, 7]);
+        // Hysteresis: timeouts shrink only if somewhat longer round trips would still fit.
+        assert_eq!(scales(7, [1, 32, 33, 190, 230, 300]), [1, 1, 2, 6, 7, 8]);
+    }
+
+    #[test]
+    fn the_farthest_node_is_chosen_by_its_shortest_recent_round_trip() {
+        let [near, far, learner] = [1, 2, 3].map(NodeId::new);
+        let mut trips = RoundTrips::default();
+        let farthest = |trips: &RoundTrips| trips.farthest(|node| node != learner);
+        assert_eq!(farthest(&trips), None);
+        for trip in [2, 900, 3] {
+            trips.record(near, ms(trip));
+        }
+        trips.record(learner, ms(250));
+        assert_eq!(farthest(&trips), Some((ms(2), near)), "it was busy once, and learners don't vote");
+        trips.record(far, ms(100));
+        assert_eq!(farthest(&trips), Some((ms(100), far)));
+        for _ in 0..SAMPLES {
+            trips.record(near, ms(900));
+        }
+        assert_eq!(farthest(&trips), Some((ROUND_TRIP_MAX, near)));
+    }
+}

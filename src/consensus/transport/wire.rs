@@ -1,0 +1,226 @@
+//! The consensus messages, and the type codes of all requests between nodes.
+//!
+//! Bodies are encoded with postcard, except appends, whose own format saves a copy of the entries.
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+pub(crate) use crate::consensus::codec::{CodecError, decode, decode_first, encode};
+use crate::consensus::types::{ClusterNode, LogId, SnapshotMeta, TypeConfig, Vote};
+use crate::domain::NodeId;
+
+/// Request type codes. Never reused.
+pub(crate) mod kind {
+    pub(crate) const APPEND: u8 = 1;
+    pub(crate) const VOTE: u8 = 2;
+    pub(crate) const PRE_VOTE: u8 = 3;
+    pub(crate) const TRANSFER_LEADER: u8 = 4;
+    pub(crate) const INSTALL_SNAPSHOT: u8 = 5;
+    pub(crate) const OPEN_SNAPSHOT: u8 = 6;
+    pub(crate) const READ_SNAPSHOT: u8 = 7;
+    pub(crate) const PROPOSE: u8 = 8;
+    pub(crate) const JOIN: u8 = 9;
+    pub(crate) const ANNOUNCE: u8 = 10;
+    pub(crate) const STATUS: u8 = 11;
+    pub(crate) const READ_INDEX: u8 = 12;
+    pub(crate) const IDENTIFY: u8 = 13;
+    pub(crate) const ADMIN_COMMAND: u8 = 14;
+    pub(crate) const STATE_DIGEST: u8 = 15; // For `repl cluster verify`.
+    pub(crate) const SUBSCRIBER_COUNT: u8 = 16;
+    pub(crate) const DISCOVER: u8 = 17;
+    pub(crate) const FAILED: u8 = 18; // Reports the sender's fatal error.
+    pub(crate) const READ_MESSAGES: u8 = 19; // To repair a damaged store.
+    pub(crate) const STOPPING: u8 = 20; // The sender takes no more writes. Older nodes don't respond.
+}
+
+/// An append request without its entries.
+#[derive(Debug, Serialize, Deserialize)]
+struct AppendHeader {
+    session: u64,
+    vote: Vote,
+    prev_log_id: Option<LogId>,
+    leader_commit: Option<LogId>,
+}
+
+/// Encodes an append and its session, a run of pipelined appends. After a conflict the follower drops the rest of it.
+pub(super) fn encode_append(session: u64, request: &AppendEntriesRequest<TypeConfig>) -> Bytes {
+    let AppendEntriesRequest { vote, prev_log_id, leader_commit, .. } = *request;
+    let head = encode(&AppendHeader { session, vote, prev_log_id, leader_commit });
+    let entries: Vec<Bytes> = request.entries.iter().map(crate::consensus::codec::encode_entry).collect();
+    let len = entries.iter().map(|entry| 4 + entry.len()).sum::<usize>();
+    let mut out = BytesMut::with_capacity(4 + head.len() + len);
+    put_framed(&mut out, &head);
+    entries.iter().for_each(|entry| put_framed(&mut out, entry));
+    out.freeze()
+}
+
+pub(in crate::consensus) fn decode_append(
+    mut bytes: Bytes,
+) -> Result<(u64, AppendEntriesRequest<TypeConfig>), CodecError> {
+    let AppendHeader { session, vote, prev_log_id, leader_commit } = decode(&get_framed(&mut bytes)?)?;
+    let mut index = prev_log_id.map_or(0, |prev| prev.index + 1);
+    let mut entries = Vec::new();
+    while bytes.has_remaining() {
+        let entry = get_framed(&mut bytes)?;
+        entries.push(crate::consensus::codec::decode_entry(index, &entry).map_err(|_| CodecError(None))?);
+        index += 1;
+    }
+    Ok((session, AppendEntriesRequest { vote, prev_log_id, entries, leader_commit }))
+}
+
+fn put_framed(out: &mut BytesMut, bytes: &[u8]) {
+    out.put_u32(u32::try_from(bytes.len()).expect("a frame is far below 4 GiB"));
+    out.put_slice(bytes);
+}
+
+fn get_framed(bytes: &mut Bytes) -> Result<Bytes, CodecError> {
+    let len = bytes.try_get_u32().map_err(|_| CodecError(None))?;
+    let len = usize::try_from(len).map_err(|_| CodecError(None))?;
+    if len > bytes.len() {
+        return Err(CodecError(None));
+    }
+    Ok(bytes.split_to(len))
+}
+
+/// The last flushed log id, or why the session has ended.
+pub(in crate::consensus) type AppendReply = StreamAppendResult<TypeConfig>;
+
+/// The response to an empty node that wants to join.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum JoinReply {
+    /// The identity, which the node saves before anything else.
+    Accepted { cluster: [u8; 16], node: NodeId },
+    /// This node is not the leader. Contains the leader's peer address, if known.
+    NotLeader { leader: Option<String> },
+}
+
+/// A node announces its addresses, and becomes a learner if it isn't a member yet.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Announce {
+    pub(crate) node: NodeId,
+    pub(crate) member: ClusterNode,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum AnnounceReply {
+    /// The membership has these addresses.
+    Done,
+    /// This node is not the leader. Contains the leader's peer address, if known.
+    NotLeader {
+        leader: Option<String>,
+    },
+    Expelled(Expelled),
+}
+
+/// Why the cluster rejects a node, which must then stop.
+#[derive(Clone, Debug, Error, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Expelled {
+    /// An operator has removed it, or another node has replaced it. Its id is never reused.
+    #[error(
+        "this node was removed from its cluster. All writes it acknowledged are on the remaining nodes; to add it \
+         again, start it with an empty data directory, so that it joins under a new id"
+    )]
+    Removed,
+    /// Duplicate node id: another process runs under it.
+    #[error(
+        "another process runs as this node, at {address}. Was its data directory copied? Stop that one, or start this one \
+         with an empty data directory, so that it joins under a new id"
+    )]
+    Doubled { address: String },
+}
+
+/// A snapshot that other nodes can read.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SnapshotOffer {
+    pub(crate) meta: SnapshotMeta,
+    pub(crate) bytes: u64,
+    /// SHA-256 of the file, which also identifies it.
+    pub(crate) digest: [u8; 32],
+}
+
+/// The leader tells a follower that lags behind to fetch and install a snapshot.
+#[derive(Debug, Serialize, Deserialize)]
+pub(in crate::consensus) struct InstallSnapshot {
+    pub(in crate::consensus) vote: Vote,
+    pub(in crate::consensus) offer: SnapshotOffer,
+    /// The peer address of the node that has it.
+    pub(in crate::consensus) source: String,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(in crate::consensus) struct ReadSnapshot {
+    pub(in crate::consensus) digest: [u8; 32],
+    pub(in crate::consensus) offset: u64,
+}
+
+/// A chunk of a snapshot; `None` if the node no longer has that snapshot.
+#[derive(Debug, Serialize, Deserialize)]
+pub(in crate::consensus) struct SnapshotChunk {
+    pub(in crate::consensus) data: Option<Bytes>,
+    pub(in crate::consensus) crc32c: u32,
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::EntryPayload;
+    use openraft::entry::RaftEntry as _;
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::consensus::types::{Proposal, RaftEntry};
+
+    fn log_id(term: u64, index: u64) -> LogId {
+        openraft::LogId { leader_id: term.into(), index }
+    }
+
+    #[test]
+    fn an_append_survives_encoding() {
+        let payloads = [
+            EntryPayload::Blank,
+            EntryPayload::Normal(Proposal(Bytes::from_static(b"payload"))),
+            EntryPayload::Membership(openraft::Membership::new_with_defaults(
+                vec![[NodeId::new(1)].into()],
+                [NodeId::new(2)],
+            )),
+        ];
+        let entries = (5..).zip(payloads).map(|(index, payload)| RaftEntry::new(log_id(3, index), payload)).collect();
+        let request = AppendEntriesRequest {
+            vote: Vote::new_committed(3, NodeId::new(1)),
+            prev_log_id: Some(log_id(2, 4)),
+            entries,
+            leader_commit: Some(log_id(2, 3)),
+        };
+        let (session, read) = decode_append(encode_append(7, &request)).expect("an append");
+        assert_eq!(session, 7);
+        assert_eq!(format!("{read:?}"), format!("{request:?}"));
+    }
+
+    proptest! {
+        #[test]
+        fn any_bytes_are_a_message_or_an_error(bytes: Vec<u8>) {
+            let _ = decode_append(Bytes::from(bytes.clone()));
+            let _ = decode::<AppendReply>(&bytes);
+            let _ = decode::<openraft::raft::VoteRequest<TypeConfig>>(&bytes);
+            let _ = decode::<JoinReply>(&bytes);
+            let _ = decode::<InstallSnapshot>(&bytes);
+        }
+    }
+
+    /// An authenticated node can be of another version, or broken.
+    #[test]
+    fn fuzz_consensus_requests() {
+        let corpus = [
+            encode(&Announce { node: NodeId::new(2), member: ClusterNode::default() }),
+            encode(&ReadSnapshot { digest: [7; 32], offset: 9 }),
+            encode(&SnapshotChunk { data: Some(Bytes::from_static(b"a chunk")), crc32c: 5 }),
+        ];
+        let corpus = corpus.into_iter().map(|bytes| bytes.to_vec()).collect();
+        crate::fuzz::Target::new("requests of consensus", corpus).run(|input| {
+            let _ = decode_append(Bytes::copy_from_slice(input));
+            let _ = (decode::<Announce>(input), decode::<ReadSnapshot>(input), decode::<InstallSnapshot>(input));
+            let _ = (decode::<SnapshotChunk>(input), decode::<SnapshotOffer>(input));
+        });
+    }
+}

@@ -1,0 +1,130 @@
+//! Sends an operator's command to the node that carries it out.
+
+use std::time::Duration;
+
+use thiserror::Error;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use crate::consensus::wire::{self, kind};
+use crate::consensus::{AdminCommand, AdminCommandRefused, Role};
+use crate::domain::NodeId;
+use crate::node::Node;
+use crate::rpc::Channel;
+
+/// Why an operator's command was not executed.
+#[derive(Clone, Debug, Error, PartialEq, Eq)]
+pub enum AdminCommandError {
+    #[error(transparent)]
+    Refused(AdminCommandRefused),
+    /// No leader was found in time. Retrying is safe.
+    #[error("the cluster has no leader")]
+    NoLeader,
+    /// The node that has to carry it out doesn't respond. Retrying is safe.
+    #[error("node {node} does not respond")]
+    Unreachable { node: NodeId },
+}
+
+const RETRY_AFTER: Duration = Duration::from_millis(250);
+
+/// Timeout for the effect of a command to become visible on this node.
+const VISIBLE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Interval between checks for that effect.
+const CHECK_INTERVAL: Duration = Duration::from_millis(10);
+
+impl Node {
+    /// Executes a command on the leader or on the node that it names, and waits until its effect is visible on this
+    /// node. Commands are idempotent, so this retries until `deadline`.
+    ///
+    /// # Errors
+    /// See [`AdminCommandError`].
+    pub async fn execute_admin_command(
+        &self,
+        command: AdminCommand,
+        deadline: Instant,
+    ) -> Result<(), AdminCommandError> {
+        let leader_before = self.inner.consensus.leader().map(|(leader, _)| leader);
+        loop {
+            let error = match timeout_at(deadline, self.try_once(command)).await {
+                Ok(Ok(())) => break,
+                Ok(Err(error)) => error,
+                Err(_) => AdminCommandError::NoLeader,
+            };
+            let is_temporary = match &error {
+                AdminCommandError::Refused(refused) => {
+                    matches!(refused, AdminCommandRefused::NotLeader | AdminCommandRefused::Busy)
+                }
+                AdminCommandError::NoLeader | AdminCommandError::Unreachable { .. } => true,
+            };
+            if !is_temporary || Instant::now() + RETRY_AFTER >= deadline {
+                return Err(error);
+            }
+            sleep(RETRY_AFTER).await;
+        }
+        let visible = async {
+            while !self.has_effect(command, leader_before) {
+                sleep(CHECK_INTERVAL).await;
+            }
+        };
+        let _ = timeout(VISIBLE_TIMEOUT, visible).await;
+        Ok(())
+    }
+
+    /// Executes a command on this node.
+    pub(crate) async fn execute_locally(&self, command: AdminCommand) -> Result<(), AdminCommandRefused> {
+        match command {
+            AdminCommand::Drain { node } if node == self.inner.consensus.node() => {
+                self.inner.drain.request_stop();
+                Ok(())
+            }
+            // Moves SSE streams to less loaded nodes.
+            AdminCommand::Rebalance { node } if node == self.inner.consensus.node() => {
+                self.rebalance_streams();
+                Ok(())
+            }
+            command => self.inner.consensus.execute_locally(command).await,
+        }
+    }
+
+    async fn try_once(&self, command: AdminCommand) -> Result<(), AdminCommandError> {
+        let consensus = &self.inner.consensus;
+        let (node, member, no_response) = match command {
+            AdminCommand::Drain { node } | AdminCommand::Rebalance { node } => {
+                let member = consensus.members_with_roles().into_iter().find(|(member, ..)| *member == node);
+                let (node, member, _) =
+                    member.ok_or(AdminCommandError::Refused(AdminCommandRefused::UnknownNode { node }))?;
+                (node, member, AdminCommandError::Unreachable { node })
+            }
+            AdminCommand::Promote { .. } | AdminCommand::Remove { .. } | AdminCommand::TransferLeader { .. } => {
+                let (node, member) = consensus.leader().ok_or(AdminCommandError::NoLeader)?;
+                (node, member, AdminCommandError::NoLeader)
+            }
+        };
+        if node == consensus.node() {
+            return self.execute_locally(command).await.map_err(AdminCommandError::Refused);
+        }
+        // Avoids the channel for forwarded writes, where it could queue behind megabytes.
+        let peer = consensus.peers().connect(&member.peer, Some(node), Channel::Status);
+        let reply = peer.call(kind::ADMIN_COMMAND, wire::encode(&command), ATTEMPT_TIMEOUT).await;
+        let done = reply.ok().and_then(|reply| wire::decode::<Result<(), AdminCommandRefused>>(&reply).ok());
+        done.ok_or(no_response)?.map_err(AdminCommandError::Refused)
+    }
+
+    /// Whether the effect of a command is visible on this node.
+    fn has_effect(&self, command: AdminCommand, leader_before: Option<NodeId>) -> bool {
+        let roles = self.inner.consensus.members_with_roles();
+        let role = |node: NodeId| roles.iter().find(|(member, ..)| *member == node).map(|(.., role)| *role);
+        match command {
+            AdminCommand::Promote { node } => role(node).is_some_and(|role| role != Role::Learner),
+            AdminCommand::Remove { node, .. } => role(node).is_none(),
+            AdminCommand::TransferLeader { to: Some(to) } => role(to) == Some(Role::Leader),
+            AdminCommand::TransferLeader { to: None } => {
+                roles.iter().any(|(member, _, role)| *role == Role::Leader && Some(*member) != leader_before)
+            }
+            AdminCommand::Drain { .. } | AdminCommand::Rebalance { .. } => true,
+        }
+    }
+}
+
+/// Timeout of one attempt. Longer than the leader's own timeouts.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(8);

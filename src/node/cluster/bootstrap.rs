@@ -1,0 +1,470 @@
+//! Bootstrapping a cluster of several new nodes (`--bootstrap-expect`).
+//!
+//! Each new node asks the others whether they belong to a cluster, and answers the same question. If one does, it joins
+//! that cluster. Otherwise, as soon as the expected number of nodes see each other, the one with the lowest address, the
+//! *coordinator*, makes a plan: an id for the cluster, and its first voters. It asks each voter for a promise. When it
+//! has all of them, it decides by writing its identity to disk. The other voters join when they see that the cluster
+//! exists.
+//!
+//! Why this never bootstraps two clusters:
+//! - A plan needs the promises of all its voters. A node promises only once, and not if it belongs to a cluster. A promise
+//!   is on disk before it is given. It ends only if the coordinator, asked *after* it was given, has not decided, and is
+//!   collecting promises for another plan or none. (A node that lost its disk doesn't know its promise: it comes back as a
+//!   new node, and never takes its place in the plan.)
+//! - Only the coordinator decides, on one plan at most, and not if it has promised something itself.
+//! - Even a coordinator that decides late, after the others gave up on it, does no harm: all voters of the plan are
+//!   voters from the first entry on, so nothing is acknowledged without a majority of them.
+//!
+//! What can't be detected is an existing cluster whose nodes can't be reached while the expected number of nodes are new. So
+//! the expected number should be that of all nodes at the start.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use futures_util::StreamExt;
+use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
+use tokio::sync::watch;
+use tokio::time::{Duration, Instant, sleep};
+use tracing::{info, warn};
+use uuid::Uuid;
+
+use super::join::{JOIN_RETRY_INTERVAL, ask};
+use super::seeds::{Seed, resolve};
+use super::wire::{BootstrapPeer, Discover, Discovered, Plan};
+use crate::consensus::wire::kind;
+use crate::consensus::{ClusterNode, Peers};
+use crate::node::{NodeError, Settings};
+use crate::rpc::Channel;
+use crate::storage::{BootstrapPlanFile, DataDirError, Identity};
+
+/// Timeout for the response of a node that will be asked again.
+const RETRIED_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Timeout for the response of a node that is asked only once.
+const SINGLE_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A node's side of the bootstrap protocol. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Bootstrap {
+    inner: Arc<Inner>,
+}
+
+#[derive(Debug)]
+struct Inner {
+    member: ClusterNode,
+    /// Random for each process, so that this node recognizes its own responses.
+    instance: [u8; 16],
+    /// The number of nodes that bootstrap a cluster; `None` if this node only joins one.
+    expected: Option<usize>,
+    /// Whether to respond to other nodes.
+    enabled: watch::Sender<bool>,
+    state: Mutex<State>,
+}
+
+/// Locked only briefly, except while a promise is written to disk, which must happen before it is given.
+#[derive(Debug, Default)]
+struct State {
+    /// Where promises are kept. `None` while this node gives none.
+    file: Option<BootstrapPlanFile>,
+    /// The other new nodes that responded when all were last asked.
+    seen: BTreeSet<String>,
+    /// The plan that this node has promised to take part in, and when. `None` if that was before a restart.
+    promise: Option<(Plan, Option<Instant>)>,
+    /// The plan for which this node collects promises, or on which it has decided.
+    own_plan: Option<Plan>,
+    /// The cluster that this node belongs to.
+    cluster: Option<[u8; 16]>,
+}
+
+/// The responses of the other nodes.
+#[derive(Debug, Default)]
+struct Responses {
+    new_nodes: BTreeMap<String, BootstrapPeer>,
+    clusters: BTreeSet<[u8; 16]>,
+}
+
+impl Bootstrap {
+    /// Doesn't respond to other nodes yet.
+    #[must_use]
+    pub fn new(settings: &Settings) -> Self {
+        let inner = Inner {
+            member: settings.member.clone(),
+            instance: *Uuid::new_v4().as_bytes(),
+            expected: settings.expected,
+            enabled: watch::Sender::new(false),
+            state: Mutex::default(),
+        };
+        Self { inner: Arc::new(inner) }
+    }
+
+    /// Waits until it is known that this node belongs to no cluster, so that it can respond to others.
+    pub async fn wait_until_enabled(&self) {
+        // The sender lives as long as `self`.
+        let _ = self.inner.enabled.subscribe().wait_for(|enabled| *enabled).await;
+    }
+
+    pub(in crate::node) fn enable(&self) {
+        self.inner.enabled.send_replace(true);
+    }
+
+    /// From now on, tells other nodes that this one belongs to a cluster.
+    pub(in crate::node) fn joined(&self, cluster: Uuid) {
+        self.state().cluster = Some(*cluster.as_bytes());
+    }
+
+    /// Responds to another new node, and gives it a promise if it asks for one. `None` if this node bootstraps no
+    /// cluster.
+    pub(crate) fn respond(&self, request: &Discover) -> Option<Discovered> {
+        let mut state = self.state();
+        if let Some(cluster) = state.cluster {
+            return Some(Discovered::Member { cluster });
+        }
+        if let Some(plan) = &request.offer
+            && self.may_promise(&state, plan, &request.sender)
+            && let Some(file) = &state.file
+        {
+            match write_plan(file, plan) {
+                Ok(()) => state.promise = Some((plan.clone(), Some(Instant::now()))),
+                Err(error) => {
+                    warn!(error = &error as &dyn std::error::Error, "can't save a promise to bootstrap a cluster");
+                }
+            }
+        }
+        self.inner.expected.map(|_| Discovered::BootstrapPeer(self.describe_self(&state)))
+    }
+
+    /// Bootstraps a cluster with the other new nodes, and returns its plan. `None` if there is a cluster to join.
+    ///
+    /// # Errors
+    /// The directory can't be read or written.
+    pub(in crate::node) async fn run(
+        &self,
+        seeds: &[Seed],
+        peers: &Peers,
+        file: BootstrapPlanFile,
+    ) -> Result<Option<Plan>, NodeError> {
+        let Some(expected) = self.inner.expected else { return Ok(None) };
+        {
+            let mut state = self.state();
+            state.promise = read_plan(&file)?.map(|plan| (plan, None));
+            state.file = Some(file.clone());
+        }
+        let mut logged = None;
+        loop {
+            let asked = Instant::now();
+            let responses = self.ask_all(seeds, peers).await;
+            if let Some(plan) = self.evaluate(&responses, asked) {
+                return Ok(Some(plan));
+            }
+            if !responses.clusters.is_empty() {
+                // No more promises: this node joins.
+                self.state().file = None;
+                return Ok(None);
+            }
+            let new_nodes: BTreeSet<_> = responses.new_nodes.keys().cloned().collect();
+            if logged.as_ref() != Some(&new_nodes) {
+                info!("waiting to bootstrap a cluster: {} of {expected} nodes discovered", new_nodes.len() + 1);
+                logged = Some(new_nodes);
+            }
+            if let Some(plan) = self.make_plan(&responses, expected)
+                && self.collect_promises(&plan, peers).await
+                && self.decide(&plan)
+            {
+                write_plan(&file, &plan)?;
+                return Ok(Some(plan));
+            }
+            self.state().own_plan = None;
+            sleep(JOIN_RETRY_INTERVAL).await;
+        }
+    }
+
+    /// The cluster to which the seeds belong, if it is not `own`, and the seed that said so. `None` if no seed
+    /// responds, since all nodes may be starting; and if any belongs to `own`.
+    pub(in crate::node) async fn other_cluster(
+        &self,
+        seeds: &[Seed],
+        peers: &Peers,
+        own: Uuid,
+    ) -> Option<(String, Uuid)> {
+        let addresses = resolve(seeds).await.into_iter().filter(|address| *address != self.inner.member.peer);
+        let ask = async |address: String| (self.ask(peers, &address, None, SINGLE_ATTEMPT_TIMEOUT).await, address);
+        let mut responses: FuturesUnordered<_> = addresses.map(ask).collect();
+        let mut other = None;
+        while let Some((response, address)) = responses.next().await {
+            match response {
+                Some(Discovered::Member { cluster }) if cluster == *own.as_bytes() => return None,
+                Some(Discovered::Member { cluster }) => other = Some((address, Uuid::from_bytes(cluster))),
+                Some(Discovered::BootstrapPeer(_)) | None => {}
+            }
+        }
+        other
+    }
+
+    /// Asks the seeds, and the voters of a plan that this node has promised to take part in.
+    async fn ask_all(&self, seeds: &[Seed], peers: &Peers) -> Responses {
+        let mut addresses = resolve(seeds).await;
+        if let Some((plan, _)) = &self.state().promise {
+            addresses.extend(plan.voters.iter().map(|voter| voter.peer.clone()));
+        }
+        let replies = join_all(addresses.iter().map(|address| self.ask(peers, address, None, RETRIED_TIMEOUT))).await;
+        let mut responses = Responses::default();
+        for reply in replies.into_iter().flatten() {
+            match reply {
+                Discovered::Member { cluster } => drop(responses.clusters.insert(cluster)),
+                Discovered::BootstrapPeer(new_node) if new_node.instance == self.inner.instance => {}
+                Discovered::BootstrapPeer(new_node) => {
+                    responses.new_nodes.insert(new_node.member.peer.clone(), new_node);
+                }
+            }
+        }
+        responses
+    }
+
+    /// Returns the promised plan if its cluster exists. Drops the promise if the coordinator has given the plan up.
+    fn evaluate(&self, responses: &Responses, asked: Instant) -> Option<Plan> {
+        let mut state = self.state();
+        state.seen = responses.new_nodes.keys().cloned().collect();
+        let (plan, promised) = state.promise.as_ref()?;
+        if responses.clusters.contains(&plan.cluster) {
+            let plan = plan.clone();
+            state.file = None;
+            return Some(plan);
+        }
+        let coordinator = plan.coordinator()?;
+        let given_up = if coordinator == self.inner.member.peer {
+            // This node is the coordinator. It stopped before its identity was on disk, so no other node considers the
+            // plan decided.
+            responses.clusters.is_empty()
+        } else {
+            let asked_after = promised.is_none_or(|promised| promised < asked);
+            let response = responses.new_nodes.get(coordinator);
+            asked_after && response.is_some_and(|response| response.plan.as_ref() != Some(plan))
+        };
+        if given_up {
+            state.promise = None;
+        }
+        None
+    }
+
+    /// The plan of this node, if it is the coordinator.
+    fn make_plan(&self, responses: &Responses, expected: usize) -> Option<Plan> {
+        let Inner { member, instance, .. } = &*self.inner;
+        let others = responses.new_nodes.values();
+        if let Some(other) = others.clone().find(|other| usize::try_from(other.expected) != Ok(expected)) {
+            let (peer, theirs) = (&other.member.peer, other.expected);
+            warn!(
+                peer,
+                "can't bootstrap a cluster: that node expects {theirs} nodes, and this one {expected}; give all nodes the same \
+                 --bootstrap-expect"
+            );
+            return None;
+        }
+        if let Some(duplicate) = responses.new_nodes.get(&member.peer).filter(|other| other.instance != *instance) {
+            let peer = &duplicate.member.peer;
+            warn!(
+                peer,
+                "can't bootstrap a cluster: another node has the same address as this one; see --advertise-peer"
+            );
+            return None;
+        }
+        let voters: BTreeMap<&str, &ClusterNode> =
+            others.map(|other| &other.member).chain([member]).map(|member| (member.peer.as_str(), member)).collect();
+        let voters: Vec<ClusterNode> = voters.into_values().take(expected).cloned().collect();
+        let mut state = self.state();
+        let is_coordinator = voters.first() == Some(member);
+        if voters.len() < expected || !is_coordinator || state.promise.is_some() {
+            return None;
+        }
+        let plan = Plan { cluster: *Uuid::new_v4().as_bytes(), voters };
+        state.own_plan = Some(plan.clone());
+        Some(plan)
+    }
+
+    /// Asks the other voters for their promises. Returns whether all have given it.
+    async fn collect_promises(&self, plan: &Plan, peers: &Peers) -> bool {
+        let others = plan.voters.iter().filter(|voter| **voter != self.inner.member);
+        let responses = join_all(others.map(|voter| self.ask(peers, &voter.peer, Some(plan), RETRIED_TIMEOUT))).await;
+        let promises = |response: &Option<Discovered>| matches!(response, Some(Discovered::BootstrapPeer(new_node)) if new_node.plan.as_ref() == Some(plan));
+        responses.iter().all(promises)
+    }
+
+    /// Decides on a plan, unless this node has given a promise in the meantime.
+    fn decide(&self, plan: &Plan) -> bool {
+        let mut state = self.state();
+        let is_free = state.promise.is_none();
+        if is_free {
+            info!(cluster = %Uuid::from_bytes(plan.cluster), "bootstrapping a cluster of {} nodes", plan.voters.len());
+            state.file = None;
+        }
+        is_free
+    }
+
+    /// Whether to promise to take part in a plan. Its coordinator may replace an earlier plan of its own.
+    fn may_promise(&self, state: &State, plan: &Plan, coordinator: &BootstrapPeer) -> bool {
+        let own = |voter: &ClusterNode| *voter == self.inner.member;
+        let is_free = state.promise.as_ref().is_none_or(|(promise, _)| promise.coordinator() == plan.coordinator());
+        is_free
+            && plan.coordinator() == Some(coordinator.member.peer.as_str())
+            && coordinator.member != self.inner.member
+            && self.inner.expected == Some(plan.voters.len())
+            && usize::try_from(coordinator.expected).ok() == self.inner.expected
+            && plan.voters.iter().any(own)
+            && plan.voters.iter().all(|voter| own(voter) || state.seen.contains(&voter.peer))
+    }
+
+    /// How this node describes itself. It expects 0 nodes if it bootstraps no cluster.
+    fn describe_self(&self, state: &State) -> BootstrapPeer {
+        let Inner { member, instance, expected, .. } = &*self.inner;
+        let promise = state.promise.as_ref().map(|(plan, _)| plan);
+        BootstrapPeer {
+            member: member.clone(),
+            instance: *instance,
+            expected: expected.map_or(0, |expected| expected as u64),
+            plan: promise.or(state.own_plan.as_ref()).cloned(),
+        }
+    }
+
+    /// `None` if no node responds, or one that neither bootstraps a cluster nor belongs to one.
+    async fn ask(&self, peers: &Peers, address: &str, offer: Option<&Plan>, timeout: Duration) -> Option<Discovered> {
+        let request = Discover { sender: self.describe_self(&self.state()), offer: offer.cloned() };
+        ask(peers, address, Channel::Join, kind::DISCOVER, &request, timeout).await.ok()
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.inner.state.lock().expect("nothing panics under this lock")
+    }
+}
+
+/// The identity that a plan gives to a node.
+pub(in crate::node) fn identity(plan: &Plan, member: &ClusterNode) -> Option<Identity> {
+    Some(Identity { cluster: Uuid::from_bytes(plan.cluster), node: plan.node_id(member)? })
+}
+
+/// The plan on disk, if any.
+///
+/// # Errors
+/// It can't be read.
+pub(in crate::node) fn read_plan(file: &BootstrapPlanFile) -> Result<Option<Plan>, DataDirError> {
+    let Some(bytes) = file.read()? else { return Ok(None) };
+    serde_json::from_slice(&bytes).map(Some).map_err(|error| file.damaged(error.to_string()))
+}
+
+fn write_plan(file: &BootstrapPlanFile, plan: &Plan) -> Result<(), DataDirError> {
+    file.write(&serde_json::to_vec(plan).expect("a plan is JSON"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::domain::NodeId;
+    use crate::storage::DataDir;
+
+    fn member(peer: &str) -> ClusterNode {
+        ClusterNode { peer: peer.to_owned(), ..ClusterNode::default() }
+    }
+
+    fn plan<const N: usize>(cluster: u8, voters: [&str; N]) -> Plan {
+        Plan { cluster: [cluster; 16], voters: voters.map(member).into() }
+    }
+
+    fn new_node(peer: &str, plan: Option<&Plan>) -> BootstrapPeer {
+        BootstrapPeer { member: member(peer), instance: [9; 16], expected: 3, plan: plan.cloned() }
+    }
+
+    /// The node `b`, which keeps its promises in `dir`.
+    fn node(dir: &DataDir) -> Bootstrap {
+        let promise = read_plan(&dir.plan_file()).expect("readable").map(|plan| (plan, None));
+        let inner = Inner {
+            member: member("b"),
+            instance: [2; 16],
+            expected: Some(3),
+            enabled: watch::Sender::new(true),
+            state: Mutex::new(State { file: Some(dir.plan_file()), promise, ..State::default() }),
+        };
+        Bootstrap { inner: Arc::new(inner) }
+    }
+
+    fn responses<const N: usize>(peers: [&str; N]) -> Responses {
+        let new_nodes = peers.map(|peer| (peer.to_owned(), new_node(peer, None))).into();
+        Responses { new_nodes, ..Responses::default() }
+    }
+
+    /// Whether it promises to take part in the plan of a coordinator.
+    fn promises(bootstrap: &Bootstrap, coordinator: &str, offer: &Plan) -> bool {
+        let request = Discover { sender: new_node(coordinator, Some(offer)), offer: Some(offer.clone()) };
+        match bootstrap.respond(&request) {
+            Some(Discovered::BootstrapPeer(response)) => response.plan.as_ref() == Some(offer),
+            Some(Discovered::Member { .. }) | None => false,
+        }
+    }
+
+    #[test]
+    fn a_promise_is_given_once_and_outlives_the_process() {
+        let temporary = tempfile::tempdir().expect("a directory");
+        let dir = DataDir::open(temporary.path()).expect("ours");
+        let bootstrap = node(&dir);
+        let (first, second) = (plan(1, ["a", "b", "c"]), plan(2, ["aa", "b", "c"]));
+        assert!(!promises(&bootstrap, "a", &first), "it has not seen the other voters");
+        bootstrap.evaluate(&responses(["a", "aa", "c", "d"]), Instant::now());
+        assert!(!promises(&bootstrap, "c", &first), "the coordinator has to ask");
+        assert!(!promises(&bootstrap, "a", &plan(1, ["a", "c", "d"])), "it is not a voter");
+        assert!(!promises(&bootstrap, "a", &plan(1, ["a", "b"])), "it expects three nodes");
+
+        assert!(promises(&bootstrap, "a", &first));
+        assert!(!promises(&bootstrap, "aa", &second), "it has given a promise");
+        let renewed = plan(3, ["a", "b", "d"]);
+        assert!(promises(&bootstrap, "a", &renewed), "a coordinator may replace its plan");
+
+        drop(bootstrap);
+        let bootstrap = node(&dir);
+        bootstrap.evaluate(&responses(["a", "aa", "c"]), Instant::now() - JOIN_RETRY_INTERVAL);
+        assert_eq!(read_plan(&dir.plan_file()).expect("readable"), Some(renewed));
+    }
+
+    #[test]
+    fn a_promise_ends_when_the_coordinator_abandons_the_plan_and_holds_once_the_cluster_exists() {
+        let temporary = tempfile::tempdir().expect("a directory");
+        let dir = DataDir::open(temporary.path()).expect("ours");
+        let bootstrap = node(&dir);
+        let (first, second) = (plan(1, ["a", "b", "c"]), plan(2, ["aa", "b", "c"]));
+        let here = || responses(["a", "aa", "c"]);
+        let before = Instant::now();
+        bootstrap.evaluate(&here(), before);
+        assert!(promises(&bootstrap, "a", &first));
+
+        bootstrap.evaluate(&here(), before);
+        assert!(!promises(&bootstrap, "aa", &second), "its coordinator was asked before the promise");
+        let mut collects = here();
+        collects.new_nodes.insert("a".to_owned(), new_node("a", Some(&first)));
+        bootstrap.evaluate(&collects, Instant::now() + JOIN_RETRY_INTERVAL);
+        assert!(!promises(&bootstrap, "aa", &second), "its coordinator is still collecting");
+        bootstrap.evaluate(&responses(["aa", "c"]), Instant::now() + JOIN_RETRY_INTERVAL);
+        assert!(!promises(&bootstrap, "aa", &second), "its coordinator is silent");
+        let existing = Responses { clusters: [first.cluster].into(), ..Responses::default() };
+        bootstrap.evaluate(&here(), Instant::now() + JOIN_RETRY_INTERVAL);
+        assert!(promises(&bootstrap, "aa", &second));
+
+        assert_eq!(bootstrap.evaluate(&existing, Instant::now()), None, "another cluster");
+        let existing = Responses { clusters: [second.cluster].into(), ..Responses::default() };
+        assert_eq!(bootstrap.evaluate(&existing, Instant::now()), Some(second.clone()));
+        assert_eq!(identity(&second, &member("b")).map(|identity| identity.node), Some(NodeId::new(2)));
+        assert!(!promises(&bootstrap, "a", &first), "it takes its place in the cluster");
+    }
+
+    #[test]
+    fn only_the_node_with_the_lowest_address_makes_a_plan_and_none_decides_after_a_promise() {
+        let temporary = tempfile::tempdir().expect("a directory");
+        let dir = DataDir::open(temporary.path()).expect("ours");
+        let bootstrap = node(&dir);
+        assert_eq!(bootstrap.make_plan(&responses(["a", "c"]), 3), None);
+        assert_eq!(bootstrap.make_plan(&responses(["c"]), 3), None);
+        let own = bootstrap.make_plan(&responses(["d", "c"]), 3).expect("it has the lowest address");
+        let peers: Vec<_> = own.voters.iter().map(|voter| voter.peer.as_str()).collect();
+        assert_eq!(peers, ["b", "c", "d"]);
+
+        bootstrap.evaluate(&responses(["a", "c"]), Instant::now());
+        assert!(promises(&bootstrap, "a", &plan(1, ["a", "b", "c"])));
+        assert!(!bootstrap.decide(&own));
+    }
+}

@@ -1,0 +1,192 @@
+//! Refuses publishes before disks are full, so that whatever frees space still works.
+//!
+//! Each node reports how much it can still write above its disk's *watermark*. All nodes write the same log, so the node that
+//! takes a publish knows how much of that they have used up since. It refuses when those with room are no majority. A single
+//! small disk stops no writes: it fills, and its node drops out, as any failed one.
+
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::consensus::Headroom;
+use crate::domain::NodeId;
+use crate::health::Finding;
+use crate::node::{Node, Role, ticker};
+use crate::state::{Machine, Part};
+use crate::storage::Space;
+
+/// The watermark is an eighth of a disk, but no more than the publishes in flight, two checkpoints and a compaction can take.
+const WATERMARK_BYTES_MAX: u64 = 512 * 1024 * 1024;
+const WATERMARK_DIVISOR: u64 = 8;
+
+/// A published byte takes this many at first: one in the log, and one in the store.
+const COPIES: u64 = 2;
+
+/// Space is reported as low when the stored messages can't grow by this fraction.
+const GROWTH_DIVISOR: u64 = 4;
+
+const MEASURE_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The disk of a node, in bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Disk {
+    pub(crate) free: u64,
+    pub(crate) size: u64,
+    /// What is left above the watermark after the next checkpoint.
+    spare: u64,
+}
+
+impl Disk {
+    fn new(Space { free, size }: Space, unstored: u64) -> Self {
+        let disk = Self { free, size, spare: 0 };
+        // A checkpoint asks for more than its messages: for their index, and for sled.
+        Self { spare: free.saturating_sub(disk.watermark() + unstored + unstored / 2), ..disk }
+    }
+
+    fn headroom(self) -> Headroom {
+        match self.spare {
+            0 => Headroom::None,
+            spare if spare < self.watermark() => Headroom::Low,
+            _ => Headroom::Plenty,
+        }
+    }
+
+    fn watermark(self) -> u64 {
+        WATERMARK_BYTES_MAX.min(self.size / WATERMARK_DIVISOR)
+    }
+}
+
+/// A [`Disk`], and how much this node's log had written when it was measured.
+pub(in crate::node) type Measured = (Disk, u64);
+
+/// Why a publish is refused. Nothing was written.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum NoRoom {
+    /// The disks of these voters are at their watermark.
+    Disks(Vec<NodeId>),
+    /// All topics together are at this limit, in bytes.
+    Total(u64),
+}
+
+#[derive(Debug)]
+pub(in crate::node) struct Capacity {
+    own: Mutex<Option<Measured>>,
+    /// No publish is refused for disks until the log has written this much. It saves most of them the calculation.
+    certain_until: AtomicU64,
+    /// The size of the last publish that was refused for disks. The finding lasts while there is no room for it.
+    refused_bytes: AtomicU64,
+    total_bytes_max: AtomicU64,
+}
+
+impl Default for Capacity {
+    fn default() -> Self {
+        let [certain_until, total_bytes_max] = [u64::MAX; 2].map(AtomicU64::new);
+        Self { own: Mutex::default(), certain_until, refused_bytes: AtomicU64::new(1), total_bytes_max }
+    }
+}
+
+impl Node {
+    /// Sets the limit for the messages of all topics together.
+    pub(crate) fn limit_total_bytes(&self, bytes: Option<u64>) {
+        self.inner.capacity.total_bytes_max.store(bytes.unwrap_or(u64::MAX), Ordering::Relaxed);
+    }
+
+    /// Whether there is room for these messages. Duplicates need none, and their publishers must learn that they are stored.
+    pub(crate) fn check_room(&self, parts: &[Part<'_>]) -> Result<(), NoRoom> {
+        let (consensus, capacity) = (&self.inner.consensus, &self.inner.capacity);
+        let bytes: u64 =
+            parts.iter().flat_map(|(_, messages)| *messages).map(|message| message.size_bytes() as u64).sum();
+        let total_max = capacity.total_bytes_max.load(Ordering::Relaxed);
+        let written = consensus.written_bytes() + bytes;
+        let exceeds_total = |machine: &Machine| machine.exceeds_total(parts, total_max);
+        let no_room = if total_max < u64::MAX && consensus.replica().read(exceeds_total) {
+            Some(NoRoom::Total(total_max))
+        } else if written > capacity.certain_until.load(Ordering::Relaxed) {
+            self.full_disks(written)
+                .inspect(|_| capacity.refused_bytes.store(bytes, Ordering::Relaxed))
+                .map(NoRoom::Disks)
+        } else {
+            None
+        };
+        let are_duplicates =
+            |machine: &Machine| parts.iter().all(|(topic, messages)| machine.has_keys(topic, messages));
+        no_room.filter(|_| !consensus.replica().read(are_duplicates)).map_or(Ok(()), Err)
+    }
+
+    /// The disk of a member, if it has reported it.
+    pub(crate) fn disk_of(&self, node: NodeId) -> Option<Disk> {
+        self.measured(node).map(|(disk, _)| disk)
+    }
+
+    /// What this node reports about its own disk and the total limit.
+    pub(super) fn capacity_findings(&self) -> impl Iterator<Item = Finding> + use<> {
+        let (consensus, node) = (&self.inner.consensus, self.inner.consensus.node());
+        let kept = consensus.replica().read(Machine::retained_bytes);
+        let is_low = |disk: &Disk| disk.spare < disk.watermark() + kept / GROWTH_DIVISOR && !consensus.is_disk_full();
+        let low = self.disk_of(node).filter(is_low).map(|disk| Finding::disk_low(node, disk.free, disk.watermark()));
+        let total_max = self.inner.capacity.total_bytes_max.load(Ordering::Relaxed);
+        let near_limit = (kept + kept / GROWTH_DIVISOR > total_max).then(|| Finding::total_limit(kept, total_max));
+        let no_snapshot = consensus.refused_snapshot().map(|bytes| Finding::no_room_for_snapshot(node, bytes));
+        let refused_bytes = self.inner.capacity.refused_bytes.load(Ordering::Relaxed);
+        let refusing = self.full_disks(consensus.written_bytes() + refused_bytes).map(|_| Finding::publishes_refused());
+        [no_snapshot.or(low), near_limit, refusing].into_iter().flatten()
+    }
+
+    /// Measures this node's disk again and again.
+    pub(in crate::node) async fn watch_space(self) {
+        let (consensus, capacity) = (&self.inner.consensus, &self.inner.capacity);
+        let mut ticks = ticker(MEASURE_INTERVAL);
+        loop {
+            ticks.tick().await;
+            let (written, unstored) = (consensus.written_bytes(), consensus.replica().read(Machine::changed_bytes));
+            let (path, ballast) = (self.inner.dir.path().to_owned(), self.inner.dir.ballast());
+            let measure = move || Space::of(&path).inspect(|space| ballast.adjust(*space));
+            // If the directory is gone, the log reports it.
+            let Ok(Ok(space)) = tokio::task::spawn_blocking(measure).await else { continue };
+            let disk = Disk::new(space, unstored);
+            *capacity.own.lock().expect(LOCK) = Some((disk, written));
+            consensus.set_headroom(disk.headroom());
+            let first_full = self.voters().filter_map(|node| self.measured(node)).map(full_at).min();
+            capacity.certain_until.store(first_full.unwrap_or(u64::MAX), Ordering::Relaxed);
+        }
+    }
+
+    /// The voters whose disks are at the watermark once the log has `written` this much, if too few others are up.
+    fn full_disks(&self, written: u64) -> Option<Vec<NodeId>> {
+        let view = self.cluster();
+        let is_full = |node: NodeId| self.measured(node).is_some_and(|measured| written > full_at(measured));
+        let up = view.voters().filter(|node| node.state.is_reachable()).map(|node| node.id);
+        let (full, with_room): (Vec<_>, Vec<_>) = up.partition(|node| is_full(*node));
+        (!full.is_empty() && 2 * with_room.len() <= view.voters().count()).then_some(full)
+    }
+
+    fn voters(&self) -> impl Iterator<Item = NodeId> + use<> {
+        let members = self.inner.consensus.members_with_roles().into_iter();
+        members.filter(|(.., role)| *role != Role::Learner).map(|(node, ..)| node)
+    }
+
+    pub(super) fn measured(&self, node: NodeId) -> Option<Measured> {
+        if node == self.inner.consensus.node() {
+            *self.inner.capacity.own.lock().expect(LOCK)
+        } else {
+            self.inner.peer_health.disk(node)
+        }
+    }
+
+    /// This node's disk, less what it has written since it was measured.
+    pub(super) fn own_disk(&self) -> Option<Disk> {
+        let (disk, written) = self.measured(self.inner.consensus.node())?;
+        let since = self.inner.consensus.written_bytes() - written;
+        Some(Disk { spare: disk.spare.saturating_sub(COPIES * since), ..disk })
+    }
+}
+
+const LOCK: &str = "nothing panics under this lock";
+
+/// How much the log has written when a disk reaches its watermark.
+fn full_at((disk, written): Measured) -> u64 {
+    written + disk.spare / COPIES
+}

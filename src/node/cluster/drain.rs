@@ -1,0 +1,176 @@
+//! A graceful stop, up to the end of consensus. First new clients are sent to other nodes, another node becomes the leader,
+//! and open streams move; writes are served meanwhile. Then new writes are refused, and those in flight are answered.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tracing::warn;
+
+use super::status::{ClusterView, NodeState};
+use crate::consensus::wire::{self, kind};
+use crate::domain::NodeId;
+use crate::node::{Node, ticker};
+use crate::rpc::Channel;
+
+/// Time for the response to a drain command to be written. An idle follower would close the connection before that.
+const RESPONSE_GRACE: Duration = Duration::from_millis(500);
+
+/// How long a change of voters may delay a stop: a learner that is nearly there catches up, and two entries are committed.
+const VOTER_CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How often that change is checked.
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// How long writes in flight may delay a stop: each waits for up to three flushes, and a disk that takes 5 s for one is stalled.
+const WRITES_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// How long another node may take to confirm that it forwards no more writes to this one.
+const NOTICE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Time for a node to close its peer port after its notice has timed out.
+const CLOSE_MARGIN: Duration = Duration::from_millis(500);
+
+/// Progress of a graceful stop.
+#[derive(Debug)]
+pub(in crate::node) struct Drain {
+    /// An operator has requested the stop.
+    requested: CancellationToken,
+    /// New clients are sent elsewhere.
+    begun: CancellationToken,
+    /// The writes in flight, including those that other nodes have forwarded. Closed once new ones are refused.
+    pub(in crate::node) writes: TaskTracker,
+    /// No more entries will be applied: the node stops, or the cluster has expelled it.
+    pub(in crate::node) detached: CancellationToken,
+}
+
+impl Drain {
+    pub(in crate::node) fn new(stop: &CancellationToken) -> Self {
+        let (requested, begun, writes) = Default::default();
+        Self { requested, begun, writes, detached: stop.child_token() }
+    }
+
+    pub(in crate::node) fn has_begun(&self) -> bool {
+        self.begun.is_cancelled()
+    }
+
+    pub(super) fn request_stop(&self) {
+        self.requested.cancel();
+    }
+}
+
+impl Node {
+    /// Completes shortly after an operator tells this node to stop.
+    pub async fn stop_requested(&self) {
+        self.inner.drain.requested.cancelled().await;
+        sleep(RESPONSE_GRACE).await;
+    }
+
+    /// Lets a change of voters finish, transfers leadership, and sends the streams to other nodes. Returns once all of them
+    /// are closed, at the latest after the [drain window](crate::node::Settings::move_window); at once if there is no other node.
+    pub async fn drain(&self) {
+        self.inner.drain.begun.cancel();
+        let _ = timeout(VOTER_CHANGE_TIMEOUT, self.wait_for_voter_change()).await;
+        self.inner.consensus.transfer_leadership().await;
+        let nodes = other_nodes(self.cluster());
+        if nodes.is_empty() {
+            return;
+        }
+        let (window, migrations) = (self.inner.settings.move_window, &self.inner.migrations);
+        migrations.begin(nodes, 1.0, window);
+        // Streams that are still open then end with the server.
+        migrations.wait_for_streams(window).await;
+    }
+
+    /// Refuses new writes, and waits until those in flight have their outcomes, on whichever node they began.
+    pub(crate) async fn finish_writes(&self) {
+        let Drain { begun, writes, .. } = &self.inner.drain;
+        begun.cancel();
+        writes.close();
+        if timeout(WRITES_TIMEOUT, writes.wait()).await.is_err() {
+            warn!("writes are still in flight, stopping without their outcome");
+        }
+        // An expelled node doesn't lead, and its id may be that of another process.
+        if self.expelled().is_none() {
+            self.give_notice().await;
+        }
+    }
+
+    /// A node that still takes this one for the leader couldn't tell whether a call that meets the closing port was carried out.
+    async fn give_notice(&self) {
+        let ClusterView { node, nodes, .. } = self.cluster();
+        let others = nodes.iter().filter(|other| other.id != node && other.state != NodeState::Down);
+        let peers = self.inner.consensus.peers();
+        let others: Vec<_> =
+            others.map(|other| peers.connect(&other.peer_addr, Some(other.id), Channel::Status)).collect();
+        join_all(others.iter().map(|peer| peer.call(kind::STOPPING, wire::encode(&node), NOTICE_TIMEOUT))).await;
+    }
+
+    /// Returns once no write of this node depends on another one that is about to stop.
+    pub(crate) async fn take_notice(&self, node: NodeId, deadline: Instant) {
+        let consensus = &self.inner.consensus;
+        let calls = self.inner.forwarder.calls_to(node);
+        calls.close();
+        let _ = timeout_at(deadline, calls.wait()).await;
+        if consensus.leadership().leader == Some(node) {
+            // Writes wait until they are applied here, and no other node may come to say that they are committed.
+            let _ = self.read_barrier(deadline).await;
+        }
+        // The only voter leads again after its restart, maybe in the same term.
+        let consensus = consensus.clone();
+        self.inner.tasks.spawn(self.inner.stop.clone().run_until_cancelled_owned(async move {
+            let _ = timeout_at(deadline + CLOSE_MARGIN, consensus.wait(|now| now.leader != Some(node))).await;
+            calls.reopen();
+        }));
+    }
+
+    /// While a dead voter is being replaced, the majority may need every other voter.
+    async fn wait_for_voter_change(&self) {
+        let (consensus, mut checks) = (&self.inner.consensus, ticker(CHECK_INTERVAL));
+        loop {
+            let view = self.cluster();
+            let is_voter = view.voters().any(|voter| voter.id == view.node);
+            let is_up = |id| {
+                view.nodes.iter().any(|node| node.id == id && matches!(node.state, NodeState::Up | NodeState::Suspect))
+            };
+            if !(is_voter && view.leader.is_some() && consensus.is_changing_voters(is_up)) {
+                return;
+            }
+            checks.tick().await;
+        }
+    }
+}
+
+/// The URLs of the other nodes that are up. If there are none, those of suspect nodes (silent, but not known to be
+/// down): a node that has just started has not heard from the others yet.
+fn other_nodes(view: ClusterView) -> Vec<String> {
+    let mut others = view.nodes;
+    others.retain(|node| node.id != view.node);
+    let is_any_up = others.iter().any(|node| node.state == NodeState::Up);
+    let wanted = if is_any_up { NodeState::Up } else { NodeState::Suspect };
+    others.into_iter().filter(|node| node.state == wanted).map(|node| node.client_url).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use NodeState::{Down, Draining, Suspect, Up};
+    use uuid::Uuid;
+
+    use super::*;
+    use crate::node::cluster::status::testing::node;
+
+    #[test]
+    fn streams_go_to_nodes_that_are_up_or_else_to_suspect_ones() {
+        assert_eq!(other_nodes_of(&[Draining, Up, Suspect, Up]), ["2", "4"]);
+        assert_eq!(other_nodes_of(&[Draining, Down, Suspect, Draining]), ["3"]);
+        assert_eq!(other_nodes_of(&[Up, Down, Draining]), [""; 0]);
+    }
+
+    /// Where the streams of node 1 go if the nodes have these states.
+    fn other_nodes_of(states: &[NodeState]) -> Vec<String> {
+        let nodes = (1..).zip(states).map(|(id, state)| node(id, *state)).collect();
+        other_nodes(ClusterView { cluster: Uuid::nil(), node: NodeId::new(1), leader: None, term: 1, nodes })
+    }
+}

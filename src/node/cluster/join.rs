@@ -1,0 +1,211 @@
+//! Joining a cluster, and announcing changes of this node's address.
+
+use std::collections::BTreeMap;
+
+use tokio::time::{Duration, Instant, sleep};
+use tracing::{info, warn};
+use uuid::Uuid;
+
+use super::seeds::{Seed, resolve};
+use super::wire::Join;
+use crate::consensus::wire::{self, Announce, AnnounceReply, JoinReply, kind};
+use crate::consensus::{ClusterNode, Peers};
+use crate::node::Node;
+use crate::rpc::Channel;
+use crate::storage::{DataDir, DataDirError, Identity};
+use crate::text::with_causes;
+
+/// Interval between attempts to join or to announce.
+pub(super) const JOIN_RETRY_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Timeout of one attempt, during which the leader commits an entry.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How often the same problem is logged.
+const LOG_INTERVAL: Duration = Duration::from_secs(30);
+
+impl Node {
+    /// Announces this node's addresses until the membership has them, and saves those of the other nodes, and
+    /// their format versions.
+    pub(in crate::node) async fn announce(self) {
+        let consensus = &self.inner.consensus;
+        let mut known = Vec::new();
+        let mut saved_formats = self.inner.dir.formats();
+        let mut throttle = LogThrottle::default();
+        let mut applied = None;
+        while !self.inner.stop.is_cancelled() {
+            let members = consensus.members_with_roles();
+            let others: Vec<String> = members
+                .iter()
+                .filter(|(id, ..)| *id != consensus.node())
+                .map(|(_, member, _)| member.peer.clone())
+                .collect();
+            if !others.is_empty()
+                && others != known
+                && self.save(&others, |dir, peers| dir.save_peers(peers), &mut throttle).await
+            {
+                known = others;
+            }
+            let formats = self.reported_formats();
+            if !formats.is_empty()
+                && formats != saved_formats
+                && self.save(&formats, DataDir::save_formats, &mut throttle).await
+            {
+                saved_formats = formats;
+            }
+            let own = members.iter().find(|(id, ..)| *id == consensus.node());
+            let announced = own.is_some_and(|(_, member, _)| member.has_same_addresses(consensus.member()));
+            let applied_before = std::mem::replace(&mut applied, consensus.progress().borrow().index);
+            let are_writes_stuck = applied == applied_before && !self.inner.drain.writes.is_empty();
+            // A node that has no contact with a leader, or doesn't get the entries of its writes, may have been removed.
+            if !announced || !consensus.has_leader_contact() || are_writes_stuck {
+                let throttle = (!announced).then_some(&mut throttle);
+                self.announce_once(&known, throttle).await;
+            }
+            self.inner.stop.run_until_cancelled(sleep(JOIN_RETRY_INTERVAL)).await;
+        }
+    }
+
+    /// Saves what is known of the other nodes. Returns whether that has worked.
+    async fn save<T: Clone + Send + Sync + 'static>(
+        &self,
+        known: &T,
+        save: fn(&DataDir, &T) -> Result<(), DataDirError>,
+        throttle: &mut LogThrottle,
+    ) -> bool {
+        // Saving waits for an fsync. On this thread, a hung disk would make the whole node unresponsive.
+        let (node, known) = (self.clone(), known.clone());
+        let Ok(saved) = tokio::task::spawn_blocking(move || save(&node.inner.dir, &known)).await else { return false };
+        if let Err(error) = &saved
+            && throttle.allows("", &with_causes(error))
+        {
+            warn!(error = error as &dyn std::error::Error, "can't save the list of peers");
+        }
+        saved.is_ok()
+    }
+
+    /// Tries the other nodes until one of them gives an authoritative response.
+    async fn announce_once(&self, others: &[String], mut throttle: Option<&mut LogThrottle>) {
+        let consensus = &self.inner.consensus;
+        let announce = Announce { node: consensus.node(), member: consensus.member().clone() };
+        if consensus.is_leader() && consensus.has_leader_contact() {
+            return self.stop_if_rejected(consensus.announce(announce).await).await;
+        }
+        let leader = consensus.leader().map(|(_, member)| member.peer);
+        let mut addresses = resolve(&self.inner.settings.join).await;
+        addresses.extend(leader.into_iter().chain(others.iter().cloned()));
+        for address in &addresses {
+            let ask =
+                |address| ask(consensus.peers(), address, Channel::Status, kind::ANNOUNCE, &announce, JOIN_TIMEOUT);
+            match ask(address).await {
+                Ok(AnnounceReply::NotLeader { leader: None }) => {}
+                Ok(AnnounceReply::NotLeader { leader: Some(leader) }) => {
+                    if let Ok(reply) = ask(&leader).await {
+                        return self.stop_if_rejected(reply).await;
+                    }
+                }
+                Ok(reply) => return self.stop_if_rejected(reply).await,
+                Err(error) => {
+                    if throttle.as_mut().is_some_and(|throttle| throttle.allows(address, &error)) {
+                        warn!(peer = address, error, "can't announce this node's address yet, retrying");
+                    }
+                }
+            }
+        }
+    }
+
+    /// Stops this node if it was removed from the cluster, or another process runs under its id.
+    async fn stop_if_rejected(&self, reply: AnnounceReply) {
+        match reply {
+            AnnounceReply::Expelled(reason) => {
+                let _ = self.inner.expelled.set(reason);
+                self.inner.drain.detached.cancel();
+                self.finish_writes().await;
+                self.inner.stop.cancel();
+            }
+            AnnounceReply::Done | AnnounceReply::NotLeader { .. } => {}
+        }
+    }
+}
+
+/// Asks the seeds until a cluster accepts this node.
+pub(in crate::node) async fn join(peers: &Peers, seeds: &[Seed], member: &ClusterNode) -> Identity {
+    let request = Join { member: member.clone() };
+    let mut addresses = resolve(seeds).await;
+    let mut throttle = LogThrottle::default();
+    loop {
+        let mut leader = None;
+        for address in &addresses {
+            let error = match ask(peers, address, Channel::Join, kind::JOIN, &request, JOIN_TIMEOUT).await {
+                Ok(JoinReply::Accepted { cluster, node }) => {
+                    let cluster = Uuid::from_bytes(cluster);
+                    info!(%cluster, node = node.get(), "joined the cluster");
+                    return Identity { cluster, node };
+                }
+                Ok(JoinReply::NotLeader { leader: Some(address) }) => {
+                    leader = Some(address);
+                    continue;
+                }
+                Ok(JoinReply::NotLeader { leader: None }) => "it knows of no leader".to_owned(),
+                Err(error) => error,
+            };
+            if throttle.allows(address, &error) {
+                warn!(peer = address, error, "can't join yet, retrying");
+            }
+        }
+        sleep(JOIN_RETRY_INTERVAL).await;
+        addresses = leader.into_iter().chain(resolve(seeds).await).collect();
+    }
+}
+
+/// The last error logged for each address, so that a problem that lasts for hours doesn't fill the log.
+#[derive(Default)]
+struct LogThrottle(BTreeMap<String, (String, Instant)>);
+
+impl LogThrottle {
+    /// Whether to log an error: it differs from the last one, or that was logged [long ago](LOG_INTERVAL).
+    fn allows(&mut self, address: &str, error: &str) -> bool {
+        let logged = self.0.get(address);
+        let allows = logged.is_none_or(|(last, at)| last != error || at.elapsed() >= LOG_INTERVAL);
+        if allows {
+            self.0.insert(address.to_owned(), (error.to_owned(), Instant::now()));
+        }
+        allows
+    }
+}
+
+/// Calls the node at an address, whatever its id.
+pub(super) async fn ask<T: serde::de::DeserializeOwned>(
+    peers: &Peers,
+    address: &str,
+    channel: Channel,
+    kind: u8,
+    request: &impl serde::Serialize,
+    timeout: Duration,
+) -> Result<T, String> {
+    let peer = peers.connect(address, None, channel);
+    let reply = peer.call(kind, wire::encode(request), timeout).await.map_err(|error| with_causes(&error))?;
+    wire::decode(&reply).map_err(|error| with_causes(&error))
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_error_is_logged_when_it_changes_and_every_30_seconds() {
+        let mut throttle = LogThrottle::default();
+        assert!(throttle.allows("a", "refused"));
+        assert!(!throttle.allows("a", "refused"));
+        assert!(throttle.allows("b", "refused"), "each address has its own errors");
+        assert!(throttle.allows("a", "silent"));
+
+        advance(LOG_INTERVAL / 2).await;
+        assert!(!throttle.allows("a", "silent"));
+        advance(LOG_INTERVAL / 2).await;
+        assert!(throttle.allows("a", "silent"));
+        assert!(!throttle.allows("a", "silent"));
+    }
+}

@@ -1,0 +1,33 @@
+//! A node as a member of its cluster: forming or joining it, its status and health, repairs, and leaving it.
+//!
+//! | file | content |
+//! |---|---|
+//! | `seeds`, `bootstrap`, `join` | finding other nodes, bootstrapping a cluster with them, or joining theirs |
+//! | `admin_command` | sends an operator's commands to the leader |
+//! | `status`, `cpu`, `formats` | the status of all nodes |
+//! | `readiness` | whether this node serves, and whether the next one may be stopped |
+//! | `monitor` | the health of the cluster, its events and its load |
+//! | `balance` | evens out the streams of the nodes |
+//! | `drain` | a graceful stop |
+//! | `capacity` | refuses publishes before disks are full |
+//! | `repair` | finds damage on this node's disk, and repairs it from other nodes |
+//! | `verify` | checks that all nodes hold the same data |
+//! | `disaster_recovery` | backups, and recovery of a cluster that lost its majority |
+//! | `wire` | the calls between nodes that these need |
+
+pub(super) mod admin_command;
+pub(super) mod balance;
+pub(super) mod bootstrap;
+pub(super) mod capacity;
+pub(super) mod cpu;
+pub(super) mod disaster_recovery;
+pub(super) mod drain;
+pub(super) mod formats;
+pub(super) mod join;
+pub(super) mod monitor;
+pub(super) mod readiness;
+pub(super) mod repair;
+pub(super) mod seeds;
+pub(super) mod status;
+pub(super) mod verify;
+pub(crate) mod wire;

@@ -1,0 +1,123 @@
+//! Forwards writes to the leader.
+//!
+//! One hop, one deadline: a node that doesn't lead sends encoded commands over the peer port, many in one call, and knows
+//! afterwards whether they may have been written.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use tokio::time::{Duration, Instant, sleep};
+use tokio_util::task::TaskTracker;
+
+use crate::consensus::wire::{self, kind};
+use crate::consensus::{Batcher, Consensus, ProposeError, Proposed};
+use crate::domain::{NodeId, TraceContext};
+use crate::node::cluster::wire::{Propose, ProposeReply};
+use crate::rpc::{CallError, Channel, Peer};
+use crate::state::EncodedCommand;
+use crate::trace::{self, Kind, Span};
+
+/// Maximum concurrent calls to the leader. Commands that arrive in the meantime are batched into the next one.
+const CALLS_IN_FLIGHT: usize = 4;
+
+/// How long to wait for a former leader to report the outcome of its pending proposals, which its successor commits
+/// first. If the former leader is dead, callers see an election take this much longer.
+const FORMER_LEADER_TIMEOUT: Duration = Duration::from_millis(400);
+
+/// A command's deadline, and its trace context if the trace is sampled.
+type Context = (Instant, Option<TraceContext>);
+
+/// Forwards commands in batches. Cheap to clone.
+#[derive(Clone, Debug)]
+pub(in crate::node) struct Forwarder {
+    batcher: Batcher<Context>,
+    calls: Calls,
+}
+
+/// The calls in flight to each node that has been the leader.
+#[derive(Clone, Debug, Default)]
+struct Calls(Arc<Mutex<BTreeMap<NodeId, TaskTracker>>>);
+
+impl Calls {
+    fn to(&self, node: NodeId) -> TaskTracker {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(node).or_default().clone()
+    }
+}
+
+impl Forwarder {
+    /// The forwarder, and its task, which ends when every handle is gone.
+    pub(in crate::node) fn new(consensus: Consensus) -> (Self, impl Future<Output = ()> + Send) {
+        let calls = Calls::default();
+        let task_calls = calls.clone();
+        let forward = move |commands, contexts| forward(consensus.clone(), task_calls.clone(), commands, contexts);
+        let (batcher, batching) = Batcher::new(CALLS_IN_FLIGHT, forward);
+        (Self { batcher, calls }, batching)
+    }
+
+    /// The calls in flight to a node. While they are closed, it doesn't count as the leader.
+    pub(in crate::node) fn calls_to(&self, node: NodeId) -> TaskTracker {
+        self.calls.to(node)
+    }
+
+    /// Forwards a command for the leader to propose. The result holds exactly one outcome.
+    pub(in crate::node) async fn propose(
+        &self,
+        command: EncodedCommand,
+        deadline: Instant,
+    ) -> Result<Proposed, ProposeError> {
+        let mut span = trace::span(Kind::Client, "forward");
+        let trace = span.as_ref().and_then(Span::context_to_propagate);
+        let proposed = self.batcher.propose(vec![command], (deadline, trace)).await;
+        span.iter_mut().filter(|_| proposed.is_err()).for_each(Span::fail);
+        proposed
+    }
+}
+
+async fn forward(
+    consensus: Consensus,
+    calls: Calls,
+    commands: Vec<EncodedCommand>,
+    contexts: Vec<Context>,
+) -> Result<Proposed, ProposeError> {
+    let (leader, member) = consensus.leader().ok_or(ProposeError::NotLeader)?;
+    if leader == consensus.node() {
+        // It has become the leader in the meantime: the caller retries here.
+        return Err(ProposeError::NotLeader);
+    }
+    let calls = calls.to(leader);
+    let _in_flight = calls.token();
+    if calls.is_closed() {
+        return Err(ProposeError::NotLeader);
+    }
+    let peer = consensus.peers().connect(&member.peer, Some(leader), Channel::Forward);
+    let deadline = contexts.iter().map(|(deadline, _)| *deadline).max().unwrap_or_else(Instant::now);
+    let commands = commands.iter().map(|command| command.as_bytes().clone()).collect();
+    let traces = contexts.into_iter().filter_map(|(_, trace)| trace).collect();
+    let propose = Propose { commands, traces };
+    tokio::select! {
+        result = send(&peer, &propose, deadline) => result,
+        () = wait_until_leader_replaced(&consensus, leader) => Err(ProposeError::Unknown),
+    }
+}
+
+/// Waits until another node has been the leader for a while. A former leader still responds to pending proposals,
+/// unless partitioned.
+async fn wait_until_leader_replaced(consensus: &Consensus, leader: NodeId) {
+    consensus.wait(|now| now.stopped || now.leader.is_some_and(|other| other != leader)).await;
+    sleep(FORMER_LEADER_TIMEOUT).await;
+}
+
+async fn send(peer: &Peer, propose: &Propose, deadline: Instant) -> Result<Proposed, ProposeError> {
+    let timeout = deadline.saturating_duration_since(Instant::now());
+    match peer.call(kind::PROPOSE, propose.encode(), timeout).await {
+        Ok(reply) => match wire::decode::<ProposeReply>(&reply) {
+            // The leader is stopping, not this node.
+            Ok(Err(ProposeError::Stopping)) => Err(ProposeError::NotLeader),
+            Ok(Ok(proposed)) if proposed.outcomes.len() != propose.commands.len() => Err(ProposeError::Unknown),
+            Ok(result) => result,
+            Err(_) => Err(ProposeError::Unknown),
+        },
+        Err(CallError::NotSent(_) | CallError::Refused(_) | CallError::TooLarge { .. }) => Err(ProposeError::NotLeader),
+        Err(CallError::Unanswered(_)) => Err(ProposeError::Unknown),
+    }
+}

@@ -1,0 +1,109 @@
+//! Publishing to many topics at once: for a request, or for a batch of the outbox.
+
+use std::sync::Arc;
+
+use tokio::time::Instant;
+
+use crate::domain::{NewMessage, TopicName};
+use crate::node::write::stored_message;
+use crate::node::{NoRoom, Node, Stored, WriteError};
+use crate::state::{AddedCommand, Line, LineRefusal, Machine, OutboxBatch, OutboxRow, Reply};
+
+/// Why lines were not acknowledged.
+#[derive(Debug)]
+pub(crate) enum LinesError {
+    /// Nothing was stored, because of the line with this index and topic.
+    Refused(usize, TopicName, LineRefusal),
+    Write(WriteError),
+}
+
+/// Why a batch of the outbox was not acknowledged. It is safe to try again.
+#[derive(Debug)]
+pub(crate) enum FeedError {
+    NoRoom(NoRoom),
+    Write(WriteError),
+}
+
+impl Node {
+    /// Makes lines of messages: decides which of them create their topics.
+    pub(crate) async fn lines(
+        &self,
+        messages: Vec<(TopicName, NewMessage)>,
+        deadline: Instant,
+    ) -> Result<Vec<Line>, WriteError> {
+        let (replica, new_topics) = (self.inner.consensus.replica(), &self.inner.settings.new_topics);
+        let mut lines: Vec<_> =
+            messages.into_iter().map(|(topic, message)| Line { topic, message, create: None }).collect();
+        let mut decide = |machine: &Machine| {
+            for line in &mut lines {
+                line.create = new_topics.on_publish(machine, &line.topic);
+            }
+            lines.iter().all(|line| line.create.is_some() || machine.has_topic(&line.topic))
+        };
+        if !replica.read(&mut decide) {
+            // Another node may have created a topic, or set a policy, a moment ago.
+            self.read_barrier(deadline).await?;
+            replica.read(decide);
+        }
+        Ok(lines)
+    }
+
+    /// The index of each line whose topic this node doesn't have, and that would create it.
+    pub(crate) fn creating_lines(&self, lines: &[Line]) -> Vec<usize> {
+        self.inner.consensus.replica().read(|machine| {
+            let creates = |line: &Line| line.create.is_some() && !machine.has_topic(&line.topic);
+            lines.iter().enumerate().filter_map(|(index, line)| creates(line).then_some(index)).collect()
+        })
+    }
+
+    /// Publishes all lines, in this order and in one log entry, or none. Retries as [`Self::publish`] does.
+    pub(crate) async fn publish_lines(&self, lines: Vec<Line>, deadline: Instant) -> Result<Vec<Stored>, LinesError> {
+        let idempotent = lines.iter().all(|line| line.message.key.is_some());
+        let command = AddedCommand::PublishLines(lines);
+        let encoded = command.encode();
+        let AddedCommand::PublishLines(lines) = command else { unreachable!("it was just made") };
+        let parts: Vec<_> = lines.iter().map(Line::part).collect();
+        loop {
+            match self.write_encoded(encoded.clone(), &parts, idempotent, deadline).await.map_err(LinesError::Write)? {
+                Reply::Published(published) if published.len() == lines.len() => {
+                    let stored = lines.into_iter().zip(published);
+                    return Ok(stored.map(|(line, at)| stored_message(&line.topic, line.message, at)).collect());
+                }
+                Reply::Published(_) => {}
+                reply => unreachable!("unexpected reply to a publish: {reply:?}"),
+            }
+            let refused = self.inner.consensus.replica().read(|machine| machine.first_refused(&lines));
+            // If there is none, a later entry has removed the cause.
+            if let Some((index, refusal)) = refused {
+                let topic = lines.get(index).expect("one of the lines").topic.clone();
+                return Err(LinesError::Refused(index, topic, refusal));
+            }
+        }
+    }
+
+    /// The last batch of the outbox that this node has applied.
+    pub(crate) fn outbox_batch(&self) -> Arc<OutboxBatch> {
+        self.inner.consensus.replica().read(Machine::outbox_batch)
+    }
+
+    /// Publishes the rows that can be published, as the batch after `after_batch`. Does nothing if that isn't the last one.
+    /// If room is short, it takes only the first rows. [`Self::outbox_batch`] has the result.
+    pub(crate) async fn feed(
+        &self,
+        after_batch: u64,
+        rows: Vec<(OutboxRow, TopicName, NewMessage)>,
+        deadline: Instant,
+    ) -> Result<(), FeedError> {
+        let (rows, messages): (Vec<_>, Vec<_>) =
+            rows.into_iter().map(|(row, topic, message)| (row, (topic, message))).unzip();
+        let mut lines = self.lines(messages, deadline).await.map_err(FeedError::Write)?;
+        while let Err(no_room) = self.check_room(&lines.iter().map(Line::part).collect::<Vec<_>>()) {
+            if lines.len() <= 1 {
+                return Err(FeedError::NoRoom(no_room));
+            }
+            lines.truncate(lines.len() / 2);
+        }
+        let command = AddedCommand::Feed { after_batch, rows: rows.into_iter().zip(lines).collect() };
+        self.write_encoded(command.encode(), &[], true, deadline).await.map(drop).map_err(FeedError::Write)
+    }
+}

@@ -1,0 +1,462 @@
+//! Writes: one command each, acknowledged once *this* node has applied it, so that clients read their own writes.
+
+pub(super) mod forward;
+pub(super) mod lines;
+
+use std::time::Duration;
+
+use thiserror::Error;
+use tokio::time::{Instant, timeout_at};
+
+use super::{Drain, Node};
+use crate::consensus::{ProposeError, Proposed};
+use crate::domain::{
+    AddedTopicChange, AddedTopicSettings, Expiry, KeyScope, LogIndex, Message, NewMessage, NodeId, SettingsChange,
+    TopicChange, TopicName, TopicSettings, TraceContext,
+};
+use crate::state::{
+    AddedCommand, Command, EncodedCommand, FormatVersion, Machine, Outcome, Part, Published, Refusal, Reply, TopicInfo,
+};
+use crate::trace::{self, Kind, Span};
+
+/// Why a write was not acknowledged.
+#[derive(Debug, Error)]
+pub enum WriteError {
+    /// Refused by the state machine. Retrying gives the same result.
+    #[error(transparent)]
+    Refused(Refusal),
+    /// Nothing was written: no leader was found in time.
+    #[error("the cluster has no leader")]
+    NoLeader,
+    /// It may have been written, or may be written later. Only idempotent commands are safe to retry, such as
+    /// creating a topic, or publishing with the same idempotency key.
+    #[error("not known to be written within {} ms", waited.as_millis())]
+    Unknown { waited: Duration },
+    /// Nothing was written: this node is stopping.
+    #[error("this node is stopping")]
+    Stopping,
+    /// Nothing was written: these nodes run an older version, which can't read the command, or don't respond.
+    #[error("not all nodes run this version")]
+    NotUpgraded { nodes: Vec<NodeId> },
+}
+
+/// The outcome of creating a topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Created {
+    New(TopicInfo),
+    /// It existed with the same settings.
+    Existing(TopicInfo),
+}
+
+/// A published message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Stored {
+    pub message: Message,
+    /// Whether it is a duplicate: already published with the same idempotency key.
+    pub repeated: bool,
+}
+
+/// How long a write that found no leader waits before it is retried, unless the leader changes first.
+const RETRY_AFTER: Duration = Duration::from_millis(20);
+
+/// Name of the span from a proposal until it is applied on the leader.
+const COMMIT: &str = "commit";
+
+impl Node {
+    /// Creates a topic. Omitted settings come from the topic policy that matches its name, or this node's defaults.
+    ///
+    /// # Errors
+    /// Refused if the topic exists with other settings; see [`WriteError`] for the rest.
+    pub async fn create_topic(
+        &self,
+        name: TopicName,
+        settings: SettingsChange,
+        deadline: Instant,
+    ) -> Result<Created, WriteError> {
+        self.create(name, settings.into(), deadline).await
+    }
+
+    /// As [`Self::create_topic`], with an expiry.
+    ///
+    /// # Errors
+    /// See [`Self::create_topic`].
+    pub async fn create(&self, name: TopicName, wanted: TopicChange, deadline: Instant) -> Result<Created, WriteError> {
+        self.create_with(name, wanted, AddedTopicChange::default(), deadline).await
+    }
+
+    /// As [`Self::create`], with all settings.
+    pub(crate) async fn create_with(
+        &self,
+        name: TopicName,
+        wanted: TopicChange,
+        added: AddedTopicChange,
+        deadline: Instant,
+    ) -> Result<Created, WriteError> {
+        let default = self.inner.settings.new_topics.settings(&name);
+        let TopicChange { settings, expiry } = self.without_default_expiry(wanted, deadline).await?;
+        let command = match expiry {
+            None => Command::CreateTopic { name, settings, default },
+            Some(expiry) => Command::CreateTopicWithExpiry { name, settings, default, expiry },
+        };
+        match self.write_settings(command, added, true, deadline).await? {
+            Reply::TopicCreated(info) => Ok(Created::New(info)),
+            Reply::TopicExists(info) => Ok(Created::Existing(info)),
+            reply => unreachable!("unexpected reply to a topic creation: {reply:?}"),
+        }
+    }
+
+    /// Changes the settings of a topic. Never retried after an unknown outcome: that could undo a later change.
+    ///
+    /// # Errors
+    /// Refused if there is no such topic; see [`WriteError`] for the rest.
+    pub async fn change_topic(
+        &self,
+        name: TopicName,
+        change: SettingsChange,
+        deadline: Instant,
+    ) -> Result<TopicInfo, WriteError> {
+        self.change(name, change.into(), deadline).await
+    }
+
+    /// As [`Self::change_topic`], with the expiry.
+    ///
+    /// # Errors
+    /// See [`Self::change_topic`].
+    pub async fn change(
+        &self,
+        name: TopicName,
+        change: TopicChange,
+        deadline: Instant,
+    ) -> Result<TopicInfo, WriteError> {
+        self.change_with(name, change, AddedTopicChange::default(), deadline).await
+    }
+
+    /// As [`Self::change`], with all settings.
+    pub(crate) async fn change_with(
+        &self,
+        name: TopicName,
+        change: TopicChange,
+        added: AddedTopicChange,
+        deadline: Instant,
+    ) -> Result<TopicInfo, WriteError> {
+        let TopicChange { settings: change, expiry } = self.without_default_expiry(change, deadline).await?;
+        let command = match expiry {
+            None => Command::ChangeTopic { name, change },
+            Some(expiry) => Command::ChangeTopicWithExpiry { name, change, expiry },
+        };
+        match self.write_settings(command, added, false, deadline).await? {
+            Reply::TopicChanged(info) => Ok(info),
+            reply => unreachable!("unexpected reply to a topic change: {reply:?}"),
+        }
+    }
+
+    /// Drops `Expiry::Never` if no topic can expire yet.
+    async fn without_default_expiry(&self, change: TopicChange, deadline: Instant) -> Result<TopicChange, WriteError> {
+        let is_default =
+            change.expiry == Some(Expiry::Never) && !self.has_used(FormatVersion::POLICIES, deadline).await?;
+        Ok(TopicChange { expiry: change.expiry.filter(|_| !is_default), ..change })
+    }
+
+    /// Writes a command that creates or changes a topic or a policy.
+    pub(super) async fn write_settings(
+        &self,
+        command: Command,
+        added: AddedTopicChange,
+        idempotent: bool,
+        deadline: Instant,
+    ) -> Result<Reply, WriteError> {
+        // Asking for the default only matters for a topic, and only once something else was possible.
+        let is_needed = !added.applied_to(&AddedTopicSettings::default()).is_default()
+            || added != AddedTopicChange::default()
+                && !matches!(command, Command::SetPolicy { .. })
+                && self.has_used(FormatVersion::ADDED, deadline).await?;
+        let encoded =
+            if is_needed { AddedCommand::WithSettings(Box::new(command), added).encode() } else { command.encode() };
+        self.write_encoded(encoded, &[], idempotent, deadline).await
+    }
+
+    /// Creates a topic that is missing, if a publish to it would.
+    pub(crate) async fn create_as_by_publish(&self, name: &TopicName, deadline: Instant) -> Result<(), WriteError> {
+        if self.auto_create_settings(name, deadline).await?.is_some()
+            && self.topic(name).is_none()
+            && !self.is_gone(name)
+        {
+            self.create_topic(name.clone(), SettingsChange::default(), deadline).await?;
+        }
+        Ok(())
+    }
+
+    /// Deletes a topic and its messages. Never retried after an unknown outcome: that could delete a new topic of this name.
+    ///
+    /// # Errors
+    /// Refused if there is no such topic; see [`WriteError`] for the rest.
+    pub async fn delete_topic(&self, name: TopicName, deadline: Instant) -> Result<(), WriteError> {
+        self.write(&Command::DeleteTopic { name }, false, deadline).await.map(|_| ())
+    }
+
+    /// Publishes messages to a topic: all of them, in this order and in one log entry, or none.
+    ///
+    /// If all messages have an idempotency key, the publish is retried until the deadline, also when the leader changes.
+    ///
+    /// # Errors
+    /// Refused if there is no such topic (and topics aren't created automatically), or if a key was used for another
+    /// message; see [`WriteError`] for the rest.
+    pub async fn publish(
+        &self,
+        topic: TopicName,
+        messages: Vec<NewMessage>,
+        deadline: Instant,
+    ) -> Result<Vec<Stored>, WriteError> {
+        let create = self.auto_create_settings(&topic, deadline).await?;
+        self.publish_with_auto_create(topic, messages, create, deadline).await
+    }
+
+    /// As [`Self::publish`]. `create`: the settings to create the topic with if it doesn't exist.
+    pub(super) async fn publish_with_auto_create(
+        &self,
+        topic: TopicName,
+        messages: Vec<NewMessage>,
+        create: Option<TopicSettings>,
+        deadline: Instant,
+    ) -> Result<Vec<Stored>, WriteError> {
+        let idempotent = messages.iter().all(|message| message.key.is_some());
+        let command = Command::Publish { topic, messages, create };
+        match (self.write(&command, idempotent, deadline).await?, command) {
+            (Reply::Published(published), Command::Publish { topic, messages, .. }) => {
+                let stored = messages.into_iter().zip(published);
+                Ok(stored.map(|(message, published)| stored_message(&topic, message, published)).collect())
+            }
+            (reply, _) => unreachable!("unexpected reply to a publish: {reply:?}"),
+        }
+    }
+
+    /// The index of the first message that exceeds its topic's retention limit, and that limit in bytes. Publishing it
+    /// would evict all other messages, and then the message itself.
+    ///
+    /// # Errors
+    /// [`WriteError::NoLeader`]: it is not known whether this node has the latest settings of the topic.
+    pub async fn find_too_large(
+        &self,
+        topic: &TopicName,
+        messages: &[NewMessage],
+        deadline: Instant,
+    ) -> Result<Option<(usize, u64)>, WriteError> {
+        let create = self.auto_create_settings(topic, deadline).await?;
+        let find = || self.inner.consensus.replica().read(|machine| machine.find_too_large(topic, messages, create));
+        if find().is_none() {
+            return Ok(None);
+        }
+        // Another node may have raised the limit, or stored the same message, a moment ago.
+        self.read_barrier(deadline).await?;
+        Ok(find())
+    }
+
+    /// Replaces the idempotency keys of these messages with those to store: see [`crate::domain::IdempotencyKey::derived`].
+    /// Older nodes store keys as they are sent, and a retry may reach any node. So while there is one, keys stay as they
+    /// are; and a message that is stored under either key keeps that one.
+    pub(crate) fn derive_keys(&self, topic: &TopicName, messages: &mut [NewMessage], scope: Option<&KeyScope>) {
+        let mut has_older_node = None;
+        for (key, content) in messages.iter_mut().filter_map(|message| message.key.as_mut()) {
+            let Some(derived) = key.derived(scope) else { continue };
+            let is_stored =
+                |key| self.inner.consensus.replica().read(|machine| machine.has_stored(topic, key, *content));
+            let is_mixed = *has_older_node.get_or_insert_with(|| self.has_node_older_than(FormatVersion::ADDED));
+            if is_stored(&derived) || !is_mixed && !is_stored(key) {
+                *key = derived;
+            }
+        }
+    }
+
+    /// The deduplication window: how far back the idempotency keys of these messages are remembered. Messages first
+    /// sent before that could be stored twice.
+    ///
+    /// # Errors
+    /// [`WriteError::NoLeader`]: it is not known which keys other nodes have stored since.
+    pub async fn effective_dedup_window(
+        &self,
+        topic: &TopicName,
+        messages: &[NewMessage],
+        deadline: Instant,
+    ) -> Result<Duration, WriteError> {
+        self.shortest_dedup_window(&[(topic, messages)], deadline).await
+    }
+
+    /// As [`Self::effective_dedup_window`], for any topics.
+    pub(crate) async fn shortest_dedup_window(
+        &self,
+        parts: &[Part<'_>],
+        deadline: Instant,
+    ) -> Result<Duration, WriteError> {
+        self.read_barrier(deadline).await?;
+        let (window, now) = (self.inner.settings.key_window, self.inner.consensus.clock().now());
+        Ok(self.inner.consensus.replica().read(|machine| {
+            let windows =
+                parts.iter().map(|(topic, messages)| machine.effective_dedup_window(topic, messages, window, now));
+            windows.min().unwrap_or(Duration::MAX)
+        }))
+    }
+
+    /// Waits until this node has applied everything that is committed now.
+    pub(crate) async fn read_barrier(&self, deadline: Instant) -> Result<(), WriteError> {
+        let caught_up = async {
+            loop {
+                if let Some(committed) = self.fetch_commit_progress().await {
+                    return self.wait_until_applied(committed.index).await;
+                }
+                self.wait_for_leader().await;
+            }
+        };
+        // Rare steps are boxed: the future of a publish is copied several times, and is as large as its largest step.
+        let caught_up = Box::pin(timeout_at(deadline, self.inner.drain.detached.run_until_cancelled(caught_up)));
+        caught_up.await.map_err(|_| WriteError::NoLeader)?.ok_or(WriteError::Stopping)
+    }
+
+    /// The default settings of a topic that a publish creates. `None` if a publish doesn't create it.
+    async fn auto_create_settings(
+        &self,
+        topic: &TopicName,
+        deadline: Instant,
+    ) -> Result<Option<TopicSettings>, WriteError> {
+        let replica = self.inner.consensus.replica();
+        let settings = |machine: &Machine| self.inner.settings.new_topics.on_publish(machine, topic);
+        match replica.read(settings) {
+            None if !replica.read(|machine| machine.has_topic(topic)) => {
+                // Another node may have created it, or set a policy, a moment ago.
+                self.read_barrier(deadline).await?;
+                Ok(replica.read(settings))
+            }
+            settings => Ok(settings),
+        }
+    }
+
+    /// Writes a command, and waits until it is applied here. Only an `idempotent` one is retried after an unknown outcome.
+    pub(super) async fn write(
+        &self,
+        command: &Command,
+        idempotent: bool,
+        deadline: Instant,
+    ) -> Result<Reply, WriteError> {
+        let publish =
+            if let Command::Publish { topic, messages, .. } = command { Some((topic, &**messages)) } else { None };
+        self.write_encoded(command.encode(), publish.as_slice(), idempotent, deadline).await
+    }
+
+    /// As [`Self::write`]. A `publish` is retried only while its keys are remembered.
+    pub(super) async fn write_encoded(
+        &self,
+        command: EncodedCommand,
+        publish: &[Part<'_>],
+        idempotent: bool,
+        deadline: Instant,
+    ) -> Result<Reply, WriteError> {
+        let started = Instant::now();
+        let unknown = || WriteError::Unknown { waited: started.elapsed() };
+        // A command in a newer format version must be supported by every node.
+        if command.format() > self.inner.consensus.replica().read(Machine::format) {
+            let nodes = Box::pin(self.nodes_not_supporting(command.format(), deadline)).await;
+            if !nodes.is_empty() {
+                return Err(WriteError::NotUpgraded { nodes });
+            }
+        }
+        let Drain { writes, detached, .. } = &self.inner.drain;
+        let (_in_flight, mut may_be_written, mut attempt_deadline) = (writes.token(), false, deadline);
+        loop {
+            if writes.is_closed() && !may_be_written {
+                return Err(WriteError::Stopping);
+            }
+            if may_be_written && !publish.is_empty() {
+                let dedup_window = self.shortest_dedup_window(publish, deadline).await.map_err(|_| unknown())?;
+                if dedup_window <= started.elapsed() {
+                    return Err(unknown());
+                }
+            }
+            let attempt = timeout_at(attempt_deadline, self.propose(command.clone(), attempt_deadline)).await;
+            match attempt {
+                Ok(Ok(proposed)) => {
+                    // It is committed. A node that is leaving may never apply it, and won't be read from much longer.
+                    let applied = detached.run_until_cancelled(self.wait_until_applied(Some(proposed.index)));
+                    if timeout_at(attempt_deadline, applied).await.is_err() && !self.is_stopping() {
+                        return Err(unknown());
+                    }
+                    let outcome: Outcome = proposed.outcomes.into_iter().next().expect("each command has an outcome");
+                    return outcome.map_err(WriteError::Refused);
+                }
+                Ok(Err(ProposeError::Unknown)) if idempotent => may_be_written = true,
+                Ok(Err(ProposeError::NotLeader)) => {}
+                Ok(Err(ProposeError::Stopping)) if !may_be_written => return Err(WriteError::Stopping),
+                Ok(Err(ProposeError::Unknown | ProposeError::Stopping)) | Err(_) => return Err(unknown()),
+            }
+            if Instant::now() + RETRY_AFTER >= deadline {
+                return Err(if may_be_written { unknown() } else { WriteError::NoLeader });
+            }
+            self.wait_for_leader().await;
+            // On slow disks a planned change of leader takes seconds. The rest of the time might end with the outcome unknown.
+            if self.inner.consensus.term_began_with_transfer() {
+                attempt_deadline = deadline + started.elapsed();
+            }
+        }
+    }
+
+    async fn propose(&self, command: EncodedCommand, deadline: Instant) -> Result<Proposed, ProposeError> {
+        let consensus = &self.inner.consensus;
+        match consensus.leadership().leader {
+            None => Err(ProposeError::NotLeader),
+            // The command could be written, but not applied on this node.
+            Some(_) if !consensus.can_store() => Err(ProposeError::NotLeader),
+            Some(leader) if leader == consensus.node() => {
+                self.commit(vec![command], trace::span(Kind::Internal, COMMIT).as_mut_slice()).await
+            }
+            Some(_) => self.inner.forwarder.propose(command, deadline).await,
+        }
+    }
+
+    /// Proposes commands that another node has forwarded, with the traces that some of them are part of.
+    pub(crate) async fn commit_forwarded(
+        &self,
+        commands: Vec<EncodedCommand>,
+        traces: Vec<TraceContext>,
+    ) -> Result<Proposed, ProposeError> {
+        let writes = &self.inner.drain.writes;
+        let _in_flight = writes.token();
+        if writes.is_closed() {
+            return Err(ProposeError::Stopping);
+        }
+        let span = |parent| self.inner.settings.tracer.span(parent, Kind::Server, || COMMIT.into());
+        let mut spans: Vec<Span> = traces.into_iter().map(span).collect();
+        self.inner.consensus.record_forwarded();
+        self.commit(commands, &mut spans).await
+    }
+
+    async fn commit(&self, commands: Vec<EncodedCommand>, spans: &mut [Span]) -> Result<Proposed, ProposeError> {
+        let proposed = self.inner.consensus.propose(commands).await;
+        for span in spans {
+            match &proposed {
+                Ok(proposed) => span.set_attribute("repl.entry", proposed.index.get()),
+                Err(_) => span.fail(),
+            }
+        }
+        proposed
+    }
+
+    /// Waits until the leader changes, but no longer than [`RETRY_AFTER`].
+    async fn wait_for_leader(&self) {
+        let before = self.inner.consensus.leadership();
+        let changed = self.inner.consensus.leadership_changed(&before);
+        let _ = Box::pin(tokio::time::timeout(RETRY_AFTER, changed)).await;
+    }
+
+    /// Waits until this node has applied an entry.
+    pub(super) async fn wait_until_applied(&self, index: Option<LogIndex>) {
+        let mut progress = self.inner.consensus.progress();
+        // The sender lives as long as the replica, which this node holds.
+        let _ = progress.wait_for(|progress| progress.index >= index).await;
+    }
+}
+
+pub(super) fn stored_message(topic: &TopicName, message: NewMessage, published: Published) -> Stored {
+    // `end` closes the topic.
+    let Published { position, seq, created_at, repeated } = published;
+    let NewMessage { value, headers, kind, end, key: _ } = message;
+    let topic = topic.clone();
+    Stored { message: Message { position, topic, seq, created_at, value, headers, kind, end }, repeated }
+}

@@ -1,0 +1,93 @@
+//! Versioned encoding: a version byte, then [postcard](https://postcard.jamesmunns.com/wire-format).
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use thiserror::Error;
+
+/// Bytes that this program can't read. A node that finds them in its log must stop: skipping an entry would make its state
+/// diverge.
+#[derive(Clone, Debug, Error, PartialEq, Eq)]
+pub enum CodecError {
+    #[error("format version {found} is not known to this program, which reads version {expected}")]
+    Version { found: u8, expected: u8 },
+    #[error("no bytes")]
+    Empty,
+    #[error("the bytes are damaged")]
+    Malformed(#[source] postcard::Error),
+    #[error("{bytes} bytes follow the end of the value")]
+    Trailing { bytes: usize },
+}
+
+pub(in crate::state) fn encode<T: Serialize>(version: u8, value: &T) -> Vec<u8> {
+    append(vec![version], value)
+}
+
+/// Reads what [`encode`] has written.
+pub(in crate::state) fn decode<T: DeserializeOwned>(version: u8, bytes: &[u8]) -> Result<T, CodecError> {
+    match bytes.split_first() {
+        Some((&found, body)) if found == version => decode_unversioned(body),
+        Some((&found, _)) => Err(CodecError::Version { found, expected: version }),
+        None => Err(CodecError::Empty),
+    }
+}
+
+/// For the records of a checkpoint, which stores its version only once.
+pub(in crate::state) fn encode_unversioned<T: Serialize>(value: &T) -> Vec<u8> {
+    // Enough for most rows. Growing to that in steps takes longer than encoding them.
+    append(Vec::with_capacity(128), value)
+}
+
+/// Reads what [`encode_unversioned`] has written.
+pub(in crate::state) fn decode_unversioned<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
+    let (value, rest) = take(bytes)?;
+    end(rest)?;
+    Ok(value)
+}
+
+/// Appends the fields that a later format version added. Defaults are omitted, so that the old encoding is unchanged.
+pub(in crate::state) fn extend<T: Serialize + Default + PartialEq>(bytes: Vec<u8>, added: &T) -> Vec<u8> {
+    if *added == T::default() { bytes } else { append(bytes, added) }
+}
+
+/// Reads a value without a version, and the fields that [`extend`] appended.
+pub(in crate::state) fn decode_extended<T: DeserializeOwned, U: DeserializeOwned + Default>(
+    bytes: &[u8],
+) -> Result<(T, U), CodecError> {
+    let (value, rest) = take(bytes)?;
+    Ok((value, if rest.is_empty() { U::default() } else { decode_unversioned(rest)? }))
+}
+
+/// As [`extend`], for the fields of two format versions.
+pub(in crate::state) fn extend_twice<T, U>(bytes: Vec<u8>, earlier: &T, later: &U) -> Vec<u8>
+where
+    T: Serialize + Default + PartialEq,
+    U: Serialize + Default + PartialEq,
+{
+    if *later == U::default() { extend(bytes, earlier) } else { append(append(bytes, earlier), later) }
+}
+
+/// Reads a value without a version, and the fields that [`extend_twice`] appended.
+pub(in crate::state) fn decode_extended_twice<T, U, V>(bytes: &[u8]) -> Result<(T, U, V), CodecError>
+where
+    T: DeserializeOwned,
+    U: DeserializeOwned + Default,
+    V: DeserializeOwned + Default,
+{
+    let (value, rest) = take(bytes)?;
+    let (earlier, later) = if rest.is_empty() { Default::default() } else { decode_extended(rest)? };
+    Ok((value, earlier, later))
+}
+
+pub(in crate::state) fn append<T: Serialize>(bytes: Vec<u8>, value: &T) -> Vec<u8> {
+    postcard::to_extend(value, bytes).expect("our types can be serialised, and a vector can grow")
+}
+
+/// Reads a value, and returns the bytes after it.
+pub(in crate::state) fn take<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), CodecError> {
+    postcard::take_from_bytes(bytes).map_err(CodecError::Malformed)
+}
+
+/// Checks that no bytes are left.
+pub(in crate::state) fn end(rest: &[u8]) -> Result<(), CodecError> {
+    if rest.is_empty() { Ok(()) } else { Err(CodecError::Trailing { bytes: rest.len() }) }
+}

@@ -1,0 +1,170 @@
+//! Results of commands: replies for clients, and events for subscribers.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+use super::codec::{self, CodecError};
+use crate::domain::{LogIndex, Message, NodeId, Position, Seq, Timestamp, TopicName, TopicSettings, UserId};
+use crate::state::presence::RosterChange;
+use crate::state::topics::topic::TopicInfo;
+
+/// The version that the bytes of outcomes start with.
+const VERSION: u8 = 4;
+
+/// The result of a command, the same on every node.
+pub type Outcome = Result<Reply, Refusal>;
+
+/// The command succeeded.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Reply {
+    TopicCreated(TopicInfo),
+    /// The topic existed already, with matching settings.
+    TopicExists(TopicInfo),
+    TopicChanged(TopicInfo),
+    TopicDeleted,
+    /// One for each message, in order.
+    Published(Vec<Published>),
+    /// The id that was allocated for a new node.
+    NodeAllotted(NodeId),
+    /// A no-op that only advances the state machine's clock was applied.
+    Ticked,
+    /// The state was hashed. See [`Machine::digest_checkpoint`](crate::state::Machine::digest_checkpoint).
+    Marked {
+        entry: LogIndex,
+    },
+    /// The ticket is valid on each node that has applied this entry.
+    TicketCreated,
+    /// The revocation is in force on each node that has applied this entry.
+    Revoked,
+    /// A node's presence was updated.
+    Attended {
+        /// Users who were skipped because a limit was reached.
+        passed_over: u64,
+    },
+    /// A node's presence was cleared.
+    Dismissed {
+        /// Members who left topics because of it.
+        members: u64,
+    },
+    /// A policy was created or replaced.
+    PolicySet {
+        is_new: bool,
+    },
+    PolicyDeleted,
+}
+
+/// The fields that the cluster assigns to a [`crate::domain::NewMessage`] to make it a [`Message`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Published {
+    pub position: Position,
+    /// The sequence number within the topic.
+    pub seq: Seq,
+    pub created_at: Timestamp,
+    /// A duplicate: the idempotency key was known. Nothing was stored; the other fields are those of the first message.
+    pub repeated: bool,
+}
+
+impl Published {
+    pub(in crate::state) fn of(message: &Message) -> Self {
+        let Message { position, seq, created_at, .. } = *message;
+        Self { position, seq, created_at, repeated: false }
+    }
+}
+
+/// Why a command was refused. It has changed nothing.
+#[derive(Clone, Debug, Error, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Refusal {
+    #[error("the topic does not exist")]
+    TopicNotFound,
+    #[error("the topic exists with other settings")]
+    TopicExists { existing: TopicSettings },
+    /// Nothing of the batch was stored.
+    #[error("the idempotency key of message {line} was used for another message")]
+    KeyReused {
+        /// The index of the message in the batch.
+        line: usize,
+    },
+    #[error("there are too many tickets")]
+    TicketsFull,
+    #[error("there are too many revocations")]
+    RevocationsFull,
+    #[error("the token was revoked")]
+    Revoked,
+    #[error("there are too many topics")]
+    TopicsFull,
+    #[error("the subject has too many tickets")]
+    SubjectTicketsFull,
+    /// A final message has closed the topic.
+    #[error("the topic has ended")]
+    TopicEnded,
+    #[error("there is no policy for this pattern")]
+    PolicyNotFound,
+    #[error("there are too many policies")]
+    PoliciesFull,
+}
+
+/// An event for subscribers. `position` is the last one assigned before it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Event {
+    TopicCreated {
+        name: TopicName,
+        position: Position,
+    },
+    TopicDeleted {
+        name: TopicName,
+        position: Position,
+    },
+    Published(Arc<Message>),
+    /// The roster of a topic (its members: the users who read it) has changed.
+    Presence {
+        topic: TopicName,
+        position: Position,
+        /// See [`crate::state::Roster::version`].
+        version: u64,
+        change: Arc<RosterChange>,
+    },
+    /// A user has come online or gone offline: is now a member of some topic, or of none.
+    Status {
+        user: UserId,
+        position: Position,
+        /// See [`crate::state::Roster::version`].
+        version: u64,
+        /// Since when the user is online. `None` if offline.
+        since: Option<Timestamp>,
+    },
+}
+
+/// Encodes an outcome for the node that forwarded the command.
+#[must_use]
+pub fn encode_outcome(outcome: &Outcome) -> Vec<u8> {
+    codec::encode(VERSION, outcome)
+}
+
+/// # Errors
+/// The bytes are damaged or have an unknown version.
+pub fn decode_outcome(bytes: &[u8]) -> Result<Outcome, CodecError> {
+    codec::decode(VERSION, bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_outcome_survives_encoding() {
+        let published =
+            Published { position: Position::new(7), seq: Seq::new(3), created_at: Timestamp::MAX, repeated: true };
+        let outcomes = [
+            Ok(Reply::Published(vec![published])),
+            Ok(Reply::NodeAllotted(NodeId::new(2))),
+            Err(Refusal::KeyReused { line: 3 }),
+            Err(Refusal::TopicExists { existing: TopicSettings::default() }),
+        ];
+        for outcome in outcomes {
+            assert_eq!(decode_outcome(&encode_outcome(&outcome)), Ok(outcome));
+        }
+        assert_eq!(decode_outcome(&[1]), Err(CodecError::Version { found: 1, expected: 4 }));
+    }
+}

@@ -1,0 +1,231 @@
+//! Checkpoints: writing the state machine's changed rows (key-value records) to the on-disk store.
+
+use std::sync::Arc;
+
+use serde::Serialize;
+
+use super::row_set::Changes;
+use super::rows::{
+    self, Deletion, MetaAdditions, MetaRow, PolicyCounters, RowChange, RowKey, TopicAdditions, TopicLifetime, TopicRow,
+};
+use crate::domain::{LogIndex, Position, Seq};
+use crate::state::access::{RevocationItem, TicketItem};
+use crate::state::log::codec;
+use crate::state::presence::MemberRow;
+use crate::state::topics::keys::KeyChanges;
+use crate::state::topics::payloads::Memtable;
+use crate::state::topics::policies::PolicyRow;
+use crate::state::topics::tombstones::Tombstone;
+use crate::state::topics::topic::{Topic, TopicId};
+use crate::state::{FormatVersion, Machine};
+
+/// The difference between the store and the state machine at one moment. Taking it only lists the changed rows;
+/// [`Self::changes`] encodes them while the state machine keeps applying entries.
+#[derive(Debug)]
+pub struct Checkpoint {
+    format: FormatVersion,
+    meta: MetaRow,
+    added: MetaAdditions,
+    topics: Vec<ChangedTopic>,
+    deleted: Vec<TopicId>,
+    /// All of them were retained when the checkpoint began.
+    messages: Arc<Memtable>,
+    tombstones: Changes<Tombstone>,
+    tickets: Changes<TicketItem>,
+    revocations: Changes<RevocationItem>,
+    /// Presence: the users who read each topic.
+    members: Changes<MemberRow>,
+    policies: Changes<PolicyRow>,
+}
+
+#[derive(Debug)]
+struct ChangedTopic {
+    id: TopicId,
+    row: TopicRow,
+    lifetime: TopicLifetime,
+    added: TopicAdditions,
+    evicted: Option<Deletion>,
+    /// Idempotency keys.
+    keys: KeyChanges,
+}
+
+impl Machine {
+    /// Begins a checkpoint. Write all of its [`Checkpoint::changes`] to the store in one commit, then call
+    /// [`Self::end_checkpoint`]. `None` if one is in progress.
+    ///
+    /// It can't be cancelled: if the changes can't be written, the node must restart from the store and the log.
+    pub fn begin_checkpoint(&mut self) -> Option<Checkpoint> {
+        let frozen = self.payloads.freeze(self.position)?;
+        let (topics, deleted) = self.topics.take_changes(|topic, keys| {
+            let first =
+                topic.retained.oldest().map(|meta| meta.position).filter(|first| frozen.messages.starts_after(*first));
+            let deletion = first.map_or(Deletion::All, |first| Deletion::Before(first.get()));
+            let evicted = frozen.evicted.contains(&topic.id).then_some(deletion);
+            ChangedTopic {
+                id: topic.id,
+                row: row(topic),
+                lifetime: topic.lifetime(),
+                added: topic.additions(),
+                evicted,
+                keys,
+            }
+        });
+        Some(Checkpoint {
+            format: self.format,
+            meta: self.meta(),
+            added: self.meta_additions(),
+            topics,
+            deleted,
+            messages: frozen.messages,
+            tombstones: self.tombstones.rows.take_changes(),
+            tickets: self.access.tickets.rows.take_changes(),
+            revocations: self.access.revocations.rows.take_changes(),
+            members: self.presence.rows.take_changes(),
+            policies: self.policies.0.take_changes(),
+        })
+    }
+
+    /// To be called when the checkpoint is in the store. Its payloads are freed when it is dropped, which keeps this call
+    /// short.
+    pub fn end_checkpoint(&mut self, checkpoint: &Checkpoint) {
+        debug_assert!(checkpoint.applied() <= self.applied, "the checkpoint in progress");
+        self.payloads.drop_frozen();
+    }
+
+    /// About how many rows a checkpoint would write now, without idempotency keys.
+    #[must_use]
+    pub fn changed_rows(&self) -> usize {
+        let topics = self.topics.changed_rows();
+        topics
+            + self.payloads.changed_rows(topics)
+            + self.tombstones.rows.changed_rows()
+            + self.access.changed_rows()
+            + self.presence.rows.changed_rows()
+            + self.policies.0.changed_rows()
+    }
+
+    /// Bytes of the messages that a checkpoint would write now. Evicted ones don't count.
+    #[must_use]
+    pub fn changed_bytes(&self) -> u64 {
+        self.payloads.changed_bytes()
+    }
+
+    /// Bytes of the messages that stay in memory until the next checkpoint, even if they were evicted in bulk.
+    pub(crate) fn held_bytes(&self) -> u64 {
+        self.payloads.held_bytes()
+    }
+
+    /// Bytes of the evicted messages that a checkpoint would delete from the store now.
+    pub(crate) fn freed_bytes(&self) -> u64 {
+        self.payloads.freed_bytes()
+    }
+
+    pub(in crate::state) fn meta(&self) -> MetaRow {
+        MetaRow {
+            applied: self.applied,
+            time: self.time,
+            position: self.position,
+            highest_node_id: self.highest_node_id,
+            next_topic: self.topics.next_id(),
+            topics: self.topics.len() as u64,
+            tombstones: self.tombstones.rows.len() as u64,
+            next_tombstone: self.tombstones.rows.next(),
+            tombstones_pruned_up_to: self.tombstones.forgotten.up_to,
+            tickets: self.access.tickets.len(),
+            next_ticket: self.access.tickets.rows.next(),
+            revocations: self.access.revocations.len(),
+            next_revocation: self.access.revocations.rows.next(),
+            members: self.presence.rows.len() as u64,
+            next_member: self.presence.rows.next(),
+            presence_version: self.presence.version,
+        }
+    }
+
+    pub(super) fn meta_additions(&self) -> MetaAdditions {
+        let policies = PolicyCounters { count: self.policies.0.len() as u64, next: self.policies.0.next() };
+        let summaries = Arc::clone(&self.tombstones.forgotten.summaries);
+        MetaAdditions { policies, summaries, outbox: self.outbox_batch(), webhook: self.webhook }
+    }
+}
+
+pub(in crate::state) fn row(topic: &Topic) -> TopicRow {
+    let (seqs, keys) = (topic.retained.numbers(), topic.keys.retained());
+    TopicRow {
+        name: topic.name.clone(),
+        settings: topic.settings(),
+        created_at: topic.created_at,
+        // Where deleted topics of the same name ended, to tell resuming clients what they missed.
+        predecessor_offsets: topic.predecessor_offsets,
+        evicted: topic.evicted,
+        last_position: topic.last_position,
+        first_seq: Seq::new(seqs.start),
+        next_seq: Seq::new(seqs.end),
+        bytes: topic.bytes,
+        messages_digest: topic.digest,
+        first_key: keys.start,
+        next_key: keys.end,
+        keys_digest: topic.keys.digest(),
+        expiry_check_at: topic.expiry_check_at,
+    }
+}
+
+impl Checkpoint {
+    /// The last log entry that the checkpoint contains.
+    #[must_use]
+    pub fn applied(&self) -> LogIndex {
+        self.meta.applied
+    }
+
+    /// The changes, encoded lazily. They belong in one atomic commit.
+    pub fn changes(&self) -> impl Iterator<Item = RowChange> {
+        let meta = put(RowKey::Meta, rows::encode_meta(self.format.get(), &self.meta, &self.added));
+        let topics = self.topics.iter().flat_map(ChangedTopic::changes);
+        let deleted = self.deleted.iter().flat_map(|id| {
+            [delete(RowKey::Topic(*id)), Deletion::All.change(messages_of(*id)), Deletion::All.change(keys_of(*id))]
+        });
+        let messages = self.messages.by_topic().into_iter().flat_map(|(id, messages)| {
+            rows::pack_messages(id, messages.into_iter()).map(|(key, value)| put(key, value))
+        });
+        let tombstones = numbered(&self.tombstones, RowKey::Tombstone);
+        let tickets = numbered(&self.tickets, RowKey::Ticket);
+        let revocations = numbered(&self.revocations, RowKey::Revocation);
+        let members = numbered(&self.members, RowKey::Member);
+        let policies = numbered(&self.policies, RowKey::Policy);
+        let topic_rows = std::iter::once(meta).chain(topics).chain(deleted).chain(messages);
+        topic_rows.chain(tombstones).chain(tickets).chain(revocations).chain(members).chain(policies)
+    }
+}
+
+impl ChangedTopic {
+    fn changes(&self) -> impl Iterator<Item = RowChange> {
+        let row = put(RowKey::Topic(self.id), rows::encode_topic(&self.row, &self.lifetime, &self.added));
+        let evicted = self.evicted.map(|deletion| deletion.change(messages_of(self.id)));
+        let pruned = self.keys.pruned.map(|deletion| deletion.change(keys_of(self.id)));
+        let new = rows::pack_idempotency_keys(self.id, self.keys.new.iter()).map(|(key, value)| put(key, value));
+        std::iter::once(row).chain(evicted).chain(pruned).chain(new)
+    }
+}
+
+fn messages_of(id: TopicId) -> impl Fn(u64) -> RowKey {
+    move |position| RowKey::Messages(id, Position::new(position))
+}
+
+fn keys_of(id: TopicId) -> impl Fn(u64) -> RowKey {
+    move |number| RowKey::IdempotencyKeys(id, number)
+}
+
+/// Rows that belong to no topic.
+fn numbered<T: Serialize>(changes: &[(u64, Option<T>)], key: fn(u64) -> RowKey) -> impl Iterator<Item = RowChange> {
+    changes.iter().map(move |(number, value)| match value {
+        Some(value) => put(key(*number), codec::encode_unversioned(value)),
+        None => delete(key(*number)),
+    })
+}
+
+fn put(key: RowKey, value: Vec<u8>) -> RowChange {
+    RowChange::Put { key: key.encode(), value }
+}
+
+fn delete(key: RowKey) -> RowChange {
+    RowChange::Delete { key: key.encode() }
+}

@@ -1,0 +1,202 @@
+//! Digests: 64-bit hashes that show whether two nodes hold the same state.
+//!
+//! A digest is the sum of the hashes of the *current* items: a new message is added, an evicted one subtracted, and the
+//! order doesn't matter. A hash chain over the log would be as cheap, but would only show that two nodes have the same
+//! history. The sum shows that they *hold* the same, no matter how they got it (log, own disk, snapshot of another
+//! node), and can be recomputed: each start does so from the store's index, and treats a checkpoint (the state saved on disk) whose sums
+//! differ as damaged. Each topic has its own sums, so that a difference can be located.
+//!
+//! It detects damage and bugs, not forgery: it covers the CRC-32C and the length of a payload.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use serde::{Deserialize, Serialize};
+
+use super::checkpoint;
+use super::rows::{self, RowKey};
+use crate::domain::{EventType, LogIndex, Message, Position, TopicName};
+use crate::state::Machine;
+use crate::state::topics::topic::{Topic, TopicId};
+
+/// The digest of one item, or the sum of many.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Digest(u64);
+
+impl Digest {
+    /// 2^64 divided by the golden ratio: odd, and without a pattern.
+    const FACTOR: u64 = 0x9e37_79b9_7f4a_7c15;
+
+    pub(in crate::state) fn of(numbers: impl IntoIterator<Item = u64>) -> Self {
+        let mix = |sum: u64, number: u64| {
+            let product = (sum ^ number).wrapping_mul(Self::FACTOR);
+            product ^ (product >> 32)
+        };
+        Self(numbers.into_iter().fold(Self::FACTOR, mix))
+    }
+
+    /// The digest of a key-value record.
+    pub(super) fn of_row(key: &[u8], value: &[u8]) -> Self {
+        let lengths = [key.len() as u64, value.len() as u64];
+        let word = |bytes: &[u8]| match bytes.try_into() {
+            Ok(whole) => u64::from_be_bytes(whole),
+            Err(_) => bytes.iter().fold(0, |word, byte| word << 8 | u64::from(*byte)),
+        };
+        Self::of(lengths.into_iter().chain(key.chunks(8).chain(value.chunks(8)).map(word)))
+    }
+
+    pub(in crate::state) fn sum(digests: impl Iterator<Item = Self>) -> Self {
+        Self(digests.fold(0, |sum, one| sum.wrapping_add(one.0)))
+    }
+
+    pub(in crate::state) fn add(&mut self, one: Self) {
+        self.0 = self.0.wrapping_add(one.0);
+    }
+
+    pub(in crate::state) fn remove(&mut self, one: Self) {
+        self.0 = self.0.wrapping_sub(one.0);
+    }
+
+    #[must_use]
+    pub const fn get(self) -> u64 {
+        self.0
+    }
+}
+
+/// Checksum of a message's type, headers and value. No separators, since damage doesn't move bytes between the parts.
+pub(in crate::state) fn checksum(message: &Message) -> u32 {
+    let Message { value, headers, kind, .. } = message;
+    let kind = kind.as_ref().map_or("", EventType::as_str);
+    let parts = [kind, headers.as_str(), value.as_str()];
+    parts.iter().fold(0, |crc, part| crc32c::crc32c_append(crc, part.as_bytes()))
+}
+
+/// The digest of a topic's row, which has those of its messages and keys.
+pub(in crate::state) fn of_topic(topic: &Topic) -> Digest {
+    Digest::of_row(&[], &rows::encode_topic(&checkpoint::row(topic), &topic.lifetime(), &topic.additions()))
+}
+
+/// Digest checkpoints to keep. They are fetched immediately, and are not part of the state: a restart drops them.
+const DIGEST_CHECKPOINTS_MAX: usize = 4;
+
+/// The version of the digest's inputs. It is part of the digest, so nodes that cover different things differ.
+const VERSION: u8 = 5;
+
+/// The digest of a node's whole state at one log entry, so that nodes can be compared while writes go on.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DigestCheckpoint {
+    pub entry: LogIndex,
+    /// The position of the newest message at this entry.
+    pub position: Position,
+    pub digest: Digest,
+    /// The digest of each topic with its messages and idempotency keys, by id.
+    pub topics: Vec<(TopicId, Digest)>,
+}
+
+/// The digests of the messages that a node retains in one topic.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TopicDigest {
+    /// The newest message that was evicted, or zero.
+    pub evicted: Position,
+    /// Oldest first.
+    pub messages: Vec<(Position, Digest)>,
+}
+
+impl TopicDigest {
+    /// The first message that differs or is missing on one side. Ignores those that either node has evicted.
+    #[must_use]
+    pub fn first_difference(&self, other: &Self) -> Option<Position> {
+        let after = self.evicted.max(other.evicted);
+        let kept = |digest: &Self| -> BTreeSet<(Position, Digest)> {
+            digest.messages.iter().filter(|(position, _)| *position > after).copied().collect()
+        };
+        kept(self).symmetric_difference(&kept(other)).next().map(|(position, _)| *position)
+    }
+}
+
+pub(in crate::state) type RecentDigests = VecDeque<DigestCheckpoint>;
+
+impl Machine {
+    /// Adds up the digests of the whole state: topics, tombstones, stream tickets, revocations, presence and policies. All are kept
+    /// up to date, so this only reads a number for each topic.
+    pub(in crate::state) fn record_digest(&mut self) {
+        let mut digest =
+            Digest::of_row(&RowKey::Meta.encode(), &rows::encode_meta(VERSION, &self.meta(), &self.meta_additions()));
+        debug_assert!(self.topics.all().all(|topic| topic.row_digest == of_topic(topic)));
+        let topics: Vec<_> = self.topics.all().map(|topic| (topic.id, topic.row_digest)).collect();
+        for (id, topic) in &topics {
+            digest.add(Digest::of([id.get(), topic.get()]));
+        }
+        digest.add(self.tombstones.rows.digest());
+        digest.add(self.access.tickets.rows.digest());
+        digest.add(self.access.revocations.rows.digest());
+        digest.add(self.presence.rows.digest());
+        digest.add(self.policies.0.digest());
+        if self.recent_digests.len() == DIGEST_CHECKPOINTS_MAX {
+            self.recent_digests.pop_front();
+        }
+        self.recent_digests.push_back(DigestCheckpoint {
+            entry: self.applied,
+            position: self.position,
+            digest,
+            topics,
+        });
+    }
+
+    /// The digest checkpoint at an entry, if it is still kept.
+    #[must_use]
+    pub fn digest_checkpoint(&self, entry: LogIndex) -> Option<&DigestCheckpoint> {
+        self.recent_digests.iter().rev().find(|checkpoint| checkpoint.entry == entry)
+    }
+
+    #[must_use]
+    pub fn topic_name(&self, id: TopicId) -> Option<&TopicName> {
+        Some(&self.topics.by_id(id)?.name)
+    }
+
+    /// Digests of the retained messages of a topic, up to a position.
+    #[must_use]
+    pub fn messages_up_to(&self, id: TopicId, up_to: Position) -> TopicDigest {
+        let Some(topic) = self.topics.by_id(id) else { return TopicDigest::default() };
+        let end = topic.retained.partition_point(|kept| kept.position <= up_to);
+        let messages = topic.retained.range(topic.retained.numbers().start..end);
+        TopicDigest {
+            evicted: topic.evicted.position,
+            messages: messages.map(|kept| (kept.position, kept.digest())).collect(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sum_depends_only_on_what_it_contains() {
+        let [a, b, c] = [1, 2, 3].map(|number| Digest::of([number, 0]));
+        let mut sum = Digest::default();
+        for one in [c, a, b] {
+            sum.add(one);
+        }
+        sum.remove(b);
+        let mut other = a;
+        other.add(c);
+        assert_eq!(sum, other);
+        assert_ne!(sum, b);
+    }
+
+    #[test]
+    fn every_bit_and_its_place_counts() {
+        let numbers = [7, 0, u64::MAX];
+        let digest = Digest::of(numbers);
+        for place in 0..numbers.len() {
+            for bit in 0..64 {
+                let mut other = numbers;
+                other[place] ^= 1 << bit;
+                assert_ne!(Digest::of(other), digest, "bit {bit} of number {place}");
+            }
+        }
+        assert_ne!(Digest::of([0, 7]), Digest::of([7, 0]));
+        assert_ne!(Digest::of_row(b"ab", b"c"), Digest::of_row(b"a", b"bc"));
+    }
+}

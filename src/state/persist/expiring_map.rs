@@ -1,0 +1,127 @@
+//! A map whose items expire.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::row_set::RowSet;
+use crate::domain::{Timestamp, lookup_hash};
+use crate::state::topics::expiry::EXPIRY_STEPS_PER_ENTRY_MAX;
+
+/// An item, as it is stored in its numbered row (key-value record) of the checkpoint store.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::state) struct Item<K, V> {
+    pub(in crate::state) key: K,
+    pub(in crate::state) value: V,
+    pub(in crate::state) expires_at: Timestamp,
+}
+
+/// The names under which an item can be found. The first one that it has is its owner.
+type Names<V> = fn(&V) -> [Option<&str>; 2];
+
+/// Items by key and by name, counted by owner.
+#[derive(Debug)]
+pub(in crate::state) struct ExpiringMap<K, V> {
+    pub(in crate::state) rows: RowSet<Item<K, V>>,
+    row_ids: BTreeMap<K, u64>,
+    due: BTreeSet<(Timestamp, u64)>,
+    names: Names<V>,
+    /// The hash of each name, and the row that has it.
+    named: BTreeSet<(u64, u64)>,
+    /// Number of items by owner.
+    owned: BTreeMap<String, u64>,
+}
+
+impl<K: Clone + Ord + Serialize, V: Clone + Serialize> ExpiringMap<K, V> {
+    pub(in crate::state) fn starting_at(next: u64, names: Names<V>) -> Self {
+        let (rows, row_ids, due) = (RowSet::starting_at(next), BTreeMap::new(), BTreeSet::new());
+        Self { rows, row_ids, due, names, named: BTreeSet::new(), owned: BTreeMap::new() }
+    }
+
+    pub(in crate::state) fn get(&self, key: &K) -> Option<&Item<K, V>> {
+        self.rows.get(*self.row_ids.get(key)?)
+    }
+
+    pub(in crate::state) fn len(&self) -> u64 {
+        self.rows.len() as u64
+    }
+
+    /// How many items have the same owner as this one.
+    pub(in crate::state) fn count_for_owner(&self, value: &V) -> u64 {
+        self.owner(value).and_then(|owner| self.owned.get(owner)).copied().unwrap_or(0)
+    }
+
+    /// When the first item expires.
+    pub(in crate::state) fn next_due(&self) -> Option<Timestamp> {
+        self.due.first().map(|(at, _)| *at)
+    }
+
+    /// Adds an item, or replaces the one with its key.
+    pub(in crate::state) fn insert(&mut self, item: Item<K, V>) {
+        self.remove(&item.key);
+        let row_id = self.rows.next();
+        self.index(row_id, &item);
+        self.rows.insert(item);
+    }
+
+    pub(in crate::state) fn remove(&mut self, key: &K) {
+        if let Some(row_id) = self.row_ids.get(key).copied() {
+            self.remove_row(row_id);
+        }
+    }
+
+    /// Removes the items with this name that meet a condition.
+    pub(in crate::state) fn remove_named(&mut self, name: &str, condition: impl Fn(&V) -> bool) {
+        let hash = lookup_hash(name);
+        let row_ids = self.named.range((hash, 0)..=(hash, u64::MAX)).map(|(_, row_id)| *row_id);
+        let row_ids = row_ids.filter(|row_id| self.rows.get(*row_id).is_some_and(|item| condition(&item.value)));
+        for row_id in row_ids.collect::<Vec<_>>() {
+            self.remove_row(row_id);
+        }
+    }
+
+    /// Removes expired items, within the limit for one log entry.
+    pub(in crate::state) fn expire(&mut self, now: Timestamp) {
+        for _ in 0..EXPIRY_STEPS_PER_ENTRY_MAX {
+            let Some((_, row_id)) = self.due.first().copied().filter(|(at, _)| *at <= now) else { return };
+            self.remove_row(row_id);
+        }
+    }
+
+    /// Adds an item from the store. `false` if its key is taken, or its row id is invalid.
+    pub(in crate::state) fn restore(&mut self, row_id: u64, item: Item<K, V>) -> bool {
+        let key_is_free = !self.row_ids.contains_key(&item.key);
+        self.index(row_id, &item);
+        self.rows.restore(row_id, item) && key_is_free
+    }
+
+    fn owner<'a>(&self, value: &'a V) -> Option<&'a str> {
+        (self.names)(value).into_iter().flatten().next()
+    }
+
+    fn index(&mut self, row_id: u64, item: &Item<K, V>) {
+        self.row_ids.insert(item.key.clone(), row_id);
+        self.due.insert((item.expires_at, row_id));
+        self.named.extend((self.names)(&item.value).into_iter().flatten().map(|name| (lookup_hash(name), row_id)));
+        if let Some(owner) = self.owner(&item.value) {
+            *self.owned.entry(owner.to_owned()).or_default() += 1;
+        }
+    }
+
+    fn remove_row(&mut self, row_id: u64) {
+        let Some(item) = self.rows.remove(row_id) else { return };
+        self.row_ids.remove(&item.key);
+        self.due.remove(&(item.expires_at, row_id));
+        for name in (self.names)(&item.value).into_iter().flatten() {
+            self.named.remove(&(lookup_hash(name), row_id));
+        }
+        if let Some(owner) = self.owner(&item.value)
+            && let Some(count) = self.owned.get_mut(owner)
+        {
+            *count -= 1;
+            if *count == 0 {
+                self.owned.remove(owner);
+            }
+        }
+    }
+}

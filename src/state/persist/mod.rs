@@ -1,0 +1,10 @@
+//! The state as rows of the store: writing checkpoints, restoring from them, and noticing and repairing damage.
+
+pub(super) mod checkpoint;
+pub(super) mod digest;
+pub(super) mod expiring_map;
+pub(super) mod packing;
+pub(super) mod repair;
+pub(super) mod restore;
+pub(super) mod row_set;
+pub mod rows;

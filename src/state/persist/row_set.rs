@@ -1,0 +1,105 @@
+//! Numbered rows (key-value records) with dirty tracking for checkpoints.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Serialize;
+
+use super::digest::Digest;
+use crate::state::log::codec;
+
+/// Rows of one kind, numbered in the order of insertion.
+#[derive(Debug)]
+pub(in crate::state) struct RowSet<T> {
+    rows: BTreeMap<u64, T>,
+    next: u64,
+    /// Numbers of the rows that differ from the store's.
+    changed: BTreeSet<u64>,
+    digest: Digest,
+}
+
+/// Changed rows by id: `None` for those to delete.
+pub(in crate::state) type Changes<T> = Vec<(u64, Option<T>)>;
+
+impl<T: Clone + Serialize> RowSet<T> {
+    /// An empty set. `next` is the id of the first row to be inserted.
+    pub(in crate::state) fn starting_at(next: u64) -> Self {
+        Self { rows: BTreeMap::new(), next, changed: BTreeSet::new(), digest: Digest::default() }
+    }
+
+    pub(in crate::state) fn len(&self) -> usize {
+        self.rows.len()
+    }
+
+    /// The id that the next row will get.
+    pub(in crate::state) fn next(&self) -> u64 {
+        self.next
+    }
+
+    pub(in crate::state) fn get(&self, row_id: u64) -> Option<&T> {
+        self.rows.get(&row_id)
+    }
+
+    /// The sum of the digests of all rows.
+    pub(in crate::state) fn digest(&self) -> Digest {
+        debug_assert_eq!(self.digest, Digest::sum(self.values().map(digest)));
+        self.digest
+    }
+
+    /// Oldest first.
+    pub(in crate::state) fn iter(&self) -> impl Iterator<Item = (u64, &T)> {
+        self.rows.iter().map(|(row_id, row)| (*row_id, row))
+    }
+
+    pub(in crate::state) fn values(&self) -> impl Iterator<Item = &T> {
+        self.rows.values()
+    }
+
+    /// Returns the row's id.
+    pub(in crate::state) fn insert(&mut self, row: T) -> u64 {
+        let row_id = self.next;
+        self.next += 1;
+        self.replace(row_id, row);
+        row_id
+    }
+
+    /// Replaces a row that exists.
+    pub(in crate::state) fn replace(&mut self, row_id: u64, row: T) {
+        self.changed.insert(row_id);
+        self.put(row_id, row);
+    }
+
+    pub(in crate::state) fn remove(&mut self, row_id: u64) -> Option<T> {
+        let row = self.rows.remove(&row_id)?;
+        self.digest.remove(digest(&row));
+        self.changed.insert(row_id);
+        Some(row)
+    }
+
+    pub(in crate::state) fn remove_first(&mut self) -> Option<T> {
+        self.remove(*self.rows.keys().next()?)
+    }
+
+    /// Adds a row from the store. `false` if its id is taken or was never assigned.
+    pub(in crate::state) fn restore(&mut self, row_id: u64, row: T) -> bool {
+        self.put(row_id, row).is_none() && row_id < self.next
+    }
+
+    fn put(&mut self, row_id: u64, row: T) -> Option<T> {
+        self.digest.add(digest(&row));
+        self.rows.insert(row_id, row).inspect(|replaced| self.digest.remove(digest(replaced)))
+    }
+
+    pub(in crate::state) fn changed_rows(&self) -> usize {
+        self.changed.len()
+    }
+
+    /// The changes since the last call, or since the state machine was restored.
+    pub(in crate::state) fn take_changes(&mut self) -> Changes<T> {
+        let changed = std::mem::take(&mut self.changed);
+        changed.into_iter().map(|row_id| (row_id, self.rows.get(&row_id).cloned())).collect()
+    }
+}
+
+fn digest<T: Serialize>(row: &T) -> Digest {
+    Digest::of_row(&[], &codec::encode_unversioned(row))
+}

@@ -1,0 +1,329 @@
+//! The rows of a checkpoint: keys and values of an ordered store.
+//!
+//! A key is a byte for the kind, then big-endian numbers, so that rows are sorted by number:
+//!
+//! | kind      | key                           | value, in postcard                                             |
+//! |-----------|-------------------------------|----------------------------------------------------------------|
+//! | meta      | `01`                          | format version (one byte), `MetaRow`, `MetaAdditions`          |
+//! | topic     | `02` topic id                 | `TopicRow`, `TopicLifetime`, `TopicAdditions`                  |
+//! | messages  | `03` topic id, position of the first | for each: seq, time, value, headers, type               |
+//! | keys      | `04` topic id, number of the first   | for each: key, fingerprint, position, seq, time         |
+//! | tombstone | `05` number                   | name, last message, last position at its deletion, is gone     |
+//! | ticket    | `06` number                   | stream ticket id, token identity, patterns, expiry             |
+//! | revocation | `07` number                  | revoked token or subject, time, expiry                         |
+//! | member    | `08` number                   | presence: topic id, user, times, data, nodes                   |
+//! | policy    | `09` number                   | pattern, defaults for new topics, `AddedTopicSettings`         |
+//! | –         | [`RESERVED_CONSENSUS`] …      | reserved for consensus; opaque here                            |
+//!
+//! Fields are written in the order of the structs and functions below. What format versions 7 and 9 have added at the end of
+//! a row is left out as far as it has its default values. Messages and idempotency keys are
+//! [packed](super::packing) several to a row, which may begin with some that are no longer retained.
+
+use std::borrow::Cow;
+use std::ops::{Range, RangeInclusive};
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::digest::Digest;
+use super::packing;
+use crate::domain::{
+    AddedTopicSettings, Epoch, EventTypeAndEndOfTopic, Expiry, LogIndex, Message, NodeId, Position, Seq, Timestamp,
+    TopicName, TopicSettings,
+};
+use crate::state::log::codec::{self, CodecError};
+use crate::state::topics::forgotten::Summary;
+use crate::state::topics::keys::IdempotencyRecord;
+use crate::state::topics::tombstones::LastOffsets;
+use crate::state::topics::topic::{Evicted, MessageMeta, TopicId};
+use crate::state::{FormatVersion, OutboxBatch};
+
+/// The format version before [`FormatVersion::FIRST`]. It decodes the same way, with one record per row.
+const SINGLE_RECORDS: u8 = 5;
+
+/// The key prefix for Raft's rows: its last applied id and membership, which must change atomically with the
+/// state. [`crate::state::Machine::restore`] ignores these rows.
+pub const RESERVED_CONSENSUS: u8 = 0x10;
+
+const META: u8 = 0x01;
+const TOPIC: u8 = 0x02;
+const MESSAGES: u8 = 0x03;
+const KEYS: u8 = 0x04;
+const TOMBSTONE: u8 = 0x05;
+const TICKET: u8 = 0x06;
+const REVOCATION: u8 = 0x07;
+const MEMBER: u8 = 0x08;
+const POLICY: u8 = 0x09;
+
+/// The keys of all rows of messages.
+pub(crate) const MESSAGE_ROWS: Range<[u8; 1]> = [MESSAGES]..[KEYS];
+
+/// The keys of all rows of messages and idempotency keys.
+pub(crate) const PACKED_ROWS: Range<[u8; 1]> = [MESSAGES]..[TOMBSTONE];
+
+/// The key of a row of messages or idempotency keys.
+pub(crate) type PackedKey = [u8; 17];
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RowChange {
+    /// Writes or replaces a row.
+    Put { key: Vec<u8>, value: Vec<u8> },
+    /// Deletes a row, if it exists.
+    Delete { key: Vec<u8> },
+    /// Deletes the rows in a range. Only matches keys that existed before this commit.
+    DeleteRange {
+        keys: RangeInclusive<Vec<u8>>,
+        /// Whether to keep the last of them.
+        keep_last: bool,
+    },
+}
+
+/// Which records of a topic to delete from the store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::state) enum Deletion {
+    /// The rows before the one that holds this record, the oldest that is retained.
+    Before(u64),
+    All,
+}
+
+impl Deletion {
+    pub(in crate::state) fn change(self, key: impl Fn(u64) -> RowKey) -> RowChange {
+        let (last, keep_last) = match self {
+            Self::Before(number) => (number, true),
+            Self::All => (u64::MAX, false),
+        };
+        RowChange::DeleteRange { keys: key(0).encode()..=key(last).encode(), keep_last }
+    }
+}
+
+/// The range of rows whose last one contains the message, if it is stored.
+#[must_use]
+pub fn message_row(topic: TopicId, position: Position) -> RangeInclusive<Vec<u8>> {
+    RowKey::Messages(topic, Position::ZERO).encode()..=RowKey::Messages(topic, position).encode()
+}
+
+/// The key that a row would have if it began with this message.
+pub(crate) fn message_key(topic: TopicId, position: Position) -> PackedKey {
+    packed_key(&RowKey::Messages(topic, position).encode()).expect("a row of messages is packed")
+}
+
+/// `None` for the keys of rows that aren't packed.
+pub(crate) fn packed_key(key: &[u8]) -> Option<PackedKey> {
+    PackedKey::try_from(key).ok().filter(|[kind, ..]| matches!(*kind, MESSAGES | KEYS))
+}
+
+/// What a restart needs to know about a row of messages: their index entries. Empty for any other row.
+pub(crate) fn summarize(key: &PackedKey, value: &[u8]) -> Vec<u8> {
+    // The topic's name is no part of it.
+    let messages = decode_messages(&TopicName::hub(), key, value).unwrap_or_default();
+    messages.iter().fold(Vec::new(), |summary, message| codec::append(summary, &MessageMeta::of(message)))
+}
+
+/// # Errors
+/// The row is damaged.
+pub fn decode_messages(topic: &TopicName, key: &[u8], value: &[u8]) -> Result<Vec<Message>, CodecError> {
+    match RowKey::parse(key) {
+        Some(RowKey::Messages(_, first)) => unpack_messages(topic, first, value),
+        _ => Err(CodecError::Malformed(postcard::Error::DeserializeUnexpectedEnd)),
+    }
+}
+
+pub(super) fn unpack_messages(topic: &TopicName, first: Position, value: &[u8]) -> Result<Vec<Message>, CodecError> {
+    let message = |(position, (seq, created_at, value, headers, type_and_flag))| {
+        let (event_type, is_final) = EventTypeAndEndOfTopic::into(type_and_flag);
+        let (position, topic) = (Position::new(position), topic.clone());
+        Message { position, topic, seq, created_at, value, headers, kind: event_type, end: is_final }
+    };
+    Ok(packing::unpack(first.get(), value)?.into_iter().map(message).collect())
+}
+
+/// Packs the messages of one topic into rows.
+pub(in crate::state) fn pack_messages<'a>(
+    id: TopicId,
+    messages: impl Iterator<Item = &'a Message>,
+) -> impl Iterator<Item = (RowKey, Vec<u8>)> {
+    let records = messages.map(|message| {
+        let Message { position, topic: _, seq, created_at, value, headers, kind: event_type, end: is_final } = message;
+        (position.get(), (seq, created_at, value, headers, EventTypeAndEndOfTopic::new(event_type.as_ref(), *is_final)))
+    });
+    packing::pack(records).map(move |(first, row)| (RowKey::Messages(id, Position::new(first)), row))
+}
+
+/// Packs the idempotency keys of one topic into rows.
+pub(in crate::state) fn pack_idempotency_keys<'a>(
+    id: TopicId,
+    records: impl Iterator<Item = &'a (u64, IdempotencyRecord)>,
+) -> impl Iterator<Item = (RowKey, Vec<u8>)> {
+    let records = records.map(|(number, record)| {
+        let IdempotencyRecord { key, fingerprint, position, seq, created_at } = record;
+        (*number, (key, fingerprint, position, seq, created_at))
+    });
+    packing::pack(records).map(move |(first, row)| (RowKey::IdempotencyKeys(id, first), row))
+}
+
+pub(in crate::state) fn unpack_idempotency_keys(
+    first: u64,
+    value: &[u8],
+) -> Result<Vec<(u64, IdempotencyRecord)>, CodecError> {
+    let record = |(number, (key, fingerprint, position, seq, created_at))| {
+        (number, IdempotencyRecord { key, fingerprint, position, seq, created_at })
+    };
+    Ok(packing::unpack(first, value)?.into_iter().map(record).collect())
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::state) enum RowKey {
+    Meta,
+    Topic(TopicId),
+    Messages(TopicId, Position),
+    IdempotencyKeys(TopicId, u64),
+    Tombstone(u64),
+    Ticket(u64),
+    Revocation(u64),
+    Member(u64),
+    Policy(u64),
+    Consensus,
+}
+
+impl RowKey {
+    pub(in crate::state) fn encode(self) -> Vec<u8> {
+        let join = |kind: u8, numbers: &[u64]| {
+            let mut key = Vec::with_capacity(1 + 8 * numbers.len());
+            key.push(kind);
+            numbers.iter().for_each(|number| key.extend_from_slice(&number.to_be_bytes()));
+            key
+        };
+        match self {
+            Self::Meta => join(META, &[]),
+            Self::Topic(id) => join(TOPIC, &[id.get()]),
+            Self::Messages(id, first) => join(MESSAGES, &[id.get(), first.get()]),
+            Self::IdempotencyKeys(id, first) => join(KEYS, &[id.get(), first]),
+            Self::Tombstone(number) => join(TOMBSTONE, &[number]),
+            Self::Ticket(number) => join(TICKET, &[number]),
+            Self::Revocation(number) => join(REVOCATION, &[number]),
+            Self::Member(number) => join(MEMBER, &[number]),
+            Self::Policy(number) => join(POLICY, &[number]),
+            Self::Consensus => join(RESERVED_CONSENSUS, &[]),
+        }
+    }
+
+    /// `None` if no row has such a key.
+    pub(in crate::state) fn parse(key: &[u8]) -> Option<Self> {
+        let (kind, rest) = key.split_first()?;
+        let (numbers, remainder) = rest.as_chunks::<8>();
+        let mut numbers = numbers.iter().map(|bytes| u64::from_be_bytes(*bytes));
+        let mut next = || numbers.next();
+        let parsed = match *kind {
+            RESERVED_CONSENSUS => return Some(Self::Consensus),
+            META => Self::Meta,
+            TOPIC => Self::Topic(TopicId::new(next()?)),
+            MESSAGES => Self::Messages(TopicId::new(next()?), Position::new(next()?)),
+            KEYS => Self::IdempotencyKeys(TopicId::new(next()?), next()?),
+            TOMBSTONE => Self::Tombstone(next()?),
+            TICKET => Self::Ticket(next()?),
+            REVOCATION => Self::Revocation(next()?),
+            MEMBER => Self::Member(next()?),
+            POLICY => Self::Policy(next()?),
+            _ => return None,
+        };
+        (remainder.is_empty() && next().is_none()).then_some(parsed)
+    }
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(in crate::state) struct MetaRow {
+    pub(in crate::state) applied: LogIndex,
+    pub(in crate::state) time: Timestamp,
+    /// The position of the newest message.
+    pub(in crate::state) position: Position,
+    pub(in crate::state) highest_node_id: NodeId,
+    pub(super) next_topic: TopicId,
+    pub(in crate::state) topics: u64,
+    pub(in crate::state) tombstones: u64,
+    pub(super) next_tombstone: u64,
+    pub(super) tombstones_pruned_up_to: Position,
+    pub(in crate::state) tickets: u64,
+    pub(in crate::state) next_ticket: u64,
+    pub(in crate::state) revocations: u64,
+    pub(in crate::state) next_revocation: u64,
+    pub(in crate::state) members: u64,
+    pub(super) next_member: u64,
+    pub(in crate::state) presence_version: u64,
+}
+
+/// The count of topic policies, and the row number of the next one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(in crate::state) struct PolicyCounters {
+    pub(in crate::state) count: u64,
+    pub(in crate::state) next: u64,
+}
+
+#[derive(Debug)]
+pub(in crate::state) struct MetaAdditions {
+    /// Since version 7.
+    pub(in crate::state) policies: PolicyCounters,
+    /// Since version 9, as is the rest.
+    pub(in crate::state) summaries: Arc<Vec<Summary>>,
+    pub(in crate::state) outbox: Arc<OutboxBatch>,
+    pub(in crate::state) webhook: Option<(Epoch, Position)>,
+}
+
+pub(super) fn encode_meta(version: u8, row: &MetaRow, added: &MetaAdditions) -> Vec<u8> {
+    let MetaAdditions { policies, summaries, outbox, webhook } = added;
+    let newest = (Cow::Borrowed(&**summaries), Cow::Borrowed(&**outbox), *webhook);
+    codec::extend_twice(codec::encode(version, row), policies, &newest)
+}
+
+pub(super) fn decode_meta(bytes: &[u8]) -> Result<(FormatVersion, MetaRow, MetaAdditions), CodecError> {
+    let (format, rest) = match bytes.split_first() {
+        Some((&SINGLE_RECORDS, rest)) => (FormatVersion::FIRST, rest),
+        _ => FormatVersion::take(bytes)?,
+    };
+    let (row, policies, (summaries, outbox, webhook)) = codec::decode_extended_twice(rest)?;
+    Ok((format, row, MetaAdditions { policies, summaries: Arc::new(summaries), outbox: Arc::new(outbox), webhook }))
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(in crate::state) struct TopicRow {
+    pub(in crate::state) name: TopicName,
+    pub(in crate::state) settings: TopicSettings,
+    pub(in crate::state) created_at: Timestamp,
+    /// Where deleted topics of the same name ended, to tell resuming clients what they missed.
+    pub(in crate::state) predecessor_offsets: LastOffsets,
+    pub(in crate::state) evicted: Evicted,
+    pub(in crate::state) last_position: Position,
+    pub(in crate::state) first_seq: Seq,
+    pub(in crate::state) next_seq: Seq,
+    pub(in crate::state) bytes: u64,
+    pub(super) messages_digest: Digest,
+    pub(in crate::state) first_key: u64,
+    pub(super) next_key: u64,
+    pub(super) keys_digest: Digest,
+    pub(in crate::state) expiry_check_at: Option<Timestamp>,
+}
+
+/// When a topic expires, and whether it is closed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(in crate::state) struct TopicLifetime {
+    pub(in crate::state) expiry: Expiry,
+    pub(in crate::state) expiry_set_at: Timestamp,
+    /// Whether a final message has closed the topic.
+    pub(in crate::state) closed: bool,
+}
+
+/// Since version 9.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(in crate::state) struct TopicAdditions {
+    pub(in crate::state) settings: AddedTopicSettings,
+    pub(in crate::state) end_set_at: Timestamp,
+    /// When the newest key was published that the limit for all topics made it forget.
+    pub(in crate::state) keys_forgotten_up_to: Timestamp,
+}
+
+pub(super) fn encode_topic(row: &TopicRow, lifetime: &TopicLifetime, added: &TopicAdditions) -> Vec<u8> {
+    codec::extend_twice(codec::encode_unversioned(row), lifetime, added)
+}
+
+pub(in crate::state) fn decode_topic(bytes: &[u8]) -> Result<(TopicRow, TopicLifetime, TopicAdditions), CodecError> {
+    codec::decode_extended_twice(bytes)
+}

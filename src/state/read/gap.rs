@@ -1,0 +1,110 @@
+//! Gaps: messages that a client has missed and can't read any more.
+
+use super::history::before;
+use crate::domain::{Position, Selection, TopicName};
+use crate::state::Machine;
+use crate::state::topics::tombstones::LastOffsets;
+use crate::state::topics::topic::Topic;
+
+/// The losses to report to a client that resumes after its cursor. Exact as long as the tombstones of all topics that
+/// were deleted after the cursor are kept; when in doubt, a gap is reported. So no gap is silent, and a false one is only
+/// possible for a cursor older than the last [`crate::state::TOMBSTONES_MAX`] deletions, and for names near the deleted ones.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Gap {
+    /// A topic of this name was deleted at or after the cursor. It may have been created again.
+    pub deleted: bool,
+    /// Messages after the cursor that can't be read any more.
+    pub missed: Option<Missed>,
+}
+
+/// Why messages can't be read any more. `up_to` is the position of the last of them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Missed {
+    /// By retention.
+    Evicted { up_to: Position },
+    /// With their topic.
+    Deleted { up_to: Position },
+}
+
+impl Machine {
+    /// What a client of a topic has missed after `cursor`.
+    #[must_use]
+    pub fn gap(&self, name: &TopicName, cursor: Position) -> Option<Gap> {
+        if let Some(topic) = self.topics.get(name) {
+            return Self::gap_in(topic, cursor);
+        }
+        // It may never have existed, or its tombstone was dropped.
+        self.tombstones.last_offsets(name).gap(cursor).non_empty()
+    }
+
+    /// Why the message that a topic had at this position can't be read any more. `None` while it can.
+    pub(crate) fn loss(&self, name: &TopicName, position: Position) -> Option<Missed> {
+        self.gap(name, before(position))?.missed
+    }
+
+    /// What a client has missed after `cursor`: the topics with gaps among the selected names and patterns, each
+    /// once. Doesn't include deleted topics that only a pattern selects and whose tombstones were dropped: see
+    /// [`Self::forgot_deletions_after`].
+    pub fn gaps<'a>(
+        &'a self,
+        selection: &'a Selection,
+        cursor: Position,
+    ) -> impl Iterator<Item = (&'a TopicName, Gap)> {
+        let existing = self
+            .topics
+            .selected(selection)
+            .into_iter()
+            .filter_map(move |topic| Some((&topic.name, Self::gap_in(topic, cursor)?)));
+        let named = selection
+            .topics
+            .iter()
+            .filter(|name| self.topics.get(name).is_none())
+            .filter_map(move |name| Some((name, self.gap(name, cursor)?)));
+        let deleted = self
+            .tombstones
+            .rows
+            .values()
+            .map(|tombstone| &tombstone.name)
+            .filter(|name| !selection.topics.contains(*name) && selection.contains(name))
+            .filter_map(move |name| Some((name, self.gap(name, cursor)?)));
+        existing.chain(named).chain(deleted)
+    }
+
+    /// The selected topics whose first messages were evicted.
+    #[must_use]
+    pub fn truncated_topics(&self, selection: &Selection) -> Vec<TopicName> {
+        let topics = self.topics.selected(selection).into_iter();
+        topics.filter(|topic| topic.evicted.position > Position::ZERO).map(|topic| topic.name.clone()).collect()
+    }
+
+    /// Whether the names of deleted topics with messages after `cursor` have been forgotten. A pattern may have matched them.
+    #[must_use]
+    pub fn forgot_deletions_after(&self, cursor: Position) -> bool {
+        cursor < self.tombstones.forgotten.last()
+    }
+
+    fn gap_in(topic: &Topic, cursor: Position) -> Option<Gap> {
+        // `predecessor_offsets` mark where deleted topics of the same name ended.
+        let Gap { deleted, missed } = topic.predecessor_offsets.gap(cursor);
+        // If it is uncertain whether an earlier topic had this name, report only the missed messages.
+        let deleted = deleted && topic.predecessor_offsets.deleted_at.is_some();
+        let up_to = topic.evicted.position;
+        let evicted = (cursor < up_to).then_some(Missed::Evicted { up_to });
+        Gap { deleted, missed: missed.or(evicted) }.non_empty()
+    }
+}
+
+impl Gap {
+    fn non_empty(self) -> Option<Self> {
+        (self != Self::default()).then_some(self)
+    }
+}
+
+impl LastOffsets {
+    /// A client whose cursor is the position of the deletion may have read before or after it, so it is notified.
+    fn gap(self, cursor: Position) -> Gap {
+        let Self { last_position, deleted_at } = self;
+        let missed = (cursor < last_position).then_some(Missed::Deleted { up_to: last_position });
+        Gap { deleted: missed.is_some() || deleted_at.is_some_and(|deleted_at| cursor <= deleted_at), missed }
+    }
+}

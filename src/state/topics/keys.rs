@@ -1,0 +1,207 @@
+//! The idempotency keys that a topic retains for deduplication.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::time::Duration;
+
+use super::expiry::{expires_at, is_expired};
+use super::queue::Queue;
+use crate::domain::{Fingerprint, IdempotencyKey, Message, Position, Seq, Timestamp, lookup_hash};
+use crate::state::DedupWindow;
+use crate::state::log::outcome::Published;
+use crate::state::persist::digest::Digest;
+use crate::state::persist::rows::Deletion;
+
+/// Fewer keys are searched one by one: an index would take more memory than they do.
+const INDEXED_MIN: u64 = 16;
+
+/// A key, and the first message that was published with it.
+#[derive(Clone, Debug)]
+pub(in crate::state) struct IdempotencyRecord {
+    pub(in crate::state) key: IdempotencyKey,
+    /// A hash of the message's content.
+    pub(in crate::state) fingerprint: Fingerprint,
+    pub(in crate::state) position: Position,
+    pub(in crate::state) seq: Seq,
+    pub(in crate::state) created_at: Timestamp,
+}
+
+impl IdempotencyRecord {
+    pub(in crate::state) fn of(message: &Message, key: IdempotencyKey, fingerprint: Fingerprint) -> Self {
+        let Message { position, seq, created_at, .. } = *message;
+        Self { key, fingerprint, position, seq, created_at }
+    }
+
+    fn digest(&self) -> Digest {
+        let Self { key, fingerprint, position, seq, created_at } = self;
+        let checksum = crc32c::crc32c_append(crc32c::crc32c(key.as_str().as_bytes()), fingerprint.as_bytes());
+        Digest::of([checksum.into(), position.get(), seq.get(), created_at.as_millis()])
+    }
+
+    /// Its entry in the index.
+    fn entry(&self, number: u64) -> (u32, u32) {
+        (low_bits(lookup_hash(&self.key)), low_bits(number))
+    }
+
+    pub(in crate::state) fn duplicate_reply(&self) -> Published {
+        let Self { position, seq, created_at, .. } = *self;
+        Published { position, seq, created_at, repeated: true }
+    }
+}
+
+/// The keys of one topic, numbered in the order of arrival, and pruned in that order.
+#[derive(Debug)]
+pub(in crate::state) struct IdempotencyKeys {
+    records: Queue<IdempotencyRecord>,
+    /// The low bits of each key's hash and number. Empty below [`INDEXED_MIN`].
+    index: BTreeSet<(u32, u32)>,
+    digest: Digest,
+    /// The numbers in the store, including the checkpoint in progress.
+    stored: Range<u64>,
+    /// See [`crate::state::persist::rows::TopicAdditions`].
+    pub(in crate::state) forgotten_up_to: Timestamp,
+}
+
+/// The changes for the next checkpoint.
+#[derive(Debug)]
+pub(in crate::state) struct KeyChanges {
+    pub(in crate::state) pruned: Option<Deletion>,
+    pub(in crate::state) new: Vec<(u64, IdempotencyRecord)>,
+}
+
+impl IdempotencyKeys {
+    pub(in crate::state) fn starting_at(first: u64) -> Self {
+        Self {
+            records: Queue::starting_at(first),
+            index: BTreeSet::new(),
+            digest: Digest::default(),
+            stored: first..first,
+            forgotten_up_to: Timestamp::default(),
+        }
+    }
+
+    /// The numbers of the retained keys.
+    pub(in crate::state) fn retained(&self) -> Range<u64> {
+        self.records.numbers()
+    }
+
+    pub(in crate::state) fn len(&self) -> u64 {
+        self.records.len()
+    }
+
+    pub(in crate::state) fn digest(&self) -> Digest {
+        self.digest
+    }
+
+    /// The effective deduplication window: shorter than the maximum age while a limit on their number evicts keys early.
+    pub(in crate::state) fn effective_window(&self, window: DedupWindow, now: Timestamp) -> Duration {
+        if self.records.len() < window.max_keys {
+            let has_forgotten = self.forgotten_up_to > Timestamp::default();
+            return window.max_age().min(if has_forgotten { now.since(self.forgotten_up_to) } else { Duration::MAX });
+        }
+        let kept = self.records.oldest().map_or(Duration::ZERO, |oldest| now.since(oldest.created_at));
+        kept.min(window.max_age())
+    }
+
+    /// The record of a key, unless it has expired. Expired records may still exist, since the work per log entry is bounded;
+    /// whether a publish counts as a duplicate must not depend on that.
+    pub(in crate::state) fn get(
+        &self,
+        key: &IdempotencyKey,
+        window: DedupWindow,
+        now: Timestamp,
+    ) -> Option<&IdempotencyRecord> {
+        let record = self.find(key)?;
+        (!is_expired(record.created_at, window.max_age(), now)).then_some(record)
+    }
+
+    /// The newest record of a key, perhaps only because it has not been removed yet. A key may be used again after it expired.
+    pub(in crate::state) fn find(&self, key: &IdempotencyKey) -> Option<&IdempotencyRecord> {
+        if self.index.is_empty() {
+            return self.records.range(self.retained()).rfind(|record| record.key == *key);
+        }
+        let (hash, first) = (low_bits(lookup_hash(key)), self.retained().start);
+        let offsets = self.index.range((hash, 0)..=(hash, u32::MAX)).map(|(_, low)| low.wrapping_sub(low_bits(first)));
+        let records = offsets.filter_map(|offset| self.records.get(first + u64::from(offset)));
+        records.filter(|record| record.key == *key).max_by_key(|record| record.position)
+    }
+
+    pub(in crate::state) fn insert(&mut self, record: IdempotencyRecord) {
+        self.digest.add(record.digest());
+        self.records.push(record);
+        if self.len() >= INDEXED_MIN {
+            let new = self.retained().start + self.index.len() as u64..self.retained().end;
+            self.index.extend(new.clone().zip(self.records.range(new)).map(|(number, record)| record.entry(number)));
+        }
+    }
+
+    pub(super) fn forget_oldest(&mut self) {
+        self.forgotten_up_to = self.records.oldest().map_or(self.forgotten_up_to, |oldest| oldest.created_at);
+        self.prune_oldest();
+    }
+
+    /// Prunes the oldest keys beyond [`DedupWindow::max_keys`].
+    pub(in crate::state) fn prune_excess(&mut self, window: DedupWindow) {
+        while self.records.len() > window.max_keys {
+            self.prune_oldest();
+        }
+    }
+
+    /// Prunes expired keys, at most `steps_max`. Returns how many.
+    pub(super) fn prune_expired(&mut self, window: DedupWindow, now: Timestamp, steps_max: usize) -> usize {
+        let is_expired = |record: &IdempotencyRecord| is_expired(record.created_at, window.max_age(), now);
+        let mut steps = 0;
+        while steps < steps_max && self.records.oldest().is_some_and(is_expired) {
+            self.prune_oldest();
+            steps += 1;
+        }
+        steps
+    }
+
+    fn prune_oldest(&mut self) {
+        let number = self.retained().start;
+        let Some(record) = self.records.pop() else { return };
+        self.digest.remove(record.digest());
+        if self.len() < INDEXED_MIN {
+            self.index = BTreeSet::new();
+        } else {
+            self.index.remove(&record.entry(number));
+        }
+    }
+
+    /// When the oldest key expires.
+    pub(in crate::state) fn next_expiry(&self, window: DedupWindow) -> Option<Timestamp> {
+        expires_at(self.records.oldest()?.created_at, window.max_age())
+    }
+
+    /// The changes since the last call, or since the state machine was restored.
+    pub(in crate::state) fn take_changes(&mut self) -> KeyChanges {
+        let retained = self.retained();
+        let has_pruned = self.stored.start < self.stored.end.min(retained.start);
+        let deletion = if retained.start < self.stored.end { Deletion::Before(retained.start) } else { Deletion::All };
+        let pruned = has_pruned.then_some(deletion);
+        let new = self.numbered(self.stored.end.max(retained.start)..retained.end);
+        self.stored = retained;
+        KeyChanges { pruned, new }
+    }
+
+    /// The retained records with these numbers that are in the store.
+    pub(in crate::state) fn stored(&self, numbers: Range<u64>) -> Vec<(u64, IdempotencyRecord)> {
+        self.numbered(numbers.start.max(self.retained().start)..numbers.end.min(self.stored.end))
+    }
+
+    fn numbered(&self, numbers: Range<u64>) -> Vec<(u64, IdempotencyRecord)> {
+        numbers.clone().zip(self.records.range(numbers).cloned()).collect()
+    }
+
+    /// Adds a record from the store.
+    pub(in crate::state) fn restore(&mut self, record: IdempotencyRecord) {
+        self.insert(record);
+        self.stored = self.retained();
+    }
+}
+
+#[expect(clippy::cast_possible_truncation, reason = "that is its purpose")]
+fn low_bits(number: u64) -> u32 {
+    number as u32
+}

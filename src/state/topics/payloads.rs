@@ -1,0 +1,184 @@
+//! The payloads of messages that are not in the checkpoint store yet.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::topic::{MessageMeta, TopicId};
+use crate::domain::{Message, Position};
+use crate::state::persist::packing;
+
+/// The retained messages that were published between two checkpoints. Their positions are consecutive,
+/// so they serve as indexes.
+#[derive(Debug, Default)]
+pub(in crate::state) struct Memtable {
+    /// The last position before this memtable.
+    after: Position,
+    by_position: Vec<Option<(TopicId, Arc<Message>)>>,
+    messages: usize,
+    bytes: u64,
+    /// Messages that are evicted, and still in `by_position`: up to where for each topic, and their size.
+    marked_up_to: BTreeMap<TopicId, Position>,
+    marked_bytes: u64,
+}
+
+impl Memtable {
+    fn starting_after(after: Position) -> Self {
+        Self { after, ..Self::default() }
+    }
+
+    /// The messages by topic, in order.
+    pub(in crate::state) fn by_topic(&self) -> BTreeMap<TopicId, Vec<&Message>> {
+        let mut topics: BTreeMap<_, Vec<&Message>> = BTreeMap::new();
+        for (topic, message) in self.by_position.iter().flatten() {
+            if self.marked_up_to.get(topic).is_none_or(|evicted| message.position > *evicted) {
+                topics.entry(*topic).or_default().push(message);
+            }
+        }
+        topics
+    }
+
+    pub(in crate::state) fn starts_after(&self, position: Position) -> bool {
+        position <= self.after
+    }
+
+    fn index(&self, position: Position) -> Option<usize> {
+        usize::try_from(position.get().checked_sub(self.after.get())?.checked_sub(1)?).ok()
+    }
+
+    fn get(&self, position: Position) -> Option<&Arc<Message>> {
+        let (_, message) = self.by_position.get(self.index(position)?)?.as_ref()?;
+        Some(message)
+    }
+
+    fn push(&mut self, topic: TopicId, message: Arc<Message>) {
+        debug_assert_eq!(self.index(message.position), Some(self.by_position.len()), "positions are dense");
+        self.messages += 1;
+        self.bytes += message.size_bytes() as u64;
+        self.by_position.push(Some((topic, message)));
+    }
+
+    /// Takes a message out, without reading it. `None` if it belongs to an older memtable.
+    fn remove(&mut self, meta: &MessageMeta) -> Option<Arc<Message>> {
+        let index = self.index(meta.position)?;
+        let (_, message) = self.by_position.get_mut(index)?.take()?;
+        self.messages -= 1;
+        self.bytes -= meta.size_bytes();
+        Some(message)
+    }
+}
+
+/// The payloads of retained messages: in the current memtable, in the frozen one while a checkpoint writes it, or else
+/// only in the store.
+#[derive(Debug, Default)]
+pub(in crate::state) struct Payloads {
+    current: Memtable,
+    frozen: Option<Arc<Memtable>>,
+    /// Topics with evicted messages that are in the store, or in the checkpoint in progress.
+    evicted: BTreeSet<TopicId>,
+    /// The size of those messages.
+    freed_bytes: u64,
+    /// The size of all retained messages.
+    retained_bytes: u64,
+    evictions: u64,
+}
+
+/// The changes for a checkpoint to write.
+#[derive(Debug)]
+pub(in crate::state) struct Frozen {
+    /// All of them were retained when the memtable was frozen.
+    pub(in crate::state) messages: Arc<Memtable>,
+    /// Topics with evicted messages that are in the store.
+    pub(in crate::state) evicted: BTreeSet<TopicId>,
+}
+
+impl Payloads {
+    /// For a restored state machine: all messages up to this position are in the store.
+    pub(in crate::state) fn stored_up_to(position: Position, retained_bytes: u64) -> Self {
+        Self { current: Memtable::starting_after(position), retained_bytes, ..Self::default() }
+    }
+
+    pub(in crate::state) fn push(&mut self, topic: TopicId, message: Arc<Message>) {
+        self.retained_bytes += message.size_bytes() as u64;
+        self.current.push(topic, message);
+    }
+
+    pub(super) fn evict(&mut self, topic: TopicId, meta: &MessageMeta) {
+        if self.current.remove(meta).is_some() {
+            self.evictions += 1;
+            self.retained_bytes -= meta.size_bytes();
+        } else {
+            self.evict_stored(topic, 1, meta.size_bytes());
+        }
+    }
+
+    /// Evicts a topic's messages from [`Self::first_unstored`] up to a position. There may be millions, so they are only marked.
+    /// The next checkpoint skips them, and frees them.
+    pub(super) fn evict_unstored(&mut self, topic: TopicId, up_to: Position, messages: u64, bytes: u64) {
+        self.evictions += messages;
+        self.retained_bytes -= bytes;
+        self.current.messages -= usize::try_from(messages).expect("they are in memory");
+        self.current.bytes -= bytes;
+        self.current.marked_bytes += bytes;
+        self.current.marked_up_to.extend((messages > 0).then_some((topic, up_to)));
+    }
+
+    /// Evicts messages from before [`Self::first_unstored`].
+    pub(super) fn evict_stored(&mut self, topic: TopicId, messages: u64, bytes: u64) {
+        self.evictions += messages;
+        self.retained_bytes -= bytes;
+        self.freed_bytes += bytes;
+        self.evicted.extend((messages > 0).then_some(topic));
+    }
+
+    /// The first position that is neither in the store nor in the checkpoint in progress.
+    pub(in crate::state) fn first_unstored(&self) -> Position {
+        self.current.after.next()
+    }
+
+    pub(in crate::state) fn freed_bytes(&self) -> u64 {
+        self.freed_bytes
+    }
+
+    pub(in crate::state) fn retained_bytes(&self) -> u64 {
+        self.retained_bytes
+    }
+
+    pub(in crate::state) fn evictions(&self) -> u64 {
+        self.evictions
+    }
+
+    /// A retained message, unless it is only in the store.
+    pub(in crate::state) fn get(&self, position: Position) -> Option<&Arc<Message>> {
+        self.current.get(position).or_else(|| self.frozen.as_ref()?.get(position))
+    }
+
+    /// Starts a new memtable and returns what to write. `None` if the last frozen one isn't written yet.
+    pub(in crate::state) fn freeze(&mut self, position: Position) -> Option<Frozen> {
+        if self.frozen.is_some() {
+            return None;
+        }
+        let messages = Arc::new(std::mem::replace(&mut self.current, Memtable::starting_after(position)));
+        (self.frozen, self.freed_bytes) = (Some(Arc::clone(&messages)), 0);
+        Some(Frozen { messages, evicted: std::mem::take(&mut self.evicted) })
+    }
+
+    /// To be called when the frozen memtable is in the store.
+    pub(in crate::state) fn drop_frozen(&mut self) {
+        self.frozen = None;
+    }
+
+    /// An upper bound on the rows (key-value records) of messages that a checkpoint would write now, given the number
+    /// of changed topics.
+    pub(in crate::state) fn changed_rows(&self, topics: usize) -> usize {
+        packing::rows_max(self.current.messages, topics, self.current.bytes)
+    }
+
+    pub(in crate::state) fn changed_bytes(&self) -> u64 {
+        self.current.bytes
+    }
+
+    /// The size of the messages that only a checkpoint takes out of memory.
+    pub(in crate::state) fn held_bytes(&self) -> u64 {
+        self.current.bytes + self.current.marked_bytes
+    }
+}

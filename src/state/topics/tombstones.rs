@@ -1,0 +1,117 @@
+//! Tombstones of deleted topics.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::forgotten::Forgotten;
+use super::name_index::NameIndex;
+use crate::domain::{Position, TopicName};
+use crate::state::FormatVersion;
+use crate::state::log::codec::{self, CodecError};
+use crate::state::persist::row_set::RowSet;
+
+/// This many of the last deletions have a tombstone, at a few hundred bytes each. Of older ones, only upper bounds for
+/// their positions are known.
+pub const TOMBSTONES_MAX: usize = 10_000;
+
+/// How many are dropped together, since each time all summaries are merged anew.
+const DROPPED_AT_ONCE: usize = 1_000;
+
+/// The last positions of one or more deleted topics of the same name.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::state) struct LastOffsets {
+    /// No message has a higher position. Zero if there was none.
+    pub(in crate::state) last_position: Position,
+    /// The last position assigned before the last deletion. `None` if there was none, or its tombstone was dropped.
+    pub(in crate::state) deleted_at: Option<Position>,
+}
+
+/// A deleted topic that has not been created again.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub(in crate::state) struct Tombstone {
+    pub(in crate::state) name: TopicName,
+    /// Includes earlier topics of the same name.
+    pub(in crate::state) offsets: LastOffsets,
+    /// Whether it had ended, and then expired. Nothing more is to come, so a publish doesn't create it anew. Since version 9.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(in crate::state) is_gone: bool,
+}
+
+impl Tombstone {
+    pub(in crate::state) fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
+        codec::decode_extended(bytes).map(|((name, offsets), is_gone)| Self { name, offsets, is_gone })
+    }
+}
+
+/// The deleted topics, numbered in the order of deletion.
+#[derive(Debug)]
+pub(in crate::state) struct Tombstones {
+    pub(in crate::state) rows: RowSet<Tombstone>,
+    row_ids: BTreeMap<TopicName, u64>,
+    names: NameIndex,
+    pub(in crate::state) forgotten: Forgotten,
+}
+
+impl Tombstones {
+    pub(in crate::state) fn new(next: u64, forgotten: Forgotten) -> Self {
+        Self { rows: RowSet::starting_at(next), row_ids: BTreeMap::new(), names: NameIndex::default(), forgotten }
+    }
+
+    pub(in crate::state) fn names(&self) -> &NameIndex {
+        &self.names
+    }
+
+    /// The last positions of earlier topics of this name, if there were any. If unknown, an upper bound.
+    pub(in crate::state) fn last_offsets(&self, name: &TopicName) -> LastOffsets {
+        let unknown = || LastOffsets { last_position: self.forgotten.last_for_name(name), deleted_at: None };
+        self.get(name).map_or_else(unknown, |tombstone| tombstone.offsets)
+    }
+
+    pub(in crate::state) fn get(&self, name: &TopicName) -> Option<&Tombstone> {
+        self.rows.get(*self.row_ids.get(name)?)
+    }
+
+    /// Adds a tombstone, and drops the oldest ones if there are too many.
+    pub(in crate::state) fn add(&mut self, tombstone: Tombstone, format: FormatVersion) {
+        self.names.insert(&tombstone.name);
+        self.row_ids.insert(tombstone.name.clone(), self.rows.insert(tombstone));
+        let excess = self.rows.len().saturating_sub(TOMBSTONES_MAX);
+        if format < FormatVersion::ADDED {
+            for (_, last) in self.drop_oldest(excess) {
+                self.forgotten.up_to = self.forgotten.up_to.max(last);
+            }
+        } else if excess >= DROPPED_AT_ONCE {
+            let dropped = self.drop_oldest(excess);
+            self.forgotten.add(&dropped);
+        }
+    }
+
+    fn drop_oldest(&mut self, count: usize) -> Vec<(TopicName, Position)> {
+        let oldest = std::iter::from_fn(|| self.rows.remove_first()).take(count);
+        let dropped: Vec<_> = oldest.map(|tombstone| (tombstone.name, tombstone.offsets.last_position)).collect();
+        for (name, _) in &dropped {
+            self.row_ids.remove(name);
+            self.names.remove(name);
+        }
+        dropped
+    }
+
+    /// Removes the tombstone of a topic that is created again. Returns the last positions of its predecessors, for the
+    /// new topic to inherit.
+    pub(in crate::state) fn take_last_offsets(&mut self, name: &TopicName) -> LastOffsets {
+        let offsets = self.last_offsets(name);
+        if let Some(row_id) = self.row_ids.remove(name) {
+            self.rows.remove(row_id);
+            self.names.remove(name);
+        }
+        offsets
+    }
+
+    /// Adds a tombstone from the store. `false` if its name is taken, or its row id is invalid.
+    pub(in crate::state) fn restore(&mut self, row_id: u64, tombstone: Tombstone) -> bool {
+        self.names.insert(&tombstone.name);
+        let name_is_free = self.row_ids.insert(tombstone.name.clone(), row_id).is_none();
+        self.rows.restore(row_id, tombstone) && name_is_free
+    }
+}

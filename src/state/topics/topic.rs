@@ -1,0 +1,396 @@
+//! One topic: its settings, the index of its retained messages, and its idempotency keys.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::expiry::{expires_at, is_expired};
+use super::keys::{IdempotencyKeys, IdempotencyRecord};
+use super::payloads::Payloads;
+use super::policies::NewTopic;
+use super::queue::Queue;
+use super::sums::BlockSums;
+use super::tombstones::LastOffsets;
+use crate::domain::{
+    AddedTopicSettings, Ending, Expiry, Headers, JsonText, Message, NewMessage, Position, Retention, Seq, Timestamp,
+    TopicName, TopicSettings,
+};
+use crate::state::DedupWindow;
+use crate::state::persist::digest::{self, Digest};
+use crate::state::persist::rows::{TopicAdditions, TopicLifetime};
+
+/// Identifies a topic in the store. Never reused, so leftovers of a deleted topic can't appear in a new one of its name.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct TopicId(u64);
+
+impl TopicId {
+    pub(in crate::state) const fn new(value: u64) -> Self {
+        Self(value)
+    }
+
+    pub(in crate::state) const fn get(self) -> u64 {
+        self.0
+    }
+}
+
+impl fmt::Display for TopicId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// The settings and statistics of a topic.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TopicInfo {
+    pub name: TopicName,
+    pub settings: TopicSettings,
+    /// Not sent in replies between nodes, whose wire format predates it.
+    #[serde(skip)]
+    pub expiry: Expiry,
+    /// Whether a final message has closed the topic. Not sent between nodes either.
+    #[serde(skip)]
+    pub ended: bool,
+    pub created_at: Timestamp,
+    /// The number of retained messages.
+    pub messages: u64,
+    /// The size of the retained messages, as [`Message::size_bytes`] counts them.
+    pub bytes: u64,
+    /// The sequence number of the oldest retained message, or [`Self::next_seq`] if there is none.
+    pub first_seq: Seq,
+    pub next_seq: Seq,
+    /// The position of the newest message, even if it was evicted. Zero if there was none.
+    pub last_position: Position,
+}
+
+/// The index entry of a retained message. Its number in the queue is its seq.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::state) struct MessageMeta {
+    pub(in crate::state) position: Position,
+    pub(in crate::state) created_at: Timestamp,
+    size_bytes: u32,
+    /// Payload checksum, so that eviction can update the topic's digest (a sum of hashes) without reading the message.
+    checksum: u32,
+}
+
+impl MessageMeta {
+    pub(in crate::state) fn of(message: &Message) -> Self {
+        Self {
+            position: message.position,
+            created_at: message.created_at,
+            size_bytes: u32::try_from(message.size_bytes()).expect("log records are far smaller than 4 GiB"),
+            checksum: digest::checksum(message),
+        }
+    }
+
+    #[cfg(test)]
+    pub(super) fn of_size(position: Position, size_bytes: u32) -> Self {
+        Self { position, created_at: Timestamp::default(), size_bytes, checksum: 0 }
+    }
+
+    /// See [`Message::size_bytes`].
+    pub(in crate::state) fn size_bytes(&self) -> u64 {
+        self.size_bytes.into()
+    }
+
+    /// Leaves out the seq, which follows from the order.
+    pub(in crate::state) fn digest(&self) -> Digest {
+        let Self { position, created_at, size_bytes, checksum } = *self;
+        let payload = u64::from(size_bytes) << 32 | u64::from(checksum);
+        Digest::of([position.get(), created_at.as_millis(), payload])
+    }
+}
+
+/// The newest evicted message of a topic.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::state) struct Evicted {
+    /// Zero if there was none.
+    pub(in crate::state) position: Position,
+    pub(in crate::state) created_at: Timestamp,
+}
+
+#[derive(Debug)]
+pub(in crate::state) struct Topic {
+    pub(in crate::state) id: TopicId,
+    pub(in crate::state) name: TopicName,
+    pub(in crate::state) retention: Retention,
+    pub(in crate::state) presence: bool,
+    pub(in crate::state) presence_log: Option<TopicName>,
+    pub(in crate::state) expiry: Expiry,
+    /// Idle time counts from here at the earliest, so that setting an expiry doesn't delete an idle topic at once.
+    pub(in crate::state) expiry_set_at: Timestamp,
+    /// Whether a final message has closed the topic.
+    pub(in crate::state) closed: bool,
+    pub(in crate::state) end: Ending,
+    /// As `expiry_set_at`, for [`Ending::after_seconds`].
+    pub(in crate::state) end_set_at: Timestamp,
+    pub(in crate::state) created_at: Timestamp,
+    /// Where deleted topics of the same name ended, to tell resuming clients what they missed.
+    pub(in crate::state) predecessor_offsets: LastOffsets,
+    pub(in crate::state) evicted: Evicted,
+    pub(in crate::state) last_position: Position,
+    /// Numbered by seq.
+    pub(in crate::state) retained: Queue<MessageMeta>,
+    pub(in crate::state) block_sums: BlockSums,
+    pub(in crate::state) bytes: u64,
+    /// Digest of the retained messages.
+    pub(in crate::state) digest: Digest,
+    pub(in crate::state) keys: IdempotencyKeys,
+    /// Its key in [`super::expiry::ExpiryQueue`].
+    pub(in crate::state) expiry_check_at: Option<Timestamp>,
+    /// Whether it has changed since the last checkpoint. Maintained by [`super::topic_map::TopicMap`].
+    pub(in crate::state) changed: bool,
+    /// The digest of its row, so that comparing nodes needn't encode all topics. Maintained there too.
+    pub(in crate::state) row_digest: Digest,
+}
+
+impl Topic {
+    const SEQ_FIRST: u64 = 1;
+
+    pub(in crate::state) fn new(
+        id: TopicId,
+        name: TopicName,
+        new: NewTopic,
+        created_at: Timestamp,
+        predecessor_offsets: LastOffsets,
+    ) -> Self {
+        let NewTopic { settings, expiry, added: AddedTopicSettings { end, presence_log } } = new;
+        Self {
+            id,
+            name,
+            retention: settings.retention,
+            presence: settings.presence,
+            presence_log,
+            expiry,
+            expiry_set_at: created_at,
+            closed: false,
+            end,
+            end_set_at: created_at,
+            created_at,
+            predecessor_offsets,
+            evicted: Evicted::default(),
+            last_position: Position::ZERO,
+            retained: Queue::starting_at(Self::SEQ_FIRST),
+            block_sums: BlockSums::default(),
+            bytes: 0,
+            digest: Digest::default(),
+            keys: IdempotencyKeys::starting_at(0),
+            expiry_check_at: None,
+            changed: false,
+            row_digest: Digest::default(),
+        }
+    }
+
+    pub(in crate::state) fn info(&self) -> TopicInfo {
+        let seqs = self.retained.numbers();
+        TopicInfo {
+            name: self.name.clone(),
+            settings: self.settings(),
+            expiry: self.expiry,
+            ended: self.closed,
+            created_at: self.created_at,
+            messages: self.retained.len(),
+            bytes: self.bytes,
+            first_seq: Seq::new(seqs.start),
+            next_seq: Seq::new(seqs.end),
+            last_position: self.last_position,
+        }
+    }
+
+    pub(in crate::state) fn lifetime(&self) -> TopicLifetime {
+        let Self { expiry, expiry_set_at, closed, .. } = *self;
+        let expires = expiry != Expiry::Never;
+        TopicLifetime { expiry, expiry_set_at: if expires { expiry_set_at } else { Timestamp::default() }, closed }
+    }
+
+    pub(in crate::state) fn additions(&self) -> TopicAdditions {
+        let end_set_at = self.end.after_seconds.map(|_| self.end_set_at).unwrap_or_default();
+        TopicAdditions { settings: self.added_settings(), end_set_at, keys_forgotten_up_to: self.keys.forgotten_up_to }
+    }
+
+    pub(in crate::state) fn added_settings(&self) -> AddedTopicSettings {
+        AddedTopicSettings { end: self.end, presence_log: self.presence_log.clone() }
+    }
+
+    pub(in crate::state) fn settings(&self) -> TopicSettings {
+        TopicSettings { retention: self.retention, presence: self.presence }
+    }
+
+    /// The seq that the next message will get.
+    pub(in crate::state) fn next_seq(&self) -> Seq {
+        Seq::new(self.retained.numbers().end)
+    }
+
+    /// Appends a message, then evicts what exceeds the limits.
+    pub(in crate::state) fn append(
+        &mut self,
+        message: NewMessage,
+        position: Position,
+        created_at: Timestamp,
+        payloads: &mut Payloads,
+    ) -> Arc<Message> {
+        let NewMessage { value, headers, kind, end: is_final, key } = message;
+        let (topic, seq) = (self.name.clone(), self.next_seq());
+        let message = Arc::new(Message { position, topic, seq, created_at, value, headers, kind, end: is_final });
+        self.closed |= is_final;
+        if let Some((key, fingerprint)) = key {
+            self.keys.insert(IdempotencyRecord::of(&message, key, fingerprint));
+        }
+        self.retain(MessageMeta::of(&message));
+        payloads.push(self.id, Arc::clone(&message));
+        self.evict_excess(payloads);
+        self.block_sums.update(&self.retained);
+        message
+    }
+
+    pub(in crate::state) fn retain(&mut self, meta: MessageMeta) {
+        self.last_position = self.last_position.max(meta.position);
+        self.bytes += meta.size_bytes();
+        self.digest.add(meta.digest());
+        self.retained.push(meta);
+    }
+
+    /// Evicts the messages of a topic that is deleted.
+    pub(in crate::state) fn evict_all(mut self, payloads: &mut Payloads) {
+        self.evict_until(|_, _| false, payloads);
+    }
+
+    /// Evicts all that exceeds the limits, which may have been lowered by millions of messages.
+    pub(in crate::state) fn enforce_retention(&mut self, now: Timestamp, payloads: &mut Payloads) {
+        let (Retention { max_messages, max_bytes, .. }, max_age) = (self.retention, self.max_age());
+        let first_unexpired = self.retained.partition_point(|meta| is_expired(meta.created_at, max_age, now));
+        let first_allowed = first_unexpired.max(self.retained.numbers().end.saturating_sub(max_messages));
+        let excess_bytes = self.bytes.saturating_sub(max_bytes);
+        self.evict_until(|first, evicted_bytes| first >= first_allowed && evicted_bytes >= excess_bytes, payloads);
+    }
+
+    /// Evicts the oldest messages, in blocks. `is_enough` gets the first seq that would be left, and the bytes before it.
+    fn evict_until(&mut self, is_enough: impl Fn(u64, u64) -> bool, payloads: &mut Payloads) {
+        let start = self.retained.numbers().start;
+        let (end, evicted) = self.block_sums.oldest(&self.retained, is_enough);
+        let Some(last) = self.retained.range(start..end).next_back().copied() else { return };
+        let unstored = self.retained.partition_point(|meta| meta.position < payloads.first_unstored()).min(end);
+        let (_, stored) = self.block_sums.oldest(&self.retained, |first, _| first >= unstored);
+        payloads.evict_stored(self.id, unstored - start, stored.bytes);
+        payloads.evict_unstored(self.id, last.position, end - unstored, evicted.bytes - stored.bytes);
+        self.bytes -= evicted.bytes;
+        self.digest.remove(evicted.digest);
+        self.evicted = Evicted { position: last.position, created_at: last.created_at };
+        self.retained.remove_before(end);
+        self.block_sums.update(&self.retained);
+    }
+
+    /// Evicts the oldest messages until number and bytes are within their limits.
+    fn evict_excess(&mut self, payloads: &mut Payloads) {
+        while self.retained.len() > self.retention.max_messages || self.bytes > self.retention.max_bytes {
+            self.evict_oldest(payloads);
+        }
+    }
+
+    /// The size that it would have with more messages of these sizes.
+    pub(in crate::state) fn bytes_with(&self, sizes: &[u64]) -> u64 {
+        let new = || sizes.iter().copied();
+        let (mut count, mut bytes) = (self.retained.len() + sizes.len() as u64, self.bytes + new().sum::<u64>());
+        for oldest in self.retained.range(self.retained.numbers()).map(MessageMeta::size_bytes).chain(new()) {
+            if count <= self.retention.max_messages && bytes <= self.retention.max_bytes {
+                break;
+            }
+            (count, bytes) = (count - 1, bytes - oldest);
+        }
+        bytes
+    }
+
+    /// Removes expired messages and keys, at most `steps_max`. Returns how many.
+    pub(in crate::state) fn expire(
+        &mut self,
+        now: Timestamp,
+        window: DedupWindow,
+        steps_max: usize,
+        payloads: &mut Payloads,
+    ) -> usize {
+        let evicted = self.evict_expired(now, steps_max, payloads);
+        evicted + self.keys.prune_expired(window, now, steps_max - evicted)
+    }
+
+    /// Evicts expired messages, at most `steps_max`. Returns how many.
+    fn evict_expired(&mut self, now: Timestamp, steps_max: usize, payloads: &mut Payloads) -> usize {
+        let max_age = self.max_age();
+        let is_expired = |meta: &MessageMeta| is_expired(meta.created_at, max_age, now);
+        let mut steps = 0;
+        while steps < steps_max && self.retained.oldest().is_some_and(is_expired) {
+            self.evict_oldest(payloads);
+            steps += 1;
+        }
+        steps
+    }
+
+    fn evict_oldest(&mut self, payloads: &mut Payloads) {
+        let Some(meta) = self.retained.pop() else { return };
+        self.bytes -= meta.size_bytes();
+        self.digest.remove(meta.digest());
+        self.evicted = Evicted { position: meta.position, created_at: meta.created_at };
+        payloads.evict(self.id, &meta);
+    }
+
+    /// The next expiry of a message, an idempotency key, or the topic itself, or its end.
+    pub(in crate::state) fn next_expiry(&self, window: DedupWindow) -> Option<Timestamp> {
+        let message = self.retained.oldest().and_then(|meta| expires_at(meta.created_at, self.max_age()));
+        let key = self.keys.next_expiry(window);
+        message.into_iter().chain(key).chain(self.expires_at()).chain(self.ends_at()).min()
+    }
+
+    /// When the topic expires unless something is published before. `None` while it holds idempotency keys: a retried
+    /// publish would be stored again. Nor before it has ended by itself, or its readers would not learn why.
+    pub(in crate::state) fn expires_at(&self) -> Option<Timestamp> {
+        let Expiry::AfterSeconds(after) = self.expiry else { return None };
+        if !self.keys.retained().is_empty() || self.ends_at().is_some() {
+            return None;
+        }
+        expires_at(self.published_at().max(self.expiry_set_at), Duration::from_secs(after))
+    }
+
+    /// When the topic ends by itself unless something is published before.
+    pub(super) fn ends_at(&self) -> Option<Timestamp> {
+        let after = self.end.after_seconds.filter(|_| !self.closed)?;
+        expires_at(self.published_at().max(self.end_set_at), Duration::from_secs(after.into()))
+    }
+
+    /// Ends a topic whose writer has fallen silent.
+    pub(in crate::state) fn end_idle(
+        &mut self,
+        position: Position,
+        now: Timestamp,
+        payloads: &mut Payloads,
+    ) -> Arc<Message> {
+        let message = NewMessage::new(JsonText::parse("null").expect("JSON"), Headers::for_cut("idle"), None, None);
+        self.append(message.closing_topic(), position, now, payloads)
+    }
+
+    /// Whether it will be [gone](super::tombstones::Tombstone::is_gone).
+    pub(super) fn has_ended_and_expires(&self) -> bool {
+        self.closed && self.expiry != Expiry::Never
+    }
+
+    fn published_at(&self) -> Timestamp {
+        self.retained.newest().map_or(self.evicted.created_at, |meta| meta.created_at)
+    }
+
+    fn max_age(&self) -> Duration {
+        Duration::from_secs(self.retention.max_age_seconds)
+    }
+
+    /// The first retained message since `time`, or the newest evicted one if that isn't older.
+    pub(in crate::state) fn first_since(&self, time: Timestamp) -> Option<Position> {
+        if self.evicted.position > Position::ZERO && self.evicted.created_at >= time {
+            return Some(self.evicted.position);
+        }
+        Some(self.retained.get(self.retained.partition_point(|meta| meta.created_at < time))?.position)
+    }
+
+    /// The seq of the first retained message after a position.
+    pub(in crate::state) fn seq_after(&self, position: Position) -> u64 {
+        self.retained.partition_point(|meta| meta.position <= position)
+    }
+}

@@ -1,0 +1,263 @@
+//! All topics, by name and by id.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+use super::expiry::{EXPIRY_STEPS_PER_ENTRY_MAX, ExpiryQueue};
+use super::key_counts::KeyCounts;
+use super::keys::KeyChanges;
+use super::name_index::NameIndex;
+use super::payloads::Payloads;
+use super::policies::NewTopic;
+use super::tombstones::LastOffsets;
+use super::topic::{Topic, TopicId};
+use crate::domain::{Pattern, Selection, Timestamp, TopicName};
+use crate::state::DedupWindow;
+use crate::state::persist::digest;
+
+/// What ending a topic costs, in steps of expiry: its message is stored and delivered.
+const END_STEPS: usize = 10;
+
+/// The topics, with the bookkeeping that must stay consistent with them: which are due for an expiry check, and which have
+/// changed since the last checkpoint.
+#[derive(Debug)]
+pub(in crate::state) struct TopicMap {
+    ids: BTreeMap<TopicName, TopicId>,
+    by_id: BTreeMap<TopicId, Topic>,
+    names: NameIndex,
+    keys: KeyCounts,
+    next_id: TopicId,
+    /// The store has no rows (key-value records) of topics from this id on.
+    first_unstored_id: TopicId,
+    due: ExpiryQueue,
+    /// Topics whose rows differ from the store's. Some may have been deleted since.
+    changed: Vec<TopicId>,
+    deleted: Vec<TopicId>,
+    /// Whether some topic [has ended and expires](Topic::has_ended_and_expires), or did. Not a part of the state.
+    pub(in crate::state) has_ended_and_expiring: bool,
+}
+
+/// What a topic is due for.
+#[derive(Debug)]
+pub(in crate::state) enum Due {
+    End(TopicId),
+    Deletion(TopicName),
+}
+
+impl TopicMap {
+    pub(in crate::state) fn new(next_id: TopicId) -> Self {
+        Self {
+            ids: BTreeMap::new(),
+            by_id: BTreeMap::new(),
+            names: NameIndex::default(),
+            keys: KeyCounts::default(),
+            next_id,
+            first_unstored_id: next_id,
+            due: ExpiryQueue::default(),
+            changed: Vec::new(),
+            deleted: Vec::new(),
+            has_ended_and_expiring: false,
+        }
+    }
+
+    pub(in crate::state) fn get(&self, name: &TopicName) -> Option<&Topic> {
+        self.by_id.get(self.ids.get(name)?)
+    }
+
+    pub(in crate::state) fn contains(&self, name: &TopicName) -> bool {
+        self.ids.contains_key(name)
+    }
+
+    pub(in crate::state) fn by_id(&self, id: TopicId) -> Option<&Topic> {
+        self.by_id.get(&id)
+    }
+
+    /// Sorted by id.
+    pub(in crate::state) fn all(&self) -> impl Iterator<Item = &Topic> {
+        self.by_id.values()
+    }
+
+    pub(in crate::state) fn len(&self) -> usize {
+        self.ids.len()
+    }
+
+    pub(in crate::state) fn next_id(&self) -> TopicId {
+        self.next_id
+    }
+
+    /// When the next topic has to be checked for expired messages and idempotency keys.
+    pub(in crate::state) fn next_due(&self) -> Option<Timestamp> {
+        self.due.first().map(|(at, _)| at)
+    }
+
+    /// The topics from a name on, sorted by name.
+    pub(in crate::state) fn from(&self, start: Bound<&str>) -> impl Iterator<Item = &Topic> {
+        self.ids.range::<str, _>((start, Bound::Unbounded)).filter_map(|(_, id)| self.by_id.get(id))
+    }
+
+    pub(in crate::state) fn names(&self) -> &NameIndex {
+        &self.names
+    }
+
+    /// The topics that match a pattern, sorted by name.
+    pub(in crate::state) fn matching<'a>(&'a self, pattern: &Pattern) -> impl Iterator<Item = &'a Topic> + use<'a> {
+        let matches = self.names.candidates(pattern, "", None).filter(|(_, matches)| *matches);
+        matches.filter_map(|(name, _)| self.get(name)).collect::<Vec<_>>().into_iter()
+    }
+
+    /// The topics selected by name or pattern, each once.
+    pub(in crate::state) fn selected(&self, selection: &Selection) -> Vec<&Topic> {
+        let named = selection.topics.iter().filter_map(|name| self.get(name));
+        let matching = selection.patterns.iter().flat_map(|pattern| self.matching(pattern));
+        let mut topics: Vec<&Topic> = named.chain(matching).collect();
+        topics.sort_unstable_by_key(|topic| topic.id);
+        topics.dedup_by_key(|topic| topic.id);
+        topics
+    }
+
+    /// Creates a topic. Its name must be free. It inherits the last positions of deleted topics of that name.
+    pub(in crate::state) fn create(
+        &mut self,
+        name: TopicName,
+        new: NewTopic,
+        created_at: Timestamp,
+        predecessor_offsets: LastOffsets,
+    ) -> &Topic {
+        let id = self.next_id;
+        self.next_id = TopicId::new(id.get() + 1);
+        let mut topic = Topic::new(id, name.clone(), new, created_at, predecessor_offsets);
+        topic.expiry_check_at = topic.ends_at().or(topic.expires_at());
+        self.due.reschedule(id, None, topic.expiry_check_at);
+        self.names.insert(&name);
+        self.ids.insert(name, id);
+        let topic = self.by_id.entry(id).or_insert(topic);
+        mark_changed(&mut self.changed, topic);
+        topic
+    }
+
+    /// Adds a restored topic. `false` if its name or id is taken.
+    pub(in crate::state) fn insert(&mut self, mut topic: Topic) -> bool {
+        topic.row_digest = digest::of_topic(&topic);
+        self.due.reschedule(topic.id, None, topic.expiry_check_at);
+        self.names.insert(&topic.name);
+        self.keys.change(topic.id, 0, topic.keys.len());
+        self.has_ended_and_expiring |= topic.has_ended_and_expires();
+        let name_is_free = self.ids.insert(topic.name.clone(), topic.id).is_none();
+        self.by_id.insert(topic.id, topic).is_none() && name_is_free
+    }
+
+    pub(in crate::state) fn remove(&mut self, name: &TopicName) -> Option<Topic> {
+        let topic = self.by_id.remove(&self.ids.remove(name)?)?;
+        self.due.reschedule(topic.id, topic.expiry_check_at, None);
+        self.names.remove(name);
+        self.keys.change(topic.id, topic.keys.len(), 0);
+        if topic.id < self.first_unstored_id {
+            self.deleted.push(topic.id);
+        }
+        Some(topic)
+    }
+
+    /// Changes a topic, and reschedules its expiry check if necessary.
+    pub(in crate::state) fn update<R>(
+        &mut self,
+        id: TopicId,
+        window: DedupWindow,
+        change: impl FnOnce(&mut Topic) -> R,
+    ) -> Option<R> {
+        let topic = self.by_id.get_mut(&id)?;
+        let keys = topic.keys.len();
+        let result = change(topic);
+        self.has_ended_and_expiring |= topic.has_ended_and_expires();
+        self.keys.change(id, keys, topic.keys.len());
+        let next = topic.next_expiry(window);
+        if next.is_some_and(|next| topic.expiry_check_at.is_none_or(|due| next < due)) {
+            self.due.reschedule(topic.id, topic.expiry_check_at, next);
+            topic.expiry_check_at = next;
+        }
+        mark_changed(&mut self.changed, topic);
+        Some(result)
+    }
+
+    /// Removes expired messages and keys, within the limit for one entry. Returns the topics that the caller has to end or
+    /// delete.
+    pub(in crate::state) fn expire(
+        &mut self,
+        now: Timestamp,
+        window: DedupWindow,
+        payloads: &mut Payloads,
+    ) -> Vec<Due> {
+        let mut expired = Vec::new();
+        let mut steps_left = EXPIRY_STEPS_PER_ENTRY_MAX;
+        while steps_left > 0
+            && let Some((due, id)) = self.due.first()
+            && due <= now
+        {
+            let topic = self.by_id.get_mut(&id).expect("only topics that exist are due");
+            steps_left -= 1;
+            let keys = topic.keys.len();
+            steps_left -= topic.expire(now, window, steps_left, payloads);
+            self.keys.change(id, keys, topic.keys.len());
+            let [has_ended, has_expired] =
+                [topic.ends_at(), topic.expires_at()].map(|at| at.is_some_and(|at| at <= now));
+            if has_ended {
+                expired.push(Due::End(id));
+                steps_left = steps_left.saturating_sub(END_STEPS);
+            } else if has_expired {
+                expired.push(Due::Deletion(topic.name.clone()));
+                steps_left = steps_left.saturating_sub(usize::try_from(topic.retained.len()).unwrap_or(usize::MAX));
+            }
+            let next = topic.next_expiry(window).filter(|_| !has_ended && !has_expired);
+            self.due.reschedule(id, topic.expiry_check_at, next);
+            topic.expiry_check_at = next;
+            mark_changed(&mut self.changed, topic);
+        }
+        expired
+    }
+
+    pub(in crate::state) fn key_counts(&self) -> &KeyCounts {
+        &self.keys
+    }
+
+    /// Forgets the oldest keys of the topics that have the most, within the limit for one entry.
+    pub(in crate::state) fn forget_keys(&mut self, total_max: u64, window: DedupWindow) {
+        for _ in 0..EXPIRY_STEPS_PER_ENTRY_MAX {
+            let Some(id) = self.keys.next_to_forget(total_max) else { return };
+            self.update(id, window, |topic| topic.keys.forget_oldest());
+        }
+    }
+
+    /// Topic rows that a checkpoint would change now.
+    pub(in crate::state) fn changed_rows(&self) -> usize {
+        self.changed.len() + self.deleted.len()
+    }
+
+    /// The changes since the last call, or since the state machine was restored: changed topics with the changes of
+    /// their keys, and deleted ones.
+    pub(in crate::state) fn take_changes<R>(
+        &mut self,
+        mut row: impl FnMut(&Topic, KeyChanges) -> R,
+    ) -> (Vec<R>, Vec<TopicId>) {
+        self.first_unstored_id = self.next_id;
+        let mut changed = std::mem::take(&mut self.changed);
+        // In memory order, which is faster: `apply` waits for this.
+        changed.sort_unstable();
+        let mut rows = Vec::with_capacity(changed.len());
+        for id in changed {
+            if let Some(topic) = self.by_id.get_mut(&id) {
+                topic.changed = false;
+                let keys = topic.keys.take_changes();
+                rows.push(row(topic, keys));
+            }
+        }
+        (rows, std::mem::take(&mut self.deleted))
+    }
+}
+
+/// Call it after the last change of a topic.
+fn mark_changed(changed: &mut Vec<TopicId>, topic: &mut Topic) {
+    topic.row_digest = digest::of_topic(topic);
+    if !topic.changed {
+        topic.changed = true;
+        changed.push(topic.id);
+    }
+}
