@@ -1,9 +1,13 @@
 //! Old names in [`crate::consensus`].
 
+use serde::{Deserialize, Serialize};
+
+use super::state::released_outcome;
 use crate::consensus::{
-    BackupSummary, ClusterNode, Consensus, NewClusterError, Progress, RecoveryPoint, Role, inspect_backup,
+    BackupSummary, ClusterNode, Consensus, NewClusterError, Progress, ProposeError, RecoveryPoint, Role, inspect_backup,
 };
-use crate::domain::NodeId;
+use crate::domain::{LogIndex, NodeId};
+use crate::state::{EncodedCommand, Outcome};
 
 #[deprecated(note = "renamed to `ClusterNode`")]
 pub type Member = ClusterNode;
@@ -20,7 +24,27 @@ pub use crate::consensus::batcher::coalesce as until_no_more_come;
 #[deprecated(note = "renamed to `force_new_cluster`")]
 pub use crate::consensus::force_new_cluster as force_alone;
 
+/// The result of a proposal: the outcomes of commands that the leader has applied.
+#[deprecated(note = "the inside of a node, which programs should not build on")]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Proposed {
+    /// The entry that holds the commands. A node that forwarded them must apply it before it answers its own client.
+    pub index: LogIndex,
+    /// One for each command, in their order.
+    pub outcomes: Vec<Outcome>,
+}
+
 impl Consensus {
+    /// Proposes encoded commands, in one entry and in this order. Returns when this node has applied them.
+    ///
+    /// # Errors
+    /// See [`ProposeError`]: it says whether the commands may still be applied.
+    #[deprecated(note = "the inside of a node, which programs should not build on")]
+    pub async fn propose(&self, commands: Vec<EncodedCommand>) -> Result<Proposed, ProposeError> {
+        let proposed = self.replicate(commands).await?;
+        Ok(Proposed { index: proposed.index, outcomes: proposed.outcomes.into_iter().map(released_outcome).collect() })
+    }
+
     #[deprecated(note = "renamed to `is_leader`")]
     #[must_use]
     pub fn leads(&self) -> bool {

@@ -1,6 +1,9 @@
 //! Old names in [`crate::http`].
 
+use crate::http::Problem;
 use crate::http::{Api, Code, RateLimiter, StartupGate, StreamLimit};
+use crate::node::{WriteError, write};
+use crate::state::{Refusal, log};
 
 #[deprecated(note = "renamed to `StartupGate`")]
 pub type Front = StartupGate;
@@ -39,3 +42,15 @@ impl Code {
 
 #[deprecated(note = "renamed to `RateLimiter`")]
 pub type Rates = RateLimiter;
+
+impl From<Refusal> for Problem {
+    fn from(refusal: Refusal) -> Self {
+        log::Refusal::from(refusal).into()
+    }
+}
+
+impl From<WriteError> for Problem {
+    fn from(error: WriteError) -> Self {
+        write::WriteError::from(error).into()
+    }
+}

@@ -1,8 +1,15 @@
 //! Old names in [`crate::node`].
 
+#[deprecated(note = "the inside of a node, which programs should not build on")]
+mod reads;
+#[deprecated(note = "the inside of a node, which programs should not build on")]
+mod writes;
+
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+pub use self::reads::{StreamRequest, TopicView};
+pub use self::writes::{Created, WriteError};
 use crate::node::{
     AdminCommand, AdminCommandError, Bootstrap, Node, NodeMetrics, NodeState, PresenceTargets, PresenceUser, Settings,
     Stream, StreamAuth, StreamMetadata, SubscriberCount, TopicDefaults,

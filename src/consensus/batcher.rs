@@ -174,7 +174,7 @@ mod tests {
 
     use super::*;
     use crate::domain::LogIndex;
-    use crate::state::{Command, Reply};
+    use crate::state::log::{Command, Reply};
 
     #[tokio::test]
     async fn commands_whose_caller_has_given_up_are_not_sent() {
@@ -197,7 +197,7 @@ mod tests {
         assert_eq!(contexts, [1]);
         assert_eq!(propose(2).now_or_never(), None);
         let third = tokio::spawn(propose(3));
-        let proposed = Proposed { index: LogIndex::new(7), outcomes: vec![Ok(Reply::Ticked)] };
+        let proposed = Proposed { index: LogIndex::new(7), outcomes: vec![Ok(Reply::Done)] };
         respond.send(Ok(proposed.clone())).expect("in flight");
         assert_eq!(first.await.expect("no panic"), Ok(proposed));
 

@@ -20,7 +20,7 @@ use super::types::{ClusterNode, Membership, Metrics, Raft};
 use super::{Consensus, Peers, ProposeError};
 use crate::domain::NodeId;
 use crate::rpc::Channel;
-use crate::state::{Command, Reply};
+use crate::state::log::{Command, Reply};
 
 /// More voters make every publish wait for more disks; add learners to scale reads.
 pub const VOTERS_MAX: usize = 5;
@@ -50,7 +50,7 @@ impl Consensus {
     /// Allocates a never-used id for an empty node that wants to join.
     pub(crate) async fn join(&self) -> JoinReply {
         let allocate_id = Command::AllotNode.encode();
-        match self.propose(vec![allocate_id]).await {
+        match self.replicate(vec![allocate_id]).await {
             Ok(proposed) => match proposed.outcomes.first() {
                 Some(Ok(Reply::NodeAllotted(node))) => {
                     info!(node = node.get(), "allocated a node id");

@@ -33,7 +33,7 @@ mod simulation;
 mod testing;
 mod timing;
 mod transport;
-mod types;
+pub(crate) mod types;
 
 use std::collections::BTreeMap;
 use std::io::{self, Seek as _};
@@ -80,7 +80,7 @@ pub use self::transport::peers::Peers;
 use self::transport::piggyback::Piggyback;
 use self::transport::round_trips::RoundTrips;
 pub(crate) use self::transport::wire;
-pub use self::types::{ClusterNode, ProposeError, Proposed};
+pub use self::types::{ClusterNode, ProposeError};
 use self::types::{LogId, Raft};
 // Why the cluster rejects a node.
 pub use self::transport::wire::Expelled;
@@ -271,7 +271,7 @@ impl Consensus {
     ///
     /// # Errors
     /// See [`ProposeError`]: it says whether the commands may still be applied.
-    pub async fn propose(&self, commands: Vec<EncodedCommand>) -> Result<Proposed, ProposeError> {
+    pub(crate) async fn replicate(&self, commands: Vec<EncodedCommand>) -> Result<types::Proposed, ProposeError> {
         // Without a working disk, the proposal would wait for one.
         if !self.can_store() || self.other_cluster().is_some() {
             return Err(ProposeError::NotLeader);

@@ -15,7 +15,8 @@ use super::batcher::Batcher;
 use super::types::{Proposal, ProposeError, Proposed, Raft, TypeConfig};
 use crate::domain::Timestamp;
 use crate::histogram::DurationHistogram;
-use crate::state::{DedupWindow, EncodedCommand, Entry, Quotas};
+use crate::state::log::Entry;
+use crate::state::{DedupWindow, EncodedCommand, Quotas};
 
 /// Entries proposed and not yet applied. Two keep the disk busy while the last one is applied and answered; more only
 /// split batches into smaller ones.

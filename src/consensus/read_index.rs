@@ -81,7 +81,7 @@ mod tests {
     use super::super::{ClusterNode, Timing};
     use super::*;
     use crate::rpc::{Channel, Connection, Request};
-    use crate::state::Command;
+    use crate::state::log::Command;
 
     /// The peer port of node 2, whose responses the test sends.
     struct Follower(mpsc::UnboundedReceiver<(Channel, Request)>);
@@ -158,7 +158,7 @@ mod tests {
             };
             let mut replicate_entry = async || {
                 let leader = leader.clone();
-                tokio::spawn(async move { leader.propose(vec![Command::Tick.encode()]).await }); // Any command.
+                tokio::spawn(async move { leader.replicate(vec![Command::Tick.encode()]).await }); // Any command.
                 follower.next_append(|append| !append.entries.is_empty(), accept).await
             };
             let (first, second) = (replicate_entry().await, replicate_entry().await);

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::domain::{LogIndex, NodeId};
-use crate::state::Outcome;
+use crate::state::log::{Outcome, serialize_outcomes};
 
 openraft::declare_raft_types!(
     /// One leader per term, as in the Raft paper, so that a log id is a term and an index.
@@ -20,7 +20,7 @@ openraft::declare_raft_types!(
         LeaderId = openraft::impls::leader_id_std::LeaderId<Self::Term, Self::NodeId>,
 );
 
-pub(crate) type Raft = openraft::Raft<TypeConfig, super::disk::state_machine::StateMachine>;
+pub(super) type Raft = openraft::Raft<TypeConfig, super::disk::state_machine::StateMachine>;
 pub(crate) type LogId = openraft::type_config::alias::LogIdOf<TypeConfig>;
 pub(crate) type Vote = openraft::type_config::alias::VoteOf<TypeConfig>;
 pub(crate) type RaftEntry = openraft::type_config::alias::EntryOf<TypeConfig>;
@@ -29,7 +29,7 @@ pub(crate) type StoredMembership = openraft::type_config::alias::StoredMembershi
 pub(crate) type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<TypeConfig>;
 pub(crate) type Metrics = openraft::RaftMetrics<TypeConfig>;
 
-/// An encoded [`crate::state::Entry`], which consensus never decodes before it is applied.
+/// An encoded [`crate::state::log::Entry`], which consensus never decodes before it is applied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Proposal(pub(crate) Bytes);
 
@@ -41,11 +41,12 @@ impl fmt::Display for Proposal {
 
 /// The result of a proposal: the outcomes of commands that the leader has applied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Proposed {
+pub(crate) struct Proposed {
     /// The entry that holds the commands. A node that forwarded them must apply it before it answers its own client.
-    pub index: LogIndex,
+    pub(crate) index: LogIndex,
     /// One for each command, in their order.
-    pub outcomes: Vec<Outcome>,
+    #[serde(serialize_with = "serialize_outcomes")]
+    pub(crate) outcomes: Vec<Outcome>,
 }
 
 /// Why a proposal failed, and whether a retry can apply it twice. Sent to followers: don't reorder the variants.

@@ -41,8 +41,7 @@ mod timestamp;
 mod token_identity;
 mod token_key;
 mod topic_name;
-mod topic_policy;
-mod topic_settings;
+pub(crate) mod topic_settings;
 mod trace_context;
 mod user_id;
 
@@ -64,9 +63,8 @@ pub use timestamp::{Timestamp, TimestampError};
 pub use token_identity::{RevocationTarget, TicketId, TokenIdentity};
 pub(crate) use token_key::TokenKey;
 pub use topic_name::{TopicName, TopicNameError};
-pub use topic_policy::TopicPolicy;
-pub(crate) use topic_settings::{AddedTopicChange, AddedTopicSettings, EndPermission, Ending, EndingChange};
-pub use topic_settings::{Expiry, Retention, RetentionChange, SettingsChange, TopicChange, TopicSettings};
+pub(crate) use topic_settings::{EndPermission, Ending, EndingChange};
+pub use topic_settings::{Expiry, Retention, RetentionChange};
 pub use trace_context::{SpanId, TraceContext, TraceId};
 pub use user_id::{MemberData, MemberDataError, UserId, UserIdError};
 

@@ -1,44 +1,69 @@
-//! Topic settings.
+//! Topic settings, and the policies that give them to new topics.
 
 use serde::{Deserialize, Serialize};
 
 use super::TopicName;
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TopicSettings {
-    pub retention: Retention,
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct TopicSettings {
+    pub(crate) retention: Retention,
     /// Whether the users who read the topic are tracked.
-    pub presence: bool,
+    pub(crate) presence: bool,
+    /// The topic to which the joins and leaves of its members are appended.
+    pub(crate) presence_log: Option<TopicName>,
+    pub(crate) expiry: Expiry,
+    pub(crate) end: Ending,
 }
 
-impl From<Retention> for TopicSettings {
+/// New values for some of a topic's settings. `None` keeps the old one.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct SettingsChange {
+    pub(crate) retention: RetentionChange,
+    pub(crate) presence: Option<bool>,
+    pub(crate) presence_log: Option<Option<TopicName>>,
+    pub(crate) expiry: Option<Expiry>,
+    pub(crate) end: EndingChange,
+}
+
+impl SettingsChange {
+    /// The settings after the change.
+    pub(crate) fn applied_to(&self, settings: &TopicSettings) -> TopicSettings {
+        TopicSettings {
+            retention: self.retention.applied_to(settings.retention),
+            presence: self.presence.unwrap_or(settings.presence),
+            presence_log: self.presence_log.as_ref().unwrap_or(&settings.presence_log).clone(),
+            expiry: self.expiry.unwrap_or(settings.expiry),
+            end: self.end.applied_to(settings.end),
+        }
+    }
+}
+
+/// The settings that a node's configuration has for a new topic. They travel with a command, since nodes may differ in them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct DefaultSettings {
+    pub(crate) retention: Retention,
+    pub(crate) presence: bool,
+}
+
+impl From<Retention> for DefaultSettings {
     fn from(retention: Retention) -> Self {
         Self { retention, ..Self::default() }
     }
 }
 
-/// New values for some of a topic's settings. `None` keeps the old one.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SettingsChange {
-    pub retention: RetentionChange,
-    pub presence: Option<bool>,
-}
-
-impl SettingsChange {
-    /// The settings after the change.
-    #[must_use]
-    pub fn applied_to(self, settings: TopicSettings) -> TopicSettings {
-        TopicSettings {
-            retention: self.retention.applied_to(settings.retention),
-            presence: self.presence.unwrap_or(settings.presence),
-        }
+impl From<DefaultSettings> for TopicSettings {
+    fn from(DefaultSettings { retention, presence }: DefaultSettings) -> Self {
+        Self { retention, presence, ..Self::default() }
     }
 }
 
-impl From<RetentionChange> for SettingsChange {
-    fn from(retention: RetentionChange) -> Self {
-        Self { retention, ..Self::default() }
-    }
+/// Default settings for new topics whose names match a pattern. `None` falls back to the configuration of the node that
+/// handles the request.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct TopicPolicy {
+    pub(crate) settings: SettingsChange,
+    /// Whether a publish creates the topic.
+    pub(crate) auto_create: Option<bool>,
 }
 
 /// When an idle topic is deleted automatically.
@@ -84,56 +109,6 @@ impl EndingChange {
             permission: self.permission.unwrap_or(ending.permission),
             after_seconds: self.after_seconds.unwrap_or(ending.after_seconds),
         }
-    }
-}
-
-/// The settings that came after [`TopicSettings`] was released.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct AddedTopicSettings {
-    pub(crate) end: Ending,
-    /// The topic to which the joins and leaves of its members are appended.
-    pub(crate) presence_log: Option<TopicName>,
-}
-
-impl AddedTopicSettings {
-    pub(crate) fn is_default(&self) -> bool {
-        *self == Self::default()
-    }
-}
-
-/// New values for some of the [`AddedTopicSettings`]. `None` keeps the old one.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct AddedTopicChange {
-    pub(crate) end: EndingChange,
-    pub(crate) presence_log: Option<Option<TopicName>>,
-}
-
-impl AddedTopicChange {
-    pub(crate) fn applied_to(&self, settings: &AddedTopicSettings) -> AddedTopicSettings {
-        AddedTopicSettings {
-            end: self.end.applied_to(settings.end),
-            presence_log: self.presence_log.as_ref().unwrap_or(&settings.presence_log).clone(),
-        }
-    }
-}
-
-impl From<AddedTopicSettings> for AddedTopicChange {
-    fn from(AddedTopicSettings { end, presence_log }: AddedTopicSettings) -> Self {
-        let end = EndingChange { permission: Some(end.permission), after_seconds: Some(end.after_seconds) };
-        Self { end, presence_log: Some(presence_log) }
-    }
-}
-
-/// New settings and expiry for a topic. `None` keeps the old one.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct TopicChange {
-    pub settings: SettingsChange,
-    pub expiry: Option<Expiry>,
-}
-
-impl From<SettingsChange> for TopicChange {
-    fn from(settings: SettingsChange) -> Self {
-        Self { settings, expiry: None }
     }
 }
 

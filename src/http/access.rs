@@ -25,7 +25,7 @@ use super::{App, Code, Problem, credentials, origin, path, query, session, ticke
 use crate::auth::{Action, Credential, Principal, Refused, RefusedToken, TokenError, TokenVerifier};
 use crate::domain::{MemberData, Pattern, Selection, Timestamp, TokenIdentity, TokenKey, TopicName, UserId};
 use crate::node::{PresenceTargets, PresenceUser, StreamAuth};
-use crate::state::Refusal;
+use crate::state::log::Refusal;
 
 /// The identity and the rights of a request.
 #[derive(Clone, Debug)]

@@ -19,10 +19,7 @@ use tokio::time::timeout;
 use utoipa::ToSchema;
 
 use super::{Code, Problem};
-use crate::domain::{
-    AddedTopicChange, EndPermission, Ending, EndingChange, Expiry, Retention, RetentionChange, SettingsChange,
-    TopicName,
-};
+use crate::domain::{EndPermission, Ending, Expiry, Retention, RetentionChange, TopicName};
 use crate::text;
 
 /// Time allowed for reading a request body. Enough for 4 MiB over a bad connection, and a limit for slowloris
@@ -191,12 +188,6 @@ impl From<RetentionBody> for RetentionChange {
     }
 }
 
-/// The topic settings that a request specifies.
-pub(super) fn settings_change(retention: Option<Object<RetentionBody>>, presence: Option<bool>) -> SettingsChange {
-    let retention = retention.map(|Object(retention)| retention.into()).unwrap_or_default();
-    SettingsChange { retention, presence }
-}
-
 /// Reads `expireAfterSeconds`, in which `null` means never, and is not the same as no such field.
 pub(super) fn expiry<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Expiry>, D::Error> {
     let seconds = Option::<NonZeroU64>::deserialize(deserializer)?;
@@ -225,14 +216,6 @@ pub(super) fn end_after<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Op
 pub(super) fn presence_log<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Option<TopicName>>, D::Error> {
     let name = Option::<String>::deserialize(deserializer)?.map(|name| TopicName::parse(&name)).transpose();
     name.map(Some).map_err(|error| serde::de::Error::custom(format!("`presenceLog`: {error}")))
-}
-
-pub(super) fn added_change(
-    permission: Option<EndPermissionBody>,
-    after_seconds: Option<Option<u32>>,
-    presence_log: Option<Option<TopicName>>,
-) -> AddedTopicChange {
-    AddedTopicChange { end: EndingChange { permission: permission.map(Into::into), after_seconds }, presence_log }
 }
 
 /// Says so if messages age out while their topic is still there. Whoever sets an expiry usually expects them to stay until then.

@@ -15,15 +15,16 @@ use super::body::{EndPermissionBody, RetentionBody};
 use super::retry_later::retry_later;
 use super::{Code, ProblemType};
 use crate::auth::{ClaimError, HubTokenError, RefusedToken, TokenError};
+use crate::domain::topic_settings::TopicSettings;
 use crate::domain::{
-    AddedTopicSettings, CursorError, EventTypeError, Expiry, HeadersError, IdempotencyKeyError, JsonError, NodeId,
-    PatternError, TopicNameError, TopicSettings, UserIdError, json_error,
+    CursorError, EventTypeError, Expiry, HeadersError, IdempotencyKeyError, JsonError, NodeId, PatternError,
+    TopicNameError, UserIdError, json_error,
 };
 use crate::mercure::{SelectorError, UpdateError};
-use crate::node::{
-    AdminCommandError, AdminCommandRefused, HistoryError, NoRoom, NotReady, ProbeFailure, VOTERS_MAX, WriteError,
-};
-use crate::state::{POLICIES_MAX, Refusal};
+use crate::node::write::WriteError;
+use crate::node::{AdminCommandError, AdminCommandRefused, HistoryError, NoRoom, NotReady, ProbeFailure, VOTERS_MAX};
+use crate::state::POLICIES_MAX;
+use crate::state::log::Refusal;
 use crate::trace;
 
 pub(super) const PROBLEM_JSON: &str = "application/problem+json";
@@ -149,11 +150,10 @@ impl Problem {
             .with("ended", true)
     }
 
-    pub(super) fn topic_exists(existing: TopicSettings, expiry: Expiry, added: AddedTopicSettings) -> Self {
-        let AddedTopicSettings { end, presence_log } = added;
+    fn topic_exists(TopicSettings { retention, presence, presence_log, expiry, end }: TopicSettings) -> Self {
         let mut settings = serde_json::Map::new();
-        settings.insert("retention".to_owned(), serde_json::json!(RetentionBody::from(existing.retention)));
-        settings.insert("presence".to_owned(), existing.presence.into());
+        settings.insert("retention".to_owned(), serde_json::json!(RetentionBody::from(retention)));
+        settings.insert("presence".to_owned(), presence.into());
         if let Expiry::AfterSeconds(seconds) = expiry {
             settings.insert("expireAfterSeconds".to_owned(), seconds.into());
         }
@@ -350,9 +350,7 @@ impl From<Refusal> for Problem {
     fn from(refusal: Refusal) -> Self {
         match refusal {
             Refusal::TopicNotFound => Self::topic_not_found(),
-            Refusal::TopicExists { existing } => {
-                Self::topic_exists(existing, Expiry::Never, AddedTopicSettings::default())
-            }
+            Refusal::TopicExists { existing } => Self::topic_exists(existing),
             Refusal::TicketsFull => Self::new(
                 Code::TicketsFull,
                 "The cluster has reached its limit of tickets. Try again later: they expire.",
@@ -380,6 +378,8 @@ impl From<Refusal> for Problem {
                 Code::PoliciesFull,
                 format!("There are {POLICIES_MAX} policies already. Use patterns that match more topics."),
             ),
+            // `POST /messages` names the line and the cause.
+            Refusal::Lines(_) => Self::new(Code::InvalidBody, "Nothing was stored: a line was refused."),
             Refusal::Revoked => Self::new(Code::InvalidToken, "The token was revoked."),
             Refusal::KeyReused { .. } => Self::new(
                 Code::KeyReused,

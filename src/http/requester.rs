@@ -1,7 +1,6 @@
 //! The client that sends a request, and the limits that it counts against.
 
 use std::fmt;
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use axum::extract::FromRequestParts;
@@ -13,8 +12,10 @@ use super::server::ConnectionAdmission;
 use super::{App, Code, Problem};
 use crate::auth::{Grants, Principal, Rights};
 use crate::domain::{TokenIdentity, TopicName, lookup_hash};
-use crate::node::{Payer, Stored, WriteError};
-use crate::state::Refusal;
+use crate::node::stream::Subscriber;
+use crate::node::write::WriteError;
+use crate::node::{Payer, Stored};
+use crate::state::log::Refusal;
 
 /// A [`Caller`], and where it connects from.
 #[derive(Debug)]
@@ -61,8 +62,9 @@ impl Requester {
         Payer(self.limit_key().map(lookup_hash))
     }
 
-    pub(super) fn address(&self) -> Option<SocketAddr> {
-        self.remote.map(|remote| remote.address)
+    pub(super) fn subscriber(&self) -> Subscriber {
+        let address = self.remote.map(|remote| remote.address);
+        Subscriber { auth: self.caller.stream_auth(), key: self.caller.key(), address, payer: self.payer() }
     }
 
     fn subject(&self) -> Option<&String> {
@@ -118,7 +120,7 @@ impl App {
 
     /// Whether the topic may be created now. One that exists, as far as this node knows, doesn't count.
     pub(super) fn check_topic_rate(&self, requester: &Requester, topic: &TopicName) -> Result<(), Problem> {
-        if self.node.topic(topic).is_some() { Ok(()) } else { self.check_creation_rate(requester) }
+        if self.node.knows_topic(topic) { Ok(()) } else { self.check_creation_rate(requester) }
     }
 
     /// The limit on creating topics and stream tickets.

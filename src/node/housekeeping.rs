@@ -26,9 +26,8 @@ impl Node {
             while consensus.is_leader()
                 && let Some(command) = consensus.replica().read(|machine| machine.housekeeping(keys_max))
                 && !self.has_node_older_than(FormatVersion::ADDED)
-                && self.write_encoded(command.encode(), &[], false, Instant::now() + LEADER_TIMEOUT).await.is_ok()
-            {
-            }
+                && self.write(&command, Instant::now() + LEADER_TIMEOUT).await.is_ok()
+            {}
         }
     }
 }

@@ -31,7 +31,8 @@ use crate::consensus::{
 };
 use crate::domain::{Epoch, NodeId};
 use crate::rpc::Endpoint;
-use crate::state::{Command, Machine};
+use crate::state::Machine;
+use crate::state::log::Command;
 use crate::storage::{BootstrapPlanFile, DataDir, DataDirError, Identity, Log, LogError, LogOptions, Space};
 
 /// The node can't start.
@@ -283,7 +284,7 @@ impl Node {
             let due = consensus.replica().read(Machine::next_expiry).is_some_and(|at| at <= now);
             if consensus.is_leader() && due {
                 // If it fails, the next tick tries again.
-                let _ = consensus.propose(vec![Command::Tick.encode()]).await;
+                let _ = consensus.replicate(vec![Command::Tick.encode()]).await;
             }
         }
     }

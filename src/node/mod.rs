@@ -34,11 +34,11 @@ mod policies;
 mod presence;
 mod revocations;
 mod settings;
-mod stream;
+pub(crate) mod stream;
 mod tickets;
 mod topics;
 mod webhook;
-mod write;
+pub(crate) mod write;
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -77,13 +77,11 @@ pub use self::presence::{PresenceTargets, PresenceUser};
 pub use self::settings::{Connections, Settings, TopicDefaults};
 pub(crate) use self::stream::HubStreamRequest;
 use self::stream::{FrameCache, StreamRegistry};
-pub use self::stream::{
-    NotServing, Start, Stream, StreamAuth, StreamMetadata, StreamPhase, StreamRequest, StreamStats, StreamView,
-};
-pub use self::topics::{SubscriberCount, TopicView};
+pub use self::stream::{NotServing, Start, Stream, StreamAuth, StreamMetadata, StreamPhase, StreamStats, StreamView};
+pub use self::topics::SubscriberCount;
+pub use self::write::Stored;
 use self::write::forward::Forwarder;
 pub(crate) use self::write::lines::{FeedError, LinesError};
-pub use self::write::{Created, Stored, WriteError};
 use crate::broker::{Broker, BrokerStats};
 pub use crate::compat::node::*;
 // `Expelled` is the reason why the cluster rejects a node.
@@ -188,7 +186,7 @@ impl Node {
     /// Whether a publish to this topic creates it, unless it is a per-user inbox topic.
     #[must_use]
     pub fn creates_topic(&self, name: &TopicName) -> bool {
-        let by_policy = self.inner.consensus.replica().read(|machine| machine.policy(name)?.auto_create);
+        let by_policy = self.inner.consensus.replica().read(|machine| machine.policy_for(name)?.auto_create);
         by_policy.unwrap_or(self.topic_defaults().auto_create)
     }
 

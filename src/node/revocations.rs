@@ -7,9 +7,11 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::{Node, WriteError};
+use super::Node;
+use super::write::WriteError;
 use crate::domain::{ClockOffset, RevocationTarget, Timestamp, TokenIdentity};
-use crate::state::{AddedCommand, Command, Machine, Revocation};
+use crate::state::log::Command;
+use crate::state::{Machine, Revocation};
 
 /// How long before the end of a second the revocation of a subject is sent to the leader.
 const LEAD: Duration = Duration::from_millis(100);
@@ -23,19 +25,17 @@ impl Node {
     ///
     /// # Errors
     /// Refused if there are too many; see [`WriteError`] for the rest.
-    pub async fn revoke(
+    pub(crate) async fn add_revocation(
         &self,
         target: RevocationTarget,
         until: Timestamp,
         deadline: Instant,
     ) -> Result<(), WriteError> {
-        // A retry for a JWT subject would also revoke the tokens issued between the two attempts.
-        let idempotent = !matches!(target, RevocationTarget::Subject(_));
         let until = self.inner.consensus.clock().to_log_time(until);
-        self.write(&Command::Revoke { whom: target, until }, idempotent, deadline).await.map(|_| ())
+        self.write(&Command::Revoke { whom: target, until }, deadline).await.map(|_| ())
     }
 
-    /// As [`Self::revoke`], and tokens that are signed after it returns are valid. Takes up to a second longer than the write.
+    /// As [`Self::add_revocation`], and tokens that are signed after it returns are valid. Takes up to a second longer than the write.
     pub(crate) async fn revoke_subject(
         &self,
         subject: String,
@@ -47,7 +47,7 @@ impl Node {
         let revoked = tokio::spawn(async move {
             let now = Timestamp::now();
             sleep(now.next_second().minus(LEAD).since(now)).await;
-            node.revoke(target, until, Instant::now() + timeout).await
+            node.add_revocation(target, until, Instant::now() + timeout).await
         });
         revoked.await.map_err(|_| WriteError::Unknown { waited: timeout })??;
         self.wait_until_new_tokens_are_valid(subject).await;
@@ -68,8 +68,7 @@ impl Node {
         if self.revocation(&target).is_none() {
             return Ok(false);
         }
-        // A retry could lift a later revocation.
-        self.write_encoded(AddedCommand::Lift(target).encode(), &[], false, deadline).await.map(|_| true)
+        self.write(&Command::Lift(target), deadline).await.map(|_| true)
     }
 
     /// The revocations in force, oldest first.

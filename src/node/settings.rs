@@ -11,7 +11,8 @@ use tokio_util::task::TaskTracker;
 
 use super::cluster::seeds::Seed;
 use crate::consensus::{CheckpointOptions, ClusterNode, Timing};
-use crate::domain::{Pattern, Retention, TopicName, TopicSettings};
+use crate::domain::topic_settings::DefaultSettings;
+use crate::domain::{Pattern, Retention, TopicName};
 use crate::rpc::{Endpoint, Secret};
 use crate::state::{DedupWindow, Machine, Quotas};
 use crate::tls::MutualTls;
@@ -75,14 +76,14 @@ pub struct TopicDefaults {
 
 impl TopicDefaults {
     /// The settings of a new topic.
-    pub(super) fn settings(&self, name: &TopicName) -> TopicSettings {
+    pub(super) fn settings(&self, name: &TopicName) -> DefaultSettings {
         let presence = self.presence.iter().any(|pattern| pattern.matches(name));
-        TopicSettings { retention: self.retention, presence }
+        DefaultSettings { retention: self.retention, presence }
     }
 
     /// The settings of a topic that a publish creates. `None` if a publish doesn't create it.
-    pub(super) fn on_publish(&self, machine: &Machine, name: &TopicName) -> Option<TopicSettings> {
-        let by_policy = || machine.policy(name)?.auto_create;
+    pub(super) fn on_publish(&self, machine: &Machine, name: &TopicName) -> Option<DefaultSettings> {
+        let by_policy = || machine.policy_for(name)?.auto_create;
         (self.inboxes && name.is_inbox() || by_policy().unwrap_or(self.auto_create)).then(|| self.settings(name))
     }
 }

@@ -2,17 +2,19 @@
 
 use tokio::time::{Instant, timeout};
 
+use super::Node;
 use super::stream::LEADER_TIMEOUT;
-use super::{Node, WriteError};
+use super::write::WriteError;
 use crate::domain::{TicketId, Timestamp};
-use crate::state::{Command, Ticket};
+use crate::state::Ticket;
+use crate::state::log::Command;
 
 impl Node {
     /// Creates a ticket, which is valid on every node that has applied this write.
     ///
     /// # Errors
     /// Refused if there are too many, or if its token has been revoked meanwhile; see [`WriteError`] for the rest.
-    pub async fn create_ticket(
+    pub(crate) async fn add_ticket(
         &self,
         id: TicketId,
         ticket: Ticket,
@@ -22,8 +24,7 @@ impl Node {
         // Log time (the leader's timestamps on entries) may differ from this machine's clock.
         let ticket = Ticket { bearer: self.with_log_time(&ticket.bearer), ..ticket };
         let expires_at = self.inner.consensus.clock().to_log_time(expires_at);
-        // Idempotent, so it may be retried.
-        self.write(&Command::CreateTicket { id, ticket, expires_at }, true, deadline).await.map(|_| ())
+        self.write(&Command::CreateTicket { id, ticket, expires_at }, deadline).await.map(|_| ())
     }
 
     /// A ticket, and when it expires. `Some(None)` if there is none, `None` if that can't be determined now. A ticket that

@@ -5,9 +5,11 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
-use super::{Node, Payer, WriteError};
+use super::write::WriteError;
+use super::{Node, Payer};
 use crate::domain::{Cursor, Selection, Timestamp};
-use crate::state::{AddedCommand, Machine, Survey, Wanted};
+use crate::state::log::Command;
+use crate::state::{Machine, Survey, Wanted};
 
 impl Node {
     /// The cursor after which the webhook goes on. A cluster's first one starts with the selected messages since a time.
@@ -38,6 +40,6 @@ impl Node {
         Cursor { epoch, position }: Cursor,
         deadline: Instant,
     ) -> Result<(), WriteError> {
-        self.write_encoded(AddedCommand::Advance { epoch, to: position }.encode(), &[], true, deadline).await.map(drop)
+        self.write(&Command::Advance { epoch, to: position }, deadline).await.map(drop)
     }
 }

@@ -40,7 +40,8 @@ pub(crate) use self::table::schema;
 use self::target::{Target, UrlError};
 use crate::config::TableName;
 use crate::domain::Pattern;
-use crate::node::{Node, WriteError};
+use crate::node::Node;
+use crate::node::write::WriteError;
 use crate::tls::TlsError;
 
 #[derive(Clone, Debug)]

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use super::keys::{Keys, KeysError};
 use crate::auth::{HubPolicy, Rights, TokenPolicy, TokenVerifier};
 use crate::config::{AddedSettings, AudienceUrl, Settings};
-use crate::domain::{Retention, TopicSettings};
+use crate::domain::Retention;
+use crate::domain::topic_settings::DefaultSettings;
 use crate::http::Hub;
 use crate::mercure::HubUrl;
 
@@ -45,7 +46,7 @@ pub(super) async fn load(settings: &Settings, added: &AddedSettings) -> Result<O
         anonymous: settings.mercure_anonymous,
         cookie: settings.mercure_cookie.clone(),
         // The broker topic that stores all updates. Its presence list holds the active subscriptions.
-        storage_settings: TopicSettings { retention, presence: settings.mercure_subscriptions },
+        storage_settings: DefaultSettings { retention, presence: settings.mercure_subscriptions },
     };
     Ok(Some((Arc::new(hub), [publishers, subscribers])))
 }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::log::outcome::{Outcome, Refusal, Reply};
+use super::log::{Outcome, Refusal, Reply};
 use super::persist::expiring_map::{ExpiringMap, Item};
 use super::{Machine, Quotas};
 use crate::domain::{MemberData, Pattern, RevocationTarget, TicketId, Timestamp, TokenIdentity};

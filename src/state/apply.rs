@@ -1,16 +1,14 @@
 use std::collections::BTreeMap;
 
-use super::log::outcome::{Event, Outcome, Published, Refusal, Reply};
+use super::log::{Command, Entry, Event, Outcome, Published, Refusal, Reply};
 use super::topics::keys::IdempotencyRecord;
-use super::topics::policies::{NewTopic, PolicyRow};
+use super::topics::policies::PolicyRow;
 use super::topics::tombstones::{LastOffsets, Tombstone};
 use super::topics::topic::{Topic, TopicId};
 use super::topics::topic_map::Due;
-use super::{AddedCommand, AnyCommand, AnyEntry, Command, DedupWindow, Entry, FormatVersion, Machine};
-use crate::domain::{
-    AddedTopicChange, AddedTopicSettings, Expiry, Fingerprint, IdempotencyKey, LogIndex, NewMessage, NodeId, Position,
-    SettingsChange, TopicName, TopicSettings,
-};
+use super::{DedupWindow, FormatVersion, Machine};
+use crate::domain::topic_settings::{DefaultSettings, SettingsChange, TopicSettings};
+use crate::domain::{Epoch, Fingerprint, IdempotencyKey, LogIndex, NewMessage, NodeId, Position, TopicName};
 
 /// What to do with one message of a batch. Decided for all of them before anything changes.
 enum Decision {
@@ -21,18 +19,11 @@ enum Decision {
     SameAs(usize),
 }
 
-/// The settings that a command sets.
-struct Change {
-    settings: SettingsChange,
-    expiry: Option<Expiry>,
-    added: AddedTopicChange,
-}
-
 /// The topic that a batch is published to.
 enum Target<'a> {
     Existing(&'a Topic),
     /// To be created once the batch is known to be accepted.
-    New(NewTopic),
+    New(TopicSettings),
 }
 
 impl Machine {
@@ -41,17 +32,12 @@ impl Machine {
     ///
     /// First the clock advances to the entry's timestamp, and expired items are removed; publishing evicts by number
     /// and bytes only. So with an age limit of zero, messages stay until the next entry.
-    pub fn apply(&mut self, index: LogIndex, entry: Entry, events: &mut Vec<Event>) -> Vec<Outcome> {
-        self.apply_any(index, entry.into(), events)
-    }
-
-    /// As [`Self::apply`], for an entry of any format version.
-    pub(crate) fn apply_any(&mut self, index: LogIndex, entry: AnyEntry, events: &mut Vec<Event>) -> Vec<Outcome> {
+    pub(crate) fn apply_entry(&mut self, index: LogIndex, entry: Entry, events: &mut Vec<Event>) -> Vec<Outcome> {
         self.skip(index);
         self.time = self.time.max(entry.time);
-        let AnyEntry { time: _, key_window: dedup_window, quotas, commands } = entry;
+        let Entry { time: _, key_window: dedup_window, quotas, commands } = entry;
         (self.quotas, self.window) = (quotas, dedup_window);
-        self.format = commands.iter().map(AnyCommand::format).fold(self.format, FormatVersion::max);
+        self.format = commands.iter().map(Command::format).fold(self.format, FormatVersion::max);
         for due in self.topics.expire(self.time, dedup_window, &mut self.payloads) {
             match due {
                 Due::End(topic) => self.end_idle_topic(topic, dedup_window, events),
@@ -71,60 +57,47 @@ impl Machine {
         self.applied = index;
     }
 
-    fn execute(&mut self, command: AnyCommand, window: DedupWindow, events: &mut Vec<Event>) -> Outcome {
-        let (command, added) = match command {
-            AnyCommand::Released(command) => (command, AddedTopicChange::default()),
-            AnyCommand::Added(AddedCommand::WithSettings(command, added)) => (*command, added),
-            AnyCommand::Added(AddedCommand::Upgrade) => return Ok(Reply::Ticked),
-            AnyCommand::Added(AddedCommand::Lift(target)) => {
-                self.access.revocations.remove(&target);
-                return Ok(Reply::Ticked);
-            }
-            AnyCommand::Added(AddedCommand::ForgetKeys { total_max }) => {
-                self.topics.forget_keys(total_max, window);
-                return Ok(Reply::Ticked);
-            }
-            AnyCommand::Added(AddedCommand::PublishLines(lines)) => return self.publish_lines(lines, window, events),
-            AnyCommand::Added(AddedCommand::Feed { after_batch, rows }) => {
-                self.feed(after_batch, rows, window, events);
-                return Ok(Reply::Ticked);
-            }
-            AnyCommand::Added(AddedCommand::Advance { epoch, to }) => {
-                let before = self.webhook.map_or(Position::ZERO, |(_, position)| position);
-                self.webhook = Some((epoch, to.min(self.position).max(before)));
-                return Ok(Reply::Ticked);
-            }
-        };
-        let set = |settings, expiry| Change { settings, expiry, added: added.clone() };
+    fn execute(&mut self, command: Command, window: DedupWindow, events: &mut Vec<Event>) -> Outcome {
         match command {
-            Command::CreateTopic { name, settings, default } => {
-                self.create_topic(&name, set(settings, None), default, events)
-            }
-            Command::CreateTopicWithExpiry { name, settings, default, expiry } => {
-                self.create_topic(&name, set(settings, Some(expiry)), default, events)
-            }
-            Command::ChangeTopic { name, change } => self.change_topic(&name, set(change, None), window, events),
-            Command::ChangeTopicWithExpiry { name, change, expiry } => {
-                self.change_topic(&name, set(change, Some(expiry)), window, events)
-            }
+            Command::CreateTopic { name, settings, default } => self.create_topic(&name, &settings, default, events),
+            Command::ChangeTopic { name, change } => self.change_topic(&name, &change, window, events),
             Command::DeleteTopic { name } => self.delete_topic(name, false, window, events),
+            Command::SetPolicy { pattern, policy } => self.set_policy(PolicyRow { pattern, policy }),
+            Command::DeletePolicy { pattern } => self.delete_policy(&pattern),
             Command::Publish { topic, messages, create } => self.publish(&topic, messages, create, window, events),
+            Command::PublishLines(lines) => self.publish_lines(lines, window, events),
+            Command::Feed { after_batch, rows } => {
+                self.feed(after_batch, rows, window, events);
+                Ok(Reply::Done)
+            }
+            Command::Advance { epoch, to } => {
+                self.advance_webhook(epoch, to);
+                Ok(Reply::Done)
+            }
+            Command::CreateTicket { id, ticket, expires_at } => self.create_ticket(id, ticket, expires_at, self.quotas),
+            Command::Revoke { whom: target, until } => self.revoke(target, until),
+            Command::Lift(target) => {
+                self.access.revocations.remove(&target);
+                Ok(Reply::Done)
+            }
+            Command::UpdatePresence { node, joined, left } => self.update_presence(node, joined, left, window, events),
+            Command::ClearPresence { node } => self.clear_node_presence(node, window, events),
             Command::AllotNode => Ok(Reply::NodeAllotted(self.allocate_node_id())),
-            Command::Tick => Ok(Reply::Ticked),
-            // Hashes the state, so that nodes can be compared at this entry.
+            Command::Tick | Command::Upgrade => Ok(Reply::Done),
             Command::Mark => {
                 self.record_digest();
                 Ok(Reply::Marked { entry: self.applied })
             }
-            Command::CreateTicket { id, ticket, expires_at } => self.create_ticket(id, ticket, expires_at, self.quotas),
-            Command::Revoke { whom: target, until } => self.revoke(target, until),
-            Command::Attend { node, joined, left } => self.update_presence(node, joined, left, window, events),
-            Command::Dismiss { node } => self.clear_node_presence(node, window, events),
-            Command::SetPolicy { pattern, policy } => {
-                self.set_policy(PolicyRow { pattern, policy, added: added.applied_to(&AddedTopicSettings::default()) })
+            Command::ForgetKeys { total_max } => {
+                self.topics.forget_keys(total_max, window);
+                Ok(Reply::Done)
             }
-            Command::DeletePolicy { pattern } => self.delete_policy(&pattern),
         }
+    }
+
+    fn advance_webhook(&mut self, epoch: Epoch, to: Position) {
+        let before = self.webhook.map_or(Position::ZERO, |(_, position)| position);
+        self.webhook = Some((epoch, to.min(self.position).max(before)));
     }
 
     fn allocate_node_id(&mut self) -> NodeId {
@@ -135,29 +108,20 @@ impl Machine {
     fn create_topic(
         &mut self,
         name: &TopicName,
-        Change { settings: wanted, expiry, added }: Change,
-        default: TopicSettings,
+        wanted: &SettingsChange,
+        default: DefaultSettings,
         events: &mut Vec<Event>,
     ) -> Outcome {
         if let Some(topic) = self.topics.get(name) {
-            let (settings, info) = (topic.settings(), topic.info());
-            let matches = settings == wanted.applied_to(settings)
-                && expiry.is_none_or(|expiry| expiry == info.expiry)
-                && topic.added_settings() == added.applied_to(&topic.added_settings());
-            return if matches {
-                Ok(Reply::TopicExists(info))
+            return if wanted.applied_to(&topic.settings) == topic.settings {
+                Ok(Reply::TopicExists(topic.info()))
             } else {
-                Err(Refusal::TopicExists { existing: settings })
+                Err(Refusal::TopicExists { existing: topic.settings.clone() })
             };
         }
         self.check_topic_quota(name)?;
-        let new = self.new_topic(name, default);
-        let new = NewTopic {
-            settings: wanted.applied_to(new.settings),
-            expiry: expiry.unwrap_or(new.expiry),
-            added: added.applied_to(&new.added),
-        };
-        Ok(Reply::TopicCreated(self.create(name, new, events).info()))
+        let settings = wanted.applied_to(&self.new_topic(name, default));
+        Ok(Reply::TopicCreated(self.create(name, settings, events).info()))
     }
 
     fn check_topic_quota(&self, name: &TopicName) -> Result<(), Refusal> {
@@ -169,46 +133,41 @@ impl Machine {
         }
     }
 
-    pub(super) fn create(&mut self, name: &TopicName, new: NewTopic, events: &mut Vec<Event>) -> &Topic {
+    pub(super) fn create(&mut self, name: &TopicName, settings: TopicSettings, events: &mut Vec<Event>) -> &Topic {
         // Where deleted topics of the same name ended, to tell resuming clients what they missed.
         let predecessor_offsets = self.tombstones.take_last_offsets(name);
         events.push(Event::TopicCreated { name: name.clone(), position: self.position });
-        if new.settings.presence {
+        if settings.presence {
             self.presence.count_reset(name.clone());
         }
-        self.topics.create(name.clone(), new, self.time, predecessor_offsets)
+        self.topics.create(name.clone(), settings, self.time, predecessor_offsets)
     }
 
     fn change_topic(
         &mut self,
         name: &TopicName,
-        Change { settings: change, expiry, added }: Change,
+        change: &SettingsChange,
         window: DedupWindow,
         events: &mut Vec<Event>,
     ) -> Outcome {
         let topic = self.topics.get(name).ok_or(Refusal::TopicNotFound)?;
-        let (id, before) = (topic.id, topic.settings());
-        let settings = change.applied_to(before);
-        let new_log = added.presence_log.filter(|log| *log != topic.presence_log);
+        let (id, before) = (topic.id, topic.settings.clone());
+        let settings = change.applied_to(&before);
         if settings.presence != before.presence {
             self.reset_presence(id, window, events);
         }
-        if let Some(log) = new_log {
-            self.move_presence_log(id, log, window, events);
+        if settings.presence_log != before.presence_log {
+            self.move_presence_log(id, settings.presence_log.clone(), window, events);
         }
         let (now, payloads) = (self.time, &mut self.payloads);
         let info = self.topics.update(id, window, |topic| {
-            topic.retention = settings.retention;
-            topic.presence = settings.presence;
-            let end = added.end.applied_to(topic.end);
-            if end.after_seconds != topic.end.after_seconds {
+            if settings.end.after_seconds != before.end.after_seconds {
                 topic.end_set_at = now;
             }
-            topic.end = end;
-            if let Some(expiry) = expiry.filter(|expiry| *expiry != topic.expiry) {
-                topic.expiry = expiry;
+            if settings.expiry != before.expiry {
                 topic.expiry_set_at = now;
             }
+            topic.settings = settings;
             topic.enforce_retention(now, payloads);
             topic.info()
         });
@@ -229,7 +188,7 @@ impl Machine {
         window: DedupWindow,
         events: &mut Vec<Event>,
     ) -> Outcome {
-        let id = self.topics.get(&name).filter(|topic| topic.presence).map(|topic| topic.id);
+        let id = self.topics.get(&name).filter(|topic| topic.settings.presence).map(|topic| topic.id);
         if let Some(id) = id {
             self.reset_presence(id, window, events);
         }
@@ -249,7 +208,7 @@ impl Machine {
         &mut self,
         name: &TopicName,
         messages: Vec<NewMessage>,
-        create: Option<TopicSettings>,
+        create: Option<DefaultSettings>,
         window: DedupWindow,
         events: &mut Vec<Event>,
     ) -> Outcome {

@@ -5,10 +5,11 @@ use std::slice;
 
 use serde::{Deserialize, Serialize};
 
-use super::log::outcome::{Event, Outcome, Published, Reply};
+use super::log::{Event, Outcome, Published, Refusal, Reply};
 use super::topics::topic::TopicId;
 use super::{DedupWindow, Machine};
-use crate::domain::{Fingerprint, IdempotencyKey, NewMessage, TopicName, TopicSettings};
+use crate::domain::topic_settings::DefaultSettings;
+use crate::domain::{Fingerprint, IdempotencyKey, NewMessage, TopicName};
 
 /// A message, and the topic that it is for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -16,7 +17,7 @@ pub(crate) struct Line {
     pub(crate) topic: TopicName,
     pub(crate) message: NewMessage,
     /// Settings to create the topic with if it doesn't exist. With `None`, a missing topic is an error.
-    pub(crate) create: Option<TopicSettings>,
+    pub(crate) create: Option<DefaultSettings>,
 }
 
 /// The messages of a publish that are for one topic, or some of them.
@@ -62,17 +63,20 @@ impl Line {
 }
 
 impl Machine {
-    /// Stores all lines, or none. [`super::Refusal`] can't name a line, so the reply is then empty: see
-    /// [`Self::first_refused`].
+    /// Stores all lines, or none.
     pub(super) fn publish_lines(&mut self, lines: Vec<Line>, window: DedupWindow, events: &mut Vec<Event>) -> Outcome {
-        let decisions: Result<Vec<_>, _> = self.decide(lines.iter(), window).collect();
-        let accepted = lines.into_iter().zip(decisions.unwrap_or_default());
-        Ok(Reply::Published(self.store_lines(accepted, window, events)))
+        let decisions = self.decide_all(&lines, window).map_err(|refused| Refusal::Lines(Some(refused)))?;
+        Ok(Reply::Published(self.store_lines(lines.into_iter().zip(decisions), window, events)))
     }
 
     /// The index of the first line that would be refused now, by the leader's limits, and why.
     pub(crate) fn first_refused(&self, lines: &[Line]) -> Option<(usize, LineRefusal)> {
-        self.decide(lines.iter(), self.window).enumerate().find_map(|(index, decision)| Some((index, decision.err()?)))
+        self.decide_all(lines, self.window).err()
+    }
+
+    fn decide_all(&self, lines: &[Line], window: DedupWindow) -> Result<Vec<Decision>, (usize, LineRefusal)> {
+        let decisions = self.decide(lines.iter(), window).enumerate();
+        decisions.map(|(index, decision)| decision.map_err(|refusal| (index, refusal))).collect()
     }
 
     /// Decides on each line as if the earlier ones that it accepts were stored.
@@ -145,10 +149,10 @@ impl<'a> Plan<'a> {
             }
         }
         let (retention, has_ended) = match topic {
-            Some(topic) => (topic.retention, topic.closed),
+            Some(topic) => (topic.settings.retention, topic.closed),
             None => {
                 let new = machine.new_topic(name, create.ok_or(LineRefusal::TopicNotFound)?);
-                (new.settings.retention, machine.is_gone(name))
+                (new.retention, machine.is_gone(name))
             }
         };
         if has_ended || self.ended.contains(name) {

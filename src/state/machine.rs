@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::access::Access;
+use super::log::Command;
 use super::persist::digest::RecentDigests;
 use super::presence::Presence;
 use super::presence_log::LostChanges;
@@ -14,12 +15,12 @@ use super::topics::lost_keys::LostKeys;
 use super::topics::payloads::Payloads;
 use super::topics::policies::Policies;
 use super::topics::tombstones::{TOMBSTONES_MAX, Tombstones};
-use super::topics::topic::{TopicId, TopicInfo};
+use super::topics::topic::{Topic, TopicId, TopicInfo};
 use super::topics::topic_map::TopicMap;
-use super::{AddedCommand, DedupWindow, FormatVersion, OutboxBatch, Part, Quotas};
+use super::{DedupWindow, FormatVersion, OutboxBatch, Part, Quotas};
+use crate::domain::topic_settings::DefaultSettings;
 use crate::domain::{
-    Cursor, Epoch, Fingerprint, IdempotencyKey, LogIndex, NewMessage, NodeId, Pattern, Position, Timestamp, TopicName,
-    TopicSettings,
+    Cursor, Epoch, Fingerprint, IdempotencyKey, LogIndex, NewMessage, NodeId, Position, Timestamp, TopicName,
 };
 
 /// The replicated state. See the [module](super) for its guarantees.
@@ -111,7 +112,7 @@ impl Machine {
     }
 
     /// When topics, messages, idempotency keys, stream tickets or revocations may next expire: an idle leader then
-    /// proposes a [`super::Command::Tick`]. This is a lower bound, except for the keys of idle topics after the
+    /// proposes a `Tick`. This is a lower bound, except for the keys of idle topics after the
     /// deduplication window has shrunk. It is already due if the last entry left expiry work unfinished.
     #[must_use]
     pub fn next_expiry(&self) -> Option<Timestamp> {
@@ -171,13 +172,13 @@ impl Machine {
     }
 
     /// The command that the state needs next to stay within its limits, if any.
-    pub(crate) fn housekeeping(&self, keys_max: u64) -> Option<AddedCommand> {
+    pub(crate) fn housekeeping(&self, keys_max: u64) -> Option<Command> {
         // One entry can delete thousands of topics.
         let may_drop_tombstones = self.topics.len() + self.tombstones.rows.len() >= TOMBSTONES_MAX / 10 * 9;
         let needs_upgrade = may_drop_tombstones || self.topics.has_ended_and_expiring;
-        let upgrade = (needs_upgrade && self.format < FormatVersion::ADDED).then_some(AddedCommand::Upgrade);
+        let upgrade = (needs_upgrade && self.format < FormatVersion::ADDED).then_some(Command::Upgrade);
         let forget = self.topics.key_counts().next_to_forget(keys_max);
-        upgrade.or(forget.map(|_| AddedCommand::ForgetKeys { total_max: keys_max }))
+        upgrade.or(forget.map(|_| Command::ForgetKeys { total_max: keys_max }))
     }
 
     /// Excludes the Mercure hub's internal topics, as topic listings do.
@@ -186,23 +187,21 @@ impl Machine {
         self.topics.len() - TopicName::hub_topics().iter().filter_map(|name| self.topics.get(name)).count()
     }
 
-    #[must_use]
-    pub fn topic(&self, name: &TopicName) -> Option<TopicInfo> {
+    pub(crate) fn topic_info(&self, name: &TopicName) -> Option<TopicInfo> {
         Some(self.topics.get(name)?.info())
     }
 
     /// The index of the first message over the topic's byte limit, and that limit. Storing it would evict all others
     /// and itself. Ignores duplicates, which aren't stored again. `create` holds the settings for a missing topic.
-    #[must_use]
-    pub fn find_too_large(
+    pub(crate) fn first_too_large(
         &self,
         topic: &TopicName,
         messages: &[NewMessage],
-        create: Option<TopicSettings>,
+        create: Option<DefaultSettings>,
     ) -> Option<(usize, u64)> {
-        let new = || Some(self.new_topic(topic, create?).settings.retention);
+        let new = || Some(self.new_topic(topic, create?).retention);
         let topic = self.topics.get(topic);
-        let retention = topic.map(|topic| topic.retention).or_else(new)?;
+        let retention = topic.map(|topic| topic.settings.retention).or_else(new)?;
         let is_duplicate = |message: &NewMessage| {
             message.key.as_ref().is_some_and(|(key, _)| topic.is_some_and(|topic| topic.keys.find(key).is_some()))
         };
@@ -248,14 +247,8 @@ impl Machine {
         self.tombstones.get(name).is_some_and(|tombstone| tombstone.is_gone)
     }
 
-    /// The topics that match a pattern, sorted by name.
-    pub fn matching(&self, pattern: &Pattern) -> impl Iterator<Item = TopicInfo> {
-        self.topics.matching(pattern).map(super::topics::topic::Topic::info)
-    }
-
     /// The topics whose names start with `prefix` and are greater than `after`, sorted by name, at most `limit`.
-    #[must_use]
-    pub fn topics(&self, prefix: &str, after: Option<&TopicName>, limit: usize) -> Vec<TopicInfo> {
+    pub(crate) fn topic_infos(&self, prefix: &str, after: Option<&TopicName>, limit: usize) -> Vec<TopicInfo> {
         let start = match after {
             Some(after) if after.as_str() >= prefix => Bound::Excluded(after.as_str()),
             Some(_) | None => Bound::Included(prefix),
@@ -265,7 +258,7 @@ impl Machine {
             .take_while(|topic| topic.name.as_str().starts_with(prefix))
             .filter(|topic| !topic.name.is_hub())
             .take(limit)
-            .map(super::topics::topic::Topic::info)
+            .map(Topic::info)
             .collect()
     }
 }

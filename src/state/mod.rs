@@ -1,6 +1,6 @@
 //! The replicated state machine: applies committed log entries to the topics, identically on every node.
 //!
-//! [`Machine::apply`] takes an [`Entry`] of the log. It returns an [`Outcome`] for each command, for the client that sent
+//! `Machine::apply_entry` takes an entry of the log. It returns an outcome for each command, for the client that sent
 //! it, and the [`Event`]s for subscribers. It is a pure function of the log: no clock, I/O, randomness or iteration over hash
 //! maps. Time and the settings that matter come from the entries, and time never runs backwards. A refusal is a result like
 //! any other, the same on every node.
@@ -33,7 +33,7 @@
 mod access;
 mod apply;
 mod lines;
-mod log;
+pub(crate) mod log;
 mod machine;
 mod outbox;
 mod persist;
@@ -42,27 +42,21 @@ mod presence_log;
 mod read;
 #[cfg(test)]
 mod tests;
-mod topics;
+pub(crate) mod topics;
 
 pub(crate) use access::Revocation;
 pub use access::{REVOCATIONS_MAX, TICKETS_MAX, Ticket};
-pub use log::codec::CodecError;
-pub(crate) use log::command::{AddedCommand, AnyCommand};
-pub use log::command::{Command, EncodedCommand};
-pub(crate) use log::entry::AnyEntry;
-pub use log::entry::{DedupWindow, Entry, Quotas};
-pub use log::format::FormatVersion;
-pub use persist::checkpoint::Checkpoint;
-pub use persist::digest::{Digest, DigestCheckpoint, TopicDigest};
-pub use topics::expiry::EXPIRY_STEPS_PER_ENTRY_MAX;
-// A gap is a range of messages that a client has missed and can no longer read.
 pub(crate) use lines::{Line, LineRefusal, Part};
-pub use log::outcome::{Event, Outcome, Published, Refusal, Reply, decode_outcome, encode_outcome};
+pub use log::codec::CodecError;
+pub use log::{DedupWindow, EncodedCommand, Event, FormatVersion, Published, Quotas};
 pub use machine::Machine;
 pub(crate) use outbox::{OutboxBatch, OutboxRow};
+pub use persist::checkpoint::Checkpoint;
+pub use persist::digest::{Digest, DigestCheckpoint, TopicDigest};
 pub(crate) use persist::repair::{MissingMessages, PackedRows, RowContent, pack_for_repair};
 pub(crate) use persist::restore::MachineBuilder;
 pub use persist::restore::{Inconsistency, RestoreError};
+pub use persist::rows;
 pub use presence::{
     MEMBERS_MAX, MEMBERS_PER_TOPIC_MAX, MEMBERSHIPS_PER_USER_MAX, PresenceEntry, PresentUser, Roster, RosterChange,
     UserStatus,
@@ -71,11 +65,10 @@ pub use read::gap::{Gap, Missed};
 pub use read::history::{HistoryRange, MessageRef, MessageSource, Page, PageLimit};
 pub(crate) use read::search::Search;
 pub(crate) use read::survey::{Found, Survey, Unread, Wanted};
+pub use topics::expiry::EXPIRY_STEPS_PER_ENTRY_MAX;
 pub use topics::policies::POLICIES_MAX;
 pub(crate) use topics::policies::PolicyRow;
 pub use topics::tombstones::TOMBSTONES_MAX;
-pub use topics::topic::{TopicId, TopicInfo};
-
-pub use persist::rows;
+pub use topics::topic::TopicId;
 
 pub use crate::compat::state::*;

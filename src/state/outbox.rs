@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::log::outcome::Event;
+use super::log::Event;
 use super::{DedupWindow, Line, LineRefusal, Machine};
 
 /// Identifies a row of the table. Its id alone doesn't: ids come again after the database is restored.

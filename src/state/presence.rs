@@ -1,8 +1,8 @@
 //! Presence: which users read which topics, through which nodes.
 //!
 //! A *member* of a topic is a user who reads it through at least one node. Nodes report changes of their own
-//! subscribers in batches ([`super::Command::update_presence`]), and the leader clears the presence of a node that is
-//! gone ([`super::Command::clear_node_presence`]). So a user who moves from one node to another stays a member. Nothing
+//! subscribers in batches ([`super::log::Command::UpdatePresence`]), and the leader clears the presence of a node that is
+//! gone ([`super::log::Command::ClearPresence`]). So a user who moves from one node to another stays a member. Nothing
 //! here depends on time: timeouts are applied before a command is proposed.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::log::outcome::{Event, Outcome, Reply};
+use super::log::{Event, Outcome, Reply};
 use super::persist::row_set::RowSet;
 use super::presence_log::{MemberChange, MemberEvent};
 use super::topics::topic::TopicId;
@@ -295,7 +295,9 @@ impl Machine {
         let mut changes = Changes::default();
         let mut skipped = 0;
         for presence_entry in joined {
-            let Some(topic) = self.topics.get(&presence_entry.topic).filter(|topic| topic.presence) else { continue };
+            let Some(topic) = self.topics.get(&presence_entry.topic).filter(|topic| topic.settings.presence) else {
+                continue;
+            };
             if !self.presence.join(topic.id, presence_entry, node, self.time, &mut changes) {
                 skipped += 1;
             }
@@ -387,13 +389,13 @@ impl Machine {
     /// Whether a topic exists and has presence.
     #[must_use]
     pub fn has_presence(&self, topic: &TopicName) -> bool {
-        self.topics.get(topic).is_some_and(|topic| topic.presence)
+        self.topics.get(topic).is_some_and(|topic| topic.settings.presence)
     }
 
     /// The first `limit` members of a topic after `after`. `None` if the topic doesn't exist or has no presence.
     #[must_use]
     pub fn roster(&self, topic: &TopicName, after: Option<&UserId>, limit: usize) -> Option<Roster> {
-        let topic = self.topics.get(topic).filter(|topic| topic.presence)?;
+        let topic = self.topics.get(topic).filter(|topic| topic.settings.presence)?;
         let version = self.presence.version;
         let Some(roster) = self.presence.rosters.get(&topic.id) else {
             return Some(Roster { version, ..Roster::default() });

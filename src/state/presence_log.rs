@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::log::outcome::Event;
+use super::log::Event;
 use super::topics::topic::TopicId;
 use super::{DedupWindow, Machine};
 use crate::domain::{EventType, Headers, JsonText, NewMessage, Timestamp, TopicName, UserId};
@@ -65,7 +65,7 @@ impl Machine {
         let mut logs: BTreeMap<TopicName, Vec<String>> = BTreeMap::new();
         for (id, change) in changes {
             let Some(topic) = self.topics.by_id(*id) else { continue };
-            let Some(log) = topic.presence_log.clone() else { continue };
+            let Some(log) = topic.settings.presence_log.clone() else { continue };
             let logged = Logged { topic: topic.name.as_str(), change };
             logs.entry(log).or_default().push(serde_json::to_string(&logged).expect("its keys are strings"));
         }
@@ -96,7 +96,7 @@ impl Machine {
         let left: Vec<_> = users.iter().enumerate().rev().map(|member| change(MemberEvent::Left, member)).collect();
         let joined: Vec<_> = (1..).zip(&users).map(|member| change(MemberEvent::Joined, member)).collect();
         self.log_presence(&left, window, events);
-        self.topics.update(id, window, |topic| topic.presence_log = log);
+        self.topics.update(id, window, |topic| topic.settings.presence_log = log);
         self.log_presence(&joined, window, events);
     }
 

@@ -9,10 +9,11 @@ use futures_util::{FutureExt, StreamExt};
 use serde::Deserialize;
 use tokio::time::sleep;
 
-use crate::broker::PayloadFormat;
+use crate::broker::Encoding;
 use crate::broker::frame::{Control, GapReason};
 use crate::domain::{Cursor, Selection, Timestamp};
-use crate::node::{Node, PresenceTargets, Start, Stream, StreamRequest};
+use crate::node::stream::StreamRequest;
+use crate::node::{Node, Start, Stream};
 
 const MESSAGES_MAX: usize = 100;
 
@@ -130,7 +131,8 @@ impl Batches {
 impl Reader {
     async fn read(&mut self) -> Vec<Event> {
         if self.stream.is_none() {
-            self.stream = self.node.stream(self.request()).ok();
+            let request = StreamRequest::new(self.selection.clone(), Encoding::Full, Start::Cursor(self.cursor));
+            self.stream = self.node.open_stream(request).ok();
         }
         let chunk = match &mut self.stream {
             Some(stream) => stream.next().await,
@@ -144,20 +146,6 @@ impl Reader {
         let events: Vec<_> = String::from_utf8_lossy(chunk.as_ref()).split("\n\n").filter_map(Event::parse).collect();
         self.cursor = events.last().map_or(self.cursor, |event| event.id);
         events
-    }
-
-    fn request(&self) -> StreamRequest {
-        StreamRequest {
-            selection: self.selection.clone(),
-            format: PayloadFormat::Full,
-            start: Start::Cursor(self.cursor),
-            tail: None,
-            lease: None,
-            reader: None,
-            watched: PresenceTargets::default(),
-            history_bytes_max: u64::MAX,
-            address: None,
-        }
     }
 }
 

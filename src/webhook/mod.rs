@@ -28,7 +28,8 @@ use self::batch::{Batch, Batches};
 use self::receiver::Receiver;
 pub(crate) use self::signature::{SecretError, Secrets};
 use crate::domain::{Cursor, Selection, Timestamp};
-use crate::node::{Node, WriteError};
+use crate::node::Node;
+use crate::node::write::WriteError;
 use crate::text::with_causes;
 
 /// The pause after a failure, which doubles up to the maximum.

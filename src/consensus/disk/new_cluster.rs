@@ -64,8 +64,8 @@ pub struct BackupSummary {
 
 impl BackupSummary {
     fn of(machine: &Machine) -> Self {
-        let topics = machine.topics("", None, usize::MAX);
-        let of_hub = TopicName::hub_topics().map(|name| machine.topic(&name));
+        let topics = machine.topic_infos("", None, usize::MAX);
+        let of_hub = TopicName::hub_topics().map(|name| machine.topic_info(&name));
         Self {
             entry: machine.applied(),
             position: machine.position(),
@@ -141,7 +141,7 @@ pub fn force_new_cluster(
         match entry.payload {
             EntryPayload::Membership(changed) => membership = changed,
             EntryPayload::Normal(proposal) => {
-                time = time.max(state::AnyEntry::decode(&proposal.0).map_err(io_error)?.time);
+                time = time.max(state::log::Entry::decode(&proposal.0).map_err(io_error)?.time);
             }
             EntryPayload::Blank => {}
         }

@@ -16,7 +16,8 @@ use super::disk_space::DiskSpace;
 use crate::consensus::revocations::{RevocationWatch, RevocationWatchers};
 use crate::consensus::types::{LogId, RaftEntry, StoredMembership};
 use crate::domain::{LogIndex, NodeId, Position, TokenIdentity};
-use crate::state::{AnyCommand, AnyEntry, Command, Event, Machine, Outcome};
+use crate::state::log::{Command, Entry, Outcome};
+use crate::state::{Event, Machine};
 use crate::storage::{Store, StoreError};
 
 /// How far this node has applied.
@@ -192,9 +193,9 @@ impl Replica {
             let change = match entry.payload {
                 openraft::EntryPayload::Blank => Change::Nothing,
                 openraft::EntryPayload::Normal(proposal) => {
-                    let entry = AnyEntry::decode(&proposal.0).map_err(io::Error::other)?;
+                    let entry = Entry::decode(&proposal.0).map_err(io::Error::other)?;
                     for command in &entry.commands {
-                        if let AnyCommand::Released(Command::Revoke { whom, .. }) = command {
+                        if let Command::Revoke { whom, .. } = command {
                             revoked.push(whom.clone());
                         }
                     }
@@ -247,7 +248,7 @@ const LOCK: &str = "applying an entry never panics";
 
 enum Change {
     Nothing,
-    Commands(AnyEntry),
+    Commands(Entry),
     Membership(StoredMembership),
 }
 
@@ -275,7 +276,7 @@ impl State {
                 membership.membership().nodes().for_each(|(node, _)| self.machine.reserve_node_id(*node));
                 self.membership = membership;
             }
-            Change::Commands(entry) => return self.machine.apply_any(index, entry, events),
+            Change::Commands(entry) => return self.machine.apply_entry(index, entry, events),
         }
         Vec::new()
     }

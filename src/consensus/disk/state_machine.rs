@@ -180,8 +180,10 @@ mod tests {
     use crate::consensus::testing::TEST_TIMEOUT;
     use crate::consensus::timing::election_backoff::ElectionBackoff;
     use crate::consensus::types::{Proposal, RaftEntry};
-    use crate::domain::{Epoch, Headers, JsonText, NewMessage, Timestamp, TopicName, TopicSettings};
-    use crate::state::{Command, DedupWindow, Entry, Quotas};
+    use crate::domain::topic_settings::DefaultSettings;
+    use crate::domain::{Epoch, Headers, JsonText, NewMessage, Timestamp, TopicName};
+    use crate::state::log::{Command, Entry};
+    use crate::state::{DedupWindow, Quotas};
     use crate::storage::{Log, LogOptions};
 
     struct Builder;
@@ -232,7 +234,7 @@ mod tests {
             let value = JsonText::parse(&format!("\"{}\"", "x".repeat(1_000))).expect("JSON");
             let message = NewMessage::new(value, Headers::default(), None, None);
             let topic = TopicName::parse("orders").expect("a name");
-            let publish = Command::Publish { topic, messages: vec![message], create: Some(TopicSettings::default()) };
+            let publish = Command::Publish { topic, messages: vec![message], create: Some(DefaultSettings::default()) };
             let time = Timestamp::from_millis(self.next);
             let encoded = Entry::join(time, DedupWindow::default(), Quotas::default(), &[publish.encode()]);
             let entry = RaftEntry::new(log_id, EntryPayload::Normal(Proposal(encoded)));

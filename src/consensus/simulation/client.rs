@@ -10,8 +10,10 @@ use super::history::{Clock, History};
 use super::net::SimNetwork;
 use super::world::WriteResult;
 use crate::consensus::disk::replica::Replica;
-use crate::domain::{NodeId, Retention, SettingsChange, TopicName, TopicSettings};
-use crate::state::{AddedCommand, AnyCommand, Command, Outcome};
+use crate::domain::topic_settings::DefaultSettings;
+use crate::domain::topic_settings::SettingsChange;
+use crate::domain::{NodeId, Retention, TopicName};
+use crate::state::log::{Command, Outcome};
 
 #[derive(Default)]
 pub(super) struct Record {
@@ -43,11 +45,8 @@ pub(super) struct Client {
 
 impl Client {
     /// Sends a command once.
-    pub(super) async fn send(&mut self, command: &AnyCommand) -> (NodeId, WriteResult) {
-        let (encoded, text) = match command {
-            AnyCommand::Released(command) => (command.encode(), format!("{command:?}")),
-            AnyCommand::Added(command) => (command.encode(), format!("{command:?}")),
-        };
+    pub(super) async fn send(&mut self, command: &Command) -> (NodeId, WriteResult) {
+        let (encoded, text) = (command.encode(), format!("{command:?}"));
         let node = self.any_node();
         let result = self.net.write(node, encoded).await;
         if matches!(result, WriteResult::Applied(Ok(_))) {
@@ -58,7 +57,7 @@ impl Client {
 
     /// Sends a command until a node has applied it, and returns that node's state too. The earlier attempts may be applied as
     /// well, even later.
-    pub(super) async fn apply(&mut self, command: AnyCommand) -> (Outcome, Replica) {
+    pub(super) async fn apply(&mut self, command: Command) -> (Outcome, Replica) {
         loop {
             self.pause().await;
             if let (node, WriteResult::Applied(outcome)) = self.send(&command).await {
@@ -70,11 +69,11 @@ impl Client {
     /// Creates a topic that evicts nothing, unless it exists.
     pub(super) async fn create(&mut self, name: TopicName) {
         let create = Command::CreateTopic { name, settings: SettingsChange::default(), default: keep_all() };
-        self.apply_all([AnyCommand::Released(create)]).await;
+        self.apply_all([create]).await;
     }
 
     /// Applies commands in turn. Some may be refused.
-    pub(super) async fn apply_all(&mut self, commands: impl IntoIterator<Item = AnyCommand>) {
+    pub(super) async fn apply_all(&mut self, commands: impl IntoIterator<Item = Command>) {
         for command in commands {
             drop(self.apply(command).await);
         }
@@ -94,18 +93,25 @@ impl Client {
     }
 }
 
-/// The names of all commands of the state machine. serde lists them when it refuses an unknown one.
+/// The names of all commands of the state machine.
 pub(super) fn all_commands() -> BTreeSet<String> {
-    let unknown = r#""?""#;
-    let errors = [serde_json::from_str::<Command>(unknown).err(), serde_json::from_str::<AddedCommand>(unknown).err()];
-    let text: String = errors.iter().flatten().map(ToString::to_string).collect();
-    text.split('`').skip(1).step_by(2).filter(|name| *name != "?").map(str::to_owned).collect()
+    macro_rules! names {
+        ($($name:ident)*) => {{
+            // A new command has to be listed, and then sent.
+            let _ = |command: Command| match command { $(Command::$name { .. } => ()),* };
+            [$(stringify!($name).to_owned()),*].into()
+        }};
+    }
+    names! {
+        CreateTopic ChangeTopic DeleteTopic SetPolicy DeletePolicy Publish PublishLines Feed Advance CreateTicket Revoke Lift
+        UpdatePresence ClearPresence AllotNode Tick Mark Upgrade ForgetKeys
+    }
 }
 
 pub(super) fn name(text: &str) -> TopicName {
     TopicName::parse(text).expect("a name")
 }
 
-pub(super) fn keep_all() -> TopicSettings {
+pub(super) fn keep_all() -> DefaultSettings {
     Retention { max_messages: u64::MAX, max_bytes: u64::MAX, ..Retention::default() }.into()
 }

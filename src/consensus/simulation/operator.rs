@@ -8,12 +8,14 @@ use tokio_util::sync::CancellationToken;
 use super::client::{Client, name};
 use super::publisher::{line, refused_line};
 use super::world::epoch;
+use crate::domain::topic_settings::DefaultSettings;
+use crate::domain::topic_settings::{SettingsChange, TopicPolicy};
 use crate::domain::{
-    AddedTopicChange, EndingChange, Expiry, Headers, JsonText, LogIndex, NewMessage, NodeId, Pattern, Position,
-    RetentionChange, RevocationTarget, SettingsChange, TicketId, TokenIdentity, TopicName, TopicPolicy, TopicSettings,
+    EndingChange, Expiry, Headers, JsonText, LogIndex, NewMessage, NodeId, Pattern, Position, RetentionChange,
+    RevocationTarget, TicketId, TokenIdentity, TopicName,
 };
-use crate::state::AnyCommand::{Added, Released};
-use crate::state::{AddedCommand, AnyCommand, Command, Machine, Refusal, Reply, Ticket};
+use crate::state::log::{Command, Refusal, Reply};
+use crate::state::{Machine, Ticket};
 
 /// A topic to which nobody publishes. It ends after a second, and expires after another.
 const IDLE: &str = "idle";
@@ -22,36 +24,41 @@ const SECOND: Duration = Duration::from_secs(1);
 
 /// Creates, changes, ends and deletes topics and their policies. The topics also evict, end and expire by themselves.
 pub(super) async fn churn_topics(mut client: Client, stop: CancellationToken) {
-    client.apply_all([ending_after(Some(1), create(name(IDLE), Expiry::AfterSeconds(1)))]).await;
+    client.apply_all([create(name(IDLE), ending_after(Some(1), expiring_after(1)))]).await;
     let [wide, narrow] = ["answers:**", "answers:*"].map(|pattern| Pattern::parse(pattern).expect("a pattern"));
     loop {
         let rng = &mut client.rng;
         let [one, other, third] = [(); 3].map(|()| name(&format!("answers:{}", rng.u32(..5))));
-        let (expiry, end) = (Expiry::AfterSeconds(rng.u64(1..4)), rng.bool().then_some(1));
-        let policy = TopicPolicy { expiry, ..TopicPolicy::default() };
-        let change = SettingsChange::from(RetentionChange {
+        let (expiring, end) = (expiring_after(rng.u64(1..4)), rng.bool().then_some(1));
+        let policy = |settings| TopicPolicy { settings, auto_create: None };
+        let retention = RetentionChange {
             max_messages: Some(rng.u64(..4)),
             max_bytes: Some(rng.u64(..20)),
             max_age_seconds: Some(rng.u64(..3)),
-        });
+        };
         // Without a key, which would keep the topic from expiring.
         let message = NewMessage::new(JsonText::parse("1").expect("JSON"), Headers::default(), None, None);
-        let publish = |topic: &TopicName, messages| {
-            Released(Command::Publish { topic: topic.clone(), messages, create: Some(TopicSettings::default()) })
+        let publish = |topic: &TopicName, messages| Command::Publish {
+            topic: topic.clone(),
+            messages,
+            create: Some(DefaultSettings::default()),
         };
         let commands = [
-            Released(Command::SetPolicy { pattern: wide.clone(), policy }),
-            ending_after(end, Command::SetPolicy { pattern: narrow.clone(), policy }),
-            Released(create(one.clone(), expiry)),
-            Released(Command::ChangeTopicWithExpiry { name: one.clone(), change, expiry: Expiry::AfterSeconds(2) }),
+            Command::SetPolicy { pattern: wide.clone(), policy: policy(expiring.clone()) },
+            Command::SetPolicy { pattern: narrow.clone(), policy: policy(ending_after(end, expiring.clone())) },
+            create(one.clone(), expiring),
+            Command::ChangeTopic { name: one.clone(), change: SettingsChange { retention, ..expiring_after(2) } },
             publish(&one, vec![message.clone(); 3]),
             publish(&other, vec![message.clone()]),
-            ending_after(end, Command::ChangeTopic { name: other.clone(), change }),
-            Released(Command::DeletePolicy { pattern: narrow.clone() }),
+            Command::ChangeTopic {
+                name: other.clone(),
+                change: ending_after(end, SettingsChange { retention, ..SettingsChange::default() }),
+            },
+            Command::DeletePolicy { pattern: narrow.clone() },
             publish(&third, vec![message.closing_topic()]),
-            Released(Command::DeleteTopic { name: one }),
+            Command::DeleteTopic { name: one },
             // The checker finds a phantom if the first line is stored.
-            Added(AddedCommand::PublishLines(vec![line(&name("a"), "beside a refused line"), refused_line()])),
+            Command::PublishLines(vec![line(&name("a"), "beside a refused line"), refused_line()]),
         ];
         client.apply_all(commands).await;
         if stop.is_cancelled() {
@@ -62,19 +69,19 @@ pub(super) async fn churn_topics(mut client: Client, stop: CancellationToken) {
 
 /// Grants and revokes access, moves the webhook's cursor, and allots the ids of nodes.
 pub(super) async fn administer(mut client: Client, stop: CancellationToken) {
-    client.apply_all([Added(AddedCommand::Upgrade)]).await;
+    client.apply_all([Command::Upgrade]).await;
     let (mut newest_node, mut newest_position, mut delivered) = (NodeId::new(0), Position::ZERO, Position::ZERO);
     for round in 0.. {
         grant_and_revoke(&mut client, round).await;
 
         // Often backwards, as a former leader would.
         let to = Position::new(client.rng.u64(..=newest_position.get()));
-        let (_, replica) = client.apply(Added(AddedCommand::Advance { epoch: epoch(), to })).await;
+        let (_, replica) = client.apply(Command::Advance { epoch: epoch(), to }).await;
         let cursor = replica.read(Machine::webhook_cursor).map(|cursor| cursor.position);
         (delivered, newest_position) = (delivered.max(to), replica.read(Machine::position));
         client.require(cursor == Some(delivered), "the webhook's cursor is the highest that was recorded");
 
-        let (outcome, _) = client.apply(Released(Command::AllotNode)).await;
+        let (outcome, _) = client.apply(Command::AllotNode).await;
         let Ok(Reply::NodeAllotted(node)) = outcome else { panic!("{outcome:?}") };
         client.require(node > newest_node, "the id of a node is never reused");
         newest_node = node;
@@ -87,11 +94,11 @@ pub(super) async fn administer(mut client: Client, stop: CancellationToken) {
 /// The last commands of a run. Returns the entry at which each node has recorded its digest.
 pub(super) async fn finish(mut client: Client) -> LogIndex {
     // Only now, since a retry whose key is forgotten would be stored again.
-    client.apply_all([Added(AddedCommand::ForgetKeys { total_max: 50 })]).await;
+    client.apply_all([Command::ForgetKeys { total_max: 50 }]).await;
     sleep(SECOND).await;
-    client.apply_all([Released(Command::Tick)]).await;
+    client.apply_all([Command::Tick]).await;
     sleep(SECOND).await;
-    let (outcome, replica) = client.apply(Released(Command::Mark)).await;
+    let (outcome, replica) = client.apply(Command::Mark).await;
     client.require(replica.read(|machine| machine.is_gone(&name(IDLE))), "an idle topic ends, and then expires");
     let Ok(Reply::Marked { entry }) = outcome else { panic!("{outcome:?}") };
     entry
@@ -106,31 +113,28 @@ async fn grant_and_revoke(client: &mut Client, round: u32) {
     let (soon, late) = (client.net.now().plus(3 * SECOND), client.net.now().plus(3_600 * SECOND));
     let grant = |id, bearer, expires_at| {
         let ticket = Ticket { bearer, subscribe: Vec::new(), presence: Vec::new(), data: None };
-        Released(Command::CreateTicket { id, ticket, expires_at })
+        Command::CreateTicket { id, ticket, expires_at }
     };
     let expiring = Command::Revoke { whom: RevocationTarget::Token(format!("expiring {round}")), until: soon };
-    let commands =
-        [grant(id, bearer.clone(), late), grant(other_id, TokenIdentity::default(), soon), Released(expiring)];
+    let commands = [grant(id, bearer.clone(), late), grant(other_id, TokenIdentity::default(), soon), expiring];
     client.apply_all(commands).await;
-    client.apply_all([Released(Command::Revoke { whom: whom.clone(), until: late })]).await;
+    client.apply_all([Command::Revoke { whom: whom.clone(), until: late }]).await;
     let (outcome, replica) = client.apply(grant(id, bearer, late)).await;
     let is_locked_out = outcome == Err(Refusal::Revoked) && replica.read(|machine| machine.ticket(id).is_none());
     client.require(is_locked_out, "a revoked token loses its tickets, and gets no new ones");
     if client.rng.bool() || round == 0 {
-        client.apply_all([Added(AddedCommand::Lift(whom))]).await;
+        client.apply_all([Command::Lift(whom)]).await;
     }
 }
 
-fn create(name: TopicName, expiry: Expiry) -> Command {
-    Command::CreateTopicWithExpiry {
-        name,
-        settings: SettingsChange::default(),
-        default: TopicSettings::default(),
-        expiry,
-    }
+fn create(name: TopicName, settings: SettingsChange) -> Command {
+    Command::CreateTopic { name, settings, default: DefaultSettings::default() }
 }
 
-fn ending_after(seconds: Option<u32>, command: Command) -> AnyCommand {
-    let end = EndingChange { after_seconds: Some(seconds), ..EndingChange::default() };
-    Added(AddedCommand::WithSettings(Box::new(command), AddedTopicChange { end, ..AddedTopicChange::default() }))
+fn expiring_after(seconds: u64) -> SettingsChange {
+    SettingsChange { expiry: Some(Expiry::AfterSeconds(seconds)), ..SettingsChange::default() }
+}
+
+fn ending_after(seconds: Option<u32>, change: SettingsChange) -> SettingsChange {
+    SettingsChange { end: EndingChange { after_seconds: Some(seconds), ..EndingChange::default() }, ..change }
 }

@@ -9,7 +9,8 @@ use super::history::{Attempt, Message, Outcome};
 use super::subscriber::{message_of, retained};
 use super::world::WriteResult;
 use crate::domain::{Headers, IdempotencyKey, JsonText, NewMessage, NodeId, Position, Selection, TopicName};
-use crate::state::{AddedCommand, AnyCommand, Command, Line, OutboxRow, Reply};
+use crate::state::log::{Command, Reply};
+use crate::state::{Line, OutboxRow};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Source {
@@ -31,7 +32,7 @@ pub(super) struct Publisher {
 }
 
 struct Request {
-    command: AnyCommand,
+    command: Command,
     /// The topic and the key of each message that is to be stored.
     messages: Vec<(TopicName, String)>,
     /// They are stored after this position.
@@ -85,25 +86,21 @@ impl Publisher {
                     line.message.key = None;
                     (OutboxRow { id, key: number.into() }, line)
                 };
-                AddedCommand::Feed { after_batch: number, rows: (0..).zip(lines).map(row).collect() }
+                Command::Feed { after_batch: number, rows: (0..).zip(lines).map(row).collect() }
             }
-            Source::Api if rng.bool() => AddedCommand::PublishLines(lines),
+            Source::Api if rng.bool() => Command::PublishLines(lines),
             Source::Api | Source::Hub => {
                 let topic = messages[0].0.clone();
                 return self.for_one_topic(&topic, messages.into_iter().map(|(_, key)| key).collect());
             }
         };
-        Request { command: AnyCommand::Added(command), messages, after: self.position }
+        Request { command, messages, after: self.position }
     }
 
     fn for_one_topic(&self, topic: &TopicName, keys: Vec<String>) -> Request {
         let messages = keys.iter().map(|key| line(topic, key).message).collect();
         Request {
-            command: AnyCommand::Released(Command::Publish {
-                topic: topic.clone(),
-                messages,
-                create: Some(keep_all()),
-            }),
+            command: Command::Publish { topic: topic.clone(), messages, create: Some(keep_all()) },
             messages: keys.into_iter().map(|key| (topic.clone(), key)).collect(),
             after: self.position,
         }

@@ -1,6 +1,8 @@
 //! Subscribers, which record all that they receive.
 
 use std::collections::BTreeSet;
+use std::iter;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
@@ -11,6 +13,7 @@ use super::world::Process;
 use crate::broker::{Delivery, PayloadFormat};
 use crate::domain::{NodeId, Position, Selection, TopicName};
 use crate::state::{MessageSource, PageLimit};
+use crate::state::{Survey, Wanted};
 
 /// Messages that a subscriber reads before it switches to another node.
 const MESSAGES_PER_STREAM: usize = 50;
@@ -26,7 +29,11 @@ pub(super) fn message_of(topic: &str, position: Position, seq: u64, key: &str) -
 /// The messages of the selected topics after a position. All are in memory: there are no checkpoints.
 pub(super) fn retained(process: &Process, selection: &Selection, after: Position, up_to: Position) -> Vec<Message> {
     let limit = PageLimit { messages: usize::MAX, bytes: u64::MAX };
-    let page = process.replica.read(|machine| machine.read(selection, after, up_to, limit));
+    let page = process.replica.read(|machine| {
+        let mut unread = Survey::new(Arc::new(selection.clone()), Wanted::After(after), up_to).finish(machine).unread;
+        let located = iter::repeat_with(|| unread.locate(machine, up_to)).take_while(|refs| !refs.is_empty());
+        machine.read_refs(&located.flatten().collect(), limit)
+    });
     let in_memory = |source| match source {
         MessageSource::Memory(message) => message,
         MessageSource::Stored { .. } => unreachable!("there are no checkpoints"),

@@ -7,12 +7,10 @@ use super::client::{Client, name};
 use super::history::{Presence, PresenceChange};
 use super::subscriber::retained;
 use super::world::Process;
-use crate::domain::{
-    AddedTopicChange, JsonText, MemberData, Pattern, Position, Selection, SettingsChange, TopicName, TopicPolicy,
-    UserId,
-};
-use crate::state::AnyCommand::{Added, Released};
-use crate::state::{AddedCommand, AnyCommand, Command, PresenceEntry};
+use crate::domain::topic_settings::{SettingsChange, TopicPolicy};
+use crate::domain::{JsonText, MemberData, Pattern, Position, Selection, TopicName, UserId};
+use crate::state::PresenceEntry;
+use crate::state::log::Command;
 
 const ROOMS: [&str; 2] = ["room:a", "room:b"];
 
@@ -23,12 +21,9 @@ pub(super) async fn come_and_go(mut client: Client, stop: CancellationToken) {
     for topic in [name(LOG), TopicName::hub_subscriptions(), TopicName::hub()] {
         client.create(topic).await;
     }
-    let policy = TopicPolicy { settings: with_presence(true), ..TopicPolicy::default() };
-    let policy = Command::SetPolicy { pattern: Pattern::parse("room:*").expect("a pattern"), policy };
-    let log = AddedTopicChange { presence_log: Some(Some(name(LOG))), ..AddedTopicChange::default() };
-    client
-        .apply_all([Added(AddedCommand::WithSettings(Box::new(policy), log)), set_presence(TopicName::hub(), true)])
-        .await;
+    let settings = SettingsChange { presence_log: Some(Some(name(LOG))), ..with_presence(true) };
+    let (pattern, policy) = (Pattern::parse("room:*").expect("a pattern"), TopicPolicy { settings, auto_create: None });
+    client.apply_all([Command::SetPolicy { pattern, policy }, set_presence(TopicName::hub(), true)]).await;
     loop {
         for room in ROOMS {
             client.create(name(room)).await;
@@ -37,17 +32,17 @@ pub(super) async fn come_and_go(mut client: Client, stop: CancellationToken) {
             let (node, rng) = (client.any_node(), &mut client.rng);
             let joined = (0..rng.u32(..4)).map(|_| any_entry(rng)).collect();
             let left = (0..rng.u32(..8)).map(|_| any_entry(rng)).map(|entry| (entry.topic, entry.user)).collect();
-            client.apply_all([Released(Command::update_presence(node, joined, left))]).await;
+            client.apply_all([Command::UpdatePresence { node, joined, left }]).await;
         }
         let node = client.any_node();
-        client.apply_all([Released(Command::clear_node_presence(node))]).await;
+        client.apply_all([Command::ClearPresence { node }]).await;
         // While there are still members.
         if stop.is_cancelled() {
             return;
         }
         let room = name(client.rng.choice(ROOMS).expect("a room"));
         if client.rng.bool() {
-            client.apply_all([Released(Command::DeleteTopic { name: room })]).await;
+            client.apply_all([Command::DeleteTopic { name: room }]).await;
         } else {
             client.apply_all([set_presence(room.clone(), false), set_presence(room, true)]).await;
         }
@@ -82,8 +77,8 @@ fn any_entry(rng: &mut Rng) -> PresenceEntry {
     PresenceEntry { topic, user, data: Some(data) }
 }
 
-fn set_presence(name: TopicName, is_on: bool) -> AnyCommand {
-    Released(Command::ChangeTopic { name, change: with_presence(is_on) })
+fn set_presence(name: TopicName, is_on: bool) -> Command {
+    Command::ChangeTopic { name, change: with_presence(is_on) }
 }
 
 fn with_presence(is_on: bool) -> SettingsChange {

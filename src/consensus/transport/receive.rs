@@ -192,7 +192,7 @@ mod tests {
     use crate::consensus::testing::{TEST_TIMEOUT, start_first_node, start_first_node_on};
     use crate::consensus::types::{LogId, Membership, RaftEntry};
     use crate::domain::NodeId;
-    use crate::state::Command;
+    use crate::state::log::Command;
     use crate::storage::{Log, LogOptions};
 
     /// The vote of another node that is the leader in this term.
@@ -276,7 +276,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let consensus = start_first_node(dir.path(), Timing::default(), None).await;
         // Any command will do: a tick only expires old data.
-        let mut propose = Box::pin(consensus.propose(vec![Command::Tick.encode()]));
+        let mut propose = Box::pin(consensus.replicate(vec![Command::Tick.encode()]));
         let paused = consensus.inner.proposer.pause().await;
         let last_log_index = consensus.leadership().last;
         assert!(poll!(&mut propose).is_pending());

@@ -124,7 +124,7 @@ impl Sample {
         Self {
             time_ms,
             cluster: ClusterBody::new(&app.node, true),
-            topics: app.node.topics("", None, TOPICS_MAX).into_iter().map(|topic| app.topic_body(topic)).collect(),
+            topics: app.node.topic_infos("", None, TOPICS_MAX).into_iter().map(|topic| app.topic_body(topic)).collect(),
             topic_count: counts.topics,
             now: now.as_millis(),
             node: Counters { uptime_ms: time_ms, ..app.metrics.counters(&counts) },

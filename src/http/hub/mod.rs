@@ -23,7 +23,7 @@ use self::access::HubContext;
 use super::body::Json;
 use super::{App, Code, Problem};
 use crate::auth::{AUTHORIZATION_DETAILS_TYPE, HubPolicy, TokenVerifier};
-use crate::domain::TopicSettings;
+use crate::domain::topic_settings::DefaultSettings;
 use crate::mercure::PATH;
 
 /// RFC 9728, section 3.
@@ -45,7 +45,7 @@ pub struct Hub {
     /// Replaces [`COOKIES`].
     pub(crate) cookie: Option<String>,
     /// Settings of the internal topic that stores updates. With presence on, active subscriptions are listed.
-    pub(crate) storage_settings: TopicSettings,
+    pub(crate) storage_settings: DefaultSettings,
 }
 
 impl Hub {

@@ -18,6 +18,7 @@ use crate::http::requester::Requester;
 use crate::http::routes::subscribe::stream_response;
 use crate::http::{App, Code, LAST_EVENT_ID, MERCURE_LAST_EVENT_ID, Problem};
 use crate::mercure::{ActiveSubscription, HubUrl, Selector, StreamFilter, Syntax, event_id};
+use crate::node::stream::Subscriber;
 use crate::node::{HubStreamRequest, PresenceUser, Start, StreamAuth};
 
 /// Limit on `topic` parameters (Mercure 0.x).
@@ -60,22 +61,19 @@ async fn open(app: &Arc<App>, context: &HubContext, parts: &Parts) -> Result<Res
     // What the stream subscribes to, and what its token may read.
     let filter = StreamFilter::new(selectors, grants.iter().flat_map(|grants| grants.readable()).cloned().collect());
     let (start, resumed_after) = start(app, last_event_id(parts, &query), &filter, &requester).await?;
+    let auth = grants.as_deref().map(|grants| StreamAuth {
+        bearer: grants.identity.clone(),
+        expires_at: grants.expires_at.unwrap_or(Timestamp::MAX),
+    });
     let request = HubStreamRequest {
         filter,
         start,
         is_complete: resumed_after.as_ref().is_some_and(|id| id != event_id::EARLIEST),
-        auth: grants.as_deref().map(|grants| StreamAuth {
-            bearer: grants.identity.clone(),
-            expires_at: grants.expires_at.unwrap_or(Timestamp::MAX),
-        }),
         subscriptions,
         control_events: query.iter().any(|(name, value)| name == "repl" && value == "events"),
-        address: requester.address(),
+        subscriber: Subscriber { auth, key: grants.and_then(|grants| grants.key.clone()), ..requester.subscriber() },
     };
-    let key = grants.and_then(|grants| grants.key.clone());
-    let opened = app.admit(&requester).and_then(|permits| {
-        Ok((app.node.hub_stream(request)?.charged_to(requester.payer()).signed_with(key), permits))
-    });
+    let opened = app.admit(&requester).and_then(|permits| Ok((app.node.hub_stream(request)?, permits)));
     if let Some(last) = last_subscription.filter(|_| opened.is_ok()) {
         app.node.wait_until_subscription_listed(&last).await;
     }

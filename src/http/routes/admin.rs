@@ -127,7 +127,7 @@ impl From<Verification> for VerificationBody {
 }
 
 async fn verify(State(app): State<Arc<App>>) -> Result<Json<VerificationBody>, Problem> {
-    Ok(Json(app.node.verify(Instant::now() + COMMAND_TIMEOUT).await?.into()))
+    Ok(Json(app.node.compare_nodes(Instant::now() + COMMAND_TIMEOUT).await?.into()))
 }
 
 async fn backup(State(app): State<Arc<App>>) -> Result<Response, Problem> {

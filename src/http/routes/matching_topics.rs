@@ -11,13 +11,16 @@ use utoipa::{IntoParams, ToSchema};
 
 use super::topics::SettingsPatch;
 use crate::auth::Action;
-use crate::domain::{AddedTopicChange, AddedTopicSettings, Pattern, Selection, TopicChange, TopicName};
+use crate::domain::topic_settings::SettingsChange;
+use crate::domain::{Pattern, Selection, TopicName};
 use crate::http::body::Json;
 use crate::http::query::{self, FromParameters, Parameters, QueryString};
 use crate::http::requester::Requester;
 use crate::http::{App, Problem};
-use crate::node::WriteError;
-use crate::state::{Refusal, Search, TopicInfo};
+use crate::node::write::WriteError;
+use crate::state::Search;
+use crate::state::log::Refusal;
+use crate::state::topics::TopicInfo;
 
 /// Limit on topics changed per request: a few seconds of work.
 const TOPICS_MAX: usize = 10_000;
@@ -62,10 +65,10 @@ pub(crate) async fn change(
     QueryString(MatchQuery { pattern }): QueryString<MatchQuery>,
     Json(change): Json<SettingsPatch>,
 ) -> Result<Json<BulkResult>, Problem> {
-    let (change, added) = change.into_parts();
+    let change = change.into();
     requester.caller.check_may_manage()?;
-    app.open_presence_log(&requester, &added, Selection::pattern(pattern.clone())).await?;
-    write_all(&app, &requester, &pattern, Write::Change(change, added)).await
+    app.open_presence_log(&requester, &change, Selection::pattern(pattern.clone())).await?;
+    write_all(&app, &requester, &pattern, Write::Change(change)).await
 }
 
 /// Delete many topics
@@ -85,7 +88,7 @@ pub(crate) async fn delete(
 
 #[derive(Clone, Debug)]
 enum Write {
-    Change(TopicChange, AddedTopicChange),
+    Change(SettingsChange),
     Delete,
 }
 
@@ -100,8 +103,7 @@ async fn write_all(
     // Other nodes may have just created some.
     app.node.read_barrier(app.write_deadline()).await?;
     let search = Search::new(caller.visible_within(pattern)?);
-    let mut topics =
-        app.node.search(search, |topic, added| write.changes(topic, added), TOPICS_MAX + 1, requester.payer()).await;
+    let mut topics = app.node.search(search, |topic| write.changes(topic), TOPICS_MAX + 1, requester.payer()).await;
     topics.iter().try_for_each(|topic| caller.check(Some(Action::Manage), &topic.name))?;
     let has_more = topics.len() > TOPICS_MAX;
     topics.truncate(TOPICS_MAX);
@@ -122,13 +124,9 @@ async fn write_all(
 }
 
 impl Write {
-    fn changes(&self, topic: &TopicInfo, topic_added: &AddedTopicSettings) -> bool {
+    fn changes(&self, topic: &TopicInfo) -> bool {
         match self {
-            Self::Change(TopicChange { settings, expiry }, added) => {
-                settings.applied_to(topic.settings) != topic.settings
-                    || expiry.unwrap_or(topic.expiry) != topic.expiry
-                    || added.applied_to(topic_added) != *topic_added
-            }
+            Self::Change(change) => change.applied_to(&topic.settings) != topic.settings,
             Self::Delete => true,
         }
     }
@@ -136,10 +134,8 @@ impl Write {
     /// Returns the number of topics written to: none if somebody else has deleted it.
     async fn run(self, app: Arc<App>, topic: TopicName) -> Result<u64, WriteError> {
         let written = match self {
-            Self::Change(change, added) => {
-                app.node.change_with(topic, change, added, app.write_deadline()).await.map(|_| ())
-            }
-            Self::Delete => app.node.delete_topic(topic, app.write_deadline()).await,
+            Self::Change(change) => app.node.configure_topic(topic, change, app.write_deadline()).await.map(drop),
+            Self::Delete => app.node.remove_topic(topic, app.write_deadline()).await,
         };
         match written {
             Err(WriteError::Refused(Refusal::TopicNotFound)) => Ok(0),

@@ -20,7 +20,8 @@ use crate::http::path::TopicNameSchema;
 use crate::http::requester::Requester;
 use crate::http::{App, Code, Problem};
 use crate::node::{LinesError, Stored};
-use crate::state::{Line, LineRefusal, Refusal};
+use crate::state::log::Refusal;
+use crate::state::{Line, LineRefusal};
 
 /// A message to publish, and its topic.
 #[derive(Debug, Deserialize, ToSchema)]

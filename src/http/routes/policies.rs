@@ -11,7 +11,10 @@ use axum::response::{IntoResponse, Response};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
-use crate::domain::{AddedTopicSettings, Expiry, Pattern, Selection, SettingsChange, TopicName, TopicPolicy};
+use super::topics::SettingsPatch;
+use crate::domain::topic_settings::TopicSettings;
+use crate::domain::topic_settings::{SettingsChange, TopicPolicy};
+use crate::domain::{Expiry, Pattern, Selection, TopicName};
 use crate::http::access::Admin;
 use crate::http::body::{self, EndPermissionBody, Json, Object, RetentionBody};
 use crate::http::path::TopicNameSchema;
@@ -135,17 +138,23 @@ pub(crate) async fn set(
     requester: Requester,
     Json(new): Json<NewPolicy>,
 ) -> Result<Response, Problem> {
-    let policy = TopicPolicy {
-        settings: body::settings_change(new.retention, new.presence),
-        auto_create: new.auto_create,
-        expiry: new.expire_after_seconds.unwrap_or_default(),
-    };
-    let added = body::added_change(new.end_permission, new.end_after_seconds, new.presence_log);
-    app.open_presence_log(&requester, &added, Selection::pattern(pattern.clone())).await?;
-    let row = PolicyRow { pattern, policy, added: added.applied_to(&AddedTopicSettings::default()) };
-    let is_new = app.node.set_policy_row(row.clone(), app.write_deadline()).await?;
+    let NewPolicy {
+        auto_create,
+        retention,
+        presence,
+        expire_after_seconds,
+        end_permission,
+        end_after_seconds,
+        presence_log,
+    } = new;
+    let settings =
+        SettingsPatch { retention, presence, expire_after_seconds, end_permission, end_after_seconds, presence_log }
+            .into();
+    app.open_presence_log(&requester, &settings, Selection::pattern(pattern.clone())).await?;
+    let policy = TopicPolicy { settings, auto_create };
+    let is_new = app.node.put_policy(pattern.clone(), policy.clone(), app.write_deadline()).await?;
     let status = if is_new { StatusCode::CREATED } else { StatusCode::OK };
-    Ok((status, Json(app.policy_body(row))).into_response())
+    Ok((status, Json(app.policy_body(PolicyRow { pattern, policy }))).into_response())
 }
 
 /// Delete a policy
@@ -158,14 +167,17 @@ pub(crate) async fn delete(
     _: Admin,
     PolicyPath { pattern }: PolicyPath,
 ) -> Result<StatusCode, Problem> {
-    app.node.delete_policy(pattern, app.write_deadline()).await?;
+    app.node.remove_policy(pattern, app.write_deadline()).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
 impl App {
-    fn policy_body(&self, PolicyRow { pattern, policy, added }: PolicyRow) -> PolicyBody {
-        let AddedTopicSettings { end, presence_log } = added;
-        let TopicPolicy { settings: SettingsChange { retention, presence }, auto_create, expiry } = policy;
+    fn policy_body(
+        &self,
+        PolicyRow { pattern, policy: TopicPolicy { settings, auto_create } }: PolicyRow,
+    ) -> PolicyBody {
+        let TopicSettings { presence_log, expiry, end, .. } = settings.applied_to(&TopicSettings::default());
+        let SettingsChange { retention, presence, .. } = settings;
         let defaults = self.node.topic_defaults();
         let may_have_presence = presence.unwrap_or(!defaults.presence.is_empty());
         let warning = body::age_warning(retention.applied_to(defaults.retention), expiry)

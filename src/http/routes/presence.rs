@@ -118,7 +118,7 @@ pub(crate) async fn topic_presence(
     Topic { name: topic, .. }: Topic<access::Subscribe>,
     QueryString(query): QueryString<MembersQuery>,
 ) -> Result<Json<RosterBody>, Problem> {
-    app.node.topic(&topic).ok_or_else(|| match topic.as_str() {
+    app.node.topic_info(&topic).ok_or_else(|| match topic.as_str() {
         name if has_wildcard(name) => not_by_pattern(Code::TopicNotFound, name),
         _ => Problem::topic_not_found(),
     })?;
@@ -144,7 +144,7 @@ pub(crate) async fn subscriber_count(
     State(app): State<Arc<App>>,
     Topic { name: topic, .. }: Topic<access::Subscribe>,
 ) -> Result<Json<SubscriberCountBody>, Problem> {
-    app.node.topic(&topic).ok_or_else(Problem::topic_not_found)?;
+    app.node.topic_info(&topic).ok_or_else(Problem::topic_not_found)?;
     let SubscriberCount { streams, complete } = app.node.occupancy(&topic).await;
     Ok(Json(SubscriberCountBody { topic: topic.into(), streams, complete }))
 }

@@ -25,8 +25,10 @@ use crate::http::path::{HadUnescapedSlashes, TopicPath};
 use crate::http::query::invalid;
 use crate::http::requester::Requester;
 use crate::http::{App, Code, Problem};
-use crate::node::{Stored, WriteError};
-use crate::state::{Part, Refusal};
+use crate::node::Stored;
+use crate::node::write::WriteError;
+use crate::state::Part;
+use crate::state::log::Refusal;
 
 /// Limit on lines per batch. With the byte limit, it bounds the size of a log entry, since a batch is one entry.
 pub(crate) const BATCH_LINES_MAX: usize = 1_000;
@@ -161,11 +163,11 @@ async fn store(
     app.attribute(&requester.caller, &topic, &mut messages);
     let parts = [(&topic, messages.as_slice())];
     let deadline = app.publish_deadline(&parts, age).await?;
-    if let Some((line, bytes_max)) = app.node.find_too_large(&topic, &messages, deadline).await? {
+    if let Some((line, bytes_max)) = app.node.first_too_large(&topic, &messages, deadline).await? {
         return Err(at_line(exceeds_retention_bytes(bytes_max), line));
     }
     app.node.check_room(&parts)?;
-    let stored = app.node.publish(topic, messages, deadline).await;
+    let stored = app.node.publish_messages(topic, messages, deadline).await;
     stored.inspect_err(|error| app.record_quota(requester, error)).map_err(|error| match error {
         WriteError::Refused(Refusal::KeyReused { line }) => at_line(error.into(), line),
         _ => error.into(),
@@ -364,14 +366,14 @@ impl App {
         if !std::mem::replace(has_caught_up, true) {
             self.node.read_barrier(self.write_deadline()).await?;
         }
-        if self.node.added_settings(topic).end.permission == EndPermission::Manage { Err(refusal) } else { Ok(()) }
+        if self.node.ending(topic).permission == EndPermission::Manage { Err(refusal) } else { Ok(()) }
     }
 
     /// A path mistaken for a route, such as `/topics/a/publish`, must not create a topic of that name.
     fn check_path(&self, topic: &TopicName) -> Result<(), Problem> {
         const SUBROUTES: [&str; 5] = ["messages", "occupancy", "presence", "publish", "sse"];
         let (parent, last) = topic.as_str().rsplit_once('/').unwrap_or_default();
-        if !SUBROUTES.iter().any(|route| is_similar(last, route)) || self.node.topic(topic).is_some() {
+        if !SUBROUTES.iter().any(|route| is_similar(last, route)) || self.node.knows_topic(topic) {
             return Ok(());
         }
         let detail = format!(

@@ -111,7 +111,7 @@ pub(crate) async fn create(
             app.node.revoke_subject(subject, until, app.options.write_timeout).await?;
         }
         RevocationTarget::Token(_) | RevocationTarget::Ticket(_) => {
-            app.node.revoke(revoked, until, app.write_deadline()).await?;
+            app.node.add_revocation(revoked, until, app.write_deadline()).await?;
         }
     }
     Ok(StatusCode::NO_CONTENT)

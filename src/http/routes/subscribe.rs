@@ -17,7 +17,7 @@ use super::events::{Events, PendingEvents};
 use super::presence::has_wildcard;
 use super::start_position::{self, LastEventId};
 use super::unknown_parameters;
-use crate::broker::{Encoding, PayloadFormat};
+use crate::broker::Encoding;
 use crate::domain::{Cursor, Pattern, Selection, TopicName, UserId};
 use crate::http::access::{self, Caller, Topic};
 use crate::http::credentials;
@@ -30,7 +30,8 @@ use crate::http::requester::Requester;
 use crate::http::retry_later::{STREAM_HEADERS, preamble, refused_by, retry_later};
 use crate::http::server::ConnectionAdmission;
 use crate::http::{App, Code, Options, Problem};
-use crate::node::{NotServing, PresenceTargets, Start, Stream, StreamRequest};
+use crate::node::stream::StreamRequest;
+use crate::node::{NotServing, PresenceTargets, Start, Stream};
 
 /// Limit on topics and patterns per stream. Each published message is matched against them.
 pub(super) const SELECTED_MAX: usize = 256;
@@ -157,7 +158,7 @@ pub(crate) async fn one(
     AcceptsGzip(accepts_gzip): AcceptsGzip,
 ) -> Result<Response, Problem> {
     let is_gzip = query.wants_gzip && accepts_gzip;
-    let (selection, format) = (Selection::topic(topic.clone()), query.format);
+    let selection = Selection::topic(topic.clone());
     let request = query.request(selection, PresenceTargets::default(), &resume, &requester.caller, &app.options)?;
     // A cursor's position is only valid in its epoch: until a restore or recovery.
     if let Start::Cursor(cursor) = request.start
@@ -166,7 +167,7 @@ pub(crate) async fn one(
     {
         return Ok(StatusCode::NO_CONTENT.into_response());
     }
-    let mut opened = app.open(request, format, &requester).await;
+    let mut opened = app.open(request, &requester).await;
     if let Ok((stream, _)) = &mut opened {
         stream.end_with_topic();
         // This node may not know a new topic yet, and an `EventSource` never retries after a 404.
@@ -198,8 +199,8 @@ pub(crate) async fn many(
     AcceptsGzip(accepts_gzip): AcceptsGzip,
 ) -> Result<Response, Problem> {
     let is_gzip = query.wants_gzip && accepts_gzip;
-    let (caller, format) = (&requester.caller, query.format);
-    if format == Encoding::Raw {
+    let caller = &requester.caller;
+    if query.format == Encoding::Raw {
         return Err(query::invalid("format", "`raw` is for one topic; use `/topics/{topic}/sse`, or `text`"));
     }
     let SelectionQuery { topics, patterns, presence, users } = selection;
@@ -219,7 +220,7 @@ pub(crate) async fn many(
         return Err(query::invalid("match", "too many patterns when combined with the token's; make it more specific"));
     }
     let request = query.request(selection, presence_targets, &resume, caller, &app.options)?;
-    Ok(stream_response(&app, app.open(request, format, &requester).await, &preamble(), is_gzip))
+    Ok(stream_response(&app, app.open(request, &requester).await, &preamble(), is_gzip))
 }
 
 impl StreamQuery {
@@ -234,19 +235,12 @@ impl StreamQuery {
     ) -> Result<StreamRequest, Problem> {
         let start = resume.0.or(self.last_event_id).map_or(self.after, Start::Cursor);
         let tail = self.tail.filter(|_| !matches!(start, Start::Cursor(_)));
-        let (auth, presence_user) = (caller.stream_auth(), caller.presence_user(self.user)?);
         Ok(StreamRequest {
-            selection,
-            // It has no place for all encodings: see `App::open`.
-            format: PayloadFormat::Full,
-            start,
             tail,
-            // The stream ends when this credential expires.
-            lease: auth,
-            reader: presence_user,
-            watched: presence_targets,
+            presence_user: caller.presence_user(self.user)?,
+            presence_targets,
             history_bytes_max: options.replay_bytes_max,
-            address: None,
+            ..StreamRequest::new(selection, self.format, start)
         })
     }
 }
@@ -271,20 +265,11 @@ pub(crate) struct Permits {
 }
 
 impl App {
-    async fn open(
-        &self,
-        mut request: StreamRequest,
-        format: Encoding,
-        requester: &Requester,
-    ) -> Result<Opened, OpenError> {
+    async fn open(&self, mut request: StreamRequest, requester: &Requester) -> Result<Opened, OpenError> {
         let permits = self.admit(requester)?;
-        request.address = requester.address();
-        // Creates the user's own topic `inbox:USER`, if they subscribe to it.
-        self.node.open_inbox(&request).await;
-        Ok((
-            self.node.stream_as(request, format)?.charged_to(requester.payer()).signed_with(requester.caller.key()),
-            permits,
-        ))
+        request.subscriber = requester.subscriber();
+        self.node.ensure_inbox(&request).await;
+        Ok((self.node.open_stream(request)?, permits))
     }
 
     /// Acquires the permits for a new stream, if the limits allow it.

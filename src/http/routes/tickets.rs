@@ -75,7 +75,7 @@ pub(crate) async fn create(
     let text = ticket::new_text(requester.caller.key().as_ref())?;
     let (presence_data, visible_users) = requester.caller.presence_rights();
     let ticket = Ticket { bearer: identity, subscribe, presence: visible_users, data: presence_data };
-    let created = app.node.create_ticket(TicketId::of(&text), ticket, expires_at, app.write_deadline()).await;
+    let created = app.node.add_ticket(TicketId::of(&text), ticket, expires_at, app.write_deadline()).await;
     created.inspect_err(|error| app.record_quota(&requester, error))?;
     Ok((StatusCode::CREATED, Json(TicketBody { ticket: text, expires_at: expires_at.to_string() })))
 }

@@ -11,18 +11,17 @@ use axum::response::{IntoResponse, Response};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
-use crate::domain::{
-    AddedTopicChange, AddedTopicSettings, EndPermission, Expiry, Pattern, Selection, TopicChange, TopicName,
-    TopicSettings,
-};
+use crate::domain::topic_settings::{SettingsChange, TopicSettings};
+use crate::domain::{EndPermission, EndingChange, Expiry, Pattern, Selection, TopicName};
 use crate::http::access::{self, Caller, Topic};
 use crate::http::body::{self, EndPermissionBody, Json, Object, RetentionBody};
 use crate::http::path::{self, TopicNameSchema, TopicPath};
 use crate::http::query::{self, FromParameters, Parameters, QueryString};
 use crate::http::requester::Requester;
 use crate::http::{App, Problem};
-use crate::node::{Created, TopicView, WriteError};
-use crate::state::{Refusal, Search, TopicInfo};
+use crate::node::write::Created;
+use crate::state::Search;
+use crate::state::topics::TopicInfo;
 
 const PAGE_TOPICS_MAX: usize = 1_000;
 
@@ -63,23 +62,23 @@ pub(crate) struct NewTopic {
 pub(crate) struct SettingsPatch {
     /// Limits that are left out don't change.
     #[schema(value_type = Option<RetentionBody>)]
-    retention: Option<Object<RetentionBody>>,
+    pub(super) retention: Option<Object<RetentionBody>>,
     /// Whether the topic has presence.
-    presence: Option<bool>,
+    pub(super) presence: Option<bool>,
     /// Seconds without a publish after which the topic is deleted. `null`: never.
     #[serde(default, deserialize_with = "body::expiry")]
     #[schema(value_type = Option<u64>, format = "uint64", minimum = 1)]
-    expire_after_seconds: Option<Expiry>,
+    pub(super) expire_after_seconds: Option<Expiry>,
     /// Who may end the topic.
-    end_permission: Option<EndPermissionBody>,
+    pub(super) end_permission: Option<EndPermissionBody>,
     /// Seconds without a publish after which the topic is ended. `null`: never.
     #[serde(default, deserialize_with = "body::end_after")]
     #[schema(value_type = Option<u32>, minimum = 1, maximum = 86400)]
-    end_after_seconds: Option<Option<u32>>,
+    pub(super) end_after_seconds: Option<Option<u32>>,
     /// The topic to which joins and leaves are appended. For operators and backends that may publish there. `null`: none.
     #[serde(default, deserialize_with = "body::presence_log")]
     #[schema(value_type = Option<TopicNameSchema>)]
-    presence_log: Option<Option<TopicName>>,
+    pub(super) presence_log: Option<Option<TopicName>>,
 }
 
 #[derive(Debug, Serialize, ToSchema)]
@@ -171,10 +170,10 @@ pub(crate) async fn list(
     QueryString(query): QueryString<TopicsQuery>,
 ) -> Result<Response, Problem> {
     let search = Search::new(requester.caller.visible_within(&Pattern::all())?).within(query.prefix, query.after);
-    let mut topics = app.node.search(search, |_, _| true, query.limit + 1, requester.payer()).await;
+    let mut topics = app.node.search(search, |_| true, query.limit + 1, requester.payer()).await;
     let next = query::truncate_page(&mut topics, query.limit).map(|topic| topic.name.as_str().to_owned());
     let anonymous = matches!(requester.caller, Caller::Anonymous(_) | Caller::Unidentified(..)).then_some(true);
-    let topics = topics.into_iter().map(|topic| app.topic_body(app.node.view(topic))).collect();
+    let topics = topics.into_iter().map(|topic| app.topic_body(topic)).collect();
     Ok(Json(TopicPage { topics, next, anonymous }).into_response())
 }
 
@@ -191,21 +190,22 @@ pub(crate) async fn create(
     requester: Requester,
     Json(topic): Json<NewTopic>,
 ) -> Result<Response, Problem> {
-    let name = TopicName::parse(&topic.name)?;
+    let NewTopic { name, retention, presence, expire_after_seconds, end_permission, end_after_seconds, presence_log } =
+        topic;
+    let name = TopicName::parse(&name)?;
     requester.caller.check_creation(&name)?;
     app.check_topic_rate(&requester, &name)?;
-    let settings = body::settings_change(topic.retention, topic.presence);
-    let wanted = TopicChange { settings, expiry: topic.expire_after_seconds };
-    let added = body::added_change(topic.end_permission, topic.end_after_seconds, topic.presence_log);
-    app.open_presence_log(&requester, &added, Selection::topic(name.clone())).await?;
-    let created = app.node.create_with(name.clone(), wanted, added, app.write_deadline()).await;
-    let created = created.inspect_err(|error| app.record_quota(&requester, error));
-    Ok(match created.map_err(|error| app.describe_conflict(&name, error))? {
+    let settings =
+        SettingsPatch { retention, presence, expire_after_seconds, end_permission, end_after_seconds, presence_log }
+            .into();
+    app.open_presence_log(&requester, &settings, Selection::topic(name.clone())).await?;
+    let created = app.node.ensure_topic(name, settings, app.write_deadline()).await;
+    Ok(match created.inspect_err(|error| app.record_quota(&requester, error))? {
         Created::New(topic) => {
             let location = [(LOCATION, path::topic_path(&topic.name))];
-            (StatusCode::CREATED, location, Json(app.describe(topic))).into_response()
+            (StatusCode::CREATED, location, Json(app.topic_body(topic))).into_response()
         }
-        Created::Existing(topic) => Json(app.describe(topic)).into_response(),
+        Created::Existing(topic) => Json(app.topic_body(topic)).into_response(),
     })
 }
 
@@ -217,7 +217,7 @@ pub(crate) async fn get(
     State(app): State<Arc<App>>,
     topic: Topic<access::Inspect>,
 ) -> Result<Json<TopicBody>, Problem> {
-    let topic = app.node.topic(&topic.name).ok_or_else(Problem::topic_not_found)?;
+    let topic = app.node.topic_info(&topic.name).ok_or_else(Problem::topic_not_found)?;
     Ok(Json(app.topic_body(topic)))
 }
 
@@ -233,10 +233,10 @@ pub(crate) async fn change(
     requester: Requester,
     Json(change): Json<SettingsPatch>,
 ) -> Result<Json<TopicBody>, Problem> {
-    let (change, added) = change.into_parts();
-    app.open_presence_log(&requester, &added, Selection::topic(topic.name.clone())).await?;
-    let topic = app.node.change_with(topic.name, change, added, app.write_deadline()).await?;
-    Ok(Json(app.describe(topic)))
+    let change = change.into();
+    app.open_presence_log(&requester, &change, Selection::topic(topic.name.clone())).await?;
+    let topic = app.node.configure_topic(topic.name, change, app.write_deadline()).await?;
+    Ok(Json(app.topic_body(topic)))
 }
 
 /// Delete a topic
@@ -247,7 +247,7 @@ pub(crate) async fn change(
     params(TopicPath),
     responses((status = 204, description = "The topic and its messages were deleted")))]
 pub(crate) async fn delete(State(app): State<Arc<App>>, topic: Topic<access::Manage>) -> Result<StatusCode, Problem> {
-    app.node.delete_topic(topic.name, app.write_deadline()).await?;
+    app.node.remove_topic(topic.name, app.write_deadline()).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -257,7 +257,7 @@ impl App {
     pub(super) async fn open_presence_log(
         &self,
         requester: &Requester,
-        change: &AddedTopicChange,
+        change: &SettingsChange,
         changed: Selection,
     ) -> Result<(), Problem> {
         let Some(Some(log)) = &change.presence_log else { return Ok(()) };
@@ -277,35 +277,19 @@ impl App {
         if !may_have_presence {
             return Some("`presenceLog` gets nothing while `presence` is off.".to_owned());
         }
-        let is_open = self.node.topic(log).is_some_and(|log| !log.info.ended);
+        let is_open = self.node.topic_info(log).is_some_and(|log| !log.ended);
         (!is_open).then(|| {
             "The topic of `presenceLog` is missing or has ended. Joins and leaves are lost until it is created."
                 .to_owned()
         })
     }
 
-    /// Adds the existing topic's other settings to a conflict error, since a refusal doesn't include them.
-    fn describe_conflict(&self, name: &TopicName, error: WriteError) -> Problem {
-        match (error, self.node.topic(name)) {
-            (WriteError::Refused(Refusal::TopicExists { existing }), Some(topic)) => {
-                Problem::topic_exists(existing, topic.info.expiry, self.node.added_settings(name))
-            }
-            (error, _) => error.into(),
-        }
-    }
-
-    /// A topic after a write. Prefers local state, which includes the write and has more detail than a peer's reply.
-    fn describe(&self, info: TopicInfo) -> TopicBody {
-        self.topic_body(self.node.topic(&info.name).unwrap_or(TopicView { info, subscribers: 0 }))
-    }
-
-    pub(in crate::http) fn topic_body(&self, TopicView { info, subscribers }: TopicView) -> TopicBody {
-        let TopicSettings { retention, presence } = info.settings;
-        let AddedTopicSettings { end, presence_log } = self.node.added_settings(&info.name);
+    pub(in crate::http) fn topic_body(&self, info: TopicInfo) -> TopicBody {
+        let TopicSettings { retention, presence, presence_log, expiry, end } = info.settings;
+        let subscribers = self.node.local_stream_count(&info.name);
         let permission = if self.is_inbox(&info.name) { EndPermission::Manage } else { end.permission };
         TopicBody {
-            warning: body::age_warning(retention, info.expiry)
-                .or_else(|| self.log_warning(presence_log.as_ref(), presence)),
+            warning: body::age_warning(retention, expiry).or_else(|| self.log_warning(presence_log.as_ref(), presence)),
             end_permission: EndPermissionBody::unless_default(permission),
             end_after_seconds: end.after_seconds,
             presence_log: presence_log.map(Into::into),
@@ -317,20 +301,24 @@ impl App {
             subscribers,
             retention: retention.into(),
             presence,
-            expire_after_seconds: body::expire_after_seconds(info.expiry),
+            expire_after_seconds: body::expire_after_seconds(expiry),
             ended: info.ended.then_some(true),
             created_at: info.created_at.to_string(),
         }
     }
 }
 
-impl SettingsPatch {
-    pub(super) fn into_parts(self) -> (TopicChange, AddedTopicChange) {
-        let Self { retention, presence, expire_after_seconds: expiry, end_permission, end_after_seconds, presence_log } =
-            self;
-        (
-            TopicChange { settings: body::settings_change(retention, presence), expiry },
-            body::added_change(end_permission, end_after_seconds, presence_log),
-        )
+impl From<SettingsPatch> for SettingsChange {
+    fn from(patch: SettingsPatch) -> Self {
+        Self {
+            retention: patch.retention.map(|Object(retention)| retention.into()).unwrap_or_default(),
+            presence: patch.presence,
+            presence_log: patch.presence_log,
+            expiry: patch.expire_after_seconds,
+            end: EndingChange {
+                permission: patch.end_permission.map(Into::into),
+                after_seconds: patch.end_after_seconds,
+            },
+        }
     }
 }

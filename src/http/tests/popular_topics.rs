@@ -6,9 +6,11 @@ use tokio::time::Instant;
 
 use super::sockets::{Client, Server};
 use super::*;
-use crate::broker::{Chunk, PayloadFormat, SUBSCRIBERS_MIN, Sink};
+use crate::broker::{Chunk, Encoding, SUBSCRIBERS_MIN, Sink};
 use crate::domain::{Position, RevocationTarget, Selection, Timestamp, TokenIdentity, TopicName};
-use crate::node::{PresenceTargets, Start, StreamAuth, StreamRequest};
+use crate::node::stream::StreamRequest;
+use crate::node::stream::Subscriber;
+use crate::node::{Start, StreamAuth};
 
 /// Subscribers that have caught up with the topic `t`: just enough for the broker to write to their sockets directly.
 async fn subscribed() -> (Server, Vec<Client>) {
@@ -81,21 +83,10 @@ async fn nothing_is_sent_after_a_revocation_even_before_the_stream_notices_it() 
     let (server, mut clients) = subscribed().await;
     let (node, expires_at) = (&server.api.app().node, Timestamp::from_millis(4_000_000_000_000));
     let identity = TokenIdentity { token: Some("stolen".to_owned()), ..TokenIdentity::default() };
-    let request = StreamRequest {
-        selection: Selection { topics: [TopicName::parse("t").expect("a name")].into(), ..Selection::default() },
-        format: PayloadFormat::Value,
-        start: Start::Now,
-        // No replay of the last few messages.
-        tail: None,
-        // The stream ends when this credential expires or is revoked.
-        lease: Some(StreamAuth { bearer: identity, expires_at }),
-        // No user to mark as present.
-        reader: None,
-        watched: PresenceTargets::default(),
-        history_bytes_max: u64::MAX,
-        address: None,
-    };
-    let mut stream = node.stream(request).expect("a stream");
+    let subscriber = Subscriber { auth: Some(StreamAuth { bearer: identity, expires_at }), ..Subscriber::default() };
+    let selection = Selection::topic(TopicName::parse("t").expect("a name"));
+    let request = StreamRequest { subscriber, ..StreamRequest::new(selection, Encoding::Value, Start::Now) };
+    let mut stream = node.open_stream(request).expect("a stream");
     let mut publish = async |value: &str| {
         server.api.post("/topics/t", format!(r#"{{"value":"{value}"}}"#)).await;
         clients[0].read_until(value).await;
@@ -111,7 +102,7 @@ async fn nothing_is_sent_after_a_revocation_even_before_the_stream_notices_it() 
     assert!(poll!(&mut next).is_pending());
     publish("third").await;
     assert_eq!(*sent.borrow(), 1);
-    node.revoke(RevocationTarget::Token("stolen".to_owned()), expires_at, Instant::now() + WAIT_TIMEOUT)
+    node.add_revocation(RevocationTarget::Token("stolen".to_owned()), expires_at, Instant::now() + WAIT_TIMEOUT)
         .await
         .expect("revoked");
     publish("secret").await;

@@ -1,11 +1,13 @@
 //! SSE streams. The event `repl.ready` says that a stream is live, `repl.gap` that messages are missing.
 
 use super::*;
-use crate::broker::PayloadFormat;
+use crate::broker::Encoding;
 use crate::domain::{Cursor, Position, Selection, Timestamp, TokenIdentity};
 use crate::http::StreamLimit;
 use crate::http::routes::subscribe::{OpenError, stream_response};
-use crate::node::{NotReady, PresenceTargets, Start, StreamAuth, StreamRequest};
+use crate::node::stream::StreamRequest;
+use crate::node::stream::Subscriber;
+use crate::node::{NotReady, Start, StreamAuth};
 
 /// Opens a stream and checks its head and its first bytes.
 async fn open(api: &Api, path: &str, last_event_id: Option<&str>) -> Body {
@@ -329,20 +331,10 @@ async fn a_node_that_lags_behind_a_cursor_never_sends_an_earlier_id() {
     let node = app(Options::default()).await.node;
     let ahead = Cursor { position: Position::new(50), ..node.cursor() };
     let expired_token = StreamAuth { bearer: TokenIdentity::default(), expires_at: Timestamp::from_millis(0) };
-    let (topics, presence_user) = (Selection::default(), None);
-    let request = StreamRequest {
-        selection: topics,
-        format: PayloadFormat::Value,
-        start: Start::Cursor(ahead),
-        // No replay of the last few messages.
-        tail: None,
-        lease: Some(expired_token),
-        reader: presence_user,
-        watched: PresenceTargets::default(),
-        history_bytes_max: u64::MAX,
-        address: None,
-    };
-    let event = node.stream(request).expect("a stream").next().await.expect("the event that reports the expiry");
+    let subscriber = Subscriber { auth: Some(expired_token), ..Subscriber::default() };
+    let request =
+        StreamRequest { subscriber, ..StreamRequest::new(Selection::default(), Encoding::Value, Start::Cursor(ahead)) };
+    let event = node.open_stream(request).expect("a stream").next().await.expect("the event that reports the expiry");
     let event = String::from_utf8_lossy(event.as_ref());
     assert!(event.starts_with(&format!("event: repl.auth\nid: {ahead}\n")), "{event}");
 }

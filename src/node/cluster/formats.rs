@@ -6,7 +6,8 @@ use tokio::time::{Instant, sleep};
 
 use super::status::{FAST_POLL_INTERVAL, POLL_INTERVAL};
 use crate::domain::NodeId;
-use crate::node::{Node, WriteError};
+use crate::node::Node;
+use crate::node::write::WriteError;
 use crate::state::{FormatVersion, Machine};
 
 impl Node {

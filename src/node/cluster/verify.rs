@@ -11,9 +11,11 @@ use super::wire::{DigestReply, DigestRequest, DigestScope};
 use crate::consensus::ClusterNode;
 use crate::consensus::wire::{self, kind};
 use crate::domain::{LogIndex, NodeId, Position, TopicName};
-use crate::node::{Node, WriteError};
+use crate::node::Node;
+use crate::node::write::WriteError;
 use crate::rpc::Channel;
-use crate::state::{Command, Digest, Reply, TopicDigest, TopicId};
+use crate::state::log::{Command, Reply};
+use crate::state::{Digest, TopicDigest, TopicId};
 
 /// Timeout for a node to apply the marker and respond. A node that is further behind is reported as not compared.
 const DIGEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -45,8 +47,8 @@ impl Node {
     ///
     /// # Errors
     /// The marker was not written; see [`WriteError`].
-    pub async fn verify(&self, deadline: Instant) -> Result<Verification, WriteError> {
-        let entry = match self.write(&Command::Mark, true, deadline).await? {
+    pub(crate) async fn compare_nodes(&self, deadline: Instant) -> Result<Verification, WriteError> {
+        let entry = match self.write(&Command::Mark, deadline).await? {
             Reply::Marked { entry } => entry,
             reply => unreachable!("unexpected reply to a digest marker: {reply:?}"),
         };

@@ -6,8 +6,9 @@ use std::ops::Range;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::consensus::types::Proposed;
 use crate::consensus::wire::{CodecError, decode, decode_first, encode};
-use crate::consensus::{ClusterNode, ProposeError, Proposed};
+use crate::consensus::{ClusterNode, ProposeError};
 use crate::domain::{LogIndex, NodeId, Position, TopicName, TraceContext};
 use crate::state::{Digest, TopicDigest, TopicId};
 
@@ -37,7 +38,7 @@ impl Propose {
 pub(crate) type ProposeReply = Result<Proposed, ProposeError>;
 
 /// Asks a node for a checksum (*digest*) of its state at a marker entry, a
-/// [`Command::Mark`](crate::state::Command::Mark), once it has applied that.
+/// [`Command::Mark`](crate::state::log::Command::Mark), once it has applied that.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct DigestRequest {
     /// The log index of the marker.
@@ -174,7 +175,7 @@ mod tests {
         let member = ClusterNode::new("a:7376".to_owned(), "http://a:7375".to_owned(), false);
         let plan = Plan { cluster: [7; 16], voters: vec![member.clone(); 3] };
         let sender = BootstrapPeer { member: member.clone(), instance: [8; 16], expected: 3, plan: Some(plan.clone()) };
-        let command = crate::state::Command::Tick.encode().as_bytes().clone();
+        let command = crate::state::log::Command::Tick.encode().as_bytes().clone();
         let corpus = [
             Propose { commands: vec![command.clone(), command], traces: vec![trace()] }.encode(),
             encode(&DigestRequest { entry: LogIndex::new(7), scope: DigestScope::Topics }),

@@ -8,9 +8,10 @@ use tokio::sync::MutexGuard;
 use tokio::task::coop::consume_budget;
 use tokio::task::yield_now;
 
-use crate::domain::{Position, Selection, TopicName};
+use crate::domain::{Position, TopicName};
 use crate::mercure::{Candidates, Envelope, StreamFilter, UpdateIndex};
 use crate::node::{Node, Payer, ReadError, history};
+use crate::state::HistoryRange;
 use crate::state::{Machine, MessageRef, MessageSource, PageLimit};
 
 /// Page size for catching up.
@@ -100,8 +101,14 @@ impl Node {
         let (index, replica) = (&mut *guard, self.inner.consensus.replica());
         let newest = replica.read(Machine::position);
         for (topic, positions) in TopicName::hub_topics().into_iter().zip(&mut index.positions) {
-            let topic = Selection::topic(topic);
-            let oldest = replica.read(|machine| machine.first(&topic, Position::ZERO, newest)).unwrap_or(newest.next());
+            let read = |after, limit| {
+                let range = HistoryRange { after, before: Some(newest.next()), reverse: false };
+                replica.read(|machine| machine.history(&topic, range, limit)).unwrap_or_default()
+            };
+            let oldest = read(Position::ZERO, PageLimit { messages: 1, ..PAGE })
+                .slots
+                .first()
+                .map_or(newest.next(), MessageSource::position);
             while let Some(evicted) = positions.front().copied().filter(|position| *position < oldest) {
                 positions.pop_front();
                 index.updates.remove(evicted);
@@ -110,7 +117,7 @@ impl Node {
             // A client that has gone may have left this unfinished.
             let mut after = index.position.max(positions.back().copied().unwrap_or_default());
             while after < newest {
-                let page = replica.read(|machine| machine.read(&topic, after, newest, PAGE));
+                let page = read(after, PAGE);
                 let end = page.slots.last().filter(|_| page.more).map_or(newest, MessageSource::position);
                 let Some(messages) = history::load(replica, page.slots).await? else { continue };
                 after = end;

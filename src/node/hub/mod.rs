@@ -11,13 +11,13 @@ use tracing::error;
 pub(super) use self::index::HubIndex;
 use super::presence::PresenceGuard;
 use super::stream::LEADER_TIMEOUT;
-use super::{Node, Payer, PresenceUser, ReadError, Start, Stored, WriteError, ticker};
-use crate::domain::{
-    Cursor, MemberData, NewMessage, Position, Retention, RetentionChange, SettingsChange, TopicName, TopicSettings,
-    UserId,
-};
+use super::write::WriteError;
+use super::{Node, Payer, PresenceUser, ReadError, Start, Stored, ticker};
+use crate::domain::topic_settings::{DefaultSettings, SettingsChange};
+use crate::domain::{Cursor, MemberData, NewMessage, Position, Retention, RetentionChange, TopicName, UserId};
 use crate::mercure::{StreamFilter, event_id};
-use crate::state::{Command, FormatVersion, Machine};
+use crate::state::log::Command;
+use crate::state::{FormatVersion, Machine};
 
 /// How often the leader compares the hub's topic with its settings.
 const SETTINGS_INTERVAL: Duration = Duration::from_millis(250);
@@ -39,7 +39,7 @@ impl Node {
     pub(crate) async fn publish_update(
         &self,
         message: NewMessage,
-        settings: TopicSettings,
+        settings: DefaultSettings,
         deadline: Instant,
     ) -> Result<Stored, WriteError> {
         let create = Some(settings.retention.into());
@@ -93,7 +93,7 @@ impl Node {
         deadline: Instant,
     ) -> Result<(Vec<MemberData>, Cursor), WriteError> {
         self.read_barrier(deadline).await?;
-        let last_positions = TopicName::hub_topics().map(|name| Some(self.topic(&name)?.info.last_position));
+        let last_positions = TopicName::hub_topics().map(|name| Some(self.topic_info(&name)?.last_position));
         let position = last_positions.into_iter().flatten().max().unwrap_or(Position::ZERO);
         let (mut subscriptions, mut after) = (Vec::new(), None);
         loop {
@@ -109,7 +109,7 @@ impl Node {
     }
 
     /// While this node is the leader, applies these settings to the hub's topics. Never completes.
-    pub(crate) async fn configure_hub(self, settings: TopicSettings) {
+    pub(crate) async fn configure_hub(self, settings: DefaultSettings) {
         let mut ticks = ticker(SETTINGS_INTERVAL);
         loop {
             ticks.tick().await;
@@ -131,16 +131,23 @@ impl Node {
         }
     }
 
-    async fn configure(&self, name: TopicName, settings: TopicSettings, should_create: bool) -> Result<(), WriteError> {
+    async fn configure(
+        &self,
+        name: TopicName,
+        settings: DefaultSettings,
+        should_create: bool,
+    ) -> Result<(), WriteError> {
         let Retention { max_messages, max_bytes, max_age_seconds } = settings.retention;
         let [max_messages, max_bytes, max_age_seconds] = [max_messages, max_bytes, max_age_seconds].map(Some);
         let retention = RetentionChange { max_messages, max_bytes, max_age_seconds };
-        let change = SettingsChange { retention, presence: Some(settings.presence) };
-        let command = match self.topic(&name) {
+        let change = SettingsChange { retention, presence: Some(settings.presence), ..SettingsChange::default() };
+        let command = match self.topic_info(&name) {
             None if should_create => Command::CreateTopic { name, settings: change, default: settings },
-            Some(topic) if topic.info.settings != settings => Command::ChangeTopic { name, change },
+            Some(topic) if change.applied_to(&topic.settings) != topic.settings => {
+                Command::ChangeTopic { name, change }
+            }
             None | Some(_) => return Ok(()),
         };
-        self.write(&command, false, Instant::now() + LEADER_TIMEOUT).await.map(drop)
+        self.write(&command, Instant::now() + LEADER_TIMEOUT).await.map(drop)
     }
 }

@@ -18,7 +18,8 @@ use crate::domain::NodeId;
 use crate::node::cluster::status::DOWN_AFTER;
 use crate::node::presence::WRITE_TIMEOUT;
 use crate::node::{Node, NodeState, NodeView, Role, ticker};
-use crate::state::{Command, Machine, Reply};
+use crate::state::Machine;
+use crate::state::log::{Command, Reply};
 
 const OBSERVE_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -228,7 +229,7 @@ impl Node {
 
     async fn remove_members_of(self, node: NodeId) {
         // Not retried, since the node may be back by then. If it fails, the next tick checks again.
-        let cleared = self.write(&Command::clear_node_presence(node), false, Instant::now() + WRITE_TIMEOUT).await;
+        let cleared = self.write(&Command::ClearPresence { node }, Instant::now() + WRITE_TIMEOUT).await;
         if let Ok(Reply::Dismissed { members }) = cleared {
             info!(peer = node.get(), members, "removed the members of a lost node");
         }

@@ -22,9 +22,11 @@ use tokio::task::yield_now;
 use tokio::time::Instant;
 use tracing::warn;
 
-use super::{Node, WriteError, ticker};
+use super::write::WriteError;
+use super::{Node, ticker};
 use crate::domain::{MemberData, NodeId, Timestamp, TopicName, UserId};
-use crate::state::{Command, Machine, PresenceEntry, Reply, Roster, UserStatus};
+use crate::state::log::{Command, Reply};
+use crate::state::{Machine, PresenceEntry, Roster, UserStatus};
 
 /// How often changes are reported.
 const REPORT_INTERVAL: Duration = Duration::from_millis(250);
@@ -320,8 +322,8 @@ impl Node {
         if joined.is_empty() && left.is_empty() {
             return Ok(0);
         }
-        let command = Command::update_presence(node, joined, left);
-        match self.write(&command, true, Instant::now() + WRITE_TIMEOUT).await? {
+        let command = Command::UpdatePresence { node, joined, left };
+        match self.write(&command, Instant::now() + WRITE_TIMEOUT).await? {
             // The node's presence was updated.
             Reply::Attended { passed_over: skipped } => Ok(skipped),
             reply => unreachable!("unexpected reply to a presence report: {reply:?}"),

@@ -22,7 +22,7 @@ pub struct StreamAuth {
 #[derive(Debug)]
 pub(super) struct ActiveAuth {
     pub(super) identity: TokenIdentity,
-    pub(super) key: Option<TokenKey>,
+    key: Option<TokenKey>,
     pub(super) expires: Instant,
     revocations: RevocationWatch,
 }
@@ -35,9 +35,13 @@ pub(super) struct AuthCheck {
 }
 
 impl ActiveAuth {
-    pub(super) fn new(node: &Node, StreamAuth { bearer: identity, expires_at }: StreamAuth) -> Self {
+    pub(super) fn new(
+        node: &Node,
+        StreamAuth { bearer: identity, expires_at }: StreamAuth,
+        key: Option<TokenKey>,
+    ) -> Self {
         let revocations = node.inner.consensus.replica().watch_revocations(&identity);
-        Self { identity, key: None, expires: Instant::now() + expires_at.since(Timestamp::now()), revocations }
+        Self { identity, key, expires: Instant::now() + expires_at.since(Timestamp::now()), revocations }
     }
 
     /// Why the authorization has ended, if it has.

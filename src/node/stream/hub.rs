@@ -1,15 +1,15 @@
 //! Streams of the Mercure hub: the updates in its topic that pass a subscriber's [`StreamFilter`].
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 
-use super::{NotServing, Start, Stream, StreamAuth, StreamRequest};
+use super::{NotServing, Start, Stream, StreamRequest, Subscriber};
+use crate::broker::Encoding;
 use crate::broker::frame::GapReason;
-use crate::broker::{Encoding, PayloadFormat};
 use crate::domain::{Position, Selection, TopicName};
 use crate::mercure::StreamFilter;
 use crate::node::presence::PresenceGuard;
-use crate::node::{Node, PresenceTargets, PresenceUser, ReadError};
+use crate::node::{Node, PresenceUser, ReadError};
+use crate::state::{Survey, Wanted};
 
 /// See [`StreamRequest`] for the shared fields.
 #[derive(Debug)]
@@ -18,12 +18,11 @@ pub(crate) struct HubStreamRequest {
     pub(crate) start: Start,
     /// Whether the response says that no update after the client's id is missing.
     pub(crate) is_complete: bool,
-    pub(crate) auth: Option<StreamAuth>,
     /// Listed as active subscriptions while the stream is open.
     pub(crate) subscriptions: Vec<PresenceUser>,
     /// Some Mercure clients pass every event to the application, so the broker's own (`repl.*`) are opt-in.
     pub(crate) control_events: bool,
-    pub(crate) address: Option<SocketAddr>,
+    pub(crate) subscriber: Subscriber,
 }
 
 /// The Mercure-specific state of a stream.
@@ -49,7 +48,7 @@ impl Node {
     /// Opens a stream of the hub.
     pub(crate) fn hub_stream(&self, request: HubStreamRequest) -> Result<Stream, NotServing> {
         self.check_serving()?;
-        let HubStreamRequest { filter, start, is_complete, auth, subscriptions, control_events, address } = request;
+        let HubStreamRequest { filter, start, is_complete, subscriptions, control_events, subscriber } = request;
         let (subscription, filter) = self.inner.broker.subscribe_filtered(filter);
         let selection = Selection { topics: filter.hub_topics().collect(), ..Selection::default() };
         let hub = HubStream {
@@ -59,22 +58,9 @@ impl Node {
             searched: Position::ZERO,
             _subscriptions: self.register_active_subscriptions(subscriptions),
         };
-        let request = StreamRequest {
-            selection,
-            format: PayloadFormat::Value,
-            start,
-            // No replay of the last few messages.
-            tail: None,
-            // The stream ends when this credential expires.
-            lease: auth,
-            // No user is marked as present, and no presence is watched.
-            reader: None,
-            watched: PresenceTargets::default(),
-            // No limit: if a publisher reuses an id, a client that is cut off would resume at the same update forever.
-            history_bytes_max: u64::MAX,
-            address,
-        };
-        Ok(self.open_stream(request, Encoding::Value, subscription, Some(Box::new(hub))))
+        // No limit on history: if a publisher reuses an id, a client that is cut off would resume at the same update forever.
+        let request = StreamRequest { subscriber, ..StreamRequest::new(selection, Encoding::Value, start) };
+        Ok(self.start_stream(request, subscription, Some(Box::new(hub))))
     }
 }
 
@@ -91,7 +77,9 @@ impl Stream {
         let (gaps, next) = self.node.inner.consensus.replica().read(|machine| {
             let gap = |topic: &TopicName| Some((topic.clone(), machine.gap(topic, after)?));
             let kept = self.backlog.iter().find(|update| machine.loss(&update.topic, update.position).is_none());
-            let next = kept.map(|update| update.position).or_else(|| machine.first(&self.selection, after, upto));
+            let first =
+                || Survey::new(Arc::clone(&self.selection), Wanted::After(after), upto).finish(machine).unread.first();
+            let next = kept.map(|update| update.position).or_else(first);
             (self.selection.topics.iter().filter_map(gap).collect(), next.unwrap_or(upto.next()))
         });
         self.announce_gaps(gap_reason, gaps, false, next);

@@ -16,11 +16,11 @@ mod control;
 mod hub;
 mod raw;
 mod registry;
+mod request;
 mod sink;
 mod survey;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,6 +38,8 @@ pub(crate) use self::hub::HubStreamRequest;
 pub(super) use self::registry::StreamRegistry;
 use self::registry::{Registration, SlowGuard};
 pub use self::registry::{StreamMetadata, StreamPhase, StreamStats, StreamView};
+pub use self::request::Start;
+pub(crate) use self::request::{StreamRequest, Subscriber};
 use self::sink::StreamSink;
 use self::survey::Surveying;
 use super::history::ReadError;
@@ -45,10 +47,11 @@ use super::migration::MigrationListener;
 use super::presence::{PresenceGuard, PresenceTargets, PresenceUser};
 use super::{Node, NotReady, Payer};
 use crate::broker::frame::{Control, GapReason};
-use crate::broker::{Chunk, ChunkBuffer, Cut, Delivery, Encoding, PayloadFormat, Sink, Subscription};
+use crate::broker::{Chunk, ChunkBuffer, Cut, Delivery, Encoding, Sink, Subscription};
 use crate::consensus::Progress;
 use crate::consensus::wire::{self, kind};
-use crate::domain::{Cursor, Position, Selection, SettingsChange, Timestamp, TokenKey, TopicName};
+use crate::domain::topic_settings::SettingsChange;
+use crate::domain::{Cursor, Position, Selection, TopicName};
 use crate::rpc::Channel;
 use crate::state::{Gap, MessageRef, Unread};
 
@@ -57,38 +60,6 @@ const ASK_LEADER_AFTER: Duration = Duration::from_secs(2);
 
 /// Timeout for the leader's response.
 pub(super) const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
-
-#[derive(Clone, Debug)]
-pub struct StreamRequest {
-    /// Topic names and patterns.
-    pub selection: Selection,
-    pub format: PayloadFormat,
-    pub start: Start,
-    /// With [`Start::Now`]: the number of recent messages of each topic to send first.
-    pub tail: Option<u64>,
-    /// The credential that authorizes the stream, and its expiry. `None` if it may be read forever.
-    pub lease: Option<StreamAuth>,
-    /// The user to mark as present in the topics that are selected by name.
-    pub reader: Option<PresenceUser>,
-    /// The topics and users whose presence the stream reports.
-    pub watched: PresenceTargets,
-    /// The stream ends after this many bytes of history in a row, plus up to a page. The client then resumes.
-    pub history_bytes_max: u64,
-    pub address: Option<SocketAddr>,
-}
-
-/// Where a stream starts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Start {
-    /// With the next message.
-    Now,
-    /// With the oldest message that is stored.
-    Earliest,
-    /// After this cursor.
-    Cursor(Cursor),
-    /// With the first message at this time or later.
-    Since(Timestamp),
-}
 
 /// The client should try again, here or on another node.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
@@ -163,19 +134,13 @@ impl Node {
     ///
     /// # Errors
     /// The node is starting or stopping, or has lost contact with the cluster.
-    pub fn stream(&self, request: StreamRequest) -> Result<Stream, NotServing> {
-        let format = request.format.into();
-        self.stream_as(request, format)
-    }
-
-    /// As [`Self::stream`], in this encoding instead of the request's format.
-    pub(crate) fn stream_as(&self, request: StreamRequest, format: Encoding) -> Result<Stream, NotServing> {
+    pub(crate) fn open_stream(&self, request: StreamRequest) -> Result<Stream, NotServing> {
         self.check_serving()?;
-        let presence_targets = &request.watched;
+        let presence_targets = &request.presence_targets;
         let mut subscribed = request.selection.clone();
         subscribed.topics.extend(presence_targets.internal_topics());
-        let subscription = self.inner.broker.subscribe_as(subscribed, format);
-        Ok(self.open_stream(request, format, subscription, None))
+        let subscription = self.inner.broker.subscribe_as(subscribed, request.format);
+        Ok(self.start_stream(request, subscription, None))
     }
 
     pub(super) fn check_serving(&self) -> Result<(), NotServing> {
@@ -186,24 +151,18 @@ impl Node {
         }
     }
 
-    fn open_stream(
-        &self,
-        request: StreamRequest,
-        format: Encoding,
-        subscription: Subscription,
-        hub: Option<Box<HubStream>>,
-    ) -> Stream {
+    fn start_stream(&self, request: StreamRequest, subscription: Subscription, hub: Option<Box<HubStream>>) -> Stream {
         let StreamRequest {
             selection,
-            format: _,
+            format,
             start,
             tail,
-            lease: auth,
-            reader: presence_user,
-            watched: presence_targets,
+            presence_user,
+            presence_targets,
             history_bytes_max,
-            address,
+            subscriber,
         } = request;
+        let Subscriber { auth, key, address, payer } = subscriber;
         let from = subscription.start_position();
         let selection = Arc::new(selection);
         let metadata = StreamMetadata {
@@ -225,7 +184,7 @@ impl Node {
             unread: Unread::default(),
             backlog: VecDeque::new(),
             announced: BTreeMap::new(),
-            payer: Payer::default(),
+            payer,
             is_ready: false,
             resumed_with_gap: matches!(start, Start::Cursor(_)).then_some(false),
             slow: None,
@@ -237,7 +196,7 @@ impl Node {
             timer: Box::pin(sleep_until(last_sent + self.inner.settings.keep_alive)),
             migration: self.inner.migrations.listen(),
             registration,
-            auth: auth.map(|auth| Box::new(ActiveAuth::new(self, auth))),
+            auth: auth.map(|auth| Box::new(ActiveAuth::new(self, auth, key))),
             presence,
             presence_targets: (!presence_targets.is_empty()).then(|| Box::new(presence_targets)),
             hub,
@@ -261,11 +220,11 @@ impl Node {
     }
 
     /// Creates a user's own topic, `inbox:USER`, when they subscribe. If that fails now, the first publish creates it.
-    pub async fn open_inbox(&self, request: &StreamRequest) {
-        let inbox = request.reader.as_ref().and_then(|presence_user| TopicName::inbox(&presence_user.user));
+    pub(crate) async fn ensure_inbox(&self, request: &StreamRequest) {
+        let inbox = request.presence_user.as_ref().and_then(|presence_user| TopicName::inbox(&presence_user.user));
         let Some(inbox) = inbox.filter(|inbox| request.selection.topics.contains(inbox)) else { return };
-        if self.inner.settings.new_topics.inboxes && self.topic(&inbox).is_none() && self.readiness().is_ok() {
-            let _ = self.create_topic(inbox, SettingsChange::default(), Instant::now() + LEADER_TIMEOUT).await;
+        if self.inner.settings.new_topics.inboxes && !self.knows_topic(&inbox) && self.readiness().is_ok() {
+            let _ = self.ensure_topic(inbox, SettingsChange::default(), Instant::now() + LEADER_TIMEOUT).await;
         }
     }
 
@@ -289,22 +248,9 @@ impl Node {
 }
 
 impl Stream {
-    /// Charges its searches to a client.
-    pub(crate) fn charged_to(self, payer: Payer) -> Self {
-        Self { payer, ..self }
-    }
-
     /// Lets other tasks run after work of so many microseconds for this stream, and waits if its client has had its share.
     pub(crate) fn pace(&self, micros: usize) -> impl Future<Output = ()> + Send {
         self.node.pace(self.payer, micros)
-    }
-
-    /// Makes it end when this key is removed.
-    pub(crate) fn signed_with(mut self, key: Option<TokenKey>) -> Self {
-        if let Some(auth) = &mut self.auth {
-            auth.key = key;
-        }
-        self
     }
 
     /// Makes a single-topic stream end after the topic's final message.

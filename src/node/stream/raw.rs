@@ -36,14 +36,14 @@ impl Stream {
     /// For a topic that its first publish will create. The writer may die before that, so a raw stream waits only as long as the
     /// topic would wait for a further message.
     pub(crate) fn await_creation(&mut self, topic: &TopicName) {
-        let seconds = self.node.added_settings(topic).end.after_seconds.filter(|_| self.is_raw());
+        let seconds = self.node.ending(topic).after_seconds.filter(|_| self.is_raw());
         self.topic_due = seconds.map(|seconds| Instant::now() + Duration::from_secs(seconds.into()));
         self.reset_timer();
     }
 
     pub(super) fn cut_if_never_begun(&mut self) {
         if self.topic_due.take_if(|due| *due <= Instant::now()).is_some()
-            && self.selection.topics.iter().all(|topic| self.node.topic(topic).is_none())
+            && self.selection.topics.iter().all(|topic| !self.node.knows_topic(topic))
         {
             self.pending.push_back(chunk(&Cut::Ended { reason: "idle".to_owned(), cause: None }));
         }

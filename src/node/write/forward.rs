@@ -9,8 +9,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tokio::time::{Duration, Instant, sleep};
 use tokio_util::task::TaskTracker;
 
+use crate::consensus::types::Proposed;
 use crate::consensus::wire::{self, kind};
-use crate::consensus::{Batcher, Consensus, ProposeError, Proposed};
+use crate::consensus::{Batcher, Consensus, ProposeError};
 use crate::domain::{NodeId, TraceContext};
 use crate::node::cluster::wire::{Propose, ProposeReply};
 use crate::rpc::{CallError, Channel, Peer};
@@ -67,9 +68,10 @@ impl Forwarder {
     ) -> Result<Proposed, ProposeError> {
         let mut span = trace::span(Kind::Client, "forward");
         let trace = span.as_ref().and_then(Span::context_to_propagate);
-        let proposed = self.batcher.propose(vec![command], (deadline, trace)).await;
+        let proposed = self.batcher.propose(vec![command.clone()], (deadline, trace)).await;
         span.iter_mut().filter(|_| proposed.is_err()).for_each(Span::fail);
-        proposed
+        let Proposed { index, outcomes } = proposed?;
+        Ok(Proposed { index, outcomes: outcomes.into_iter().map(|outcome| command.outcome_of(outcome)).collect() })
     }
 }
 

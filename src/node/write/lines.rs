@@ -5,9 +5,11 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 use crate::domain::{NewMessage, TopicName};
+use crate::node::write::WriteError;
 use crate::node::write::stored_message;
-use crate::node::{NoRoom, Node, Stored, WriteError};
-use crate::state::{AddedCommand, Line, LineRefusal, Machine, OutboxBatch, OutboxRow, Reply};
+use crate::node::{NoRoom, Node, Stored};
+use crate::state::log::{Command, Refusal, Reply};
+use crate::state::{Line, LineRefusal, Machine, OutboxBatch, OutboxRow};
 
 /// Why lines were not acknowledged.
 #[derive(Debug)]
@@ -56,29 +58,27 @@ impl Node {
         })
     }
 
-    /// Publishes all lines, in this order and in one log entry, or none. Retries as [`Self::publish`] does.
+    /// Publishes all lines, in this order and in one log entry, or none. Retries as [`Self::publish_messages`] does.
     pub(crate) async fn publish_lines(&self, lines: Vec<Line>, deadline: Instant) -> Result<Vec<Stored>, LinesError> {
-        let idempotent = lines.iter().all(|line| line.message.key.is_some());
-        let command = AddedCommand::PublishLines(lines);
-        let encoded = command.encode();
-        let AddedCommand::PublishLines(lines) = command else { unreachable!("it was just made") };
-        let parts: Vec<_> = lines.iter().map(Line::part).collect();
-        loop {
-            match self.write_encoded(encoded.clone(), &parts, idempotent, deadline).await.map_err(LinesError::Write)? {
-                Reply::Published(published) if published.len() == lines.len() => {
-                    let stored = lines.into_iter().zip(published);
-                    return Ok(stored.map(|(line, at)| stored_message(&line.topic, line.message, at)).collect());
-                }
-                Reply::Published(_) => {}
-                reply => unreachable!("unexpected reply to a publish: {reply:?}"),
-            }
-            let refused = self.inner.consensus.replica().read(|machine| machine.first_refused(&lines));
-            // If there is none, a later entry has removed the cause.
-            if let Some((index, refusal)) = refused {
+        let command = Command::PublishLines(lines);
+        let Command::PublishLines(lines) = &command else { unreachable!("it was just made") };
+        let published = loop {
+            let refused = match self.write(&command, deadline).await {
+                Ok(Reply::Published(published)) => break published,
+                Ok(reply) => unreachable!("unexpected reply to a publish: {reply:?}"),
+                Err(WriteError::Refused(Refusal::Lines(refused))) => refused,
+                Err(error) => return Err(LinesError::Write(error)),
+            };
+            // The leader can't tell another node why. If this node finds no reason, a later entry has removed it.
+            if let Some((index, refusal)) =
+                refused.or_else(|| self.inner.consensus.replica().read(|machine| machine.first_refused(lines)))
+            {
                 let topic = lines.get(index).expect("one of the lines").topic.clone();
                 return Err(LinesError::Refused(index, topic, refusal));
             }
-        }
+        };
+        let Command::PublishLines(lines) = command else { unreachable!("it was just made") };
+        Ok(lines.into_iter().zip(published).map(|(line, at)| stored_message(&line.topic, line.message, at)).collect())
     }
 
     /// The last batch of the outbox that this node has applied.
@@ -103,7 +103,7 @@ impl Node {
             }
             lines.truncate(lines.len() / 2);
         }
-        let command = AddedCommand::Feed { after_batch, rows: rows.into_iter().zip(lines).collect() };
-        self.write_encoded(command.encode(), &[], true, deadline).await.map(drop).map_err(FeedError::Write)
+        let command = Command::Feed { after_batch, rows: rows.into_iter().zip(lines).collect() };
+        self.write(&command, deadline).await.map(drop).map_err(FeedError::Write)
     }
 }

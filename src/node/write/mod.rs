@@ -2,26 +2,26 @@
 
 pub(super) mod forward;
 pub(super) mod lines;
+mod topics;
 
 use std::time::Duration;
 
 use thiserror::Error;
 use tokio::time::{Instant, timeout_at};
 
+pub(crate) use self::topics::Created;
 use super::{Drain, Node};
-use crate::consensus::{ProposeError, Proposed};
-use crate::domain::{
-    AddedTopicChange, AddedTopicSettings, Expiry, KeyScope, LogIndex, Message, NewMessage, NodeId, SettingsChange,
-    TopicChange, TopicName, TopicSettings, TraceContext,
-};
-use crate::state::{
-    AddedCommand, Command, EncodedCommand, FormatVersion, Machine, Outcome, Part, Published, Refusal, Reply, TopicInfo,
-};
+use crate::consensus::ProposeError;
+use crate::consensus::types::Proposed;
+use crate::domain::topic_settings::DefaultSettings;
+use crate::domain::{KeyScope, LogIndex, Message, NewMessage, NodeId, TopicName, TraceContext};
+use crate::state::log::{Command, Outcome, Refusal, Reply};
+use crate::state::{EncodedCommand, FormatVersion, Machine, Part, Published};
 use crate::trace::{self, Kind, Span};
 
 /// Why a write was not acknowledged.
 #[derive(Debug, Error)]
-pub enum WriteError {
+pub(crate) enum WriteError {
     /// Refused by the state machine. Retrying gives the same result.
     #[error(transparent)]
     Refused(Refusal),
@@ -40,14 +40,6 @@ pub enum WriteError {
     NotUpgraded { nodes: Vec<NodeId> },
 }
 
-/// The outcome of creating a topic.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Created {
-    New(TopicInfo),
-    /// It existed with the same settings.
-    Existing(TopicInfo),
-}
-
 /// A published message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stored {
@@ -63,137 +55,6 @@ const RETRY_AFTER: Duration = Duration::from_millis(20);
 const COMMIT: &str = "commit";
 
 impl Node {
-    /// Creates a topic. Omitted settings come from the topic policy that matches its name, or this node's defaults.
-    ///
-    /// # Errors
-    /// Refused if the topic exists with other settings; see [`WriteError`] for the rest.
-    pub async fn create_topic(
-        &self,
-        name: TopicName,
-        settings: SettingsChange,
-        deadline: Instant,
-    ) -> Result<Created, WriteError> {
-        self.create(name, settings.into(), deadline).await
-    }
-
-    /// As [`Self::create_topic`], with an expiry.
-    ///
-    /// # Errors
-    /// See [`Self::create_topic`].
-    pub async fn create(&self, name: TopicName, wanted: TopicChange, deadline: Instant) -> Result<Created, WriteError> {
-        self.create_with(name, wanted, AddedTopicChange::default(), deadline).await
-    }
-
-    /// As [`Self::create`], with all settings.
-    pub(crate) async fn create_with(
-        &self,
-        name: TopicName,
-        wanted: TopicChange,
-        added: AddedTopicChange,
-        deadline: Instant,
-    ) -> Result<Created, WriteError> {
-        let default = self.inner.settings.new_topics.settings(&name);
-        let TopicChange { settings, expiry } = self.without_default_expiry(wanted, deadline).await?;
-        let command = match expiry {
-            None => Command::CreateTopic { name, settings, default },
-            Some(expiry) => Command::CreateTopicWithExpiry { name, settings, default, expiry },
-        };
-        match self.write_settings(command, added, true, deadline).await? {
-            Reply::TopicCreated(info) => Ok(Created::New(info)),
-            Reply::TopicExists(info) => Ok(Created::Existing(info)),
-            reply => unreachable!("unexpected reply to a topic creation: {reply:?}"),
-        }
-    }
-
-    /// Changes the settings of a topic. Never retried after an unknown outcome: that could undo a later change.
-    ///
-    /// # Errors
-    /// Refused if there is no such topic; see [`WriteError`] for the rest.
-    pub async fn change_topic(
-        &self,
-        name: TopicName,
-        change: SettingsChange,
-        deadline: Instant,
-    ) -> Result<TopicInfo, WriteError> {
-        self.change(name, change.into(), deadline).await
-    }
-
-    /// As [`Self::change_topic`], with the expiry.
-    ///
-    /// # Errors
-    /// See [`Self::change_topic`].
-    pub async fn change(
-        &self,
-        name: TopicName,
-        change: TopicChange,
-        deadline: Instant,
-    ) -> Result<TopicInfo, WriteError> {
-        self.change_with(name, change, AddedTopicChange::default(), deadline).await
-    }
-
-    /// As [`Self::change`], with all settings.
-    pub(crate) async fn change_with(
-        &self,
-        name: TopicName,
-        change: TopicChange,
-        added: AddedTopicChange,
-        deadline: Instant,
-    ) -> Result<TopicInfo, WriteError> {
-        let TopicChange { settings: change, expiry } = self.without_default_expiry(change, deadline).await?;
-        let command = match expiry {
-            None => Command::ChangeTopic { name, change },
-            Some(expiry) => Command::ChangeTopicWithExpiry { name, change, expiry },
-        };
-        match self.write_settings(command, added, false, deadline).await? {
-            Reply::TopicChanged(info) => Ok(info),
-            reply => unreachable!("unexpected reply to a topic change: {reply:?}"),
-        }
-    }
-
-    /// Drops `Expiry::Never` if no topic can expire yet.
-    async fn without_default_expiry(&self, change: TopicChange, deadline: Instant) -> Result<TopicChange, WriteError> {
-        let is_default =
-            change.expiry == Some(Expiry::Never) && !self.has_used(FormatVersion::POLICIES, deadline).await?;
-        Ok(TopicChange { expiry: change.expiry.filter(|_| !is_default), ..change })
-    }
-
-    /// Writes a command that creates or changes a topic or a policy.
-    pub(super) async fn write_settings(
-        &self,
-        command: Command,
-        added: AddedTopicChange,
-        idempotent: bool,
-        deadline: Instant,
-    ) -> Result<Reply, WriteError> {
-        // Asking for the default only matters for a topic, and only once something else was possible.
-        let is_needed = !added.applied_to(&AddedTopicSettings::default()).is_default()
-            || added != AddedTopicChange::default()
-                && !matches!(command, Command::SetPolicy { .. })
-                && self.has_used(FormatVersion::ADDED, deadline).await?;
-        let encoded =
-            if is_needed { AddedCommand::WithSettings(Box::new(command), added).encode() } else { command.encode() };
-        self.write_encoded(encoded, &[], idempotent, deadline).await
-    }
-
-    /// Creates a topic that is missing, if a publish to it would.
-    pub(crate) async fn create_as_by_publish(&self, name: &TopicName, deadline: Instant) -> Result<(), WriteError> {
-        if self.auto_create_settings(name, deadline).await?.is_some()
-            && self.topic(name).is_none()
-            && !self.is_gone(name)
-        {
-            self.create_topic(name.clone(), SettingsChange::default(), deadline).await?;
-        }
-        Ok(())
-    }
-
-    /// Deletes a topic and its messages. Never retried after an unknown outcome: that could delete a new topic of this name.
-    ///
-    /// # Errors
-    /// Refused if there is no such topic; see [`WriteError`] for the rest.
-    pub async fn delete_topic(&self, name: TopicName, deadline: Instant) -> Result<(), WriteError> {
-        self.write(&Command::DeleteTopic { name }, false, deadline).await.map(|_| ())
-    }
-
     /// Publishes messages to a topic: all of them, in this order and in one log entry, or none.
     ///
     /// If all messages have an idempotency key, the publish is retried until the deadline, also when the leader changes.
@@ -201,7 +62,7 @@ impl Node {
     /// # Errors
     /// Refused if there is no such topic (and topics aren't created automatically), or if a key was used for another
     /// message; see [`WriteError`] for the rest.
-    pub async fn publish(
+    pub(crate) async fn publish_messages(
         &self,
         topic: TopicName,
         messages: Vec<NewMessage>,
@@ -211,17 +72,16 @@ impl Node {
         self.publish_with_auto_create(topic, messages, create, deadline).await
     }
 
-    /// As [`Self::publish`]. `create`: the settings to create the topic with if it doesn't exist.
+    /// As [`Self::publish_messages`]. `create`: the settings to create the topic with if it doesn't exist.
     pub(super) async fn publish_with_auto_create(
         &self,
         topic: TopicName,
         messages: Vec<NewMessage>,
-        create: Option<TopicSettings>,
+        create: Option<DefaultSettings>,
         deadline: Instant,
     ) -> Result<Vec<Stored>, WriteError> {
-        let idempotent = messages.iter().all(|message| message.key.is_some());
         let command = Command::Publish { topic, messages, create };
-        match (self.write(&command, idempotent, deadline).await?, command) {
+        match (self.write(&command, deadline).await?, command) {
             (Reply::Published(published), Command::Publish { topic, messages, .. }) => {
                 let stored = messages.into_iter().zip(published);
                 Ok(stored.map(|(message, published)| stored_message(&topic, message, published)).collect())
@@ -235,14 +95,14 @@ impl Node {
     ///
     /// # Errors
     /// [`WriteError::NoLeader`]: it is not known whether this node has the latest settings of the topic.
-    pub async fn find_too_large(
+    pub(crate) async fn first_too_large(
         &self,
         topic: &TopicName,
         messages: &[NewMessage],
         deadline: Instant,
     ) -> Result<Option<(usize, u64)>, WriteError> {
         let create = self.auto_create_settings(topic, deadline).await?;
-        let find = || self.inner.consensus.replica().read(|machine| machine.find_too_large(topic, messages, create));
+        let find = || self.inner.consensus.replica().read(|machine| machine.first_too_large(topic, messages, create));
         if find().is_none() {
             return Ok(None);
         }
@@ -272,16 +132,6 @@ impl Node {
     ///
     /// # Errors
     /// [`WriteError::NoLeader`]: it is not known which keys other nodes have stored since.
-    pub async fn effective_dedup_window(
-        &self,
-        topic: &TopicName,
-        messages: &[NewMessage],
-        deadline: Instant,
-    ) -> Result<Duration, WriteError> {
-        self.shortest_dedup_window(&[(topic, messages)], deadline).await
-    }
-
-    /// As [`Self::effective_dedup_window`], for any topics.
     pub(crate) async fn shortest_dedup_window(
         &self,
         parts: &[Part<'_>],
@@ -316,7 +166,7 @@ impl Node {
         &self,
         topic: &TopicName,
         deadline: Instant,
-    ) -> Result<Option<TopicSettings>, WriteError> {
+    ) -> Result<Option<DefaultSettings>, WriteError> {
         let replica = self.inner.consensus.replica();
         let settings = |machine: &Machine| self.inner.settings.new_topics.on_publish(machine, topic);
         match replica.read(settings) {
@@ -329,31 +179,14 @@ impl Node {
         }
     }
 
-    /// Writes a command, and waits until it is applied here. Only an `idempotent` one is retried after an unknown outcome.
-    pub(super) async fn write(
-        &self,
-        command: &Command,
-        idempotent: bool,
-        deadline: Instant,
-    ) -> Result<Reply, WriteError> {
-        let publish =
-            if let Command::Publish { topic, messages, .. } = command { Some((topic, &**messages)) } else { None };
-        self.write_encoded(command.encode(), publish.as_slice(), idempotent, deadline).await
-    }
-
-    /// As [`Self::write`]. A `publish` is retried only while its keys are remembered.
-    pub(super) async fn write_encoded(
-        &self,
-        command: EncodedCommand,
-        publish: &[Part<'_>],
-        idempotent: bool,
-        deadline: Instant,
-    ) -> Result<Reply, WriteError> {
-        let started = Instant::now();
+    /// Writes a command, and waits until it is applied here. Only an idempotent one is retried after an unknown outcome, and a
+    /// publish only while its keys are remembered.
+    pub(super) async fn write(&self, command: &Command, deadline: Instant) -> Result<Reply, WriteError> {
+        let (started, encoded) = (Instant::now(), command.encode());
         let unknown = || WriteError::Unknown { waited: started.elapsed() };
         // A command in a newer format version must be supported by every node.
-        if command.format() > self.inner.consensus.replica().read(Machine::format) {
-            let nodes = Box::pin(self.nodes_not_supporting(command.format(), deadline)).await;
+        if encoded.format() > self.inner.consensus.replica().read(Machine::format) {
+            let nodes = Box::pin(self.nodes_not_supporting(encoded.format(), deadline)).await;
             if !nodes.is_empty() {
                 return Err(WriteError::NotUpgraded { nodes });
             }
@@ -364,13 +197,13 @@ impl Node {
             if writes.is_closed() && !may_be_written {
                 return Err(WriteError::Stopping);
             }
-            if may_be_written && !publish.is_empty() {
-                let dedup_window = self.shortest_dedup_window(publish, deadline).await.map_err(|_| unknown())?;
+            if may_be_written && let parts @ [_, ..] = &*command.parts() {
+                let dedup_window = self.shortest_dedup_window(parts, deadline).await.map_err(|_| unknown())?;
                 if dedup_window <= started.elapsed() {
                     return Err(unknown());
                 }
             }
-            let attempt = timeout_at(attempt_deadline, self.propose(command.clone(), attempt_deadline)).await;
+            let attempt = timeout_at(attempt_deadline, self.propose(encoded.clone(), attempt_deadline)).await;
             match attempt {
                 Ok(Ok(proposed)) => {
                     // It is committed. A node that is leaving may never apply it, and won't be read from much longer.
@@ -381,7 +214,7 @@ impl Node {
                     let outcome: Outcome = proposed.outcomes.into_iter().next().expect("each command has an outcome");
                     return outcome.map_err(WriteError::Refused);
                 }
-                Ok(Err(ProposeError::Unknown)) if idempotent => may_be_written = true,
+                Ok(Err(ProposeError::Unknown)) if command.is_idempotent() => may_be_written = true,
                 Ok(Err(ProposeError::NotLeader)) => {}
                 Ok(Err(ProposeError::Stopping)) if !may_be_written => return Err(WriteError::Stopping),
                 Ok(Err(ProposeError::Unknown | ProposeError::Stopping)) | Err(_) => return Err(unknown()),
@@ -428,7 +261,7 @@ impl Node {
     }
 
     async fn commit(&self, commands: Vec<EncodedCommand>, spans: &mut [Span]) -> Result<Proposed, ProposeError> {
-        let proposed = self.inner.consensus.propose(commands).await;
+        let proposed = self.inner.consensus.replicate(commands).await;
         for span in spans {
             match &proposed {
                 Ok(proposed) => span.set_attribute("repl.entry", proposed.index.get()),

@@ -18,12 +18,12 @@ pub enum CodecError {
     Trailing { bytes: usize },
 }
 
-pub(in crate::state) fn encode<T: Serialize>(version: u8, value: &T) -> Vec<u8> {
+pub(crate) fn encode<T: Serialize>(version: u8, value: &T) -> Vec<u8> {
     append(vec![version], value)
 }
 
 /// Reads what [`encode`] has written.
-pub(in crate::state) fn decode<T: DeserializeOwned>(version: u8, bytes: &[u8]) -> Result<T, CodecError> {
+pub(crate) fn decode<T: DeserializeOwned>(version: u8, bytes: &[u8]) -> Result<T, CodecError> {
     match bytes.split_first() {
         Some((&found, body)) if found == version => decode_unversioned(body),
         Some((&found, _)) => Err(CodecError::Version { found, expected: version }),
@@ -32,13 +32,13 @@ pub(in crate::state) fn decode<T: DeserializeOwned>(version: u8, bytes: &[u8]) -
 }
 
 /// For the records of a checkpoint, which stores its version only once.
-pub(in crate::state) fn encode_unversioned<T: Serialize>(value: &T) -> Vec<u8> {
+pub(crate) fn encode_unversioned<T: Serialize>(value: &T) -> Vec<u8> {
     // Enough for most rows. Growing to that in steps takes longer than encoding them.
     append(Vec::with_capacity(128), value)
 }
 
 /// Reads what [`encode_unversioned`] has written.
-pub(in crate::state) fn decode_unversioned<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
+pub(crate) fn decode_unversioned<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     let (value, rest) = take(bytes)?;
     end(rest)?;
     Ok(value)

@@ -20,7 +20,8 @@ impl FormatVersion {
     /// Adds the topic of the Mercure hub.
     pub const HUB: Self = Self(8);
 
-    /// Adds each [`crate::state::AddedCommand`], the rows of their settings and results, summaries of deleted topics, and the hub's topic for subscriptions.
+    /// Adds publishes to many topics, the outbox, the webhook, lifting, the limit for all keys, how topics end, presence logs,
+    /// summaries of deleted topics, and the hub's topic for subscriptions.
     pub(crate) const ADDED: Self = Self(9);
 
     /// The newest one that this program can read.

@@ -1,7 +1,19 @@
 //! What travels in the log and back: entries, commands, their outcomes, and the encodings of all formats.
 
-pub(super) mod codec;
-pub(super) mod command;
-pub(super) mod entry;
-pub(super) mod format;
-pub(super) mod outcome;
+pub(crate) mod codec;
+mod command;
+pub(super) mod encoding;
+mod entry;
+mod format;
+mod outcome;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use self::command::Command;
+pub use self::command::EncodedCommand;
+pub(crate) use self::encoding::serialize_outcomes;
+pub(crate) use self::entry::Entry;
+pub use self::entry::{DedupWindow, Quotas};
+pub use self::format::FormatVersion;
+pub use self::outcome::{Event, Published};
+pub(crate) use self::outcome::{Outcome, Refusal, Reply};

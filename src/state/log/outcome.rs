@@ -5,20 +5,19 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use super::codec::{self, CodecError};
-use crate::domain::{LogIndex, Message, NodeId, Position, Seq, Timestamp, TopicName, TopicSettings, UserId};
-use crate::state::presence::RosterChange;
-use crate::state::topics::topic::TopicInfo;
+use super::encoding::settings_in_outcome;
+use crate::domain::topic_settings::TopicSettings;
+use crate::domain::{LogIndex, Message, NodeId, Position, Seq, Timestamp, TopicName, UserId};
+use crate::state::topics::TopicInfo;
+use crate::state::{LineRefusal, RosterChange};
 
-/// The version that the bytes of outcomes start with.
-const VERSION: u8 = 4;
-
-/// The result of a command, the same on every node.
-pub type Outcome = Result<Reply, Refusal>;
+/// The result of a command, the same on every node. It is sent to the node that has forwarded the command, so new variants of
+/// both enums go to their ends.
+pub(crate) type Outcome = Result<Reply, Refusal>;
 
 /// The command succeeded.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Reply {
+pub(crate) enum Reply {
     TopicCreated(TopicInfo),
     /// The topic existed already, with matching settings.
     TopicExists(TopicInfo),
@@ -28,8 +27,8 @@ pub enum Reply {
     Published(Vec<Published>),
     /// The id that was allocated for a new node.
     NodeAllotted(NodeId),
-    /// A no-op that only advances the state machine's clock was applied.
-    Ticked,
+    /// The command has nothing to report.
+    Done,
     /// The state was hashed. See [`Machine::digest_checkpoint`](crate::state::Machine::digest_checkpoint).
     Marked {
         entry: LogIndex,
@@ -75,11 +74,14 @@ impl Published {
 
 /// Why a command was refused. It has changed nothing.
 #[derive(Clone, Debug, Error, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Refusal {
+pub(crate) enum Refusal {
     #[error("the topic does not exist")]
     TopicNotFound,
     #[error("the topic exists with other settings")]
-    TopicExists { existing: TopicSettings },
+    TopicExists {
+        #[serde(with = "settings_in_outcome")]
+        existing: TopicSettings,
+    },
     /// Nothing of the batch was stored.
     #[error("the idempotency key of message {line} was used for another message")]
     KeyReused {
@@ -103,6 +105,9 @@ pub enum Refusal {
     PolicyNotFound,
     #[error("there are too many policies")]
     PoliciesFull,
+    /// No line was stored: the first one that can't be, by its index, and why. `None` in the reply of another node.
+    #[error("a line was refused")]
+    Lines(Option<(usize, LineRefusal)>),
 }
 
 /// An event for subscribers. `position` is the last one assigned before it.
@@ -134,37 +139,4 @@ pub enum Event {
         /// Since when the user is online. `None` if offline.
         since: Option<Timestamp>,
     },
-}
-
-/// Encodes an outcome for the node that forwarded the command.
-#[must_use]
-pub fn encode_outcome(outcome: &Outcome) -> Vec<u8> {
-    codec::encode(VERSION, outcome)
-}
-
-/// # Errors
-/// The bytes are damaged or have an unknown version.
-pub fn decode_outcome(bytes: &[u8]) -> Result<Outcome, CodecError> {
-    codec::decode(VERSION, bytes)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_outcome_survives_encoding() {
-        let published =
-            Published { position: Position::new(7), seq: Seq::new(3), created_at: Timestamp::MAX, repeated: true };
-        let outcomes = [
-            Ok(Reply::Published(vec![published])),
-            Ok(Reply::NodeAllotted(NodeId::new(2))),
-            Err(Refusal::KeyReused { line: 3 }),
-            Err(Refusal::TopicExists { existing: TopicSettings::default() }),
-        ];
-        for outcome in outcomes {
-            assert_eq!(decode_outcome(&encode_outcome(&outcome)), Ok(outcome));
-        }
-        assert_eq!(decode_outcome(&[1]), Err(CodecError::Version { found: 1, expected: 4 }));
-    }
 }

@@ -152,7 +152,8 @@ pub(in crate::state) fn row(topic: &Topic) -> TopicRow {
     let (seqs, keys) = (topic.retained.numbers(), topic.keys.retained());
     TopicRow {
         name: topic.name.clone(),
-        settings: topic.settings(),
+        retention: topic.settings.retention,
+        presence: topic.settings.presence,
         created_at: topic.created_at,
         // Where deleted topics of the same name ended, to tell resuming clients what they missed.
         predecessor_offsets: topic.predecessor_offsets,

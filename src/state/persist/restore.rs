@@ -9,16 +9,18 @@ use super::digest::RecentDigests;
 use super::rows::{
     self, MetaAdditions, MetaRow, PackedKey, PolicyCounters, RowKey, TopicAdditions, TopicLifetime, TopicRow,
 };
+use crate::domain::topic_settings::TopicSettings;
 use crate::domain::{Epoch, Message, Position};
 use crate::state::access::Access;
 use crate::state::log::codec::{self, CodecError};
+use crate::state::log::encoding::Settings9;
 use crate::state::presence::{MemberRow, Presence};
 use crate::state::presence_log::LostChanges;
 use crate::state::topics::forgotten::Forgotten;
 use crate::state::topics::keys::{IdempotencyKeys, IdempotencyRecord};
 use crate::state::topics::lost_keys::LostKeys;
 use crate::state::topics::payloads::Payloads;
-use crate::state::topics::policies::{NewTopic, Policies, PolicyRow};
+use crate::state::topics::policies::Policies;
 use crate::state::topics::queue::Queue;
 use crate::state::topics::tombstones::{Tombstone, Tombstones};
 use crate::state::topics::topic::{MessageMeta, Topic, TopicId};
@@ -161,7 +163,7 @@ impl MachineBuilder {
                     machine.member(number, codec::decode_unversioned(&value).map_err(damaged)?)?;
                 }
                 (RowKey::Policy(number), Some(machine)) => {
-                    let row = PolicyRow::decode(&value).map_err(damaged)?;
+                    let row = rows::decode_policy(&value).map_err(damaged)?;
                     check(machine.policies.restore(number, row), Inconsistency::Policies)?;
                 }
             }
@@ -215,9 +217,16 @@ impl MachineBuilder {
         lifetime: TopicLifetime,
         added: TopicAdditions,
     ) -> Result<(), Inconsistency> {
-        let new = NewTopic { settings: row.settings, expiry: lifetime.expiry, added: added.settings };
+        let Settings9 { end, presence_log } = added.settings;
+        let settings = TopicSettings {
+            retention: row.retention,
+            presence: row.presence,
+            presence_log,
+            expiry: lifetime.expiry,
+            end,
+        };
         // `predecessor_offsets` mark where deleted topics of the same name ended.
-        let mut topic = Topic::new(id, row.name.clone(), new, row.created_at, row.predecessor_offsets);
+        let mut topic = Topic::new(id, row.name.clone(), settings, row.created_at, row.predecessor_offsets);
         topic.expiry_set_at = lifetime.expiry_set_at;
         topic.end_set_at = added.end_set_at;
         topic.closed = lifetime.closed;
@@ -258,7 +267,7 @@ impl MachineBuilder {
     }
 
     fn member(&mut self, number: u64, row: MemberRow) -> Result<(), Inconsistency> {
-        let has_topic = self.topics.get(&row.topic).is_some_and(|rebuilt| rebuilt.row.settings.presence);
+        let has_topic = self.topics.get(&row.topic).is_some_and(|rebuilt| rebuilt.row.presence);
         check(self.presence.restore(number, row) && has_topic, Inconsistency::Presence)
     }
 

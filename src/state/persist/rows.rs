@@ -12,7 +12,7 @@
 //! | ticket    | `06` number                   | stream ticket id, token identity, patterns, expiry             |
 //! | revocation | `07` number                  | revoked token or subject, time, expiry                         |
 //! | member    | `08` number                   | presence: topic id, user, times, data, nodes                   |
-//! | policy    | `09` number                   | pattern, defaults for new topics, `AddedTopicSettings`         |
+//! | policy    | `09` number                   | pattern, `Policy7`, `Settings9`                                |
 //! | –         | [`RESERVED_CONSENSUS`] …      | reserved for consensus; opaque here                            |
 //!
 //! Fields are written in the order of the structs and functions below. What format versions 7 and 9 have added at the end of
@@ -23,15 +23,18 @@ use std::borrow::Cow;
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 
 use super::digest::Digest;
 use super::packing;
+use crate::domain::Retention;
+use crate::domain::topic_settings::TopicPolicy;
 use crate::domain::{
-    AddedTopicSettings, Epoch, EventTypeAndEndOfTopic, Expiry, LogIndex, Message, NodeId, Position, Seq, Timestamp,
-    TopicName, TopicSettings,
+    Epoch, EventTypeAndEndOfTopic, Expiry, LogIndex, Message, NodeId, Position, Seq, Timestamp, TopicName,
 };
+use crate::state::PolicyRow;
 use crate::state::log::codec::{self, CodecError};
+use crate::state::log::encoding::{Policy7, Settings9};
 use crate::state::topics::forgotten::Summary;
 use crate::state::topics::keys::IdempotencyRecord;
 use crate::state::topics::tombstones::LastOffsets;
@@ -286,7 +289,8 @@ pub(super) fn decode_meta(bytes: &[u8]) -> Result<(FormatVersion, MetaRow, MetaA
 #[derive(Debug, Serialize, Deserialize)]
 pub(in crate::state) struct TopicRow {
     pub(in crate::state) name: TopicName,
-    pub(in crate::state) settings: TopicSettings,
+    pub(super) retention: Retention,
+    pub(super) presence: bool,
     pub(in crate::state) created_at: Timestamp,
     /// Where deleted topics of the same name ended, to tell resuming clients what they missed.
     pub(in crate::state) predecessor_offsets: LastOffsets,
@@ -314,7 +318,7 @@ pub(in crate::state) struct TopicLifetime {
 /// Since version 9.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(in crate::state) struct TopicAdditions {
-    pub(in crate::state) settings: AddedTopicSettings,
+    pub(in crate::state) settings: Settings9,
     pub(in crate::state) end_set_at: Timestamp,
     /// When the newest key was published that the limit for all topics made it forget.
     pub(in crate::state) keys_forgotten_up_to: Timestamp,
@@ -326,4 +330,21 @@ pub(super) fn encode_topic(row: &TopicRow, lifetime: &TopicLifetime, added: &Top
 
 pub(in crate::state) fn decode_topic(bytes: &[u8]) -> Result<(TopicRow, TopicLifetime, TopicAdditions), CodecError> {
     codec::decode_extended_twice(bytes)
+}
+
+impl Serialize for PolicyRow {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        let first = (&self.pattern, Policy7::of(&self.policy));
+        match Settings9::after(&self.policy.settings) {
+            rest if rest == Settings9::default() => first.serialize(to),
+            rest => (first, rest).serialize(to),
+        }
+    }
+}
+
+pub(super) fn decode_policy(bytes: &[u8]) -> Result<PolicyRow, CodecError> {
+    let ((pattern, policy), rest): ((_, Policy7), Settings9) = codec::decode_extended(bytes)?;
+    let mut policy = TopicPolicy::from(policy);
+    (policy.settings.end, policy.settings.presence_log) = rest.into_change().unwrap_or_default();
+    Ok(PolicyRow { pattern, policy })
 }

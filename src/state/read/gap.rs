@@ -1,7 +1,7 @@
 //! Gaps: messages that a client has missed and can't read any more.
 
 use super::history::before;
-use crate::domain::{Position, Selection, TopicName};
+use crate::domain::{Position, TopicName};
 use crate::state::Machine;
 use crate::state::topics::tombstones::LastOffsets;
 use crate::state::topics::topic::Topic;
@@ -42,45 +42,9 @@ impl Machine {
         self.gap(name, before(position))?.missed
     }
 
-    /// What a client has missed after `cursor`: the topics with gaps among the selected names and patterns, each
-    /// once. Doesn't include deleted topics that only a pattern selects and whose tombstones were dropped: see
-    /// [`Self::forgot_deletions_after`].
-    pub fn gaps<'a>(
-        &'a self,
-        selection: &'a Selection,
-        cursor: Position,
-    ) -> impl Iterator<Item = (&'a TopicName, Gap)> {
-        let existing = self
-            .topics
-            .selected(selection)
-            .into_iter()
-            .filter_map(move |topic| Some((&topic.name, Self::gap_in(topic, cursor)?)));
-        let named = selection
-            .topics
-            .iter()
-            .filter(|name| self.topics.get(name).is_none())
-            .filter_map(move |name| Some((name, self.gap(name, cursor)?)));
-        let deleted = self
-            .tombstones
-            .rows
-            .values()
-            .map(|tombstone| &tombstone.name)
-            .filter(|name| !selection.topics.contains(*name) && selection.contains(name))
-            .filter_map(move |name| Some((name, self.gap(name, cursor)?)));
-        existing.chain(named).chain(deleted)
-    }
-
-    /// The selected topics whose first messages were evicted.
-    #[must_use]
-    pub fn truncated_topics(&self, selection: &Selection) -> Vec<TopicName> {
-        let topics = self.topics.selected(selection).into_iter();
-        topics.filter(|topic| topic.evicted.position > Position::ZERO).map(|topic| topic.name.clone()).collect()
-    }
-
-    /// Whether the names of deleted topics with messages after `cursor` have been forgotten. A pattern may have matched them.
-    #[must_use]
-    pub fn forgot_deletions_after(&self, cursor: Position) -> bool {
-        cursor < self.tombstones.forgotten.last()
+    /// The name of a topic or of a tombstone, borrowed from the state.
+    pub(crate) fn known_name(&self, name: &TopicName) -> Option<&TopicName> {
+        self.topics.get(name).map(|topic| &topic.name).or_else(|| Some(&self.tombstones.get(name)?.name))
     }
 
     fn gap_in(topic: &Topic, cursor: Position) -> Option<Gap> {

@@ -60,13 +60,22 @@ pub(crate) struct ByCreation<T>(BTreeMap<(Option<TopicId>, usize), T>);
 
 /// The next message of each topic that has one to read.
 #[derive(Debug, Default)]
-pub(crate) struct Unread(BinaryHeap<Reverse<(Position, TopicName)>>);
+pub(crate) struct Unread(pub(crate) BinaryHeap<Reverse<(Position, TopicName)>>);
 
 impl Survey {
     /// For the wanted messages up to a position.
     pub(crate) fn new(selection: Arc<Selection>, wanted: Wanted, up_to: Position) -> Self {
         let after = if let Wanted::After(cursor) = wanted { cursor } else { up_to };
         Self { selection, wanted, up_to, search: None, compared: 0, found: Found { after, ..Found::default() } }
+    }
+
+    /// Takes all steps at once, for a selection that is known to be small.
+    pub(crate) fn finish(mut self, machine: &Machine) -> Found {
+        loop {
+            if let ControlFlow::Break(found) = self.step(machine) {
+                return found;
+            }
+        }
     }
 
     /// Returns the result after the last step, and the work done after any other.

@@ -2,15 +2,15 @@
 
 use super::replica::Replica;
 use super::{entry_at, name};
-use crate::domain::{
-    Headers, IdempotencyKey, JsonText, LogIndex, NewMessage, Position, Retention, TopicName, TopicSettings,
-};
-use crate::state::{Command, DigestCheckpoint};
+use crate::domain::topic_settings::DefaultSettings;
+use crate::domain::{Headers, IdempotencyKey, JsonText, LogIndex, NewMessage, Position, Retention, TopicName};
+use crate::state::DigestCheckpoint;
+use crate::state::log::Command;
 
 fn publish(topic: &str, value: &str, key: Option<&str>) -> Command {
     let key = key.map(|key| IdempotencyKey::parse(key).expect("a key"));
     let message = NewMessage::new(JsonText::parse(value).expect("JSON"), Headers::default(), None, key);
-    Command::Publish { topic: name(topic), messages: vec![message], create: Some(TopicSettings::default()) }
+    Command::Publish { topic: name(topic), messages: vec![message], create: Some(DefaultSettings::default()) }
 }
 
 fn replica(commands: &[Command]) -> Replica {

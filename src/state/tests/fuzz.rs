@@ -6,8 +6,11 @@ use super::entry_at;
 use super::restore::{commands, rows};
 use crate::domain::NodeId;
 use crate::fuzz::Target;
+use crate::state::log::Outcome;
+use crate::state::log::codec::decode_unversioned;
 use crate::state::log::codec::encode_unversioned;
-use crate::state::{AnyEntry, EncodedCommand, Machine, Refusal, Reply, decode_outcome, encode_outcome};
+use crate::state::log::{Entry, Refusal, Reply};
+use crate::state::{EncodedCommand, Machine};
 
 #[test]
 fn fuzz_entries() {
@@ -22,10 +25,10 @@ fn fuzz_entries() {
         ..Target::new("entries of the log", corpus)
     }
     .run(|input| {
-        if let Ok(entry) = AnyEntry::decode(input) {
+        if let Ok(entry) = Entry::decode(input) {
             let mut machine = Machine::new();
             let index = machine.applied();
-            machine.apply_any(index, entry, &mut Vec::new());
+            machine.apply_entry(index, entry, &mut Vec::new());
         }
     });
 }
@@ -34,11 +37,11 @@ fn fuzz_entries() {
 fn fuzz_commands_and_outcomes() {
     let mut corpus: Vec<_> = commands().iter().map(|command| command.encode().as_bytes().to_vec()).collect();
     corpus.extend(
-        [Ok(Reply::NodeAllotted(NodeId::new(3))), Err(Refusal::TopicsFull)].map(|outcome| encode_outcome(&outcome)),
+        [Ok(Reply::NodeAllotted(NodeId::new(3))), Err(Refusal::TopicsFull)].map(|outcome| encode_unversioned(&outcome)),
     );
     Target::new("commands and outcomes", corpus).run(|input| {
         let _ = EncodedCommand::parse(input.to_vec().into());
-        let _ = decode_outcome(input);
+        let _ = decode_unversioned::<Outcome>(input);
     });
 }
 
@@ -54,7 +57,7 @@ fn fuzz_snapshot_rows() {
     }
     .run(|input| {
         // Mutated rows (key-value records) may be in any order.
-        if let Ok(rows) = crate::state::log::codec::decode_unversioned::<Vec<(Vec<u8>, Vec<u8>)>>(input) {
+        if let Ok(rows) = decode_unversioned::<Vec<(Vec<u8>, Vec<u8>)>>(input) {
             let _ = Machine::restore(rows.into_iter().map(Ok::<_, Infallible>));
         }
     });

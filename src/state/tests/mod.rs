@@ -8,8 +8,13 @@ mod restore;
 mod scale;
 mod scripts;
 
-use super::{Command, DedupWindow, Entry, Quotas};
-use crate::domain::{Timestamp, TopicName};
+use std::collections::VecDeque;
+use std::iter;
+use std::sync::Arc;
+
+use super::log::{Command, Entry};
+use super::{DedupWindow, Found, Machine, MessageRef, Quotas, Survey, Unread, Wanted};
+use crate::domain::{Position, Selection, Timestamp, TopicName};
 
 fn name(name: &str) -> TopicName {
     TopicName::parse(name).expect("a name")
@@ -19,4 +24,18 @@ fn name(name: &str) -> TopicName {
 fn entry_at(millis: u64, commands: Vec<Command>) -> Entry {
     let time = Timestamp::from_millis(millis);
     Entry { time, key_window: DedupWindow::default(), quotas: Quotas::default(), commands }
+}
+
+/// What a stream finds that opens now.
+fn survey(machine: &Machine, selection: &Selection, wanted: Wanted) -> Found {
+    survey_up_to(machine, selection, wanted, machine.position())
+}
+
+fn survey_up_to(machine: &Machine, selection: &Selection, wanted: Wanted, up_to: Position) -> Found {
+    Survey::new(Arc::new(selection.clone()), wanted, up_to).finish(machine)
+}
+
+/// All that the stream then reads from history.
+fn locate_all(machine: &Machine, mut unread: Unread, up_to: Position) -> VecDeque<MessageRef> {
+    iter::repeat_with(|| unread.locate(machine, up_to)).take_while(|refs| !refs.is_empty()).flatten().collect()
 }

@@ -7,32 +7,56 @@ use std::sync::Arc;
 
 use proptest::prelude::*;
 
-use super::entry_at;
 use super::replica::{Replica, Rows};
-use super::scale::survey;
+use super::{entry_at, locate_all, survey, survey_up_to};
+use crate::domain::topic_settings::DefaultSettings;
+use crate::domain::topic_settings::{SettingsChange, TopicPolicy};
+use crate::domain::{EndPermission, EndingChange};
 use crate::domain::{
     Expiry, Headers, IdempotencyKey, JsonText, MemberData, Message, NewMessage, NodeId, Pattern, Position, Retention,
-    RetentionChange, RevocationTarget, Selection, SettingsChange, TicketId, Timestamp, TokenIdentity, TopicName,
-    TopicPolicy, TopicSettings, UserId,
+    RetentionChange, RevocationTarget, Selection, TicketId, Timestamp, TokenIdentity, TopicName, UserId,
 };
+use crate::state::Line;
+use crate::state::log::{Command, Entry, Reply};
 use crate::state::{
-    Command, DedupWindow, EXPIRY_STEPS_PER_ENTRY_MAX, Entry, Event, HistoryRange, MEMBERS_PER_TOPIC_MAX,
-    MEMBERSHIPS_PER_USER_MAX, Machine, Missed, Page, PageLimit, PresenceEntry, PresentUser, Quotas, Reply, Ticket,
-    Wanted,
+    DedupWindow, EXPIRY_STEPS_PER_ENTRY_MAX, Event, HistoryRange, MEMBERS_PER_TOPIC_MAX, MEMBERSHIPS_PER_USER_MAX,
+    Machine, Missed, Page, PageLimit, PresenceEntry, PresentUser, Quotas, Ticket, Wanted,
 };
 
 /// An event in the life of a node.
 #[derive(Clone, Debug)]
 enum Step {
-    Apply(Entry),
+    /// An entry, and a stream that opens after it.
+    Apply(Entry, Box<Reader>),
     BeginCheckpoint,
     EndCheckpoint,
     Restart,
 }
 
+/// What a stream asks for. Its positions are taken from those that there are.
+#[derive(Clone, Debug)]
+struct Reader {
+    selection: Selection,
+    positions: [prop::sample::Index; 2],
+    tail: usize,
+    since: Timestamp,
+}
+
+fn reader() -> impl Strategy<Value = Reader> {
+    let selection = (prop::collection::btree_set(name(), 0..3), prop::collection::btree_set(pattern(), 0..3));
+    (selection, any::<[prop::sample::Index; 2]>(), 0..4_usize, 0..20_000_u64).prop_map(
+        |((topics, patterns), positions, tail, since)| Reader {
+            selection: Selection { topics, patterns },
+            positions,
+            tail,
+            since: Timestamp::from_millis(since),
+        },
+    )
+}
+
 fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
-        8 => entry().prop_map(Step::Apply),
+        8 => (entry(), reader()).prop_map(|(entry, reader)| Step::Apply(entry, Box::new(reader))),
         1 => Just(Step::BeginCheckpoint),
         1 => Just(Step::EndCheckpoint),
         1 => Just(Step::Restart),
@@ -53,15 +77,15 @@ fn command() -> impl Strategy<Value = Command> {
         2 => (name(), settings(), change()).prop_map(|(name, default, settings)| {
             Command::CreateTopic { name, settings, default }
         }),
-        1 => (name(), change()).prop_map(|(name, change)| Command::ChangeTopic { name, change }),
-        1 => (name(), change(), expiry()).prop_map(|(name, change, expiry)| {
-            Command::ChangeTopicWithExpiry { name, change, expiry }
-        }),
+        2 => (name(), change()).prop_map(|(name, change)| Command::ChangeTopic { name, change }),
         1 => (pattern(), policy()).prop_map(|(pattern, policy)| Command::SetPolicy { pattern, policy }),
         1 => pattern().prop_map(|pattern| Command::DeletePolicy { pattern }),
         1 => name().prop_map(|name| Command::DeleteTopic { name }),
         8 => (name(), prop::collection::vec(message(), 0..4), prop::option::of(settings()))
             .prop_map(|(topic, messages, create)| Command::Publish { topic, messages, create }),
+        2 => prop::collection::vec((name(), message(), prop::option::of(settings())), 0..4).prop_map(|lines| {
+            Command::PublishLines(lines.into_iter().map(|(topic, message, create)| Line { topic, message, create }).collect())
+        }),
         1 => Just(Command::AllotNode),
         1 => Just(Command::Tick),
         1 => (identity(), 0..20_000_u64).prop_map(|(identity, until)| Command::CreateTicket {
@@ -78,8 +102,8 @@ fn command() -> impl Strategy<Value = Command> {
             Command::Revoke { whom: target, until: Timestamp::from_millis(until) }
         }),
         4 => (node(), prop::collection::vec(presence_entry(), 0..4), prop::collection::vec((name(), user()), 0..3))
-            .prop_map(|(node, joined, left)| Command::update_presence(node, joined, left)),
-        1 => node().prop_map(Command::clear_node_presence),
+            .prop_map(|(node, joined, left)| Command::UpdatePresence { node, joined, left }),
+        1 => node().prop_map(|node| Command::ClearPresence { node }),
     ]
 }
 
@@ -113,7 +137,7 @@ fn pattern() -> impl Strategy<Value = Pattern> {
 }
 
 fn policy() -> impl Strategy<Value = TopicPolicy> {
-    (change(), expiry()).prop_map(|(settings, expiry)| TopicPolicy { settings, auto_create: None, expiry })
+    change().prop_map(|settings| TopicPolicy { settings, auto_create: None })
 }
 
 fn expiry() -> impl Strategy<Value = Expiry> {
@@ -133,13 +157,27 @@ fn presence_entry() -> impl Strategy<Value = PresenceEntry> {
     (name(), user(), prop::option::of(data)).prop_map(|(topic, user, data)| PresenceEntry { topic, user, data })
 }
 
-fn settings() -> impl Strategy<Value = TopicSettings> {
-    change().prop_map(|change| change.applied_to(TopicSettings::default()))
+fn settings() -> impl Strategy<Value = DefaultSettings> {
+    (retention(), any::<bool>())
+        .prop_map(|(change, presence)| DefaultSettings { retention: change.applied_to(Retention::default()), presence })
 }
 
 fn change() -> impl Strategy<Value = SettingsChange> {
-    (retention(), prop::option::of(any::<bool>()))
-        .prop_map(|(retention, presence)| SettingsChange { retention, presence })
+    let permission = prop::sample::select(&[EndPermission::Publish, EndPermission::Manage]);
+    let end = (rarely(permission), rarely(prop::option::of(1..10_u32)))
+        .prop_map(|(permission, after_seconds)| EndingChange { permission, after_seconds });
+    (retention(), prop::option::of(any::<bool>()), rarely(prop::option::of(name())), prop::option::of(expiry()), end)
+        .prop_map(|(retention, presence, presence_log, expiry, end)| SettingsChange {
+            retention,
+            presence,
+            presence_log,
+            expiry,
+            end,
+        })
+}
+
+fn rarely<S: Strategy>(value: S) -> impl Strategy<Value = Option<S::Value>> {
+    prop::option::weighted(0.1, value)
 }
 
 fn retention() -> impl Strategy<Value = RetentionChange> {
@@ -237,14 +275,14 @@ impl Model {
 const NO_LIMIT: PageLimit = PageLimit { messages: usize::MAX, bytes: u64::MAX };
 
 /// Checks everything that a reader can query against the model.
-fn check(replica: &Replica, model: &Model, published_before_this_entry: usize) {
+fn check(replica: &Replica, model: &Model, published_before_this_entry: usize, reader: &Reader) {
     let machine = &replica.machine;
     assert_eq!(machine.position().get(), model.published.len() as u64);
     let mut retained: Vec<Arc<Message>> = Vec::new();
     for name in NAMES.map(super::name) {
         let range = HistoryRange { after: Position::ZERO, before: None, reverse: false };
         let sources = machine.history(&name, range, NO_LIMIT).map(|Page { slots: sources, .. }| sources);
-        let info = machine.topic(&name);
+        let info = machine.topic_info(&name);
         assert_eq!(sources.is_some(), model.topics.contains_key(&name));
         assert_eq!(info.is_some(), model.topics.contains_key(&name));
         let kept: Vec<Arc<Message>> = sources.iter().flatten().map(|source| replica.fetch(source)).collect();
@@ -290,27 +328,51 @@ fn check(replica: &Replica, model: &Model, published_before_this_entry: usize) {
 
     check_presence(machine, model);
     retained.sort_by_key(|message| message.position);
-    let everything = Selection { patterns: [Pattern::parse("**").expect("a pattern")].into(), ..Selection::default() };
-    let read = machine.read(&everything, Position::ZERO, machine.position(), NO_LIMIT);
-    let Page { slots: sources, .. } = &read;
-    assert_eq!(sources.iter().map(|source| replica.fetch(source)).collect::<Vec<_>>(), retained);
-    let refs = machine.locate(&everything, Position::ZERO, machine.position());
-    assert_eq!(machine.read_refs(&refs, NO_LIMIT), read);
-    let mut found = survey(machine, &everything, Wanted::After(Position::ZERO));
-    assert_eq!(found.unread.locate(machine, machine.position()), refs);
-    let gaps: BTreeMap<_, _> =
-        machine.gaps(&everything, Position::ZERO).map(|(name, gap)| (name.clone(), gap)).collect();
-    let surveyed = found.gaps.into_vec();
-    assert_eq!((surveyed.len(), &BTreeMap::from_iter(surveyed)), (gaps.len(), &gaps));
-    let truncated = survey(machine, &everything, Wanted::Retained).truncated.into_vec();
-    assert_eq!(truncated, machine.truncated_topics(&everything), "in the order of their creation");
-    let tails = machine.locate_tails(&machine.tails(&everything, 2), Position::ZERO, machine.position());
-    assert_eq!(survey(machine, &everything, Wanted::Tail(2)).unread.locate(machine, machine.position()), tails);
-    for time in retained.iter().map(|message| message.created_at).collect::<BTreeSet<_>>() {
-        let since = machine.since(&everything, time);
-        assert_eq!(survey(machine, &everything, Wanted::Since(time)).after, since);
-        assert!(retained.iter().all(|message| message.created_at < time || message.position > since));
+    check_stream(replica, model, &retained, reader);
+}
+
+/// Checks what a stream finds, for each way to start. `retained`: all messages that can be read, in order.
+fn check_stream(replica: &Replica, model: &Model, retained: &[Arc<Message>], reader: &Reader) {
+    let (machine, Reader { selection, positions, tail, since }) = (&replica.machine, reader);
+    let [one, other] = positions.map(|index| Position::new(index.index(model.published.len() + 1) as u64));
+    let (cursor, up_to) = (one.min(other), one.max(other));
+    let selected: Vec<_> = retained.iter().filter(|message| selection.contains(&message.topic)).collect();
+    let check_messages = |wanted, is_wanted: &dyn Fn(&Message) -> bool| {
+        let found = survey_up_to(machine, selection, wanted, up_to);
+        let page = machine.read_refs(&locate_all(machine, found.unread, up_to), NO_LIMIT);
+        let read: Vec<_> = page.slots.iter().map(|source| replica.fetch(source)).collect();
+        let expected = selected.iter().copied().filter(|message| message.position <= up_to && is_wanted(message));
+        assert_eq!(read, expected.cloned().collect::<Vec<_>>(), "{wanted:?} up to {up_to}");
+        assert!(read.iter().all(|message| message.position > found.after), "a stream starts before its messages");
+        (found.gaps.into_vec(), found.truncated.into_vec())
+    };
+    let names = || NAMES.map(super::name).into_iter().filter(|name| selection.contains(name));
+
+    let (mut gaps, _) = check_messages(Wanted::After(cursor), &|message| message.position > cursor);
+    gaps.sort_by(|one, other| one.0.cmp(&other.0));
+    assert_eq!(gaps, names().filter_map(|name| Some((name.clone(), machine.gap(&name, cursor)?))).collect::<Vec<_>>());
+
+    let (_, truncated) = check_messages(Wanted::Retained, &|_| true);
+    for name in names().filter(|name| model.topics.contains_key(name)) {
+        let has_evicted = model.messages_of(&name).first().is_some_and(|first| !retained.contains(first));
+        assert_eq!(truncated.contains(&name), has_evicted, "{name}");
     }
+
+    check_messages(Wanted::Tail(*tail as u64), &|message| {
+        let is_later = |other: &&&Arc<Message>| {
+            other.topic == message.topic && other.position > message.position && other.position <= up_to
+        };
+        selected.iter().filter(is_later).count() < *tail
+    });
+
+    // It starts before an evicted message, too, and then reports that as a gap.
+    let found = survey(machine, selection, Wanted::Since(*since));
+    let published = names().flat_map(|name| model.messages_of(&name)).filter(|message| message.created_at >= *since);
+    let has_gap = |name: &TopicName| machine.gap(name, found.after).is_some();
+    for message in published {
+        assert!(if retained.contains(message) { message.position > found.after } else { has_gap(&message.topic) });
+    }
+    assert!(selected.iter().all(|message| message.created_at >= *since || message.position <= found.after));
 }
 
 /// Checks that the events are enough to know all members.
@@ -318,7 +380,7 @@ fn check_presence(machine: &Machine, model: &Model) {
     let mut online: BTreeSet<UserId> = BTreeSet::new();
     for name in NAMES.map(super::name) {
         let roster = machine.roster(&name, None, usize::MAX);
-        let has_presence = machine.topic(&name).is_some_and(|info| info.settings.presence);
+        let has_presence = machine.topic_info(&name).is_some_and(|info| info.settings.presence);
         assert_eq!(roster.is_some(), has_presence);
         let members: Vec<PresentUser> =
             model.rosters.get(&name).into_iter().flatten().map(|(_, member)| member.clone()).collect();
@@ -354,13 +416,13 @@ proptest! {
         let (mut uninterrupted, mut restarted, mut model) = (Replica::default(), Replica::default(), Model::default());
         for step in steps {
             match step {
-                Step::Apply(entry) => {
+                Step::Apply(entry, reader) => {
                     let before = model.published.len();
                     let result = uninterrupted.apply(&entry);
                     prop_assert_eq!(&restarted.apply(&entry), &result);
                     model.observe(&result.1);
-                    check(&uninterrupted, &model, before);
-                    check(&restarted, &model, before);
+                    check(&uninterrupted, &model, before, &reader);
+                    check(&restarted, &model, before, &reader);
                 }
                 Step::BeginCheckpoint => restarted.begin_checkpoint(),
                 Step::EndCheckpoint => restarted.end_checkpoint(),
@@ -386,7 +448,7 @@ proptest! {
         let mut first: BTreeMap<IdempotencyKey, Arc<Message>> = BTreeMap::new();
         for (messages, restart) in batches {
             let publish =
-                Command::Publish { topic: topic.clone(), messages: messages.clone(), create: Some(TopicSettings::default()) };
+                Command::Publish { topic: topic.clone(), messages: messages.clone(), create: Some(DefaultSettings::default()) };
             let (outcomes, events) = replica.apply(&entry_at(0, vec![publish]));
             let mut stored = events.into_iter().filter_map(|event| match event {
                 Event::Published(message) => Some(message),
@@ -432,7 +494,7 @@ fn expiry_work_is_bounded_and_continues_with_the_next_entry() {
     replica.apply(&entry_at(0, (0..4).map(publish).collect()));
 
     let left = |replica: &Replica| -> u64 {
-        (0..4).filter_map(|number| replica.machine.topic(&name(number))).map(|info| info.messages).sum()
+        (0..4).filter_map(|number| replica.machine.topic_info(&name(number))).map(|info| info.messages).sum()
     };
     let mut remaining = vec![left(&replica)];
     while replica.machine.next_expiry().is_some() {
@@ -451,7 +513,11 @@ fn expiry_work_is_bounded_and_continues_with_the_next_entry() {
 fn the_number_of_members_is_limited_by_topic_and_by_user() {
     let settings = SettingsChange { presence: Some(true), ..SettingsChange::default() };
     let topic = |number: usize| TopicName::parse(&format!("room:{number}")).expect("a name");
-    let create = |number| Command::CreateTopic { name: topic(number), settings, default: TopicSettings::default() };
+    let create = |number| Command::CreateTopic {
+        name: topic(number),
+        settings: settings.clone(),
+        default: DefaultSettings::default(),
+    };
     let presence_entry = |room: usize, user: usize| PresenceEntry {
         topic: topic(room),
         user: UserId::parse(&format!("user-{user}")).expect("a user"),
@@ -460,7 +526,8 @@ fn the_number_of_members_is_limited_by_topic_and_by_user() {
     let mut replica = Replica::default();
     replica.apply(&entry_at(0, (0..=MEMBERSHIPS_PER_USER_MAX).map(create).collect()));
     let mut join_all = |joined| {
-        let (outcomes, _) = replica.apply(&entry_at(0, vec![Command::update_presence(NodeId::new(1), joined, vec![])]));
+        let (outcomes, _) =
+            replica.apply(&entry_at(0, vec![Command::UpdatePresence { node: NodeId::new(1), joined, left: vec![] }]));
         let skipped = outcomes.into_iter().map(|outcome| match outcome {
             // The reply to a presence update.
             Ok(Reply::Attended { passed_over: skipped }) => skipped,

@@ -7,8 +7,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::domain::{LogIndex, Message};
+use crate::state::log::{Entry, Outcome};
 use crate::state::persist::rows::{self, RowChange, RowKey, TopicRow};
-use crate::state::{AnyEntry, Checkpoint, Entry, Event, Machine, MessageSource, Outcome, RestoreError};
+use crate::state::{Checkpoint, Event, Machine, MessageSource, RestoreError};
 
 /// The key-value records of the checkpoint store.
 pub(super) type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
@@ -39,8 +40,8 @@ impl Replica {
     fn replay(&mut self, at: usize) -> (Vec<Outcome>, Vec<Event>) {
         let mut events = Vec::new();
         let index = LogIndex::new(at as u64 + 1);
-        let entry = AnyEntry::decode(&self.log[at]).expect("an encoded entry can be decoded");
-        let outcomes = self.machine.apply_any(index, entry, &mut events);
+        let entry = Entry::decode(&self.log[at]).expect("an encoded entry can be decoded");
+        let outcomes = self.machine.apply_entry(index, entry, &mut events);
         (outcomes, events)
     }
 

@@ -4,12 +4,15 @@ use proptest::prelude::*;
 
 use super::replica::{Replica, Rows, restore};
 use super::{entry_at, name};
+use crate::domain::topic_settings::DefaultSettings;
+use crate::domain::topic_settings::TopicPolicy;
 use crate::domain::{
     Headers, IdempotencyKey, JsonText, LogIndex, NewMessage, NodeId, Pattern, RevocationTarget, TicketId, Timestamp,
-    TokenIdentity, TopicPolicy, TopicSettings, UserId,
+    TokenIdentity, UserId,
 };
+use crate::state::log::Command;
 use crate::state::persist::rows::{self, RESERVED_CONSENSUS, RowKey};
-use crate::state::{CodecError, Command, Inconsistency, Machine, PresenceEntry, RestoreError, Ticket};
+use crate::state::{CodecError, Inconsistency, Machine, PresenceEntry, RestoreError, Ticket};
 
 /// Commands that produce rows (the store's key-value records) of every kind.
 pub(super) fn commands() -> Vec<Command> {
@@ -20,7 +23,7 @@ pub(super) fn commands() -> Vec<Command> {
     let publish = |topic: &str| Command::Publish {
         topic: name(topic),
         messages: vec![message("1"), message("2")],
-        create: Some(TopicSettings { presence: true, ..TopicSettings::default() }),
+        create: Some(DefaultSettings { presence: true, ..DefaultSettings::default() }),
     };
     let ticket = Ticket {
         bearer: TokenIdentity::default(),
@@ -37,7 +40,7 @@ pub(super) fn commands() -> Vec<Command> {
         Command::DeleteTopic { name: name("gone") },
         Command::CreateTicket { id: TicketId::of("t"), ticket, expires_at: Timestamp::from_millis(9) },
         Command::Revoke { whom: RevocationTarget::Subject("eve".to_owned()), until: Timestamp::from_millis(9) },
-        Command::update_presence(NodeId::new(1), vec![presence_entry], Vec::new()),
+        Command::UpdatePresence { node: NodeId::new(1), joined: vec![presence_entry], left: Vec::new() },
         Command::SetPolicy { pattern: Pattern::parse("orders:*").expect("a pattern"), policy: TopicPolicy::default() },
     ]
 }

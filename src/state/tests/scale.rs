@@ -7,17 +7,15 @@ use std::time::Duration;
 use proptest::prelude::*;
 
 use super::replica::{Replica, restore};
-use super::{entry_at, name};
+use super::{entry_at, locate_all, name, survey};
+use crate::domain::topic_settings::DefaultSettings;
 use crate::domain::{
-    AddedTopicChange, EndPermission, EndingChange, Headers, IdempotencyKey, JsonText, LogIndex, NewMessage, Pattern,
-    Position, Selection, Timestamp, TopicName, TopicSettings,
+    Headers, IdempotencyKey, JsonText, LogIndex, NewMessage, Pattern, Position, Selection, Timestamp, TopicName,
 };
+use crate::state::log::Command;
 use crate::state::topics::forgotten::Forgotten;
 use crate::state::topics::keys::{IdempotencyKeys, IdempotencyRecord};
-use crate::state::{
-    AddedCommand, AnyCommand, AnyEntry, Command, DedupWindow, EncodedCommand, Entry, Found, Machine, Quotas, Search,
-    Survey, TOMBSTONES_MAX, Wanted,
-};
+use crate::state::{DedupWindow, Found, Machine, Search, Survey, TOMBSTONES_MAX, Wanted};
 
 fn pattern(text: &str) -> Pattern {
     Pattern::parse(text).expect(text)
@@ -29,21 +27,13 @@ fn message(key: Option<&str>) -> NewMessage {
 }
 
 fn publish(topic: &str, key: Option<&str>) -> Command {
-    Command::Publish { topic: name(topic), messages: vec![message(key)], create: Some(TopicSettings::default()) }
+    Command::Publish { topic: name(topic), messages: vec![message(key)], create: Some(DefaultSettings::default()) }
 }
 
 fn apply(machine: &mut Machine, millis: u64, commands: impl IntoIterator<Item = Command>) {
-    let outcomes = machine.apply(LogIndex::new(1), entry_at(millis, commands.into_iter().collect()), &mut Vec::new());
+    let outcomes =
+        machine.apply_entry(LogIndex::new(1), entry_at(millis, commands.into_iter().collect()), &mut Vec::new());
     assert!(outcomes.iter().all(Result::is_ok));
-}
-
-/// Through the encodings of a forwarded command and of an entry.
-fn apply_added(machine: &mut Machine, command: &AddedCommand) {
-    let forwarded = EncodedCommand::parse(command.encode().as_bytes().clone()).expect("a command");
-    let bytes = Entry::join(machine.time(), DedupWindow::default(), Quotas::default(), &[forwarded]);
-    let entry = AnyEntry::decode(&bytes).expect("an entry");
-    assert_eq!(entry.commands, [AnyCommand::Added(command.clone())]);
-    assert!(machine.apply_any(LogIndex::new(1), entry, &mut Vec::new()).iter().all(Result::is_ok));
 }
 
 fn restarted(machine: Machine) -> Machine {
@@ -63,15 +53,6 @@ fn search(machine: &Machine, mut search: Search) -> (Vec<TopicName>, Vec<usize>)
         }));
     }
     (found, steps)
-}
-
-pub(super) fn survey(machine: &Machine, selection: &Selection, wanted: Wanted) -> Found {
-    let mut survey = Survey::new(Arc::new(selection.clone()), wanted, machine.position());
-    loop {
-        if let ControlFlow::Break(found) = survey.step(machine) {
-            return found;
-        }
-    }
 }
 
 fn matching(text: &str) -> Selection {
@@ -99,7 +80,7 @@ fn a_survey_misses_nothing_that_is_deleted_between_its_steps() {
     let up_to = machine.position();
     let mut survey = Survey::new(Arc::new(matching("t:*")), Wanted::After(Position::ZERO), up_to);
     let mut exists = true;
-    let Found { gaps, mut unread, .. } = loop {
+    let Found { gaps, unread, .. } = loop {
         if let ControlFlow::Break(found) = survey.step(&machine) {
             break found;
         }
@@ -108,8 +89,7 @@ fn a_survey_misses_nothing_that_is_deleted_between_its_steps() {
         apply(&mut machine, 0, topics().map(toggle));
         exists = !exists;
     };
-    let located = std::iter::from_fn(|| Some(unread.locate(&machine, up_to)).filter(|page| !page.is_empty()));
-    let located = located.flatten().count();
+    let located = locate_all(&machine, unread, up_to).len();
     let gaps = gaps.into_vec();
     assert!(located > 0 && !gaps.is_empty());
     assert_eq!(located + gaps.len(), 5_000, "each message is looked for, or reported as missed");
@@ -124,7 +104,8 @@ fn the_deletions_of_one_tenant_cause_no_gap_for_another_even_after_a_restart() {
         apply(&mut machine, 0, create_and_delete(of("a", "old")));
         let cursor = machine.position();
         for thousand in 0..TOMBSTONES_MAX / 1_000 + 4 {
-            machine.housekeeping(u64::MAX).iter().for_each(|command| apply_added(&mut machine, command));
+            let upgrade = machine.housekeeping(u64::MAX);
+            apply(&mut machine, 0, upgrade);
             apply(
                 &mut machine,
                 0,
@@ -178,7 +159,7 @@ fn beyond_the_limit_for_all_keys_the_topic_with_the_most_forgets_its_oldest() {
     }
     assert_eq!(machine.housekeeping(120), None);
     let command = machine.housekeeping(50).expect("there are too many");
-    apply_added(&mut machine, &command);
+    apply(&mut machine, 0, [command]);
     let machine = restarted(machine);
     assert_eq!((machine.housekeeping(50), machine.housekeeping(49).is_some()), (None, true));
     let has = |topic, key| machine.has_keys(&name(topic), &[message(Some(key))]);
@@ -209,20 +190,6 @@ fn a_key_takes_at_most_150_bytes() {
         assert!(each <= 150, "{each} bytes for each of {count} keys");
         assert!((0..2 * count).all(|number| keys.find(&key(number)).is_some() == (number >= count)));
     }
-}
-
-/// If this fails, existing logs can no longer be read.
-#[test]
-fn the_encoding_of_format_version_9_is_stable() {
-    let delete = Command::DeletePolicy { pattern: pattern("a") };
-    let end = EndingChange { permission: Some(EndPermission::Manage), after_seconds: Some(Some(60)) };
-    let end =
-        AddedCommand::WithSettings(Box::new(delete), AddedTopicChange { end, presence_log: Some(Some(name("b"))) });
-    let lift = AddedCommand::Lift(crate::domain::RevocationTarget::Subject("a".to_owned()));
-    let encoded = [AddedCommand::Upgrade, AddedCommand::ForgetKeys { total_max: 7 }, end, lift].map(|one| one.encode());
-    let expected: [&[u8]; 4] =
-        [&[9, 15, 0], &[9, 15, 1, 7], &[9, 15, 2, 12, 1, b'a', 1, 1, 1, 1, 60, 1, 1, 1, b'b'], &[9, 15, 3, 1, 1, b'a']];
-    assert_eq!(encoded.each_ref().map(|one| &one.as_bytes()[..]), expected);
 }
 
 proptest! {

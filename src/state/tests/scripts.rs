@@ -8,16 +8,20 @@ use std::iter;
 use goldenscript::{Argument, Context};
 
 use super::replica::Replica;
+use super::{locate_all, survey, survey_up_to};
+use crate::domain::topic_settings::DefaultSettings;
+use crate::domain::topic_settings::{SettingsChange, TopicPolicy, TopicSettings};
 use crate::domain::{
-    AddedTopicChange, EndingChange, Epoch, Expiry, Headers, IdempotencyKey, JsonText, MemberData, NewMessage, NodeId,
-    Pattern, Position, Retention, RetentionChange, RevocationTarget, Selection, SettingsChange, TicketId, Timestamp,
-    TokenIdentity, TopicName, TopicPolicy, TopicSettings, UserId,
+    EndingChange, Epoch, Expiry, Headers, IdempotencyKey, JsonText, MemberData, NewMessage, NodeId, Pattern, Position,
+    Retention, RetentionChange, RevocationTarget, Selection, TicketId, Timestamp, TokenIdentity, TopicName, UserId,
 };
+use crate::state::log::{Command, Entry, Outcome, Refusal, Reply};
+use crate::state::topics::TopicInfo;
 use crate::state::{
-    AddedCommand, Command, DedupWindow, EncodedCommand, Entry, Event, Gap, HistoryRange, Line, MessageSource, Missed,
-    OutboxRow, Outcome, Page, PageLimit, PresenceEntry, PresentUser, Published, Quotas, Refusal, Reply, Roster,
-    RosterChange, Ticket, TopicInfo, UserStatus,
+    DedupWindow, Event, Gap, HistoryRange, Line, MessageSource, Missed, OutboxRow, Page, PageLimit, PresenceEntry,
+    PresentUser, Published, Quotas, Roster, RosterChange, Ticket, UserStatus,
 };
+use crate::state::{Found, Wanted};
 
 macro_rules! scripts {
     ($($name:ident)*) => {$(
@@ -89,29 +93,15 @@ impl goldenscript::Runner for Runner {
             }
             "create-and-delete" => {
                 let (prefix, count) = (args.topic()?, args.number("count")?);
-                let (settings, default) = (SettingsChange::default(), TopicSettings::default());
                 for number in 0..count {
                     let name = TopicName::parse(&format!("{prefix}{number}"))?;
-                    self.apply(&Command::CreateTopic { name: name.clone(), settings, default })?;
+                    self.apply(&Command::CreateTopic {
+                        name: name.clone(),
+                        settings: SettingsChange::default(),
+                        default: DefaultSettings::default(),
+                    })?;
                     self.apply(&Command::DeleteTopic { name })?;
                 }
-            }
-            "upgrade" => return self.apply_encoded(AddedCommand::Upgrade.encode()),
-            "lift" => return self.apply_encoded(AddedCommand::Lift(RevocationTarget::Subject(args.text()?)).encode()),
-            "publish-lines" => {
-                let lines = args.lines()?;
-                let applied = self.apply_encoded(AddedCommand::PublishLines(lines.clone()).encode())?;
-                let refused = self.replica.machine.first_refused(&lines).filter(|_| !applied.contains('#'));
-                return Ok(refused.map_or(applied, |(index, refusal)| format!("refused: line {index}, {refusal:?}")));
-            }
-            "feed" => {
-                let after_batch = args.text()?.parse()?;
-                let rows = (1..).map(|id| OutboxRow { id, key: 7 }).zip(args.lines()?).collect();
-                return self.apply_encoded(AddedCommand::Feed { after_batch, rows }.encode());
-            }
-            "advance" => {
-                let to = Position::new(args.text()?.parse()?);
-                return self.apply_encoded(AddedCommand::Advance { epoch: Epoch::from_seed([0; 16]), to }.encode());
             }
             "checkpoint" => self.replica.checkpoint(),
             "begin-checkpoint" => self.replica.begin_checkpoint(),
@@ -119,10 +109,7 @@ impl goldenscript::Runner for Runner {
             "restart" => self.replica.restart(),
             name => {
                 return match parse_command(name, &mut args)? {
-                    Some(command) => match args.added_change()? {
-                        added if added == AddedTopicChange::default() => self.apply(&command),
-                        added => self.apply_encoded(AddedCommand::WithSettings(Box::new(command), added).encode()),
-                    },
+                    Some(command) => self.apply(&command),
                     None => self.query(name, &mut args),
                 };
             }
@@ -134,24 +121,15 @@ impl goldenscript::Runner for Runner {
 /// The command for the state machine, unless this line of a script is something else.
 fn parse_command(name: &str, args: &mut Args<'_>) -> Fallible<Option<Command>> {
     let command = match name {
-        "create" => {
-            let (name, settings, default) = (args.topic()?, args.settings()?, TopicSettings::default());
-            match args.expiry()? {
-                None => Command::CreateTopic { name, settings, default },
-                Some(expiry) => Command::CreateTopicWithExpiry { name, settings, default, expiry },
-            }
-        }
-        "change" => {
-            let (name, change) = (args.topic()?, args.settings()?);
-            match args.expiry()? {
-                None => Command::ChangeTopic { name, change },
-                Some(expiry) => Command::ChangeTopicWithExpiry { name, change, expiry },
-            }
-        }
+        "create" => Command::CreateTopic {
+            name: args.topic()?,
+            settings: args.settings()?,
+            default: DefaultSettings::default(),
+        },
+        "change" => Command::ChangeTopic { name: args.topic()?, change: args.settings()? },
         "policy" => {
             let pattern = Pattern::parse(&args.text()?)?;
-            let (settings, auto_create) = (args.settings()?, args.option("auto_create")?);
-            let policy = TopicPolicy { settings, auto_create, expiry: args.expiry()?.unwrap_or_default() };
+            let policy = TopicPolicy { settings: args.settings()?, auto_create: args.option("auto_create")? };
             Command::SetPolicy { pattern, policy }
         }
         "delete-policy" => Command::DeletePolicy { pattern: Pattern::parse(&args.text()?)? },
@@ -163,8 +141,14 @@ fn parse_command(name: &str, args: &mut Args<'_>) -> Fallible<Option<Command>> {
             if name == "publish-last" {
                 messages = messages.into_iter().map(NewMessage::closing_topic).collect();
             }
-            Command::Publish { topic, messages, create: (name == "publish-or-create").then(TopicSettings::default) }
+            Command::Publish { topic, messages, create: (name == "publish-or-create").then(DefaultSettings::default) }
         }
+        "publish-lines" => Command::PublishLines(args.lines()?),
+        "feed" => {
+            let after_batch = args.text()?.parse()?;
+            Command::Feed { after_batch, rows: (1..).map(|id| OutboxRow { id, key: 7 }).zip(args.lines()?).collect() }
+        }
+        "advance" => Command::Advance { epoch: Epoch::from_seed([0; 16]), to: Position::new(args.text()?.parse()?) },
         "ticket" => {
             let id = TicketId::of(&args.text()?);
             let subscribe = vec![Pattern::parse(&args.text()?)?];
@@ -179,9 +163,11 @@ fn parse_command(name: &str, args: &mut Args<'_>) -> Fallible<Option<Command>> {
             };
             Command::Revoke { whom: target, until: args.time("until")? }
         }
+        "lift" => Command::Lift(RevocationTarget::Subject(args.text()?)),
         "update-presence" => update_presence(args)?,
-        "clear-presence" => Command::clear_node_presence(args.node()?),
+        "clear-presence" => Command::ClearPresence { node: args.node()? },
         "allocate-node-id" => Command::AllotNode,
+        "upgrade" => Command::Upgrade,
         "tick" => Command::Tick,
         _ => return Ok(None),
     };
@@ -205,7 +191,7 @@ fn update_presence(args: &mut Args<'_>) -> Fallible<Command> {
             left.push((topic, user));
         }
     }
-    Ok(Command::update_presence(node, joined, left))
+    Ok(Command::UpdatePresence { node, joined, left })
 }
 
 impl Runner {
@@ -214,7 +200,7 @@ impl Runner {
         let machine = &self.replica.machine;
         Ok(match name {
             "policies" => {
-                lines(machine.policies().into_iter().map(|(pattern, policy)| format!("{pattern}: {policy:?}")))
+                lines(machine.policy_rows().into_iter().map(|row| format!("{}: {:?}", row.pattern, row.policy)))
             }
             // The highest command format version applied so far.
             "format" => machine.format().get().to_string(),
@@ -260,7 +246,7 @@ impl Runner {
             "topics" => {
                 let prefix: String = args.option("prefix")?.unwrap_or_default();
                 let after = args.option::<String>("after")?.map(|after| TopicName::parse(&after)).transpose()?;
-                lines(machine.topics(&prefix, after.as_ref(), args.limit()?).iter().map(describe_topic))
+                lines(machine.topic_infos(&prefix, after.as_ref(), args.limit()?).iter().map(describe_topic))
             }
             "history" => {
                 let range = HistoryRange {
@@ -274,33 +260,28 @@ impl Runner {
             "read" => {
                 let after = Position::new(args.option("after")?.unwrap_or(0));
                 let up_to = args.option("up_to")?.map_or(machine.position(), Position::new);
-                self.describe_page(&machine.read(&args.selection()?, after, up_to, args.page_limit()?))
+                let unread = survey_up_to(machine, &args.selection()?, Wanted::After(after), up_to).unread;
+                self.describe_page(&machine.read_refs(&locate_all(machine, unread, up_to), args.page_limit()?))
             }
             "gaps" => {
-                let (selection, after) = (args.selection()?, Position::new(args.number("after")?));
-                let gaps = machine.gaps(&selection, after);
-                let gaps = gaps.map(|(name, gap)| format!("{name}: {}", describe_gap(gap)));
-                let forgotten = machine.forgot_deletions_after(after) && !selection.patterns.is_empty();
-                lines(gaps.chain(forgotten.then(|| "perhaps others, deleted long ago".into())))
+                let wanted = Wanted::After(Position::new(args.number("after")?));
+                let Found { gaps, has_unnamed_gap, .. } = survey(machine, &args.selection()?, wanted);
+                let gaps = gaps.into_vec().into_iter().map(|(name, gap)| format!("{name}: {}", describe_gap(gap)));
+                lines(gaps.chain(has_unnamed_gap.then(|| "perhaps others, deleted long ago".into())))
             }
             "tail" => {
-                let tails = machine.tails(&args.selection()?, args.number("count")?);
-                let (limit, up_to) = (args.page_limit()?, machine.position());
-                let page = machine.read_tails(&tails, Position::ZERO, up_to, limit);
-                assert_eq!(machine.read_refs(&machine.locate_tails(&tails, Position::ZERO, up_to), limit), page);
-                lines(tails.iter().map(|(name, cursor)| format!("{name} after {cursor}"))) + &self.describe_page(&page)
+                let Found { after, unread, .. } =
+                    survey(machine, &args.selection()?, Wanted::Tail(args.number("count")?));
+                let page = machine.read_refs(&locate_all(machine, unread, machine.position()), args.page_limit()?);
+                format!("after {after}\n{}", self.describe_page(&page))
             }
-            "since" => machine.since(&args.selection()?, args.time("ms")?).to_string(),
+            "since" => survey(machine, &args.selection()?, Wanted::Since(args.time("ms")?)).after.to_string(),
             other => return Err(format!("no command {other:?}").into()),
         })
     }
 
     fn apply(&mut self, command: &Command) -> Fallible {
-        self.apply_encoded(command.encode())
-    }
-
-    fn apply_encoded(&mut self, command: EncodedCommand) -> Fallible {
-        let entry = Entry::join(Timestamp::from_millis(self.clock_ms), self.window, self.quotas, &[command]);
+        let entry = Entry::join(Timestamp::from_millis(self.clock_ms), self.window, self.quotas, &[command.encode()]);
         let (outcomes, events) = self.replica.apply_encoded(entry);
         let applied = self.replica.machine.applied();
         let outcomes = outcomes.iter().map(|outcome| format!("{applied} {}", describe_outcome(outcome)));
@@ -375,20 +356,20 @@ impl Args<'_> {
         })
     }
 
+    /// `expire`, `end_after`: seconds, or 0 for never. `log`: a topic, or `none`.
     fn settings(&self) -> Fallible<SettingsChange> {
         let retention = RetentionChange {
             max_messages: self.option("messages")?,
             max_bytes: self.option("bytes")?,
             max_age_seconds: self.option("age")?,
         };
-        Ok(SettingsChange { retention, presence: self.option("presence")? })
-    }
-
-    /// `end_after`: seconds, or 0 for never. `log`: a topic, or `none`.
-    fn added_change(&self) -> Fallible<AddedTopicChange> {
+        let expiry = self
+            .option("expire")?
+            .map(|seconds| if seconds == 0 { Expiry::Never } else { Expiry::AfterSeconds(seconds) });
         let after_seconds = self.option::<u32>("end_after")?.map(|seconds| (seconds > 0).then_some(seconds));
         let log = self.option::<String>("log")?.map(|log| TopicName::parse(&log).ok().filter(|_| log != "none"));
-        Ok(AddedTopicChange { end: EndingChange { after_seconds, ..EndingChange::default() }, presence_log: log })
+        let end = EndingChange { after_seconds, ..EndingChange::default() };
+        Ok(SettingsChange { retention, presence: self.option("presence")?, presence_log: log, expiry, end })
     }
 
     /// Each is "topic value" or "topic value key". `+` before the topic creates it, and the value `end` ends it.
@@ -404,16 +385,10 @@ impl Args<'_> {
             lines.push(Line {
                 topic: TopicName::parse(topic.trim_start_matches('+'))?,
                 message: if value == "end" { message.closing_topic() } else { message },
-                create: topic.starts_with('+').then(TopicSettings::default),
+                create: topic.starts_with('+').then(DefaultSettings::default),
             });
         }
         Ok(lines)
-    }
-
-    /// `expire`: seconds, or 0 for never.
-    fn expiry(&self) -> Fallible<Option<Expiry>> {
-        let seconds = self.option("expire")?;
-        Ok(seconds.map(|seconds| if seconds == 0 { Expiry::Never } else { Expiry::AfterSeconds(seconds) }))
     }
 
     /// Names and patterns: an argument with a `*` is a pattern.
@@ -459,30 +434,32 @@ fn describe_outcome(outcome: &Outcome) -> String {
         }
         Ok(Reply::NodeAllotted(node)) => format!("allocated node {node}"),
         Ok(Reply::Marked { entry }) => format!("state digest recorded at {entry}"),
-        Ok(Reply::Ticked) => "ticked".into(),
+        Ok(Reply::Done) => "done".into(),
         Ok(Reply::TicketCreated) => "ticket created".into(),
         Ok(Reply::Revoked) => "revoked".into(),
         Ok(Reply::Attended { passed_over: skipped }) => format!("presence updated, {skipped} skipped"),
         Ok(Reply::Dismissed { members }) => format!("presence cleared, {members} left"),
         Ok(Reply::PolicySet { is_new }) => if *is_new { "policy created" } else { "policy replaced" }.into(),
         Ok(Reply::PolicyDeleted) => "policy deleted".into(),
-        Err(Refusal::TopicExists { existing: TopicSettings { retention, presence } }) => format!(
+        Err(Refusal::TopicExists { existing: TopicSettings { retention, presence, .. } }) => format!(
             "refused: the topic exists with {} messages, {} bytes, {} s{}",
             retention.max_messages,
             retention.max_bytes,
             retention.max_age_seconds,
             if *presence { ", presence" } else { "" }
         ),
+        Err(Refusal::Lines(Some((index, refusal)))) => format!("refused: line {index}, {refusal:?}"),
         Err(refusal) => format!("refused: {refusal}"),
     }
 }
 
 fn describe_topic(info: &TopicInfo) -> String {
     let TopicInfo { name, messages, bytes, first_seq, next_seq, last_position, .. } = info;
-    let TopicSettings { retention: Retention { max_messages, max_bytes, max_age_seconds }, presence } = info.settings;
+    let TopicSettings { retention: Retention { max_messages, max_bytes, max_age_seconds }, presence, expiry, .. } =
+        info.settings;
     let presence = if presence { ", presence" } else { "" };
     let closed = if info.ended { ", closed" } else { "" };
-    let expiry = match info.expiry {
+    let expiry = match expiry {
         Expiry::Never => String::new(),
         Expiry::AfterSeconds(seconds) => format!(", expires after {seconds} s"),
     };

@@ -41,11 +41,6 @@ impl Forgotten {
         self.summaries = Arc::new(summaries.into_iter().collect());
     }
 
-    /// The bound for all forgotten topics.
-    pub(in crate::state) fn last(&self) -> Position {
-        self.bound(self.summaries.iter())
-    }
-
     /// The bound for forgotten topics of this name.
     pub(in crate::state) fn last_for_name(&self, name: &TopicName) -> Position {
         self.bound(self.near(name.as_str()).filter(|(pattern, _)| pattern.matches(name)))

@@ -8,7 +8,7 @@ use super::expiry::{expires_at, is_expired};
 use super::queue::Queue;
 use crate::domain::{Fingerprint, IdempotencyKey, Message, Position, Seq, Timestamp, lookup_hash};
 use crate::state::DedupWindow;
-use crate::state::log::outcome::Published;
+use crate::state::log::Published;
 use crate::state::persist::digest::Digest;
 use crate::state::persist::rows::Deletion;
 

@@ -13,3 +13,5 @@ pub(super) mod sums;
 pub(super) mod tombstones;
 pub(super) mod topic;
 pub(super) mod topic_map;
+
+pub(crate) use self::topic::TopicInfo;

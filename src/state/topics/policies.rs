@@ -2,30 +2,19 @@
 
 use std::cmp::Ordering;
 
-use serde::Serialize;
-
-use super::topic::Topic;
-use crate::domain::{AddedTopicSettings, Expiry, Pattern, TopicName, TopicPolicy, TopicSettings};
+use crate::domain::topic_settings::{DefaultSettings, TopicPolicy, TopicSettings};
+use crate::domain::{Ending, Pattern, TopicName};
 use crate::state::Machine;
-use crate::state::log::codec::{self, CodecError};
-use crate::state::log::outcome::{Outcome, Refusal, Reply};
+use crate::state::log::{Outcome, Refusal, Reply};
 use crate::state::persist::row_set::RowSet;
 
 /// Kept small, since each publish matches its topic against all policies.
 pub const POLICIES_MAX: usize = 256;
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PolicyRow {
     pub(crate) pattern: Pattern,
     pub(crate) policy: TopicPolicy,
-    #[serde(skip_serializing_if = "AddedTopicSettings::is_default")]
-    pub(crate) added: AddedTopicSettings,
-}
-
-impl PolicyRow {
-    pub(in crate::state) fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
-        codec::decode_extended(bytes).map(|((pattern, policy), added)| Self { pattern, policy, added })
-    }
 }
 
 #[derive(Debug)]
@@ -44,14 +33,6 @@ impl Policies {
     pub(in crate::state) fn restore(&mut self, row_id: u64, row: PolicyRow) -> bool {
         self.row_id(&row.pattern).is_none() && self.0.restore(row_id, row)
     }
-}
-
-/// The initial settings of a topic.
-#[derive(Clone, Debug, Default)]
-pub(in crate::state) struct NewTopic {
-    pub(in crate::state) settings: TopicSettings,
-    pub(in crate::state) expiry: Expiry,
-    pub(in crate::state) added: AddedTopicSettings,
 }
 
 impl Machine {
@@ -75,39 +56,28 @@ impl Machine {
     }
 
     /// The policy for topics of this name: the most specific one that matches.
-    #[must_use]
-    pub fn policy(&self, topic: &TopicName) -> Option<&TopicPolicy> {
-        self.policy_row(topic).map(|row| &row.policy)
-    }
-
-    fn policy_row(&self, topic: &TopicName) -> Option<&PolicyRow> {
+    pub(crate) fn policy_for(&self, topic: &TopicName) -> Option<&TopicPolicy> {
         let matching = self.policies.0.values().filter(|row| row.pattern.matches(topic));
-        matching.min_by(|one, other| specific_first(&one.pattern, &other.pattern))
+        matching.min_by(|one, other| specific_first(&one.pattern, &other.pattern)).map(|row| &row.policy)
     }
 
     /// All policies, sorted by pattern.
-    #[must_use]
-    pub fn policies(&self) -> Vec<(Pattern, TopicPolicy)> {
-        self.policy_rows().into_iter().map(|row| (row.pattern, row.policy)).collect()
-    }
-
-    /// As [`Self::policies`], with all settings.
     pub(crate) fn policy_rows(&self) -> Vec<PolicyRow> {
         let mut rows: Vec<_> = self.policies.0.values().cloned().collect();
         rows.sort_unstable_by(|one, other| one.pattern.cmp(&other.pattern));
         rows
     }
 
-    /// If the topic doesn't exist, the policy decides.
-    pub(crate) fn added_settings(&self, name: &TopicName) -> AddedTopicSettings {
-        let of_topic = self.topics.get(name).map(Topic::added_settings);
-        of_topic.or_else(|| Some(self.policy_row(name)?.added.clone())).unwrap_or_default()
+    /// How a topic may end. If it doesn't exist, the policy decides.
+    pub(crate) fn ending(&self, name: &TopicName) -> Ending {
+        let of_topic = self.topics.get(name).map(|topic| topic.settings.end);
+        of_topic.unwrap_or_else(|| self.new_topic(name, DefaultSettings::default()).end)
     }
 
     /// The settings for a new topic: `default`, overridden by the matching policy.
-    pub(in crate::state) fn new_topic(&self, name: &TopicName, default: TopicSettings) -> NewTopic {
-        let (policy, added) = self.policy_row(name).map(|row| (row.policy, row.added.clone())).unwrap_or_default();
-        NewTopic { settings: policy.settings.applied_to(default), expiry: policy.expiry, added }
+    pub(in crate::state) fn new_topic(&self, name: &TopicName, default: DefaultSettings) -> TopicSettings {
+        let default = default.into();
+        self.policy_for(name).map(|policy| policy.settings.applied_to(&default)).unwrap_or(default)
     }
 }
 

@@ -9,15 +9,13 @@ use serde::{Deserialize, Serialize};
 use super::expiry::{expires_at, is_expired};
 use super::keys::{IdempotencyKeys, IdempotencyRecord};
 use super::payloads::Payloads;
-use super::policies::NewTopic;
 use super::queue::Queue;
 use super::sums::BlockSums;
 use super::tombstones::LastOffsets;
-use crate::domain::{
-    AddedTopicSettings, Ending, Expiry, Headers, JsonText, Message, NewMessage, Position, Retention, Seq, Timestamp,
-    TopicName, TopicSettings,
-};
+use crate::domain::topic_settings::TopicSettings;
+use crate::domain::{Expiry, Headers, JsonText, Message, NewMessage, Position, Retention, Seq, Timestamp, TopicName};
 use crate::state::DedupWindow;
+use crate::state::log::encoding::{Settings9, settings_in_outcome};
 use crate::state::persist::digest::{self, Digest};
 use crate::state::persist::rows::{TopicAdditions, TopicLifetime};
 
@@ -44,25 +42,23 @@ impl fmt::Display for TopicId {
 
 /// The settings and statistics of a topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TopicInfo {
-    pub name: TopicName,
-    pub settings: TopicSettings,
-    /// Not sent in replies between nodes, whose wire format predates it.
+pub(crate) struct TopicInfo {
+    pub(crate) name: TopicName,
+    #[serde(with = "settings_in_outcome")]
+    pub(crate) settings: TopicSettings,
+    /// Whether a final message has closed the topic. Not in an outcome for another node.
     #[serde(skip)]
-    pub expiry: Expiry,
-    /// Whether a final message has closed the topic. Not sent between nodes either.
-    #[serde(skip)]
-    pub ended: bool,
-    pub created_at: Timestamp,
+    pub(crate) ended: bool,
+    pub(crate) created_at: Timestamp,
     /// The number of retained messages.
-    pub messages: u64,
+    pub(crate) messages: u64,
     /// The size of the retained messages, as [`Message::size_bytes`] counts them.
-    pub bytes: u64,
+    pub(crate) bytes: u64,
     /// The sequence number of the oldest retained message, or [`Self::next_seq`] if there is none.
-    pub first_seq: Seq,
-    pub next_seq: Seq,
+    pub(crate) first_seq: Seq,
+    pub(crate) next_seq: Seq,
     /// The position of the newest message, even if it was evicted. Zero if there was none.
-    pub last_position: Position,
+    pub(crate) last_position: Position,
 }
 
 /// The index entry of a retained message. Its number in the queue is its seq.
@@ -115,16 +111,12 @@ pub(in crate::state) struct Evicted {
 pub(in crate::state) struct Topic {
     pub(in crate::state) id: TopicId,
     pub(in crate::state) name: TopicName,
-    pub(in crate::state) retention: Retention,
-    pub(in crate::state) presence: bool,
-    pub(in crate::state) presence_log: Option<TopicName>,
-    pub(in crate::state) expiry: Expiry,
+    pub(in crate::state) settings: TopicSettings,
     /// Idle time counts from here at the earliest, so that setting an expiry doesn't delete an idle topic at once.
     pub(in crate::state) expiry_set_at: Timestamp,
     /// Whether a final message has closed the topic.
     pub(in crate::state) closed: bool,
-    pub(in crate::state) end: Ending,
-    /// As `expiry_set_at`, for [`Ending::after_seconds`].
+    /// As `expiry_set_at`, for [`crate::domain::Ending::after_seconds`].
     pub(in crate::state) end_set_at: Timestamp,
     pub(in crate::state) created_at: Timestamp,
     /// Where deleted topics of the same name ended, to tell resuming clients what they missed.
@@ -152,21 +144,16 @@ impl Topic {
     pub(in crate::state) fn new(
         id: TopicId,
         name: TopicName,
-        new: NewTopic,
+        settings: TopicSettings,
         created_at: Timestamp,
         predecessor_offsets: LastOffsets,
     ) -> Self {
-        let NewTopic { settings, expiry, added: AddedTopicSettings { end, presence_log } } = new;
         Self {
             id,
             name,
-            retention: settings.retention,
-            presence: settings.presence,
-            presence_log,
-            expiry,
+            settings,
             expiry_set_at: created_at,
             closed: false,
-            end,
             end_set_at: created_at,
             created_at,
             predecessor_offsets,
@@ -187,8 +174,7 @@ impl Topic {
         let seqs = self.retained.numbers();
         TopicInfo {
             name: self.name.clone(),
-            settings: self.settings(),
-            expiry: self.expiry,
+            settings: self.settings.clone(),
             ended: self.closed,
             created_at: self.created_at,
             messages: self.retained.len(),
@@ -200,22 +186,15 @@ impl Topic {
     }
 
     pub(in crate::state) fn lifetime(&self) -> TopicLifetime {
-        let Self { expiry, expiry_set_at, closed, .. } = *self;
+        let Self { settings: TopicSettings { expiry, .. }, expiry_set_at, closed, .. } = *self;
         let expires = expiry != Expiry::Never;
         TopicLifetime { expiry, expiry_set_at: if expires { expiry_set_at } else { Timestamp::default() }, closed }
     }
 
     pub(in crate::state) fn additions(&self) -> TopicAdditions {
-        let end_set_at = self.end.after_seconds.map(|_| self.end_set_at).unwrap_or_default();
-        TopicAdditions { settings: self.added_settings(), end_set_at, keys_forgotten_up_to: self.keys.forgotten_up_to }
-    }
-
-    pub(in crate::state) fn added_settings(&self) -> AddedTopicSettings {
-        AddedTopicSettings { end: self.end, presence_log: self.presence_log.clone() }
-    }
-
-    pub(in crate::state) fn settings(&self) -> TopicSettings {
-        TopicSettings { retention: self.retention, presence: self.presence }
+        let end_set_at = self.settings.end.after_seconds.map(|_| self.end_set_at).unwrap_or_default();
+        let settings = Settings9 { end: self.settings.end, presence_log: self.settings.presence_log.clone() };
+        TopicAdditions { settings, end_set_at, keys_forgotten_up_to: self.keys.forgotten_up_to }
     }
 
     /// The seq that the next message will get.
@@ -259,7 +238,7 @@ impl Topic {
 
     /// Evicts all that exceeds the limits, which may have been lowered by millions of messages.
     pub(in crate::state) fn enforce_retention(&mut self, now: Timestamp, payloads: &mut Payloads) {
-        let (Retention { max_messages, max_bytes, .. }, max_age) = (self.retention, self.max_age());
+        let (Retention { max_messages, max_bytes, .. }, max_age) = (self.settings.retention, self.max_age());
         let first_unexpired = self.retained.partition_point(|meta| is_expired(meta.created_at, max_age, now));
         let first_allowed = first_unexpired.max(self.retained.numbers().end.saturating_sub(max_messages));
         let excess_bytes = self.bytes.saturating_sub(max_bytes);
@@ -284,7 +263,9 @@ impl Topic {
 
     /// Evicts the oldest messages until number and bytes are within their limits.
     fn evict_excess(&mut self, payloads: &mut Payloads) {
-        while self.retained.len() > self.retention.max_messages || self.bytes > self.retention.max_bytes {
+        while self.retained.len() > self.settings.retention.max_messages
+            || self.bytes > self.settings.retention.max_bytes
+        {
             self.evict_oldest(payloads);
         }
     }
@@ -294,7 +275,7 @@ impl Topic {
         let new = || sizes.iter().copied();
         let (mut count, mut bytes) = (self.retained.len() + sizes.len() as u64, self.bytes + new().sum::<u64>());
         for oldest in self.retained.range(self.retained.numbers()).map(MessageMeta::size_bytes).chain(new()) {
-            if count <= self.retention.max_messages && bytes <= self.retention.max_bytes {
+            if count <= self.settings.retention.max_messages && bytes <= self.settings.retention.max_bytes {
                 break;
             }
             (count, bytes) = (count - 1, bytes - oldest);
@@ -344,7 +325,7 @@ impl Topic {
     /// When the topic expires unless something is published before. `None` while it holds idempotency keys: a retried
     /// publish would be stored again. Nor before it has ended by itself, or its readers would not learn why.
     pub(in crate::state) fn expires_at(&self) -> Option<Timestamp> {
-        let Expiry::AfterSeconds(after) = self.expiry else { return None };
+        let Expiry::AfterSeconds(after) = self.settings.expiry else { return None };
         if !self.keys.retained().is_empty() || self.ends_at().is_some() {
             return None;
         }
@@ -353,7 +334,7 @@ impl Topic {
 
     /// When the topic ends by itself unless something is published before.
     pub(super) fn ends_at(&self) -> Option<Timestamp> {
-        let after = self.end.after_seconds.filter(|_| !self.closed)?;
+        let after = self.settings.end.after_seconds.filter(|_| !self.closed)?;
         expires_at(self.published_at().max(self.end_set_at), Duration::from_secs(after.into()))
     }
 
@@ -370,7 +351,7 @@ impl Topic {
 
     /// Whether it will be [gone](super::tombstones::Tombstone::is_gone).
     pub(super) fn has_ended_and_expires(&self) -> bool {
-        self.closed && self.expiry != Expiry::Never
+        self.closed && self.settings.expiry != Expiry::Never
     }
 
     fn published_at(&self) -> Timestamp {
@@ -378,7 +359,7 @@ impl Topic {
     }
 
     fn max_age(&self) -> Duration {
-        Duration::from_secs(self.retention.max_age_seconds)
+        Duration::from_secs(self.settings.retention.max_age_seconds)
     }
 
     /// The first retained message since `time`, or the newest evicted one if that isn't older.

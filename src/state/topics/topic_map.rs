@@ -8,10 +8,10 @@ use super::key_counts::KeyCounts;
 use super::keys::KeyChanges;
 use super::name_index::NameIndex;
 use super::payloads::Payloads;
-use super::policies::NewTopic;
 use super::tombstones::LastOffsets;
 use super::topic::{Topic, TopicId};
-use crate::domain::{Pattern, Selection, Timestamp, TopicName};
+use crate::domain::topic_settings::TopicSettings;
+use crate::domain::{Timestamp, TopicName};
 use crate::state::DedupWindow;
 use crate::state::persist::digest;
 
@@ -99,33 +99,17 @@ impl TopicMap {
         &self.names
     }
 
-    /// The topics that match a pattern, sorted by name.
-    pub(in crate::state) fn matching<'a>(&'a self, pattern: &Pattern) -> impl Iterator<Item = &'a Topic> + use<'a> {
-        let matches = self.names.candidates(pattern, "", None).filter(|(_, matches)| *matches);
-        matches.filter_map(|(name, _)| self.get(name)).collect::<Vec<_>>().into_iter()
-    }
-
-    /// The topics selected by name or pattern, each once.
-    pub(in crate::state) fn selected(&self, selection: &Selection) -> Vec<&Topic> {
-        let named = selection.topics.iter().filter_map(|name| self.get(name));
-        let matching = selection.patterns.iter().flat_map(|pattern| self.matching(pattern));
-        let mut topics: Vec<&Topic> = named.chain(matching).collect();
-        topics.sort_unstable_by_key(|topic| topic.id);
-        topics.dedup_by_key(|topic| topic.id);
-        topics
-    }
-
     /// Creates a topic. Its name must be free. It inherits the last positions of deleted topics of that name.
     pub(in crate::state) fn create(
         &mut self,
         name: TopicName,
-        new: NewTopic,
+        settings: TopicSettings,
         created_at: Timestamp,
         predecessor_offsets: LastOffsets,
     ) -> &Topic {
         let id = self.next_id;
         self.next_id = TopicId::new(id.get() + 1);
-        let mut topic = Topic::new(id, name.clone(), new, created_at, predecessor_offsets);
+        let mut topic = Topic::new(id, name.clone(), settings, created_at, predecessor_offsets);
         topic.expiry_check_at = topic.ends_at().or(topic.expires_at());
         self.due.reschedule(id, None, topic.expiry_check_at);
         self.names.insert(&name);

@@ -1,5 +1,17 @@
 //! Old names in [`crate::state`].
 
+#[deprecated(note = "the inside of a node, which programs should not build on")]
+mod log;
+#[deprecated(note = "the inside of a node, which programs should not build on")]
+mod read;
+#[cfg(test)]
+mod tests;
+#[deprecated(note = "the inside of a node, which programs should not build on")]
+mod topics;
+
+pub(super) use self::log::released_outcome;
+pub use self::log::{Command, Entry, Outcome, Refusal, Reply, decode_outcome, encode_outcome};
+pub use self::topics::TopicInfo;
 use crate::domain::{LogIndex, MemberData, NodeId, Position, Selection, TopicName, UserId};
 use crate::state::{DedupWindow, DigestCheckpoint, Gap, Machine, PresenceEntry, PresentUser, TopicDigest};
 

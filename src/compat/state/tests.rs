@@ -1,0 +1,184 @@
+//! The released commands have their released bytes, and the released reads their results.
+
+use super::*;
+use crate::domain::{
+    Expiry, Headers, IdempotencyKey, JsonText, NewMessage, Pattern, RevocationTarget, SettingsChange, TicketId,
+    TokenIdentity, TopicPolicy, TopicSettings,
+};
+use crate::domain::{LogIndex, Timestamp};
+use crate::state::Ticket;
+use crate::state::{CodecError, EncodedCommand, FormatVersion, Missed, PageLimit, Quotas};
+
+fn entry() -> Entry {
+    let topic = TopicName::parse("orders:1").expect("a name");
+    let key = IdempotencyKey::parse("k").expect("a key");
+    let value = JsonText::parse("[1]").expect("JSON");
+    let user = UserId::parse("ada").expect("a user");
+    let data = MemberData::new(JsonText::parse("7").expect("JSON")).expect("small");
+    let message = NewMessage::new(value, Headers::default(), None, Some(key));
+    Entry {
+        time: Timestamp::from_millis(1_000),
+        key_window: DedupWindow { max_age_ms: 600_000, max_keys: 7 },
+        quotas: Quotas { topics: 5, subject_tickets: 3 },
+        commands: vec![
+            Command::CreateTopic {
+                name: topic.clone(),
+                settings: SettingsChange::default(),
+                default: TopicSettings::default(),
+            },
+            Command::Publish { topic: topic.clone(), messages: vec![message], create: None },
+            Command::AllotNode, // Allocates a node id.
+            Command::Tick,
+            Command::Mark, // Records a hash of the state.
+            Command::CreateTicket {
+                id: TicketId::of("t"),
+                ticket: Ticket {
+                    bearer: TokenIdentity::default(),
+                    subscribe: vec![Pattern::parse("news:*").expect("a pattern")],
+                    presence: Vec::new(),
+                    data: None,
+                },
+                expires_at: Timestamp::from_millis(9_000),
+            },
+            Command::Revoke { whom: RevocationTarget::Subject("eve".to_owned()), until: Timestamp::from_millis(9_000) },
+            Command::update_presence(
+                NodeId::new(2),
+                vec![PresenceEntry { topic: topic.clone(), user: user.clone(), data: Some(data) }],
+                vec![(topic, user)],
+            ),
+            Command::clear_node_presence(NodeId::new(2)),
+        ],
+    }
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+#[test]
+fn an_entry_survives_encoding() {
+    assert_eq!(Entry::decode(&entry().encode()), Ok(entry()));
+}
+
+#[test]
+fn joining_encoded_commands_gives_the_same_bytes() {
+    let Entry { time, key_window: dedup_window, quotas, commands } = entry();
+    let forwarded: Vec<EncodedCommand> = commands
+        .iter()
+        .map(|command| EncodedCommand::parse(command.encode().as_bytes().clone()).expect("a command"))
+        .collect();
+    assert_eq!(Entry::join(time, dedup_window, quotas, &forwarded), entry().encode());
+}
+
+/// If this fails, existing logs can no longer be read.
+#[test]
+fn the_encoding_of_format_version_6_is_stable() {
+    assert_eq!(
+        hex(&entry().encode()),
+        concat!(
+            "06e807c0cf2407050309",
+            "00086f72646572733a3100000000e80780808008",
+            "80a30500",
+            "03086f72646572733a3101035b315d027b7d0001016b",
+            "db77acc8f384a99366be185f5892ca21",
+            "00",
+            "04",
+            "05",
+            "06",
+            "07e3b98a4da31a127d4bde6e43033f66ba274cab0eb7eb1c70ec41402bf6273dd8",
+            "00000000",
+            "01066e6577733a2a0000a846",
+            "080103657665a846",
+            "090201086f72646572733a310361646101013701086f72646572733a3103616461",
+            "0a02"
+        )
+    );
+}
+
+#[test]
+fn an_entry_has_the_lowest_format_version_that_its_commands_need() {
+    let policy = TopicPolicy { expiry: Expiry::AfterSeconds(60), auto_create: Some(true), ..TopicPolicy::default() };
+    let (name, change, expiry) = (TopicName::parse("a").expect("a name"), SettingsChange::default(), Expiry::Never);
+    let added = [
+        Command::SetPolicy { pattern: Pattern::parse("a:*").expect("a pattern"), policy },
+        Command::DeletePolicy { pattern: Pattern::parse("a:*").expect("a pattern") },
+        Command::CreateTopicWithExpiry {
+            name: name.clone(),
+            settings: change,
+            default: TopicSettings::default(),
+            expiry: Expiry::AfterSeconds(60),
+        },
+        Command::ChangeTopicWithExpiry { name, change, expiry },
+    ];
+    let bytes = added.iter().map(|command| hex(command.encode().as_bytes())).collect::<Vec<_>>();
+    assert_eq!(
+        bytes,
+        [
+            "070b03613a2a000000000101013c",
+            "070c03613a2a",
+            "070d016100000000e8078080800880a30500013c",
+            "070e01610000000000"
+        ]
+    );
+    let mut entry = entry();
+    entry.commands.extend(added);
+    assert_eq!(entry.encode().first(), Some(&7));
+    assert_eq!(Entry::decode(&entry.encode()), Ok(entry));
+}
+
+#[test]
+fn the_mercure_hub_topic_needs_a_newer_format_version() {
+    let command = Command::Publish { topic: TopicName::hub(), messages: Vec::new(), create: None }.encode();
+    assert_eq!(hex(command.as_bytes()), "080308246d6572637572650000");
+    assert_eq!(EncodedCommand::parse(command.as_bytes().clone()), Ok(command));
+}
+
+#[test]
+fn invalid_entries_are_refused() {
+    let good = entry().encode();
+    for length in 0..good.len() {
+        assert!(Entry::decode(&good[..length]).is_err(), "cut to {length} bytes");
+    }
+    assert_eq!(Entry::decode(&[good.as_ref(), &[0]].concat()), Err(CodecError::Trailing { bytes: 1 }));
+    let newest = FormatVersion::NEWEST.get();
+    assert_eq!(Entry::decode(&[newest + 1, 0]), Err(CodecError::Version { found: newest + 1, expected: newest }));
+    assert!(EncodedCommand::parse(vec![newest, 99].into()).is_err());
+    let tick = EncodedCommand::parse([&[newest], &Command::Tick.encode().as_bytes()[1..]].concat().into());
+    assert!(tick.is_err(), "a command has the lowest format that it needs");
+}
+
+#[test]
+fn the_released_reads_give_what_they_gave() {
+    let name = |text| TopicName::parse(text).expect("a name");
+    let message = NewMessage::new(JsonText::parse("1").expect("JSON"), Headers::default(), None, None);
+    let two = TopicSettings::from(crate::domain::Retention { max_messages: 2, ..Default::default() });
+    let publish = |topic| Command::Publish { topic: name(topic), messages: vec![message.clone()], create: Some(two) };
+    let policy = TopicPolicy { expiry: Expiry::AfterSeconds(60), ..TopicPolicy::default() };
+    let mut commands = vec![Command::SetPolicy { pattern: Pattern::all(), policy }];
+    commands.extend(["a", "b", "gone", "a", "a"].map(publish));
+    commands.extend([Command::DeleteTopic { name: name("gone") }, Command::Tick]);
+    let mut machine = Machine::new();
+    let outcomes = machine.apply(LogIndex::new(1), Entry { commands, ..entry() }, &mut Vec::new());
+    assert_eq!(outcomes[6..], [Ok(Reply::TopicDeleted), Ok(Reply::Ticked)]);
+    assert_eq!(decode_outcome(&encode_outcome(&outcomes[1])).as_ref(), Ok(&outcomes[1]));
+
+    let (all, at, end) = (Selection::pattern(Pattern::all()), Position::new, machine.position());
+    let limit = PageLimit { messages: 2, bytes: u64::MAX };
+    let positions = |page: crate::state::Page| (page.slots.iter().map(|one| one.position().get()).collect(), page.more);
+    assert_eq!(positions(machine.read(&all, at(0), end, limit)), (vec![2, 4], true));
+    assert_eq!(positions(machine.read_refs(&machine.locate(&all, at(2), end), limit)), (vec![4, 5], false));
+    assert_eq!([at(2), at(4)].map(|after| machine.first(&all, after, at(4))), [Some(at(4)), None]);
+    let tails = machine.tails(&all, 1);
+    assert_eq!(tails, [(name("a"), at(4)), (name("b"), at(1))].into());
+    assert_eq!(positions(machine.read_tails(&tails, at(0), end, limit)), (vec![2, 5], false));
+    assert_eq!(machine.locate_tails(&tails, at(2), end).len(), 1);
+    assert_eq!([1_000, 1_001].map(|ms| machine.since(&all, Timestamp::from_millis(ms))), [at(0), end]);
+    let gaps: Vec<_> = machine.gaps(&all, at(0)).map(|(name, gap)| (name.as_str(), gap.missed)).collect();
+    assert_eq!(gaps, [("a", Some(Missed::Evicted { up_to: at(1) })), ("gone", Some(Missed::Deleted { up_to: at(3) }))]);
+    assert_eq!((machine.truncated_topics(&all), machine.forgot_deletions_after(at(0))), (vec![name("a")], false));
+
+    let topics = machine.topics("", None, 9);
+    assert_eq!((topics.len(), topics[0].settings, topics[0].expiry), (2, two, policy.expiry));
+    assert!(machine.matching(&Pattern::all()).eq(topics));
+    assert_eq!((machine.policy(&name("a")), machine.policies()), (Some(&policy), vec![(Pattern::all(), policy)]));
+}

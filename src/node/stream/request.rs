@@ -1,0 +1,66 @@
+//! What a stream is opened with.
+
+use std::net::SocketAddr;
+
+use super::StreamAuth;
+use crate::broker::Encoding;
+use crate::domain::{Cursor, Selection, Timestamp, TokenKey};
+use crate::node::{Payer, PresenceTargets, PresenceUser};
+
+#[derive(Clone, Debug)]
+pub(crate) struct StreamRequest {
+    /// Topic names and patterns.
+    pub(crate) selection: Selection,
+    pub(crate) format: Encoding,
+    pub(crate) start: Start,
+    /// With [`Start::Now`]: the number of recent messages of each topic to send first.
+    pub(crate) tail: Option<u64>,
+    /// The user to mark as present in the topics that are selected by name.
+    pub(crate) presence_user: Option<PresenceUser>,
+    /// The topics and users whose presence the stream reports.
+    pub(crate) presence_targets: PresenceTargets,
+    /// The stream ends after this many bytes of history in a row, plus up to a page. The client then resumes.
+    pub(crate) history_bytes_max: u64,
+    pub(crate) subscriber: Subscriber,
+}
+
+impl StreamRequest {
+    /// For the messages alone, however many there are, and for the node's own use.
+    pub(crate) fn new(selection: Selection, format: Encoding, start: Start) -> Self {
+        Self {
+            selection,
+            format,
+            start,
+            tail: None,
+            presence_user: None,
+            presence_targets: PresenceTargets::default(),
+            history_bytes_max: u64::MAX,
+            subscriber: Subscriber::default(),
+        }
+    }
+}
+
+/// Whose stream it is.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Subscriber {
+    /// The credential that authorizes the stream, and its expiry. `None` if it may be read forever.
+    pub(crate) auth: Option<StreamAuth>,
+    /// The key that has signed the credential. The stream ends when it is removed.
+    pub(crate) key: Option<TokenKey>,
+    pub(crate) address: Option<SocketAddr>,
+    /// Is charged for the stream's searches.
+    pub(crate) payer: Payer,
+}
+
+/// Where a stream starts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Start {
+    /// With the next message.
+    Now,
+    /// With the oldest message that is stored.
+    Earliest,
+    /// After this cursor.
+    Cursor(Cursor),
+    /// With the first message at this time or later.
+    Since(Timestamp),
+}

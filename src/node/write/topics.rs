@@ -1,0 +1,94 @@
+//! Creating, changing and deleting topics.
+
+use tokio::time::Instant;
+
+use super::WriteError;
+use crate::domain::TopicName;
+use crate::domain::topic_settings::SettingsChange;
+use crate::node::Node;
+use crate::state::Machine;
+use crate::state::log::{Command, Refusal, Reply};
+use crate::state::topics::TopicInfo;
+
+/// The outcome of creating a topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Created {
+    New(TopicInfo),
+    /// It existed with the same settings.
+    Existing(TopicInfo),
+}
+
+impl Node {
+    /// Creates a topic unless it exists. Omitted settings come from the topic policy that matches its name, or this node's defaults.
+    ///
+    /// # Errors
+    /// Refused if the topic exists with other settings; see [`WriteError`] for the rest.
+    pub(crate) async fn ensure_topic(
+        &self,
+        name: TopicName,
+        settings: SettingsChange,
+        deadline: Instant,
+    ) -> Result<Created, WriteError> {
+        let default = self.inner.settings.new_topics.settings(&name);
+        let settings = self.without_needless(settings, deadline).await?;
+        match self.write(&Command::CreateTopic { name: name.clone(), settings, default }, deadline).await {
+            Ok(Reply::TopicCreated(info)) => Ok(Created::New(self.as_applied(info))),
+            Ok(Reply::TopicExists(info)) => Ok(Created::Existing(self.as_applied(info))),
+            Ok(reply) => unreachable!("unexpected reply to a topic creation: {reply:?}"),
+            Err(WriteError::Refused(Refusal::TopicExists { existing })) => {
+                let existing = self.topic_info(&name).map_or(existing, |topic| topic.settings);
+                Err(WriteError::Refused(Refusal::TopicExists { existing }))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Changes the settings of a topic.
+    ///
+    /// # Errors
+    /// Refused if there is no such topic; see [`WriteError`] for the rest.
+    pub(crate) async fn configure_topic(
+        &self,
+        name: TopicName,
+        change: SettingsChange,
+        deadline: Instant,
+    ) -> Result<TopicInfo, WriteError> {
+        let change = self.without_needless(change, deadline).await?;
+        match self.write(&Command::ChangeTopic { name, change }, deadline).await? {
+            Reply::TopicChanged(info) => Ok(self.as_applied(info)),
+            reply => unreachable!("unexpected reply to a topic change: {reply:?}"),
+        }
+    }
+
+    /// Creates a topic that is missing, if a publish to it would.
+    pub(crate) async fn create_as_by_publish(&self, name: &TopicName, deadline: Instant) -> Result<(), WriteError> {
+        if self.auto_create_settings(name, deadline).await?.is_some() && !self.knows_topic(name) && !self.is_gone(name)
+        {
+            self.ensure_topic(name.clone(), SettingsChange::default(), deadline).await?;
+        }
+        Ok(())
+    }
+
+    /// Deletes a topic and its messages.
+    ///
+    /// # Errors
+    /// Refused if there is no such topic; see [`WriteError`] for the rest.
+    pub(crate) async fn remove_topic(&self, name: TopicName, deadline: Instant) -> Result<(), WriteError> {
+        self.write(&Command::DeleteTopic { name }, deadline).await.map(drop)
+    }
+
+    /// See [`crate::state::FormatVersion::without_needless`].
+    async fn without_needless(&self, change: SettingsChange, deadline: Instant) -> Result<SettingsChange, WriteError> {
+        let needed = || self.inner.consensus.replica().read(Machine::format).without_needless(change.clone());
+        if needed() != change {
+            // Another node may have raised the version a moment ago.
+            self.read_barrier(deadline).await?;
+        }
+        Ok(needed())
+    }
+
+    /// A topic after a write. This node's state includes the write, and has more detail than another node's reply.
+    fn as_applied(&self, replied: TopicInfo) -> TopicInfo {
+        self.topic_info(&replied.name).unwrap_or(replied)
+    }
+}

@@ -1,0 +1,309 @@
+//! The bytes of commands and outcomes, in all format versions. They are in logs and between nodes, and never change.
+//!
+//! A command is a tag and its fields, in postcard, which writes a tuple as it writes a struct. It has the lowest format that can
+//! express it. So the settings of a topic are spread out:
+//!
+//! | format | settings | where |
+//! |---|---|---|
+//! | 6 | retention, presence | among the command's fields |
+//! | 7 | expiry | after them, under a tag of its own |
+//! | 9 | end, presence log | after that, all within [`Tag9::WithSettings`] |
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize, Serializer};
+
+use super::codec::{self, CodecError, append};
+use super::{Command, EncodedCommand, FormatVersion, Outcome, Refusal, Reply};
+use crate::domain::topic_settings::{SettingsChange, TopicPolicy, TopicSettings};
+use crate::domain::{Ending, EndingChange, Expiry, RetentionChange, TopicName};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum Tag {
+    CreateTopic,
+    ChangeTopic,
+    DeleteTopic,
+    Publish,
+    AllotNode,
+    Tick,
+    Mark,
+    CreateTicket,
+    Revoke,
+    UpdatePresence,
+    ClearPresence,
+    SetPolicy,
+    DeletePolicy,
+    CreateTopicWithExpiry,
+    ChangeTopicWithExpiry,
+    Of9(Tag9),
+}
+
+/// The tags of format 9.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum Tag9 {
+    Upgrade,
+    ForgetKeys,
+    WithSettings,
+    Lift,
+    PublishLines,
+    Feed,
+    Advance,
+}
+
+/// The part of a [`SettingsChange`] that needs format 9.
+type Change9 = (EndingChange, Option<Option<TopicName>>);
+
+impl Command {
+    /// The lowest format version that can express it.
+    pub(crate) fn format(&self) -> FormatVersion {
+        let of_name = |name: &TopicName| match name.is_hub() {
+            false => FormatVersion::FIRST,
+            true if *name == TopicName::hub() => FormatVersion::HUB,
+            true => FormatVersion::ADDED,
+        };
+        match self {
+            _ if self.change_9().is_some() => FormatVersion::ADDED,
+            Self::CreateTopic { name, settings: change, .. } | Self::ChangeTopic { name, change } => {
+                change.expiry.map_or_else(|| of_name(name), |_| FormatVersion::POLICIES)
+            }
+            Self::Publish { topic, messages, .. } if messages.iter().any(|message| message.end) => {
+                of_name(topic).max(FormatVersion::POLICIES)
+            }
+            Self::Publish { topic, .. } => of_name(topic),
+            Self::DeleteTopic { .. }
+            | Self::CreateTicket { .. }
+            | Self::Revoke { .. }
+            | Self::UpdatePresence { .. }
+            | Self::ClearPresence { .. }
+            | Self::AllotNode
+            | Self::Tick
+            | Self::Mark => FormatVersion::FIRST,
+            Self::SetPolicy { .. } | Self::DeletePolicy { .. } => FormatVersion::POLICIES,
+            Self::PublishLines(_)
+            | Self::Feed { .. }
+            | Self::Advance { .. }
+            | Self::Lift(_)
+            | Self::Upgrade
+            | Self::ForgetKeys { .. } => FormatVersion::ADDED,
+        }
+    }
+
+    pub(super) fn append_to(&self, bytes: Vec<u8>) -> Vec<u8> {
+        match self.change_9() {
+            Some(change) => append(self.append_fields(append(bytes, &Tag::Of9(Tag9::WithSettings))), &change),
+            None => self.append_fields(bytes),
+        }
+    }
+
+    fn append_fields(&self, bytes: Vec<u8>) -> Vec<u8> {
+        match self {
+            Self::CreateTopic { name, settings: SettingsChange { retention, presence, expiry, .. }, default } => {
+                let fields = (name, retention, presence, default);
+                match expiry {
+                    None => append(bytes, &(Tag::CreateTopic, fields)),
+                    Some(expiry) => append(bytes, &(Tag::CreateTopicWithExpiry, fields, expiry)),
+                }
+            }
+            Self::ChangeTopic { name, change: SettingsChange { retention, presence, expiry, .. } } => match expiry {
+                None => append(bytes, &(Tag::ChangeTopic, name, retention, presence)),
+                Some(expiry) => append(bytes, &(Tag::ChangeTopicWithExpiry, name, retention, presence, expiry)),
+            },
+            Self::DeleteTopic { name } => append(bytes, &(Tag::DeleteTopic, name)),
+            Self::SetPolicy { pattern, policy } => append(bytes, &(Tag::SetPolicy, pattern, Policy7::of(policy))),
+            Self::DeletePolicy { pattern } => append(bytes, &(Tag::DeletePolicy, pattern)),
+            Self::Publish { topic, messages, create } => append(bytes, &(Tag::Publish, topic, messages, create)),
+            Self::PublishLines(lines) => append(bytes, &(Tag::Of9(Tag9::PublishLines), lines)),
+            Self::Feed { after_batch, rows } => append(bytes, &(Tag::Of9(Tag9::Feed), after_batch, rows)),
+            Self::Advance { epoch, to } => append(bytes, &(Tag::Of9(Tag9::Advance), epoch, to)),
+            Self::CreateTicket { id, ticket, expires_at } => {
+                append(bytes, &(Tag::CreateTicket, id, ticket, expires_at))
+            }
+            Self::Revoke { whom, until } => append(bytes, &(Tag::Revoke, whom, until)),
+            Self::Lift(whom) => append(bytes, &(Tag::Of9(Tag9::Lift), whom)),
+            Self::UpdatePresence { node, joined, left } => append(bytes, &(Tag::UpdatePresence, node, joined, left)),
+            Self::ClearPresence { node } => append(bytes, &(Tag::ClearPresence, node)),
+            Self::AllotNode => append(bytes, &Tag::AllotNode),
+            Self::Tick => append(bytes, &Tag::Tick),
+            Self::Mark => append(bytes, &Tag::Mark),
+            Self::Upgrade => append(bytes, &Tag::Of9(Tag9::Upgrade)),
+            Self::ForgetKeys { total_max } => append(bytes, &(Tag::Of9(Tag9::ForgetKeys), total_max)),
+        }
+    }
+
+    /// Its settings that need format 9, if it has any.
+    fn change_9(&self) -> Option<Change9> {
+        if let Self::CreateTopic { settings: change, .. } | Self::ChangeTopic { change, .. } = self {
+            Some((change.end, change.presence_log.clone())).filter(|change| *change != Change9::default())
+        } else if let Self::SetPolicy { policy, .. } = self {
+            Settings9::after(&policy.settings).into_change()
+        } else {
+            None
+        }
+    }
+
+    /// Reads a command without its version, and returns the bytes after it.
+    pub(crate) fn take(bytes: &[u8]) -> Result<(Self, &[u8]), CodecError> {
+        let mut fields = Fields(bytes);
+        let command = match fields.next()? {
+            Tag::Of9(Tag9::WithSettings) => fields.command_with_settings()?,
+            tag => fields.command(tag)?,
+        };
+        Ok((command, fields.0))
+    }
+}
+
+/// The bytes that are left to read.
+struct Fields<'a>(&'a [u8]);
+
+impl Fields<'_> {
+    fn next<T: DeserializeOwned>(&mut self) -> Result<T, CodecError> {
+        let value;
+        (value, self.0) = codec::take(self.0)?;
+        Ok(value)
+    }
+
+    fn command(&mut self, tag: Tag) -> Result<Command, CodecError> {
+        Ok(match tag {
+            Tag::CreateTopic | Tag::CreateTopicWithExpiry => {
+                let (name, retention, presence, default) = self.next()?;
+                let expiry = (tag == Tag::CreateTopicWithExpiry).then(|| self.next()).transpose()?;
+                let settings = SettingsChange { retention, presence, expiry, ..SettingsChange::default() };
+                Command::CreateTopic { name, settings, default }
+            }
+            Tag::ChangeTopic | Tag::ChangeTopicWithExpiry => {
+                let (name, retention, presence) = self.next()?;
+                let expiry = (tag == Tag::ChangeTopicWithExpiry).then(|| self.next()).transpose()?;
+                Command::ChangeTopic {
+                    name,
+                    change: SettingsChange { retention, presence, expiry, ..SettingsChange::default() },
+                }
+            }
+            Tag::DeleteTopic => Command::DeleteTopic { name: self.next()? },
+            Tag::SetPolicy => Command::SetPolicy { pattern: self.next()?, policy: self.next::<Policy7>()?.into() },
+            Tag::DeletePolicy => Command::DeletePolicy { pattern: self.next()? },
+            Tag::Publish => Command::Publish { topic: self.next()?, messages: self.next()?, create: self.next()? },
+            Tag::Of9(Tag9::PublishLines) => Command::PublishLines(self.next()?),
+            Tag::Of9(Tag9::Feed) => Command::Feed { after_batch: self.next()?, rows: self.next()? },
+            Tag::Of9(Tag9::Advance) => Command::Advance { epoch: self.next()?, to: self.next()? },
+            Tag::CreateTicket => {
+                Command::CreateTicket { id: self.next()?, ticket: self.next()?, expires_at: self.next()? }
+            }
+            Tag::Revoke => Command::Revoke { whom: self.next()?, until: self.next()? },
+            Tag::Of9(Tag9::Lift) => Command::Lift(self.next()?),
+            Tag::UpdatePresence => {
+                Command::UpdatePresence { node: self.next()?, joined: self.next()?, left: self.next()? }
+            }
+            Tag::ClearPresence => Command::ClearPresence { node: self.next()? },
+            Tag::AllotNode => Command::AllotNode,
+            Tag::Tick => Command::Tick,
+            Tag::Mark => Command::Mark,
+            Tag::Of9(Tag9::Upgrade) => Command::Upgrade,
+            Tag::Of9(Tag9::ForgetKeys) => Command::ForgetKeys { total_max: self.next()? },
+            Tag::Of9(Tag9::WithSettings) => return Err(UNKNOWN_TAG),
+        })
+    }
+
+    fn command_with_settings(&mut self) -> Result<Command, CodecError> {
+        let tag = self.next()?;
+        let mut command = self.command(tag)?;
+        let (Command::CreateTopic { settings, .. }
+        | Command::ChangeTopic { change: settings, .. }
+        | Command::SetPolicy { policy: TopicPolicy { settings, .. }, .. }) = &mut command
+        else {
+            return Err(UNKNOWN_TAG);
+        };
+        (settings.end, settings.presence_log) = self.next::<Change9>()?;
+        Ok(command)
+    }
+}
+
+const UNKNOWN_TAG: CodecError = CodecError::Malformed(postcard::Error::DeserializeBadEnum);
+
+/// The part of a policy that format 7 has, in commands and in rows.
+#[derive(Serialize, Deserialize)]
+pub(in crate::state) struct Policy7 {
+    retention: RetentionChange,
+    presence: Option<bool>,
+    auto_create: Option<bool>,
+    expiry: Expiry,
+}
+
+impl Policy7 {
+    pub(in crate::state) fn of(TopicPolicy { settings, auto_create }: &TopicPolicy) -> Self {
+        let SettingsChange { retention, presence, expiry, .. } = *settings;
+        Self { retention, presence, auto_create: *auto_create, expiry: expiry.unwrap_or_default() }
+    }
+}
+
+impl From<Policy7> for TopicPolicy {
+    fn from(Policy7 { retention, presence, auto_create, expiry }: Policy7) -> Self {
+        let expiry = Some(expiry).filter(|expiry| *expiry != Expiry::Never);
+        Self { settings: SettingsChange { retention, presence, expiry, ..SettingsChange::default() }, auto_create }
+    }
+}
+
+/// The settings that need format 9, as rows have them.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(in crate::state) struct Settings9 {
+    pub(in crate::state) end: Ending,
+    pub(in crate::state) presence_log: Option<TopicName>,
+}
+
+impl Settings9 {
+    /// Those of a new topic with this change.
+    pub(in crate::state) fn after(change: &SettingsChange) -> Self {
+        let TopicSettings { end, presence_log, .. } = change.applied_to(&TopicSettings::default());
+        Self { end, presence_log }
+    }
+
+    /// The change that sets all of them. `None` if they are the defaults.
+    pub(in crate::state) fn into_change(self) -> Option<Change9> {
+        let Self { end: Ending { permission, after_seconds }, presence_log } =
+            Some(self).filter(|it| *it != Self::default())?;
+        Some((EndingChange { permission: Some(permission), after_seconds: Some(after_seconds) }, Some(presence_log)))
+    }
+}
+
+impl FormatVersion {
+    /// Leaves out of a change the defaults from which no topic can differ in this version. Asking for them would raise the version
+    /// for nothing.
+    pub(crate) fn without_needless(self, mut change: SettingsChange) -> SettingsChange {
+        change.expiry.take_if(|expiry| self < Self::POLICIES && *expiry == Expiry::Never);
+        if self < Self::ADDED && Settings9::after(&change) == Settings9::default() {
+            (change.end, change.presence_log) = Change9::default();
+        }
+        change
+    }
+}
+
+/// A topic's settings in an outcome for another node, which has only those of format 6.
+pub(in crate::state) mod settings_in_outcome {
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    use crate::domain::topic_settings::{DefaultSettings, TopicSettings};
+
+    pub(in crate::state) fn serialize<S: Serializer>(settings: &TopicSettings, to: S) -> Result<S::Ok, S::Error> {
+        DefaultSettings { retention: settings.retention, presence: settings.presence }.serialize(to)
+    }
+
+    pub(in crate::state) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<TopicSettings, D::Error> {
+        DefaultSettings::deserialize(from).map(Into::into)
+    }
+}
+
+/// Writes outcomes for the node that has forwarded their commands. The protocol says that lines were refused by listing none as
+/// stored, and has no place for the reason. [`EncodedCommand::outcome_of`] is the way back.
+pub(crate) fn serialize_outcomes<S: Serializer>(outcomes: &[Outcome], to: S) -> Result<S::Ok, S::Error> {
+    let none_stored = Ok(Reply::Published(Vec::new()));
+    to.collect_seq(outcomes.iter().map(|one| if let Err(Refusal::Lines(_)) = one { &none_stored } else { one }))
+}
+
+impl EncodedCommand {
+    /// What the leader's reply to this command means.
+    pub(crate) fn outcome_of(&self, received: Outcome) -> Outcome {
+        let has_lines = || matches!(codec::take(self.parts().1), Ok(((Tag::Of9(Tag9::PublishLines), 1_u64..), _)));
+        match received {
+            Ok(Reply::Published(stored)) if stored.is_empty() && has_lines() => Err(Refusal::Lines(None)),
+            outcome => outcome,
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! If one of these fails, existing logs can no longer be read, or nodes no longer understand each other. The tests of
+//! `compat::state` hold the commands of formats 6 to 8.
+
+use super::{Command, EncodedCommand, FormatVersion, Outcome, Refusal, Reply, codec, serialize_outcomes};
+use crate::domain::topic_settings::{DefaultSettings, SettingsChange, TopicPolicy, TopicSettings};
+use crate::domain::{
+    EndPermission, EndingChange, Expiry, Headers, JsonText, NewMessage, Pattern, Retention, RevocationTarget, TopicName,
+};
+use crate::state::{Line, LineRefusal, OutboxRow};
+
+const RETENTION: Retention = Retention { max_messages: 1, max_bytes: 2, max_age_seconds: 3 };
+
+fn name(text: &str) -> TopicName {
+    TopicName::parse(text).expect("a name")
+}
+
+fn line() -> Line {
+    let message = NewMessage::new(JsonText::parse("1").expect("JSON"), Headers::default(), None, None);
+    Line { topic: name("a"), message, create: Some(DefaultSettings { retention: RETENTION, presence: true }) }
+}
+
+#[test]
+fn the_encoding_of_format_version_9_is_stable() {
+    let end = EndingChange { permission: Some(EndPermission::Manage), after_seconds: Some(Some(60)) };
+    let change = SettingsChange { end, presence_log: Some(Some(name("b"))), ..SettingsChange::default() };
+    let expiring = SettingsChange { expiry: Some(Expiry::AfterSeconds(5)), ..change.clone() };
+    let policy = TopicPolicy { settings: expiring.clone(), auto_create: None };
+    let (settings, line_bytes) =
+        ([1, 1, 1, 1, 60, 1, 1, 1, b'b'], [1, b'a', 1, b'1', 2, b'{', b'}', 0, 0, 1, 1, 2, 3, 1]);
+    let expected: [(Command, &[&[u8]]); 8] = [
+        (Command::Upgrade, &[&[0]]),
+        (Command::ForgetKeys { total_max: 7 }, &[&[1, 7]]),
+        (Command::ChangeTopic { name: name("a"), change }, &[&[2, 1, 1, b'a', 0, 0, 0, 0], &settings]),
+        (
+            Command::CreateTopic { name: name("a"), settings: expiring, default: RETENTION.into() },
+            &[&[2, 13, 1, b'a', 0, 0, 0, 0, 1, 2, 3, 0, 1, 5], &settings],
+        ),
+        (
+            Command::SetPolicy { pattern: Pattern::parse("a").expect("a pattern"), policy },
+            &[&[2, 11, 1, b'a', 0, 0, 0, 0, 0, 1, 5], &settings],
+        ),
+        (Command::Lift(RevocationTarget::Subject("a".to_owned())), &[&[3, 1, 1, b'a']]),
+        (Command::PublishLines(vec![line()]), &[&[4, 1], &line_bytes]),
+        (
+            Command::Feed { after_batch: 7, rows: vec![(OutboxRow { id: 1, key: 8 }, line())] },
+            &[&[5, 7, 1, 2, 8], &line_bytes],
+        ),
+    ];
+    for (command, parts) in expected {
+        let bytes = [&[9, 15], &parts.concat()[..]].concat();
+        assert_eq!(command.encode().as_bytes()[..], bytes, "{command:?}");
+        assert_eq!(Command::take(&bytes[1..]), Ok((command, &[][..])));
+    }
+}
+
+#[test]
+fn only_topics_and_policies_have_settings() {
+    let nested = [[9].as_slice(), &[15, 2].repeat(100_000)].concat();
+    for bytes in [vec![9, 15, 2, 5, 0, 0, 0], nested] {
+        assert!(EncodedCommand::parse(bytes.into()).is_err());
+    }
+}
+
+#[test]
+fn asking_for_a_default_raises_no_version() {
+    let end = EndingChange { permission: Some(EndPermission::Publish), after_seconds: Some(None) };
+    let change = SettingsChange { expiry: Some(Expiry::Never), end, presence_log: Some(None), ..Default::default() };
+    for format in [FormatVersion::FIRST, FormatVersion::POLICIES, FormatVersion::ADDED] {
+        let change = format.without_needless(change.clone());
+        assert_eq!(Command::ChangeTopic { name: name("a"), change }.format(), format);
+    }
+}
+
+#[test]
+fn outcomes_reach_another_node_in_the_released_protocol() {
+    let existing = TopicSettings { retention: RETENTION, expiry: Expiry::AfterSeconds(5), ..TopicSettings::default() };
+    let refused = Err(Refusal::Lines(Some((0, LineRefusal::TopicEnded))));
+    let mut serializer = postcard::Serializer { output: postcard::ser_flavors::StdVec::new() };
+    serialize_outcomes(&[Ok(Reply::Done), Err(Refusal::TopicExists { existing }), refused], &mut serializer)
+        .expect("a vector can grow");
+    let bytes = postcard::ser_flavors::Flavor::finalize(serializer.output).expect("bytes");
+    assert_eq!(bytes, [3, 0, 6, 1, 1, 1, 2, 3, 0, 0, 4, 0]);
+
+    let none_stored = codec::decode_unversioned::<Vec<Outcome>>(&bytes).expect("outcomes").remove(2);
+    let meaning = |command: Command| command.encode().outcome_of(none_stored.clone());
+    assert_eq!(meaning(Command::PublishLines(vec![line()])), Err(Refusal::Lines(None)));
+    assert_eq!(meaning(Command::PublishLines(Vec::new())), none_stored);
+    assert_eq!(meaning(Command::Publish { topic: name("a"), messages: Vec::new(), create: None }), none_stored);
+}
