@@ -2,18 +2,17 @@
 //! the tests would pass for a program that behaves differently there, or doesn't compile.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::process::Command;
 
-use crate::sources::root;
+use crate::sources::cargo;
 
 /// Features that only tests have. None changes what a crate does, nor offers anything that the program would call.
 const HARMLESS: [&str; 4] = ["memchr/use_std", "scopeguard/default", "scopeguard/use_std", "tokio/test-util"];
 
 /// The features, as `crate/feature`, by crate and version.
 fn features(arguments: &str) -> BTreeMap<String, BTreeSet<String>> {
-    let mut cargo = Command::new(env!("CARGO"));
+    let mut cargo = cargo();
     cargo.args(["tree", "--locked", "--offline", "--prefix", "none", "--format", "{p}\t{f}\t"]);
-    let output = cargo.args(arguments.split(' ')).current_dir(root()).output().expect("cargo runs");
+    let output = cargo.args(arguments.split(' ')).output().expect("cargo runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let mut crates = BTreeMap::<_, BTreeSet<_>>::new();
     for line in String::from_utf8(output.stdout).expect("UTF-8").lines() {

@@ -2,23 +2,22 @@
 //! accepted, for which it needs further tools.
 
 use std::collections::BTreeMap;
-use std::process::Command;
 
-use crate::sources::{read, root};
+use crate::sources::{cargo, read};
 
 /// Licences by crate and version.
 type Crates = BTreeMap<String, String>;
 
 /// The linked crates according to Cargo.lock.
 fn linked() -> Crates {
-    let mut cargo = Command::new(env!("CARGO"));
+    let mut cargo = cargo();
     cargo.args(["tree", "--locked", "--offline", "--package", "repl", "--edges", "normal"]);
     cargo.args(["--prefix", "none", "--no-dedupe", "--format", "{p}\t{l}"]);
     let settings: toml::Table = read("deploy/licences/about.toml").parse().expect("TOML");
     for target in settings["targets"].as_array().expect("a list") {
         cargo.arg("--target").arg(target.as_str().expect("a string"));
     }
-    let output = cargo.current_dir(root()).output().expect("cargo runs");
+    let output = cargo.output().expect("cargo runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let lines = String::from_utf8(output.stdout).expect("UTF-8");
     let crates = lines.lines().filter(|line| !line.is_empty()).map(|line| {

@@ -39,6 +39,13 @@ pub(crate) fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
+/// Cargo in this repository, without the variable that `tests/verify/timed` sets for the test harness.
+pub(crate) fn cargo() -> Command {
+    let mut cargo = Command::new(env!("CARGO"));
+    cargo.current_dir(root()).env_remove("RUSTC_BOOTSTRAP");
+    cargo
+}
+
 /// Reads a file, given its path from the root of the repository.
 pub(crate) fn read(path: &str) -> String {
     fs::read_to_string(root().join(path)).unwrap_or_else(|error| panic!("{path}: {error}"))

@@ -12,7 +12,7 @@ import {until} from '../browser/support/until.js'
 const ROOT = fileURLToPath(new URL('../..', import.meta.url))
 
 /** Without the variables of the make, the step and the `node --test` that run this file. */
-const OUTER = /^(NODE_TEST_CONTEXT|MAKE.*|MFLAGS|ARGS|STEPS?|STRICT|FAILURES|.*SEED)$/
+const OUTER = /^(NODE_TEST_CONTEXT|MAKE.*|MFLAGS|ARGS|STEPS?|STRICT|FAILURES|DURATIONS|.*SEED)$/
 const ENV = Object.fromEntries(Object.entries(process.env).filter(([name]) => !OUTER.test(name)))
 
 /** Results go to the new repository, but suites find what is installed for this one. */
@@ -154,6 +154,7 @@ for (const [runner, [command, files, expected]] of Object.entries(RUNNERS)) {
     const {cwd, output, report} = verify(t, command, {}, files)
     if (output.includes('SKIPPED')) return t.skip(`needs ${runner}`)
     assert.ok(report.includes(FAILED), output)
+    assert.match(output, /^The slowest tests, in seconds:\n +\d+\.\d {2}first: \S+\.(js|py):/m)
     const paste = (command) => {
       writeFileSync(join(cwd, 'ran'), '')
       assert.equal(spawnSync('sh', ['-c', command], {cwd, env: {...ENV, ...OWN_TARGET}}).status, 2, command)
@@ -182,7 +183,7 @@ failures:
 test result: FAILED. 0 passed; 2 failed; 0 ignored; 0 measured; 0 filtered out; finished in 0.00s
 
 error: test failed, to rerun pass \`--lib\`
-test b::fails ... FAILED
+test b::fails ... FAILED <0.002s>
 
 thread 'b::recurses' (42) has overflowed its stack
 error: test failed, to rerun pass \`--bin b\`
@@ -204,6 +205,18 @@ test('each failure of cargo is named last, also if its binary crashes', (t) => {
     ['a test binary has crashed (signal 6, SIGABRT: process abort signal)', 'make first'],
     ['src/c.rs - c::example (line 3)', "make first ARGS='src/c.rs'"],
   ]))
+})
+
+test('the 20 slowest tests of all steps are listed', (t) => {
+  const lines = (step, seconds) => seconds.map((n) => `test ${step}::t${n} ... ok <${n}.040s>\n`).join('')
+  const files = {
+    Makefile: 'first second:\n\t$(STEP) cat $@.txt\n',
+    'first.txt': lines('a', [9, 100, ...Array(20).fill(1)]),
+    'second.txt': lines('b', [0, 20]),
+  }
+  const {output} = verify(t, '', {}, files)
+  const slowest = ['100.0  first: a::t100', '20.0  second: b::t20', '9.0  first: a::t9', ...Array(17).fill('1.0  first: a::t1')]
+  assert.deepEqual(/The slowest tests, in seconds:\n(.*?)\n\n/s.exec(output)[1].trim().split(/\n +/), slowest)
 })
 
 test('the command of a failure has the seeds of its run', (t) => {

@@ -21,6 +21,7 @@ test-balance: $(TESTS)
 endif
 
 CARGO_TEST = env UPDATE_GOLDENFILES= $(CARGO) test --workspace --locked
+TIMED_TEST = $(CARGO_TEST) --config 'target."cfg(unix)".runner = "tests/verify/timed"'
 
 setup: ## Install what checks and tests need (see CONTRIBUTING.md)
 	$(STEP) tests/verify/setup
@@ -57,23 +58,23 @@ old-build: build
 	$(STEP) tests/verify/build-revision $(FROM) $(TARGET)/upgrade
 
 test-unit: build
-	$(STEP) $(CARGO_TEST) --lib --bins --no-fail-fast -- $(ARGS)
+	$(STEP) $(TIMED_TEST) --lib --bins --no-fail-fast -- $(ARGS)
 
 test-doc: build
 	$(STEP) $(CARGO_TEST) --doc -- $(ARGS)
 
 test-it: setup build
-	$(STEP) tests/verify/own-network env REPL_CHAOS_SEED=$(SEED) $(CARGO_TEST) --test it -- --skip rolling_upgrade $(ARGS)
+	$(STEP) tests/verify/own-network env REPL_CHAOS_SEED=$(SEED) $(TIMED_TEST) --test it -- --skip rolling_upgrade $(ARGS)
 
 test-durability: setup build
-	$(STEP) $(CARGO_TEST) --test durability -- $(ARGS)
+	$(STEP) $(TIMED_TEST) --test durability -- $(ARGS)
 
 test-bench: setup build
-	$(STEP) $(CARGO_TEST) --test smoke -- $(ARGS)
+	$(STEP) $(TIMED_TEST) --test smoke -- $(ARGS)
 
 test-upgrade: old-build
 	$(STEP) env REPL_CHAOS_SEED=$(SEED) REPL_UPGRADE_FROM=$(abspath $(TARGET))/upgrade/debug/repl \
-		$(CARGO_TEST) --test it rolling_upgrade
+		$(TIMED_TEST) --test it rolling_upgrade
 
 test-checks: setup
 	$(STEP) tests/verify/run $(ARGS)

@@ -32,8 +32,8 @@ needs_node() { needs "Node.js $NODE_MIN or newer" has_node; }
 
 wants_browser() { wants BROWSER "Chromium at $CHROMIUM (set CHROMIUM), and the packages of tests/browser" has_browser; }
 
-# node_test ARGUMENT… runs `node --test`, and reports its skips and failures. Without a file among the arguments, it runs
-# the folder's tests, except for those that match GLOBIGNORE.
+# node_test ARGUMENT… runs `node --test`, and reports its skips, failures and durations.
+# Without a file among the arguments, it runs the folder's tests, except for those that match GLOBIGNORE.
 node_test() {
   local argument files=(*.test.js)
   for argument; do [ ! -f "$argument" ] || files=(); done
@@ -41,9 +41,9 @@ node_test() {
     --test-reporter="$ROOT/tests/verify/reporters/node.js" --test-reporter-destination=stdout "$@" "${files[@]}"
 }
 
-# run_pytest ARGUMENT… runs the pytest of the Python client, and reports its failures.
+# run_pytest ARGUMENT… runs the pytest of the Python client, and reports its failures and durations.
 run_pytest() {
-  PYTHONPATH=$ROOT/tests/verify/reporters exec "$(venv_of clients/python)/bin/python" -m pytest -p no:cacheprovider -p pytest_failures "$@"
+  PYTHONPATH=$ROOT/tests/verify/reporters exec "$(venv_of clients/python)/bin/python" -m pytest -p no:cacheprovider -p pytest_records "$@"
 }
 
 has_node() { node -e "process.exit(+(parseInt(process.versions.node) < $NODE_MIN))" 2>/dev/null; }

@@ -1,7 +1,7 @@
 # Prints the records of the failures in the output of `cargo test`.
 
 # These count only if the binary crashes before its list: what a test prints can break such a line, or imitate it.
-/^test .* \.\.\. FAILED$/ { tests[substr($0, 6, length($0) - 16)] }
+/^test .* \.\.\. FAILED( <[0-9.]+s>)?$/ { tests[substr($0, 6, index($0, " ... FAILED") - 6)] }
 /^thread '.*'.* has overflowed its stack$/ { split($0, parts, "'"); tests[parts[2]] }
 
 /^failures:$/ { split("", tests); is_list = 1; next }

@@ -1,8 +1,8 @@
 // A reporter for `node --test`. It prints the line that `step` looks for, for each test that did not run, and records
-// failures.
+// failures and durations.
 import {relative} from 'node:path'
 
-import {patternOf, record} from './record.js'
+import {patternOf, record, recordDuration} from './record.js'
 
 const NOT_CHOSEN = 'test name does not match pattern'
 
@@ -13,6 +13,8 @@ export default async function* report(events) {
     if (type !== 'test:pass' && type !== 'test:fail') continue
     const reason = data.skip ?? data.todo
     if (reason === NOT_CHOSEN) continue
+    // A subtest counts as a part of its whole test.
+    if (data.nesting === 0) recordDuration(`${relative('.', data.file)}: ${data.name}`, data.details.duration_ms)
     if (reason) yield `SKIPPED ${data.name}: ${reason === true ? 'no reason given' : reason}\n`
     else if (type === 'test:fail' && data.details.error.failureType !== 'subtestsFailed') {
       recordFailure(data.file, names.slice(0, data.nesting + 1))

@@ -1,9 +1,13 @@
-// A reporter for vitest that records failures.
+// A reporter for vitest that records failures and durations.
 import {relative} from 'node:path'
 
-import {patternOf, record} from './record.js'
+import {patternOf, record, recordDuration} from './record.js'
 
-export default class Failures {
+export default class Records {
+  onTestCaseResult(test) {
+    recordDuration(`${relative('.', test.module.moduleId)}: ${test.fullName}`, test.diagnostic()?.duration ?? 0)
+  }
+
   onTestRunEnd(modules, unhandledErrors) {
     for (const module of modules) {
       const file = relative('.', module.moduleId)
