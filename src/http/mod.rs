@@ -17,6 +17,7 @@
 
 mod access;
 mod api;
+mod asset;
 mod body;
 mod code;
 mod console;

@@ -1,45 +1,65 @@
-//! The web console's static assets, embedded from `console/`.
+//! The web console's static assets, from `console/`.
+
+use crate::http::asset::{Asset, asset};
 
 const CSS: &str = "text/css; charset=utf-8";
 const JAVASCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// Name, media type and text.
-type File = (&'static str, &'static str, &'static str);
+type File = (&'static str, &'static str, Asset);
+
+macro_rules! console_file {
+    ($name:literal, $media_type:expr) => {
+        ($name, $media_type, asset!("console/", $name))
+    };
+}
 
 pub(super) const FILES: &[File] = &[
-    ("api.js", JAVASCRIPT, include_str!("../../../console/api.js")),
-    ("chart.js", JAVASCRIPT, include_str!("../../../console/chart.js")),
-    ("cluster.js", JAVASCRIPT, include_str!("../../../console/cluster.js")),
-    ("components.js", JAVASCRIPT, include_str!("../../../console/components.js")),
-    ("console.css", CSS, include_str!("../../../console/console.css")),
-    ("console.js", JAVASCRIPT, include_str!("../../../console/console.js")),
-    ("critical.svg", "image/svg+xml", include_str!("../../../console/critical.svg")),
-    ("dom.js", JAVASCRIPT, include_str!("../../../console/dom.js")),
-    ("feed.js", JAVASCRIPT, include_str!("../../../console/feed.js")),
-    ("form.js", JAVASCRIPT, include_str!("../../../console/form.js")),
-    ("format.js", JAVASCRIPT, include_str!("../../../console/format.js")),
-    ("health.js", JAVASCRIPT, include_str!("../../../console/health.js")),
-    ("home.css", CSS, include_str!("../../../console/home.css")),
-    ("home.js", JAVASCRIPT, include_str!("../../../console/home.js")),
-    ("icon.svg", "image/svg+xml", include_str!("../../../console/icon.svg")),
-    ("json.js", JAVASCRIPT, include_str!("../../../console/json.js")),
-    ("load.js", JAVASCRIPT, include_str!("../../../console/load.js")),
-    ("messages.js", JAVASCRIPT, include_str!("../../../console/messages.js")),
-    ("pages.js", JAVASCRIPT, include_str!("../../../console/pages.js")),
-    ("policies.js", JAVASCRIPT, include_str!("../../../console/policies.js")),
-    ("publish.js", JAVASCRIPT, include_str!("../../../console/publish.js")),
-    ("revocations.js", JAVASCRIPT, include_str!("../../../console/revocations.js")),
-    ("revoke.js", JAVASCRIPT, include_str!("../../../console/revoke.js")),
-    ("series.js", JAVASCRIPT, include_str!("../../../console/series.js")),
-    ("settings.js", JAVASCRIPT, include_str!("../../../console/settings.js")),
-    ("streams.js", JAVASCRIPT, include_str!("../../../console/streams.js")),
-    ("table.js", JAVASCRIPT, include_str!("../../../console/table.js")),
-    ("tail.js", JAVASCRIPT, include_str!("../../../console/tail.js")),
-    ("theme.css", CSS, include_str!("../../../console/theme.css")),
-    ("theme.js", JAVASCRIPT, include_str!("../../../console/theme.js")),
-    ("topic.js", JAVASCRIPT, include_str!("../../../console/topic.js")),
-    ("topics.js", JAVASCRIPT, include_str!("../../../console/topics.js")),
-    ("topology.js", JAVASCRIPT, include_str!("../../../console/topology.js")),
-    ("views.css", CSS, include_str!("../../../console/views.css")),
-    ("warning.svg", "image/svg+xml", include_str!("../../../console/warning.svg")),
+    console_file!("api.js", JAVASCRIPT),
+    console_file!("chart.js", JAVASCRIPT),
+    console_file!("cluster.js", JAVASCRIPT),
+    console_file!("components.js", JAVASCRIPT),
+    console_file!("console.css", CSS),
+    console_file!("console.js", JAVASCRIPT),
+    console_file!("critical.svg", "image/svg+xml"),
+    console_file!("dom.js", JAVASCRIPT),
+    console_file!("feed.js", JAVASCRIPT),
+    console_file!("form.js", JAVASCRIPT),
+    console_file!("format.js", JAVASCRIPT),
+    console_file!("health.js", JAVASCRIPT),
+    console_file!("home.css", CSS),
+    console_file!("home.js", JAVASCRIPT),
+    console_file!("icon.svg", "image/svg+xml"),
+    console_file!("json.js", JAVASCRIPT),
+    console_file!("load.js", JAVASCRIPT),
+    console_file!("messages.js", JAVASCRIPT),
+    console_file!("pages.js", JAVASCRIPT),
+    console_file!("policies.js", JAVASCRIPT),
+    console_file!("publish.js", JAVASCRIPT),
+    console_file!("revocations.js", JAVASCRIPT),
+    console_file!("revoke.js", JAVASCRIPT),
+    console_file!("series.js", JAVASCRIPT),
+    console_file!("settings.js", JAVASCRIPT),
+    console_file!("streams.js", JAVASCRIPT),
+    console_file!("table.js", JAVASCRIPT),
+    console_file!("tail.js", JAVASCRIPT),
+    console_file!("theme.css", CSS),
+    console_file!("theme.js", JAVASCRIPT),
+    console_file!("topic.js", JAVASCRIPT),
+    console_file!("topics.js", JAVASCRIPT),
+    console_file!("topology.js", JAVASCRIPT),
+    console_file!("views.css", CSS),
+    console_file!("warning.svg", "image/svg+xml"),
 ];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_file_exists() {
+        for (name, _, file) in FILES {
+            assert!(file.read().is_ok(), "{name}");
+        }
+    }
+}

@@ -1,6 +1,6 @@
 //! The web console: a page that shows the cluster, its topics and its load.
 //!
-//! The files of the folder `console/` are embedded as they are: there is no build step, and nothing is loaded from
+//! The files of the folder `console/` are served as they are: there is no build step, and nothing is loaded from
 //! other servers. The files are public. The data they show comes from the API and from an SSE status stream ([`feed`]),
 //! and requires admin rights. None of this is part of the API: page and stream always have the same version.
 
@@ -21,15 +21,16 @@ use axum::routing::{MethodRouter, get};
 use self::feed::{History, Sampler};
 use self::files::FILES;
 use super::access::{Admin, Caller};
+use super::asset::{Asset, asset};
 use super::body::Json;
 use super::{App, Code, Origin, Problem};
 use crate::domain::Timestamp;
 
 /// Its links are relative to `/console`, so that a proxy can serve the node below any path.
-const HTML: &str = include_str!("../../../console/index.html");
+const HTML: Asset = asset!("console/index.html");
 
 /// The landing page at `/`.
-const HOME: &str = include_str!("../../../console/home.html");
+const HOME: Asset = asset!("console/home.html");
 
 /// Sent with every file. Without caching, browsers never mix files of two versions.
 pub(super) const HEADERS: [(HeaderName, &str); 4] = [
@@ -52,27 +53,28 @@ pub(super) fn routes() -> [(&'static str, MethodRouter<Arc<App>>); 6] {
     ]
 }
 
-async fn home(headers: HeaderMap) -> Response {
+async fn home(headers: HeaderMap) -> Result<Response, Problem> {
     let accept = headers.get(ACCEPT).and_then(|accept| accept.to_str().ok()).unwrap_or_default();
     let response = if accept.contains("text/html") {
-        html(HOME.to_owned(), std::iter::empty())
+        html(HOME.read()?.into_owned(), std::iter::empty())
     } else {
         Redirect::to("console").into_response()
     };
-    ([(VARY, "accept")], response).into_response()
+    Ok(([(VARY, "accept")], response).into_response())
 }
 
 async fn history(State(app): State<Arc<App>>, _: Admin) -> Json<History> {
     Json(History::since(&app.node, Timestamp::default()))
 }
 
-async fn page(State(app): State<Arc<App>>, uri: Uri) -> Response {
-    let text = if uri.path().ends_with('/') { HTML.replace("\"./", "\"../") } else { HTML.to_owned() };
+async fn page(State(app): State<Arc<App>>, uri: Uri) -> Result<Response, Problem> {
+    let text = HTML.read()?;
+    let text = if uri.path().ends_with('/') { text.replace("\"./", "\"../") } else { text.into_owned() };
     // If the node requires tokens, this public page must not reveal the addresses of other nodes, and the token that
     // the user enters must not be sent to them.
     let is_open = app.options.auth.is_none();
     let nodes = is_open.then(|| app.node.cluster().nodes.into_iter().map(|node| node.client_url));
-    html(text, nodes.into_iter().flatten())
+    Ok(html(text, nodes.into_iter().flatten()))
 }
 
 /// A page that may connect to these nodes.
@@ -86,7 +88,7 @@ async fn file(Path(name): Path<String>) -> Result<Response, Problem> {
         .iter()
         .find(|(file, ..)| *file == name)
         .ok_or_else(|| Problem::new(Code::RouteNotFound, "The console has no such file."))?;
-    Ok((HEADERS, [(CONTENT_TYPE, *kind)], *text).into_response())
+    Ok((HEADERS, [(CONTENT_TYPE, *kind)], text.read()?).into_response())
 }
 
 /// The Content Security Policy. The page may load its own files, and connect to this node and, in case it fails, to the

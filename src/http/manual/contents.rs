@@ -1,5 +1,7 @@
 //! The pages of the manual, in the order in which a reader needs them.
 
+use crate::http::asset::{Asset, asset};
+
 /// A group of pages in the menu.
 pub(super) struct Chapter {
     pub(super) title: &'static str,
@@ -13,7 +15,7 @@ pub(super) struct Page {
     /// The title in the menu and in search results.
     pub(super) label: &'static str,
     pub(super) file: &'static str,
-    pub(super) text: &'static str,
+    pub(super) text: Asset,
 }
 
 impl Page {
@@ -24,7 +26,7 @@ impl Page {
 
 macro_rules! page {
     ($name:literal, $label:literal, $file:literal) => {
-        Page { name: $name, label: $label, file: $file, text: include_str!(concat!("../../../", $file)) }
+        Page { name: $name, label: $label, file: $file, text: asset!($file) }
     };
 }
 

@@ -6,6 +6,7 @@ use serde::Serialize;
 use super::contents::{CHAPTERS, Chapter, Page};
 use super::markdown::parsed;
 use super::page::ROOT_URL_FROM_INDEX_PAGE;
+use crate::http::Problem;
 
 /// A heading, and what follows it up to the next one.
 #[derive(Default, Serialize)]
@@ -21,19 +22,21 @@ pub(super) struct Section {
 }
 
 /// Leaves out the first page, which only leads to the others, and headings that only group sections.
-pub(super) fn sections() -> Vec<Section> {
-    let pages = CHAPTERS.iter().flat_map(|chapter| chapter.pages.iter().map(move |page| (chapter, page)));
-    pages
-        .filter(|(_, page)| !page.name.is_empty())
-        .flat_map(|(chapter, page)| page_sections(chapter, page))
-        .filter(|section| !section.text.is_empty() || !section.code.is_empty())
-        .collect()
+pub(super) fn sections() -> Result<Vec<Section>, Problem> {
+    let mut sections = Vec::new();
+    for chapter in CHAPTERS {
+        for page in chapter.pages.iter().filter(|page| !page.name.is_empty()) {
+            sections.extend(page_sections(chapter, page, &page.text.read()?));
+        }
+    }
+    sections.retain(|section| !section.text.is_empty() || !section.code.is_empty());
+    Ok(sections)
 }
 
-fn page_sections(chapter: &Chapter, page: &Page) -> Vec<Section> {
+fn page_sections(chapter: &Chapter, page: &Page, markdown: &str) -> Vec<Section> {
     let mut sections: Vec<Section> = Vec::new();
     let mut buffer = String::new();
-    for event in parsed(page, ROOT_URL_FROM_INDEX_PAGE).0 {
+    for event in parsed(page, markdown, ROOT_URL_FROM_INDEX_PAGE).0 {
         match (event, sections.last_mut()) {
             (Event::Start(Tag::Heading { id: Some(anchor), .. }), _) => {
                 let url = format!("{}#{anchor}", page.url());

@@ -10,8 +10,8 @@ use super::contents::{Page, pages};
 pub(super) type Heading = (HeadingLevel, String, String);
 
 /// The parsed text and its headings. `root` is the prefix of its links.
-pub(super) fn parsed(page: &Page, root: &str) -> (Vec<Event<'static>>, Vec<Heading>) {
-    let mut events: Vec<_> = with_links(page.file, root, Parser::new_ext(page.text, Options::ENABLE_TABLES)).collect();
+pub(super) fn parsed<'a>(page: &Page, markdown: &'a str, root: &str) -> (Vec<Event<'a>>, Vec<Heading>) {
+    let mut events: Vec<_> = with_links(page.file, root, Parser::new_ext(markdown, Options::ENABLE_TABLES)).collect();
     if page.name == "settings" {
         bold_to_headings(&mut events);
     }

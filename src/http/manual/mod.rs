@@ -1,6 +1,6 @@
 //! The manual: the README and pages of `docs/`, for this version, and for machines without internet access.
 //!
-//! The pages are embedded as Markdown, and converted to HTML at the first request. They share the console's theme,
+//! The pages are Markdown, and are converted to HTML at the first request. They share the console's theme,
 //! can be read without scripts, and load nothing from other servers. The search runs in the browser, on [`index`].
 
 mod contents;
@@ -18,17 +18,18 @@ use axum::http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::{MethodRouter, get};
 
-use self::contents::{HOME, pages};
+use self::contents::{HOME, Page, pages};
 use self::page::{ROOT_URL_FROM_INDEX_PAGE, ROOT_URL_FROM_SUBPAGE};
+use super::asset::{Asset, asset};
 use super::console::HEADERS;
 use super::{App, Code, Problem, ProblemType};
 
 /// The name in its URL, the media type, and the text.
-const ASSETS: [(&str, &str, &str); 4] = [
-    ("manual.css", "text/css; charset=utf-8", include_str!("manual.css")),
-    ("manual.js", "text/javascript; charset=utf-8", include_str!("manual.js")),
-    ("ranking.js", "text/javascript; charset=utf-8", include_str!("ranking.js")),
-    ("words.js", "text/javascript; charset=utf-8", include_str!("words.js")),
+const ASSETS: [(&str, &str, Asset); 4] = [
+    ("manual.css", "text/css; charset=utf-8", asset!("src/http/manual/manual.css")),
+    ("manual.js", "text/javascript; charset=utf-8", asset!("src/http/manual/manual.js")),
+    ("ranking.js", "text/javascript; charset=utf-8", asset!("src/http/manual/ranking.js")),
+    ("words.js", "text/javascript; charset=utf-8", asset!("src/http/manual/words.js")),
 ];
 
 const SEARCH_INDEX: &str = "search.json";
@@ -49,26 +50,32 @@ pub(super) fn routes() -> [(&'static str, MethodRouter<Arc<App>>); 4] {
     ]
 }
 
-fn home() -> Response {
-    static HTML: LazyLock<Bytes> = LazyLock::new(|| page::html(&HOME, ROOT_URL_FROM_INDEX_PAGE).into());
-    document(&HTML)
+fn home() -> Result<Response, Problem> {
+    static HTML: LazyLock<Result<Bytes, Problem>> = LazyLock::new(|| render(&HOME, ROOT_URL_FROM_INDEX_PAGE));
+    HTML.clone().map(document)
 }
 
 fn show(name: &str) -> Result<Response, Problem> {
-    static HTML: LazyLock<BTreeMap<&str, Bytes>> =
-        LazyLock::new(|| pages().map(|page| (page.name, page::html(page, ROOT_URL_FROM_SUBPAGE).into())).collect());
-    static INDEX_JSON: LazyLock<Bytes> = LazyLock::new(|| serde_json::json!(index::sections()).to_string().into());
+    static HTML: LazyLock<BTreeMap<&str, Result<Bytes, Problem>>> =
+        LazyLock::new(|| pages().map(|page| (page.name, render(page, ROOT_URL_FROM_SUBPAGE))).collect());
+    static INDEX_JSON: LazyLock<Result<Bytes, Problem>> =
+        LazyLock::new(|| Ok(serde_json::json!(index::sections()?).to_string().into()));
     if let Some((_, media_type, text)) = ASSETS.iter().find(|(asset, ..)| *asset == name) {
-        return Ok((HEADERS, [(CONTENT_TYPE, *media_type)], *text).into_response());
+        return Ok((HEADERS, [(CONTENT_TYPE, *media_type)], text.read()?).into_response());
     }
     if name == SEARCH_INDEX {
-        return Ok((HEADERS, [(CONTENT_TYPE, "application/json")], INDEX_JSON.clone()).into_response());
+        return Ok((HEADERS, [(CONTENT_TYPE, "application/json")], INDEX_JSON.clone()?).into_response());
     }
-    HTML.get(name).map(document).ok_or_else(|| Problem::new(Code::RouteNotFound, "See /docs for all pages."))
+    let html = HTML.get(name).ok_or_else(|| Problem::new(Code::RouteNotFound, "See /docs for all pages."))?;
+    html.clone().map(document)
 }
 
-fn document(html: &Bytes) -> Response {
-    (HEADERS, POLICY, [(CONTENT_TYPE, "text/html; charset=utf-8")], html.clone()).into_response()
+fn render(page: &Page, root: &str) -> Result<Bytes, Problem> {
+    Ok(page::html(page, &page.text.read()?, root).into())
+}
+
+fn document(html: Bytes) -> Response {
+    (HEADERS, POLICY, [(CONTENT_TYPE, "text/html; charset=utf-8")], html).into_response()
 }
 
 /// Redirects to the explanation of an error code.

@@ -11,8 +11,8 @@ pub(super) const ROOT_URL_FROM_INDEX_PAGE: &str = "./";
 pub(super) const ROOT_URL_FROM_SUBPAGE: &str = "../";
 
 /// The whole page. `root` is the prefix of its links.
-pub(super) fn html(page: &Page, root: &str) -> String {
-    let (events, headings) = parsed(page, root);
+pub(super) fn html(page: &Page, markdown: &str, root: &str) -> String {
+    let (events, headings) = parsed(page, markdown, root);
     let mut text = String::new();
     push_html(&mut text, events.into_iter());
     let text = text
@@ -77,7 +77,8 @@ mod tests {
     #[test]
     fn a_page_is_html_with_anchors_at_its_headings() {
         let text = "# A & B\n\n<!-- filled in -->\n## `Is` it, <b>?\n\n[here](presence.md) and [there](../src)\n\n|a|b|\n|---|--:|\n|c|1|\n## C\n## C";
-        let page = html(&Page { name: "faq", label: "A & B", file: "docs/faq.md", text }, ROOT_URL_FROM_SUBPAGE);
+        let faq = pages().find(|page| page.name == "faq").expect("a page");
+        let page = html(&Page { label: "A & B", ..*faq }, text, ROOT_URL_FROM_SUBPAGE);
         for part in [
             "<title>A &amp; B · repl</title>",
             "<li class=\"h2\"><a href=\"#is-it-b\">Is it, &lt;b&gt;?</a></li>",
