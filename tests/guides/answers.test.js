@@ -6,7 +6,7 @@ import {startCluster} from '../browser/support/broker.js'
 import {Document} from '../browser/support/document.js'
 import {browse, skip as noBrowser} from '../browser/support/page.js'
 import {until} from '../browser/support/until.js'
-import {LINK_CLIENT, withLockedPackages} from './support/packages.js'
+import {LINK_CLIENT, PYTHON_CLIENT, withLockedPackages} from './support/packages.js'
 import {Provider} from './support/provider.js'
 import {TIMEOUT_MS as timeout, Workspace} from './support/workspace.js'
 
@@ -157,7 +157,7 @@ async function setUp(t) {
   // On a busy machine, a writer that waits for the test must not count as dead.
   workspace.rename({...ports, 'end-after 2m': 'end-after 30m'})
   // Without cached bytecode, each import of an SDK takes seconds.
-  const python = `PATH="${SDKS_VENV}/bin:$PATH" PYTHONDONTWRITEBYTECODE=`
+  const python = `PATH="${SDKS_VENV}/bin:$PATH" PYTHONPATH='${PYTHON_CLIENT}' PYTHONDONTWRITEBYTECODE=`
   const exports = `${provider.exports}export REPL_SERVER=${nodes[0].url} ${python}\n`
   const run = (commands) => workspace.runInTerminal(exports + commands)
   await run(policy).waitForSuccess()

@@ -8,6 +8,9 @@ const {devDependencies} = JSON.parse(readFileSync(`${SUITE}package.json`, 'utf8'
 /** Commands that stand in for the installation of the TypeScript client. */
 export const LINK_CLIENT = link('@repl-broker/client', `${SUITE}../../clients/ts`)
 
+/** On `PYTHONPATH`, it stands in for the installation of the Python client. */
+export const PYTHON_CLIENT = `${SUITE}../../clients/python/src`
+
 /**
  * Replaces `npm install` with links to the packages of this suite's lock file, which must have the versions that it names.
  *
