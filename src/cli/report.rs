@@ -46,8 +46,8 @@ fn advice(error: &anyhow::Error) -> Option<&'static str> {
             TlsFault::Plain => "The server doesn't use TLS on this port: its address starts with http://.",
             TlsFault::Authority => {
                 "The server uses a CA certificate as its own. Have the CA sign one for the server instead (\
-                 openssl req -x509 -CA ca.pem -CAkey ca.key -addext basicConstraints=critical,CA:FALSE …): docs/security.md, \
-                 or /docs/security of a node, has the commands."
+                 openssl req -x509 -CA ca.pem -CAkey ca.key -addext basicConstraints=critical,CA:FALSE …): docs/production.md, \
+                 or /docs/production of a node, has the commands."
             }
             TlsFault::Expired => "The server needs a new certificate (--tls-cert). It can load it without a restart.",
             TlsFault::Untrusted => "If the certificate is from your own CA, name it with --ca-file.",

@@ -21,6 +21,11 @@ const INSTALL_TIMEOUT_MS = 900_000
 const README = Document.of('README.md')
 const CLIENT = Document.of('clients/ts/README.md')
 
+const FIRST_LINES = {
+  ...README.codeBlocks('', 'js', 'subscribe'),
+  // `make` is not run: it builds for minutes, and runs these tests.
+  ...README.codeBlocks('', 'sh', 'publish', 'make'),
+}
 const LIVE_PAGE = README.codeBlocks('A live page', 'sh', 'serve', 'publish')
 const DEV = README.codeBlocks('Three nodes', 'sh', 'run')
 const CLIENT_SNIPPET = README.codeBlocks('TypeScript client', 'js', 'program')
@@ -94,7 +99,6 @@ const EXAMPLES = {
 
 /** Code blocks tested elsewhere or not run: page, section (`undefined` for all), language, and where or why. */
 const ELSEWHERE = [
-  ['README.md', '', 'sh', 'builds for minutes, and runs these tests'],
   ['docs/install.md', 'Install', 'sh', 'tests/packages'],
   ['docs/install.md', 'Packages', 'sh', 'tests/packages'],
   ['docs/install.md', 'Install the client', 'sh', 'tests/packages'],
@@ -130,6 +134,18 @@ const ELSEWHERE = [
 function shell(t, env = {}) {
   return new Shell(t, {PATH: dirname(REPL_BINARY) + delimiter + process.env.PATH, ...LONG_TIMEOUT_ENV, ...env})
 }
+
+test('the first lines of the README log what is published', {skip}, async (t) => {
+  const node = await Broker.start(t)
+  const adapt = (code) => substitute(code, {7375: node.port})
+  const page = await browse(t, `${node.url}/livez`)
+  const output = []
+  page.on('console', (message) => output.push(message.text()))
+  await page.evaluate(`{${adapt(FIRST_LINES.subscribe)}; undefined}`)
+  await until('a stream', async () => (await node.get('/streams')).streams.length > 0)
+  await shell(t).run(adapt(FIRST_LINES.publish))
+  await until('the message', () => output.includes('Hello'))
+})
 
 test('the live page of the README shows what is published', {skip: skip || skipWithout('python3')}, async (t) => {
   const node = await Broker.start(t)
@@ -332,6 +348,7 @@ test('the commands for tokens do what their page says', async (t) => {
 test('the commands for certificates do what the page on security says', async (t) => {
   const port = await freePorts()
   const terminal = shell(t, {REPL_LISTEN: `127.0.0.1:${port}`})
+  await terminal.run(substitute(PRODUCTION.keys, {'10.0.0.': '127.0.0.'}))
   await terminal.run(TLS.serve)
   const result = await terminal.run(substitute(TLS.request, {7375: port}))
   assert.match(result, /"ready".*TOPIC\tMESSAGES/s)

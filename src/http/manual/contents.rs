@@ -77,7 +77,7 @@ pub(super) static CHAPTERS: &[Chapter] = &[
     Chapter {
         title: "Examples",
         pages: &[
-            page!("chat", "Chat", "docs/chat.md"),
+            page!("chat", "Chat", "examples/chat/README.md"),
             page!("dashboard", "Live dashboard", "examples/dashboard/README.md"),
             page!("answers", "Streaming LLM responses", "examples/answers/README.md"),
         ],
@@ -115,8 +115,7 @@ pub(super) static CHAPTERS: &[Chapter] = &[
     Chapter {
         title: "Evaluate",
         pages: &[
-            page!("comparison", "Brokers compared", "docs/comparison.md"),
-            page!("clients", "Clients compared", "docs/clients.md"),
+            page!("comparison", "Comparison", "docs/comparison.md"),
             page!("performance", "Performance", "docs/performance.md"),
             page!("reliability", "Reliability tests", "docs/reliability.md"),
         ],

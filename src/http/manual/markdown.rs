@@ -119,7 +119,7 @@ mod tests {
             ("problems.md", Some("/docs/problems")),
             ("problems.md#no-leader", Some("/docs/problems#no-leader")),
             ("../README.md", Some("/docs")),
-            ("../presence.md#inboxes", Some("/docs/presence#inboxes")),
+            ("../access.md#inboxes", Some("/docs/access#inboxes")),
             ("../performance.md", Some("/docs/performance")),
             ("#publish", Some("#publish")),
             ("http://127.0.0.1:7375/console", Some("/console")),

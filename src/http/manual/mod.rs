@@ -32,6 +32,9 @@ const ASSETS: [(&str, &str, Asset); 4] = [
     ("words.js", "text/javascript; charset=utf-8", asset!("src/http/manual/words.js")),
 ];
 
+/// The name of a page that a released version has, and where its text is now.
+const MOVED: [(&str, &str); 1] = [("clients", "comparison#clients")];
+
 const SEARCH_INDEX: &str = "search.json";
 
 /// A page may load styles, images and scripts of this node, and the search index.
@@ -65,6 +68,9 @@ fn show(name: &str) -> Result<Response, Problem> {
     }
     if name == SEARCH_INDEX {
         return Ok((HEADERS, [(CONTENT_TYPE, "application/json")], INDEX_JSON.clone()?).into_response());
+    }
+    if let Some((_, target)) = MOVED.iter().find(|(page, _)| *page == name) {
+        return Ok(Redirect::to(target).into_response());
     }
     let html = HTML.get(name).ok_or_else(|| Problem::new(Code::RouteNotFound, "See /docs for all pages."))?;
     html.clone().map(document)

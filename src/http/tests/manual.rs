@@ -73,6 +73,13 @@ async fn the_search_index_links_to_every_section() {
 }
 
 #[tokio::test]
+async fn the_url_of_a_merged_page_leads_to_its_section() {
+    let api = Api::start().await;
+    assert_eq!(api.get_raw("/docs/clients", None).await.headers()["location"], "comparison#clients");
+    assert!(page(&api, "/docs/comparison").await.contains("<h2 id=\"clients\">"));
+}
+
+#[tokio::test]
 async fn every_code_redirects_to_its_explanation() {
     let api = Api::start().await;
     let problems = page(&api, "/docs/problems").await;
