@@ -1,4 +1,4 @@
-//! A node of the cluster, as the HTTP API, the peer port and programs that embed it use it.
+//! A node of the cluster, as the HTTP API and the peer port use it.
 //!
 //! Writes become commands, which a node forwards to the leader if it isn't the leader itself. Reads are local: topics,
 //! history and streams come from this node alone. The node knows nothing of HTTP, and leaves Raft to [`crate::consensus`].

@@ -8,9 +8,6 @@ use std::sync::Arc;
 use crate::domain::{Pattern, Position, Selection, Timestamp, TopicName};
 use crate::state::{Found, Gap, Machine, MessageRef, Page, PageLimit, Survey, Unread, Wanted};
 
-/// Messages that are located at a time.
-const LOCATED_MAX: usize = 64 * 1024;
-
 impl Machine {
     /// The next messages of all topics selected by name or pattern, by position: those after `after` and up to `up_to`.
     #[must_use]
@@ -30,10 +27,11 @@ impl Machine {
         page(self, unread_tails(self, tails, after, up_to), up_to, limit)
     }
 
-    /// Locates the next messages that [`Self::read`] would return, at most 65,536.
+    /// Locates the next messages that [`Self::read`] would return: as many as there are topics with unread ones, but from 256
+    /// to 65,536.
     #[must_use]
     pub fn locate(&self, selection: &Selection, after: Position, up_to: Position) -> VecDeque<MessageRef> {
-        located(self, unread(self, selection, after, up_to), up_to, LOCATED_MAX)
+        located_ahead(self, unread(self, selection, after, up_to), up_to)
     }
 
     /// As [`Self::locate`], with a start position for each topic.
@@ -44,7 +42,7 @@ impl Machine {
         after: Position,
         up_to: Position,
     ) -> VecDeque<MessageRef> {
-        located(self, unread_tails(self, tails, after, up_to), up_to, LOCATED_MAX)
+        located_ahead(self, unread_tails(self, tails, after, up_to), up_to)
     }
 
     /// The position of the first message that [`Self::read`] would return.
@@ -108,6 +106,11 @@ fn unread_tails(machine: &Machine, tails: &BTreeMap<TopicName, Position>, after:
         unread(machine, &Selection::topic(name.clone()), after.max(*from), up_to).0
     };
     Unread(tails.iter().flat_map(of_topic).collect())
+}
+
+fn located_ahead(machine: &Machine, unread: Unread, up_to: Position) -> VecDeque<MessageRef> {
+    let count = unread.0.len().clamp(256, 64 * 1024);
+    located(machine, unread, up_to, count)
 }
 
 fn located(machine: &Machine, mut unread: Unread, up_to: Position, count: usize) -> VecDeque<MessageRef> {

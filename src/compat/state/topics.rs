@@ -88,9 +88,10 @@ impl Machine {
     }
 
     /// The policy for topics of this name: the most specific one that matches.
+    ///
+    /// The state holds no value of this type to lend, so each distinct one that is returned stays in memory.
     #[must_use]
     pub fn policy(&self, topic: &TopicName) -> Option<&TopicPolicy> {
-        // The state holds no value of this type to lend. Each distinct one that is asked for is kept, by its encoding.
         static LENT: Mutex<BTreeMap<Vec<u8>, &TopicPolicy>> = Mutex::new(BTreeMap::new());
         let policy = TopicPolicy::from(self.policy_for(topic)?);
         let mut lent = LENT.lock().unwrap_or_else(PoisonError::into_inner);

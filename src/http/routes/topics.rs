@@ -203,9 +203,9 @@ pub(crate) async fn create(
     Ok(match created.inspect_err(|error| app.record_quota(&requester, error))? {
         Created::New(topic) => {
             let location = [(LOCATION, path::topic_path(&topic.name))];
-            (StatusCode::CREATED, location, Json(app.topic_body(topic))).into_response()
+            (StatusCode::CREATED, location, Json(app.describe(topic))).into_response()
         }
-        Created::Existing(topic) => Json(app.topic_body(topic)).into_response(),
+        Created::Existing(topic) => Json(app.describe(topic)).into_response(),
     })
 }
 
@@ -236,7 +236,7 @@ pub(crate) async fn change(
     let change = change.into();
     app.open_presence_log(&requester, &change, Selection::topic(topic.name.clone())).await?;
     let topic = app.node.configure_topic(topic.name, change, app.write_deadline()).await?;
-    Ok(Json(app.topic_body(topic)))
+    Ok(Json(app.describe(topic)))
 }
 
 /// Delete a topic
@@ -282,6 +282,11 @@ impl App {
             "The topic of `presenceLog` is missing or has ended. Joins and leaves are lost until it is created."
                 .to_owned()
         })
+    }
+
+    /// A topic after a write. Prefers local state, which includes the write and has more detail than a peer's reply.
+    fn describe(&self, info: TopicInfo) -> TopicBody {
+        self.topic_body(self.node.topic_info(&info.name).unwrap_or(info))
     }
 
     pub(in crate::http) fn topic_body(&self, info: TopicInfo) -> TopicBody {

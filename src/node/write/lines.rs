@@ -59,26 +59,32 @@ impl Node {
     }
 
     /// Publishes all lines, in this order and in one log entry, or none. Retries as [`Self::publish_messages`] does.
-    pub(crate) async fn publish_lines(&self, lines: Vec<Line>, deadline: Instant) -> Result<Vec<Stored>, LinesError> {
-        let command = Command::PublishLines(lines);
-        let Command::PublishLines(lines) = &command else { unreachable!("it was just made") };
-        let published = loop {
-            let refused = match self.write(&command, deadline).await {
-                Ok(Reply::Published(published)) => break published,
+    pub(crate) async fn publish_lines(
+        &self,
+        mut lines: Vec<Line>,
+        deadline: Instant,
+    ) -> Result<Vec<Stored>, LinesError> {
+        loop {
+            let command = Command::PublishLines(lines);
+            let written = self.write(&command, deadline).await;
+            let Command::PublishLines(same) = command else { unreachable!("it was just made") };
+            lines = same;
+            let refused = match written {
+                Ok(Reply::Published(published)) => {
+                    let stored = lines.into_iter().zip(published);
+                    return Ok(stored.map(|(line, at)| stored_message(&line.topic, line.message, at)).collect());
+                }
                 Ok(reply) => unreachable!("unexpected reply to a publish: {reply:?}"),
                 Err(WriteError::Refused(Refusal::Lines(refused))) => refused,
                 Err(error) => return Err(LinesError::Write(error)),
             };
             // The leader can't tell another node why. If this node finds no reason, a later entry has removed it.
-            if let Some((index, refusal)) =
-                refused.or_else(|| self.inner.consensus.replica().read(|machine| machine.first_refused(lines)))
-            {
+            let find = || self.inner.consensus.replica().read(|machine| machine.first_refused(&lines));
+            if let Some((index, refusal)) = refused.or_else(find) {
                 let topic = lines.get(index).expect("one of the lines").topic.clone();
                 return Err(LinesError::Refused(index, topic, refusal));
             }
-        };
-        let Command::PublishLines(lines) = command else { unreachable!("it was just made") };
-        Ok(lines.into_iter().zip(published).map(|(line, at)| stored_message(&line.topic, line.message, at)).collect())
+        }
     }
 
     /// The last batch of the outbox that this node has applied.

@@ -4,7 +4,7 @@ use tokio::time::Instant;
 
 use super::WriteError;
 use crate::domain::TopicName;
-use crate::domain::topic_settings::SettingsChange;
+use crate::domain::topic_settings::{SettingsChange, TopicSettings};
 use crate::node::Node;
 use crate::state::Machine;
 use crate::state::log::{Command, Refusal, Reply};
@@ -32,11 +32,17 @@ impl Node {
         let default = self.inner.settings.new_topics.settings(&name);
         let settings = self.without_needless(settings, deadline).await?;
         match self.write(&Command::CreateTopic { name: name.clone(), settings, default }, deadline).await {
-            Ok(Reply::TopicCreated(info)) => Ok(Created::New(self.as_applied(info))),
-            Ok(Reply::TopicExists(info)) => Ok(Created::Existing(self.as_applied(info))),
+            Ok(Reply::TopicCreated(info)) => Ok(Created::New(info)),
+            Ok(Reply::TopicExists(info)) => Ok(Created::Existing(info)),
             Ok(reply) => unreachable!("unexpected reply to a topic creation: {reply:?}"),
             Err(WriteError::Refused(Refusal::TopicExists { existing })) => {
-                let existing = self.topic_info(&name).map_or(existing, |topic| topic.settings);
+                // Another node's reply has only these two.
+                let TopicSettings { retention, presence, .. } = existing;
+                let existing = self.topic_info(&name).map_or(existing, |topic| TopicSettings {
+                    retention,
+                    presence,
+                    ..topic.settings
+                });
                 Err(WriteError::Refused(Refusal::TopicExists { existing }))
             }
             Err(error) => Err(error),
@@ -55,7 +61,7 @@ impl Node {
     ) -> Result<TopicInfo, WriteError> {
         let change = self.without_needless(change, deadline).await?;
         match self.write(&Command::ChangeTopic { name, change }, deadline).await? {
-            Reply::TopicChanged(info) => Ok(self.as_applied(info)),
+            Reply::TopicChanged(info) => Ok(info),
             reply => unreachable!("unexpected reply to a topic change: {reply:?}"),
         }
     }
@@ -85,10 +91,5 @@ impl Node {
             self.read_barrier(deadline).await?;
         }
         Ok(needed())
-    }
-
-    /// A topic after a write. This node's state includes the write, and has more detail than another node's reply.
-    fn as_applied(&self, replied: TopicInfo) -> TopicInfo {
-        self.topic_info(&replied.name).unwrap_or(replied)
     }
 }

@@ -120,8 +120,7 @@ impl Command {
             | Self::CreateTicket { .. }
             | Self::UpdatePresence { .. }
             | Self::Tick
-            | Self::Mark
-            | Self::Upgrade => true,
+            | Self::Mark => true,
             // A retry could undo what another command has done meanwhile, or do more than was asked.
             Self::ChangeTopic { .. }
             | Self::DeleteTopic { .. }
@@ -129,8 +128,9 @@ impl Command {
             | Self::DeletePolicy { .. }
             | Self::Lift(_)
             | Self::ClearPresence { .. }
-            | Self::AllotNode
-            | Self::ForgetKeys { .. } => false,
+            | Self::AllotNode => false,
+            // The leader looks anew whether they are needed.
+            Self::Upgrade | Self::ForgetKeys { .. } => false,
         }
     }
 

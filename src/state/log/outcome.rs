@@ -11,8 +11,8 @@ use crate::domain::{LogIndex, Message, NodeId, Position, Seq, Timestamp, TopicNa
 use crate::state::topics::TopicInfo;
 use crate::state::{LineRefusal, RosterChange};
 
-/// The result of a command, the same on every node. It is sent to the node that has forwarded the command, so new variants of
-/// both enums go to their ends.
+/// The result of a command, the same on every node. It is sent to the node that has forwarded the command, which may be
+/// older. So a new variant goes to the end of its enum, and only a command of a new format may have it as its result.
 pub(crate) type Outcome = Result<Reply, Refusal>;
 
 /// The command succeeded.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use proptest::prelude::*;
 
 use super::replica::{Replica, Rows};
-use super::{entry_at, locate_all, survey, survey_up_to};
+use super::{entry_at, locate_all, survey_up_to};
 use crate::domain::topic_settings::DefaultSettings;
 use crate::domain::topic_settings::{SettingsChange, TopicPolicy};
 use crate::domain::{EndPermission, EndingChange};
@@ -33,23 +33,24 @@ enum Step {
     Restart,
 }
 
-/// What a stream asks for. Its positions are taken from those that there are.
+/// What a stream asks for. Its positions and times are taken from those that there are.
 #[derive(Clone, Debug)]
 struct Reader {
     selection: Selection,
     positions: [prop::sample::Index; 2],
     tail: usize,
-    since: Timestamp,
+    /// The time of a message, or a millisecond later.
+    since: (prop::sample::Index, bool),
 }
 
 fn reader() -> impl Strategy<Value = Reader> {
     let selection = (prop::collection::btree_set(name(), 0..3), prop::collection::btree_set(pattern(), 0..3));
-    (selection, any::<[prop::sample::Index; 2]>(), 0..4_usize, 0..20_000_u64).prop_map(
+    (selection, any::<[prop::sample::Index; 2]>(), 0..4_usize, any::<(prop::sample::Index, bool)>()).prop_map(
         |((topics, patterns), positions, tail, since)| Reader {
             selection: Selection { topics, patterns },
             positions,
             tail,
-            since: Timestamp::from_millis(since),
+            since,
         },
     )
 }
@@ -365,14 +366,14 @@ fn check_stream(replica: &Replica, model: &Model, retained: &[Arc<Message>], rea
         selected.iter().filter(is_later).count() < *tail
     });
 
-    // It starts before an evicted message, too, and then reports that as a gap.
-    let found = survey(machine, selection, Wanted::Since(*since));
-    let published = names().flat_map(|name| model.messages_of(&name)).filter(|message| message.created_at >= *since);
-    let has_gap = |name: &TopicName| machine.gap(name, found.after).is_some();
-    for message in published {
-        assert!(if retained.contains(message) { message.position > found.after } else { has_gap(&message.topic) });
+    let (index, is_later) = since;
+    let time = model.published.get(index.index(model.published.len() + 1)).map_or(machine.time(), |one| one.created_at);
+    let since = Timestamp::from_millis(time.as_millis() + u64::from(*is_later));
+    let (gaps, _) = check_messages(Wanted::Since(since), &|message| message.created_at >= since);
+    // What was evicted since then is a gap.
+    for message in names().flat_map(|name| model.messages_of(&name)).filter(|message| message.created_at >= since) {
+        assert!(retained.contains(message) || gaps.iter().any(|(name, _)| *name == message.topic), "{message:?}");
     }
-    assert!(selected.iter().all(|message| message.created_at >= *since || message.position <= found.after));
 }
 
 /// Checks that the events are enough to know all members.
@@ -412,11 +413,13 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(512))]
 
     #[test]
-    fn restarts_and_checkpoints_change_nothing(steps in prop::collection::vec(step(), 0..60)) {
+    fn restarts_and_checkpoints_change_nothing(steps in prop::collection::vec(step(), 0..60), format in 6..12_u8) {
         let (mut uninterrupted, mut restarted, mut model) = (Replica::default(), Replica::default(), Model::default());
         for step in steps {
             match step {
-                Step::Apply(entry, reader) => {
+                Step::Apply(mut entry, reader) => {
+                    // Some clusters stay at an older format.
+                    entry.commands.retain(|command| command.format().get() <= format);
                     let before = model.published.len();
                     let result = uninterrupted.apply(&entry);
                     prop_assert_eq!(&restarted.apply(&entry), &result);
