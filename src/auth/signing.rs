@@ -36,30 +36,34 @@ impl fmt::Debug for SigningKey {
 
 /// The claims of a new token.
 #[derive(Clone, Debug, Default)]
-pub struct NewToken {
+pub(crate) struct UnsignedToken {
     /// `kid` in the header.
-    pub key_id: Option<String>,
+    pub(crate) key_id: Option<String>,
     /// `sub`.
-    pub subject: Option<String>,
+    pub(crate) subject: Option<String>,
     /// The token id, `jti`.
-    pub token: Option<String>,
+    pub(crate) token: Option<String>,
     /// `aud`.
-    pub audience: Option<String>,
+    pub(crate) audience: Option<String>,
     /// `iss`.
-    pub issuer: Option<String>,
+    pub(crate) issuer: Option<String>,
     /// `iat`.
-    pub issued_at: Timestamp,
+    pub(crate) issued_at: Timestamp,
     /// `exp`.
-    pub expires_at: Timestamp,
+    pub(crate) expires_at: Timestamp,
     /// `{sub}` is replaced by the subject when the token is used.
-    pub publish: Vec<Pattern>,
-    pub subscribe: Vec<Pattern>,
-    pub manage: Vec<Pattern>,
+    pub(crate) publish: Vec<Pattern>,
+    pub(crate) subscribe: Vec<Pattern>,
+    pub(crate) manage: Vec<Pattern>,
     /// Patterns for users whose presence may be seen.
-    pub presence: Vec<Pattern>,
+    pub(crate) presence: Vec<Pattern>,
     /// User data that others see in presence lists.
-    pub data: Option<MemberData>,
-    pub admin: bool,
+    pub(crate) data: Option<MemberData>,
+    pub(crate) admin: bool,
+    /// Marks a backend, to which the limits for one user don't apply.
+    pub(crate) service: bool,
+    /// Allows lifting revocations.
+    pub(crate) lift: bool,
 }
 
 #[derive(Serialize)]
@@ -97,13 +101,6 @@ struct Rights<'a> {
     lift: bool,
 }
 
-/// What the released [`NewToken`] has no place for. See [`super::Credential`].
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct AddedRights {
-    pub(crate) service: bool,
-    pub(crate) lift: bool,
-}
-
 impl SigningKey {
     /// Parses a private key in PEM.
     ///
@@ -131,19 +128,9 @@ impl SigningKey {
     ///
     /// # Errors
     /// The key doesn't match its algorithm.
-    pub fn sign(&self, token: &NewToken) -> Result<String, SigningError> {
-        self.sign_with(token, AddedRights::default())
-    }
-
-    /// As [`Self::sign`], with further rights.
-    pub(crate) fn sign_with(
-        &self,
-        token: &NewToken,
-        AddedRights { service, lift }: AddedRights,
-    ) -> Result<String, SigningError> {
-        let NewToken {
-            subject, token: id, audience, issuer, publish, subscribe, manage, presence, data, admin, ..
-        } = token;
+    pub(crate) fn issue(&self, token: &UnsignedToken) -> Result<String, SigningError> {
+        let UnsignedToken { subject, token: id, audience, issuer, publish, subscribe, manage, presence, data, .. } =
+            token;
         let payload = Payload {
             sub: subject.as_deref(),
             jti: id.as_deref(),
@@ -157,9 +144,9 @@ impl SigningKey {
                 manage,
                 presence,
                 data: data.as_ref().map(MemberData::as_raw),
-                admin: *admin,
-                service,
-                lift,
+                admin: token.admin,
+                service: token.service,
+                lift: token.lift,
             },
         };
         let header = Header { kid: token.key_id.clone(), ..Header::new(self.algorithm) };

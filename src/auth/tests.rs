@@ -64,8 +64,8 @@ impl Pair {
         KeySet::parse(self.public.as_bytes()).expect("a public key")
     }
 
-    fn sign(&self, token: &NewToken) -> String {
-        SigningKey::from_pem(self.private.as_bytes()).expect("a private key").sign(token).expect("signed")
+    fn sign(&self, token: &UnsignedToken) -> String {
+        SigningKey::from_pem(self.private.as_bytes()).expect("a private key").issue(token).expect("signed")
     }
 }
 
@@ -77,16 +77,16 @@ fn hmac_verifier() -> TokenVerifier {
     verifier(KeySet::secret(SECRET).expect("a secret"))
 }
 
-fn new_token() -> NewToken {
+fn new_token() -> UnsignedToken {
     let token_id = "t-1".to_owned();
-    NewToken {
+    UnsignedToken {
         subject: Some("ada".to_owned()),
         token: Some(token_id),
         issued_at: now(),
         expires_at: now().plus(Duration::from_secs(60)),
         publish: vec![Pattern::parse("chat:{sub}").expect("a pattern")],
         subscribe: vec![Pattern::parse("news:**").expect("a pattern")],
-        ..NewToken::default()
+        ..UnsignedToken::default()
     }
 }
 
@@ -141,7 +141,7 @@ fn verify(claims: &Value) -> Result<(), TokenError> {
 #[test]
 fn tokens_of_all_algorithms_are_accepted() {
     let (ed, ec, rsa) = (Pair::ed(), Pair::ec(), Pair::rsa());
-    let secret = SigningKey::from_secret(SECRET).expect("a secret").sign(&new_token()).expect("signed");
+    let secret = SigningKey::from_secret(SECRET).expect("a secret").issue(&new_token()).expect("signed");
     let keys = [ed.keys(), ec.keys(), rsa.keys(), KeySet::secret(SECRET).expect("a secret")];
     let all = verifier(keys.into_iter().try_fold(KeySet::default(), KeySet::and).expect("four keys"));
     let tokens = [ed.sign(&new_token()), ec.sign(&new_token()), rsa.sign(&new_token()), secret];
@@ -372,7 +372,7 @@ fn debug_output_has_no_keys_and_tokens() {
 fn an_unknown_key_is_retryable_until_a_later_fetch_does_not_find_it() {
     let (old, new) = (Pair::ed(), Pair::ed());
     let verifier = verifier(old.keys());
-    let named = |id: &str| new.sign(&NewToken { key_id: Some(id.to_owned()), ..new_token() });
+    let named = |id: &str| new.sign(&UnsignedToken { key_id: Some(id.to_owned()), ..new_token() });
     let (token, without_id) = (named("new"), new.sign(&new_token()));
     let at = |ms: u64| Timestamp::from_millis(NOW_SECONDS * 1_000 + ms);
     let verify = |token: &str, ms: u64| verifier.verify(token, at(ms)).map(|_| ());
@@ -399,11 +399,11 @@ fn an_unknown_key_is_retryable_until_a_later_fetch_does_not_find_it() {
 
 #[test]
 fn tokens_with_an_audience_are_counted_if_none_is_required() {
-    let audience = |audience: Option<&str>| NewToken { audience: audience.map(str::to_owned), ..new_token() };
+    let audience = |audience: Option<&str>| UnsignedToken { audience: audience.map(str::to_owned), ..new_token() };
     let key = SigningKey::from_secret(SECRET).expect("a secret");
     let verifier = hmac_verifier();
     for token in [audience(Some("other-app")), audience(None)] {
-        verifier.verify(&key.sign(&token).expect("signed"), now()).expect("a token");
+        verifier.verify(&key.issue(&token).expect("signed"), now()).expect("a token");
     }
     assert_eq!(verifier.unchecked_audiences(), 1);
 }

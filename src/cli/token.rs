@@ -12,7 +12,7 @@ use tokio::runtime::Builder;
 use super::arguments::{command_group, file, option, read_file, read_token, switch};
 use super::output::{self, CommandOutput};
 use super::{EnvVars, command, exit, report};
-use crate::auth::{AddedRights, ClaimError, Credential, NewToken, Principal, SigningKey, TokenPolicy};
+use crate::auth::{ClaimError, Credential, Principal, SigningKey, TokenPolicy, UnsignedToken};
 use crate::config::{self, AddedSettings, Loaded};
 use crate::domain::{JsonText, MemberData, Pattern, Timestamp, TokenIdentity};
 use crate::server;
@@ -101,7 +101,7 @@ fn create(matches: &ArgMatches) -> anyhow::Result<String> {
         report::notice("token", &format!("{why}: nodes refuse it, unless their --token-life-max is longer"));
     }
     let token_id = text("id").or_else(|| Some(uuid::Uuid::new_v4().to_string()));
-    let token = NewToken {
+    let token = UnsignedToken {
         key_id: text("key-id"),
         subject: text("subject"),
         token: token_id,
@@ -115,9 +115,10 @@ fn create(matches: &ArgMatches) -> anyhow::Result<String> {
         presence: patterns("presence"),
         data: matches.get_one::<MemberData>("data").cloned(),
         admin: matches.get_flag("admin"),
+        service: matches.get_flag("service"),
+        lift: matches.get_flag("lift"),
     };
-    let added = AddedRights { service: matches.get_flag("service"), lift: matches.get_flag("lift") };
-    Ok(key.sign_with(&token, added)? + "\n")
+    Ok(key.issue(&token)? + "\n")
 }
 
 fn verify(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<CommandOutput> {

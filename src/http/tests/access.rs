@@ -1,7 +1,7 @@
 //! Authentication and authorization.
 
 use super::*;
-use crate::auth::{KeySet, NewToken, Rights, SigningKey, TokenPolicy, TokenVerifier};
+use crate::auth::{KeySet, Rights, SigningKey, TokenPolicy, TokenVerifier, UnsignedToken};
 use crate::domain::{Pattern, Timestamp};
 use crate::http::Origin;
 
@@ -16,7 +16,7 @@ pub(super) const TOKEN_LIFE: Duration = Duration::from_secs(600);
 
 /// A token that is valid for [`TOKEN_LIFE`].
 pub(super) fn token(publish: &[&str], subscribe: &[&str], manage: &[&str], admin: bool) -> String {
-    sign(&NewToken {
+    sign(&UnsignedToken {
         publish: patterns(publish),
         subscribe: patterns(subscribe),
         manage: patterns(manage),
@@ -27,17 +27,17 @@ pub(super) fn token(publish: &[&str], subscribe: &[&str], manage: &[&str], admin
 
 /// A token of another user, who may publish.
 pub(super) fn token_of(subject: &str, publish: &[&str]) -> String {
-    sign(&NewToken { subject: Some(subject.to_owned()), publish: patterns(publish), ..new_token() })
+    sign(&UnsignedToken { subject: Some(subject.to_owned()), publish: patterns(publish), ..new_token() })
 }
 
-pub(super) fn new_token() -> NewToken {
+pub(super) fn new_token() -> UnsignedToken {
     let now = Timestamp::now();
     let expires_at = now.plus(TOKEN_LIFE);
-    NewToken { subject: Some("ada".to_owned()), issued_at: now, expires_at, ..NewToken::default() }
+    UnsignedToken { subject: Some("ada".to_owned()), issued_at: now, expires_at, ..UnsignedToken::default() }
 }
 
-pub(super) fn sign(token: &NewToken) -> String {
-    signing_key().sign(token).expect("signed")
+pub(super) fn sign(token: &UnsignedToken) -> String {
+    signing_key().issue(token).expect("signed")
 }
 
 pub(super) fn signing_key() -> SigningKey {
@@ -194,7 +194,7 @@ async fn a_stream_reads_no_more_than_its_token_allows() {
 async fn a_stream_ends_with_an_event_when_its_token_expires() {
     let api = Api::with_auth(&["a"]).await;
     let expires_at = Timestamp::now().plus(SHORT_TIMEOUT);
-    let short = sign(&NewToken { subscribe: patterns(&["a"]), expires_at, ..new_token() });
+    let short = sign(&UnsignedToken { subscribe: patterns(&["a"]), expires_at, ..new_token() });
     let seen = read_to_end(api.get_raw("/topics/a/sse", Some(&short)).await.into_body()).await;
     assert!(seen.ends_with("data: {\"reason\":\"expired\"}\n\n") && seen.contains("event: repl.auth\nid: "), "{seen}");
     let again = api.get_as(&short, "/topics/a/sse").await;
@@ -237,7 +237,7 @@ async fn metrics_are_only_for_admins_and_health_is_public() {
 async fn an_invalid_token_is_refused_by_every_route() {
     let api = Api::with_auth(&["public:x"]).await;
     let past = Timestamp::now().minus(Duration::from_secs(1));
-    for bad in ["", "a.b.c", &sign(&NewToken { expires_at: past, ..new_token() })] {
+    for bad in ["", "a.b.c", &sign(&UnsignedToken { expires_at: past, ..new_token() })] {
         for path in ["/topics", "/topics/public:x/sse", "/sse?topic=public:x", "/cluster", "/metrics"] {
             let response = api.get_as(bad, path).await;
             assert_eq!(response.code(), "invalid-token", "{path}");
@@ -320,7 +320,7 @@ async fn a_stream_ignores_unrelated_credentials() {
     let cookie = format!("__Secure-repl_token={}", token(&[], &["a"], &[], false));
     let gateway_token = {
         let key = SigningKey::from_secret(b"a-secret-of-a-gateway-that-nobody-here-knows").expect("a secret");
-        format!("Bearer {}", key.sign(&new_token()).expect("signed"))
+        format!("Bearer {}", key.issue(&new_token()).expect("signed"))
     };
     let others = [
         ("cookie", "city=Orléans; quoted=\"a; b\"; =; \u{1f36a}"),
@@ -339,7 +339,7 @@ async fn a_stream_ignores_unrelated_credentials() {
     }
     assert_eq!(code_of_stream(&api, "/sse?topic=public:x", &others[..2]).await, "", "anonymous");
     // An expired token of this application is refused, not ignored like a third party's.
-    let expired = sign(&NewToken { expires_at: Timestamp::now().minus(Duration::from_secs(1)), ..new_token() });
+    let expired = sign(&UnsignedToken { expires_at: Timestamp::now().minus(Duration::from_secs(1)), ..new_token() });
     let headers = [("authorization", format!("Bearer {expired}")), ("cookie", cookie)];
     let headers = headers.each_ref().map(|(name, value)| (*name, value.as_str()));
     assert_eq!(code_of_stream(&api, "/sse?topic=a", &headers).await, "invalid-token");
@@ -349,7 +349,7 @@ async fn a_stream_ignores_unrelated_credentials() {
 async fn the_valid_one_of_several_token_cookies_counts_unless_there_are_two_users() {
     let api = Api::with_auth(&["a"]).await;
     let good = token(&[], &["a"], &[], false);
-    let expired = sign(&NewToken { expires_at: Timestamp::now().minus(Duration::from_secs(1)), ..new_token() });
+    let expired = sign(&UnsignedToken { expires_at: Timestamp::now().minus(Duration::from_secs(1)), ..new_token() });
     let code = async |tokens: &[&str]| {
         let cookies: Vec<_> = tokens.iter().map(|token| format!("__Secure-repl_token={token}")).collect();
         code_of_stream(&api, "/topics/a/sse", &[("cookie", &cookies.join("; "))]).await

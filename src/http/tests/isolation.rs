@@ -2,9 +2,9 @@
 
 use serde_json::json;
 
-use super::access::{SECRET, new_token, patterns, signing_key, token, token_of, with_policy};
+use super::access::{SECRET, new_token, patterns, sign, token, token_of, with_policy};
 use super::*;
-use crate::auth::{AddedRights, NewToken, TokenPolicy};
+use crate::auth::{TokenPolicy, UnsignedToken};
 use crate::http::{RateLimiter, StreamLimit};
 
 fn with_inboxes() -> Options {
@@ -101,13 +101,14 @@ async fn the_limits_for_one_user_name_their_settings_and_spare_a_service() {
         stream_places: StreamLimit::new(1),
         ..with_policy(TokenPolicy::default())
     };
-    let all =
-        NewToken { publish: patterns(&["**"]), subscribe: patterns(&["**"]), manage: patterns(&["**"]), ..new_token() };
+    let all = UnsignedToken {
+        publish: patterns(&["**"]),
+        subscribe: patterns(&["**"]),
+        manage: patterns(&["**"]),
+        ..new_token()
+    };
     for is_service in [false, true] {
-        let (api, token) = (
-            Api::with(limits()).await,
-            signing_key().sign_with(&all, AddedRights { service: is_service, lift: false }).expect("signed"),
-        );
+        let (api, token) = (Api::with(limits()).await, sign(&UnsignedToken { service: is_service, ..all.clone() }));
         let mut responses = Vec::new();
         for topic in ["a", "b"] {
             responses.push(api.post_as(&token, "/topics", &json!({ "name": topic })).await.text().to_owned());

@@ -2,9 +2,9 @@
 
 use serde_json::json;
 
-use super::access::{new_token, patterns, sign, signing_key, with_policy};
+use super::access::{new_token, patterns, sign, with_policy};
 use super::*;
-use crate::auth::{AddedRights, NewToken, TokenPolicy};
+use crate::auth::{TokenPolicy, UnsignedToken};
 use crate::domain::{JsonText, MemberData};
 
 /// Opens a stream, and reads it until it is live.
@@ -115,13 +115,13 @@ async fn members_and_users_can_be_requested() {
 #[tokio::test]
 async fn tokens_identify_members_and_decide_who_sees_them() {
     let api = Api::with_auth(&[]).await;
-    let token = |subject: &str, subscribe: &[&str]| NewToken {
+    let token = |subject: &str, subscribe: &[&str]| UnsignedToken {
         subject: Some(subject.to_owned()),
         subscribe: patterns(subscribe),
         ..new_token()
     };
     let data = MemberData::new(JsonText::parse(r#"{"name":"Ada","n":1.0}"#).expect("JSON")).expect("small");
-    let own = sign(&NewToken { manage: patterns(&["room"]), data: Some(data), ..token("ada", &["room"]) });
+    let own = sign(&UnsignedToken { manage: patterns(&["room"]), data: Some(data), ..token("ada", &["room"]) });
     let create = json(Method::POST, "/topics", r#"{"name":"room","presence":true}"#);
     assert_eq!(api.send_as(&own, create).await.status, StatusCode::CREATED);
     assert_eq!(api.get_as(&own, "/topics/room/sse?as=eve").await.code(), "invalid-query");
@@ -146,7 +146,7 @@ async fn tokens_identify_members_and_decide_who_sees_them() {
     let ada_presence = || request(Method::GET, "/users/ada/presence", "");
     let own_presence = api.send_as(&own, ada_presence()).await;
     assert_eq!((own_presence.at("/topics/0/topic"), own_presence.at("/topics/0/nodes")), (json!("room"), Value::Null));
-    let friend = sign(&NewToken { presence: patterns(&["*"]), ..token("bob", &["inbox:bob"]) });
+    let friend = sign(&UnsignedToken { presence: patterns(&["*"]), ..token("bob", &["inbox:bob"]) });
     let seen = api.send_as(&friend, ada_presence()).await;
     assert_eq!((seen.at("/online"), seen.at("/topics")), (json!(true), json!([])));
     let outsider = sign(&token("eve", &["inbox:eve"]));
@@ -161,7 +161,7 @@ async fn tokens_identify_members_and_decide_who_sees_them() {
 async fn an_inbox_is_created_when_its_owner_reads_it_or_anyone_writes_to_it() {
     // Inboxes are the per-user topics `inbox:USER`.
     let api = Api::with(with_policy(TokenPolicy { inboxes: true, ..TokenPolicy::default() })).await;
-    let [ada, bob] = ["ada", "bob"].map(|user| sign(&NewToken { subject: Some(user.to_owned()), ..new_token() }));
+    let [ada, bob] = ["ada", "bob"].map(|user| sign(&UnsignedToken { subject: Some(user.to_owned()), ..new_token() }));
     let publish = |topic: &str| json(Method::POST, &format!("/topics/{topic}"), r#"{"value":"psst"}"#);
     let read = |topic: &str| request(Method::GET, &format!("/topics/{topic}/sse"), "");
 
@@ -226,15 +226,16 @@ async fn naming_a_presence_log_needs_the_right_to_publish_there_and_reveals_no_m
 #[tokio::test]
 async fn only_operators_and_backends_name_a_presence_log_and_only_operators_an_inbox() {
     let api = Api::with_auth(&["room", "log"]).await;
-    let user = || NewToken { publish: patterns(&["**"]), manage: patterns(&["room", "new", "log"]), ..new_token() };
-    let service = signing_key().sign_with(&user(), AddedRights { service: true, lift: false }).expect("signed");
+    let user =
+        || UnsignedToken { publish: patterns(&["**"]), manage: patterns(&["room", "new", "log"]), ..new_token() };
+    let service = sign(&UnsignedToken { service: true, ..user() });
     let (no, ok) = ("forbidden", "");
     for (token, codes) in [
         (sign(&user()), [no, no]),
         (service, [ok, no]),
-        (sign(&NewToken { subject: None, ..user() }), [ok, no]),
-        (sign(&NewToken { manage: patterns(&["**"]), ..user() }), [ok, no]),
-        (sign(&NewToken { admin: true, ..user() }), [ok, ok]),
+        (sign(&UnsignedToken { subject: None, ..user() }), [ok, no]),
+        (sign(&UnsignedToken { manage: patterns(&["**"]), ..user() }), [ok, no]),
+        (sign(&UnsignedToken { admin: true, ..user() }), [ok, ok]),
     ] {
         for (log, code) in ["log", "inbox:bob"].into_iter().zip(codes) {
             for request in [

@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::access::{new_token, patterns, sign, token, token_of};
 use super::*;
-use crate::auth::NewToken;
+use crate::auth::UnsignedToken;
 
 async fn api() -> Api {
     let api = Api::with_auth(&["chat:1", "news"]).await;
@@ -31,7 +31,7 @@ async fn messages_of_inboxes_and_named_topics_say_who_sent_them() {
 #[tokio::test]
 async fn nobody_can_name_another_sender_there() {
     let (api, eve) = (api().await, token_of("eve", &["**"]));
-    let nameless = sign(&NewToken { subject: None, publish: patterns(&["**"]), ..new_token() });
+    let nameless = sign(&UnsignedToken { subject: None, publish: patterns(&["**"]), ..new_token() });
     for name in ["repl.sender", r"repl\u002esender", "Repl.Sender"] {
         let body = format!(r#"{{"value":1,"headers":{{"{name}":"bob","a":"b","{name}":"bob"}}}}"#);
         for (token, headers) in
