@@ -5,12 +5,30 @@
 //! Applications use the HTTP API, and need nothing of this crate. A Rust program may use:
 //!
 //! - [`client`], to publish and subscribe over HTTP;
-//! - [`server::run`], with the settings of [`config`], to run a node in its own process;
+//! - [`server::Server`], with a [`config::Config`], to run a node in its own process, and [`logging::init`] for its log;
 //! - [`cli::run`], which is the whole `repl` program;
 //! - the types that their signatures name.
 //!
 //! The rest is the inside of a node, and is public only because it was released that way. It keeps compiling, which
 //! `tests/it/released` checks, but don't build on it. New items are `pub(crate)`, unless they are meant for that list.
+//!
+//! # Running a node
+//!
+//! A program gives settings as `repl` gets them: as flags, as variables, or in a file that either names.
+//!
+//! ```no_run
+//! use repl::config::Config;
+//! use repl::server::Server;
+//! use tokio::runtime::Runtime;
+//!
+//! let own = [("REPL_DATA_DIR", "broker"), ("REPL_AUTO_CREATE", "true")].map(|(name, value)| (name.into(), value.into()));
+//! let config = Config::load([], own.into_iter().chain(std::env::vars_os()))?;
+//! repl::logging::init(config.log_format(), config.log_level())?;
+//! let (runtime, fan_out) = (Runtime::new()?, Runtime::new()?);
+//! let stop = async { drop(tokio::signal::ctrl_c().await) };
+//! runtime.block_on(Server::new(config)?.run(fan_out.handle().clone(), |_event| Ok(()), stop, Default::default()))?;
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 //!
 //! # Layers
 //!

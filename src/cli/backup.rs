@@ -17,7 +17,7 @@ use super::output::{self, CommandOutput, pluralize};
 use super::progress::Progress;
 use super::start_hint::start_command;
 use super::{EnvVars, command, exit};
-use crate::config;
+use crate::config::Config;
 use crate::server::{self, BackupSummary};
 
 const AFTER_HELP: &str = "\
@@ -49,10 +49,9 @@ pub(super) fn command() -> Command {
 
 pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<CommandOutput> {
     let (name, matches) = matches.subcommand().context("a command is required")?;
-    let loaded = config::load(command::flags(matches), environment)?;
-    let settings = &loaded.settings;
+    let config = Config::load(command::flags(matches), environment)?;
     let file: &PathBuf = matches.get_one("file").context("a file is required")?;
-    let admin = || Admin::new(settings.admin_socket_path());
+    let admin = || Admin::new(config.admin_socket_path());
     // `entry` is the last applied Raft index.
     let done = |BackupSummary { entry, position, time, topics, messages }: &BackupSummary, text| {
         let document = json!({
@@ -86,13 +85,13 @@ pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<
         }
         "restore" => {
             let progress = Progress::start("restoring");
-            let summary = server::restore_backup(file, &settings.data_dir)?;
+            let summary = server::restore_backup(file, &config.data_dir)?;
             drop(progress);
             let text = format!(
                 "restored {}\nNow start the node. It is the first one of a new cluster; others join it with empty data \
                  directories.\n\n  {}\n",
                 describe(&summary),
-                start_command(matches, &loaded)
+                start_command(matches, &config)
             );
             Ok(done(&summary, text))
         }

@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 use super::arguments::{command_group, switch};
 use super::output::{self, CommandOutput};
 use super::{EnvVars, columns, command, exit, report, serve};
-use crate::config::{self, AddedSettings, CONFIG, ConfigError, Kind, Loaded, Origin, SETTINGS, Setting, Sources};
-use crate::server;
+use crate::config::{self, CONFIG, Config, ConfigError, Kind, Origin, SETTINGS, Setting, Sources};
+use crate::server::Server;
 
 const AFTER_HELP: &str = "\
 The commands take all options of a node (`repl --help`), and read the environment and the --config file as a node does.
@@ -47,11 +47,11 @@ pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<
         return Ok(config::template().into());
     }
     if name == "show" {
-        let sources = config::load(command::flags(matches), environment)?.given;
+        let sources = Config::load(command::flags(matches), environment)?.sources;
         return Ok(show(matches, &sources).into());
     }
-    let loaded = config::load_reporting_all_errors(command::flags(matches), environment);
-    let warnings = loaded.as_ref().map(|loaded| loaded.settings.warnings()).unwrap_or_default();
+    let loaded = Config::load_reporting_all_errors(command::flags(matches), environment);
+    let warnings = loaded.as_ref().map(Config::warnings).unwrap_or_default();
     let mut errors = startup_errors(loaded);
     match errors.pop() {
         None => Ok(valid(matches, &warnings).into()),
@@ -79,15 +79,14 @@ fn valid(matches: &ArgMatches, warnings: &[&str]) -> String {
 }
 
 /// All errors that a start would report before it opens a port.
-fn startup_errors(loaded: Result<Loaded, Vec<ConfigError>>) -> Vec<anyhow::Error> {
-    let check = |Loaded { settings, given: sources }: Loaded| {
-        serve::check_log(&settings, &sources)?;
-        server::check(&settings, settings.cluster_secret()?.as_ref())?;
-        server::check_added(&settings, &AddedSettings::of(&sources))?;
+fn startup_errors(loaded: Result<Config, Vec<ConfigError>>) -> Vec<anyhow::Error> {
+    let check = |config: Config| {
+        serve::check_log(&config)?;
+        Server::new(config)?.check()?;
         anyhow::Ok(())
     };
     match loaded {
-        Ok(loaded) => check(loaded).err().into_iter().collect(),
+        Ok(config) => check(config).err().into_iter().collect(),
         Err(errors) => errors.into_iter().map(Into::into).collect(),
     }
 }

@@ -7,7 +7,7 @@ use thiserror::Error;
 use super::admin::AdminError;
 use super::remote;
 use crate::config::ConfigError;
-use crate::server::{AddedError, Expelled, ServerError};
+use crate::server::{Expelled, RunError};
 
 pub(super) const DONE: u8 = 0;
 pub(super) const FAILED: u8 = 1;
@@ -65,7 +65,7 @@ pub(super) fn code(error: &anyhow::Error) -> u8 {
     }
     match (error.downcast_ref(), error.downcast_ref()) {
         // The cluster has rejected this node because it is no longer a member.
-        (Some(ServerError::Expelled(Expelled::Removed)), _) => REMOVED,
+        (Some(RunError::Expelled(Expelled::Removed)), _) => REMOVED,
         (_, Some(AdminError::Unreachable { .. })) => UNREACHABLE,
         _ if is_usage_error(error) || error.is::<UsageError>() => USAGE_ERROR,
         _ => FAILED,
@@ -77,12 +77,14 @@ pub(super) fn is_usage_error(error: &anyhow::Error) -> bool {
     let is_invalid_server_setting = matches!(
         error.downcast_ref(),
         Some(
-            ServerError::Tls { .. }
-                | ServerError::Keys(_)
-                | ServerError::Secret(_)
-                | ServerError::Origin(_)
-                | ServerError::OtherCluster(_)
+            RunError::Tls { .. }
+                | RunError::Keys(_)
+                | RunError::Secret(_)
+                | RunError::Origin(_)
+                | RunError::OtherCluster(_)
+                | RunError::Outbox(_)
+                | RunError::Webhook(_)
         )
     );
-    is_invalid_server_setting || error.is::<ConfigError>() || error.is::<AddedError>()
+    is_invalid_server_setting || error.is::<ConfigError>()
 }

@@ -22,7 +22,6 @@ mod health;
 mod outbox;
 mod output;
 mod progress;
-mod ready_file;
 mod recover;
 // Commands that connect to a server as clients.
 mod remote;

@@ -7,7 +7,7 @@ use clap::{ArgMatches, Command};
 use super::arguments::{command_group, option};
 use super::output::CommandOutput;
 use super::{EnvVars, command, exit};
-use crate::config::{self, AddedSettings, Loaded};
+use crate::config::Config;
 use crate::outbox;
 
 const AFTER_HELP: &str = "\
@@ -30,7 +30,7 @@ pub(super) fn command() -> Command {
 
 pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<CommandOutput> {
     let (_, matches) = matches.subcommand().context("a command is required")?;
-    let Loaded { settings, given: sources } = config::load(command::flags(matches), environment)?;
+    let config = Config::load(command::flags(matches), environment)?;
     let role = matches.get_one::<String>("role").map(String::as_str);
-    Ok(outbox::schema(&AddedSettings::of(&sources).outbox_table, settings.message_bytes_max.bytes(), role).into())
+    Ok(outbox::schema(&config.outbox_table, config.message_bytes_max.bytes(), role).into())
 }

@@ -7,7 +7,7 @@ use super::arguments::switch;
 use super::output::{self, CommandOutput};
 use super::start_hint::start_command;
 use super::{EnvVars, command, exit};
-use crate::config;
+use crate::config::Config;
 use crate::server::{self, RecoveryPoint};
 
 const AFTER_HELP: &str = "\
@@ -26,10 +26,10 @@ pub(super) fn command() -> Command {
 }
 
 pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<CommandOutput> {
-    let loaded = config::load(command::flags(matches), environment)?;
-    let start = start_command(matches, &loaded);
+    let config = Config::load(command::flags(matches), environment)?;
+    let start = start_command(matches, &config);
     // `founded`: whether a new cluster was created.
-    let (document, text) = match server::force_new_cluster(&loaded.settings.data_dir)? {
+    let (document, text) = match server::force_new_cluster(&config.data_dir)? {
         None => (
             json!({ "founded": false }),
             format!("there is nothing to recover: the node is the only one of its cluster. Start it:\n\n  {start}\n"),

@@ -3,17 +3,17 @@
 use clap::ArgMatches;
 
 use super::command;
-use crate::config::{CONFIG, Loaded};
+use crate::config::{CONFIG, Config};
 
 /// `repl` with the settings that this command was given. The node needs them too: without its `--config` it would start with
 /// other addresses, and without TLS or tokens.
-pub(super) fn start_command(matches: &ArgMatches, loaded: &Loaded) -> String {
+pub(super) fn start_command(matches: &ArgMatches, config: &Config) -> String {
     let mut words = vec!["repl".to_owned()];
     for (setting, values) in command::flags(matches) {
         words.extend(values.iter().flat_map(|value| [setting.flag(), shell_word(value)]));
     }
-    if words.len() == 1 && loaded.given.texts(&CONFIG).is_empty() {
-        words.extend(["--data-dir".to_owned(), shell_word(&loaded.settings.data_dir.to_string_lossy())]);
+    if words.len() == 1 && config.sources.texts(&CONFIG).is_empty() {
+        words.extend(["--data-dir".to_owned(), shell_word(&config.data_dir.to_string_lossy())]);
     }
     words.join(" ")
 }

@@ -13,7 +13,7 @@ use super::arguments::{command_group, file, option, read_file, read_token, switc
 use super::output::{self, CommandOutput};
 use super::{EnvVars, command, exit, report};
 use crate::auth::{ClaimError, Credential, Principal, SigningKey, TokenPolicy, UnsignedToken};
-use crate::config::{self, AddedSettings, Loaded};
+use crate::config::{self, Config};
 use crate::domain::{JsonText, MemberData, Pattern, Timestamp, TokenIdentity};
 use crate::server;
 
@@ -122,13 +122,13 @@ fn create(matches: &ArgMatches) -> anyhow::Result<String> {
 }
 
 fn verify(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<CommandOutput> {
-    let Loaded { settings, given } = config::load(command::flags(matches), environment)?;
+    let config = Config::load(command::flags(matches), environment)?;
     let mut token = matches.get_one::<String>("token").cloned().unwrap_or_default();
     if token.is_empty() {
         token = read_token()?;
     }
     let runtime = Builder::new_current_thread().enable_all().build()?;
-    let verifier = runtime.block_on(server::token_verifier_with(&settings, &AddedSettings::of(&given)))?;
+    let verifier = runtime.block_on(server::load_verifier(&config))?;
     let verifier = verifier
         .context("no key to verify the token: set --token-key-file, --token-secret-file or --token-jwks-url")?;
     match verifier.credential(token.trim(), Timestamp::now()).map_err(anyhow::Error::from) {

@@ -1,7 +1,7 @@
 //! Checks that the settings are consistent with each other.
 
 use super::settings::is_loopback;
-use super::{AddedSettings, ConfigError, SETTINGS, Setting, Settings, Sources};
+use super::{Config, ConfigError, SETTINGS, Setting};
 
 /// The limit of Linux, unix(7): 108 with the terminating zero.
 const SOCKET_PATH_BYTES_MAX: usize = 107;
@@ -10,33 +10,33 @@ const SOCKET_PATH_BYTES_MAX: usize = 107;
 ///
 /// # Errors
 /// The first violated rule.
-pub(super) fn check(settings: &Settings, added: &AddedSettings, sources: &Sources) -> Result<(), ConfigError> {
+pub(super) fn check(config: &Config) -> Result<(), ConfigError> {
     let name = |field: &str| {
         let setting = setting(field);
-        sources.origin(setting).name(setting)
+        config.sources.origin(setting).name(setting)
     };
     // `Alone`: a setting lacks another one that it requires.
     let requires = |given, missing| Err(ConfigError::Alone { name: name(given), missing: setting(missing).flag() });
-    if settings.bootstrap && !settings.join.is_empty() {
+    if config.bootstrap && !config.join.is_empty() {
         return Err(ConfigError::BootstrapAndJoin { bootstrap: name("bootstrap"), join: name("join") });
     }
-    if settings.bootstrap_expect.is_some() {
-        if settings.join.is_empty() {
+    if config.bootstrap_expect.is_some() {
+        if config.join.is_empty() {
             return requires("bootstrap_expect", "join");
         }
-        if settings.learner {
+        if config.learner {
             // The nodes that bootstrap a cluster are all voters.
             return Err(ConfigError::ExpectedLearner { expect: name("bootstrap_expect"), learner: name("learner") });
         }
     }
 
-    let Settings { tls_cert, tls_key, peer_tls_cert, peer_tls_key, peer_tls_ca, .. } = settings;
+    let Config { tls_cert, tls_key, peer_tls_cert, peer_tls_key, peer_tls_ca, .. } = config;
     let clients = [("tls_cert", tls_cert.is_some()), ("tls_key", tls_key.is_some())];
     let peers = [("peer_tls_cert", peer_tls_cert), ("peer_tls_key", peer_tls_key), ("peer_tls_ca", peer_tls_ca)];
     let webhook = [
-        ("webhook_url", added.webhook_url.is_some()),
-        ("webhook_match", !added.webhook_match.is_empty()),
-        ("webhook_secret_file", added.webhook_secret_file.is_some()),
+        ("webhook_url", config.webhook_url.is_some()),
+        ("webhook_match", !config.webhook_match.is_empty()),
+        ("webhook_secret_file", config.webhook_secret_file.is_some()),
     ];
     for together in [clients.as_slice(), &peers.map(|(field, file)| (field, file.is_some())), &webhook] {
         let [given, missing] = [true, false].map(|wanted| together.iter().find(|(_, is_given)| *is_given == wanted));
@@ -46,35 +46,35 @@ pub(super) fn check(settings: &Settings, added: &AddedSettings, sources: &Source
     }
 
     let publisher_keys = [
-        (settings.is_mercure_enabled(), "mercure_publisher_key_file"),
-        (added.mercure_publisher_jwks_url.is_some(), "mercure_publisher_jwks_url"),
+        (!config.mercure_publisher_key_file.is_empty(), "mercure_publisher_key_file"),
+        (config.mercure_publisher_jwks_url.is_some(), "mercure_publisher_jwks_url"),
     ];
     let subscriber_keys = [
-        (!settings.mercure_subscriber_key_file.is_empty(), "mercure_subscriber_key_file"),
-        (added.mercure_subscriber_jwks_url.is_some(), "mercure_subscriber_jwks_url"),
+        (!config.mercure_subscriber_key_file.is_empty(), "mercure_subscriber_key_file"),
+        (config.mercure_subscriber_jwks_url.is_some(), "mercure_subscriber_jwks_url"),
     ];
     match [publisher_keys, subscriber_keys].map(|keys| keys.into_iter().find(|(is_given, _)| *is_given)) {
         [None, Some((_, given))] => return requires(given, "mercure_publisher_key_file"),
-        [Some((_, given)), None] if !settings.mercure_anonymous => {
+        [Some((_, given)), None] if !config.mercure_anonymous => {
             return requires(given, "mercure_subscriber_key_file");
         }
         _ => {}
     }
-    if !added.auth_site.is_empty() && settings.auth_url.is_none() {
+    if !config.auth_site.is_empty() && config.auth_url.is_none() {
         return requires("auth_site", "auth_url");
     }
-    if added.trusted_proxy_header.is_some() && added.trusted_proxy.is_empty() {
+    if config.trusted_proxy_header.is_some() && config.trusted_proxy.is_empty() {
         return requires("trusted_proxy_header", "trusted_proxy");
     }
-    if added.outbox_ca.is_some() && added.outbox_url_file.is_none() {
+    if config.outbox_ca.is_some() && config.outbox_url_file.is_none() {
         return requires("outbox_ca", "outbox_url_file");
     }
 
-    let (listen, peer_listen) = (settings.listen, settings.peer_listen_address());
-    if settings.is_exposed() && !added.requires_auth(settings) {
+    let (listen, peer_listen) = (config.listen, config.peer_listen_address());
+    if config.is_exposed() && !config.requires_auth() {
         return Err(ConfigError::OpenToAll { name: name("listen"), address: listen.to_string() });
     }
-    if !is_loopback(peer_listen.ip()) && !settings.authenticates_peers() {
+    if !is_loopback(peer_listen.ip()) && !config.authenticates_peers() {
         return Err(ConfigError::PeersWithoutSecret { name: name("peer_listen"), address: peer_listen.to_string() });
     }
     if listen == peer_listen && listen.port() != 0 {
@@ -86,17 +86,17 @@ pub(super) fn check(settings: &Settings, added: &AddedSettings, sources: &Source
         address: address.to_string(),
         advertise: setting(advertise).flag(),
     };
-    if settings.expects_peers() && listen.ip().is_unspecified() && settings.advertise.is_none() {
+    if config.expects_peers() && listen.ip().is_unspecified() && config.advertise.is_none() {
         return Err(unspecified("listen", listen, "advertise"));
     }
-    if peer_listen.ip().is_unspecified() && settings.advertise_peer.is_none() {
+    if peer_listen.ip().is_unspecified() && config.advertise_peer.is_none() {
         // Without --peer-listen, the host of --listen is used.
-        let field = if settings.peer_listen.is_some() { "peer_listen" } else { "listen" };
+        let field = if config.peer_listen.is_some() { "peer_listen" } else { "listen" };
         return Err(unspecified(field, peer_listen, "advertise_peer"));
     }
 
-    let is_unreachable = settings.advertise_peer.is_none() && is_loopback(peer_listen.ip());
-    if let Some(remote) = settings.join.iter().find(|peer| !peer.is_local())
+    let is_unreachable = config.advertise_peer.is_none() && is_loopback(peer_listen.ip());
+    if let Some(remote) = config.join.iter().find(|peer| !peer.is_local())
         && is_unreachable
     {
         return Err(ConfigError::OutOfReach {
@@ -106,21 +106,20 @@ pub(super) fn check(settings: &Settings, added: &AddedSettings, sources: &Source
         });
     }
 
-    let socket = settings.admin_socket_path();
+    let socket = config.admin_socket_path();
     if socket.as_os_str().len() > SOCKET_PATH_BYTES_MAX {
         return Err(ConfigError::SocketPath { name: name("admin_socket"), path: socket, max: SOCKET_PATH_BYTES_MAX });
     }
 
-    if settings.election_timeout < settings.heartbeat.saturating_mul(3) {
+    if config.election_timeout < config.heartbeat.saturating_mul(3) {
         return Err(ConfigError::ElectionTimeout { name: name("election_timeout") });
     }
     Ok(())
 }
 
-impl Settings {
+impl Config {
     /// Combinations that work, but are probably a mistake.
-    #[must_use]
-    pub fn warnings(&self) -> Vec<&'static str> {
+    pub(crate) fn warnings(&self) -> Vec<&'static str> {
         // Secrets are rarely shared with other applications.
         let has_issuer = self.token_jwks_url.is_some() || !self.token_key_file.is_empty();
         let accepts_any_audience = has_issuer && self.token_audience.is_none();

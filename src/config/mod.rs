@@ -1,13 +1,13 @@
 //! The configuration: all settings, where each value came from, and whether the values are consistent.
 //!
-//! A setting is defined once, in the table of [`settings`](self::Settings), which generates the struct, the flags, the help
+//! A setting is defined once, in the table [`SETTINGS`], which generates [`Config`], the flags, the help
 //! and the checks. It has one name in three spellings: `--data-dir`, `REPL_DATA_DIR`, and `data-dir = …` in a TOML file. A
 //! flag overrides the environment, which overrides the file, which overrides the default. Lists are replaced, not merged.
 //!
 //! Unknown names are refused with a suggestion, since a setting that is silently ignored is only noticed in production.
 //! Strings are parsed into types here, so that other modules need no checks.
 //!
-//! Other modules don't read [`Settings`]: `server` passes each the few values that it needs. This module does not access the
+//! Other modules don't read [`Config`]: `server` passes each the few values that it needs. This module does not access the
 //! network or the data directory.
 
 mod address;
@@ -35,8 +35,7 @@ pub use schema::{Fallback, Kind, Setting};
 pub use secret::{ClusterSecret, SecretError};
 // `reachable` maps a wildcard listen address to loopback.
 pub(crate) use address::WebhookUrl;
-pub(crate) use settings::AddedSettings;
-pub use settings::{CONFIG, SETTINGS, Settings, reachable};
+pub use settings::{CONFIG, Config, SETTINGS, reachable};
 pub use sources::{Origin, Sources};
 pub(crate) use table_name::TableName;
 pub use template::template;
@@ -44,60 +43,48 @@ pub use types::{LogFormat, Size, duration, size};
 
 pub use crate::compat::config::*;
 
-/// Valid settings, and where each came from.
-#[derive(Debug)]
-pub struct Loaded {
-    pub settings: Settings,
-    /// Where each value came from.
-    pub given: Sources,
-}
-
-/// Reads the configuration from the command line, the environment, and the file that one of them names.
-///
-/// # Errors
-/// The first error.
-pub fn load(
-    flags: impl IntoIterator<Item = (&'static Setting, Vec<String>)>,
-    environment: impl IntoIterator<Item = (OsString, OsString)>,
-) -> Result<Loaded, ConfigError> {
-    load_reporting_all_errors(flags, environment).map_err(|mut errors| errors.swap_remove(0))
-}
-
-/// Like [`load`], but reports all errors.
-///
-/// # Errors
-/// All invalid values, or, if each value is valid, the first that conflicts with another.
-pub fn load_reporting_all_errors(
-    flags: impl IntoIterator<Item = (&'static Setting, Vec<String>)>,
-    environment: impl IntoIterator<Item = (OsString, OsString)>,
-) -> Result<Loaded, Vec<ConfigError>> {
-    let mut errors = Vec::new();
-    let mut sources = Sources::default();
-    for (setting, raw_values) in flags {
-        sources.add(setting, Origin::Flag, raw_values);
+impl Config {
+    /// Reads the configuration from flags, from variables such as `REPL_DATA_DIR`, and from the file that one of them names.
+    ///
+    /// # Errors
+    /// The first error.
+    pub fn load(
+        flags: impl IntoIterator<Item = (&'static Setting, Vec<String>)>,
+        environment: impl IntoIterator<Item = (OsString, OsString)>,
+    ) -> Result<Self, ConfigError> {
+        Self::load_reporting_all_errors(flags, environment).map_err(|mut errors| errors.swap_remove(0))
     }
-    for (setting, text) in environment::read(environment, &mut errors) {
-        sources.add(setting, Origin::Environment, vec![text]);
-    }
-    let file = sources.texts(&CONFIG).first().cloned();
-    if let Some(path) = file.as_deref().map(Path::new) {
-        match file::read(path, &mut errors) {
-            Ok(entries) => {
-                for (setting, line, raw_values) in entries {
-                    sources.add(setting, Origin::File { path: path.to_owned(), line }, raw_values);
+
+    /// Like [`Self::load`], but reports all errors.
+    ///
+    /// # Errors
+    /// All invalid values, or, if each value is valid, the first that conflicts with another.
+    pub fn load_reporting_all_errors(
+        flags: impl IntoIterator<Item = (&'static Setting, Vec<String>)>,
+        environment: impl IntoIterator<Item = (OsString, OsString)>,
+    ) -> Result<Self, Vec<ConfigError>> {
+        let mut errors = Vec::new();
+        let mut sources = Sources::default();
+        for (setting, raw_values) in flags {
+            sources.add(setting, Origin::Flag, raw_values);
+        }
+        for (setting, text) in environment::read(environment, &mut errors) {
+            sources.add(setting, Origin::Environment, vec![text]);
+        }
+        let file = sources.texts(&CONFIG).first().cloned();
+        if let Some(path) = file.as_deref().map(Path::new) {
+            match file::read(path, &mut errors) {
+                Ok(entries) => {
+                    for (setting, line, raw_values) in entries {
+                        sources.add(setting, Origin::File { path: path.to_owned(), line }, raw_values);
+                    }
                 }
+                Err(error) => errors.push(error),
             }
-            Err(error) => errors.push(error),
         }
-    }
-    let settings = Settings::read(&sources, &mut errors);
-    let added = AddedSettings::read(&sources, &mut errors);
-    match settings.zip(added) {
-        Some((settings, added)) if errors.is_empty() => {
-            check::check(&settings, &added, &sources).map_err(|error| vec![error])?;
-            Ok(Loaded { settings, given: sources })
-        }
-        _ => Err(errors),
+        let config = Self::read(sources, &mut errors).filter(|_| errors.is_empty()).ok_or(errors)?;
+        check::check(&config).map_err(|error| vec![error])?;
+        Ok(config)
     }
 }
 

@@ -5,7 +5,7 @@ use super::value::Value;
 /// A row of the table of settings.
 #[derive(Debug)]
 pub struct Setting {
-    /// The field of [`super::Settings`] that holds the value.
+    /// The name of the field that holds the value: `data_dir`.
     pub field: &'static str,
     pub help: &'static str,
     /// The heading in the help. [`Self::HIDDEN`] is not listed.
@@ -70,36 +70,24 @@ impl Setting {
     }
 }
 
-/// Expands the table into the structs of values, the list of rows, and the functions that parse the values. The rows after a
-/// group's `+` go into the second struct.
+/// Expands the table into the struct of values, the list of rows, and the function that parses the values.
 macro_rules! settings {
     (
         $(#[$doc:meta])*
         pub struct $name:ident;
-        $(#[$added_doc:meta])*
-        pub(crate) struct $added_name:ident;
         $($group:expr => {
             $(
                 $(#[doc = $help:literal])+
                 $field:ident: $type:ty = $fallback:expr $(, from $min:literal)? $(, to $max:literal)?;
-            )*
-        } $(+ {
-            $(
-                $(#[doc = $added_help:literal])+
-                $added:ident: $added_type:ty = $added_fallback:expr $(, from $added_min:literal)? $(, to $added_max:literal)?;
             )+
-        })?)+
+        })+
     ) => {
         $(#[$doc])*
         #[derive(Clone, Debug, PartialEq)]
         pub struct $name {
-            $($($(#[doc = $help])+ pub $field: $type,)*)+
-        }
-
-        $(#[$added_doc])*
-        #[derive(Clone, Debug)]
-        pub(crate) struct $added_name {
-            $($($($(#[doc = $added_help])+ pub(crate) $added: $added_type,)+)?)+
+            $($($(#[doc = $help])+ pub(crate) $field: $type,)+)+
+            /// Where each value came from.
+            pub(crate) sources: Sources,
         }
 
         /// Every setting, in the order of the help.
@@ -111,28 +99,17 @@ macro_rules! settings {
                 $fallback,
                 settings!(@bound $($min)?),
                 settings!(@bound $($max)?),
-            ),)* $($(Setting::new::<$added_type>(
-                stringify!($added),
-                concat!($($added_help),+),
-                $group,
-                $added_fallback,
-                settings!(@bound $($added_min)?),
-                settings!(@bound $($added_max)?),
-            ),)+)?)+
+            ),)+)+
         ];
 
-        settings!(@read $name $($($field)*)+);
-        settings!(@read $added_name $($($($added)+)?)+);
-    };
-    (@read $name:ident $($field:ident)+) => {
         impl $name {
             /// Parses all values. Adds the invalid ones to `errors`.
-            pub(super) fn read(sources: &Sources, errors: &mut Vec<ConfigError>) -> Option<Self> {
-                $(
+            pub(super) fn read(sources: Sources, errors: &mut Vec<ConfigError>) -> Option<Self> {
+                $($(
                     let row = SETTINGS.iter().find(|row| row.field == stringify!($field)).expect("each field has a row");
                     let $field = sources.read(row).map_err(|error| errors.push(error)).ok();
-                )+
-                Some(Self { $($field: $field?,)+ })
+                )+)+
+                Some(Self { $($($field: $field?,)+)+ sources })
             }
         }
     };

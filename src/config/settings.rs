@@ -25,10 +25,8 @@ pub static CONFIG: Setting = Setting::new::<Option<PathBuf>>(
 );
 
 settings! {
-    /// The values of all settings. The fields are what was configured; the methods derive the rest.
-    pub struct Settings;
-    /// The settings that were added after [`Settings`] was released, which can't get new fields.
-    pub(crate) struct AddedSettings;
+    /// The values of all settings, consistent with each other. [`Config::load`] reads them.
+    pub struct Config;
 
     "Addresses" => {
         /// Address that clients connect to, for requests and event streams. Port 0 picks a free port.
@@ -49,7 +47,6 @@ settings! {
         cors_origin: Vec<CorsOrigin> = Unset("pages served from localhost");
         /// Accept clients from other machines without authentication.
         insecure: bool = Unset("off");
-    } + {
         /// Address or network of a reverse proxy. Its connections are not limited by address. Limits and logs use the client
         /// that it names in X-Forwarded-For or Forwarded.
         trusted_proxy: Vec<IpNet> = Unset("none: these headers mean nothing");
@@ -82,7 +79,6 @@ settings! {
         anonymous_subscribe: Vec<Pattern> = Unset("none");
         /// Topics that clients without a token may publish to, as patterns.
         anonymous_publish: Vec<Pattern> = Unset("none");
-    } + {
         /// Claim of tokens that names the user.
         token_subject_claim: String = Value("sub");
         /// Public site of your application, such as `https://app.example` or `https://*.app.example`. Calls to --auth-url name it in
@@ -113,13 +109,12 @@ settings! {
         mercure_history_bytes: Size = Value("256MiB"), from "4MiB";
         /// How long the hub keeps updates. The leader's setting applies.
         mercure_history_age: Duration = Value("1d"), from "1s";
-    } + {
         /// URL of keys (JWKS) that verify the tokens of publishers. Turns the hub on, too. Fetched every minute.
         mercure_publisher_jwks_url: Option<JwksUrl> = Unset("none");
         /// URL of keys (JWKS) that verify the tokens of subscribers. May be the same URL.
         mercure_subscriber_jwks_url: Option<JwksUrl> = Unset("none");
     }
-    "Outbox" => {} + {
+    "Outbox" => {
         /// File with the URL of a PostgreSQL database: `postgresql://USER:PASSWORD@HOST/DATABASE`. Turns the outbox on: the
         /// leader publishes the rows of a table there. Give it to every node. Read again for each connection.
         outbox_url_file: Option<PathBuf> = Unset("none: no outbox");
@@ -132,7 +127,7 @@ settings! {
         /// Topics that rows may be published to, as patterns. Other rows are refused.
         outbox_publish: Vec<Pattern> = Value("**");
     }
-    "Webhook" => {} + {
+    "Webhook" => {
         /// URL of your application to which the leader posts the messages of --webhook-match. Give it to every node.
         webhook_url: Option<WebhookUrl> = Unset("none: no webhook");
         /// Topics whose messages are posted, as patterns.
@@ -175,7 +170,6 @@ settings! {
         checkpoint_bytes: Size = Value("16MiB"), from "1KiB";
         /// Save the state after this time, even if the log has grown by less.
         checkpoint_interval: Duration = Value("1m"), from "100ms";
-    } + {
         /// Bytes of messages that all topics together may keep. Publishes that would exceed it are refused.
         max_total_bytes: Option<Size> = Unset("no limit but the disks");
     }
@@ -200,7 +194,6 @@ settings! {
         key_max_age: Duration = Value("10m"), from "1s";
         /// Number of idempotency keys that are remembered per topic.
         key_max_count: u64 = Value("100000"), from "1";
-    } + {
         /// Number of idempotency keys that all topics together remember. Those with the most forget their oldest first. The
         /// leader's setting applies.
         key_max_total: u64 = Value("1000000"), from "1";
@@ -268,45 +261,33 @@ settings! {
     }
 }
 
-impl AddedSettings {
-    /// The values in sources that were [loaded](super::load).
-    pub(crate) fn of(sources: &Sources) -> Self {
-        Self::read(sources, &mut Vec::new()).expect("loading has checked them")
-    }
-
-    /// As [`Settings::is_mercure_enabled`], with all settings.
-    pub(crate) fn is_mercure_enabled(&self, settings: &Settings) -> bool {
-        settings.is_mercure_enabled() || self.mercure_publisher_jwks_url.is_some()
-    }
-
-    /// As [`Settings::requires_auth`], with all settings.
-    pub(crate) fn requires_auth(&self, settings: &Settings) -> bool {
-        settings.requires_auth() || self.is_mercure_enabled(settings) && settings.is_exposed()
-    }
-}
-
-impl Default for AddedSettings {
+impl Default for Config {
     fn default() -> Self {
-        Self::of(&Sources::default())
+        Self::read(Sources::default(), &mut Vec::new()).expect("the defaults in the table are valid")
     }
 }
 
-impl Default for Settings {
-    fn default() -> Self {
-        Self::read(&Sources::default(), &mut Vec::new()).expect("the defaults in the table are valid")
-    }
-}
-
-impl Settings {
+impl Config {
     /// The port of a `--join` address without one.
-    pub const PEER_PORT: u16 = 7376;
+    pub(crate) const PEER_PORT: u16 = 7376;
+
+    /// For [`logging::init`](crate::logging::init). The log belongs to the process, so a server doesn't set it up.
+    #[must_use]
+    pub fn log_format(&self) -> LogFormat {
+        self.log_format
+    }
+
+    /// For [`logging::init`](crate::logging::init), as [`Self::log_format`].
+    #[must_use]
+    pub fn log_level(&self) -> &str {
+        &self.log_level
+    }
 
     /// The address to listen on for other nodes.
     ///
     /// By default the port after the clients' port, or any free one if that is 0. Without peer authentication it
     /// is on loopback: accepting clients from everywhere must not open the log to everyone.
-    #[must_use]
-    pub fn peer_listen_address(&self) -> SocketAddr {
+    pub(crate) fn peer_listen_address(&self) -> SocketAddr {
         self.peer_listen.unwrap_or_else(|| {
             let same_host = self.authenticates_peers() || is_loopback(self.listen.ip());
             let host = if same_host { self.listen.ip() } else { Ipv4Addr::LOCALHOST.into() };
@@ -316,8 +297,7 @@ impl Settings {
     }
 
     /// The URL at which clients reach this node, which listens on `bound`.
-    #[must_use]
-    pub fn client_url(&self, bound: SocketAddr) -> String {
+    pub(crate) fn client_url(&self, bound: SocketAddr) -> String {
         let scheme = if self.tls_cert.is_some() { "https" } else { "http" };
         match &self.advertise {
             Some(advertised) => advertised.url(scheme, bound.port()),
@@ -326,8 +306,7 @@ impl Settings {
     }
 
     /// `host:port` at which other nodes reach this node, which listens on `bound`.
-    #[must_use]
-    pub fn peer_address(&self, bound: SocketAddr) -> String {
+    pub(crate) fn peer_address(&self, bound: SocketAddr) -> String {
         match &self.advertise_peer {
             Some(advertised) => advertised.with_port(bound.port()),
             None => reachable(bound).to_string(),
@@ -335,22 +314,19 @@ impl Settings {
     }
 
     /// The host of [`Self::peer_address`], without brackets.
-    #[must_use]
-    pub fn peer_host(&self, bound: SocketAddr) -> String {
+    pub(crate) fn peer_host(&self, bound: SocketAddr) -> String {
         match &self.advertise_peer {
             Some(advertised) => advertised.host().to_owned(),
             None => reachable(bound).ip().to_string(),
         }
     }
 
-    #[must_use]
-    pub fn admin_socket_path(&self) -> PathBuf {
+    pub(crate) fn admin_socket_path(&self) -> PathBuf {
         self.admin_socket.clone().unwrap_or_else(|| self.data_dir.join("admin.sock"))
     }
 
     /// The default retention of topics.
-    #[must_use]
-    pub fn retention(&self) -> Retention {
+    pub(crate) fn retention(&self) -> Retention {
         Retention {
             max_messages: self.max_messages,
             max_bytes: self.max_bytes.bytes(),
@@ -360,27 +336,23 @@ impl Settings {
     }
 
     /// Whether this node belongs, or will belong, to a cluster of several nodes.
-    #[must_use]
-    pub fn expects_peers(&self) -> bool {
+    pub(crate) fn expects_peers(&self) -> bool {
         self.bootstrap || !self.join.is_empty() || self.authenticates_peers()
     }
 
     /// Whether nodes authenticate each other.
-    #[must_use]
-    pub fn authenticates_peers(&self) -> bool {
+    pub(crate) fn authenticates_peers(&self) -> bool {
         self.cluster_secret_file.is_some() || self.peer_tls_cert.is_some()
     }
 
     /// Whether the Mercure hub is on.
-    #[must_use]
-    pub fn is_mercure_enabled(&self) -> bool {
-        !self.mercure_publisher_key_file.is_empty()
+    pub(crate) fn is_mercure_enabled(&self) -> bool {
+        !self.mercure_publisher_key_file.is_empty() || self.mercure_publisher_jwks_url.is_some()
     }
 
     /// Whether clients are authenticated. If other machines can reach the Mercure hub, the rest of the API requires
     /// tokens too, even if it has no token keys.
-    #[must_use]
-    pub fn requires_auth(&self) -> bool {
+    pub(crate) fn requires_auth(&self) -> bool {
         !self.token_key_file.is_empty()
             || !self.token_secret_file.is_empty()
             || self.token_jwks_url.is_some()
@@ -399,7 +371,7 @@ impl Settings {
     ///
     /// # Errors
     /// The file can't be read, or the secret is too short or too long.
-    pub fn cluster_secret(&self) -> Result<Option<ClusterSecret>, ConfigError> {
+    pub(crate) fn cluster_secret(&self) -> Result<Option<ClusterSecret>, ConfigError> {
         Ok(self.cluster_secret_file.as_deref().map(ClusterSecret::read).transpose()?)
     }
 }

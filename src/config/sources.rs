@@ -33,7 +33,7 @@ impl Origin {
 }
 
 /// The settings that were configured, as text, each with its origin.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Sources(BTreeMap<&'static str, (Origin, Vec<String>)>);
 
 impl Sources {

@@ -9,7 +9,7 @@ use crate::domain::Retention;
 
 /// Reads settings from a file of this content, variables and flags: `NAME=value --flag=value`. Returns errors as text,
 /// with the file's path replaced by `repl.toml`.
-fn try_load(file: &str, args: &str) -> Result<Loaded, String> {
+fn try_load(file: &str, args: &str) -> Result<Config, String> {
     let mut path = tempfile::NamedTempFile::new().expect("a temporary file");
     path.write_all(file.as_bytes()).expect("written");
     let path_text = path.path().to_str().expect("an ASCII path");
@@ -22,11 +22,12 @@ fn try_load(file: &str, args: &str) -> Result<Loaded, String> {
             None => environment.push((name.into(), value.into())),
         }
     }
-    load(flags, environment).map_err(|error| error.to_string().replace(path_text, "repl.toml"))
+    Config::load(flags, environment).map_err(|error| error.to_string().replace(path_text, "repl.toml"))
 }
 
-fn settings(file: &str, args: &str) -> Settings {
-    try_load(file, args).expect(args).settings
+/// The values alone, wherever they came from.
+fn settings(file: &str, args: &str) -> Config {
+    Config { sources: Sources::default(), ..try_load(file, args).expect(args) }
 }
 
 #[track_caller]
@@ -62,7 +63,7 @@ fn a_flag_beats_a_variable_which_beats_the_file_which_beats_the_default() {
 #[test]
 fn the_origin_of_a_value_is_known() {
     let sources =
-        try_load("max-age = '1h'\nmax-bytes = 1\n", "REPL_MAX_BYTES=2 --max-messages=3").expect("valid").given;
+        try_load("max-age = '1h'\nmax-bytes = 1\n", "REPL_MAX_BYTES=2 --max-messages=3").expect("valid").sources;
     let origin = |field: &str| sources.origin(SETTINGS.iter().find(|setting| setting.field == field).expect(field));
     assert_eq!(origin("max_messages"), Origin::Flag);
     assert_eq!(origin("max_bytes"), Origin::Environment);
@@ -75,7 +76,7 @@ fn the_file_may_be_named_by_a_variable() {
     let mut file = tempfile::NamedTempFile::new().expect("a temporary file");
     file.write_all(b"max-messages = 3").expect("written");
     let variable = ("REPL_CONFIG".into(), file.path().into());
-    assert_eq!(load([], [variable]).expect("valid").settings.max_messages, 3);
+    assert_eq!(Config::load([], [variable]).expect("valid").max_messages, 3);
 }
 
 #[test]
@@ -92,7 +93,7 @@ fn an_empty_variable_counts_as_absent() {
 
 #[test]
 fn the_default_settings_give_the_default_retention() {
-    assert_eq!(Settings::default().retention(), Retention::default());
+    assert_eq!(Config::default().retention(), Retention::default());
 }
 
 #[test]
@@ -177,7 +178,7 @@ fn an_invalid_value_is_refused_with_its_location() {
 #[test]
 fn the_template_shows_the_defaults() {
     let template = template();
-    assert_eq!(settings(&template, ""), Settings::default());
+    assert_eq!(settings(&template, ""), Config::default());
     // Uncommenting the settings that have a default changes nothing.
     let has_default = |line: &&str| {
         let name = line.split(" = ").next().unwrap_or_default();
@@ -188,7 +189,7 @@ fn the_template_shows_the_defaults() {
     };
     let defaults: Vec<&str> = template.lines().filter(has_default).map(|line| line.trim_start_matches('#')).collect();
     assert!(defaults.len() > 20, "{defaults:?}");
-    assert_eq!(settings(&defaults.join("\n"), ""), Settings::default());
+    assert_eq!(settings(&defaults.join("\n"), ""), Config::default());
 }
 
 #[test]
@@ -197,7 +198,7 @@ fn all_errors_are_reported_at_once() {
     file.write_all(b"lisen = 'a'\nkeep-alive = 1.5\nmax-messages = 'many'\n").expect("written");
     let path = file.path().to_str().expect("an ASCII path").to_owned();
     let environment = ["REPL_DATADIR", "REPL_MAX_BYTES"].map(|name| (name.into(), "x".into()));
-    let errors = load_reporting_all_errors([(&CONFIG, vec![path.clone()])], environment).expect_err("wrong");
+    let errors = Config::load_reporting_all_errors([(&CONFIG, vec![path.clone()])], environment).expect_err("wrong");
     let errors: Vec<String> = errors.iter().map(|error| error.to_string().replace(&path, "repl.toml")).collect();
     let parts =
         ["REPL_DATADIR", "line 2: `keep-alive`", "line 1: unknown setting", "line 3: `max-messages`", "REPL_MAX_BYTES"];
@@ -207,7 +208,7 @@ fn all_errors_are_reported_at_once() {
 
 #[test]
 fn a_missing_file_is_refused() {
-    let error = load([(&CONFIG, vec!["/nowhere/repl.toml".to_owned()])], []).expect_err("no such file");
+    let error = Config::load([(&CONFIG, vec!["/nowhere/repl.toml".to_owned()])], []).expect_err("no such file");
     assert_eq!(error.to_string(), "can't read the configuration file /nowhere/repl.toml");
 }
 
@@ -313,7 +314,7 @@ proptest! {
     ) {
         let flags = raw_values.iter().map(|(row, text)| (&SETTINGS[*row], vec![text.clone()]));
         let environment = raw_values.iter().map(|(row, text)| (SETTINGS[*row].variable().into(), text.into()));
-        let _ = load(flags, []);
-        let _ = load([], environment.chain([(name.into(), "x".into())]));
+        let _ = Config::load(flags, []);
+        let _ = Config::load([], environment.chain([(name.into(), "x".into())]));
     }
 }

@@ -1,6 +1,5 @@
 //! Keeps the state within the limits that need a command: idempotency keys, and tombstones.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -12,17 +11,12 @@ use crate::state::FormatVersion;
 const INTERVAL: Duration = Duration::from_millis(100);
 
 impl Node {
-    /// Sets the limit for the idempotency keys of all topics together.
-    pub(crate) fn limit_keys(&self, total_max: u64) {
-        self.inner.keys_max.store(total_max, Ordering::Relaxed);
-    }
-
     /// Proposes what the state needs while this node is the leader, once all nodes can read it. Never completes.
     pub(super) async fn keep_house(self) {
         let (consensus, mut ticks) = (&self.inner.consensus, ticker(INTERVAL));
         loop {
             ticks.tick().await;
-            let keys_max = self.inner.keys_max.load(Ordering::Relaxed);
+            let keys_max = self.inner.settings.keys_max;
             while consensus.is_leader()
                 && let Some(command) = consensus.replica().read(|machine| machine.housekeeping(keys_max))
                 && !self.has_node_older_than(FormatVersion::ADDED)

@@ -5,7 +5,7 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `lifecycle` | startup and shutdown |
+//! | `startup`, `lifecycle` | from a data directory to a running node; its tasks, and its shutdown |
 //! | `cluster` | forming or joining a cluster, its status and health, repairs, and leaving it |
 //! | `write` | sends writes to the leader |
 //! | `topics`, `history`, `stream` | reads |
@@ -34,6 +34,7 @@ mod policies;
 mod presence;
 mod revocations;
 mod settings;
+mod startup;
 pub(crate) mod stream;
 mod tickets;
 mod topics;
@@ -42,7 +43,6 @@ pub(crate) mod write;
 
 use std::convert::Infallible;
 use std::future::pending;
-use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 
 use tokio::sync::{Mutex, watch};
@@ -67,14 +67,15 @@ pub use self::cluster::verify::{Difference, Verification};
 pub(crate) use self::cluster::wire;
 pub use self::history::{HistoryError, HistoryPage, HistoryQuery, ReadError};
 use self::hub::HubIndex;
-pub use self::lifecycle::NodeError;
 use self::migration::StreamMigrations;
 use self::pacing::Pacing;
 pub(crate) use self::pacing::Payer;
 use self::presence::LocalPresence;
 use self::presence::grace::ReturnTimes;
 pub use self::presence::{PresenceTargets, PresenceUser};
-pub use self::settings::{Connections, Settings, TopicDefaults};
+pub(crate) use self::settings::NodeSettings;
+pub use self::settings::{Connections, TopicDefaults};
+pub use self::startup::NodeError;
 pub(crate) use self::stream::HubStreamRequest;
 use self::stream::{FrameCache, StreamRegistry};
 pub use self::stream::{NotServing, Start, Stream, StreamAuth, StreamMetadata, StreamPhase, StreamStats, StreamView};
@@ -90,7 +91,7 @@ pub use crate::consensus::{
     RecoveryPoint, Role, SnapshotError, StartError, Timing, VOTERS_MAX, inspect_backup,
 };
 use crate::consensus::{Consensus, Leadership};
-use crate::domain::{ClockOffset, Cursor, Epoch, Pattern, Position, Timestamp, TopicName};
+use crate::domain::{ClockOffset, Cursor, Epoch, Position, Timestamp, TopicName};
 use crate::histogram::DurationHistogram;
 use crate::rpc::Endpoint;
 use crate::storage::{DataDir, LogMetrics};
@@ -104,7 +105,7 @@ pub struct Node {
 
 #[derive(Debug)]
 struct Inner {
-    settings: Settings,
+    settings: NodeSettings,
     /// Identifies this cluster's history in cursors.
     epoch: Epoch,
     consensus: Consensus,
@@ -118,10 +119,6 @@ struct Inner {
     monitor: Monitor,
     rollout: Rollout,
     capacity: Capacity,
-    /// The limit for the idempotency keys of all topics together.
-    keys_max: AtomicU64,
-    /// The topics, besides inboxes, whose messages name their senders.
-    sender_patterns: OnceLock<Vec<Pattern>>,
     pacing: Pacing,
     presence: LocalPresence,
     return_times: std::sync::Mutex<Option<ReturnTimes>>,
@@ -190,15 +187,10 @@ impl Node {
         by_policy.unwrap_or(self.topic_defaults().auto_create)
     }
 
-    /// Sets the topics that have [verified senders](Self::has_sender), once.
-    pub(crate) fn verify_senders(&self, patterns: Vec<Pattern>) {
-        self.inner.sender_patterns.get_or_init(|| patterns);
-    }
-
     /// Whether only nodes may say who has sent a message of this topic.
     pub(crate) fn has_sender(&self, topic: &TopicName) -> bool {
         self.topic_defaults().inboxes && topic.is_inbox()
-            || self.inner.sender_patterns.get().into_iter().flatten().any(|pattern| pattern.matches(topic))
+            || self.inner.settings.sender_patterns.iter().any(|pattern| pattern.matches(topic))
     }
 
     /// Waits until this node is the leader, and does some work until it no longer is.

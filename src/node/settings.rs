@@ -1,5 +1,6 @@
 //! The settings of a node.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -18,46 +19,53 @@ use crate::state::{DedupWindow, Machine, Quotas};
 use crate::tls::MutualTls;
 use crate::trace::Tracer;
 
-/// What [`super::Node::start`] needs.
+/// What [`super::Node::open`] needs.
 #[derive(Debug)]
-pub struct Settings {
-    pub data_dir: PathBuf,
+pub(crate) struct NodeSettings {
+    pub(crate) data_dir: PathBuf,
     /// The addresses of this node.
-    pub member: ClusterNode,
+    pub(crate) member: ClusterNode,
     /// Where to look for a cluster to join, and later for its other nodes. If empty, a new node bootstraps a cluster.
-    pub join: Vec<Seed>,
+    pub(crate) join: Vec<Seed>,
     /// How many new nodes bootstrap a cluster together if there is none to join.
-    pub expected: Option<usize>,
+    pub(crate) expected: Option<usize>,
     /// The shared secret with which nodes authenticate each other.
-    pub secret: Option<Secret>,
+    pub(crate) secret: Option<Secret>,
     /// For mutual TLS between nodes.
-    pub tls: Option<MutualTls>,
+    pub(crate) tls: Option<MutualTls>,
     /// Heartbeats and election timeouts.
-    pub timing: Timing,
+    pub(crate) timing: Timing,
     /// How long idempotency keys are remembered. The leader's setting applies.
-    pub key_window: DedupWindow,
+    pub(crate) key_window: DedupWindow,
     /// Limits to the size of the state. The leader's setting applies.
-    pub quotas: Quotas,
+    pub(crate) quotas: Quotas,
+    /// The limit for the idempotency keys of all topics together. The leader's setting applies.
+    pub(crate) keys_max: u64,
+    /// The limit for the messages of all topics together.
+    pub(crate) total_bytes_max: Option<u64>,
     /// When to flush the in-memory state to the store.
-    pub checkpoint: CheckpointOptions,
-    pub new_topics: TopicDefaults,
+    pub(crate) checkpoint: CheckpointOptions,
+    pub(crate) new_topics: TopicDefaults,
+    /// The topics, besides inboxes, whose messages name their senders.
+    pub(crate) sender_patterns: Vec<Pattern>,
+    /// The values, by flag, that must be the same on all nodes. The others learn them, so they must hold no secret.
+    pub(crate) shared: BTreeMap<String, String>,
     /// How long a user counts as present after their last stream has ended. After a fault, it begins when clients can be back.
-    pub presence_grace: Duration,
+    pub(crate) presence_grace: Duration,
     /// A stream that is idle for this long is sent an SSE comment.
-    pub keep_alive: Duration,
+    pub(crate) keep_alive: Duration,
     /// The drain window: how long streams have to move to another node.
-    pub move_window: Duration,
+    pub(crate) move_window: Duration,
     /// Counts client connections, for load balancing between nodes.
-    pub connections: Connections,
+    pub(crate) connections: Connections,
     /// The runtime on which subscribers are woken, and should run.
-    pub fan_out: Handle,
-    pub tracer: Tracer,
+    pub(crate) fan_out: Handle,
+    pub(crate) tracer: Tracer,
 }
 
-impl Settings {
+impl NodeSettings {
     /// The RPC endpoint of this node while it belongs to no cluster.
-    #[must_use]
-    pub fn unidentified_endpoint(&self, tasks: TaskTracker, stop: CancellationToken) -> Endpoint {
+    pub(crate) fn unidentified_endpoint(&self, tasks: TaskTracker, stop: CancellationToken) -> Endpoint {
         Endpoint { secret: self.secret.clone(), tls: self.tls.clone(), tasks, stop, ..Endpoint::default() }
     }
 }

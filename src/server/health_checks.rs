@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
+use super::tls::Certificates;
 use super::{memory, outbox, webhook};
 use crate::domain::Timestamp;
 use crate::forward_auth::ForwardAuth;
@@ -18,8 +19,7 @@ use crate::webhook::Webhook;
 #[derive(Debug)]
 pub(super) struct HealthChecks {
     pub(super) metrics: Metrics,
-    pub(super) client_tls: Option<Acceptor>,
-    pub(super) peer_tls: Option<MutualTls>,
+    pub(super) certificates: Certificates,
     pub(super) issuer_errors: Vec<watch::Receiver<Option<String>>>,
     pub(super) forward_auth: Option<Arc<ForwardAuth>>,
     pub(super) outbox: Outbox,
@@ -42,8 +42,8 @@ impl HealthChecks {
             let issuer_error = self.issuer_errors.iter().find_map(|error| error.borrow().clone());
             let auth_errors = self.forward_auth.as_deref().map(ForwardAuth::errors).unwrap_or_default();
             let findings = [
-                certificate("--tls-cert", self.client_tls.as_ref().map(Acceptor::expires)),
-                certificate("--peer-tls-cert", self.peer_tls.as_ref().map(MutualTls::expires)),
+                certificate("--tls-cert", self.certificates.clients.as_ref().map(Acceptor::expires)),
+                certificate("--peer-tls-cert", self.certificates.peers.as_ref().map(MutualTls::expires)),
                 is_full.then(|| Finding::connection_limit(id)),
                 (!lasting.is_empty()).then(|| Finding::limit_reached(id, &lasting)),
                 issuer_error.map(|error| Finding::issuer_unreachable(id, error)),

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tracing::{info, warn};
 
 use crate::auth::{KeyError, KeySet, Rights, TokenPolicy, TokenVerifier};
-use crate::config::{AddedSettings, JwksUrl, Settings};
+use crate::config::{Config, JwksUrl};
 use crate::domain::Timestamp;
 use crate::node::Node;
 use crate::proxy;
@@ -89,53 +89,42 @@ struct KeyFile {
 ///
 /// # Errors
 /// A file can't be used.
-pub async fn token_verifier(settings: &Settings) -> Result<Option<Arc<TokenVerifier>>, KeysError> {
-    token_verifier_with(settings, &AddedSettings::default()).await
-}
-
-/// As [`token_verifier`], with all settings.
-pub(crate) async fn token_verifier_with(
-    settings: &Settings,
-    added: &AddedSettings,
-) -> Result<Option<Arc<TokenVerifier>>, KeysError> {
-    Ok(load(settings, added).await?.map(|(verifier, _)| verifier))
+pub(crate) async fn load_verifier(config: &Config) -> Result<Option<Arc<TokenVerifier>>, KeysError> {
+    Ok(load(config).await?.map(|(verifier, _)| verifier))
 }
 
 /// Checks the key files.
 ///
 /// # Errors
 /// A file can't be used.
-pub(super) fn check(settings: &Settings) -> Result<(), KeysError> {
-    Keys::from_files(key_files(settings)).map(drop)
+pub(super) fn check(config: &Config) -> Result<(), KeysError> {
+    Keys::from_files(key_files(config)).map(drop)
 }
 
 /// Creates the token verifier, and loads its keys.
 ///
 /// # Errors
 /// A file can't be used. If the issuer doesn't respond, it is asked again later.
-pub(super) async fn load(
-    settings: &Settings,
-    added: &AddedSettings,
-) -> Result<Option<(Arc<TokenVerifier>, Keys)>, KeysError> {
-    if !added.requires_auth(settings) {
+pub(super) async fn load(config: &Config) -> Result<Option<(Arc<TokenVerifier>, Keys)>, KeysError> {
+    if !config.requires_auth() {
         return Ok(None);
     }
-    let mut keys = Keys { url: settings.token_jwks_url.clone(), ..Keys::from_files(key_files(settings))? };
+    let mut keys = Keys { url: config.token_jwks_url.clone(), ..Keys::from_files(key_files(config))? };
     keys.refresh().await;
     let token_rules = TokenPolicy {
-        audience: settings.token_audience.clone(),
-        issuer: settings.token_issuer.clone(),
-        life_max: settings.token_life_max,
+        audience: config.token_audience.clone(),
+        issuer: config.token_issuer.clone(),
+        life_max: config.token_life_max,
         // Whether users get rights to the per-user topics `inbox:USER`.
-        inboxes: settings.inboxes,
+        inboxes: config.inboxes,
     };
     let anonymous = Rights {
-        subscribe: settings.anonymous_subscribe.clone(),
-        publish: settings.anonymous_publish.clone(),
+        subscribe: config.anonymous_subscribe.clone(),
+        publish: config.anonymous_publish.clone(),
         ..Rights::default()
     };
-    let verifier = TokenVerifier::new(keys.all()?, token_rules, anonymous);
-    Ok(Some((Arc::new(verifier.with_subject_claim(added.token_subject_claim.clone())), keys)))
+    let verifier = keys.verifier(token_rules, anonymous)?;
+    Ok(Some((Arc::new(verifier.with_subject_claim(config.token_subject_claim.clone())), keys)))
 }
 
 /// Ends the streams of each key that the verifier loses.
@@ -159,7 +148,16 @@ impl Keys {
         Ok(Self { url: url.cloned(), ..Self::from_files(paths.iter().map(file).collect())? })
     }
 
-    pub(super) fn all(&self) -> Result<KeySet, KeyError> {
+    /// A verifier with these keys, for [`Self::watch`] to keep up to date.
+    pub(super) fn verifier(&self, policy: TokenPolicy, anonymous: Rights) -> Result<TokenVerifier, KeyError> {
+        let verifier = TokenVerifier::new(self.all()?, policy, anonymous);
+        if self.url.is_some() {
+            verifier.enable_jwks_refresh();
+        }
+        Ok(verifier)
+    }
+
+    fn all(&self) -> Result<KeySet, KeyError> {
         self.file_keys.clone().and(self.url_keys.clone())
     }
 
@@ -197,20 +195,7 @@ impl Keys {
 
     /// Updates the keys of `verifier` when they change. If the new ones can't be used, the old ones stay. Reads the
     /// files every `interval`, and both files and URL when `reload` is notified or a token has an unknown key id.
-    pub(super) fn watch(
-        self,
-        verifier: Arc<TokenVerifier>,
-        interval: Duration,
-        reload: Arc<Notify>,
-    ) -> impl Future<Output = ()> {
-        // Done outside the future, so that it happens before the first request.
-        if self.url.is_some() {
-            verifier.enable_jwks_refresh();
-        }
-        self.reload_loop(verifier, interval, reload)
-    }
-
-    async fn reload_loop(mut self, verifier: Arc<TokenVerifier>, interval: Duration, reload: Arc<Notify>) {
+    pub(super) async fn watch(mut self, verifier: Arc<TokenVerifier>, interval: Duration, reload: Arc<Notify>) {
         let (mut fetched_at, mut logged) = (Instant::now(), None);
         let mut next_reload = pin!(reload.notified());
         loop {
@@ -257,10 +242,10 @@ impl Keys {
     }
 }
 
-fn key_files(settings: &Settings) -> Vec<KeyFile> {
+fn key_files(config: &Config) -> Vec<KeyFile> {
     let file = |setting, parse| move |path: &PathBuf| KeyFile { path: path.clone(), setting, parse };
-    let public = settings.token_key_file.iter().map(file("token-key-file", KeySet::parse));
-    let secret = settings.token_secret_file.iter().map(file("token-secret-file", KeySet::secret));
+    let public = config.token_key_file.iter().map(file("token-key-file", KeySet::parse));
+    let secret = config.token_secret_file.iter().map(file("token-secret-file", KeySet::secret));
     public.chain(secret).collect()
 }
 

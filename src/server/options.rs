@@ -7,43 +7,41 @@ use std::sync::Arc;
 
 use tokio::runtime::Handle;
 
-use super::{ServerError, descriptors};
+use super::parts::Parts;
+use super::{RunError, descriptors};
 use crate::auth::TokenVerifier;
-use crate::config::{AddedSettings, HeaderName, JoinTarget, Settings};
+use crate::config::{Config, HeaderName, JoinTarget, Size};
 use crate::domain::Pattern;
-use crate::http::{self, ForwardAuth, Limits, Metrics, Origin, Proxies, RateLimiter, StreamLimit};
-use crate::node::{self, CheckpointOptions, ClusterNode, Connections, Seed, Timing, TopicDefaults};
+use crate::http::{self, ForwardAuth, Limits, Origin, Proxies, RateLimiter, StreamLimit};
+use crate::node::{CheckpointOptions, ClusterNode, Connections, NodeSettings, Seed, Timing, TopicDefaults};
 use crate::rpc::Secret;
 use crate::state::{DedupWindow, Quotas};
-use crate::tls::MutualTls;
-use crate::trace::Tracer;
 
-pub(super) fn proxies(added: &AddedSettings) -> Proxies {
-    Proxies::new(added.trusted_proxy.clone(), added.trusted_proxy_header.as_ref().map(HeaderName::as_str))
+pub(super) fn proxies(config: &Config) -> Proxies {
+    Proxies::new(config.trusted_proxy.clone(), config.trusted_proxy_header.as_ref().map(HeaderName::as_str))
 }
 
-pub(super) fn connection_limits(settings: &Settings) -> Limits {
+pub(super) fn connection_limits(config: &Config) -> Limits {
     Limits {
-        connections_max: count(descriptors::connections(settings.max_connections)),
-        connections_per_address_max: count(settings.max_connections_per_address),
-        connection_rate_max: rate(settings.max_connection_rate),
-        idle_timeout: settings.idle_timeout,
+        connections_max: count(descriptors::connections(config.max_connections)),
+        connections_per_address_max: count(config.max_connections_per_address),
+        connection_rate_max: rate(config.max_connection_rate),
+        idle_timeout: config.idle_timeout,
         ..Limits::default()
     }
 }
 
 pub(super) fn http_options(
-    settings: &Settings,
-    added: &AddedSettings,
+    config: &Config,
     auth: Option<Arc<TokenVerifier>>,
     listen: SocketAddr,
-) -> Result<http::Options, ServerError> {
-    let origins = settings.cors_origin.iter().map(|origin| Origin::parse(origin.as_str()));
-    let own = Origin::own(&settings.client_url(listen));
-    let headers = settings.auth_header.iter().map(HeaderName::as_str);
-    let forward_auth = settings.auth_url.as_ref().zip(auth.clone());
+) -> Result<http::Options, RunError> {
+    let origins = config.cors_origin.iter().map(|origin| Origin::parse(origin.as_str()));
+    let own = Origin::own(&config.client_url(listen));
+    let headers = config.auth_header.iter().map(HeaderName::as_str);
+    let forward_auth = config.auth_url.as_ref().zip(auth.clone());
     let forward_auth = forward_auth
-        .map(|(url, auth)| Arc::new(ForwardAuth::new(url.url().clone(), added.auth_site.clone(), headers, auth)));
+        .map(|(url, auth)| Arc::new(ForwardAuth::new(url.url().clone(), config.auth_site.clone(), headers, auth)));
     Ok(http::Options {
         loopback_only: listen.ip().to_canonical().is_loopback(),
         cors_origins: origins.chain(own.map(Ok)).collect::<Result<_, _>>()?,
@@ -51,83 +49,86 @@ pub(super) fn http_options(
         forward_auth,
         // The caller adds the Mercure hub.
         hub: None,
-        message_bytes_max: count(settings.message_bytes_max.bytes()),
-        publish_rates: settings.max_publish_rate.map(|max| RateLimiter::for_publishes(rate(max))).unwrap_or_default(),
+        message_bytes_max: count(config.message_bytes_max.bytes()),
+        publish_rates: config.max_publish_rate.map(|max| RateLimiter::for_publishes(rate(max))).unwrap_or_default(),
         // For creating topics and tickets.
-        creation_rates: RateLimiter::for_creations(rate(settings.max_creation_rate)),
+        creation_rates: RateLimiter::for_creations(rate(config.max_creation_rate)),
         // The limit on open streams per client.
-        stream_places: StreamLimit::new(count(settings.max_streams_per_subject)),
-        replay_bytes_max: settings.replay_bytes_max.bytes(),
-        write_timeout: settings.publish_timeout,
+        stream_places: StreamLimit::new(count(config.max_streams_per_subject)),
+        replay_bytes_max: config.replay_bytes_max.bytes(),
+        write_timeout: config.publish_timeout,
     })
 }
 
 pub(super) fn node_settings(
-    settings: &Settings,
+    config: &Config,
     data_dir: PathBuf,
     member: ClusterNode,
     secret: Option<Secret>,
-    tls: Option<MutualTls>,
-    metrics: &Metrics,
+    parts: &Parts<'_>,
     fan_out: Handle,
-) -> node::Settings {
-    let metrics = metrics.clone();
-    node::Settings {
+) -> NodeSettings {
+    let metrics = parts.metrics.clone();
+    NodeSettings {
         data_dir,
         member,
-        join: settings.join.iter().map(seed).collect(),
-        expected: settings.bootstrap_expect.map(count),
+        join: config.join.iter().map(seed).collect(),
+        expected: config.bootstrap_expect.map(count),
         secret,
-        tls,
+        tls: parts.certificates.peers.clone(),
         timing: Timing {
-            heartbeat: settings.heartbeat,
+            heartbeat: config.heartbeat,
             // The effective timeout is `election_max` plus a random time between these two. They are far apart, so that
             // two nodes rarely become candidates at the same time.
-            election_min: settings.election_timeout * 3 / 5,
-            election_max: settings.election_timeout * 8 / 5,
+            election_min: config.election_timeout * 3 / 5,
+            election_max: config.election_timeout * 8 / 5,
         },
         // For idempotency keys.
         key_window: DedupWindow {
-            max_age_ms: u64::try_from(settings.key_max_age.as_millis()).unwrap_or(u64::MAX),
-            max_keys: settings.key_max_count,
+            max_age_ms: u64::try_from(config.key_max_age.as_millis()).unwrap_or(u64::MAX),
+            max_keys: config.key_max_count,
         },
-        quotas: Quotas { topics: settings.max_topics, subject_tickets: settings.max_tickets_per_subject },
+        quotas: Quotas { topics: config.max_topics, subject_tickets: config.max_tickets_per_subject },
+        keys_max: config.key_max_total,
+        total_bytes_max: config.max_total_bytes.map(Size::bytes),
         checkpoint: CheckpointOptions {
-            bytes: settings.checkpoint_bytes.bytes(),
-            interval: settings.checkpoint_interval,
+            bytes: config.checkpoint_bytes.bytes(),
+            interval: config.checkpoint_interval,
             ..CheckpointOptions::default()
         },
         new_topics: TopicDefaults {
-            retention: settings.retention(),
-            presence: settings.presence.clone(),
-            auto_create: settings.auto_create,
+            retention: config.retention(),
+            presence: config.presence.clone(),
+            auto_create: config.auto_create,
             // Per-user topics, `inbox:USER`.
-            inboxes: settings.inboxes,
+            inboxes: config.inboxes,
         },
-        presence_grace: settings.presence_grace,
-        keep_alive: settings.keep_alive,
+        sender_patterns: config.sender.clone(),
+        shared: shared_settings(config),
+        presence_grace: config.presence_grace,
+        keep_alive: config.keep_alive,
         // How long streams have to move to another node.
-        move_window: settings.drain_window,
+        move_window: config.drain_window,
         connections: Connections::new(move || metrics.connections()),
         fan_out,
-        tracer: Tracer::default(),
+        tracer: parts.tracer.clone(),
     }
 }
 
 /// The settings in which one node that differs goes unnoticed until it leads, or until a client finds it.
-pub(super) fn shared_settings(added: &AddedSettings) -> BTreeMap<String, String> {
+fn shared_settings(config: &Config) -> BTreeMap<String, String> {
     let sorted = |patterns: &[Pattern]| format!("{:?}", patterns.iter().map(Pattern::as_str).collect::<BTreeSet<_>>());
-    let settings = [
-        ("--sender", sorted(&added.sender)),
-        ("--webhook-match", sorted(&added.webhook_match)),
-        ("--outbox-url-file", added.outbox_url_file.is_some().to_string()),
+    let shared = [
+        ("--sender", sorted(&config.sender)),
+        ("--webhook-match", sorted(&config.webhook_match)),
+        ("--outbox-url-file", config.outbox_url_file.is_some().to_string()),
     ];
-    settings.into_iter().map(|(flag, value)| (flag.to_owned(), value)).collect()
+    shared.into_iter().map(|(flag, value)| (flag.to_owned(), value)).collect()
 }
 
 fn seed(target: &JoinTarget) -> Seed {
     match target {
-        JoinTarget::Peer(peer) => Seed::Address(peer.with_port(Settings::PEER_PORT)),
+        JoinTarget::Peer(peer) => Seed::Address(peer.with_port(Config::PEER_PORT)),
         JoinTarget::Service(srv_name) => Seed::Service(srv_name.clone()),
     }
 }
@@ -146,16 +147,16 @@ mod tests {
 
     #[test]
     fn the_defaults_of_the_library_are_those_of_the_settings() {
-        let settings = Settings::default();
-        let options = http_options(&settings, &AddedSettings::default(), None, settings.listen).expect("options");
+        let config = Config::default();
+        let options = http_options(&config, None, config.listen).expect("options");
         let http::Options { message_bytes_max, replay_bytes_max, write_timeout, .. } = http::Options::default();
         assert_eq!(options.message_bytes_max, message_bytes_max);
         assert_eq!((options.replay_bytes_max, options.write_timeout), (replay_bytes_max, write_timeout));
 
         let limits = Limits::default();
-        assert_eq!(limits.connections_max, count(settings.max_connections));
-        assert_eq!(limits.idle_timeout, settings.idle_timeout);
-        assert_eq!(limits.connections_per_address_max, count(settings.max_connections_per_address));
-        assert_eq!(limits.connection_rate_max, rate(settings.max_connection_rate));
+        assert_eq!(limits.connections_max, count(config.max_connections));
+        assert_eq!(limits.idle_timeout, config.idle_timeout);
+        assert_eq!(limits.connections_per_address_max, count(config.max_connections_per_address));
+        assert_eq!(limits.connection_rate_max, rate(config.max_connection_rate));
     }
 }

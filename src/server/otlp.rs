@@ -19,7 +19,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use crate::config::Settings;
+use crate::config::Config;
 use crate::node::ClusterView;
 use crate::proxy;
 use crate::trace::{self, Kind, Record, Tracer};
@@ -61,23 +61,20 @@ pub(super) struct ExporterHandle {
 }
 
 /// Creates the tracer, and the exporter if the settings name a collector.
-pub(super) fn prepare(
-    settings: &Settings,
-    registry: &mut Registry,
-) -> Result<(Tracer, Option<Exporter>), reqwest::Error> {
+pub(super) fn prepare(config: &Config, registry: &mut Registry) -> Result<(Tracer, Option<Exporter>), reqwest::Error> {
     let (exported, dropped) = (Counter::default(), Counter::default());
     let registry = registry.sub_registry_with_prefix("trace");
     registry.register("spans_exported", "Spans accepted by the collector", exported.clone());
     let help = "Spans dropped because the collector was down or too slow, or refused them";
     registry.register("spans_dropped", help, dropped.clone());
-    let Some(collector) = &settings.otlp_endpoint else { return Ok((Tracer::default(), None)) };
+    let Some(collector) = &config.otlp_endpoint else { return Ok((Tracer::default(), None)) };
     let client = proxy::client()
         .redirect(reqwest::redirect::Policy::none())
         .timeout(RESPONSE_TIMEOUT)
         .user_agent(concat!("repl/", env!("CARGO_PKG_VERSION")))
         .build()?;
     let (sender, queue) = mpsc::channel(QUEUE_MAX);
-    let tracer = Tracer::new(settings.trace_ratio, sender, dropped.clone());
+    let tracer = Tracer::new(config.trace_ratio, sender, dropped.clone());
     let exporter = Exporter { client, url: collector.traces(), queue, exported, dropped, failing: false };
     Ok((tracer, Some(exporter)))
 }

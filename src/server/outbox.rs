@@ -1,20 +1,20 @@
 //! Setup of the outbox, and its findings.
 
-use crate::config::{AddedSettings, Settings};
+use crate::config::Config;
 use crate::domain::NodeId;
 use crate::health::Finding;
 use crate::outbox::{Options, Outbox};
 
 /// `None` if the outbox is off.
-pub(super) fn options(settings: &Settings, added: &AddedSettings) -> Option<Options> {
+pub(super) fn options(config: &Config) -> Option<Options> {
     Some(Options {
-        url_file: added.outbox_url_file.clone()?,
-        ca_file: added.outbox_ca.clone(),
-        table: added.outbox_table.clone(),
-        poll: added.outbox_poll,
-        publish: added.outbox_publish.clone(),
-        message_bytes_max: settings.message_bytes_max.bytes(),
-        write_timeout: settings.publish_timeout,
+        url_file: config.outbox_url_file.clone()?,
+        ca_file: config.outbox_ca.clone(),
+        table: config.outbox_table.clone(),
+        poll: config.outbox_poll,
+        publish: config.outbox_publish.clone(),
+        message_bytes_max: config.message_bytes_max.bytes(),
+        write_timeout: config.publish_timeout,
     })
 }
 

@@ -12,6 +12,7 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Unit;
 
+use super::tls::Certificates;
 use crate::auth::TokenVerifier;
 use crate::health::Health;
 use crate::histogram::DurationHistogram;
@@ -48,16 +49,13 @@ impl Collector for NodeCollector {
 
 /// Expiry times of the node's certificates.
 #[derive(Debug)]
-pub(super) struct CertificateCollector {
-    pub(super) clients: Option<Acceptor>,
-    pub(super) peers: Option<MutualTls>,
-}
+pub(super) struct CertificateCollector(pub(super) Certificates);
 
 impl Collector for CertificateCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let certificates = [
-            ("http_certificate_expiry_timestamp_seconds", self.clients.as_ref().map(Acceptor::expires)),
-            ("peer_certificate_expiry_timestamp_seconds", self.peers.as_ref().map(MutualTls::expires)),
+            ("http_certificate_expiry_timestamp_seconds", self.0.clients.as_ref().map(Acceptor::expires)),
+            ("peer_certificate_expiry_timestamp_seconds", self.0.peers.as_ref().map(MutualTls::expires)),
         ];
         for (name, expires) in certificates {
             // Without a certificate, the metric is described but has no value.

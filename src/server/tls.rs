@@ -1,6 +1,5 @@
 //! Loads the certificates of this node, and reloads them when they change.
 
-use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,39 +8,56 @@ use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-use super::ServerError;
-use crate::config::Settings;
+use super::RunError;
+use crate::config::Config;
 use crate::tls::{Acceptor, MutualTls, MutualTlsFiles};
 
-pub(super) fn for_clients(settings: &Settings) -> Result<Option<Acceptor>, ServerError> {
-    let (Some(certificate), Some(key)) = (&settings.tls_cert, &settings.tls_key) else { return Ok(None) };
+/// The certificates that a node presents, as far as it has any.
+#[derive(Clone, Debug)]
+pub(super) struct Certificates {
+    pub(super) clients: Option<Acceptor>,
+    pub(super) peers: Option<MutualTls>,
+}
+
+impl Certificates {
+    pub(super) fn load(config: &Config) -> Result<Self, RunError> {
+        Ok(Self { clients: for_clients(config)?, peers: for_peers(config)? })
+    }
+
+    /// Reloads the files every `interval`, and when `trigger` is notified.
+    pub(super) async fn watch(self, interval: Duration, trigger: Arc<Notify>) {
+        let mut next = pin!(trigger.notified());
+        loop {
+            let _ = timeout(interval, next.as_mut()).await;
+            // Registered before the files are read: a notification in the meantime may be about a file that was already read.
+            next.set(trigger.notified());
+            next.as_mut().enable();
+            let certificates = self.clone();
+            // Awaited, so that only one runs at a time.
+            let _ = spawn_blocking(move || certificates.reload()).await;
+        }
+    }
+
+    fn reload(&self) {
+        self.clients.iter().for_each(Acceptor::reload);
+        self.peers.iter().for_each(MutualTls::reload);
+    }
+}
+
+fn for_clients(config: &Config) -> Result<Option<Acceptor>, RunError> {
+    let (Some(certificate), Some(key)) = (&config.tls_cert, &config.tls_key) else { return Ok(None) };
     let acceptor = Acceptor::new(certificate.clone(), key.clone());
-    let error = |source| ServerError::Tls { setting: "--tls-cert, --tls-key", source };
+    let error = |source| RunError::Tls { setting: "--tls-cert, --tls-key", source };
     acceptor.map(Some).map_err(error)
 }
 
-pub(super) fn for_peers(settings: &Settings, bound: SocketAddr) -> Result<Option<MutualTls>, ServerError> {
-    let Settings { peer_tls_cert, peer_tls_key, peer_tls_ca, .. } = settings;
+fn for_peers(config: &Config) -> Result<Option<MutualTls>, RunError> {
+    let Config { peer_tls_cert, peer_tls_key, peer_tls_ca, .. } = config;
     let (Some(certificate), Some(key), Some(authority)) = (peer_tls_cert, peer_tls_key, peer_tls_ca) else {
         return Ok(None);
     };
     let files = MutualTlsFiles { certificate: certificate.clone(), key: key.clone(), authority: authority.clone() };
-    let mutual_tls = MutualTls::new(files, settings.peer_host(bound));
+    let mutual_tls = MutualTls::new(files, config.peer_host(config.peer_listen_address()));
     let setting = "--peer-tls-cert, --peer-tls-key, --peer-tls-ca";
-    mutual_tls.map(Some).map_err(|source| ServerError::Tls { setting, source })
-}
-
-/// Calls `reload` every `interval`, and when `trigger` is notified.
-pub(super) async fn reload_loop(interval: Duration, trigger: Arc<Notify>, reload: impl Fn() + Send + Sync + 'static) {
-    let reload = Arc::new(reload);
-    let mut next = pin!(trigger.notified());
-    loop {
-        let _ = timeout(interval, next.as_mut()).await;
-        // Registered before the files are read: a notification in the meantime may be about a file that was already read.
-        next.set(trigger.notified());
-        next.as_mut().enable();
-        let reload = Arc::clone(&reload);
-        // Awaited, so that only one runs at a time.
-        let _ = spawn_blocking(move || reload()).await;
-    }
+    mutual_tls.map(Some).map_err(|source| RunError::Tls { setting, source })
 }

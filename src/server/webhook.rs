@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::config::AddedSettings;
+use crate::config::Config;
 use crate::domain::{NodeId, Selection, Timestamp};
 use crate::health::Finding;
 use crate::webhook::{Options, Webhook};
@@ -11,11 +11,11 @@ use crate::webhook::{Options, Webhook};
 const LAG_MAX: Duration = Duration::from_secs(60);
 
 /// `None` if the webhook is off.
-pub(super) fn options(added: &AddedSettings) -> Option<Options> {
+pub(super) fn options(config: &Config) -> Option<Options> {
     Some(Options {
-        url: added.webhook_url.as_ref()?.0.clone(),
-        selection: Selection { patterns: added.webhook_match.iter().cloned().collect(), ..Selection::default() },
-        secret_file: added.webhook_secret_file.clone()?,
+        url: config.webhook_url.as_ref()?.0.clone(),
+        selection: Selection { patterns: config.webhook_match.iter().cloned().collect(), ..Selection::default() },
+        secret_file: config.webhook_secret_file.clone()?,
         since: Timestamp::now(),
     })
 }

@@ -26,7 +26,7 @@ use url::Url;
 
 use self::batch::{Batch, Batches};
 use self::receiver::Receiver;
-pub(crate) use self::signature::{SecretError, Secrets};
+pub(crate) use self::signature::Secrets;
 use crate::domain::{Cursor, Selection, Timestamp};
 use crate::node::Node;
 use crate::node::write::WriteError;

@@ -133,7 +133,7 @@ const OWNERS: &[(&str, &[&str])] = &[
     ("openraft", &["consensus"]),
     ("pulldown_cmark", &["http"]),
     ("regex", &["mercure"]),
-    ("reqwest", &["proxy", "forward_auth", "webhook", "server", "client"]),
+    ("reqwest", &["proxy", "forward_auth", "webhook", "server", "client", "compat"]),
     ("rustls", &["tls"]),
     ("rustls_native_certs", &["tls"]),
     ("sled", &["storage"]),

@@ -30,6 +30,7 @@ mod digest;
 mod disaster;
 mod documents;
 mod drain;
+mod embedding;
 #[path = "../durability/ext4.rs"]
 mod ext4;
 mod failing_disk;

@@ -16,7 +16,7 @@ use super::admin::{Admin, ResponseBody};
 use super::arguments::{command_group, switch};
 use super::output::{self, CommandOutput};
 use super::{EnvVars, command, exit};
-use crate::config;
+use crate::config::Config;
 
 const AFTER_HELP: &str = "\
 The commands connect to a node on this machine, through the socket in its --data-dir. It can be any node of the cluster.";
@@ -57,8 +57,8 @@ pub(super) fn command() -> Command {
 
 pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<CommandOutput> {
     let (name, matches) = matches.subcommand().context("a command is required")?;
-    let settings = config::load(command::flags(matches), environment)?.settings;
-    let admin = Admin::new(settings.admin_socket_path())?;
+    let config = Config::load(command::flags(matches), environment)?;
+    let admin = Admin::new(config.admin_socket_path())?;
     let node = || matches.try_get_one::<u64>("node").ok().flatten().copied();
     let is_set = |name: &str| matches.try_get_one::<bool>(name).ok().flatten().is_some_and(|set| *set);
     let status = || admin.get("/cluster");

@@ -44,7 +44,7 @@ pub(super) fn signing_key() -> SigningKey {
     SigningKey::from_secret(SECRET).expect("a secret")
 }
 
-fn options() -> Options {
+pub(super) fn options() -> Options {
     with_policy(TokenPolicy::default())
 }
 
@@ -59,13 +59,16 @@ pub(super) fn with_policy(policy: TokenPolicy) -> Options {
 impl Api {
     /// Requires tokens; everyone may read `public:**`.
     pub(super) async fn with_auth(topics: &[&str]) -> Self {
-        let api = Self::with(options()).await;
+        Self::with(options()).await.create_as_root(topics).await
+    }
+
+    pub(super) async fn create_as_root(self, topics: &[&str]) -> Self {
         let root = token(&[], &[], &["**"], false);
         for topic in topics {
             let body = serde_json::json!({ "name": topic }).to_string();
-            assert_eq!(api.send_as(&root, json(Method::POST, "/topics", body)).await.status, StatusCode::CREATED);
+            assert_eq!(self.send_as(&root, json(Method::POST, "/topics", body)).await.status, StatusCode::CREATED);
         }
-        api
+        self
     }
 
     pub(super) async fn send_as(&self, token: &str, request: Request<Body>) -> TestResponse {

@@ -132,8 +132,7 @@ async fn a_batch_beyond_the_burst_leaves_a_debt_for_what_it_has_stored() {
 
 #[tokio::test]
 async fn the_total_limit_counts_the_lines_of_a_topic_together() {
-    let api = Api::start().await;
-    api.app().node.limit_total_bytes(Some(25_000));
+    let api = Api::with_node(Options::default(), |node| node.total_bytes_max = Some(25_000)).await;
     let large = |topic| json!({ "topic": topic, "value": "x".repeat(10_000) });
     for (topic, count) in [("short", 1), ("long", 3)] {
         api.post("/topics", json!({ "name": topic, "retention": { "maxMessages": count } }).to_string()).await;

@@ -28,6 +28,7 @@ mod topic_policies;
 mod topics;
 mod traces;
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,7 +46,7 @@ use tokio_util::task::TaskTracker;
 
 use super::limits::{ClientIp, Remote};
 use super::{Api, App, Metrics, Options};
-use crate::node::{Bootstrap, CheckpointOptions, ClusterNode, Connections, Node, Settings, Timing, TopicDefaults};
+use crate::node::{Bootstrap, CheckpointOptions, ClusterNode, Connections, Node, NodeSettings, Timing, TopicDefaults};
 use crate::state::{DedupWindow, Quotas};
 use crate::trace::Tracer;
 
@@ -56,9 +57,9 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 const SHORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A single node that serves. It ends with the test's runtime, and its directory is removed.
-async fn node() -> Node {
+async fn node(adjust: impl FnOnce(&mut NodeSettings)) -> Node {
     let dir = tempfile::tempdir().expect("a directory");
-    let settings = Settings {
+    let mut settings = NodeSettings {
         data_dir: dir.path().to_owned(),
         member: ClusterNode::new("127.0.0.1:7376".to_owned(), "http://127.0.0.1:7375".to_owned(), false),
         join: Vec::new(),
@@ -69,9 +70,13 @@ async fn node() -> Node {
         timing: Timing::default(),
         key_window: DedupWindow::default(),
         quotas: Quotas::default(),
+        keys_max: u64::MAX,
+        total_bytes_max: None,
         checkpoint: CheckpointOptions::default(),
         // Inboxes are the per-user topics `inbox:USER`.
         new_topics: TopicDefaults { inboxes: true, ..TopicDefaults::default() },
+        sender_patterns: Vec::new(),
+        shared: BTreeMap::new(),
         presence_grace: Duration::from_millis(100),
         keep_alive: Duration::from_secs(15),
         // How long SSE streams have to move to another node.
@@ -80,8 +85,9 @@ async fn node() -> Node {
         fan_out: Handle::current(),
         tracer: Tracer::default(),
     };
-    let bootstrap = Bootstrap::new(&settings);
-    let node = Node::start(settings, bootstrap, TaskTracker::new(), CancellationToken::new()).await.expect("a node");
+    adjust(&mut settings);
+    let bootstrap = Bootstrap::of(&settings);
+    let node = Node::open(settings, bootstrap, TaskTracker::new(), CancellationToken::new()).await.expect("a node");
     tokio::spawn(async move {
         std::future::pending::<()>().await;
         drop(dir);
@@ -91,10 +97,14 @@ async fn node() -> Node {
 }
 
 async fn app(options: Options) -> App {
+    app_of(node(|_| ()).await, options)
+}
+
+fn app_of(node: Node, options: Options) -> App {
     let mut registry = Registry::with_prefix("repl");
     let metrics = Metrics::register(&mut registry);
     let options = Options { write_timeout: WAIT_TIMEOUT, ..options };
-    App { node: node().await, options, metrics, registry, stop: CancellationToken::new() }
+    App { node, options, metrics, registry, stop: CancellationToken::new() }
 }
 
 /// Requests to the API without a listener.
@@ -105,6 +115,10 @@ impl Api {
 
     async fn with(options: Options) -> Self {
         Self::new(app(options).await)
+    }
+
+    async fn with_node(options: Options, adjust: impl FnOnce(&mut NodeSettings)) -> Self {
+        Self::new(app_of(node(adjust).await, options))
     }
 
     async fn with_topics(names: &[&str]) -> Self {

@@ -2,14 +2,13 @@
 
 use serde_json::json;
 
-use super::access::{new_token, patterns, sign, token, token_of};
+use super::access::{new_token, options, patterns, sign, token, token_of};
 use super::*;
 use crate::auth::UnsignedToken;
 
 async fn api() -> Api {
-    let api = Api::with_auth(&["chat:1", "news"]).await;
-    api.app().node.verify_senders(patterns(&["chat:*"]));
-    api
+    let api = Api::with_node(options(), |node| node.sender_patterns = patterns(&["chat:*"])).await;
+    api.create_as_root(&["chat:1", "news"]).await
 }
 
 #[tokio::test]

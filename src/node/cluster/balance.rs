@@ -29,7 +29,7 @@ impl Node {
     }
 
     /// If this node has more than its share of streams, sends the excess to nodes that have less. They move within
-    /// [`Settings::move_window`](crate::node::Settings::move_window).
+    /// [`NodeSettings::move_window`](crate::node::NodeSettings::move_window).
     pub(super) fn rebalance_streams(&self) {
         if let Some(Excess { share, nodes }) = excess(&self.cluster()) {
             self.inner.migrations.begin(nodes, share, self.inner.settings.move_window);

@@ -34,7 +34,7 @@ use super::seeds::{Seed, resolve};
 use super::wire::{BootstrapPeer, Discover, Discovered, Plan};
 use crate::consensus::wire::kind;
 use crate::consensus::{ClusterNode, Peers};
-use crate::node::{NodeError, Settings};
+use crate::node::{NodeError, NodeSettings};
 use crate::rpc::Channel;
 use crate::storage::{BootstrapPlanFile, DataDirError, Identity};
 
@@ -86,8 +86,7 @@ struct Responses {
 
 impl Bootstrap {
     /// Doesn't respond to other nodes yet.
-    #[must_use]
-    pub fn new(settings: &Settings) -> Self {
+    pub(crate) fn of(settings: &NodeSettings) -> Self {
         let inner = Inner {
             member: settings.member.clone(),
             instance: *Uuid::new_v4().as_bytes(),

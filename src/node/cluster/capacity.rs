@@ -78,31 +78,24 @@ pub(in crate::node) struct Capacity {
     certain_until: AtomicU64,
     /// The size of the last publish that was refused for disks. The finding lasts while there is no room for it.
     refused_bytes: AtomicU64,
-    total_bytes_max: AtomicU64,
 }
 
 impl Default for Capacity {
     fn default() -> Self {
-        let [certain_until, total_bytes_max] = [u64::MAX; 2].map(AtomicU64::new);
-        Self { own: Mutex::default(), certain_until, refused_bytes: AtomicU64::new(1), total_bytes_max }
+        Self { own: Mutex::default(), certain_until: AtomicU64::new(u64::MAX), refused_bytes: AtomicU64::new(1) }
     }
 }
 
 impl Node {
-    /// Sets the limit for the messages of all topics together.
-    pub(crate) fn limit_total_bytes(&self, bytes: Option<u64>) {
-        self.inner.capacity.total_bytes_max.store(bytes.unwrap_or(u64::MAX), Ordering::Relaxed);
-    }
-
     /// Whether there is room for these messages. Duplicates need none, and their publishers must learn that they are stored.
     pub(crate) fn check_room(&self, parts: &[Part<'_>]) -> Result<(), NoRoom> {
         let (consensus, capacity) = (&self.inner.consensus, &self.inner.capacity);
         let bytes: u64 =
             parts.iter().flat_map(|(_, messages)| *messages).map(|message| message.size_bytes() as u64).sum();
-        let total_max = capacity.total_bytes_max.load(Ordering::Relaxed);
         let written = consensus.written_bytes() + bytes;
-        let exceeds_total = |machine: &Machine| machine.exceeds_total(parts, total_max);
-        let no_room = if total_max < u64::MAX && consensus.replica().read(exceeds_total) {
+        let no_room = if let Some(total_max) = self.inner.settings.total_bytes_max
+            && consensus.replica().read(|machine| machine.exceeds_total(parts, total_max))
+        {
             Some(NoRoom::Total(total_max))
         } else if written > capacity.certain_until.load(Ordering::Relaxed) {
             self.full_disks(written)
@@ -127,8 +120,9 @@ impl Node {
         let kept = consensus.replica().read(Machine::retained_bytes);
         let is_low = |disk: &Disk| disk.spare < disk.watermark() + kept / GROWTH_DIVISOR && !consensus.is_disk_full();
         let low = self.disk_of(node).filter(is_low).map(|disk| Finding::disk_low(node, disk.free, disk.watermark()));
-        let total_max = self.inner.capacity.total_bytes_max.load(Ordering::Relaxed);
-        let near_limit = (kept + kept / GROWTH_DIVISOR > total_max).then(|| Finding::total_limit(kept, total_max));
+        let total_max = self.inner.settings.total_bytes_max;
+        let near_limit =
+            total_max.filter(|max| kept + kept / GROWTH_DIVISOR > *max).map(|max| Finding::total_limit(kept, max));
         let no_snapshot = consensus.refused_snapshot().map(|bytes| Finding::no_room_for_snapshot(node, bytes));
         let refused_bytes = self.inner.capacity.refused_bytes.load(Ordering::Relaxed);
         let refusing = self.full_disks(consensus.written_bytes() + refused_bytes).map(|_| Finding::publishes_refused());

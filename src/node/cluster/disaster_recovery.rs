@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use crate::consensus::{self, BackupSummary, NewClusterError, RecoveryPoint, SnapshotError};
 use crate::node::Node;
-use crate::node::lifecycle::is_empty;
+use crate::node::startup::is_empty;
 use crate::storage::{DataDir, DataDirError, Identity, Log, LogOptions, VirtualExport};
 
 /// Why no new cluster was created.

@@ -69,7 +69,7 @@ impl Node {
     }
 
     /// Lets a change of voters finish, transfers leadership, and sends the streams to other nodes. Returns once all of them
-    /// are closed, at the latest after the [drain window](crate::node::Settings::move_window); at once if there is no other node.
+    /// are closed, at the latest after the drain window; at once if there is no other node.
     pub async fn drain(&self) {
         self.inner.drain.begun.cancel();
         let _ = timeout(VOTER_CHANGE_TIMEOUT, self.wait_for_voter_change()).await;

@@ -56,7 +56,7 @@ pub(in crate::node) struct HealthReport {
     pub(in crate::node) disk: Option<Disk>,
     /// See [`Node::return_times_after_restart`].
     pub(in crate::node) return_times: BTreeMap<u64, Duration>,
-    /// See [`Node::share_settings`].
+    /// See [`NodeSettings::shared`](crate::node::NodeSettings::shared).
     settings: BTreeMap<String, String>,
 }
 
@@ -68,7 +68,6 @@ struct State {
     counters: Option<Counters>,
     /// Problems detected by the server's health checks.
     server_findings: Vec<Finding>,
-    settings: BTreeMap<String, String>,
     leaderless_samples: u32,
     stalled_samples: u32,
     /// The commit index at the last sample.
@@ -132,13 +131,8 @@ impl Node {
         stalled_term != Some(leadership.term)
     }
 
-    /// Sets the values, by flag, that must be the same on all nodes. The others learn them, so they must hold no secret.
-    pub(crate) fn share_settings(&self, settings: BTreeMap<String, String>) {
-        self.inner.monitor.lock().settings = settings;
-    }
-
     fn settings_finding(&self) -> Option<Finding> {
-        let own = self.inner.monitor.lock().settings.clone();
+        let own = &self.inner.settings.shared;
         self.other_members().find_map(|other| {
             let report = self.inner.peer_health.report(other)?;
             let (flag, _) =
@@ -177,7 +171,7 @@ impl Node {
             formats,
             disk,
             return_times,
-            settings: state.settings.clone(),
+            settings: self.inner.settings.shared.clone(),
         }
     }
 

@@ -5,7 +5,7 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-use crate::server::StartupReport;
+use super::StartupReport;
 
 /// Writes the file atomically, so that nobody reads half of it.
 pub(super) fn write(path: &Path, report: &StartupReport) -> io::Result<()> {

@@ -1,0 +1,275 @@
+//! From a data directory to a running node: who it is, what it has stored, and its place in consensus.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+
+use thiserror::Error;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use uuid::Uuid;
+
+use super::cluster::bootstrap::{self, Bootstrap};
+use super::cluster::capacity::Capacity;
+use super::cluster::drain::Drain;
+use super::cluster::join::join;
+use super::cluster::monitor::Monitor;
+use super::cluster::readiness::Rollout;
+use super::cluster::seeds::resolve;
+use super::cluster::status::PeerHealth;
+use super::migration::StreamMigrations;
+use super::presence::LocalPresence;
+use super::stream::FrameCache;
+use super::write::forward::Forwarder;
+use super::{Inner, Node, NodeSettings};
+use crate::broker::{Broker, BrokerOptions};
+use crate::consensus::{ClusterNode, Consensus, Options, Peers, Recovered, RecoveryError, StartError, recover};
+use crate::domain::{Epoch, NodeId};
+use crate::rpc::Endpoint;
+use crate::storage::{DataDir, DataDirError, Identity, Log, LogError, LogOptions, Space};
+
+/// The node can't start.
+#[derive(Debug, Error)]
+pub enum NodeError {
+    #[error(transparent)]
+    DataDir(#[from] DataDirError),
+    #[error("the log can't be opened")]
+    Log(#[from] LogError),
+    /// The log is missing, and with it what this node has acknowledged.
+    #[error(
+        "{} belongs to node {node}, but has no log: what the node acknowledged is lost here. Start it with an empty data \
+         directory, so that it joins under a new id", dir.display()
+    )]
+    LogMissing { dir: PathBuf, node: NodeId },
+    /// There is a log, but no identity file. Under a new identity, the log would count as a different history.
+    #[error(
+        "{} holds a node's log or state, but its node.json is gone: restore that file, or start the node with an empty \
+         data directory, so that it joins under a new id", dir.display()
+    )]
+    IdentityMissing { dir: PathBuf },
+    /// The node belongs to one cluster, but is configured to join another.
+    #[error(
+        "{} belongs to cluster {own}, but --join leads to cluster {other} ({seed}): to join that one, choose another \
+         --data-dir; to keep the node in its current cluster, leave out --join", dir.display()
+    )]
+    OtherCluster {
+        dir: PathBuf,
+        own: Uuid,
+        other: Uuid,
+        /// The peer address of a node of the other cluster.
+        seed: String,
+    },
+    #[error(transparent)]
+    Recovery(#[from] RecoveryError),
+    #[error(transparent)]
+    Start(#[from] StartError),
+    #[error("stopped before the node had joined its cluster")]
+    Stopped,
+}
+
+/// The id of a cluster's first node.
+const FIRST_NODE: NodeId = NodeId::new(1);
+
+impl Node {
+    /// Starts a node from its data directory. If the directory is empty, the node bootstraps or joins a cluster.
+    /// Returns as soon as the node takes part in Raft; [`Self::readiness`] reports when it serves clients.
+    ///
+    /// The peer listener must already accept calls at `settings.member.peer`, and pass them to `bootstrap` until this
+    /// returns. Tasks run in `tasks` until `stop` is cancelled, which the node also does after a fatal error.
+    ///
+    /// # Errors
+    /// See [`NodeError`].
+    pub(crate) async fn open(
+        settings: NodeSettings,
+        bootstrap: Bootstrap,
+        tasks: TaskTracker,
+        stop: CancellationToken,
+    ) -> Result<Self, NodeError> {
+        let dir = open_data_dir(&settings.data_dir)?;
+        let endpoint = settings.unidentified_endpoint(tasks.clone(), stop.clone());
+        let unidentified = Peers::new(endpoint.clone());
+        let startup = Startup { settings, dir, tasks, stop };
+
+        let stored_identity = startup.dir.identity()?;
+        let identity @ Identity { cluster, node } = match stored_identity {
+            Some(identity) => startup.confirm_identity(identity, &bootstrap, &unidentified).await?,
+            None => startup.obtain_identity(&bootstrap, &unidentified).await?,
+        };
+        let peers = Peers::new(Endpoint { cluster: Some(cluster), node: Some(node), ..endpoint });
+        let log = startup.open_log()?;
+        // An empty log in a cluster with other nodes: the node must not bootstrap the cluster again, or vote twice.
+        if log.state().is_blank() && !startup.dir.peers().is_empty() {
+            return Err(NodeError::LogMissing { dir: startup.settings.data_dir, node });
+        }
+        let planned = startup.planned_members(cluster)?;
+        let alone = || (node == FIRST_NODE).then(|| [(node, startup.settings.member.clone())].into());
+        let initial_members = planned.clone().or_else(alone);
+        let has_joined = stored_identity.is_none() && initial_members.is_none();
+        let recovered = startup.recover(log, &peers).await?;
+
+        // Identifies this cluster's history in the cursors of clients.
+        let epoch = Epoch::from_seed(*cluster.as_bytes());
+        // The local fan-out to subscribers. Consensus hands it applied messages through `sink`.
+        let (broker, sink, timer) = Broker::new(epoch, BrokerOptions::default());
+        let Startup { settings, tasks, stop, .. } = &startup;
+        tasks.spawn_on(stop.clone().run_until_cancelled_owned(timer.run()), &settings.fan_out);
+        let options = startup.consensus_options(identity, peers);
+        let consensus = Consensus::start(options, recovered, sink, initial_members, tasks, stop.clone()).await?;
+        startup.retire_plan(planned, node)?;
+
+        let node = startup.into_node(epoch, consensus, broker, has_joined);
+        node.spawn_tasks();
+        Ok(node)
+    }
+}
+
+/// A node that has locked its data directory, and doesn't run yet.
+struct Startup {
+    settings: NodeSettings,
+    dir: DataDir,
+    tasks: TaskTracker,
+    stop: CancellationToken,
+}
+
+type Members = BTreeMap<NodeId, ClusterNode>;
+
+impl Startup {
+    /// Checks that the stored identity still has its log, and that the seeds don't lead to another cluster.
+    async fn confirm_identity(
+        &self,
+        identity: Identity,
+        bootstrap: &Bootstrap,
+        peers: &Peers,
+    ) -> Result<Identity, NodeError> {
+        let (dir, own) = (self.settings.data_dir.clone(), identity.cluster);
+        if is_empty(&self.dir.log_dir()) {
+            return Err(NodeError::LogMissing { dir, node: identity.node });
+        }
+        match self.unless_stopped(bootstrap.other_cluster(&self.settings.join, peers, own)).await? {
+            Some((seed, other)) => Err(NodeError::OtherCluster { dir, own, other, seed }),
+            None => Ok(identity),
+        }
+    }
+
+    /// Gives an empty data directory its identity: that of a new cluster's first node, or one from other nodes.
+    async fn obtain_identity(&self, bootstrap: &Bootstrap, peers: &Peers) -> Result<Identity, NodeError> {
+        // The log is created before the identity, since an identity without a log means that the log was lost.
+        if !self.open_log()?.state().is_blank() || self.dir.state_dir().exists() {
+            return Err(NodeError::IdentityMissing { dir: self.settings.data_dir.clone() });
+        }
+        let identity = if self.settings.join.is_empty() {
+            Identity { cluster: Uuid::new_v4(), node: FIRST_NODE }
+        } else {
+            bootstrap.enable();
+            self.unless_stopped(self.bootstrap_or_join(bootstrap, peers)).await??
+        };
+        self.dir.write_identity(&identity)?;
+        bootstrap.joined(identity.cluster);
+        Ok(identity)
+    }
+
+    /// Bootstraps a cluster together with other new nodes, or joins an existing one.
+    async fn bootstrap_or_join(&self, bootstrap: &Bootstrap, peers: &Peers) -> Result<Identity, NodeError> {
+        let NodeSettings { join: seeds, member, .. } = &self.settings;
+        let plan = bootstrap.run(seeds, peers, self.dir.plan_file()).await?;
+        match plan.and_then(|plan| bootstrap::identity(&plan, member)) {
+            Some(identity) => Ok(identity),
+            None => Ok(join(peers, seeds, member).await),
+        }
+    }
+
+    async fn unless_stopped<T>(&self, work: impl Future<Output = T>) -> Result<T, NodeError> {
+        self.stop.run_until_cancelled(work).await.ok_or(NodeError::Stopped)
+    }
+
+    /// The log is purged by whole segments, so they are no larger than what one checkpoint covers.
+    fn open_log(&self) -> Result<Log, LogError> {
+        let default = LogOptions::default();
+        let segment_bytes = default.segment_bytes.min(self.settings.checkpoint.bytes);
+        Log::open(&self.dir.log_dir(), LogOptions { segment_bytes, ..default })
+    }
+
+    /// The initial voters, if this node has bootstrapped the cluster with others. A plan for another cluster is ignored.
+    fn planned_members(&self, cluster: Uuid) -> Result<Option<Members>, DataDirError> {
+        let plan = bootstrap::read_plan(&self.dir.plan_file())?;
+        Ok(plan.filter(|plan| plan.cluster == *cluster.as_bytes()).map(|plan| plan.nodes().collect()))
+    }
+
+    /// Loads the checkpoint. A damaged one is replaced with the help of any node that is known.
+    async fn recover(&self, log: Log, peers: &Peers) -> Result<Recovered, RecoveryError> {
+        let addresses: Vec<String> = self.dir.peers().into_iter().chain(resolve(&self.settings.join).await).collect();
+        recover(log, &self.dir.state_dir(), &self.dir.incoming_dir(), peers, &addresses).await
+    }
+
+    fn consensus_options(&self, Identity { cluster, node }: Identity, peers: Peers) -> Options {
+        Options {
+            cluster,
+            node,
+            member: self.settings.member.clone(),
+            peers,
+            timing: self.settings.timing,
+            // For idempotency keys.
+            key_window: self.settings.key_window,
+            quotas: self.settings.quotas,
+            checkpoint: self.settings.checkpoint,
+            export_dir: self.dir.export_dir(),
+            incoming_dir: self.dir.incoming_dir(),
+        }
+    }
+
+    /// Once the log has its first entry, only the addresses in the plan are still needed.
+    fn retire_plan(&self, planned: Option<Members>, own: NodeId) -> Result<(), DataDirError> {
+        if let Some(members) = planned {
+            let others = members.into_iter().filter(|(id, _)| *id != own);
+            self.dir.save_peers(&others.map(|(_, member)| member.peer).collect::<Vec<_>>())?;
+        }
+        self.dir.plan_file().remove()
+    }
+
+    fn into_node(self, epoch: Epoch, consensus: Consensus, broker: Broker, has_joined: bool) -> Node {
+        let Self { settings, dir, tasks, stop } = self;
+        let (forwarder, forwarding) = Forwarder::new(consensus.clone());
+        tasks.spawn(stop.clone().run_until_cancelled_owned(forwarding));
+        let rollout = Rollout::new(has_joined && !settings.member.is_permanent_learner());
+        let inner = Inner {
+            streams: Arc::default(),
+            frame_cache: FrameCache::default(),
+            settings,
+            epoch,
+            consensus,
+            forwarder,
+            broker,
+            peer_health: PeerHealth::new(dir.formats()),
+            rollout,
+            capacity: Capacity::default(),
+            pacing: Default::default(),
+            monitor: Monitor::default(),
+            presence: LocalPresence::default(),
+            return_times: Default::default(),
+            presence_reports: Default::default(),
+            mercure_index: Default::default(),
+            dir,
+            serving: CancellationToken::new(),
+            drain: Drain::new(&stop),
+            // Moves SSE clients to other nodes.
+            migrations: StreamMigrations::default(),
+            expelled: OnceLock::new(),
+            tasks,
+            stop,
+        };
+        Node { inner: Arc::new(inner) }
+    }
+}
+
+fn open_data_dir(path: &Path) -> Result<DataDir, DataDirError> {
+    let dir = DataDir::open(path)?;
+    // Opening the log and the store takes some space. Released versions left a snapshot, as large as the store.
+    let _ = std::fs::remove_dir_all(dir.export_dir());
+    Space::of(dir.path()).into_iter().for_each(|space| dir.ballast().adjust(space));
+    Ok(dir)
+}
+
+/// Whether a directory is empty or missing.
+pub(super) fn is_empty(dir: &Path) -> bool {
+    std::fs::read_dir(dir).map_or(true, |mut entries| entries.next().is_none())
+}

@@ -1,0 +1,99 @@
+//! Why a server could not start, or had to stop.
+
+use std::error::Error;
+use std::io;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use thiserror::Error;
+
+use super::{KeysError, Listener};
+use crate::http::OriginError;
+use crate::node::{Expelled, Fault, NodeError, StartError};
+use crate::rpc::SecretError;
+use crate::storage::DataDirError;
+use crate::tls::TlsError;
+
+/// Why a server could not start, or had to stop.
+#[derive(Debug, Error)]
+#[non_exhaustive]
+pub enum RunError {
+    #[error("can't listen on {address} for {listener}{}", hint(source))]
+    Listen {
+        address: SocketAddr,
+        listener: Listener,
+        #[source]
+        source: io::Error,
+    },
+    #[error("can't open the admin socket (--admin-socket) at {}{}", path.display(), socket_hint(source))]
+    Admin {
+        path: PathBuf,
+        #[source]
+        source: io::Error,
+    },
+    #[error(transparent)]
+    Secret(#[from] SecretError),
+    #[error("can't set up TLS ({setting})")]
+    Tls {
+        setting: &'static str,
+        #[source]
+        source: TlsError,
+    },
+    #[error("can't use the token keys")]
+    Keys(#[from] KeysError),
+    #[error(transparent)]
+    Origin(#[from] OriginError),
+    /// A file of the outbox can't be used.
+    #[error(transparent)]
+    Outbox(Box<dyn Error + Send + Sync>),
+    /// The secret of the webhook can't be used.
+    #[error(transparent)]
+    Webhook(Box<dyn Error + Send + Sync>),
+    #[error("can't replace the ready file {}", path.display())]
+    ReadyFile {
+        path: PathBuf,
+        #[source]
+        source: io::Error,
+    },
+    #[error("can't use the data directory (--data-dir)")]
+    DataDir(#[from] DataDirError),
+    /// The data directory belongs to a cluster other than the one to join.
+    #[error(transparent)]
+    OtherCluster(NodeError),
+    #[error(transparent)]
+    Node(NodeError),
+    /// The callback for status reports has failed, or the ready file can't be written.
+    #[error("can't report the node's status")]
+    Tell(#[source] io::Error),
+    #[error("can't set up the export of traces (--otlp-endpoint)")]
+    Traces(#[source] reqwest::Error),
+    /// The node was removed from its cluster, or another process runs under its id.
+    #[error(transparent)]
+    Expelled(Expelled),
+    /// A disk or consensus failed. Nothing acknowledged is lost.
+    #[error("the node had to stop; fix the cause and start it again")]
+    Fault(#[source] Option<Fault>),
+}
+
+impl From<NodeError> for RunError {
+    fn from(error: NodeError) -> Self {
+        match error {
+            NodeError::DataDir(error) => Self::DataDir(error),
+            NodeError::Start(StartError::Expelled(reason)) => Self::Expelled(reason),
+            error @ NodeError::OtherCluster { .. } => Self::OtherCluster(error),
+            error => Self::Node(error),
+        }
+    }
+}
+
+pub(crate) fn hint(error: &io::Error) -> &'static str {
+    if error.kind() == io::ErrorKind::AddrInUse { ": is another broker already running?" } else { "" }
+}
+
+pub(crate) fn socket_hint(error: &io::Error) -> &'static str {
+    match error.kind() {
+        io::ErrorKind::AddrInUse => ": another process is listening there",
+        io::ErrorKind::AlreadyExists => ": the path exists and is not a socket",
+        _ => "",
+    }
+}

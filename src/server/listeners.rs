@@ -1,0 +1,73 @@
+//! The TCP ports of a node.
+
+use std::fmt;
+use std::io;
+use std::net::SocketAddr;
+
+use tokio::net::{TcpListener, TcpSocket};
+use tracing::info;
+
+use super::RunError;
+use crate::config::Config;
+
+/// Connections that wait to be accepted, limited by the kernel to `net.core.somaxconn`. When a node dies, its subscribers
+/// reconnect to the others all at once, and those that don't fit into the queue retry after 1, 3, 7 … seconds.
+const BACKLOG: u32 = u16::MAX as u32;
+
+/// Kind of listener. Its `Display` output names the flag, since the peer port is usually left at its default.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Listener {
+    Clients,
+    Peers,
+    Monitors,
+}
+
+impl fmt::Display for Listener {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Clients => "clients (--listen)",
+            Self::Peers => "other nodes (--peer-listen, by default the port after --listen)",
+            Self::Monitors => "monitors (--metrics-listen)",
+        })
+    }
+}
+
+/// The ports of a node, bound.
+pub(super) struct Listeners {
+    pub(super) clients: TcpListener,
+    pub(super) peers: TcpListener,
+    pub(super) monitors: Option<TcpListener>,
+    /// The address of `clients`.
+    pub(super) listen: SocketAddr,
+    /// The address of `peers`.
+    pub(super) peer_listen: SocketAddr,
+}
+
+impl Listeners {
+    pub(super) fn bind(config: &Config) -> Result<Self, RunError> {
+        let (clients, listen) = bind(config.listen, Listener::Clients)?;
+        let (peers, peer_listen) = bind(config.peer_listen_address(), Listener::Peers)?;
+        let monitors = config.metrics_listen.map(|address| bind(address, Listener::Monitors));
+        let (monitors, metrics_listen) = monitors.transpose()?.unzip();
+        if let Some(bound) = metrics_listen {
+            info!("metrics are at http://{bound}/metrics, without a token");
+        }
+        Ok(Self { clients, peers, monitors, listen, peer_listen })
+    }
+}
+
+fn bind(address: SocketAddr, listener: Listener) -> Result<(TcpListener, SocketAddr), RunError> {
+    let error = |source| RunError::Listen { address, listener, source };
+    let socket = listen(address).map_err(error)?;
+    let bound = socket.local_addr().map_err(error)?;
+    Ok((socket, bound))
+}
+
+fn listen(address: SocketAddr) -> io::Result<TcpListener> {
+    let socket = if address.is_ipv6() { TcpSocket::new_v6()? } else { TcpSocket::new_v4()? };
+    // A restart doesn't have to wait for connections of the previous process to time out.
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    socket.listen(BACKLOG)
+}

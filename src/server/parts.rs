@@ -1,0 +1,146 @@
+//! The parts of a server around its node. They exist before it does, and are connected to it once it has started.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use prometheus_client::registry::Registry;
+use tokio::net::TcpListener;
+use tokio::runtime::Handle;
+use tokio::sync::Notify;
+use tokio::task::JoinHandle;
+use tracing::info;
+
+use super::health_checks::HealthChecks;
+use super::otlp::{self, Exporter};
+use super::prometheus::{CertificateCollector, NodeCollector, OutboxCollector, TokenCollector, WebhookCollector};
+use super::tasks::Tasks;
+use super::tls::Certificates;
+use super::{RunError, descriptors, hub, keys, options, outbox, webhook};
+use crate::auth::TokenVerifier;
+use crate::config::Config;
+use crate::http::{self, Api, App, ClientPort, Metrics, StartupGate};
+use crate::node::Node;
+use crate::outbox::Outbox;
+use crate::trace::Tracer;
+use crate::webhook::Webhook;
+use crate::{logging, mercure, peer};
+
+pub(super) struct Parts<'a> {
+    config: &'a Config,
+    tasks: &'a Tasks,
+    /// The bound address for clients.
+    listen: SocketAddr,
+    pub(super) certificates: Certificates,
+    /// For the tokens of the API, and for those of the Mercure hub.
+    verifiers: Vec<Arc<TokenVerifier>>,
+    options: http::Options,
+    gate: StartupGate,
+    registry: Registry,
+    pub(super) metrics: Metrics,
+    peer_metrics: peer::Metrics,
+    pub(super) tracer: Tracer,
+    health_checks: HealthChecks,
+    outbox: Option<(Outbox, crate::outbox::Options)>,
+    webhook: Option<(Webhook, crate::webhook::Options)>,
+}
+
+impl<'a> Parts<'a> {
+    /// Creates the parts, which from then on reload their keys and certificates. The exporter of traces outlives them, and is
+    /// the caller's to start.
+    pub(super) async fn start(
+        config: &'a Config,
+        tasks: &'a Tasks,
+        certificates: Certificates,
+        listen: SocketAddr,
+        reload: &Arc<Notify>,
+    ) -> Result<(Self, Option<Exporter>), RunError> {
+        let (auth, keys) = keys::load(config).await?.unzip();
+        let (hub, hub_keys) = hub::load(config).await?.unzip();
+        let keys: Vec<_> = auth.clone().zip(keys).into_iter().chain(hub_keys.into_iter().flatten()).collect();
+        let options = http::Options { hub, ..options::http_options(config, auth.clone(), listen)? };
+        let (outbox, webhook) = (Outbox::default(), Webhook::default());
+
+        let mut registry = Registry::with_prefix("repl");
+        let help = "Lines of the log that are lost, because they could not be written";
+        registry.register("logging_lines_lost", help, logging::lines_lost());
+        let (metrics, peer_metrics) = (Metrics::register(&mut registry), peer::Metrics::register(&mut registry));
+        let (tracer, exporter) = otlp::prepare(config, &mut registry).map_err(RunError::Traces)?;
+        registry.register_collector(Box::new(CertificateCollector(certificates.clone())));
+        registry.register_collector(Box::new(TokenCollector(auth)));
+        registry.register_collector(Box::new(OutboxCollector(outbox.clone())));
+        registry.register_collector(Box::new(WebhookCollector(webhook.clone())));
+        let health_checks = HealthChecks {
+            metrics: metrics.clone(),
+            certificates: certificates.clone(),
+            issuer_errors: keys.iter().map(|(_, keys)| keys.issuer_error()).collect(),
+            forward_auth: options.forward_auth.clone(),
+            outbox: outbox.clone(),
+            webhook: webhook.clone(),
+        };
+
+        tasks.spawn_until_stop(certificates.clone().watch(config.reload_interval, Arc::clone(reload)));
+        let verifiers = keys.iter().map(|(verifier, _)| Arc::clone(verifier)).collect();
+        for (verifier, keys) in keys {
+            tasks.spawn_until_stop(keys.watch(verifier, config.reload_interval, Arc::clone(reload)));
+        }
+        let gate = StartupGate::new(&options);
+        let (outbox, webhook) =
+            (Some(outbox).zip(outbox::options(config)), Some(webhook).zip(webhook::options(config)));
+        let parts = Self {
+            config,
+            tasks,
+            listen,
+            certificates,
+            verifiers,
+            options,
+            gate,
+            registry,
+            metrics,
+            peer_metrics,
+            tracer,
+            health_checks,
+            outbox,
+            webhook,
+        };
+        Ok((parts, exporter))
+    }
+
+    /// Responds to clients and monitors: until [`Self::connect`], that the node is starting. The task ends after the stop, with
+    /// the last request in flight.
+    pub(super) fn serve(&self, clients: TcpListener, monitors: Option<TcpListener>, fan_out: Handle) -> JoinHandle<()> {
+        let Tasks { tracker, stop } = self.tasks;
+        let limits = options::connection_limits(self.config);
+        descriptors::preallocate(&clients, limits.connections_max);
+        if let Some(monitors) = monitors {
+            tracker.spawn(http::serve_monitoring(monitors, self.gate.clone(), stop.clone()));
+        }
+        let (proxies, tls) = (options::proxies(self.config), self.certificates.clients.clone());
+        let port = ClientPort { gate: self.gate.clone(), metrics: self.metrics.clone() };
+        tokio::spawn(http::serve_behind(proxies, clients, tls, port, limits, stop.clone(), fan_out))
+    }
+
+    /// Starts all that needs the node, and passes the calls of other nodes and the requests of clients to it.
+    pub(super) fn connect(self, node: &Node, peers: TcpListener) -> Api {
+        let Self { config, tasks, options, mut registry, metrics, .. } = self;
+        registry.register_collector(Box::new(NodeCollector(node.clone())));
+        tasks.tracker.spawn(self.health_checks.run(node.clone()));
+        if let Some((outbox, options)) = self.outbox {
+            tasks.spawn_until_stop(outbox.run(node.clone(), options));
+        }
+        if let Some((webhook, options)) = self.webhook {
+            tasks.spawn_until_stop(Box::pin(webhook.run(node.clone(), options)));
+        }
+        for verifier in self.verifiers {
+            tasks.spawn_until_stop(keys::end_streams(verifier, node.clone()));
+        }
+        tasks.tracker.spawn(peer::serve(peers, node.clone(), node.endpoint().clone(), self.peer_metrics));
+        if let Some(hub) = &options.hub {
+            info!("the Mercure hub is at {}{}, with keys of its own", config.client_url(self.listen), mercure::PATH);
+            // Configures the internal topic that stores all Mercure updates.
+            tasks.spawn_until_stop(node.clone().configure_hub(hub.storage_settings));
+        }
+        let api = Api::new(App { node: node.clone(), options, metrics, registry, stop: tasks.stop.clone() });
+        self.gate.open(api.clone());
+        api
+    }
+}
