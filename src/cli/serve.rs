@@ -18,13 +18,13 @@ pub(super) fn serve(matches: &ArgMatches, environment: EnvVars) -> anyhow::Resul
         SystemdNotifier::connect(&environment).context("can't reach the service manager (NOTIFY_SOCKET)")?;
     let config = Config::load(command::flags(matches), environment)?;
     logging::init(config.log_format(), config.log_level()).map_err(|error| log_error(error, &config))?;
-    let server = Server::new(config)?;
+    let server = Server {
+        banner: Some(|report| output::write_best_effort(io::stdout(), banner(report))),
+        ..Server::new(config)?
+    };
     service.report("starting".to_owned());
     let report = move |event: ServerEvent<'_>| match event {
-        ServerEvent::Serves(report) => {
-            output::write_best_effort(io::stdout(), banner(report));
-            service.ready()
-        }
+        ServerEvent::Serves(_) => service.ready(),
         ServerEvent::Condition(status) => {
             service.report(status);
             Ok(())

@@ -1,4 +1,4 @@
-//! Old names in [`crate::auth`].
+//! Old names and types in [`crate::auth`].
 
 use crate::auth::{Rights, SigningError, SigningKey, TokenPolicy, TokenVerifier, UnsignedToken};
 use crate::domain::{MemberData, Pattern, Timestamp, TopicName, UserId};

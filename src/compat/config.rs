@@ -1,4 +1,4 @@
-//! Old names in [`crate::config`].
+//! Old names and types in [`crate::config`].
 
 use std::ffi::OsString;
 use std::net::SocketAddr;

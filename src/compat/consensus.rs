@@ -1,4 +1,4 @@
-//! Old names in [`crate::consensus`].
+//! Old names and types in [`crate::consensus`].
 
 use serde::{Deserialize, Serialize};
 

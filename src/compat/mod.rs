@@ -1,7 +1,7 @@
 //! What was released and has been replaced since, so that programs which use it still work: old names, and types that could not
 //! grow, as adapters to those that can.
 //!
-//! Each file or folder has the deprecated items of one module, which re-exports them under their old paths with one line:
+//! Each file or folder has those of one module, which re-exports them under their old paths with one line:
 //! `pub use crate::compat::<name>::*;`. They only convert and forward. Nothing else in this crate uses them, and none is ever removed.
 
 #![allow(deprecated, reason = "they name each other")]

@@ -1,4 +1,4 @@
-//! Old names in [`crate::server`].
+//! Old names and types in [`crate::server`].
 
 use std::fmt;
 use std::io;
@@ -46,10 +46,11 @@ pub async fn token_verifier(settings: &Settings) -> Result<Option<Arc<TokenVerif
     load_verifier(&settings.complete()).await
 }
 
-/// As [`Server::run`]. Without a `secret`, it reads the one that the settings name, if any.
+/// As [`Server::run`]. Without a `secret`, it reads the one that the settings name, if any. The settings of the log are
+/// for [`crate::logging::init`].
 ///
 /// # Errors
-/// See [`ServerError`].
+/// See [`ServerError`]. If the secret can't be read, the port for other nodes isn't opened: [`ServerError::Listen`] has the cause.
 #[deprecated(note = "`Settings` lacks some settings: use `Server::run`")]
 pub async fn run(
     settings: Settings,
@@ -74,7 +75,7 @@ pub fn check(settings: &Settings, secret: Option<&ClusterSecret>) -> Result<(), 
 fn server(settings: &Settings, secret: Option<ClusterSecret>) -> Result<Server, ServerError> {
     let config = settings.complete();
     if secret.is_some() {
-        return Ok(Server { config, secret });
+        return Ok(Server { config, secret, banner: None });
     }
     // The peer port must not open without the secret that was to guard it.
     let address = config.peer_listen_address();

@@ -119,7 +119,8 @@ pub(super) fn check(config: &Config) -> Result<(), ConfigError> {
 
 impl Config {
     /// Combinations that work, but are probably a mistake.
-    pub(crate) fn warnings(&self) -> Vec<&'static str> {
+    #[must_use]
+    pub fn warnings(&self) -> Vec<&'static str> {
         // Secrets are rarely shared with other applications.
         let has_issuer = self.token_jwks_url.is_some() || !self.token_key_file.is_empty();
         let accepts_any_audience = has_issuer && self.token_audience.is_none();

@@ -83,7 +83,8 @@ macro_rules! settings {
         })+
     ) => {
         $(#[$doc])*
-        #[derive(Clone, Debug, PartialEq)]
+        #[derive(Clone, Debug)]
+        #[cfg_attr(test, derive(PartialEq))]
         pub struct $name {
             $($($(#[doc = $help])+ pub(crate) $field: $type,)+)+
             /// Where each value came from.

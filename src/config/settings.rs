@@ -321,7 +321,9 @@ impl Config {
         }
     }
 
-    pub(crate) fn admin_socket_path(&self) -> PathBuf {
+    /// The path of the admin socket.
+    #[must_use]
+    pub fn admin_socket_path(&self) -> PathBuf {
         self.admin_socket.clone().unwrap_or_else(|| self.data_dir.join("admin.sock"))
     }
 

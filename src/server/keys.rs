@@ -148,13 +148,8 @@ impl Keys {
         Ok(Self { url: url.cloned(), ..Self::from_files(paths.iter().map(file).collect())? })
     }
 
-    /// A verifier with these keys, for [`Self::watch`] to keep up to date.
     pub(super) fn verifier(&self, policy: TokenPolicy, anonymous: Rights) -> Result<TokenVerifier, KeyError> {
-        let verifier = TokenVerifier::new(self.all()?, policy, anonymous);
-        if self.url.is_some() {
-            verifier.enable_jwks_refresh();
-        }
-        Ok(verifier)
+        Ok(TokenVerifier::new(self.all()?, policy, anonymous))
     }
 
     fn all(&self) -> Result<KeySet, KeyError> {
@@ -195,7 +190,20 @@ impl Keys {
 
     /// Updates the keys of `verifier` when they change. If the new ones can't be used, the old ones stay. Reads the
     /// files every `interval`, and both files and URL when `reload` is notified or a token has an unknown key id.
-    pub(super) async fn watch(mut self, verifier: Arc<TokenVerifier>, interval: Duration, reload: Arc<Notify>) {
+    pub(super) fn watch(
+        self,
+        verifier: Arc<TokenVerifier>,
+        interval: Duration,
+        reload: Arc<Notify>,
+    ) -> impl Future<Output = ()> {
+        // Done outside the future, so that it happens before the first request.
+        if self.url.is_some() {
+            verifier.enable_jwks_refresh();
+        }
+        self.reload_loop(verifier, interval, reload)
+    }
+
+    async fn reload_loop(mut self, verifier: Arc<TokenVerifier>, interval: Duration, reload: Arc<Notify>) {
         let (mut fetched_at, mut logged) = (Instant::now(), None);
         let mut next_reload = pin!(reload.notified());
         loop {

@@ -69,6 +69,8 @@ use crate::webhook::Secrets;
 pub struct Server {
     pub(crate) config: Config,
     pub(crate) secret: Option<ClusterSecret>,
+    /// Prints that the node serves, before the ready file says so: a script may wait for the one and then read the other.
+    pub(crate) banner: Option<fn(&StartupReport)>,
 }
 
 impl Server {
@@ -77,7 +79,7 @@ impl Server {
     /// # Errors
     /// The file can't be read, or the secret is too short or too long.
     pub fn new(config: Config) -> Result<Self, ConfigError> {
-        Ok(Self { secret: config.cluster_secret()?, config })
+        Ok(Self { secret: config.cluster_secret()?, config, banner: None })
     }
 
     /// Checks the certificates, keys, CORS origins and other files as [`Self::run`] does, without opening a connection.
@@ -125,7 +127,7 @@ impl Server {
             Ok(node) => {
                 let exporting = exporter.map(|exporter| exporter.start(&node.cluster()));
                 let api = parts.connect(&node, peers);
-                let reporter = Reporter { config, listen, peer_listen, data_dir };
+                let reporter = Reporter { config, listen, peer_listen, data_dir, banner: self.banner };
                 let outcome = self.serve(&node, api, &tasks, reporter.run(&node, report, stop, &tasks.stop)).await;
                 tasks.stop.cancel();
                 wait_for("consensus to stop", node.shut_down()).await;

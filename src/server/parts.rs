@@ -84,8 +84,8 @@ impl<'a> Parts<'a> {
             tasks.spawn_until_stop(keys.watch(verifier, config.reload_interval, Arc::clone(reload)));
         }
         let gate = StartupGate::new(&options);
-        let (outbox, webhook) =
-            (Some(outbox).zip(outbox::options(config)), Some(webhook).zip(webhook::options(config)));
+        let outbox = outbox::options(config).map(|options| (outbox, options));
+        let webhook = webhook::options(config).map(|options| (webhook, options));
         let parts = Self {
             config,
             tasks,

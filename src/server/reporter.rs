@@ -22,6 +22,7 @@ pub(super) struct Reporter<'a> {
     pub(super) listen: SocketAddr,
     pub(super) peer_listen: SocketAddr,
     pub(super) data_dir: PathBuf,
+    pub(super) banner: Option<fn(&StartupReport)>,
 }
 
 impl Reporter<'_> {
@@ -53,9 +54,10 @@ impl Reporter<'_> {
         report(ServerEvent::Stops).map_err(RunError::Tell)
     }
 
-    /// The ready file comes first: whoever gets the report may read it at once.
+    /// The report comes last: whoever gets it may read the ready file at once.
     fn report_ready(&self, node: &Node, report: impl FnOnce(ServerEvent<'_>) -> io::Result<()>) -> io::Result<()> {
         let startup = self.startup_report(node);
+        self.banner.inspect(|print| print(&startup));
         if let Some(path) = &self.config.ready_file {
             ready_file::write(path, &startup)?;
         }

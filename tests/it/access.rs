@@ -105,6 +105,17 @@ async fn token_keys_are_fetched_from_the_issuer_when_a_token_names_a_new_one_and
 }
 
 #[tokio::test]
+async fn verifying_a_token_whose_key_the_issuer_lacks_promises_no_fetch() {
+    let directory = tempfile::tempdir().expect("a directory");
+    write_keys(directory.path(), "key");
+    let (issuer, _document) = start_issuer(jwks(directory.path(), "key")).await;
+    let unknown = create(directory.path(), "--key-file key.pem --key-id other --publish a");
+    let verify = move || token(directory.path(), &format!("verify {unknown} --token-jwks-url {issuer}"));
+    let output = tokio::task::spawn_blocking(verify).await.expect("it runs");
+    assert!(format!("{output:?}").contains("there is no key for the token"), "{output:?}");
+}
+
+#[tokio::test]
 async fn the_hub_takes_its_keys_from_an_issuer() {
     let directory = tempfile::tempdir().expect("a directory");
     write_keys(directory.path(), "key");

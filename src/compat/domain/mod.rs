@@ -1,4 +1,4 @@
-//! Old names in [`crate::domain`].
+//! Old names and types in [`crate::domain`].
 
 #[deprecated(note = "the inside of a node, which programs should not build on")]
 mod topic_settings;

@@ -1,4 +1,4 @@
-//! Old names in [`crate::state`].
+//! Old names and types in [`crate::state`].
 
 #[deprecated(note = "the inside of a node, which programs should not build on")]
 mod log;

@@ -1,4 +1,4 @@
-//! Old names in [`crate::node`].
+//! Old names and types in [`crate::node`].
 
 #[deprecated(note = "the inside of a node, which programs should not build on")]
 mod reads;
