@@ -34,6 +34,7 @@
 //!
 //! The modules are layers: each uses only lower ones, which a test checks. `ARCHITECTURE.md` describes them.
 
+mod api;
 pub mod auth;
 pub mod broker;
 pub mod cli;

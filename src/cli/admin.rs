@@ -9,6 +9,8 @@ use hyper::body::{Bytes, Incoming};
 use hyper::client::conn::http1;
 use hyper::{Method, Request, Response};
 use hyper_util::rt::TokioIo;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 use thiserror::Error;
 use tokio::net::UnixStream;
@@ -36,9 +38,18 @@ pub(super) enum AdminError {
     Connection(#[source] hyper::Error),
     #[error("no response within {} s; check the state of the cluster before you try again", .0.as_secs())]
     Timeout(Duration),
-    /// The node refused the request, with these problem details (RFC 9457).
-    #[error("{detail} ({code})")]
-    Problem { detail: String, code: String },
+    #[error("can't read the response of the node")]
+    Unreadable(#[source] serde_json::Error),
+    /// The node refused the request.
+    #[error("{} ({})", .0.detail, .0.code)]
+    Problem(ProblemDetails),
+}
+
+/// See RFC 9457.
+#[derive(Debug, Default, Deserialize)]
+pub(super) struct ProblemDetails {
+    detail: String,
+    code: String,
 }
 
 #[derive(Debug)]
@@ -51,8 +62,12 @@ pub(super) struct Admin {
 #[derive(Debug)]
 pub(super) struct ResponseBody {
     pub(super) text: String,
-    /// Null if the body is empty.
-    pub(super) json: Value,
+}
+
+impl ResponseBody {
+    pub(super) fn read<T: DeserializeOwned>(&self) -> Result<T, AdminError> {
+        serde_json::from_str(&self.text).map_err(AdminError::Unreadable)
+    }
 }
 
 impl Admin {
@@ -115,11 +130,6 @@ impl Admin {
 async fn read(response: Response<Incoming>) -> Result<ResponseBody, AdminError> {
     let (head, body) = response.into_parts();
     let body = body.collect().await.map_err(AdminError::Connection)?.to_bytes();
-    let text = String::from_utf8_lossy(&body).into_owned();
-    let json: Value = serde_json::from_str(&text).unwrap_or_default();
-    if head.status.is_success() {
-        return Ok(ResponseBody { text, json });
-    }
-    let text = |name: &str| json[name].as_str().unwrap_or_default().to_owned();
-    Err(AdminError::Problem { detail: text("detail"), code: text("code") })
+    let body = ResponseBody { text: String::from_utf8_lossy(&body).into_owned() };
+    if head.status.is_success() { Ok(body) } else { Err(AdminError::Problem(body.read().unwrap_or_default())) }
 }

@@ -12,6 +12,11 @@ pub(super) fn rows<const COLUMNS: usize>(
     [headings.map(str::to_owned)].into_iter().chain(rows).collect()
 }
 
+/// A value, or `-` if there is none or it is empty.
+pub(super) fn cell(value: Option<impl ToString>) -> String {
+    value.map(|value| value.to_string()).filter(|text| !text.is_empty()).unwrap_or_else(|| "-".to_owned())
+}
+
 /// Aligned columns on a terminal, else tabs for programs.
 pub(super) fn table<const COLUMNS: usize>(rows: &[[String; COLUMNS]]) -> String {
     if io::stdout().is_terminal() { aligned(rows) } else { tabbed(rows) }

@@ -1,21 +1,18 @@
 //! The health report in a `/cluster` response, for the commands that show it.
 
-use serde::Deserialize;
-use serde_json::Value;
-
+use crate::api::cluster::{ClusterBody, NodeBody, StateBody};
 use crate::domain::{ClockOffset, NodeId};
 use crate::health::{DownReason, Finding, Health, Observations, ObservedNode};
 
 /// The health that the node reports. Older versions report none, so it is computed here from the node list.
-pub(super) fn of(cluster: &Value) -> Health {
-    Health::deserialize(&cluster["health"]).unwrap_or_else(|_| Health::of(&observations(cluster)))
+pub(super) fn of(cluster: &ClusterBody) -> Health {
+    cluster.health.clone().unwrap_or_else(|| Health::of(&observations(cluster)))
 }
 
 /// The cluster in one line.
-pub(super) fn headline(cluster: &Value) -> String {
-    let (id, term) = (cluster["cluster"].as_str().unwrap_or("-"), &cluster["term"]);
-    let (up, voters) = (voters(cluster).filter(|node| responds(node)).count(), voters(cluster).count());
-    format!("cluster {id}, term {term}: {up} of {voters} voters are up")
+pub(super) fn headline(cluster: &ClusterBody) -> String {
+    let (up, voters) = (cluster.voters_up(), cluster.voters().count());
+    format!("cluster {}, term {}: {up} of {voters} voters are up", cluster.cluster, cluster.term)
 }
 
 /// The summary, and a line for each finding (detected problem).
@@ -23,38 +20,42 @@ pub(super) fn lines(health: &Health) -> impl Iterator<Item = String> {
     [health.summary.clone()].into_iter().chain(health.findings.iter().map(Finding::line))
 }
 
-pub(super) fn nodes(cluster: &Value) -> impl Iterator<Item = &Value> {
-    cluster["nodes"].as_array().into_iter().flatten()
-}
-
-pub(super) fn voters(cluster: &Value) -> impl Iterator<Item = &Value> {
-    nodes(cluster).filter(|node| node["role"] != "learner")
-}
-
-/// A draining node still responds.
-pub(super) fn responds(node: &Value) -> bool {
-    matches!(node["state"].as_str(), Some("up" | "draining"))
-}
-
 /// The input of the health checks.
-fn observations(cluster: &Value) -> Observations {
-    let id = |id: &Value| id.as_u64().map(NodeId::new);
-    let node = |node: &Value| ObservedNode {
-        is_voter: node["role"] != "learner",
-        is_draining: node["state"] == "draining",
-        down_reason: (!responds(node)).then_some(DownReason::Down),
-        clock_offset: node["clockOffsetMs"].as_i64().map(ClockOffset::from_millis),
-        ..ObservedNode::healthy(
-            id(&node["id"]).unwrap_or_default(),
-            node["clientUrl"].as_str().unwrap_or("-").to_owned(),
-        )
+fn observations(cluster: &ClusterBody) -> Observations {
+    let node = |node: &NodeBody| ObservedNode {
+        is_voter: node.is_voter(),
+        is_draining: node.state == StateBody::Draining,
+        down_reason: (!node.responds()).then_some(DownReason::Down),
+        clock_offset: node.clock_offset_ms.map(ClockOffset::from_millis),
+        ..ObservedNode::healthy(NodeId::new(node.id), node.client_url.clone())
     };
-    let leader = id(&cluster["leader"]);
-    let has_majority = 2 * voters(cluster).filter(|node| responds(node)).count() > voters(cluster).count();
+    let has_majority = 2 * cluster.voters_up() > cluster.voters().count();
     Observations {
-        node: id(&cluster["node"]).unwrap_or_default(),
-        leader,
-        writable: leader.is_some() && has_majority,
-        nodes: nodes(cluster).map(node).collect(),
+        node: NodeId::new(cluster.node),
+        leader: cluster.leader.map(NodeId::new),
+        writable: cluster.leader.is_some() && has_majority,
+        nodes: cluster.nodes.iter().map(node).collect(),
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    /// A cluster with nodes of these roles and states, as node 1 of the oldest release describes it.
+    pub(in crate::cli) fn cluster(leader: Option<u64>, nodes: &[(&str, &str)]) -> ClusterBody {
+        let node = |(id, &(role, state)): (u64, &(&str, &str))| {
+            let is_up = state == "up";
+            json!({
+                "id": id, "role": role, "clientUrl": "http://a:7375", "peerAddr": "a:7376", "state": state,
+                "silentMs": (!is_up).then_some(125_000), "applied": 5, "lag": is_up.then_some(0), "cores": 2,
+                "connections": 12, "version": if is_up { "1.2.3" } else { "" },
+            })
+        };
+        let nodes: Vec<_> = (1..).zip(nodes).map(node).collect();
+        from_value(json!({ "cluster": "c", "node": 1, "leader": leader, "term": 3, "nodes": nodes }))
+            .expect("a cluster")
     }
 }

@@ -3,8 +3,6 @@
 //! Some commands control a node through its admin socket (`repl cluster`), others connect to a server as any client does
 //! (`repl pub`). Results go to standard output; errors and the log go to standard error.
 
-#![allow(clippy::indexing_slicing, reason = "indexing a JSON value gives null for what it lacks, and doesn't panic")]
-
 mod admin;
 mod arguments;
 mod backup;

@@ -50,17 +50,17 @@ pub(crate) struct Counters {
 type Sample = BTreeMap<NodeId, Counters>;
 
 /// The combined load of one or more nodes. The `f64` fields are rates per second.
-#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Load {
     messages: f64,
     publishes: f64,
     refused: f64,
-    deliveries: f64,
+    pub(crate) deliveries: f64,
     delivered_bytes: f64,
     behind: f64,
     stalled: f64,
-    streams: u64,
+    pub(crate) streams: u64,
     connections: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     median_micros: Option<u64>,

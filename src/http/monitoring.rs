@@ -15,11 +15,11 @@ use super::access::Caller;
 use super::api::default_to_no_store;
 use super::body::Json;
 use super::limits::Proxies;
-use super::routes::cluster::ClusterBody;
 use super::routes::events::Events;
 use super::routes::{health, metrics_page};
 use super::server::{self, Limits, Service, ServiceResponse};
 use super::{App, Code, Problem, StartupGate};
+use crate::api::cluster::ClusterBody;
 
 /// Monitors are few, and these connections take file descriptors from clients.
 const CONNECTIONS_MAX: usize = 64;

@@ -4,17 +4,11 @@ use axum::extract::{FromRequestParts as _, RawPathParams};
 use axum::http::Uri;
 use axum::http::request::Parts;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use utoipa::{IntoParams, ToSchema};
+use utoipa::IntoParams;
 
 use super::{Code, Problem};
+use crate::api::topics::TopicNameSchema;
 use crate::domain::TopicName;
-
-/// A topic name: 1 to 255 bytes of UTF-8 without control characters, not `.`, `..` or `*`, not starting with `repl.` or
-/// `$`.
-#[derive(Debug, ToSchema)]
-#[schema(as = TopicName, min_length = 1, max_length = 255, pattern = r"^(?!\*$|\.\.?$|repl\.|\$)[^\u0000-\u001f\u007f-\u009f]+$")]
-#[expect(dead_code, reason = "documentation")]
-pub(super) struct TopicNameSchema(String);
 
 /// The path of a topic's routes.
 #[derive(Debug, IntoParams)]

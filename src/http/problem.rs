@@ -11,9 +11,9 @@ use serde::ser::{SerializeMap, Serializer};
 use serde_json::Value;
 use tracing::{debug, error};
 
-use super::body::{EndPermissionBody, RetentionBody};
 use super::retry_later::retry_later;
 use super::{Code, ProblemType};
+use crate::api::settings::{EndPermissionBody, RetentionBody};
 use crate::auth::{ClaimError, HubTokenError, RefusedToken, TokenError};
 use crate::domain::topic_settings::TopicSettings;
 use crate::domain::{

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::spawn_blocking;
 
@@ -104,6 +104,29 @@ pub(crate) fn unrelated_server(response: String) -> String {
         }
     });
     address
+}
+
+#[tokio::test]
+async fn responses_of_older_and_newer_nodes_are_printed() {
+    let print = async |response: &Value, args: &[&str]| {
+        let server = unrelated_server(format!("HTTP/1.1 200 OK\r\n\r\n{response}"));
+        run(repl(&server, args)).await
+    };
+    let older = json!({
+        "name": "a", "messages": 1, "bytes": 2, "firstSeq": 1, "nextSeq": 2, "subscribers": 0,
+        "retention": { "maxMessages": 5 }, "presence": false, "createdAt": "2026-11-21T00:00:00.000Z",
+    });
+    let mut newer = older.clone();
+    newer["owner"] = json!("ada");
+    newer["retention"]["maxKeys"] = json!(3);
+    newer["endPermission"] = json!("own");
+    let page = json!({ "topics": [older, newer] });
+    let table = "TOPIC\tMESSAGES\tBYTES\tNEXT\tSUBSCRIBERS\tKEEPS\n\
+                 a\t1\t2\t2\t0\t5 messages\n\
+                 a\t1\t2\t2\t0\t5 messages, end needs own\n";
+    assert_eq!(print(&page, &["topic", "list"]).await, (Some(0), table.to_owned()));
+    assert_eq!(print(&page, &["topic", "list", "--output", "json"]).await, (Some(0), format!("{page}\n")));
+    assert_eq!(print(&page, &["topic", "show", "a"]).await, (Some(1), String::new()), "a page is no topic");
 }
 
 #[tokio::test]

@@ -1,4 +1,5 @@
-//! Rules for all committed files: no large ones, no overlong sources, no planning notes, no tests that sleep.
+//! Rules for all committed files: no large ones, no overlong sources, no planning notes, no tests that sleep, no
+//! commands that look fields up by name.
 
 use std::fs;
 
@@ -15,6 +16,10 @@ const TAGS: [&str; 3] = [concat!("FIX", "ME"), concat!("TO", "DO"), concat!("XX"
 
 /// A test that sleeps is slow on a fast machine, and fails on a slow one.
 const SLEEP: &str = concat!("sle", "ep(");
+
+/// Ways to look up a field of a JSON value by its name, which gives null once the field is renamed. Clippy finds an index that
+/// isn't a literal, as long as its lint is on.
+const LOOKUPS: [&str; 5] = [".get(\"", ".get_mut(\"", ".pointer(", ".pointer_mut(", "clippy::indexing_slicing"];
 
 #[test]
 fn the_sources_are_tidy() {
@@ -34,6 +39,9 @@ fn check(file: &str, text: &str) -> Violations {
     let mut violations = check_text(file, text);
     if file.ends_with(".rs") {
         violations.extend(check_sleeps(file, &without_comments(text)));
+    }
+    if file.starts_with("src/cli/") {
+        violations.extend(check_lookups(file, &without_comments(text)));
     }
     violations
 }
@@ -55,6 +63,24 @@ fn check_sleeps(file: &str, code: &str) -> Violations {
     }
     let sleeps = code.match_indices(SLEEP).filter(|(at, _)| *at >= tests_at(file, code));
     sleeps.map(|(at, _)| (at, "tests wait for a condition, with a deadline".to_owned())).collect()
+}
+
+fn check_lookups(file: &str, code: &str) -> Violations {
+    let code = &code[..tests_at(file, code)];
+    let ends_a_value = |last: char| last.is_alphanumeric() || ")]?".contains(last);
+    let indexes = code.match_indices("[\"").filter(|(at, _)| code[..*at].ends_with(ends_a_value));
+    let lookups = LOOKUPS.iter().flat_map(|lookup| code.match_indices(lookup)).chain(indexes);
+    // `admin.get("/cluster")` is a request.
+    let lookups = lookups.filter(|(at, _)| !code[*at..].starts_with(".get(\"/"));
+    lookups.map(|(at, _)| (at, "commands read JSON into the types of `api`".to_owned())).collect()
+}
+
+#[test]
+fn a_command_that_looks_up_a_field_by_name_is_found() {
+    for code in [r#"node["id"]"#, r#"nodes()?["id"]"#, r#"node.get("id")"#, r#"node.pointer("/id")"#] {
+        check_sample(check, "src/cli/a.rs", code, &["src/cli/a.rs:1: commands read JSON into the types of `api`"]);
+    }
+    check_sample(check, "src/cli/a.rs", r#"rows(["ID"], vec![admin.get("/cluster")], vec!["1"])"#, &[]);
 }
 
 #[test]

@@ -10,13 +10,16 @@ pub(super) use table::state;
 
 use anyhow::Context;
 use clap::{Arg, ArgMatches, Command, value_parser};
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::admin::{Admin, ResponseBody};
+use super::admin::Admin;
 use super::arguments::{command_group, switch};
 use super::output::{self, CommandOutput};
 use super::{EnvVars, command, exit};
+use crate::api::admin::TransferBody;
+use crate::api::cluster::ClusterBody;
 use crate::config::Config;
+use crate::domain::NodeId;
 
 const AFTER_HELP: &str = "\
 The commands connect to a node on this machine, through the socket in its --data-dir. It can be any node of the cluster.";
@@ -61,17 +64,17 @@ pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<
     let admin = Admin::new(config.admin_socket_path())?;
     let node = || matches.try_get_one::<u64>("node").ok().flatten().copied();
     let is_set = |name: &str| matches.try_get_one::<bool>(name).ok().flatten().is_some_and(|set| *set);
-    let status = || admin.get("/cluster");
+    let status = || admin.get("/cluster")?.read::<ClusterBody>();
     let (document, text) = match (name, node()) {
-        ("add", _) => table::how_to_join(&status()?.json, is_set("learner")),
+        ("add", _) => table::how_to_join(&status()?, is_set("learner")),
         ("verify", _) => {
-            let ResponseBody { text, json } = admin.post("/cluster/verify", &json!({}))?;
-            let verdict = table::verdict(&json);
+            let response = admin.post("/cluster/verify", &json!({}))?;
+            let verdict = table::verdict(&response.read()?);
             if output::is_json(matches) {
                 let code = if verdict.is_ok() { exit::DONE } else { exit::FAILED };
-                return Ok(CommandOutput { text: text + "\n", code });
+                return Ok(CommandOutput { text: response.text + "\n", code });
             }
-            (json, verdict?)
+            return Ok(verdict?.into());
         }
         ("promote", Some(node)) => {
             admin.post(&format!("/cluster/nodes/{node}/promote"), &json!({}))?;
@@ -82,12 +85,11 @@ pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<
             (json!({ "node": node }), format!("node {node} is removed; if it is still running, it will stop\n"))
         }
         ("transfer-leader", to) => {
-            admin.post("/cluster/leader", &json!({ "to": to }))?;
-            let status = status()?.json;
-            let leader = &status["leader"];
+            admin.post("/cluster/leader", &json!(TransferBody { to: to.map(NodeId::new) }))?;
+            let leader = status()?.leader;
             let text = match leader {
-                Value::Null => "there is no leader at the moment\n".to_owned(),
-                leader => format!("node {leader} is the leader\n"),
+                None => "there is no leader at the moment\n".to_owned(),
+                Some(leader) => format!("node {leader} is the leader\n"),
             };
             (json!({ "leader": leader }), text)
         }
@@ -98,15 +100,16 @@ pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<
         }
         ("drain", node) => {
             let node = match node {
-                Some(node) => node.into(),
-                None => status()?.json["node"].clone(),
+                Some(node) => node,
+                None => status()?.node,
             };
             admin.post(&format!("/cluster/nodes/{node}/drain"), &json!({}))?;
             (json!({ "node": node }), format!("node {node} is moving its clients to other nodes, and will then stop\n"))
         }
         _ => {
-            let ResponseBody { text, json } = status()?;
-            return Ok(output::choose(matches, &text, || table::table(&json)).into());
+            let response = admin.get("/cluster")?;
+            let cluster = response.read()?;
+            return Ok(output::choose(matches, &response.text, || table::table(&cluster)).into());
         }
     };
     Ok(output::choose(matches, &document, || text).into())

@@ -5,48 +5,43 @@ use std::fmt::Write;
 use anyhow::bail;
 use serde_json::{Value, json};
 
-use crate::cli::{columns, health};
+use crate::api::admin::{DifferenceBody, VerificationBody};
+use crate::api::cluster::{ClusterBody, NodeBody, StateBody};
+use crate::cli::columns::{self, cell};
+use crate::cli::health;
 
-/// Headings, and the JSON fields of a node that they show.
-const COLUMNS: [(&str, &str); 8] = [
-    ("NODE", "id"),
-    ("ROLE", "role"),
-    ("STATE", "state"),
-    ("LAG", "lag"),
-    ("CONNECTIONS", "connections"),
-    ("VERSION", "version"),
-    ("CLIENTS", "clientUrl"),
-    ("PEERS", "peerAddr"),
-];
+const HEADINGS: [&str; 8] = ["NODE", "ROLE", "STATE", "LAG", "CONNECTIONS", "VERSION", "CLIENTS", "PEERS"];
 
-pub(super) fn table(cluster: &Value) -> String {
+pub(super) fn table(cluster: &ClusterBody) -> String {
     format!("{}\n{}", columns::table(&rows(cluster)), summary(cluster))
 }
 
-fn rows(cluster: &Value) -> Vec<[String; COLUMNS.len()]> {
-    let rows = health::nodes(cluster).map(|node| COLUMNS.map(|(_, name)| node_cell(node, name)));
-    columns::rows(COLUMNS.map(|(heading, _)| heading), rows)
-}
-
-/// Hides the number of connections of a node that is down, since it is out of date.
-fn node_cell(node: &Value, name: &str) -> String {
-    match name {
-        "state" => state(node),
-        "connections" if node["lag"].is_null() => cell(&Value::Null),
-        _ => cell(&node[name]),
-    }
+fn rows(cluster: &ClusterBody) -> Vec<[String; HEADINGS.len()]> {
+    let row = |node: &NodeBody| {
+        [
+            node.id.to_string(),
+            node.role.to_string(),
+            state(node),
+            cell(node.lag),
+            // Out of date if the node doesn't respond, in which case it has no lag.
+            cell(node.lag.and(Some(node.connections))),
+            cell(Some(&node.version)),
+            cell(Some(&node.client_url)),
+            cell(node.peer_addr.as_ref()),
+        ]
+    };
+    columns::rows(HEADINGS, cluster.nodes.iter().map(row))
 }
 
 /// A node's state, and how long it has been down.
-pub(in crate::cli) fn state(node: &Value) -> String {
-    let state = cell(&node["state"]);
-    match node["silentMs"].as_u64() {
-        Some(since_contact_ms) if state == "down" => format!("down for {}", age(since_contact_ms / 1_000)),
-        _ => state,
+pub(in crate::cli) fn state(node: &NodeBody) -> String {
+    match node.silent_ms {
+        Some(silent_ms) if node.state == StateBody::Down => format!("down for {}", age(silent_ms / 1_000)),
+        _ => node.state.to_string(),
     }
 }
 
-fn summary(cluster: &Value) -> String {
+fn summary(cluster: &ClusterBody) -> String {
     let health = health::of(cluster);
     [health::headline(cluster)].into_iter().chain(health::lines(&health)).map(|line| line + "\n").collect()
 }
@@ -61,34 +56,34 @@ fn age(seconds: u64) -> String {
 ///
 /// # Errors
 /// The nodes have different data, or not all could be compared.
-pub(super) fn verdict(verification: &Value) -> anyhow::Result<String> {
-    // A Raft index.
-    let entry = &verification["entry"];
+pub(super) fn verdict(
+    VerificationBody { entry, nodes, equal, difference }: &VerificationBody,
+) -> anyhow::Result<String> {
     let mut text = String::new();
-    for node in health::nodes(verification) {
-        let digest = node["digest"].as_str().unwrap_or("not compared: no response, or too far behind");
-        let _ = writeln!(text, "node {}  {digest}", node["id"]);
+    for node in nodes {
+        let digest = node.digest.as_deref().unwrap_or("not compared: no response, or too far behind");
+        let _ = writeln!(text, "node {}  {digest}", node.id);
     }
-    let difference = &verification["difference"];
-    if let Some([one, other]) = difference["nodes"].as_array().map(Vec::as_slice) {
-        let location = match (&difference["topic"], &difference["position"]) {
-            (Value::Null, _) => "not in an existing topic".to_owned(),
-            (topic, Value::Null) => format!("first in the settings, keys or deleted messages of topic {topic}"),
-            (topic, position) => format!("first in topic {topic}, at position {position}"),
+    if let Some(DifferenceBody { nodes: [one, other], topic, position }) = difference {
+        // In quotes.
+        let location = match (topic.as_deref().map(Value::from), position) {
+            (None, _) => "not in an existing topic".to_owned(),
+            (Some(topic), None) => format!("first in the settings, keys or deleted messages of topic {topic}"),
+            (Some(topic), Some(position)) => format!("first in topic {topic}, at position {position}"),
         };
         bail!("nodes {one} and {other} have different data at entry {entry}: they differ {location}\n{text}");
     }
-    if verification["equal"] == true {
+    if *equal {
         return Ok(format!("all nodes have the same data at entry {entry}\n{text}"));
     }
     bail!("not all nodes could be compared at entry {entry}\n{text}")
 }
 
 /// How to start another node of this cluster, and whether it will vote.
-pub(super) fn how_to_join(cluster: &Value, learner: bool) -> (Value, String) {
-    let own = health::nodes(cluster).find(|node| node["id"] == cluster["node"]);
-    let peer = own.map(|node| cell(&node["peerAddr"])).unwrap_or_default();
-    let voters = health::voters(cluster).count();
+pub(super) fn how_to_join(cluster: &ClusterBody, learner: bool) -> (Value, String) {
+    let own = cluster.nodes.iter().find(|node| node.id == cluster.node);
+    let peer = own.map(|node| cell(node.peer_addr.as_ref())).unwrap_or_default();
+    let voters = cluster.voters().count();
     let role = match (learner, voters) {
         (true, _) => "It will be a learner until `repl cluster promote` gives it a vote.",
         (false, ..5) => "It will vote once it has caught up.",
@@ -102,32 +97,13 @@ pub(super) fn how_to_join(cluster: &Value, learner: bool) -> (Value, String) {
     (json!({ "command": line, "votes": !learner && voters < 5 }), text)
 }
 
-fn cell(value: &Value) -> String {
-    match value {
-        Value::Null => "-".to_owned(),
-        Value::String(text) if text.is_empty() => "-".to_owned(),
-        Value::String(text) => text.clone(),
-        value => value.to_string(),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn cluster(states: &[&str]) -> Value {
-        let node = |(number, state): (usize, &&str)| {
-            let lag = (*state == "up").then_some(0);
-            let since_contact_ms = (*state == "down").then_some(125_000);
-            let role = if number == 0 { "leader" } else { "follower" };
-            json!({
-                "id": number + 1, "role": role, "clientUrl": "http://a:7375", "peerAddr": "a:7376", "state": state,
-                "silentMs": since_contact_ms, "lag": lag, "connections": 12,
-                "version": if lag.is_some() { "1.2.3" } else { "" },
-            })
-        };
-        let nodes: Vec<Value> = states.iter().enumerate().map(node).collect();
-        json!({ "cluster": "c", "node": 1, "leader": 1, "term": 3, "nodes": nodes })
+    fn cluster(states: &[&str]) -> ClusterBody {
+        let roles = ["leader"].into_iter().chain(std::iter::repeat("follower"));
+        health::tests::cluster(Some(1), &roles.zip(states.iter().copied()).collect::<Vec<_>>())
     }
 
     #[test]
@@ -147,6 +123,16 @@ Node 3 (http://a:7375) is down. Start it again. If it is lost for good, run `rep
         );
         let ages = [0, 59, 60, 7_199, 86_399, 200_000].map(age);
         assert_eq!(ages, ["0 s", "59 s", "1 min", "1 h", "23 h", "2 d"]);
+    }
+
+    #[test]
+    fn what_only_a_newer_node_knows_is_kept_as_text_or_ignored() {
+        let mut newer = json!(health::tests::cluster(Some(1), &[("leader", "up"), ("witness", "paused")]));
+        newer["region"] = json!("eu");
+        newer["health"] = json!({ "status": "degraded" });
+        let newer = serde_json::from_value(newer).expect("a cluster");
+        assert_eq!(rows(&newer)[2][..3], ["2", "witness", "paused"]);
+        assert!(summary(&newer).starts_with("cluster c, term 3: 1 of 2 voters are up\n"));
     }
 
     #[test]

@@ -10,9 +10,10 @@ use std::thread;
 use std::time::Instant;
 
 use anyhow::Context;
-use serde_json::Value;
+use serde::Deserialize;
 
 use super::Event;
+use crate::api::if_readable;
 
 /// A node, running or not.
 pub(super) struct Node {
@@ -107,26 +108,38 @@ impl Drop for Node {
     }
 }
 
+/// A line of a node's log.
+#[derive(Deserialize)]
+struct LogLine {
+    level: String,
+    /// The module that has logged it.
+    target: Option<String>,
+    message: Option<String>,
+    #[serde(default, deserialize_with = "if_readable")]
+    peer: Option<String>,
+    #[serde(default, deserialize_with = "if_readable")]
+    error: Option<String>,
+}
+
 /// The event to show for a log line, if any.
 fn event(node: u16, line: &str) -> Option<Event> {
-    let entry: Value = serde_json::from_str(line).unwrap_or_default();
-    // The `monitor` module logs changes in the cluster's health.
-    if entry["target"].as_str().is_some_and(|module| module.ends_with("::monitor")) {
-        return Some(Event::Health { node, text: entry["message"].as_str()?.to_owned() });
+    match serde_json::from_str(line) {
+        // The `monitor` module logs changes in the cluster's health.
+        Ok(LogLine { target: Some(module), message, .. }) if module.ends_with("::monitor") => {
+            Some(Event::Health { node, text: message? })
+        }
+        _ => warning(line).map(|text| Event::Warning { node, text }),
     }
-    warning(line).map(|text| Event::Warning { node, text })
 }
 
 /// The text of a log line, if it is a warning or an error. Lines that are not JSON are errors from before the log was set up.
 fn warning(line: &str) -> Option<String> {
-    let Ok(entry) = serde_json::from_str::<Value>(line) else { return Some(line.to_owned()) };
-    let level = entry["level"].as_str()?;
-    if !matches!(level, "WARN" | "ERROR") {
-        return None;
-    }
-    let message = entry["message"].as_str()?;
-    let peer = entry["peer"].as_str().map(|peer| format!(" ({peer})")).unwrap_or_default();
-    let error = entry["error"].as_str().map(|error| format!(": {error}")).unwrap_or_default();
+    let Ok(LogLine { level, message, peer, error, .. }) = serde_json::from_str(line) else {
+        return Some(line.to_owned());
+    };
+    let message = message.filter(|_| matches!(level.as_str(), "WARN" | "ERROR"))?;
+    let peer = peer.map(|peer| format!(" ({peer})")).unwrap_or_default();
+    let error = error.map(|error| format!(": {error}")).unwrap_or_default();
     Some(format!("{message}{peer}{error}"))
 }
 

@@ -6,9 +6,9 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::thread;
 use std::time::Duration;
 
-use serde_json::Value;
-
 use super::Event;
+use crate::api::Open;
+use crate::api::cluster::{ClusterBody, StateBody};
 use crate::cli::admin::Admin;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -41,8 +41,8 @@ fn poll(added: &Receiver<PathBuf>, events: &Sender<Event>) {
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return,
         }
-        let response = first_response(&mut sockets, |socket| Admin::new(socket.clone()).ok()?.get("/cluster").ok());
-        let Some(view) = response.map(|response| View::of(&response.json)) else { continue };
+        let get = |socket: &PathBuf| Admin::new(socket.clone()).ok()?.get("/cluster").ok()?.read().ok();
+        let Some(view) = first_response(&mut sockets, get).map(View::of) else { continue };
         for text in view.changes(&known) {
             if events.send(Event::Changed(text)).is_err() {
                 return;
@@ -66,18 +66,12 @@ struct View {
     leader: Option<u64>,
     term: u64,
     /// By id: whether it votes, and its state.
-    nodes: BTreeMap<u64, (bool, String)>,
+    nodes: BTreeMap<u64, (bool, Open<StateBody>)>,
 }
 
 impl View {
-    fn of(cluster: &Value) -> Self {
-        let text = |node: &Value, name: &str| node[name].as_str().unwrap_or_default().to_owned();
-        let node = |node: &Value| Some((node["id"].as_u64()?, (text(node, "role") != "learner", text(node, "state"))));
-        Self {
-            leader: cluster["leader"].as_u64(),
-            term: cluster["term"].as_u64().unwrap_or(0),
-            nodes: cluster["nodes"].as_array().into_iter().flatten().filter_map(node).collect(),
-        }
+    fn of(ClusterBody { leader, term, nodes, .. }: ClusterBody) -> Self {
+        Self { leader, term, nodes: nodes.into_iter().map(|node| (node.id, (node.is_voter(), node.state))).collect() }
     }
 
     /// Describes the changes since `before`.
@@ -90,7 +84,7 @@ impl View {
                 changes.push(format!("node {id} is a voter"));
             }
             // A `suspect` node has missed requests, but does not count as down yet.
-            if state != was && state != "suspect" {
+            if state != was && *state != StateBody::Suspect {
                 changes.push(format!("node {id} is {state}"));
             }
         }
@@ -107,9 +101,8 @@ impl View {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
+    use crate::cli::health::tests::cluster;
 
     #[test]
     fn the_node_that_responded_last_is_asked_first() {
@@ -125,8 +118,7 @@ mod tests {
     #[test]
     fn changes_are_reported_once() {
         let view = |leader: Option<u64>, term: u64, roles: [&str; 2], states: [&str; 2]| {
-            let node = |number: usize| json!({ "id": number + 1, "role": roles[number], "state": states[number] });
-            View::of(&json!({ "leader": leader, "term": term, "nodes": [node(0), node(1)] }))
+            View::of(ClusterBody { term, ..cluster(leader, &[(roles[0], states[0]), (roles[1], states[1])]) })
         };
         let first = view(Some(1), 1, ["leader", "learner"], ["up", "up"]);
         assert_eq!(first.changes(&View::default()), ["node 1 is a voter", "node 1 is the leader in term 1"]);

@@ -2,8 +2,10 @@
 
 use std::io::{self, Read};
 
+use serde::Deserialize;
 use serde_json::{Value, json};
 
+use crate::api::Object;
 use crate::client::sse::{Parser, SseEvent};
 use crate::text;
 
@@ -58,22 +60,48 @@ pub(super) fn read(mut input: impl Read, mut send: impl FnMut(Value) -> bool) ->
     }
 }
 
+/// What the data of a provider's event may say about the answer. Each member may be anything.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct ProviderData {
+    #[serde(rename = "type")]
+    kind: Value,
+    choices: Value,
+    error: Value,
+}
+
+#[derive(Deserialize)]
+struct Choice {
+    #[serde(default)]
+    finish_reason: Value,
+}
+
+impl ProviderData {
+    fn parse(data: &str) -> Self {
+        serde_json::from_str(data).map(|Object(data)| data).unwrap_or_default()
+    }
+
+    fn first_choice(&self) -> Option<Choice> {
+        Object::deserialize(self.choices.get(0)?).ok().map(|Object(choice)| choice)
+    }
+}
+
 /// A pipe doesn't say why it ends. But the formats of Anthropic, OpenAI and the AI SDK mark where an answer begins and
 /// where it is finished. `None` for other events.
 fn leaves_unfinished(SseEvent { kind, data }: &SseEvent) -> Option<bool> {
-    let json: Value = serde_json::from_str(data).unwrap_or_default();
-    match json["type"].as_str().unwrap_or(kind) {
+    let parsed = ProviderData::parse(data);
+    match parsed.kind.as_str().unwrap_or(kind) {
         "message_start" | "response.created" | "start-step" | "text-start" => Some(true),
         "message_stop" | "response.completed" | "response.incomplete" | "finish" => Some(false),
-        _ if data == "[DONE]" || json["choices"][0]["finish_reason"].is_string() => Some(false),
-        _ => json["choices"][0].is_object().then_some(true),
+        _ if data == "[DONE]" => Some(false),
+        _ => parsed.first_choice().map(|choice| !choice.finish_reason.is_string()),
     }
 }
 
 /// The error is the data of an event that reports one: by its type, or as OpenAI does, by a member `error`.
 fn message(SseEvent { kind, data }: SseEvent) -> Result<Value, String> {
     let is_set = |member: &Value| !(member.is_null() || *member == false || *member == 0 || *member == "");
-    let has_error = || serde_json::from_str::<Value>(&data).is_ok_and(|data| is_set(&data["error"]));
+    let has_error = || is_set(&ProviderData::parse(&data).error);
     match kind.as_str() {
         "error" => Err(data),
         "" | "message" if has_error() => Err(data),

@@ -21,6 +21,8 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::{Arg, ArgAction, ArgMatches, Command};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
 use thiserror::Error;
 use tokio::runtime::Builder;
 
@@ -140,6 +142,11 @@ pub(super) fn exit_code(error: &anyhow::Error) -> Option<u8> {
         },
         ClientError::Garbled(_) => exit::FAILED,
     })
+}
+
+/// Reads a response, or a part of one. `--output json` prints the JSON itself, which may have fields that `T` lacks.
+fn read<T: DeserializeOwned>(client: &Client, json: &Value) -> Result<T, ClientError> {
+    T::deserialize(json).map_err(|_| ClientError::Garbled(client.server()))
 }
 
 fn duration(text: &str) -> anyhow::Result<Duration> {

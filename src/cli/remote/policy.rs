@@ -1,14 +1,15 @@
 //! `repl policy`: manages topic policies.
 
-use std::slice;
-
 use anyhow::Context;
 use clap::{Arg, ArgMatches, Command, value_parser};
-use serde_json::Value;
+use serde_json::json;
 
-use super::{encoded, settings};
+use super::{encoded, read, settings};
+use crate::api::policies::{NewPolicy, PolicyBody, PolicyList};
+use crate::api::topics::SettingsPatch;
 use crate::cli::arguments::{command_group, option};
-use crate::cli::{columns, output};
+use crate::cli::columns::{self, cell};
+use crate::cli::output;
 use crate::client::{Client, Idempotent, Method};
 
 pub(super) fn command() -> Command {
@@ -33,17 +34,14 @@ pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result
         let pattern = matches.get_one::<String>("pattern").context("a pattern is required")?;
         Ok(format!("/policies/{}", encoded(pattern)))
     };
-    let policy = match command {
+    let json = match command {
         "list" => {
             let page = client.send(Method::GET, "/policies", Idempotent::YES, |request| request).await?;
-            let policies = page["policies"].as_array().map(Vec::as_slice).unwrap_or_default();
-            return Ok(output::choose(matches, &page, || table(policies)));
+            let PolicyList { policies } = read(client, &page)?;
+            return Ok(output::choose(matches, &page, || table(&policies)));
         }
         "set" => {
-            let mut body = settings::body(matches);
-            if let Some(auto_create) = matches.get_one::<bool>("auto-create") {
-                body.insert("autoCreate".to_owned(), (*auto_create).into());
-            }
+            let body = json!(new_policy(matches));
             client.send(Method::PUT, &route()?, Idempotent::YES, |request| request.json(&body)).await?
         }
         "delete" => {
@@ -52,20 +50,31 @@ pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result
         }
         _ => client.send(Method::GET, &route()?, Idempotent::YES, |request| request).await?,
     };
-    settings::warn("policy", &policy);
-    Ok(output::choose(matches, &policy, || table(slice::from_ref(&policy))))
+    let policy: PolicyBody = read(client, &json)?;
+    settings::warn("policy", policy.warning.as_deref());
+    Ok(output::choose(matches, &json, || table(&[policy])))
+}
+
+fn new_policy(matches: &ArgMatches) -> NewPolicy<String> {
+    let SettingsPatch { retention, presence, expire_after_seconds, end_permission, end_after_seconds, presence_log } =
+        settings::body(matches);
+    let auto_create = matches.get_one("auto-create").copied();
+    NewPolicy {
+        retention,
+        presence,
+        auto_create,
+        expire_after_seconds,
+        end_permission,
+        end_after_seconds,
+        presence_log,
+    }
 }
 
 /// Settings that a policy omits are shown as `-`: the nodes' defaults apply.
-fn table(policies: &[Value]) -> String {
+fn table(policies: &[PolicyBody]) -> String {
     let rows = policies.iter().map(|policy| {
-        let text = |name: &str| match &policy[name] {
-            Value::Null => "-".to_owned(),
-            Value::String(text) => text.clone(),
-            other => other.to_string(),
-        };
-        let retention = Some(settings::describe(policy)).filter(|retention| !retention.is_empty());
-        [text("pattern"), text("autoCreate"), text("presence"), retention.unwrap_or_else(|| "-".to_owned())]
+        let keeps = settings::of_policy(policy);
+        [policy.pattern.clone(), cell(policy.auto_create), cell(policy.presence), cell(Some(keeps))]
     });
     columns::table(&columns::rows(["PATTERN", "AUTO-CREATE", "PRESENCE", "KEEPS"], rows))
 }

@@ -1,12 +1,14 @@
 //! `repl presence`: shows who is subscribed to a topic, or where a user is online.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use clap::{Arg, ArgGroup, ArgMatches, Command};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::lines::{ConnectionNotice, print, separator};
-use super::{encoded, route};
+use super::{encoded, read, route};
+use crate::api::presence::{MemberBody, PresenceEvent, RosterBody, UserBody};
 use crate::cli::arguments::{option, switch};
 use crate::cli::columns;
 use crate::cli::output::{self, is_json};
@@ -41,49 +43,46 @@ pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result
         (_, Some(user)) => {
             let route = format!("/users/{}/presence", encoded(user));
             let status = client.send(Method::GET, &route, Idempotent::YES, |request| request).await?;
-            Ok(output::choose(matches, &status, || describe(&status)))
+            let user = read(client, &status)?;
+            Ok(output::choose(matches, &status, || describe(user)))
         }
         (topic, None) => {
             let roster = roster(client, topic.unwrap_or_default()).await?;
-            Ok(output::choose(matches, &roster, || table(&roster)))
+            let RosterBody { members, .. } = read(client, &roster)?;
+            Ok(output::choose(matches, &roster, || table(&members)))
         }
     }
 }
 
-/// All users in a topic. The server returns them in pages.
+/// All users in a topic, as one page. The server returns them in several.
 async fn roster(client: &Client, topic: &str) -> anyhow::Result<Value> {
     let route = format!("{}/presence", route(topic));
     let mut members = Vec::new();
     let mut after: Option<String> = None;
     loop {
         let query: Vec<_> = after.iter().map(|after| ("after", after)).collect();
-        let mut page = client.send(Method::GET, &route, Idempotent::YES, |request| request.query(&query)).await?;
-        if let Some(page) = page.get_mut("members").and_then(Value::as_array_mut) {
-            members.append(page);
-        }
-        after = page["next"].as_str().map(str::to_owned);
+        let page = client.send(Method::GET, &route, Idempotent::YES, |request| request.query(&query)).await?;
+        let mut page: RosterBody<Value> = read(client, &page)?;
+        members.append(&mut page.members);
+        after = page.next.take();
         if after.is_none() {
-            let version = &page["version"];
-            return Ok(json!({ "topic": topic, "version": version, "count": members.len(), "members": members }));
+            return Ok(json!(RosterBody { count: members.len(), members, ..page }));
         }
     }
 }
 
-fn table(roster: &Value) -> String {
-    let members = roster["members"].as_array().map(Vec::as_slice).unwrap_or_default();
-    let rows = members.iter().map(|member| [text(member, "id"), text(member, "since"), data(member)]);
+fn table(members: &[MemberBody]) -> String {
+    let rows = members.iter().map(|member| [member.id.clone(), member.since.clone(), data(member).to_owned()]);
     columns::table(&columns::rows(["MEMBER", "SINCE", "DATA"], rows))
 }
 
-fn describe(status: &Value) -> String {
-    let user = text(status, "id");
-    if status["online"] != true {
-        return format!("{user} is offline\n");
+fn describe(UserBody { id, online, since, topics }: UserBody) -> String {
+    if !online {
+        return format!("{id} is offline\n");
     }
-    let topics = status["topics"].as_array().map(Vec::as_slice).unwrap_or_default();
-    let rows = topics.iter().map(|topic| [text(topic, "topic"), text(topic, "since")]);
+    let rows = topics.into_iter().map(|topic| [topic.topic, topic.since]);
     let table = columns::table(&columns::rows(["TOPIC", "SINCE"], rows));
-    format!("{user} has been online since {}\n\n{table}", text(status, "since"))
+    format!("{id} has been online since {}\n\n{table}", since.unwrap_or_default())
 }
 
 /// Prints changes until standard output is closed.
@@ -94,7 +93,12 @@ async fn follow(matches: &ArgMatches, client: &Client, parameter: (&'static str,
         match subscription.next().await? {
             Event::Presence(change) => {
                 connection.connected();
-                let lines = if is_json(matches) { vec![change.to_string()] } else { known.update(&change) };
+                let lines = if is_json(matches) {
+                    vec![change.to_string()]
+                } else {
+                    // A newer node may send other kinds.
+                    PresenceEvent::deserialize(change).map(|event| known.update(event)).unwrap_or_default()
+                };
                 lines.iter().try_for_each(|line| print(line))?;
             }
             // This command's connection is lost; not a user who is away.
@@ -111,69 +115,60 @@ async fn follow(matches: &ArgMatches, client: &Client, parameter: (&'static str,
 #[derive(Debug, Default)]
 struct KnownUsers {
     /// `None` until the first list arrives.
-    members: Option<BTreeMap<String, Value>>,
+    members: Option<BTreeSet<String>>,
     version: u64,
 }
 
 impl KnownUsers {
     /// Applies a change. Returns the lines to print.
-    fn update(&mut self, change: &Value) -> Vec<String> {
-        if !change["user"].is_null() {
-            let state = if change["online"] == true { "online" } else { "away" };
-            return vec![line(&[state, &text(change, "user"), &text(change, "since")])];
-        }
-        let all = |name: &str| change[name].as_array().map(Vec::as_slice).unwrap_or_default().iter();
-        let version = change["version"].as_u64().unwrap_or_default();
-        if change["members"].is_array() {
-            let now: BTreeMap<_, _> = all("members").map(|member| (text(member, "id"), member.clone())).collect();
-            let before = self.members.replace(now.clone());
-            self.version = version;
-            let Some(before) = before else {
-                return now.values().map(|member| member_line("present", member)).collect();
-            };
-            let arrived =
-                now.iter().filter(|(id, _)| !before.contains_key(*id)).map(|(_, member)| member_line("joined", member));
-            let left = before.keys().filter(|id| !now.contains_key(*id)).map(|id| line(&["left", id]));
-            return left.chain(arrived).collect();
-        }
-        // The last list already contains this change.
-        if version <= self.version {
-            return Vec::new();
-        }
-        self.version = version;
-        let members = self.members.get_or_insert_default();
-        let mut lines = Vec::new();
-        for (word, name) in [("joined", "joined"), ("changed", "updated")] {
-            for member in all(name) {
-                members.insert(text(member, "id"), member.clone());
-                lines.push(member_line(word, member));
+    fn update(&mut self, event: PresenceEvent) -> Vec<String> {
+        match event {
+            PresenceEvent::Status { user, online, since } => {
+                vec![line(&[if online { "online" } else { "away" }, &user, &since.unwrap_or_default()])]
+            }
+            PresenceEvent::Roster { version, members } => {
+                let now: BTreeSet<_> = members.iter().map(|member| member.id.clone()).collect();
+                let before = self.members.replace(now.clone());
+                self.version = version;
+                let Some(before) = before else {
+                    return members.iter().map(|member| member_line("present", member)).collect();
+                };
+                let arrived = members.iter().filter(|member| !before.contains(&member.id));
+                let left = before.difference(&now).map(|id| line(&["left", id]));
+                left.chain(arrived.map(|member| member_line("joined", member))).collect()
+            }
+            // The last list already contains this change.
+            PresenceEvent::Change { version, .. } if version <= self.version => Vec::new(),
+            PresenceEvent::Change { version, joined, updated, left } => {
+                self.version = version;
+                let members = self.members.get_or_insert_default();
+                let mut lines = Vec::new();
+                for (word, changed) in [("joined", joined), ("changed", updated)] {
+                    for member in changed {
+                        lines.push(member_line(word, &member));
+                        members.insert(member.id);
+                    }
+                }
+                for id in left {
+                    members.remove(&id);
+                    lines.push(line(&["left", &id]));
+                }
+                lines
             }
         }
-        for id in all("left").filter_map(Value::as_str) {
-            members.remove(id);
-            lines.push(line(&["left", id]));
-        }
-        lines
     }
 }
 
-fn member_line(word: &str, member: &Value) -> String {
-    line(&[word, &text(member, "id"), &text(member, "since"), &data(member)])
+fn member_line(word: &str, member: &MemberBody) -> String {
+    line(&[word, &member.id, &member.since, data(member)])
 }
 
 fn line(parts: &[&str]) -> String {
     parts.join(separator()).trim_end().to_owned()
 }
 
-fn text(json: &Value, name: &str) -> String {
-    json[name].as_str().unwrap_or_default().to_owned()
-}
-
-fn data(member: &Value) -> String {
-    match &member["data"] {
-        Value::Null => String::new(),
-        data => data.to_string(),
-    }
+fn data(member: &MemberBody) -> &str {
+    member.data.as_ref().map_or("", |data| data.get())
 }
 
 #[cfg(test)]
@@ -182,16 +177,17 @@ mod tests {
 
     #[test]
     fn only_changes_to_a_repeated_list_are_printed() {
-        let member = |id: &str| json!({ "id": id, "since": "t" });
+        let member = |id: &str| json!({ "id": id, "since": "t", "data": { "name": id } });
+        let change = |version: u64, joined: &[Value], updated: &[Value], left: &[&str]| json!({ "version": version, "joined": joined, "updated": updated, "left": left });
         let mut known = KnownUsers::default();
         let mut printed = |change: Value| {
-            let lines = known.update(&change);
+            let lines = known.update(PresenceEvent::deserialize(change).expect("an event"));
             lines.iter().map(|line| line.split_whitespace().take(2).collect::<Vec<_>>().join(" ")).collect::<Vec<_>>()
         };
         assert_eq!(printed(json!({ "version": 5, "members": [member("a"), member("b")] })), ["present a", "present b"]);
-        assert!(printed(json!({ "version": 5, "joined": [member("b")] })).is_empty(), "the list contains it");
-        assert_eq!(printed(json!({ "version": 6, "joined": [member("c")], "left": ["a"] })), ["joined c", "left a"]);
-        assert_eq!(printed(json!({ "version": 7, "updated": [member("c")] })), ["changed c"]);
+        assert!(printed(change(5, &[member("b")], &[], &[])).is_empty(), "the list contains it");
+        assert_eq!(printed(change(6, &[member("c")], &[], &["a"])), ["joined c", "left a"]);
+        assert_eq!(printed(change(7, &[], &[member("c")], &[])), ["changed c"]);
         assert_eq!(printed(json!({ "version": 9, "members": [member("b"), member("d")] })), ["left c", "joined d"]);
         assert_eq!(printed(json!({ "user": "a", "online": true, "since": "t" })), ["online a"]);
         assert_eq!(printed(json!({ "user": "a", "online": false })), ["away a"]);

@@ -6,25 +6,32 @@ use std::path::Path;
 
 use anyhow::{Context, anyhow, ensure};
 use clap::{Arg, ArgAction, ArgMatches, Command};
-use serde_json::value::RawValue;
-use serde_json::{Map, Value, json};
+use serde::Serialize;
+use serde_json::Value;
+use serde_json::value::{RawValue, to_raw_value};
 use tokio::sync::mpsc::{self, Receiver};
 use uuid::Uuid;
 
 use super::input::{self, BATCH_BYTES_MAX, BATCH_LINES_MAX, Line, READ_AHEAD_LINES, read_lines, read_whole};
-use super::{events, route};
+use super::{events, read, route};
+use crate::api::messages::{BatchBody, BatchMessage};
 use crate::cli::arguments::{file, option, switch};
 use crate::cli::exit::UsageError;
 use crate::cli::output::{is_json, pluralize};
 use crate::cli::report::notice;
-use crate::client::{Client, ClientError, Idempotent, Method, header};
+use crate::client::{Client, ClientError, Idempotent, Message, Method, header};
 use crate::domain::json_error;
 
 /// Takes lines that name their topics.
 const MANY_TOPICS_ROUTE: &str = "/messages";
 
+/// The fields of an input line that this command looks at. It passes the others on as they are.
+const ID: &str = "id";
+const TOPIC: &str = "topic";
+const KEY: &str = "key";
+
 /// Fields that the server adds to a stored message. `repl sub --output json` prints them.
-const SERVER_ASSIGNED: [&str; 4] = ["id", "topic", "seq", "createdAt"];
+const SERVER_ASSIGNED: [&str; 4] = [ID, TOPIC, "seq", "createdAt"];
 
 const AFTER_HELP: &str = "\
 Examples:
@@ -100,7 +107,7 @@ pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result
                 request.header(header::CONTENT_TYPE, "application/json").body(message.clone())
             })
             .await?;
-        let id = stored["id"].as_str().ok_or_else(|| ClientError::Garbled(client.server()))?;
+        let Message { id, .. } = read(client, &stored)?;
         // A file name is valid text. Refusing it would make a script's success depend on its working directory.
         if let Some(name) = value.filter(|value| Path::new(value).is_file()) {
             notice(
@@ -136,7 +143,7 @@ async fn publish_answer(
     let mut last_seq = 0;
     // A publish may create the topic anew. An inbox doesn't show its `seq`.
     let mut check = |stored: &Value| {
-        let seq = stored["seq"].as_u64().unwrap_or_default();
+        let BatchMessage { seq, .. } = read(client, stored)?;
         ensure!(std::mem::replace(&mut last_seq, seq) < seq || seq == 0, "the topic was deleted with the first pieces");
         Ok(())
     };
@@ -217,7 +224,7 @@ async fn publish(client: &Client, route: &str, batch: Vec<Line>) -> anyhow::Resu
             request.header(header::CONTENT_TYPE, "application/x-ndjson").body(body.clone())
         })
         .await;
-    let mut stored = stored.map_err(|error| {
+    let stored = stored.map_err(|error| {
         let is_to_many = route == MANY_TOPICS_ROUTE;
         if is_to_many && matches!(&error, ClientError::Problem { code, .. } if code == "route-not-found") {
             let server = client.server();
@@ -230,15 +237,15 @@ async fn publish(client: &Client, route: &str, batch: Vec<Line>) -> anyhow::Resu
         let topic = topic_of(text).filter(|_| is_to_many).map(|topic| format!(" to {topic}")).unwrap_or_default();
         anyhow!(error).context(refused(*number) + &topic)
     })?;
-    let messages = stored.get_mut("messages").and_then(Value::as_array_mut).map(std::mem::take);
-    let all = messages.filter(|messages| messages.len() == numbers.len());
+    let BatchBody { messages } = read(client, &stored)?;
+    let all = Some(messages).filter(|messages| messages.len() == numbers.len());
     Ok(all.ok_or_else(|| ClientError::Garbled(client.server()))?)
 }
 
 /// The topic that a line names.
 fn topic_of(line: &str) -> Option<String> {
     let fields: BTreeMap<String, &RawValue> = serde_json::from_str(line).ok()?;
-    serde_json::from_str(fields.get("topic")?.get()).ok()
+    serde_json::from_str(fields.get(TOPIC)?.get()).ok()
 }
 
 /// How the input is divided into messages.
@@ -260,24 +267,29 @@ struct Template {
     mode: InputMode,
     is_text: bool,
     key: Option<String>,
-    rest: Map<String, Value>,
+    kind: Option<String>,
+    headers: BTreeMap<String, String>,
+}
+
+/// A value with the fields of a [`Template`].
+#[derive(Serialize)]
+struct FilledTemplate<'a> {
+    value: Box<RawValue>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    headers: &'a BTreeMap<String, String>,
+    key: Value,
+    #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
+    kind: Option<&'a str>,
 }
 
 impl Template {
     fn new(matches: &ArgMatches) -> anyhow::Result<Self> {
         let text = |name: &str| matches.get_one::<String>(name).cloned();
-        let mut rest = Map::new();
-        if let Some(kind) = text("type") {
-            rest.insert("type".to_owned(), kind.into());
-        }
-        let mut headers = Map::new();
+        let mut headers = BTreeMap::new();
         for header in matches.get_many::<String>("header").unwrap_or_default() {
             let (name, text) =
                 header.split_once('=').ok_or_else(|| UsageError::new(format!("{header:?} is not NAME=TEXT")))?;
-            headers.insert(name.to_owned(), text.into());
-        }
-        if !headers.is_empty() {
-            rest.insert("headers".to_owned(), headers.into());
+            headers.insert(name.to_owned(), text.to_owned());
         }
         let mode = match (matches.get_flag("lines"), matches.get_flag("jsonl") || matches.get_flag("sse")) {
             (true, _) => InputMode::Values,
@@ -285,7 +297,7 @@ impl Template {
             (_, true) => InputMode::Addressed,
             _ => InputMode::Whole,
         };
-        Ok(Self { mode, is_text: matches.get_flag("text"), key: text("key"), rest })
+        Ok(Self { mode, is_text: matches.get_flag("text"), key: text("key"), kind: text("type"), headers })
     }
 
     /// Replaces the text of a line with the message to send.
@@ -299,18 +311,19 @@ impl Template {
             return with_key(text, self.mode == InputMode::Addressed);
         }
         let value = if self.is_text {
-            Value::from(text).to_string()
+            to_raw_value(text)
         } else if text.trim().is_empty() {
             return Err(UsageError::new("the input is empty"));
         } else {
-            let raw: &RawValue =
-                serde_json::from_str(text).map_err(|error| invalid_json(&error, "; use --text for plain text"))?;
-            raw.get().to_owned()
+            serde_json::from_str(text)
         };
-        let mut rest = self.rest.clone();
-        rest.insert("key".to_owned(), self.key.clone().map_or_else(new_key, Value::from));
-        let rest = json!(rest).to_string();
-        Ok(format!("{{\"value\":{value},{}", rest.strip_prefix('{').unwrap_or_default()))
+        let message = FilledTemplate {
+            value: value.map_err(|error| invalid_json(&error, "; use --text for plain text"))?,
+            headers: &self.headers,
+            key: self.key.clone().map_or_else(new_key, Value::from),
+            kind: self.kind.as_deref(),
+        };
+        Ok(serde_json::to_string(&message).expect("serialization can't fail: all map keys are strings"))
     }
 }
 
@@ -318,21 +331,21 @@ impl Template {
 fn with_key(text: &str, needs_topic: bool) -> Result<String, UsageError> {
     let mut fields: BTreeMap<String, &RawValue> =
         serde_json::from_str(text).map_err(|error| invalid_json(&error, ""))?;
-    if needs_topic && !fields.contains_key("topic") {
+    if needs_topic && !fields.contains_key(TOPIC) {
         return Err(UsageError::new("it has no \"topic\": add one, or name a TOPIC for all lines"));
     }
     if SERVER_ASSIGNED.iter().all(|name| fields.contains_key(*name)) {
         // The id becomes the key, so republishing (after an interrupted migration, say) stores no duplicates.
-        let id = fields.remove("id").filter(|_| !fields.contains_key("key"));
-        fields.extend(id.map(|id| ("key".to_owned(), id)));
-        fields.retain(|name, _| !SERVER_ASSIGNED.contains(&name.as_str()) || needs_topic && name == "topic");
+        let id = fields.remove(ID).filter(|_| !fields.contains_key(KEY));
+        fields.extend(id.map(|id| (KEY.to_owned(), id)));
+        fields.retain(|name, _| !SERVER_ASSIGNED.contains(&name.as_str()) || needs_topic && name == TOPIC);
         return serde_json::to_string(&fields).map_err(|error| invalid_json(&error, ""));
     }
-    if fields.get("key").is_some_and(|key| key.get() == "null") {
+    if fields.get(KEY).is_some_and(|key| key.get() == "null") {
         return Err(UsageError::new("the key is null: leave it out to get a random one"));
     }
     let text = text.trim_end();
-    Ok(match text.strip_suffix('}').filter(|_| !fields.contains_key("key")) {
+    Ok(match text.strip_suffix('}').filter(|_| !fields.contains_key(KEY)) {
         Some(text) => format!("{text}{}\"key\":{}}}", if fields.is_empty() { "" } else { "," }, new_key()),
         None => text.to_owned(),
     })

@@ -1,13 +1,13 @@
 //! `repl revocation`: revokes tokens, and lists and lifts revocations.
 
-use std::collections::BTreeMap;
-
 use anyhow::Context;
 use clap::{ArgGroup, ArgMatches, Command};
-use serde_json::Value;
 
+use super::read;
+use crate::api::revocations::{ListedRevocation, NewRevocation, RevocationList};
 use crate::cli::arguments::{command_group, option};
-use crate::cli::{columns, output};
+use crate::cli::columns::{self, cell};
+use crate::cli::output;
 use crate::client::{Client, Idempotent, Method};
 
 const ROUTE: &str = "/revocations";
@@ -30,11 +30,11 @@ pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result
     let (command, matches) = matches.subcommand().context("a command is required")?;
     if command == "list" {
         let list = client.send(Method::GET, ROUTE, Idempotent::YES, |request| request).await?;
-        let revocations = list["revocations"].as_array().map(Vec::as_slice).unwrap_or_default();
+        let RevocationList { revocations } = read(client, &list)?;
         return Ok(output::choose(matches, &list, || table(revocations)));
     }
-    let field = |(field, argument)| Some((field, matches.get_one::<String>(argument)?));
-    let target: BTreeMap<_, _> = [("subject", "subject"), ("token", "id")].into_iter().filter_map(field).collect();
+    let argument = |name| matches.get_one::<String>(name).cloned();
+    let target = NewRevocation { token: argument("id"), subject: argument("subject"), ticket: None };
     match command {
         "add" => client.send(Method::POST, ROUTE, Idempotent::YES, |request| request.json(&target)).await?,
         _ => client.send(Method::DELETE, ROUTE, Idempotent::NO, |request| request.query(&target)).await?,
@@ -42,9 +42,9 @@ pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result
     Ok(String::new())
 }
 
-fn table(revocations: &[Value]) -> String {
-    let row = |revocation: &Value| {
-        ["subject", "token", "revokedAt", "expiresAt"].map(|name| revocation[name].as_str().unwrap_or("-").to_owned())
+fn table(revocations: Vec<ListedRevocation>) -> String {
+    let row = |ListedRevocation { token, subject, revoked_at, expires_at }| {
+        [cell(subject), cell(token), revoked_at, expires_at]
     };
-    columns::table(&columns::rows(["SUBJECT", "TOKEN ID", "REVOKED", "EXPIRES"], revocations.iter().map(row)))
+    columns::table(&columns::rows(["SUBJECT", "TOKEN ID", "REVOKED", "EXPIRES"], revocations.into_iter().map(row)))
 }

@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use clap::{ArgMatches, Command, value_parser};
-use serde_json::{Map, Value, json};
 
+use crate::api::policies::PolicyBody;
+use crate::api::settings::{EndPermissionBody, RetentionBody, expire_after_seconds};
+use crate::api::topics::{SettingsPatch, TopicBody};
+use crate::api::{Object, Open};
 use crate::cli::arguments::{option, switch};
 use crate::cli::{output, report};
 use crate::config::{self, Size};
-
-/// How long a topic may go without a publish before it is deleted. `None`: never.
-#[derive(Clone, Copy, Debug)]
-struct Expiry(Option<Duration>);
+use crate::domain::Expiry;
 
 /// Adds the options to a command.
 pub(super) fn add(command: Command) -> Command {
@@ -41,55 +41,60 @@ pub(super) fn add(command: Command) -> Command {
 }
 
 /// The settings in `matches`, as the body of a request.
-pub(super) fn body(matches: &ArgMatches) -> Map<String, Value> {
-    let mut retention = Map::new();
-    let mut bound = |name: &str, value: Option<u64>| {
-        if let Some(value) = value {
-            retention.insert(name.to_owned(), value.into());
-        }
+pub(super) fn body(matches: &ArgMatches) -> SettingsPatch<String> {
+    let retention = RetentionBody {
+        max_messages: matches.get_one("max-messages").copied(),
+        max_bytes: matches.get_one::<Size>("max-bytes").map(|size| size.bytes()),
+        max_age_seconds: matches.get_one("max-age").map(Duration::as_secs),
     };
-    bound("maxMessages", matches.get_one::<u64>("max-messages").copied());
-    bound("maxBytes", matches.get_one::<Size>("max-bytes").map(|size| size.bytes()));
-    bound("maxAgeSeconds", matches.get_one::<Duration>("max-age").map(Duration::as_secs));
-    let mut settings = Map::new();
-    if !retention.is_empty() {
-        settings.insert("retention".to_owned(), retention.into());
+    let permission =
+        |name: &String| if name == "manage" { EndPermissionBody::Manage } else { EndPermissionBody::Publish };
+    // The node refuses what is too long.
+    let end_after = |after: &Expiry| expire_after_seconds(*after).map(|seconds| seconds.try_into().unwrap_or(u32::MAX));
+    let presence_log = matches.get_one::<String>("presence-log").cloned();
+    SettingsPatch {
+        retention: (retention != RetentionBody::default()).then_some(Object(retention)),
+        presence: matches.get_one("presence").copied(),
+        expire_after_seconds: matches.get_one("expire-after").copied(),
+        end_permission: matches.get_one("end-permission").map(permission),
+        end_after_seconds: matches.get_one("end-after").map(end_after),
+        presence_log: (presence_log.is_some() || matches.get_flag("no-presence-log")).then_some(presence_log),
     }
-    if let Some(presence) = matches.get_one::<bool>("presence") {
-        settings.insert("presence".to_owned(), (*presence).into());
-    }
-    let presence_log = matches.get_one::<String>("presence-log");
-    if presence_log.is_some() || matches.get_flag("no-presence-log") {
-        settings.insert("presenceLog".to_owned(), json!(presence_log));
-    }
-    for (option, field) in [("expire-after", "expireAfterSeconds"), ("end-after", "endAfterSeconds")] {
-        if let Some(Expiry(after)) = matches.get_one::<Expiry>(option) {
-            settings.insert(field.to_owned(), json!(after.map(|after| after.as_secs())));
-        }
-    }
-    if let Some(permission) = matches.get_one::<String>("end-permission") {
-        settings.insert("endPermission".to_owned(), permission.as_str().into());
-    }
-    settings
 }
 
-/// A topic's retention, expiry and presence log, in the units that the options take.
-pub(super) fn describe(settings: &Value) -> String {
-    let retention = &settings["retention"];
-    let messages = retention["maxMessages"].as_u64().map(|messages| output::pluralize(messages, "message"));
-    let bytes = retention["maxBytes"].as_u64().map(|bytes| in_units(bytes, &SIZES));
-    let age = retention["maxAgeSeconds"].as_u64().map(|seconds| in_units(seconds, &TIMES));
-    let expiry = settings["expireAfterSeconds"].as_u64().map(|seconds| in_units(seconds, &TIMES));
-    let expiry = expiry.map(|after| format!("expires after {after}"));
-    let end = settings["endPermission"].as_str().map(|permission| format!("end needs {permission}"));
-    let idle = settings["endAfterSeconds"].as_u64().map(|seconds| format!("ends after {}", in_units(seconds, &TIMES)));
-    let log = settings["presenceLog"].as_str().map(|topic| format!("presence log in {topic}"));
-    [messages, bytes, age, idle, expiry, end, log].into_iter().flatten().collect::<Vec<_>>().join(", ")
+pub(super) fn of_topic(topic: &TopicBody) -> String {
+    let TopicBody { retention, end_after_seconds, expire_after_seconds, end_permission, presence_log, .. } = topic;
+    describe(*retention, *end_after_seconds, *expire_after_seconds, end_permission.as_ref(), presence_log.as_deref())
+}
+
+pub(super) fn of_policy(policy: &PolicyBody) -> String {
+    let PolicyBody { retention, end_after_seconds, expire_after_seconds, end_permission, presence_log, .. } = policy;
+    describe(*retention, *end_after_seconds, *expire_after_seconds, end_permission.as_ref(), presence_log.as_deref())
+}
+
+/// Settings in the units that the options take.
+fn describe(
+    retention: RetentionBody,
+    end_after_seconds: Option<u32>,
+    expire_after_seconds: Option<u64>,
+    end_permission: Option<&Open<EndPermissionBody>>,
+    presence_log: Option<&str>,
+) -> String {
+    let parts = [
+        retention.max_messages.map(|messages| output::pluralize(messages, "message")),
+        retention.max_bytes.map(|bytes| in_units(bytes, &SIZES)),
+        retention.max_age_seconds.map(|seconds| in_units(seconds, &TIMES)),
+        end_after_seconds.map(|seconds| format!("ends after {}", in_units(seconds.into(), &TIMES))),
+        expire_after_seconds.map(|seconds| format!("expires after {}", in_units(seconds, &TIMES))),
+        end_permission.map(|permission| format!("end needs {permission}")),
+        presence_log.map(|topic| format!("presence log in {topic}")),
+    ];
+    parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }
 
 /// Shows the server's warning about a topic's or a policy's settings, if it has one.
-pub(super) fn warn(command: &str, settings: &Value) {
-    if let Some(warning) = settings["warning"].as_str() {
+pub(super) fn warn(command: &str, warning: Option<&str>) {
+    if let Some(warning) = warning {
         report::notice(command, &format!("warning: {warning}"));
     }
 }
@@ -118,13 +123,14 @@ fn size(text: &str) -> anyhow::Result<Size> {
     config::size(text).context("is not a number of bytes, such as 65536, 64KiB or 16MiB")
 }
 
+/// How long a topic may go without a publish.
 fn expiry(text: &str) -> anyhow::Result<Expiry> {
     if text == "never" {
-        return Ok(Expiry(None));
+        return Ok(Expiry::Never);
     }
     let after = super::duration(text)?;
     ensure!(after >= Duration::from_secs(1), "is less than a second");
-    Ok(Expiry(Some(after)))
+    Ok(Expiry::AfterSeconds(after.as_secs()))
 }
 
 #[cfg(test)]

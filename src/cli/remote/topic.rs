@@ -1,12 +1,11 @@
 //! `repl topic`: lists, creates, changes and deletes topics.
 
-use std::slice;
-
 use anyhow::Context;
 use clap::{Arg, ArgMatches, Command};
 use serde_json::{Value, json};
 
-use super::{route, settings};
+use super::{read, route, settings};
+use crate::api::topics::{BulkResult, NewTopic, SettingsPatch, TopicBody, TopicPage};
 use crate::cli::arguments::{command_group, option};
 use crate::cli::report::notice;
 use crate::cli::{columns, output};
@@ -45,15 +44,14 @@ pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result
     if let Ok(Some(pattern)) = matches.try_get_one::<String>("match") {
         return bulk_edit(command, pattern, matches, client).await;
     }
-    let topic = match command {
+    let json = match command {
         "list" => return list(matches, client).await,
         "create" => {
-            let mut body = settings::body(matches);
-            body.insert("name".to_owned(), name()?.as_str().into());
+            let body = json!(new_topic(name()?.clone(), matches));
             client.send(Method::POST, "/topics", Idempotent::YES, |request| request.json(&body)).await?
         }
         "set" => {
-            let body = settings::body(matches);
+            let body = json!(settings::body(matches));
             client.send(Method::PATCH, &route(name()?), Idempotent::NO, |request| request.json(&body)).await?
         }
         "delete" => {
@@ -62,8 +60,15 @@ pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result
         }
         _ => client.send(Method::GET, &route(name()?), Idempotent::YES, |request| request).await?,
     };
-    settings::warn("topic", &topic);
-    Ok(output::choose(matches, &topic, || table(slice::from_ref(&topic))))
+    let topic: TopicBody = read(client, &json)?;
+    settings::warn("topic", topic.warning.as_deref());
+    Ok(output::choose(matches, &json, || table(&[topic])))
+}
+
+fn new_topic(name: String, matches: &ArgMatches) -> NewTopic<String> {
+    let SettingsPatch { retention, presence, expire_after_seconds, end_permission, end_after_seconds, presence_log } =
+        settings::body(matches);
+    NewTopic { name, retention, presence, expire_after_seconds, end_permission, end_after_seconds, presence_log }
 }
 
 /// `set` or `delete` with `--match`. Repeats the request, since each one handles a limited number of topics.
@@ -72,15 +77,16 @@ async fn bulk_edit(command: &str, pattern: &str, matches: &ArgMatches, client: &
     let mut topics = 0;
     loop {
         let written = if command == "set" {
-            let body = settings::body(matches);
+            let body = json!(settings::body(matches));
             let request =
                 client.send(Method::PATCH, "/topics", Idempotent::YES, |request| request.query(&query).json(&body));
             request.await?
         } else {
             client.send(Method::DELETE, "/topics", Idempotent::NO, |request| request.query(&query)).await?
         };
-        topics += written["topics"].as_u64().unwrap_or_default();
-        if written["more"] != true {
+        let written: BulkResult = read(client, &written)?;
+        topics += written.topics;
+        if written.more != Some(true) {
             break;
         }
     }
@@ -94,12 +100,11 @@ async fn list(matches: &ArgMatches, client: &Client) -> anyhow::Result<String> {
     loop {
         let query: Vec<_> =
             [("prefix", prefix.to_owned())].into_iter().chain(after.map(|after| ("after", after))).collect();
-        let mut page = client.send(Method::GET, "/topics", Idempotent::YES, |request| request.query(&query)).await?;
-        if let Some(page) = page.get_mut("topics").and_then(Value::as_array_mut) {
-            topics.append(page);
-        }
-        anonymous |= page["anonymous"] == true;
-        after = page["next"].as_str().map(str::to_owned);
+        let page = client.send(Method::GET, "/topics", Idempotent::YES, |request| request.query(&query)).await?;
+        let page: TopicPage<Value> = read(client, &page)?;
+        topics.extend(page.topics);
+        anonymous |= page.anonymous == Some(true);
+        after = page.next;
         if after.is_none() {
             break;
         }
@@ -108,17 +113,15 @@ async fn list(matches: &ArgMatches, client: &Client) -> anyhow::Result<String> {
         let advice = "to send one, use --token-file, REPL_TOKEN or a context (repl context add)";
         notice("topic", &format!("topics that need a token are not listed: {advice}"));
     }
-    Ok(output::choose(matches, &json!({ "topics": topics }), || table(&topics)))
+    let bodies = topics.iter().map(|topic| read(client, topic)).collect::<Result<Vec<_>, _>>()?;
+    Ok(output::choose(matches, &json!({ "topics": topics }), || table(&bodies)))
 }
 
-fn table(topics: &[Value]) -> String {
+fn table(topics: &[TopicBody]) -> String {
     let rows = topics.iter().map(|topic| {
-        let text = |name: &str| match &topic[name] {
-            Value::String(text) => text.clone(),
-            other => other.to_string(),
-        };
-        let retention = settings::describe(topic);
-        [text("name"), text("messages"), text("bytes"), text("nextSeq"), text("subscribers"), retention]
+        let TopicBody { name, messages, bytes, next_seq, subscribers, .. } = topic;
+        let keeps = settings::of_topic(topic);
+        [name.clone(), messages.to_string(), bytes.to_string(), next_seq.to_string(), subscribers.to_string(), keeps]
     });
     columns::table(&columns::rows(["TOPIC", "MESSAGES", "BYTES", "NEXT", "SUBSCRIBERS", "KEEPS"], rows))
 }

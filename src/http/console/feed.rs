@@ -3,7 +3,6 @@
 //! Samples are only taken while a console is open, and shared by all of them. `repl top` reads them too, also from nodes of
 //! other versions.
 
-use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -11,16 +10,15 @@ use std::time::Duration;
 use axum::body::{Body, Bytes};
 use axum::response::{IntoResponse, Response};
 use futures_util::stream;
-use serde::Serialize;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
+use crate::api::cluster::ClusterBody;
+use crate::api::feed::{History, Sample};
 use crate::domain::Timestamp;
-use crate::health::{Counters, Event, Load, POINT_INTERVAL, Point};
+use crate::health::{Counters, POINT_INTERVAL};
 use crate::http::App;
 use crate::http::access::Caller;
 use crate::http::retry_later::STREAM_HEADERS;
-use crate::http::routes::cluster::ClusterBody;
-use crate::http::routes::topics::TopicBody;
 use crate::node::{Node, StreamAuth};
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -40,31 +38,6 @@ pub(super) struct Sampler {
     started: Instant,
     /// The newest sample as an event, and when it was taken.
     newest: Arc<Mutex<Option<(Instant, Bytes)>>>,
-}
-
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Sample {
-    /// Time since the node started serving.
-    time_ms: u64,
-    cluster: ClusterBody,
-    topics: Vec<TopicBody>,
-    topic_count: usize,
-    /// The time by this node's clock, in milliseconds since 1970.
-    now: u64,
-    node: Counters,
-    load: Load,
-    node_loads: BTreeMap<u64, Load>,
-    history: History,
-}
-
-/// The load and the events of the cluster, oldest first.
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct History {
-    interval_ms: u128,
-    points: Vec<Point>,
-    events: Vec<Event>,
 }
 
 impl History {
@@ -128,7 +101,7 @@ impl Sample {
             topic_count: counts.topics,
             now: now.as_millis(),
             node: Counters { uptime_ms: time_ms, ..app.metrics.counters(&counts) },
-            load,
+            load: Some(load),
             node_loads,
             history: History::since(&app.node, now.minus(RECENT)),
         }

@@ -18,12 +18,13 @@ use axum::http::{HeaderMap, HeaderValue, Uri};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::{MethodRouter, get};
 
-use self::feed::{History, Sampler};
+use self::feed::Sampler;
 use self::files::FILES;
 use super::access::{Admin, Caller};
 use super::asset::{Asset, asset};
 use super::body::Json;
 use super::{App, Code, Origin, Problem};
+use crate::api::feed::History;
 use crate::domain::Timestamp;
 
 /// Its links are relative to `/console`, so that a proxy can serve the node below any path.

@@ -14,13 +14,13 @@ use axum::response::Response;
 use axum::routing::{delete, get, post};
 use axum::{Extension, Router};
 use futures_util::stream;
-use serde::{Deserialize, Serialize};
 use tokio::net::UnixListener;
 use tokio::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use super::{cluster, health, metrics_page, revocations};
+use crate::api::admin::{DifferenceBody, DigestBody, TransferBody, VerificationBody};
 use crate::domain::{NodeId, Position};
 use crate::http::access::Caller;
 use crate::http::body::Json;
@@ -62,13 +62,6 @@ fn routes(app: Arc<App>) -> Router {
         .with_state(app)
 }
 
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct TransferBody {
-    /// The next leader. Default: the most advanced voter.
-    to: Option<NodeId>,
-}
-
 #[derive(Debug)]
 struct RemoveQuery {
     force: bool,
@@ -78,36 +71,6 @@ impl FromParameters for RemoveQuery {
     fn from_parameters(parameters: &mut Parameters) -> Result<Self, Problem> {
         Ok(Self { force: parameters.parsed("force", "`true` or `false`")?.unwrap_or(false) })
     }
-}
-
-/// Whether all nodes have the same data.
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-struct VerificationBody {
-    /// The log entry at which the nodes were compared.
-    entry: u64,
-    nodes: Vec<DigestBody>,
-    /// Whether every node responded, and with the same digest (checksum of its state).
-    equal: bool,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    difference: Option<DifferenceBody>,
-}
-
-#[derive(Debug, Serialize)]
-struct DigestBody {
-    id: NodeId,
-    /// Null if the node did not respond in time.
-    digest: Option<String>,
-}
-
-/// The first difference between two nodes.
-#[derive(Debug, Serialize)]
-struct DifferenceBody {
-    nodes: [NodeId; 2],
-    /// Null if the difference isn't in a topic, or the topic was deleted.
-    topic: Option<String>,
-    /// The position of a message. Null if the difference isn't in a message.
-    position: Option<u64>,
 }
 
 impl From<Verification> for VerificationBody {

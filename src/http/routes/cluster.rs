@@ -8,92 +8,15 @@ use axum::extract::State;
 use serde::Serialize;
 use utoipa::{IntoParams, ToSchema};
 
+use crate::api::Open;
+use crate::api::cluster::{ClusterBody, NodeBody, RoleBody, StateBody};
 use crate::domain::ClockOffset;
-use crate::health::{FindingCode, Health};
+use crate::health::FindingCode;
 use crate::http::access::AnyPermission;
 use crate::http::body::Json;
 use crate::http::query::{self, FromParameters, Parameters, QueryString};
 use crate::http::{App, Problem};
 use crate::node::{Node, NodeState, NodeView, Role};
-
-#[derive(Debug, Serialize, ToSchema)]
-#[schema(as = Cluster)]
-pub(crate) struct ClusterBody {
-    /// The cluster's id.
-    #[schema(format = "uuid")]
-    cluster: String,
-    /// The id of the responding node.
-    node: u64,
-    /// The leader's id; null if this node knows of no leader.
-    leader: Option<u64>,
-    /// The Raft term.
-    term: u64,
-    health: Health,
-    nodes: Vec<NodeBody>,
-}
-
-#[derive(Debug, Serialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-#[schema(as = Node)]
-struct NodeBody {
-    /// Never reused for another node.
-    id: u64,
-    role: RoleBody,
-    /// Where clients reach the node.
-    client_url: String,
-    /// Where other nodes reach it. Only for admins.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    peer_addr: Option<String>,
-    state: StateBody,
-    /// Milliseconds since the responding node last heard from it, or was started. Absent if it is reachable.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    silent_ms: Option<u64>,
-    /// The position of the last message that it is known to have applied.
-    applied: u64,
-    /// How many messages it lags behind the most advanced node. Absent if it is unreachable.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    lag: Option<u64>,
-    /// CPU usage, from 0 to 1 for all cores. Absent if unknown, or if the node is unreachable.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    cpu: Option<f64>,
-    /// CPU cores; 0 if unknown.
-    cores: u32,
-    /// Client connections; 0 if the node is unreachable.
-    connections: u64,
-    /// The version of `repl` that it runs.
-    version: String,
-    /// By how many milliseconds its clock is ahead of the time that the leader stamps on log entries; negative if
-    /// behind. Absent if unknown.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    clock_offset_ms: Option<i64>,
-    /// Free bytes on the disk of its data directory. Only for admins; absent if unknown.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    disk_free_bytes: Option<u64>,
-    /// The size of that disk.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    disk_bytes: Option<u64>,
-}
-
-/// Leaders and followers vote, learners don't.
-#[derive(Debug, Serialize, ToSchema)]
-#[serde(rename_all = "lowercase")]
-#[schema(as = Role)]
-enum RoleBody {
-    Leader,
-    Follower,
-    Learner,
-}
-
-/// `suspect`: has missed some heartbeats. `draining`: about to stop.
-#[derive(Debug, Serialize, ToSchema)]
-#[serde(rename_all = "lowercase")]
-#[schema(as = NodeState)]
-enum StateBody {
-    Up,
-    Suspect,
-    Down,
-    Draining,
-}
 
 /// Inspect the cluster
 #[utoipa::path(get, path = "/cluster", operation_id = "getCluster", tag = "operations",
@@ -154,7 +77,7 @@ impl ClusterBody {
     /// As an operator sees it, but without the clients that limits have refused: monitors show no token.
     pub(crate) fn for_monitors(node: &Node) -> Self {
         let mut body = Self::new(node, true);
-        let findings = body.health.findings.iter_mut();
+        let findings = body.health.iter_mut().flat_map(|health| &mut health.findings);
         findings.filter(|finding| finding.code == FindingCode::LimitReached).for_each(|finding| finding.cause = None);
         body
     }
@@ -170,7 +93,7 @@ impl ClusterBody {
             node: view.node.get(),
             leader: view.leader.map(|leader| leader.get()),
             term: view.term,
-            health,
+            health: Some(health),
             nodes: view.nodes.into_iter().map(|view| NodeBody::new(node, view, is_admin)).collect(),
         }
     }
@@ -181,19 +104,19 @@ impl NodeBody {
         let disk = node.disk_of(view.id).filter(|_| is_admin && view.state.is_reachable());
         Self {
             id: view.id.get(),
-            role: match view.role {
+            role: Open::Known(match view.role {
                 Role::Leader => RoleBody::Leader,
                 Role::Follower => RoleBody::Follower,
                 Role::Learner => RoleBody::Learner,
-            },
+            }),
             client_url: view.client_url,
             peer_addr: is_admin.then_some(view.peer_addr),
-            state: match view.state {
+            state: Open::Known(match view.state {
                 NodeState::Up => StateBody::Up,
                 NodeState::Suspect => StateBody::Suspect,
                 NodeState::Down => StateBody::Down,
                 NodeState::Draining => StateBody::Draining,
-            },
+            }),
             silent_ms: view.silence.map(|silence| u64::try_from(silence.as_millis()).unwrap_or(u64::MAX)),
             applied: view.applied.get(),
             lag: view.lag,

@@ -11,11 +11,12 @@ use axum::response::{AppendHeaders, IntoResponse, Response};
 use utoipa::{IntoParams, ToSchema};
 
 use super::unknown_parameters::AFTER_SYNONYMS;
+use crate::api::topics::TopicNameSchema;
 use crate::domain::{Cursor, Position};
 use crate::http::access::{self, Topic};
 use crate::http::body::JSON;
 use crate::http::gzip::{self, AcceptsGzip};
-use crate::http::path::{TopicNameSchema, TopicPath};
+use crate::http::path::TopicPath;
 use crate::http::query::{FromParameters, Parameters, QueryString};
 use crate::http::requester::Requester;
 use crate::http::{App, Code, Problem};

@@ -6,10 +6,9 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use futures_util::{StreamExt, stream};
-use serde::Serialize;
-use utoipa::{IntoParams, ToSchema};
+use utoipa::IntoParams;
 
-use super::topics::SettingsPatch;
+use crate::api::topics::{BulkResult, SettingsPatch};
 use crate::auth::Action;
 use crate::domain::topic_settings::SettingsChange;
 use crate::domain::{Pattern, Selection, TopicName};
@@ -41,16 +40,6 @@ impl FromParameters for MatchQuery {
         let pattern = parameters.one("match")?.ok_or_else(|| query::invalid("match", "say which topics to change"))?;
         Ok(Self { pattern: Pattern::parse(&pattern)? })
     }
-}
-
-#[derive(Debug, Serialize, ToSchema)]
-#[schema(as = Changed)]
-pub(crate) struct BulkResult {
-    /// How many topics were changed or deleted. Those that had the settings already don't count.
-    topics: u64,
-    /// `true` if there are more: send the request again. Otherwise absent.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    more: Option<bool>,
 }
 
 /// Change many topics

@@ -7,16 +7,18 @@ use std::sync::Arc;
 
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
-use super::publish::{self, Age, BatchMessage, MessageBody, NDJSON};
+use super::publish::{self, Age, MessageBody, NDJSON};
+use crate::api::Object;
+use crate::api::messages::{BatchMessage, LinesBody, StoredLine};
+use crate::api::topics::TopicNameSchema;
 use crate::auth::Action;
 use crate::domain::{NewMessage, TopicName};
-use crate::http::body::{self, Json, Object};
+use crate::http::body::{self, Json};
 use crate::http::limits::Limit;
-use crate::http::path::TopicNameSchema;
 use crate::http::requester::Requester;
 use crate::http::{App, Code, Problem};
 use crate::node::{LinesError, Stored};
@@ -50,23 +52,6 @@ pub(crate) struct LineBody<'a> {
     #[serde(borrow, default)]
     #[schema(min_length = 1, max_length = 255, pattern = r"^[^\u0000-\u001f\u007f-\u009f]+$")]
     key: Option<Cow<'a, str>>,
-}
-
-#[derive(Debug, Serialize, ToSchema)]
-pub(crate) struct LinesBody {
-    /// One for each line, in the same order.
-    messages: Vec<StoredLine>,
-}
-
-#[derive(Debug, Serialize, ToSchema)]
-pub(crate) struct StoredLine {
-    topic: String,
-    /// The message's cursor.
-    id: String,
-    /// The message's number in the topic.
-    seq: u64,
-    /// Whether the message had already been stored with this idempotency key.
-    repeated: bool,
 }
 
 /// What the lines with `end` have led to so far.

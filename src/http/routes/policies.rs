@@ -8,82 +8,19 @@ use axum::extract::{FromRequestParts, State};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
-use serde::{Deserialize, Serialize};
-use utoipa::{IntoParams, ToSchema};
+use utoipa::IntoParams;
 
-use super::topics::SettingsPatch;
-use crate::domain::topic_settings::TopicSettings;
-use crate::domain::topic_settings::{SettingsChange, TopicPolicy};
-use crate::domain::{Expiry, Pattern, Selection, TopicName};
+use crate::api::Open;
+use crate::api::policies::{NewPolicy, PolicyBody, PolicyList};
+use crate::api::settings::{EndPermissionBody, expire_after_seconds};
+use crate::api::topics::SettingsPatch;
+use crate::domain::topic_settings::{SettingsChange, TopicPolicy, TopicSettings};
+use crate::domain::{Pattern, Selection};
 use crate::http::access::Admin;
-use crate::http::body::{self, EndPermissionBody, Json, Object, RetentionBody};
-use crate::http::path::TopicNameSchema;
+use crate::http::body::{self, Json};
 use crate::http::requester::Requester;
 use crate::http::{App, Code, Problem, path};
 use crate::state::PolicyRow;
-
-/// Default settings for new topics. Omitted ones come from the node that is asked to create the topic.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub(crate) struct NewPolicy {
-    #[schema(value_type = Option<RetentionBody>)]
-    retention: Option<Object<RetentionBody>>,
-    /// Whether the topics have presence.
-    presence: Option<bool>,
-    /// Whether a publish creates a topic.
-    auto_create: Option<bool>,
-    /// Seconds without a publish after which a topic is deleted. `null` or left out: never.
-    #[serde(default, deserialize_with = "body::expiry")]
-    #[schema(value_type = Option<u64>, format = "uint64", minimum = 1)]
-    expire_after_seconds: Option<Expiry>,
-    /// Who may end the topics. Default: `publish`.
-    end_permission: Option<EndPermissionBody>,
-    /// Seconds without a publish after which a topic is ended. `null` or left out: never.
-    #[serde(default, deserialize_with = "body::end_after")]
-    #[schema(value_type = Option<u32>, minimum = 1, maximum = 86400)]
-    end_after_seconds: Option<Option<u32>>,
-    /// The topic to which joins and leaves are appended. Needs the permission to publish there. `null` or left out: none.
-    #[serde(default, deserialize_with = "body::presence_log")]
-    #[schema(value_type = Option<TopicNameSchema>)]
-    presence_log: Option<Option<TopicName>>,
-}
-
-#[derive(Debug, Serialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-#[schema(as = Policy)]
-pub(crate) struct PolicyBody {
-    /// If several patterns match a topic, the most specific one applies.
-    pattern: String,
-    retention: RetentionBody,
-    /// Whether the topics have presence. Absent: as the node is configured.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    presence: Option<bool>,
-    /// Whether a publish creates a topic. Absent: as the node is configured.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    auto_create: Option<bool>,
-    /// Seconds without a publish after which a topic is deleted. Absent: never.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(format = "uint64")]
-    expire_after_seconds: Option<u64>,
-    /// Who may end the topics. Absent: `publish`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    end_permission: Option<EndPermissionBody>,
-    /// Seconds without a publish after which a topic is ended. Absent: never.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    end_after_seconds: Option<u32>,
-    /// The topic to which joins and leaves are appended. Absent: none.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    presence_log: Option<String>,
-    /// Why the settings may not do what was meant. Usually absent.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    warning: Option<String>,
-}
-
-/// All policies, in byte order of their patterns.
-#[derive(Debug, Serialize, ToSchema)]
-pub(crate) struct PolicyList {
-    policies: Vec<PolicyBody>,
-}
 
 /// The path of a policy's routes.
 #[derive(Debug, IntoParams)]
@@ -187,8 +124,8 @@ impl App {
             retention: retention.into(),
             presence,
             auto_create,
-            expire_after_seconds: body::expire_after_seconds(expiry),
-            end_permission: EndPermissionBody::unless_default(end.permission),
+            expire_after_seconds: expire_after_seconds(expiry),
+            end_permission: EndPermissionBody::unless_default(end.permission).map(Open::Known),
             end_after_seconds: end.after_seconds,
             presence_log: presence_log.map(Into::into),
             warning,

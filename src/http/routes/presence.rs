@@ -9,6 +9,7 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 use utoipa::{IntoParams, ToSchema};
 
+use crate::api::presence::{MemberBody, RosterBody, UserBody, UserTopic};
 use crate::auth::Action;
 use crate::domain::{MemberData, UserId};
 use crate::http::access::{self, Caller, Topic, User};
@@ -41,37 +42,6 @@ impl FromParameters for MembersQuery {
     }
 }
 
-/// A user who subscribes to a topic.
-#[derive(Debug, Serialize, ToSchema)]
-#[schema(as = Member)]
-pub(crate) struct MemberBody {
-    /// The `sub` of the user's token.
-    id: String,
-    /// When the user joined. RFC 3339, with millisecond precision.
-    #[schema(format = DateTime)]
-    since: String,
-    /// Data for other members, from the user's token.
-    #[schema(value_type = Option<Object>)]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    data: Option<Box<RawValue>>,
-}
-
-/// A page of a topic's members, in byte order of their ids.
-#[derive(Debug, Serialize, ToSchema)]
-#[schema(as = Roster)]
-pub(crate) struct RosterBody {
-    topic: String,
-    /// Increases with each change of presence in the cluster. `repl.presence` events with a higher version aren't
-    /// included.
-    version: u64,
-    /// All members, not only those on this page.
-    count: usize,
-    members: Vec<MemberBody>,
-    /// Send this as `after` for the next page. Absent on the last page.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    next: Option<String>,
-}
-
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = Occupancy)]
 pub(crate) struct SubscriberCountBody {
@@ -80,31 +50,6 @@ pub(crate) struct SubscriberCountBody {
     streams: u64,
     /// Whether all nodes responded.
     complete: bool,
-}
-
-#[derive(Debug, Serialize, ToSchema)]
-#[schema(as = UserPresence)]
-pub(crate) struct UserBody {
-    id: String,
-    /// Whether the user is a member of any topic.
-    online: bool,
-    /// When the user came online. RFC 3339, with millisecond precision.
-    #[schema(format = DateTime)]
-    #[serde(skip_serializing_if = "Option::is_none")]
-    since: Option<String>,
-    /// The topics that the user is a member of. Only those that the token may read.
-    topics: Vec<UserTopic>,
-}
-
-#[derive(Debug, Serialize, ToSchema)]
-pub(crate) struct UserTopic {
-    topic: String,
-    /// When the user joined. RFC 3339, with millisecond precision.
-    #[schema(format = DateTime)]
-    since: String,
-    /// The nodes that the user's streams are open on. Only for admins.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    nodes: Option<Vec<u64>>,
 }
 
 /// List a topic's members

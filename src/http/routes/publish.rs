@@ -11,16 +11,18 @@ use axum::http::header::CONTENT_TYPE;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::value::RawValue;
 use tokio::time::Instant;
 use utoipa::ToSchema;
 
 use super::history::Message;
 use super::unknown_parameters::is_similar;
+use crate::api::Object;
+use crate::api::messages::{BatchBody, BatchMessage};
 use crate::domain::{Cursor, EndPermission, EventType, Headers, IdempotencyKey, JsonText, NewMessage, Seq, TopicName};
 use crate::http::access::{self, Caller, Topic};
-use crate::http::body::{self, JSON, Json, Object};
+use crate::http::body::{self, JSON, Json};
 use crate::http::path::{HadUnescapedSlashes, TopicPath};
 use crate::http::query::invalid;
 use crate::http::requester::Requester;
@@ -74,22 +76,6 @@ pub(crate) struct MessageBody<'a> {
 enum Published {
     Message(Message),
     Batch(BatchBody),
-}
-
-#[derive(Debug, Serialize, ToSchema)]
-pub(crate) struct BatchBody {
-    /// One for each line, in the same order.
-    messages: Vec<BatchMessage>,
-}
-
-#[derive(Debug, Serialize, ToSchema)]
-pub(crate) struct BatchMessage {
-    /// The message's cursor.
-    pub(super) id: String,
-    /// The message's number in the topic.
-    pub(super) seq: u64,
-    /// Whether the message had already been stored with this idempotency key.
-    pub(super) repeated: bool,
 }
 
 /// Publish

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use axum::extract::State;
 use axum::http::StatusCode;
-use serde::{Deserialize, Serialize};
-use utoipa::{IntoParams, ToSchema};
+use utoipa::IntoParams;
 
+use crate::api::revocations::{ListedRevocation, NewRevocation, RevocationList};
 use crate::auth::TokenPolicy;
 use crate::domain::{RevocationTarget, TicketId, Timestamp, TokenIdentity};
 use crate::http::access::{Admin, Caller};
@@ -20,44 +20,6 @@ use crate::state::Revocation;
 
 /// How long a revocation outlives the tokens: the nodes' clocks may differ.
 const CLOCK_SKEW_MAX: Duration = Duration::from_secs(60);
-
-/// What to revoke: exactly one of these.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-#[schema(as = Revocation)]
-pub(crate) struct NewRevocation {
-    /// The id of a token (`jti`). Tickets that were created with it are revoked, too.
-    #[schema(min_length = 1, max_length = 255)]
-    token: Option<String>,
-    /// A subject (`sub`): all of its tokens that were issued until now or have no `iat`, and their tickets.
-    #[schema(min_length = 1, max_length = 255)]
-    subject: Option<String>,
-    ticket: Option<String>,
-}
-
-#[derive(Debug, Serialize, ToSchema)]
-pub(crate) struct RevocationList {
-    /// Newest first.
-    revocations: Vec<ListedRevocation>,
-}
-
-/// It has either `token` or `subject`.
-#[derive(Debug, Serialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct ListedRevocation {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(nullable = false)]
-    token: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(nullable = false)]
-    subject: Option<String>,
-    /// RFC 3339.
-    #[schema(format = DateTime)]
-    revoked_at: String,
-    /// When it is forgotten. RFC 3339.
-    #[schema(format = DateTime)]
-    expires_at: String,
-}
 
 #[derive(Debug, IntoParams)]
 #[into_params(parameter_in = Query)]

@@ -11,9 +11,9 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::subscribe::{NARROWED_MAX, SELECTED_MAX};
+use crate::api::topics::TopicNameSchema;
 use crate::domain::{Pattern, Selection, TicketId, Timestamp, TopicName};
 use crate::http::body::Json;
-use crate::http::path::TopicNameSchema;
 use crate::http::requester::Requester;
 use crate::http::{App, Code, Problem, ticket};
 use crate::state::Ticket;

@@ -8,14 +8,16 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::http::header::LOCATION;
 use axum::response::{IntoResponse, Response};
-use serde::{Deserialize, Serialize};
-use utoipa::{IntoParams, ToSchema};
+use utoipa::IntoParams;
 
+use crate::api::settings::{EndPermissionBody, expire_after_seconds};
+use crate::api::topics::{NewTopic, SettingsPatch, TopicBody, TopicPage};
+use crate::api::{Object, Open};
 use crate::domain::topic_settings::{SettingsChange, TopicSettings};
-use crate::domain::{EndPermission, EndingChange, Expiry, Pattern, Selection, TopicName};
+use crate::domain::{EndPermission, EndingChange, Pattern, Selection, TopicName};
 use crate::http::access::{self, Caller, Topic};
-use crate::http::body::{self, EndPermissionBody, Json, Object, RetentionBody};
-use crate::http::path::{self, TopicNameSchema, TopicPath};
+use crate::http::body::{self, Json};
+use crate::http::path::{self, TopicPath};
 use crate::http::query::{self, FromParameters, Parameters, QueryString};
 use crate::http::requester::Requester;
 use crate::http::{App, Problem};
@@ -24,116 +26,6 @@ use crate::state::Search;
 use crate::state::topics::TopicInfo;
 
 const PAGE_TOPICS_MAX: usize = 1_000;
-
-/// A topic to create.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub(crate) struct NewTopic {
-    #[schema(value_type = TopicNameSchema)]
-    name: String,
-    /// Omitted limits come from the topic policy (defaults by name pattern), or else from the node's defaults.
-    #[schema(value_type = Option<RetentionBody>)]
-    retention: Option<Object<RetentionBody>>,
-    /// Whether the topic has presence. Default: from the topic policy, or else the node's setting.
-    presence: Option<bool>,
-    /// Seconds without a publish after which the topic is deleted. `null`: never. Default: from the topic policy, or
-    /// else never.
-    #[serde(default, deserialize_with = "body::expiry")]
-    #[schema(value_type = Option<u64>, format = "uint64", minimum = 1)]
-    expire_after_seconds: Option<Expiry>,
-    /// Who may end the topic. Default: from the topic policy, or else `publish`.
-    end_permission: Option<EndPermissionBody>,
-    /// Seconds without a publish after which the topic is ended. `null`: never. Default: from the topic policy, or else
-    /// never.
-    #[serde(default, deserialize_with = "body::end_after")]
-    #[schema(value_type = Option<u32>, minimum = 1, maximum = 86400)]
-    end_after_seconds: Option<Option<u32>>,
-    /// The topic to which joins and leaves are appended. For operators and backends that may publish there. `null`: none. Default:
-    /// from the topic policy, or else none.
-    #[serde(default, deserialize_with = "body::presence_log")]
-    #[schema(value_type = Option<TopicNameSchema>)]
-    presence_log: Option<Option<TopicName>>,
-}
-
-/// Changes to a topic.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-#[schema(as = TopicChange)]
-pub(crate) struct SettingsPatch {
-    /// Limits that are left out don't change.
-    #[schema(value_type = Option<RetentionBody>)]
-    pub(super) retention: Option<Object<RetentionBody>>,
-    /// Whether the topic has presence.
-    pub(super) presence: Option<bool>,
-    /// Seconds without a publish after which the topic is deleted. `null`: never.
-    #[serde(default, deserialize_with = "body::expiry")]
-    #[schema(value_type = Option<u64>, format = "uint64", minimum = 1)]
-    pub(super) expire_after_seconds: Option<Expiry>,
-    /// Who may end the topic.
-    pub(super) end_permission: Option<EndPermissionBody>,
-    /// Seconds without a publish after which the topic is ended. `null`: never.
-    #[serde(default, deserialize_with = "body::end_after")]
-    #[schema(value_type = Option<u32>, minimum = 1, maximum = 86400)]
-    pub(super) end_after_seconds: Option<Option<u32>>,
-    /// The topic to which joins and leaves are appended. For operators and backends that may publish there. `null`: none.
-    #[serde(default, deserialize_with = "body::presence_log")]
-    #[schema(value_type = Option<TopicNameSchema>)]
-    pub(super) presence_log: Option<Option<TopicName>>,
-}
-
-#[derive(Debug, Serialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-#[schema(as = Topic)]
-pub(crate) struct TopicBody {
-    name: String,
-    /// Retained messages.
-    messages: u64,
-    /// Bytes of their values, headers and types.
-    bytes: u64,
-    /// The `seq` of the oldest retained message, or `nextSeq` if there is none.
-    first_seq: u64,
-    /// The `seq` that the next message will have.
-    next_seq: u64,
-    /// Streams of the topic on this node.
-    subscribers: usize,
-    retention: RetentionBody,
-    /// Whether the topic has presence.
-    presence: bool,
-    /// Seconds without a publish after which the topic is deleted. Absent: never.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(format = "uint64")]
-    expire_after_seconds: Option<u64>,
-    /// Who may end the topic. Absent: `publish`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    end_permission: Option<EndPermissionBody>,
-    /// Seconds without a publish after which the topic is ended. Absent: never.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    end_after_seconds: Option<u32>,
-    /// The topic to which joins and leaves are appended. Absent: none.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    presence_log: Option<String>,
-    /// Why the settings may not do what was meant. Usually absent.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    warning: Option<String>,
-    /// `true` if the topic was closed by a final message. Otherwise absent.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    ended: Option<bool>,
-    /// RFC 3339, with millisecond precision.
-    #[schema(format = DateTime)]
-    created_at: String,
-}
-
-/// A page of topics, in byte order of their names.
-#[derive(Debug, Serialize, ToSchema)]
-pub(crate) struct TopicPage {
-    topics: Vec<TopicBody>,
-    /// Send this as `after` for the next page. Absent on the last page.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    next: Option<String>,
-    /// `true` if the node requires tokens and none was sent, so that topics may be missing. Otherwise absent.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    anonymous: Option<bool>,
-}
 
 #[derive(Debug, IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -295,7 +187,7 @@ impl App {
         let permission = if self.is_inbox(&info.name) { EndPermission::Manage } else { end.permission };
         TopicBody {
             warning: body::age_warning(retention, expiry).or_else(|| self.log_warning(presence_log.as_ref(), presence)),
-            end_permission: EndPermissionBody::unless_default(permission),
+            end_permission: EndPermissionBody::unless_default(permission).map(Open::Known),
             end_after_seconds: end.after_seconds,
             presence_log: presence_log.map(Into::into),
             name: info.name.into(),
@@ -306,7 +198,7 @@ impl App {
             subscribers,
             retention: retention.into(),
             presence,
-            expire_after_seconds: body::expire_after_seconds(expiry),
+            expire_after_seconds: expire_after_seconds(expiry),
             ended: info.ended.then_some(true),
             created_at: info.created_at.to_string(),
         }

@@ -9,15 +9,16 @@ use tokio::runtime::Builder;
 
 use super::sockets::Server;
 use super::*;
+use crate::api::Object;
+use crate::api::revocations::NewRevocation;
+use crate::api::topics::NewTopic;
 use crate::domain::{Cursor, Pattern, TopicName};
 use crate::fuzz::Target;
-use crate::http::body::Object;
 use crate::http::query::{FromParameters, QueryString};
 use crate::http::routes::history::MessagesQuery;
-use crate::http::routes::revocations::NewRevocation;
 use crate::http::routes::subscribe::{SelectionQuery, StreamQuery};
 use crate::http::routes::tickets::NewTicket;
-use crate::http::routes::topics::{NewTopic, TopicsQuery};
+use crate::http::routes::topics::TopicsQuery;
 use crate::http::routes::{publish, start_position};
 
 fn corpus(texts: &[&str]) -> Vec<Vec<u8>> {

@@ -8,10 +8,13 @@ use clap::parser::ValueSource;
 use clap::{ArgMatches, Command, value_parser};
 use futures_util::future::join_all;
 use jiff::Timestamp;
+use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::runtime::Builder;
 
-use self::verdict::{Finding, Level, Thresholds, check_cluster};
+use self::verdict::{ClusterFigures, Finding, Level, Thresholds, check_cluster};
+use super::read;
+use crate::api::cluster::ClusterBody;
 use crate::cli::arguments::option;
 use crate::cli::health;
 use crate::cli::output::{self, CommandOutput};
@@ -64,7 +67,7 @@ pub(super) fn run(matches: &ArgMatches, options: anyhow::Result<Options>) -> Com
     });
     let report = inspected.unwrap_or_else(|error| Report {
         findings: vec![Finding::new(Level::Unknown, format!("{error:#}"))],
-        measured: json!({}),
+        measured: None,
         health: None,
         thresholds: Thresholds::default(),
     });
@@ -77,9 +80,18 @@ struct Report {
     health: Option<Health>,
     /// Detected problems.
     findings: Vec<Finding>,
-    /// The performance data for monitors.
-    measured: Value,
+    /// `None` if the command has failed.
+    measured: Option<Measured>,
     thresholds: Thresholds,
+}
+
+/// The performance data for monitors.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Measured {
+    #[serde(flatten)]
+    cluster: Option<ClusterFigures>,
+    certificate_days: Option<i64>,
 }
 
 async fn inspect(matches: &ArgMatches, options: Options) -> anyhow::Result<Report> {
@@ -110,12 +122,12 @@ async fn inspect(matches: &ArgMatches, options: Options) -> anyhow::Result<Repor
     // Ready servers first: one that is partitioned may have an outdated view of the cluster.
     let responding = clients.iter().zip(&ready).filter(|(_, response)| responds(response));
     let (ready_ones, others): (Vec<_>, Vec<_>) = responding.partition(|(_, response)| response.is_ok());
-    let mut cluster = Value::Null;
+    let mut cluster = None;
     let mut first_error = None;
     for (client, _) in ready_ones.into_iter().chain(others) {
-        match client.get_once("/cluster").await {
-            Ok(view) if verdict::is_cluster(&view) => {
-                cluster = view;
+        match client.get_once("/cluster").await.and_then(|view| read::<ClusterBody>(client, &view)) {
+            Ok(view) if !view.nodes.is_empty() => {
+                cluster = Some(view);
                 break;
             }
             Ok(_) => first_error = first_error.or(Some(ClientError::Garbled(client.server()))),
@@ -123,8 +135,9 @@ async fn inspect(matches: &ArgMatches, options: Options) -> anyhow::Result<Repor
         }
     }
 
+    let cluster = cluster.as_ref();
     // Whether the caller has `admin` rights.
-    let is_operator = verdict::is_for_operator(&cluster);
+    let is_operator = cluster.is_some_and(verdict::is_for_operator);
     let certificates_of = async |(client, ready): (&Client, &Result<Value, ClientError>)| {
         if responds(ready) {
             client.certificates(is_operator).await.unwrap_or_default()
@@ -142,18 +155,14 @@ async fn inspect(matches: &ArgMatches, options: Options) -> anyhow::Result<Repor
         thresholds.overridden.extend((!expiring.is_empty()).then_some(FindingCode::CertificateExpiring));
         findings.extend(expiring);
         let error = response.as_ref().err();
-        findings.extend(error.and_then(|error| check_error(&server, error, level, &cluster, &thresholds)));
+        findings.extend(error.and_then(|error| check_error(&server, error, level, cluster, &thresholds)));
     }
     if let Some(last) = findings.last_mut().filter(|_| !ready.iter().any(responds)) {
         last.text += ". Check that the node is running, or name the others with --server";
     }
-    let mut measured = json!({});
-    let health = (!cluster.is_null()).then(|| health::of(&cluster));
-    if !cluster.is_null() {
-        findings.extend(check_cluster(&cluster, &thresholds));
-        measured = verdict::measure(&cluster);
-    }
-    if let (Some(first_error), Value::Null) = (first_error, cluster) {
+    if let Some(cluster) = cluster {
+        findings.extend(check_cluster(cluster, &thresholds));
+    } else if let Some(first_error) = first_error {
         if findings.is_empty() {
             bail!(
                 "can't get the state of the cluster: {first_error}. This command takes a token from --token-file or REPL_TOKEN"
@@ -161,10 +170,9 @@ async fn inspect(matches: &ArgMatches, options: Options) -> anyhow::Result<Repor
         }
         findings.push(Finding::new(Level::Unknown, format!("can't get the state of the cluster: {first_error}")));
     }
-    if let Value::Object(measured) = &mut measured {
-        measured.insert("certificateDays".to_owned(), certificates::days(&presented, now).into());
-    }
-    Ok(Report { health, findings, measured, thresholds })
+    let measured =
+        Measured { cluster: cluster.map(verdict::measure), certificate_days: certificates::days(&presented, now) };
+    Ok(Report { health: cluster.map(health::of), findings, measured: Some(measured), thresholds })
 }
 
 /// The finding for a server that is not ready. `None` if the findings on the cluster already cover it.
@@ -172,14 +180,15 @@ fn check_error(
     server: &Server,
     error: &ClientError,
     level: Level,
-    cluster: &Value,
+    cluster: Option<&ClusterBody>,
     thresholds: &Thresholds,
 ) -> Option<Finding> {
     match error {
         error if error.tls_fault() == Some(TlsFault::Expired) => Some(certificates::expired(server)),
-        ClientError::Problem { .. } => (cluster.is_null() || health::of(cluster).writable)
+        ClientError::Problem { .. } => cluster
+            .is_none_or(|cluster| health::of(cluster).writable)
             .then(|| Finding::new(level, format!("{server} is not ready: {error}"))),
-        _ if verdict::reports_down(cluster, thresholds, &server.to_string()) => None,
+        _ if cluster.is_some_and(|cluster| verdict::reports_down(cluster, thresholds, &server.to_string())) => None,
         ClientError::Timeout(_) => Some(Finding::new(level, format!("{error} from {server}"))),
         _ => Some(Finding::new(level, error.to_string())),
     }
@@ -197,24 +206,26 @@ impl Report {
             .iter()
             .map(|Finding { level, text }| json!({ "status": level.name(), "text": text }))
             .collect();
-        json!({ "status": self.level().name(), "findings": findings, "measured": self.measured })
+        let measured = self.measured.as_ref().map_or_else(|| json!({}), |measured| json!(measured));
+        json!({ "status": self.level().name(), "findings": findings, "measured": measured })
     }
 
     fn line(&self) -> String {
-        let number = |name: &str| self.measured[name].as_u64();
-        let mut texts: Vec<String> = self.findings.iter().map(|finding| finding.text.clone()).collect();
-        if texts.is_empty() {
-            let leader = number("leader").unwrap_or_default();
-            let (up, voters) = (number("votersUp").unwrap_or_default(), number("voters").unwrap_or_default());
-            texts.push(format!("node {leader} is the leader, {up} of {voters} voters are up"));
-        }
         let Thresholds { lag_warning, lag_critical, certificate_days, .. } = self.thresholds;
-        let lag = number("lag").map(|lag| format!("lag={lag};{lag_warning};{lag_critical}"));
-        let plain = ["nodes", "down", "votersUp", "connections"];
-        let plain = plain.into_iter().filter_map(|name| number(name).map(|number| format!("{name}={number}")));
-        let days = self.measured["certificateDays"].as_i64();
-        let days = days.map(|days| format!("certificateDays={days};{certificate_days}:;0:"));
-        let measured: Vec<String> = lag.into_iter().chain(plain).chain(days).collect();
+        let mut texts: Vec<String> = self.findings.iter().map(|finding| finding.text.clone()).collect();
+        let mut measured = Vec::new();
+        if let Some(Measured { cluster: Some(cluster), .. }) = &self.measured {
+            let ClusterFigures { leader, nodes, down, voters, voters_up, lag, connections, .. } = cluster;
+            if texts.is_empty() {
+                let leader = leader.unwrap_or_default();
+                texts.push(format!("node {leader} is the leader, {voters_up} of {voters} voters are up"));
+            }
+            measured.push(format!("lag={lag};{lag_warning};{lag_critical}"));
+            measured.push(format!("nodes={nodes} down={down} votersUp={voters_up} connections={connections}"));
+        }
+        if let Some(Measured { certificate_days: Some(days), .. }) = self.measured {
+            measured.push(format!("certificateDays={days};{certificate_days}:;0:"));
+        }
         let bar = if measured.is_empty() { "" } else { " | " };
         let texts: Vec<&str> = texts.iter().map(|text| text.trim_end_matches('.')).collect();
         let texts = match &self.health {

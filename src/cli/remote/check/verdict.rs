@@ -1,9 +1,9 @@
 //! Applies the thresholds of the command line to the health of a cluster.
 
-use serde_json::{Value, json};
+use serde::Serialize;
 
-use crate::cli::exit;
-use crate::cli::health::{self, nodes, responds, voters};
+use crate::api::cluster::{ClusterBody, NodeBody};
+use crate::cli::{exit, health};
 use crate::domain::NodeId;
 use crate::health::{Finding as HealthFinding, FindingCode, Severity};
 
@@ -64,15 +64,15 @@ pub(super) struct Thresholds {
 }
 
 /// The findings of a response of `/cluster`.
-pub(super) fn check_cluster(cluster: &Value, thresholds: &Thresholds) -> Vec<Finding> {
+pub(super) fn check_cluster(cluster: &ClusterBody, thresholds: &Thresholds) -> Vec<Finding> {
     let health = health::of(cluster);
-    let down = nodes(cluster).filter(|node| !responds(node)).count() as u64;
-    let lagging = |node: &Value| {
-        let lag = node["lag"].as_u64()?;
-        let finding = HealthFinding::node_lagging(NodeId::new(node["id"].as_u64()?), lag);
+    let down = cluster.down().count() as u64;
+    let lagging = |node: &NodeBody| {
+        let lag = node.lag?;
+        let finding = HealthFinding::node_lagging(NodeId::new(node.id), lag);
         Some((level(lag, thresholds.lag_warning, thresholds.lag_critical)?, finding))
     };
-    let lagging: Vec<(Level, HealthFinding)> = nodes(cluster).filter_map(lagging).collect();
+    let lagging: Vec<(Level, HealthFinding)> = cluster.nodes.iter().filter_map(lagging).collect();
     let level_of = |finding: &HealthFinding| match finding.code {
         // The `NoQuorum` finding already lists the nodes that are down.
         FindingCode::NodeDown if health.has(FindingCode::NoQuorum) && finding.cause.is_none() => None,
@@ -83,41 +83,48 @@ pub(super) fn check_cluster(cluster: &Value, thresholds: &Thresholds) -> Vec<Fin
     };
     let reported = health.findings.iter().filter_map(|finding| Some(Finding::new(level_of(finding)?, finding.line())));
     let lagging = lagging.iter().map(|(level, finding)| Finding::new(*level, finding.line()));
-    let (members, expected) = (nodes(cluster).count() as u64, thresholds.nodes);
+    let (members, expected) = (cluster.nodes.len() as u64, thresholds.nodes);
     let too_few = (members < expected).then(|| format!("only {members} of {expected} nodes are in the cluster"));
     reported.chain(lagging).chain(too_few.map(|text| Finding::new(Level::Warning, text))).collect()
 }
 
 /// Whether the findings on the cluster already report that the node with this URL is down.
-pub(super) fn reports_down(cluster: &Value, thresholds: &Thresholds, url: &str) -> bool {
-    let down = || nodes(cluster).filter(|node| !responds(node));
-    let is_reported = level(down().count() as u64, thresholds.down_warning, thresholds.down_critical).is_some();
+pub(super) fn reports_down(cluster: &ClusterBody, thresholds: &Thresholds, url: &str) -> bool {
+    let is_reported = level(cluster.down().count() as u64, thresholds.down_warning, thresholds.down_critical).is_some();
     let lacks_majority = health::of(cluster).has(FindingCode::NoQuorum);
-    (is_reported || lacks_majority) && down().any(|node| node["clientUrl"] == url)
-}
-
-/// Whether this is a valid response of `/cluster`.
-pub(super) fn is_cluster(response: &Value) -> bool {
-    nodes(response).next().is_some()
+    (is_reported || lacks_majority) && cluster.down().any(|node| node.client_url == url)
 }
 
 /// Whether the response has the fields that only operators (`admin` tokens) get.
-pub(super) fn is_for_operator(cluster: &Value) -> bool {
-    nodes(cluster).any(|node| !node["peerAddr"].is_null())
+pub(super) fn is_for_operator(cluster: &ClusterBody) -> bool {
+    cluster.nodes.iter().any(|node| node.peer_addr.is_some())
 }
 
-pub(super) fn measure(cluster: &Value) -> Value {
-    let number = |node: &Value, name: &str| node[name].as_u64().unwrap_or_default();
-    json!({
-        "leader": cluster["leader"],
-        "term": cluster["term"],
-        "nodes": nodes(cluster).count(),
-        "down": nodes(cluster).filter(|node| !responds(node)).count(),
-        "voters": voters(cluster).count(),
-        "votersUp": voters(cluster).filter(|node| responds(node)).count(),
-        "lag": nodes(cluster).map(|node| number(node, "lag")).max(),
-        "connections": nodes(cluster).map(|node| number(node, "connections")).sum::<u64>(),
-    })
+/// The performance data of a cluster.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct ClusterFigures {
+    pub(super) leader: Option<u64>,
+    term: u64,
+    pub(super) nodes: usize,
+    pub(super) down: usize,
+    pub(super) voters: usize,
+    pub(super) voters_up: usize,
+    pub(super) lag: u64,
+    pub(super) connections: u64,
+}
+
+pub(super) fn measure(cluster: &ClusterBody) -> ClusterFigures {
+    ClusterFigures {
+        leader: cluster.leader,
+        term: cluster.term,
+        nodes: cluster.nodes.len(),
+        down: cluster.down().count(),
+        voters: cluster.voters().count(),
+        voters_up: cluster.voters_up(),
+        lag: cluster.nodes.iter().filter_map(|node| node.lag).max().unwrap_or_default(),
+        connections: cluster.nodes.iter().map(|node| node.connections).sum(),
+    }
 }
 
 fn level(number: u64, warning: u64, critical: u64) -> Option<Level> {
@@ -132,12 +139,11 @@ fn level(number: u64, warning: u64, critical: u64) -> Option<Level> {
 mod tests {
     use super::*;
 
-    fn cluster(leader: Option<u64>, nodes: &[(&str, &str, u64)]) -> Value {
-        let node = |(index, (role, state, lag)): (usize, &(&str, &str, u64))| {
-            let lag = (*state == "up").then_some(lag);
-            json!({ "id": index + 1, "role": role, "state": state, "lag": lag, "connections": 2 })
-        };
-        json!({ "node": 1, "leader": leader, "term": 3, "nodes": nodes.iter().enumerate().map(node).collect::<Vec<_>>() })
+    fn cluster(leader: Option<u64>, nodes: &[(&str, &str, u64)]) -> ClusterBody {
+        let states: Vec<_> = nodes.iter().map(|&(role, state, _)| (role, state)).collect();
+        let mut cluster = health::tests::cluster(leader, &states);
+        cluster.nodes.iter_mut().zip(nodes).for_each(|(node, (.., lag))| node.lag = node.lag.and(Some(*lag)));
+        cluster
     }
 
     #[track_caller]
@@ -162,7 +168,7 @@ mod tests {
         check(Some(1), &[("leader", "up", 0), up, ("follower", "up", 9)], &[]);
         check(Some(1), &[("leader", "up", 0), up, ("learner", "draining", 0)], &[]);
         let down = ("follower", "down", 0);
-        check(Some(1), &[("leader", "up", 0), down, up], &[(Level::Warning, "Node 2 (-) is down")]);
+        check(Some(1), &[("leader", "up", 0), down, up], &[(Level::Warning, "Node 2 (http://a:7375) is down")]);
         check(None, &[up, down, down], &[(Level::Critical, "1 of 3 voters are up, but writes need 2")]);
         check(None, &[up, up, up], &[(Level::Critical, "Node 1 has no contact with a leader")]);
         check(

@@ -2,19 +2,24 @@
 
 use serde_json::{Value, json};
 
+use crate::api::Open;
+use crate::api::cluster::{NodeBody, RoleBody, StateBody};
+use crate::api::feed::Sample;
+use crate::api::topics::TopicBody;
 use crate::cli::cluster::state;
+use crate::health::Counters;
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Load {
-    now: Option<Value>,
-    before: Option<Value>,
+    pub(super) now: Sample,
+    before: Option<Sample>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Node {
     pub(super) id: u64,
-    pub(super) role: String,
-    pub(super) state: String,
+    pub(super) role: Open<RoleBody>,
+    pub(super) state: Open<StateBody>,
     /// The state as text, with how long the node has been down.
     pub(super) health: String,
     /// Time since its last response, if it doesn't respond.
@@ -36,7 +41,7 @@ pub(super) struct Topic {
     pub(super) messages: u64,
     pub(super) bytes: u64,
     /// Only on the node that sends the samples.
-    pub(super) subscribers: u64,
+    pub(super) subscribers: usize,
 }
 
 /// Sort order of topics.
@@ -75,8 +80,8 @@ impl Sort {
 }
 
 impl Load {
-    pub(super) fn record(&mut self, sample: Value) {
-        self.before = self.now.replace(sample);
+    pub(super) fn new(now: Sample, last: Option<Self>) -> Self {
+        Self { now, before: last.map(|last| last.now) }
     }
 
     /// Whether there are two samples of the same node.
@@ -84,73 +89,51 @@ impl Load {
         self.seconds().is_some()
     }
 
-    pub(super) fn cluster(&self) -> &Value {
-        self.now.as_ref().map_or(&Value::Null, |now| &now["cluster"])
+    /// In the whole cluster.
+    pub(super) fn messages_per_second(&self) -> Option<f64> {
+        self.rate(|counters| counters.position)
     }
 
-    /// The id of the node that sends the samples.
-    pub(super) fn source(&self) -> &Value {
-        &self.cluster()["node"]
-    }
-
-    /// A counter of the node that sends the samples.
-    pub(super) fn count(&self, name: &str) -> u64 {
-        node_metric(self.now.as_ref(), name)
-    }
-
-    /// A counter's increase per second. `position` counts the messages of the whole cluster.
-    pub(super) fn rate(&self, name: &str) -> Option<f64> {
-        self.per_second(node_metric(self.before.as_ref(), name), self.count(name))
-    }
-
-    /// The load of all nodes together. Null if the server is too old to report it.
-    pub(super) fn total(&self) -> &Value {
-        self.now.as_ref().map_or(&Value::Null, |now| &now["load"])
-    }
-
-    /// The number of topics in the cluster. A sample may contain only some of them.
-    pub(super) fn topic_count(&self) -> u64 {
-        self.now.as_ref().and_then(|now| now["topicCount"].as_u64()).unwrap_or_default()
+    /// On the node that sends the samples.
+    pub(super) fn deliveries_per_second(&self) -> Option<f64> {
+        self.rate(|counters| counters.deliveries)
     }
 
     pub(super) fn nodes(&self) -> Vec<Node> {
-        let before = list(self.before.as_ref().map(|before| &before["cluster"]), "nodes");
-        let node = |node: &Value| {
-            let prev = before.iter().find(|prev| prev["id"] == node["id"]);
-            let rate = prev.and_then(|prev| self.per_second(number(prev, "applied"), number(node, "applied")));
-            let text = |name: &str| node[name].as_str().unwrap_or_default().to_owned();
-            let lag = node["lag"].as_u64();
+        let node = |node: &NodeBody| {
+            let prev = self.before.iter().flat_map(|before| &before.cluster.nodes).find(|prev| prev.id == node.id);
+            let rate = prev.and_then(|prev| self.per_second(prev.applied, node.applied));
             Node {
-                id: number(node, "id"),
-                role: text("role"),
-                state: text("state"),
+                id: node.id,
+                role: node.role.clone(),
+                state: node.state.clone(),
                 health: state(node),
-                since_contact_ms: node["silentMs"].as_u64(),
-                lag,
+                since_contact_ms: node.silent_ms,
+                lag: node.lag,
                 // Out of date if the node doesn't respond, in which case it has no lag.
-                cpu: node["cpu"].as_f64().filter(|_| lag.is_some()),
-                connections: node["connections"].as_u64().filter(|_| lag.is_some()),
-                rate: rate.filter(|_| lag.is_some()),
-                url: text("clientUrl"),
+                cpu: node.lag.and(node.cpu),
+                connections: node.lag.and(Some(node.connections)),
+                rate: node.lag.and(rate),
+                url: node.client_url.clone(),
             }
         };
-        list(Some(self.cluster()), "nodes").iter().map(node).collect()
+        self.now.cluster.nodes.iter().map(node).collect()
     }
 
+    /// A sample may contain only some of the cluster's topics.
     pub(super) fn topics(&self, sort: Sort) -> Vec<Topic> {
-        let before = list(self.before.as_ref(), "topics");
-        let topic = |topic: &Value| {
-            let prev = before.iter().find(|prev| prev["name"] == topic["name"]);
+        let topic = |topic: &TopicBody| {
+            let prev = self.before.iter().flat_map(|before| &before.topics).find(|prev| prev.name == topic.name);
             Topic {
-                name: topic["name"].as_str().unwrap_or_default().to_owned(),
+                name: topic.name.clone(),
                 // A new topic starts at 1.
-                rate: self.per_second(prev.map_or(1, |prev| number(prev, "nextSeq")), number(topic, "nextSeq")),
-                messages: number(topic, "messages"),
-                bytes: number(topic, "bytes"),
-                subscribers: number(topic, "subscribers"),
+                rate: self.per_second(prev.map_or(1, |prev| prev.next_seq), topic.next_seq),
+                messages: topic.messages,
+                bytes: topic.bytes,
+                subscribers: topic.subscribers,
             }
         };
-        let mut topics: Vec<Topic> = list(self.now.as_ref(), "topics").iter().map(topic).collect();
+        let mut topics: Vec<Topic> = self.now.topics.iter().map(topic).collect();
         // They arrive sorted by name, which the stable sort keeps for equal values.
         match sort {
             Sort::Rate => topics.sort_by(|a, b| b.rate.unwrap_or_default().total_cmp(&a.rate.unwrap_or_default())),
@@ -185,18 +168,24 @@ impl Load {
                 })
             })
             .collect();
+        let cluster = &self.now.cluster;
         json!({
-            "cluster": self.cluster()["cluster"],
-            "term": self.cluster()["term"],
-            "leader": self.cluster()["leader"],
-            "node": self.source(),
-            "messagesPerSecond": self.rate("position"),
-            "deliveriesPerSecond": self.rate("deliveries"),
-            "streams": self.count("streams"),
+            "cluster": cluster.cluster,
+            "term": cluster.term,
+            "leader": cluster.leader,
+            "node": cluster.node,
+            "messagesPerSecond": self.messages_per_second(),
+            "deliveriesPerSecond": self.deliveries_per_second(),
+            "streams": self.now.node.streams,
             "nodes": nodes,
-            "topicCount": self.topic_count(),
+            "topicCount": self.now.topic_count,
             "topics": topics,
         })
+    }
+
+    /// A counter's increase per second.
+    fn rate(&self, counter: fn(&Counters) -> u64) -> Option<f64> {
+        self.per_second(counter(&self.before.as_ref()?.node), counter(&self.now.node))
     }
 
     fn per_second(&self, before: u64, now: u64) -> Option<f64> {
@@ -207,24 +196,11 @@ impl Load {
 
     /// Time between the two samples, if the same node has sent both without a restart.
     fn seconds(&self) -> Option<f64> {
-        let (now, before) = (self.now.as_ref()?, self.before.as_ref()?);
-        let time_ms = |sample: &Value| sample["timeMs"].as_u64();
-        let is_same_node = now["cluster"]["node"] == before["cluster"]["node"];
-        let ms = time_ms(now)?.checked_sub(time_ms(before)?).filter(|ms| *ms > 0 && is_same_node)?;
+        let (now, before) = (&self.now, self.before.as_ref()?);
+        let is_same_node = now.cluster.node == before.cluster.node;
+        let ms = now.time_ms.checked_sub(before.time_ms).filter(|ms| *ms > 0 && is_same_node)?;
         Some(std::time::Duration::from_millis(ms).as_secs_f64())
     }
-}
-
-fn node_metric(sample: Option<&Value>, name: &str) -> u64 {
-    sample.map_or(0, |sample| number(&sample["node"], name))
-}
-
-fn list<'a>(object: Option<&'a Value>, name: &str) -> &'a [Value] {
-    object.and_then(|object| object[name].as_array()).map(Vec::as_slice).unwrap_or_default()
-}
-
-fn number(object: &Value, name: &str) -> u64 {
-    object[name].as_u64().unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -232,42 +208,44 @@ pub(super) mod tests {
     use super::*;
 
     /// A cluster of two nodes, of which the second is down, with `messages` in topic `a`.
-    pub(in crate::cli::remote::top) fn sample(source: u64, seconds: u64, messages: u64) -> Value {
-        json!({
+    fn sample(source: u64, seconds: u64, messages: u64) -> Sample {
+        let topic = |name: &str, messages: u64, bytes: u64, subscribers: u64| {
+            json!({
+                "name": name, "firstSeq": 1, "nextSeq": messages + 1, "messages": messages, "bytes": bytes,
+                "subscribers": subscribers, "retention": {}, "presence": false, "createdAt": "",
+            })
+        };
+        let sample = json!({
             "timeMs": seconds * 1_000,
             "cluster": {
                 "cluster": "c", "node": source, "leader": 1, "term": 3,
                 "nodes": [
                     { "id": 1, "role": "leader", "state": "up", "applied": messages + 5, "lag": 0, "cpu": 0.25,
-                      "connections": 7, "clientUrl": "http://a:1" },
-                    { "id": 2, "role": "follower", "state": "down", "silentMs": 61_000, "applied": 5, "connections": 0, "clientUrl": "http://b:1" },
+                      "connections": 7, "clientUrl": "http://a:1", "cores": 2, "version": "1" },
+                    { "id": 2, "role": "follower", "state": "down", "silentMs": 61_000, "applied": 5,
+                      "connections": 0, "clientUrl": "http://b:1", "cores": 0, "version": "" },
                 ],
             },
-            "topics": [
-                { "name": "a", "nextSeq": messages + 1, "messages": messages, "bytes": 10 * messages, "subscribers": 1 },
-                { "name": "b", "nextSeq": 6, "messages": 5, "bytes": 1_000_000, "subscribers": 2 },
-            ],
+            "topics": [topic("a", messages, 10 * messages, 1), topic("b", 5, 1_000_000, 2)],
             "topicCount": 2,
             "node": { "position": messages + 5, "deliveries": 3 * messages, "streams": 3 },
-        })
+        });
+        serde_json::from_value(sample).expect("a sample of the oldest release")
     }
 
     pub(in crate::cli::remote::top) fn load() -> Load {
-        let mut load = Load::default();
-        load.record(sample(1, 10, 100));
-        load.record(sample(1, 12, 300));
-        load
+        Load { now: sample(1, 12, 300), before: Some(sample(1, 10, 100)) }
     }
 
     #[test]
     fn rates_need_two_samples_of_the_same_node() {
-        let mut load = load();
-        assert_eq!((load.rate("position"), load.rate("deliveries")), (Some(100.0), Some(300.0)));
+        let load = load();
+        assert_eq!((load.messages_per_second(), load.deliveries_per_second()), (Some(100.0), Some(300.0)));
         let rates: Vec<_> = load.nodes().iter().map(|node| node.rate).collect();
         assert_eq!(rates, [Some(100.0), None], "one is down");
-        load.record(sample(2, 13, 400));
+        let load = Load::new(sample(2, 13, 400), Some(load));
         assert!(!load.has_rates() && load.topics(Sort::Rate).iter().all(|topic| topic.rate.is_none()));
-        load.record(sample(2, 1, 500));
+        let load = Load::new(sample(2, 1, 500), Some(load));
         assert!(!load.has_rates(), "it has started again");
     }
 

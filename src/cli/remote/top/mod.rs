@@ -15,6 +15,8 @@ use tokio::signal::unix::{SignalKind, signal};
 use self::keys::Key;
 use self::load::Load;
 use self::render::View;
+use super::read;
+use crate::api::feed::Sample;
 use crate::cli::arguments::{option, switch};
 use crate::cli::output::{self, is_json};
 use crate::cli::terminal::{RawMode, Screen};
@@ -55,35 +57,37 @@ pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result
     // Dropped last, so that the shell doesn't receive keys pressed on this screen.
     let raw = RawMode::enter_with_all_keys();
     let screen = Screen::enter().context("can't write to the terminal")?;
-    let result =
-        LiveScreen { client, screen, load: Load::default(), view: View::default(), notice_left: 0 }.run().await;
+    let result = LiveScreen { client, screen, load: None, view: View::default(), notice_left: 0 }.run().await;
     drop(raw);
     result.map(|()| String::new())
 }
 
 /// Takes two samples from the same server, to compute rates.
 async fn sample_twice(client: &Client) -> Result<Load, ClientError> {
-    let (mut feed, mut load) = (client.feed(), Load::default());
-    while !load.has_rates() {
+    let (mut feed, mut last) = (client.feed(), None);
+    loop {
         if let StatusEvent::Sample(sample) = feed.next().await? {
-            discover_servers(client, &sample);
-            load.record(sample);
+            let load = Load::new(receive(client, &sample)?, last.take());
+            if load.has_rates() {
+                return Ok(load);
+            }
+            last = Some(load);
         }
     }
-    Ok(load)
 }
 
-/// Adds the cluster's other nodes to the client's failover list.
-fn discover_servers(client: &Client, sample: &Value) {
-    let nodes = sample["cluster"]["nodes"].as_array().into_iter().flatten();
-    let urls = nodes.filter_map(|node| node["clientUrl"].as_str());
-    client.add_servers(urls.filter_map(|url| Server::parse(url).ok()));
+/// Reads a sample, and adds the cluster's other nodes to the client's failover list.
+fn receive(client: &Client, sample: &Value) -> Result<Sample, ClientError> {
+    let sample: Sample = read(client, sample)?;
+    client.add_servers(sample.cluster.nodes.iter().filter_map(|node| Server::parse(&node.client_url).ok()));
+    Ok(sample)
 }
 
 struct LiveScreen<'a> {
     client: &'a Client,
     screen: Screen,
-    load: Load,
+    /// `None` until the first sample arrives.
+    load: Option<Load>,
     view: View,
     /// How long the notice is still shown, in samples.
     notice_left: usize,
@@ -108,16 +112,15 @@ impl LiveScreen<'_> {
                     _ = terminated.recv() => return Ok(()),
                 }
             };
-            self.handle(event);
+            self.handle(event)?;
         }
     }
 
-    fn handle(&mut self, event: StatusEvent) {
+    fn handle(&mut self, event: StatusEvent) -> Result<(), ClientError> {
         let server = self.client.server().to_string();
         match event {
             StatusEvent::Sample(sample) => {
-                discover_servers(self.client, &sample);
-                self.load.record(sample);
+                self.load = Some(Load::new(receive(self.client, &sample)?, self.load.take()));
                 if self.view.server != server {
                     self.view.notice = (!self.view.server.is_empty()).then(|| format!("now connected to {server}"));
                     self.notice_left = NOTICE_SAMPLES;
@@ -134,6 +137,7 @@ impl LiveScreen<'_> {
                 self.notice_left = NOTICE_SAMPLES;
             }
         }
+        Ok(())
     }
 
     /// Returns false to quit.
@@ -143,7 +147,7 @@ impl LiveScreen<'_> {
             Key::Quit => return false,
             Key::Up => view.scroll_offset = view.scroll_offset.saturating_sub(1),
             Key::Down => {
-                let last = self.load.topics(view.sort).len().saturating_sub(1);
+                let last = self.load.as_ref().map_or(0, |load| load.topics(view.sort).len().saturating_sub(1));
                 view.scroll_offset = (view.scroll_offset + 1).min(last);
             }
             Key::Next => view.sort = view.sort.step(1),
@@ -153,6 +157,6 @@ impl LiveScreen<'_> {
     }
 
     fn draw(&self) -> io::Result<()> {
-        self.screen.draw(&render::screen(&self.load, &self.view, Screen::size()))
+        self.screen.draw(&render::screen(self.load.as_ref(), &self.view, Screen::size()))
     }
 }

@@ -1,8 +1,10 @@
 //! Renders the load as text, for the live screen or a pipe.
 
 use super::load::{Load, Node, Sort, Topic};
+use crate::api::cluster::StateBody;
+use crate::cli::columns::{self, cell};
+use crate::cli::health;
 use crate::cli::output::pluralize;
-use crate::cli::{columns, health};
 use crate::health::Severity;
 
 const BOLD: &str = "\x1b[1m";
@@ -19,43 +21,50 @@ pub(super) struct View {
     pub(super) server: String,
 }
 
-pub(super) fn screen(load: &Load, view: &View, (width, height): (usize, usize)) -> Vec<String> {
+/// Without a load, it has only its first and its last line.
+pub(super) fn screen(load: Option<&Load>, view: &View, (width, height): (usize, usize)) -> Vec<String> {
     let mut lines = vec![format!("{BOLD}repl top{}  {}", "\x1b[0m", view.server)];
-    lines.extend(summary(load));
+    lines.extend(load.into_iter().flat_map(|load| tables(load, view, (width, height.saturating_sub(2)))));
+    lines.resize(height.saturating_sub(1), String::new());
+    let last = view.notice.clone().or_else(|| Some(help(load?, view.sort)));
+    lines.push(styled(REVERSE, &last.unwrap_or_default(), width));
+    lines
+}
+
+fn tables(load: &Load, view: &View, (width, height): (usize, usize)) -> Vec<String> {
+    let mut lines = Vec::from(summary(load));
     lines.push(String::new());
     let nodes = load.nodes();
     for (number, line) in columns::aligned(&node_rows(&nodes)).lines().enumerate() {
         let style = match number.checked_sub(1).and_then(|number| nodes.get(number)) {
             None => REVERSE,
-            Some(node) if node.state == "up" => "",
+            Some(node) if node.state == StateBody::Up => "",
             Some(_) => BOLD,
         };
         lines.push(styled(style, line, width));
     }
-    let health = health::of(load.cluster());
+    let health = health::of(&load.now.cluster);
     let style = if health.status == Severity::Critical { REVERSE } else { "" };
     lines.extend(health::lines(&health).flat_map(|line| wrapped(&line, width)).map(|line| styled(style, &line, width)));
     lines.push(String::new());
     let topics = load.topics(view.sort);
-    // The heading of the topics and the last line are always shown.
-    let space = height.saturating_sub(lines.len() + 2);
+    // One line is for the heading of the topics.
+    let space = height.saturating_sub(lines.len() + 1);
     let shown: Vec<Topic> = topics.iter().skip(view.scroll_offset).take(space).cloned().collect();
     for (number, line) in columns::aligned(&topic_rows(&shown)).lines().enumerate() {
         lines.push(styled(if number == 0 { REVERSE } else { "" }, line, width));
     }
-    lines.truncate(height.saturating_sub(1));
-    lines.resize(height.saturating_sub(1), String::new());
-    let last = view.notice.clone().unwrap_or_else(|| {
-        let (count, sort) = (load.topic_count(), view.sort.name());
-        let listed = if topics.len() < usize::try_from(count).unwrap_or(usize::MAX) {
-            format!("the first {} of {count} topics by name", topics.len())
-        } else {
-            pluralize(count, "topic")
-        };
-        format!("{listed}, by {sort}   q quit   ↑ ↓ scroll   ← → sort")
-    });
-    lines.push(styled(REVERSE, &last, width));
     lines
+}
+
+fn help(load: &Load, sort: Sort) -> String {
+    let (sampled, count) = (load.now.topics.len(), load.now.topic_count);
+    let listed = if sampled < count {
+        format!("the first {sampled} of {count} topics by name")
+    } else {
+        pluralize(count, "topic")
+    };
+    format!("{listed}, by {}   q quit   ↑ ↓ scroll   ← → sort", sort.name())
 }
 
 pub(super) fn text(load: &Load, sort: Sort, topics_max: usize) -> String {
@@ -64,21 +73,20 @@ pub(super) fn text(load: &Load, sort: Sort, topics_max: usize) -> String {
         "{}\n\n{}{}\n{}",
         summary(load).join("\n"),
         columns::table(&node_rows(&load.nodes())),
-        health::lines(&health::of(load.cluster())).map(|line| line + "\n").collect::<String>(),
+        health::lines(&health::of(&load.now.cluster)).map(|line| line + "\n").collect::<String>(),
         columns::table(&topic_rows(&topics))
     )
 }
 
 fn summary(load: &Load) -> [String; 2] {
-    let total = load.total();
-    let (nodes, deliveries, streams) = match total["streams"].as_u64() {
-        Some(streams) => ("all nodes".to_owned(), total["deliveries"].as_f64(), streams),
-        None => (format!("node {}", load.source()), load.rate("deliveries"), load.count("streams")),
+    let now = &load.now;
+    let (nodes, deliveries, streams) = match &now.load {
+        Some(total) => ("all nodes".to_owned(), Some(total.deliveries), total.streams),
+        None => (format!("node {}", now.cluster.node), load.deliveries_per_second(), now.node.streams),
     };
-    // `position` counts the messages of the whole cluster.
-    let (messages, deliveries) = (rate(load.rate("position")), rate(deliveries));
+    let (messages, deliveries) = (rate(load.messages_per_second()), rate(deliveries));
     [
-        health::headline(load.cluster()),
+        health::headline(&now.cluster),
         format!("{messages} messages/s; {nodes}: {deliveries} deliveries/s, {streams} streams"),
     ]
 }
@@ -99,11 +107,11 @@ fn node_rows(nodes: &[Node]) -> Vec<[String; 8]> {
     let row = |node: &Node| {
         [
             node.id.to_string(),
-            node.role.clone(),
+            node.role.to_string(),
             node.health.clone(),
-            node.lag.map_or("-".to_owned(), |lag| lag.to_string()),
-            node.cpu.map_or("-".to_owned(), |cpu| format!("{:.0} %", cpu * 100.0)),
-            node.connections.map_or("-".to_owned(), |connections| connections.to_string()),
+            cell(node.lag),
+            cell(node.cpu.map(|cpu| format!("{:.0} %", cpu * 100.0))),
+            cell(node.connections),
             rate(node.rate),
             node.url.clone(),
         ]
@@ -147,7 +155,7 @@ mod tests {
     #[test]
     fn a_screen_shows_nodes_and_the_busiest_topics() {
         let view = View { server: "http://a:1".to_owned(), ..View::default() };
-        let lines: Vec<String> = screen(&load(), &view, (110, 16)).iter().map(|line| plain(line)).collect();
+        let lines: Vec<String> = screen(Some(&load()), &view, (110, 16)).iter().map(|line| plain(line)).collect();
         let expected = [
             "repl top  http://a:1",
             "cluster c, term 3: 1 of 2 voters are up",
@@ -173,12 +181,12 @@ mod tests {
     fn a_screen_is_never_larger_than_the_terminal() {
         let view = View { scroll_offset: 1, notice: Some("connection lost".to_owned()), ..View::default() };
         for height in 1..20 {
-            let lines = screen(&load(), &view, (20, height));
+            let lines = screen(Some(&load()), &view, (20, height));
             assert_eq!(lines.len(), height);
             assert!(lines.iter().skip(1).all(|line| plain(line).chars().count() <= 80), "{lines:?}");
             assert_eq!(plain(lines.last().expect("a line")), "connection lost");
         }
-        let lines = screen(&load(), &view, (80, 20));
+        let lines = screen(Some(&load()), &view, (80, 20));
         assert!(lines.iter().any(|line| plain(line).ends_with("  b")));
         assert!(!lines.iter().any(|line| plain(line).ends_with("  a")));
     }

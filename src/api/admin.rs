@@ -1,0 +1,42 @@
+//! The bodies that only the admin socket has.
+
+use serde::{Deserialize, Serialize};
+
+use crate::domain::NodeId;
+
+#[derive(Debug, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct TransferBody {
+    /// The next leader. Default: the most advanced voter.
+    pub(crate) to: Option<NodeId>,
+}
+
+/// Whether all nodes have the same data.
+#[derive(Debug, Deserialize, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct VerificationBody {
+    /// The log entry at which the nodes were compared.
+    pub(crate) entry: u64,
+    pub(crate) nodes: Vec<DigestBody>,
+    /// Whether every node responded, and with the same digest (checksum of its state).
+    pub(crate) equal: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) difference: Option<DifferenceBody>,
+}
+
+#[derive(Debug, Deserialize, Serialize)]
+pub(crate) struct DigestBody {
+    pub(crate) id: NodeId,
+    /// Null if the node did not respond in time.
+    pub(crate) digest: Option<String>,
+}
+
+/// The first difference between two nodes.
+#[derive(Debug, Deserialize, Serialize)]
+pub(crate) struct DifferenceBody {
+    pub(crate) nodes: [NodeId; 2],
+    /// Null if the difference isn't in a topic, or the topic was deleted.
+    pub(crate) topic: Option<String>,
+    /// The position of a message. Null if the difference isn't in a message.
+    pub(crate) position: Option<u64>,
+}

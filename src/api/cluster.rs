@@ -1,0 +1,117 @@
+//! The cluster as one node sees it.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::{Open, if_readable};
+use crate::health::Health;
+
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+#[schema(as = Cluster)]
+pub(crate) struct ClusterBody {
+    /// The cluster's id.
+    #[schema(format = "uuid")]
+    pub(crate) cluster: String,
+    /// The id of the responding node.
+    pub(crate) node: u64,
+    /// The leader's id; null if this node knows of no leader.
+    pub(crate) leader: Option<u64>,
+    /// The Raft term.
+    pub(crate) term: u64,
+    // The oldest nodes report none.
+    #[serde(default, deserialize_with = "if_readable")]
+    #[schema(value_type = Health, required)]
+    pub(crate) health: Option<Health>,
+    pub(crate) nodes: Vec<NodeBody>,
+}
+
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = Node)]
+pub(crate) struct NodeBody {
+    /// Never reused for another node.
+    pub(crate) id: u64,
+    #[schema(value_type = RoleBody)]
+    pub(crate) role: Open<RoleBody>,
+    /// Where clients reach the node.
+    pub(crate) client_url: String,
+    /// Where other nodes reach it. Only for admins.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) peer_addr: Option<String>,
+    #[schema(value_type = StateBody)]
+    pub(crate) state: Open<StateBody>,
+    /// Milliseconds since the responding node last heard from it, or was started. Absent if it is reachable.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) silent_ms: Option<u64>,
+    /// The position of the last message that it is known to have applied.
+    pub(crate) applied: u64,
+    /// How many messages it lags behind the most advanced node. Absent if it is unreachable.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) lag: Option<u64>,
+    /// CPU usage, from 0 to 1 for all cores. Absent if unknown, or if the node is unreachable.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) cpu: Option<f64>,
+    /// CPU cores; 0 if unknown.
+    pub(crate) cores: u32,
+    /// Client connections; 0 if the node is unreachable.
+    pub(crate) connections: u64,
+    /// The version of `repl` that it runs.
+    pub(crate) version: String,
+    /// By how many milliseconds its clock is ahead of the time that the leader stamps on log entries; negative if
+    /// behind. Absent if unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) clock_offset_ms: Option<i64>,
+    /// Free bytes on the disk of its data directory. Only for admins; absent if unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) disk_free_bytes: Option<u64>,
+    /// The size of that disk.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) disk_bytes: Option<u64>,
+}
+
+/// Leaders and followers vote, learners don't.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+#[schema(as = Role)]
+pub(crate) enum RoleBody {
+    Leader,
+    Follower,
+    Learner,
+}
+
+/// `suspect`: has missed some heartbeats. `draining`: about to stop.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+#[schema(as = NodeState)]
+pub(crate) enum StateBody {
+    Up,
+    Suspect,
+    Down,
+    Draining,
+}
+
+impl ClusterBody {
+    pub(crate) fn voters(&self) -> impl Iterator<Item = &NodeBody> {
+        self.nodes.iter().filter(|node| node.is_voter())
+    }
+
+    pub(crate) fn voters_up(&self) -> usize {
+        self.voters().filter(|node| node.responds()).count()
+    }
+
+    /// The nodes that don't respond.
+    pub(crate) fn down(&self) -> impl Iterator<Item = &NodeBody> {
+        self.nodes.iter().filter(|node| !node.responds())
+    }
+}
+
+impl NodeBody {
+    pub(crate) fn is_voter(&self) -> bool {
+        self.role != RoleBody::Learner
+    }
+
+    /// A draining node still responds.
+    pub(crate) fn responds(&self) -> bool {
+        self.state == StateBody::Up || self.state == StateBody::Draining
+    }
+}

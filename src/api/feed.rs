@@ -1,0 +1,41 @@
+//! The samples that the web console and `repl top` receive each second.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::cluster::ClusterBody;
+use super::if_readable;
+use super::topics::TopicBody;
+use crate::health::{Counters, Event, Load, Point};
+
+/// The fields that aren't deserialized are for the console alone.
+#[derive(Debug, Deserialize, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Sample {
+    /// Time since the node started serving.
+    pub(crate) time_ms: u64,
+    pub(crate) cluster: ClusterBody,
+    pub(crate) topics: Vec<TopicBody>,
+    pub(crate) topic_count: usize,
+    /// The time by this node's clock, in milliseconds since 1970.
+    #[serde(skip_deserializing)]
+    pub(crate) now: u64,
+    pub(crate) node: Counters,
+    /// Of all nodes together. The oldest nodes don't report it.
+    #[serde(default, deserialize_with = "if_readable")]
+    pub(crate) load: Option<Load>,
+    #[serde(skip_deserializing)]
+    pub(crate) node_loads: BTreeMap<u64, Load>,
+    #[serde(skip_deserializing)]
+    pub(crate) history: History,
+}
+
+/// The load and the events of the cluster, oldest first.
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct History {
+    pub(crate) interval_ms: u128,
+    pub(crate) points: Vec<Point>,
+    pub(crate) events: Vec<Event>,
+}

@@ -1,0 +1,38 @@
+//! The results of a batch of messages. A [`LinesBody`] is a [`BatchBody`] with more fields, and `repl pub` reads it as one.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+pub(crate) struct BatchBody<T = BatchMessage> {
+    /// One for each line, in the same order.
+    #[schema(value_type = Vec<BatchMessage>)]
+    pub(crate) messages: Vec<T>,
+}
+
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+pub(crate) struct BatchMessage {
+    /// The message's cursor.
+    pub(crate) id: String,
+    /// The message's number in the topic.
+    pub(crate) seq: u64,
+    /// Whether the message had already been stored with this idempotency key.
+    pub(crate) repeated: bool,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct LinesBody {
+    /// One for each line, in the same order.
+    pub(crate) messages: Vec<StoredLine>,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct StoredLine {
+    pub(crate) topic: String,
+    /// The message's cursor.
+    pub(crate) id: String,
+    /// The message's number in the topic.
+    pub(crate) seq: u64,
+    /// Whether the message had already been stored with this idempotency key.
+    pub(crate) repeated: bool,
+}

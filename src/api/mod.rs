@@ -1,0 +1,24 @@
+//! The JSON bodies that both ends know: the routes of `http` write them, and the commands of `cli` read them, or the other
+//! way round. Bodies that no command uses stand beside their routes. There is no I/O here.
+//!
+//! A node refuses a request with a field that it doesn't know, so requests leave out what isn't set. A command may talk to
+//! an older or a newer node, so responses are tolerant: unknown fields are ignored, unknown variants are kept as text
+//! ([`Open`]), and a field that a released node doesn't send is optional.
+//!
+//! The defaults of type parameters are what a node uses. A command reads the items of a list (`T`) as plain JSON, to print
+//! them as they were sent, and sends a `Name` as it was typed, for the node to judge.
+//!
+//! The comments on types with a schema, and on their fields, are published in the OpenAPI document.
+
+pub(crate) mod admin;
+pub(crate) mod cluster;
+pub(crate) mod feed;
+mod json;
+pub(crate) mod messages;
+pub(crate) mod policies;
+pub(crate) mod presence;
+pub(crate) mod revocations;
+pub(crate) mod settings;
+pub(crate) mod topics;
+
+pub(crate) use self::json::{Object, Open, if_readable};

@@ -1,0 +1,79 @@
+//! Topic policies.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::settings::{self, EndPermissionBody, RetentionBody, TolerantRetention};
+use super::topics::TopicNameSchema;
+use super::{Object, Open};
+use crate::domain::{Expiry, TopicName};
+
+/// Default settings for new topics. Omitted ones come from the node that is asked to create the topic.
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, bound(deserialize = "Name: From<TopicName>"))]
+#[schema(bound = "")]
+pub(crate) struct NewPolicy<Name = TopicName> {
+    #[schema(value_type = Option<RetentionBody>)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) retention: Option<Object<RetentionBody>>,
+    /// Whether the topics have presence.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) presence: Option<bool>,
+    /// Whether a publish creates a topic.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) auto_create: Option<bool>,
+    /// Seconds without a publish after which a topic is deleted. `null` or left out: never.
+    #[serde(default, with = "settings::expiry", skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<u64>, format = "uint64", minimum = 1)]
+    pub(crate) expire_after_seconds: Option<Expiry>,
+    /// Who may end the topics. Default: `publish`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) end_permission: Option<EndPermissionBody>,
+    /// Seconds without a publish after which a topic is ended. `null` or left out: never.
+    #[serde(default, deserialize_with = "settings::end_after", skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<u32>, minimum = 1, maximum = 86400)]
+    pub(crate) end_after_seconds: Option<Option<u32>>,
+    /// The topic to which joins and leaves are appended. Needs the permission to publish there. `null` or left out: none.
+    #[serde(default, deserialize_with = "settings::presence_log", skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<TopicNameSchema>)]
+    pub(crate) presence_log: Option<Option<Name>>,
+}
+
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = Policy)]
+pub(crate) struct PolicyBody {
+    /// If several patterns match a topic, the most specific one applies.
+    pub(crate) pattern: String,
+    #[serde(deserialize_with = "TolerantRetention::deserialize")]
+    pub(crate) retention: RetentionBody,
+    /// Whether the topics have presence. Absent: as the node is configured.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) presence: Option<bool>,
+    /// Whether a publish creates a topic. Absent: as the node is configured.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) auto_create: Option<bool>,
+    /// Seconds without a publish after which a topic is deleted. Absent: never.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(format = "uint64")]
+    pub(crate) expire_after_seconds: Option<u64>,
+    /// Who may end the topics. Absent: `publish`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<EndPermissionBody>)]
+    pub(crate) end_permission: Option<Open<EndPermissionBody>>,
+    /// Seconds without a publish after which a topic is ended. Absent: never.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) end_after_seconds: Option<u32>,
+    /// The topic to which joins and leaves are appended. Absent: none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) presence_log: Option<String>,
+    /// Why the settings may not do what was meant. Usually absent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) warning: Option<String>,
+}
+
+/// All policies, in byte order of their patterns.
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+pub(crate) struct PolicyList {
+    pub(crate) policies: Vec<PolicyBody>,
+}

@@ -1,0 +1,79 @@
+//! Presence.
+
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::Value;
+use serde_json::value::{RawValue, to_raw_value};
+use utoipa::ToSchema;
+
+/// A user who subscribes to a topic.
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+#[schema(as = Member)]
+pub(crate) struct MemberBody {
+    /// The `sub` of the user's token.
+    pub(crate) id: String,
+    /// When the user joined. RFC 3339, with millisecond precision.
+    #[schema(format = DateTime)]
+    pub(crate) since: String,
+    /// Data for other members, from the user's token.
+    #[schema(value_type = Option<Object>)]
+    #[serde(default, deserialize_with = "member_data", skip_serializing_if = "Option::is_none")]
+    pub(crate) data: Option<Box<RawValue>>,
+}
+
+/// A page of a topic's members, in byte order of their ids.
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+#[schema(as = Roster)]
+pub(crate) struct RosterBody<T = MemberBody> {
+    pub(crate) topic: String,
+    /// Increases with each change of presence in the cluster. `repl.presence` events with a higher version aren't
+    /// included.
+    pub(crate) version: u64,
+    /// All members, not only those on this page.
+    pub(crate) count: usize,
+    #[schema(value_type = Vec<MemberBody>)]
+    pub(crate) members: Vec<T>,
+    /// Send this as `after` for the next page. Absent on the last page.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) next: Option<String>,
+}
+
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+#[schema(as = UserPresence)]
+pub(crate) struct UserBody {
+    pub(crate) id: String,
+    /// Whether the user is a member of any topic.
+    pub(crate) online: bool,
+    /// When the user came online. RFC 3339, with millisecond precision.
+    #[schema(format = DateTime)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) since: Option<String>,
+    /// The topics that the user is a member of. Only those that the token may read.
+    pub(crate) topics: Vec<UserTopic>,
+}
+
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+pub(crate) struct UserTopic {
+    pub(crate) topic: String,
+    /// When the user joined. RFC 3339, with millisecond precision.
+    #[schema(format = DateTime)]
+    pub(crate) since: String,
+    /// The nodes that the user's streams are open on. Only for admins.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) nodes: Option<Vec<u64>>,
+}
+
+/// The data of a `repl.presence` event. It is written by `broker::frame::Control`, which borrows what it sends and so can't be
+/// read. The tests of `repl presence --follow` keep the two alike.
+#[derive(Debug, Deserialize)]
+#[serde(untagged)]
+pub(crate) enum PresenceEvent {
+    Roster { version: u64, members: Vec<MemberBody> },
+    Change { version: u64, joined: Vec<MemberBody>, updated: Vec<MemberBody>, left: Vec<String> },
+    Status { user: String, online: bool, since: Option<String> },
+}
+
+/// Goes through a [`Value`], since a [`RawValue`] can't be read inside an untagged enum.
+fn member_data<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Box<RawValue>>, D::Error> {
+    let data = Option::<Value>::deserialize(deserializer)?;
+    data.as_ref().map(to_raw_value).transpose().map_err(serde::de::Error::custom)
+}

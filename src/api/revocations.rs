@@ -1,0 +1,45 @@
+//! Revocations.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// What to revoke: exactly one of these.
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = Revocation)]
+pub(crate) struct NewRevocation {
+    /// The id of a token (`jti`). Tickets that were created with it are revoked, too.
+    #[schema(min_length = 1, max_length = 255)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) token: Option<String>,
+    /// A subject (`sub`): all of its tokens that were issued until now or have no `iat`, and their tickets.
+    #[schema(min_length = 1, max_length = 255)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) subject: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) ticket: Option<String>,
+}
+
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+pub(crate) struct RevocationList {
+    /// Newest first.
+    pub(crate) revocations: Vec<ListedRevocation>,
+}
+
+/// It has either `token` or `subject`.
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ListedRevocation {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub(crate) token: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub(crate) subject: Option<String>,
+    /// RFC 3339.
+    #[schema(format = DateTime)]
+    pub(crate) revoked_at: String,
+    /// When it is forgotten. RFC 3339.
+    #[schema(format = DateTime)]
+    pub(crate) expires_at: String,
+}

@@ -1,0 +1,124 @@
+//! The settings that topics and policies have in common.
+
+use serde::{Deserialize, Deserializer, Serialize};
+use utoipa::ToSchema;
+
+use crate::domain::{EndPermission, Ending, Expiry, Retention, RetentionChange, TopicName};
+
+/// The permission that a message with `end` needs.
+#[derive(Clone, Copy, Debug, Deserialize, Serialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+#[schema(as = EndPermission)]
+pub(crate) enum EndPermissionBody {
+    Publish,
+    Manage,
+}
+
+impl EndPermissionBody {
+    pub(crate) fn unless_default(end: EndPermission) -> Option<Self> {
+        (end == EndPermission::Manage).then_some(Self::Manage)
+    }
+}
+
+impl From<EndPermissionBody> for EndPermission {
+    fn from(body: EndPermissionBody) -> Self {
+        match body {
+            EndPermissionBody::Publish => Self::Publish,
+            EndPermissionBody::Manage => Self::Manage,
+        }
+    }
+}
+
+/// How much a topic keeps. The first limit to be reached applies.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schema(as = Retention)]
+pub(crate) struct RetentionBody {
+    /// Messages. 0: none, subscribers only get what is published while they are connected.
+    #[schema(format = "uint64")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) max_messages: Option<u64>,
+    /// Bytes of values, headers and types.
+    #[schema(format = "uint64")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) max_bytes: Option<u64>,
+    /// Age in seconds.
+    #[schema(format = "uint64")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) max_age_seconds: Option<u64>,
+}
+
+/// Reads a [`RetentionBody`] in a response, where it may have limits that only a newer node knows.
+#[derive(Deserialize)]
+#[serde(remote = "RetentionBody", rename_all = "camelCase")]
+pub(super) struct TolerantRetention {
+    max_messages: Option<u64>,
+    max_bytes: Option<u64>,
+    max_age_seconds: Option<u64>,
+}
+
+impl From<Retention> for RetentionBody {
+    fn from(retention: Retention) -> Self {
+        let Retention { max_messages, max_bytes, max_age_seconds } = retention;
+        Self { max_messages: Some(max_messages), max_bytes: Some(max_bytes), max_age_seconds: Some(max_age_seconds) }
+    }
+}
+
+impl From<RetentionChange> for RetentionBody {
+    fn from(change: RetentionChange) -> Self {
+        let RetentionChange { max_messages, max_bytes, max_age_seconds } = change;
+        Self { max_messages, max_bytes, max_age_seconds }
+    }
+}
+
+impl From<RetentionBody> for RetentionChange {
+    fn from(body: RetentionBody) -> Self {
+        let RetentionBody { max_messages, max_bytes, max_age_seconds } = body;
+        Self { max_messages, max_bytes, max_age_seconds }
+    }
+}
+
+/// The value of `expireAfterSeconds`. `None`: never.
+pub(crate) fn expire_after_seconds(expiry: Expiry) -> Option<u64> {
+    match expiry {
+        Expiry::Never => None,
+        Expiry::AfterSeconds(seconds) => Some(seconds),
+    }
+}
+
+/// `expireAfterSeconds` in a request, in which `null` means never, and is not the same as no such field.
+pub(super) mod expiry {
+    use std::num::NonZeroU64;
+
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    use crate::domain::Expiry;
+
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Expiry>, D::Error> {
+        let seconds = Option::<NonZeroU64>::deserialize(deserializer)?;
+        Ok(Some(seconds.map_or(Expiry::Never, |seconds| Expiry::AfterSeconds(seconds.get()))))
+    }
+
+    pub(crate) fn serialize<S: Serializer>(expiry: &Option<Expiry>, serializer: S) -> Result<S::Ok, S::Error> {
+        expiry.and_then(super::expire_after_seconds).serialize(serializer)
+    }
+}
+
+/// Reads `endAfterSeconds`, as [`expiry`] does.
+pub(super) fn end_after<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Option<u32>>, D::Error> {
+    let max = Ending::AFTER_SECONDS_MAX;
+    let seconds = Option::<u32>::deserialize(deserializer).ok();
+    let seconds = seconds.filter(|seconds| seconds.is_none_or(|seconds| (1..=max).contains(&seconds)));
+    seconds
+        .map(Some)
+        .ok_or_else(|| serde::de::Error::custom(format!("`endAfterSeconds` must be from 1 to {max}, or null")))
+}
+
+/// Reads `presenceLog`, as [`expiry`] does.
+pub(super) fn presence_log<'de, D: Deserializer<'de>, Name: From<TopicName>>(
+    deserializer: D,
+) -> Result<Option<Option<Name>>, D::Error> {
+    let name = Option::<String>::deserialize(deserializer)?.map(|name| TopicName::parse(&name)).transpose();
+    let name = name.map_err(|error| serde::de::Error::custom(format!("`presenceLog`: {error}")))?;
+    Ok(Some(name.map(Name::from)))
+}

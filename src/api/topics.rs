@@ -1,0 +1,145 @@
+//! Topics.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::settings::{self, EndPermissionBody, RetentionBody, TolerantRetention};
+use super::{Object, Open};
+use crate::domain::{Expiry, TopicName};
+
+/// A topic to create.
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, bound(deserialize = "Name: From<TopicName>"))]
+#[schema(bound = "")]
+pub(crate) struct NewTopic<Name = TopicName> {
+    #[schema(value_type = TopicNameSchema)]
+    pub(crate) name: String,
+    /// Omitted limits come from the topic policy (defaults by name pattern), or else from the node's defaults.
+    #[schema(value_type = Option<RetentionBody>)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) retention: Option<Object<RetentionBody>>,
+    /// Whether the topic has presence. Default: from the topic policy, or else the node's setting.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) presence: Option<bool>,
+    /// Seconds without a publish after which the topic is deleted. `null`: never. Default: from the topic policy, or
+    /// else never.
+    #[serde(default, with = "settings::expiry", skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<u64>, format = "uint64", minimum = 1)]
+    pub(crate) expire_after_seconds: Option<Expiry>,
+    /// Who may end the topic. Default: from the topic policy, or else `publish`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) end_permission: Option<EndPermissionBody>,
+    /// Seconds without a publish after which the topic is ended. `null`: never. Default: from the topic policy, or else
+    /// never.
+    #[serde(default, deserialize_with = "settings::end_after", skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<u32>, minimum = 1, maximum = 86400)]
+    pub(crate) end_after_seconds: Option<Option<u32>>,
+    /// The topic to which joins and leaves are appended. For operators and backends that may publish there. `null`: none. Default:
+    /// from the topic policy, or else none.
+    #[serde(default, deserialize_with = "settings::presence_log", skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<TopicNameSchema>)]
+    pub(crate) presence_log: Option<Option<Name>>,
+}
+
+/// Changes to a topic.
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields, bound(deserialize = "Name: From<TopicName>"))]
+#[schema(as = TopicChange, bound = "")]
+pub(crate) struct SettingsPatch<Name = TopicName> {
+    /// Limits that are left out don't change.
+    #[schema(value_type = Option<RetentionBody>)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) retention: Option<Object<RetentionBody>>,
+    /// Whether the topic has presence.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) presence: Option<bool>,
+    /// Seconds without a publish after which the topic is deleted. `null`: never.
+    #[serde(default, with = "settings::expiry", skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<u64>, format = "uint64", minimum = 1)]
+    pub(crate) expire_after_seconds: Option<Expiry>,
+    /// Who may end the topic.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) end_permission: Option<EndPermissionBody>,
+    /// Seconds without a publish after which the topic is ended. `null`: never.
+    #[serde(default, deserialize_with = "settings::end_after", skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<u32>, minimum = 1, maximum = 86400)]
+    pub(crate) end_after_seconds: Option<Option<u32>>,
+    /// The topic to which joins and leaves are appended. For operators and backends that may publish there. `null`: none.
+    #[serde(default, deserialize_with = "settings::presence_log", skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<TopicNameSchema>)]
+    pub(crate) presence_log: Option<Option<Name>>,
+}
+
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = Topic)]
+pub(crate) struct TopicBody {
+    pub(crate) name: String,
+    /// Retained messages.
+    pub(crate) messages: u64,
+    /// Bytes of their values, headers and types.
+    pub(crate) bytes: u64,
+    /// The `seq` of the oldest retained message, or `nextSeq` if there is none.
+    pub(crate) first_seq: u64,
+    /// The `seq` that the next message will have.
+    pub(crate) next_seq: u64,
+    /// Streams of the topic on this node.
+    pub(crate) subscribers: usize,
+    #[serde(deserialize_with = "TolerantRetention::deserialize")]
+    pub(crate) retention: RetentionBody,
+    /// Whether the topic has presence.
+    pub(crate) presence: bool,
+    /// Seconds without a publish after which the topic is deleted. Absent: never.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(format = "uint64")]
+    pub(crate) expire_after_seconds: Option<u64>,
+    /// Who may end the topic. Absent: `publish`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<EndPermissionBody>)]
+    pub(crate) end_permission: Option<Open<EndPermissionBody>>,
+    /// Seconds without a publish after which the topic is ended. Absent: never.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) end_after_seconds: Option<u32>,
+    /// The topic to which joins and leaves are appended. Absent: none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) presence_log: Option<String>,
+    /// Why the settings may not do what was meant. Usually absent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) warning: Option<String>,
+    /// `true` if the topic was closed by a final message. Otherwise absent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) ended: Option<bool>,
+    /// RFC 3339, with millisecond precision.
+    #[schema(format = DateTime)]
+    pub(crate) created_at: String,
+}
+
+/// A page of topics, in byte order of their names.
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+pub(crate) struct TopicPage<T = TopicBody> {
+    #[schema(value_type = Vec<TopicBody>)]
+    pub(crate) topics: Vec<T>,
+    /// Send this as `after` for the next page. Absent on the last page.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) next: Option<String>,
+    /// `true` if the node requires tokens and none was sent, so that topics may be missing. Otherwise absent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) anonymous: Option<bool>,
+}
+
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+#[schema(as = Changed)]
+pub(crate) struct BulkResult {
+    /// How many topics were changed or deleted. Those that had the settings already don't count.
+    pub(crate) topics: u64,
+    /// `true` if there are more: send the request again. Otherwise absent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) more: Option<bool>,
+}
+
+/// A topic name: 1 to 255 bytes of UTF-8 without control characters, not `.`, `..` or `*`, not starting with `repl.` or
+/// `$`.
+#[derive(Debug, ToSchema)]
+#[schema(as = TopicName, min_length = 1, max_length = 255, pattern = r"^(?!\*$|\.\.?$|repl\.|\$)[^\u0000-\u001f\u007f-\u009f]+$")]
+#[expect(dead_code, reason = "documentation")]
+pub(crate) struct TopicNameSchema(String);
