@@ -39,3 +39,14 @@ pub(crate) struct History {
     pub(crate) points: Vec<Point>,
     pub(crate) events: Vec<Event>,
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_load_of_a_node_that_lacks_some_figures_is_read() {
+        let load: Load = serde_json::from_str(r#"{"deliveries":7.0,"streams":2}"#).expect("a load");
+        assert_eq!((load.deliveries, load.streams), (7.0, 2));
+    }
+}

@@ -51,7 +51,7 @@ type Sample = BTreeMap<NodeId, Counters>;
 
 /// The combined load of one or more nodes. The `f64` fields are rates per second.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
+#[serde(rename_all = "camelCase", default)]
 pub(crate) struct Load {
     messages: f64,
     publishes: f64,

@@ -145,8 +145,8 @@ pub(super) fn exit_code(error: &anyhow::Error) -> Option<u8> {
 }
 
 /// Reads a response, or a part of one. `--output json` prints the JSON itself, which may have fields that `T` lacks.
-fn read<T: DeserializeOwned>(client: &Client, json: &Value) -> Result<T, ClientError> {
-    T::deserialize(json).map_err(|_| ClientError::Garbled(client.server()))
+fn read<T: DeserializeOwned>(client: &Client, json: &Value) -> anyhow::Result<T> {
+    T::deserialize(json).with_context(|| ClientError::Garbled(client.server()))
 }
 
 fn duration(text: &str) -> anyhow::Result<Duration> {

@@ -178,7 +178,11 @@ mod tests {
     #[test]
     fn only_changes_to_a_repeated_list_are_printed() {
         let member = |id: &str| json!({ "id": id, "since": "t", "data": { "name": id } });
-        let change = |version: u64, joined: &[Value], updated: &[Value], left: &[&str]| json!({ "version": version, "joined": joined, "updated": updated, "left": left });
+        let change = |version: u64, joined: &[Value], updated: &[Value], left: &[&str]| {
+            json!({
+                "version": version, "joined": joined, "updated": updated, "left": left,
+            })
+        };
         let mut known = KnownUsers::default();
         let mut printed = |change: Value| {
             let lines = known.update(PresenceEvent::deserialize(change).expect("an event"));

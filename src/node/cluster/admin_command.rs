@@ -60,6 +60,11 @@ impl Node {
                 return Err(error);
             }
             sleep(RETRY_AFTER).await;
+            // A slow successor may have taken over by now. Asked again, it would hand over once more.
+            let is_to_any = matches!(command, AdminCommand::TransferLeader { to: None });
+            if is_to_any && leader_before.is_some() && self.has_effect(command, leader_before) {
+                break;
+            }
         }
         let visible = async {
             while !self.has_effect(command, leader_before) {
