@@ -34,14 +34,12 @@ pub(super) enum Record {
     },
 }
 
-/// Zero is not a kind, so that zeros, which a file system may leave after a crash, are never a valid record.
-mod kind {
-    pub(super) const ENTRY: u8 = 1;
-    pub(super) const VOTE: u8 = 2;
-    pub(super) const COMMITTED: u8 = 3;
-    pub(super) const TRUNCATE: u8 = 4;
-    pub(super) const PURGE: u8 = 5;
-}
+// Zero is not a kind, so that zeros, which a file system may leave after a crash, are never a valid record.
+const ENTRY: u8 = 1;
+const VOTE: u8 = 2;
+const COMMITTED: u8 = 3;
+const TRUNCATE: u8 = 4;
+const PURGE: u8 = 5;
 
 /// The length of everything before the body.
 pub(super) const HEADER_BYTES: usize = 4 + 4 + 8 + 1;
@@ -68,11 +66,11 @@ impl Record {
 
     pub(super) fn encode(&self, salt: u32, synced_len: u64, out: &mut Vec<u8>) {
         let (kind, index, bytes): (u8, Option<LogIndex>, &[u8]) = match self {
-            Self::Entry { index, payload } => (kind::ENTRY, Some(*index), payload),
-            Self::Vote(vote) => (kind::VOTE, None, vote),
-            Self::Committed(id) => (kind::COMMITTED, None, id),
-            Self::Truncate { from } => (kind::TRUNCATE, Some(*from), &[]),
-            Self::Purge { upto, log_id } => (kind::PURGE, Some(*upto), log_id),
+            Self::Entry { index, payload } => (ENTRY, Some(*index), payload),
+            Self::Vote(vote) => (VOTE, None, vote),
+            Self::Committed(id) => (COMMITTED, None, id),
+            Self::Truncate { from } => (TRUNCATE, Some(*from), &[]),
+            Self::Purge { upto, log_id } => (PURGE, Some(*upto), log_id),
         };
         let body_bytes = u32::try_from(self.body_bytes()).expect("bounded by BODY_BYTES_MAX");
         let index = index.map(|index| index.get().to_le_bytes());
@@ -118,7 +116,7 @@ impl<'a> Frame<'a> {
         let (synced_len, rest) = rest.split_first_chunk()?;
         let (&kind, rest) = rest.split_first()?;
         let synced_len = u64::from_le_bytes(*synced_len);
-        if !(kind::ENTRY..=kind::PURGE).contains(&kind) || synced_len < synced_len_min {
+        if !(ENTRY..=PURGE).contains(&kind) || synced_len < synced_len_min {
             return None;
         }
         let length = usize::try_from(u32::from_le_bytes(*length)).ok()?;
@@ -139,11 +137,11 @@ impl<'a> Frame<'a> {
             Some((LogIndex::new(u64::from_le_bytes(*index)), Bytes::copy_from_slice(rest)))
         };
         match self.kind {
-            kind::ENTRY => indexed().map(|(index, payload)| Record::Entry { index, payload }),
-            kind::VOTE => Some(Record::Vote(Bytes::copy_from_slice(self.body))),
-            kind::COMMITTED => Some(Record::Committed(Bytes::copy_from_slice(self.body))),
-            kind::TRUNCATE => indexed().map(|(from, _)| Record::Truncate { from }),
-            kind::PURGE => indexed().map(|(upto, log_id)| Record::Purge { upto, log_id }),
+            ENTRY => indexed().map(|(index, payload)| Record::Entry { index, payload }),
+            VOTE => Some(Record::Vote(Bytes::copy_from_slice(self.body))),
+            COMMITTED => Some(Record::Committed(Bytes::copy_from_slice(self.body))),
+            TRUNCATE => indexed().map(|(from, _)| Record::Truncate { from }),
+            PURGE => indexed().map(|(upto, log_id)| Record::Purge { upto, log_id }),
             _ => None,
         }
     }
