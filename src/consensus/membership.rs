@@ -7,7 +7,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use bytes::Bytes;
 use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
@@ -15,7 +14,7 @@ use tokio::time::{MissedTickBehavior, interval};
 use tracing::{info, warn};
 use uuid::Uuid;
 
-use super::transport::wire::{Announce, AnnounceReply, Expelled, JoinReply, kind};
+use super::transport::wire::{Announce, AnnounceReply, Expelled, Identify, JoinReply};
 use super::types::{ClusterNode, Membership, Metrics, Raft};
 use super::{Consensus, Peers, ProposeError};
 use crate::domain::NodeId;
@@ -212,9 +211,8 @@ pub(super) async fn find_duplicate(peers: &Peers, node: NodeId, before: &str, no
         return None;
     }
     let before = peers.connect(before, Some(node), Channel::Status);
-    let response = before.call(kind::IDENTIFY, Bytes::new(), IDENTIFY_TIMEOUT).await.ok()?;
+    let peer = before.ask(&Identify, IDENTIFY_TIMEOUT).await.ok()?;
     // It is the same process if both addresses lead to it.
-    let peer: String = super::transport::wire::decode(&response).ok()?;
     (peer != now).then_some(Expelled::Doubled { address: peer })
 }
 

@@ -79,7 +79,7 @@ use self::transport::network::Network;
 pub use self::transport::peers::Peers;
 use self::transport::piggyback::Piggyback;
 use self::transport::round_trips::RoundTrips;
-pub(crate) use self::transport::wire;
+pub(crate) use self::transport::{call, wire};
 pub use self::types::{ClusterNode, ProposeError};
 use self::types::{LogId, Raft};
 // Why the cluster rejects a node.

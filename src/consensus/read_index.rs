@@ -71,13 +71,14 @@ mod tests {
     use std::time::Duration;
 
     use futures_util::poll;
-    use openraft::raft::{AppendEntriesRequest, VoteRequest, VoteResponse};
+    use openraft::raft::{AppendEntriesRequest, VoteResponse};
     use tokio::net::TcpListener;
     use tokio::sync::mpsc;
     use tokio::time::timeout;
 
     use super::super::testing::{TEST_TIMEOUT, endpoint, start_first_node};
-    use super::super::transport::wire::{self, AppendReply, kind};
+    use super::super::transport::call::Body;
+    use super::super::transport::wire::{Append, RaftCall, RequestPreVote, RequestVote, Timed};
     use super::super::{ClusterNode, Timing};
     use super::*;
     use crate::rpc::{Channel, Connection, Request};
@@ -119,20 +120,19 @@ mod tests {
     }
 
     fn decode_append(request: &Request) -> AppendEntriesRequest<TypeConfig> {
-        wire::decode_append(request.payload.clone()).expect("an append").1
+        Append::decode(&request.payload).expect("an append").request
     }
 
     /// Grants a vote, or acknowledges an append.
     fn accept(request: Request) {
-        let response = match request.kind {
-            kind::APPEND => {
-                let append = decode_append(&request);
-                wire::encode(&AppendReply::Ok(append.entries.last().map(|entry| entry.log_id).or(append.prev_log_id)))
+        let response = match RaftCall::decode(request.kind, &request.payload) {
+            Some(RaftCall::Append(Append { request, .. }, respond)) => {
+                respond(&Ok(request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id)))
             }
-            kind::VOTE | kind::PRE_VOTE => {
-                let VoteRequest::<TypeConfig> { vote, .. } = wire::decode(&request.payload).expect("a vote request");
-                wire::encode(&VoteResponse::<TypeConfig>::new(vote, None, true))
-            }
+            Some(
+                RaftCall::RequestVote(RequestVote(request), respond)
+                | RaftCall::RequestPreVote(RequestPreVote(request), respond),
+            ) => respond(&Timed::now(VoteResponse::new(request.vote, None, true))),
             _ => return,
         };
         request.replier.respond(response).expect("a small response");

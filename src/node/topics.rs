@@ -6,9 +6,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
+use super::cluster::wire::CountSubscribers;
 use super::stream::LEADER_TIMEOUT;
 use super::{Node, Payer};
-use crate::consensus::wire::{self, kind};
 use crate::consensus::{ClusterNode, Role};
 use crate::domain::{Ending, NodeId, TopicName};
 use crate::rpc::Channel;
@@ -101,8 +101,7 @@ impl Node {
             return Some(self.local_stream_count(topic) as u64);
         }
         let peer = self.inner.consensus.peers().connect(&member.peer, Some(node), Channel::Status);
-        let reply = peer.call(kind::SUBSCRIBER_COUNT, wire::encode(topic), COUNT_TIMEOUT).await.ok()?;
-        wire::decode(&reply).ok()
+        peer.ask(&CountSubscribers { topic: topic.clone() }, COUNT_TIMEOUT).await.ok()
     }
 
     /// The number of open streams of a topic on this node.

@@ -19,9 +19,10 @@ pub use self::metrics::Metrics;
 use self::metrics::Rejection;
 use self::unauthenticated::UnauthenticatedPeers;
 pub use crate::compat::peer::*;
-use crate::consensus::wire::{self, Announce, AnnounceReply, Expelled, JoinReply, kind};
+use crate::consensus::call::{Body, Call};
+use crate::consensus::wire::{Announce, AnnounceReply, Append, Expelled, JoinReply};
 use crate::consensus::{Consensus, ProposeError};
-use crate::node::wire::{Discover, Discovered, Join, Propose, ProposeReply};
+use crate::node::wire::{Discover, Discovered, Join, NodeCall, Propose, ProposeReply};
 use crate::node::{Bootstrap, Node};
 use crate::rpc::{Channel, Connection, Endpoint, HandshakeError, Request};
 use crate::state::EncodedCommand;
@@ -71,11 +72,11 @@ pub async fn serve_bootstrap(listener: &TcpListener, bootstrap: &Bootstrap, endp
 async fn serve_bootstrap_peer(mut connection: Connection, bootstrap: &Bootstrap) {
     while let Some(request) = connection.next_request().await {
         let response = match request.kind {
-            kind::JOIN => Some(wire::encode(&JoinReply::NotLeader { leader: None })),
-            kind::DISCOVER if is_authorized(&connection, &request) => wire::decode(&request.payload)
+            Join::KIND => Some(Join::respond(&JoinReply::NotLeader { leader: None })),
+            Discover::KIND if is_authorized(&connection, &request) => Discover::decode(&request.payload)
                 .ok()
                 .and_then(|discover| bootstrap.respond(&discover))
-                .map(|found| wire::encode(&found)),
+                .map(|found| Discover::respond(&found)),
             _ => None,
         };
         if let Some(response) = response {
@@ -150,7 +151,7 @@ impl Service {
         let mut appends = self.consensus.appends();
         let workers = Arc::new(Semaphore::new(REQUESTS_MAX));
         while let Some(request) = connection.next_request().await {
-            if channel == Channel::Append && request.kind == kind::APPEND {
+            if channel == Channel::Append && request.kind == Append::KIND {
                 if appends.push(request).await.is_none() {
                     break;
                 }
@@ -161,7 +162,7 @@ impl Service {
                 continue;
             }
             // If the disk hangs, so do heartbeats. They must leave permits for the requests that diagnose it.
-            if request.kind == kind::APPEND && workers.available_permits() <= REQUESTS_MAX / 2 {
+            if request.kind == Append::KIND && workers.available_permits() <= REQUESTS_MAX / 2 {
                 continue;
             }
             let worker = workers.clone().acquire_owned().await.expect("the semaphore is never closed");
@@ -179,48 +180,49 @@ impl Service {
 
     /// `None` if there is no such request on this channel, or it can't be decoded.
     async fn handle_request(&self, channel: Channel, kind: u8, payload: &Bytes, deadline: Instant) -> Option<Bytes> {
-        match (channel, kind) {
-            (Channel::Join, kind::JOIN) => Some(wire::encode(&self.consensus.join().await)),
-            (Channel::Join, kind::DISCOVER) => {
-                let cluster = *self.consensus.cluster().as_bytes();
-                Some(wire::encode(&Discovered::Member { cluster }))
-            }
-            (Channel::Join, _) => None,
-            (_, kind::PROPOSE) => Some(wire::encode(&self.propose(Propose::decode(payload).ok()?, deadline).await)),
-            // A node reports its addresses. If it is no longer a member, `Expelled` tells it to stop.
-            (_, kind::ANNOUNCE) => {
-                let announce: Announce = wire::decode(payload).ok()?;
-                let (node, url) = (announce.node, announce.member.client.clone());
-                self.node.learn_format(node, &announce.member);
-                let reply = self.consensus.announce(announce).await;
-                if matches!(reply, AnnounceReply::Expelled(Expelled::Removed)) {
-                    self.node.record_removed(node, &url);
-                }
-                Some(wire::encode(&reply))
-            }
-            (_, kind::ADMIN_COMMAND) => {
-                Some(wire::encode(&self.node.execute_locally(wire::decode(payload).ok()?).await))
-            }
-            (_, kind::STATE_DIGEST) => {
-                let digests = timeout_at(deadline, self.node.local_digests(wire::decode(payload).ok()?)).await.ok()?;
-                Some(wire::encode(&digests))
-            }
-            (_, kind::READ_MESSAGES) => Some(wire::encode(&self.node.read_messages(wire::decode(payload).ok()?).await)),
-            (_, kind::READ_INDEX) => Some(wire::encode(&self.consensus.read_index().await)),
-            (_, kind::SUBSCRIBER_COUNT) => {
-                Some(wire::encode(&self.node.local_stream_count(&wire::decode(payload).ok()?)))
-            }
-            (_, kind::STATUS) => Some(self.node.status_reply()),
-            (_, kind::FAILED) => {
-                self.node.record_fault(wire::decode(payload).ok()?);
-                Some(Bytes::new())
-            }
-            (_, kind::STOPPING) => {
-                self.node.take_notice(wire::decode(payload).ok()?, deadline).await;
-                Some(Bytes::new())
-            }
-            (_, kind) => self.consensus.handle_request(kind, payload).await,
+        // A caller that isn't a member may only ask to become one, and these requests come on no other channel.
+        if (channel == Channel::Join) != matches!(kind, Join::KIND | Discover::KIND) {
+            return None;
         }
+        let Some(call) = NodeCall::decode(kind, payload) else {
+            return self.consensus.handle_request(kind, payload).await;
+        };
+        let Self { node, consensus } = self;
+        Some(match call {
+            NodeCall::Join(Join { .. }, respond) => respond(&consensus.join().await),
+            NodeCall::Discover(Discover { .. }, respond) => {
+                respond(&Discovered::Member { cluster: *consensus.cluster().as_bytes() })
+            }
+            NodeCall::Propose(request, respond) => respond(&self.propose(request, deadline).await),
+            NodeCall::Announce(request, respond) => respond(&self.announce(request).await),
+            NodeCall::AdminCommand(command, respond) => respond(&node.execute_locally(command).await),
+            NodeCall::DigestRequest(request, respond) => {
+                respond(&timeout_at(deadline, node.local_digests(request)).await.ok()?)
+            }
+            NodeCall::ReadMessages(request, respond) => respond(&node.read_messages(request).await),
+            NodeCall::ReadIndex(_, respond) => respond(&consensus.read_index().await),
+            NodeCall::CountSubscribers(request, respond) => respond(&(node.local_stream_count(&request.topic) as u64)),
+            NodeCall::GetStatus(_, respond) => respond(&node.status_reply()),
+            NodeCall::Failed(failed, respond) => {
+                node.record_fault(failed);
+                respond(&())
+            }
+            NodeCall::Stopping(stopping, respond) => {
+                node.take_notice(stopping.node, deadline).await;
+                respond(&())
+            }
+        })
+    }
+
+    /// A node reports its addresses. If it is no longer a member, `Expelled` tells it to stop.
+    async fn announce(&self, announce: Announce) -> AnnounceReply {
+        let (node, url) = (announce.node, announce.member.client.clone());
+        self.node.learn_format(node, &announce.member);
+        let reply = self.consensus.announce(announce).await;
+        if matches!(reply, AnnounceReply::Expelled(Expelled::Removed)) {
+            self.node.record_removed(node, &url);
+        }
+        reply
     }
 
     async fn propose(&self, request: Propose, deadline: Instant) -> ProposeReply {
@@ -236,10 +238,10 @@ impl Service {
 /// announces as the caller's own or, for all other requests, the address registered for the caller's node id.
 fn is_authorized(connection: &Connection, request: &Request) -> bool {
     let announced = match request.kind {
-        kind::JOIN => wire::decode(&request.payload).ok().map(|join: Join| join.member),
-        kind::ANNOUNCE => wire::decode(&request.payload).ok().map(|announce: Announce| announce.member),
-        kind::DISCOVER => wire::decode(&request.payload).ok().map(|discover: Discover| discover.sender.member),
+        Join::KIND => Join::decode(&request.payload).map(|join| join.member),
+        Announce::KIND => Announce::decode(&request.payload).map(|announce| announce.member),
+        Discover::KIND => Discover::decode(&request.payload).map(|discover| discover.sender.member),
         _ => return connection.hello().certificate_matches(),
     };
-    announced.is_some_and(|member| connection.may_advertise(&member.peer))
+    announced.is_ok_and(|member| connection.may_advertise(&member.peer))
 }

@@ -14,7 +14,7 @@ use super::replica::StoreMetadata;
 use super::snapshot::{self, SnapshotError};
 use crate::consensus::codec::{self, CodecError};
 use crate::consensus::transport::peers::Peers;
-use crate::consensus::transport::wire::{SnapshotOffer, kind};
+use crate::consensus::transport::wire::OpenSnapshot;
 use crate::consensus::types::LogId;
 use crate::domain::LogIndex;
 use crate::rpc::Channel;
@@ -141,9 +141,7 @@ async fn repair_from_peer(
     purged: Option<LogId>,
 ) -> Result<(Store, Machine, StoreMetadata), SnapshotError> {
     let source = peers.connect(address, None, Channel::Snapshot);
-    let reply = source.call(kind::OPEN_SNAPSHOT, codec::encode(&purged), OFFER_TIMEOUT).await?;
-    let offer: Result<SnapshotOffer, String> = codec::decode(&reply)?;
-    let offer = offer.map_err(|_| SnapshotError::NoOffer)?;
+    let offer = source.ask(&OpenSnapshot { purged }, OFFER_TIMEOUT).await?.map_err(|_| SnapshotError::NoOffer)?;
     if offer.meta.last_log_id < purged {
         return Err(SnapshotError::NoOffer);
     }

@@ -15,7 +15,8 @@ use tracing::info;
 
 use super::replica::{Replica, StoreMetadata};
 use crate::consensus::codec::{self, CodecError};
-use crate::consensus::transport::wire::{ReadSnapshot, SnapshotChunk, SnapshotOffer, kind};
+use crate::consensus::transport::call::AskError;
+use crate::consensus::transport::wire::{ReadSnapshot, SnapshotOffer};
 use crate::consensus::types::SnapshotMeta;
 use crate::rpc::{CallError, Peer};
 use crate::state::{self, Machine, MachineBuilder, RestoreError, rows};
@@ -55,6 +56,15 @@ pub enum SnapshotError {
     NoOffer,
 }
 
+impl From<AskError> for SnapshotError {
+    fn from(error: AskError) -> Self {
+        match error {
+            AskError::Call(error) => Self::Source(error),
+            AskError::Undecodable(error) => Self::Wire(error),
+        }
+    }
+}
+
 /// Fetches an offered snapshot into `dir`, and resumes an earlier attempt. Verifies the whole file, since a power cut may have
 /// damaged the earlier part, and openraft stops the node if a snapshot can't be installed.
 pub(in crate::consensus) async fn fetch(
@@ -80,9 +90,7 @@ pub(in crate::consensus) async fn fetch(
         return Err(io::Error::new(io::ErrorKind::StorageFull, why).into());
     }
     while offset < offer.bytes {
-        let request = codec::encode(&ReadSnapshot { digest: offer.digest, offset });
-        let reply = source.call(kind::READ_SNAPSHOT, request, CHUNK_TIMEOUT).await?;
-        let chunk: SnapshotChunk = codec::decode(&reply)?;
+        let chunk = source.ask(&ReadSnapshot { digest: offer.digest, offset }, CHUNK_TIMEOUT).await?;
         let data = chunk.data.ok_or(SnapshotError::Gone)?;
         if data.is_empty() || crc32c::crc32c(&data) != chunk.crc32c {
             return Err(SnapshotError::Damaged);

@@ -14,13 +14,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use bytes::Bytes;
 use rustix::time::{ClockId, clock_gettime};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use tracing::{info, warn};
 
-use crate::consensus::codec::{CodecError, decode, decode_first, encode};
 use crate::consensus::disk::replica::Replica;
 use crate::domain::{ClockOffset, NodeId, Timestamp};
 use crate::state::Machine;
@@ -101,17 +97,11 @@ impl LogClock {
         Some(ClockOffset::between(started.plus(monotonic()), log))
     }
 
-    /// Decodes another node's response, and notes the time that [`with_time`] may have added.
-    pub(crate) fn decode_and_record_time<T: DeserializeOwned>(
-        &self,
-        node: NodeId,
-        response: &[u8],
-    ) -> Result<T, CodecError> {
-        let (response, rest) = decode_first(response)?;
-        if let Ok(time) = decode::<Timestamp>(rest) {
+    /// Notes the time that another node has just sent, unless its version sends none.
+    pub(crate) fn record_time(&self, node: NodeId, time: Option<Timestamp>) {
+        if let Some(time) = time {
             self.clocks.lock().expect(LOCK).others.insert(node, time.minus(monotonic()));
         }
-        Ok(response)
     }
 
     /// Forgets the clocks of nodes that have left.
@@ -136,11 +126,6 @@ impl LogClock {
 }
 
 const LOCK: &str = "nothing panics under this lock";
-
-/// Encodes a response to another node, with the time of this machine's clock. Older versions ignore that.
-pub(crate) fn with_time(response: &impl Serialize) -> Bytes {
-    encode(&(response, Timestamp::now()))
-}
 
 /// The monotonic clock: the time since this machine was started, including sleep.
 fn monotonic() -> Duration {
@@ -337,11 +322,5 @@ mod tests {
                 assert!(leader.log >= expires_at);
             }
         }
-    }
-
-    #[test]
-    fn an_older_version_ignores_the_time_after_a_response() {
-        let response = (7_u64, "a response".to_owned());
-        assert_eq!(decode::<(u64, String)>(&with_time(&response)).expect("a response"), response);
     }
 }

@@ -5,9 +5,7 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::{FutureExt, Stream, StreamExt};
-use openraft::OptionalSend;
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::v2::RaftNetworkV2;
@@ -16,19 +14,20 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError, StreamAppendResult,
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
-use serde::de::DeserializeOwned;
+use openraft::{EntryPayload, OptionalSend};
 use tokio::time::Instant;
 
+use super::call::{AskError, Call};
 use super::peers::Peers;
 use super::piggyback::Piggyback;
-use super::wire::{self, AppendReply, InstallSnapshot, kind};
+use super::wire::{Append, InstallSnapshot, Ping, RequestPreVote, RequestVote, Timed, TransferLeader};
 use crate::consensus::disk::exports::SnapshotExports;
 use crate::consensus::disk::replica::Replica;
 use crate::consensus::disk::state_machine::{Snapshot, SnapshotData};
 use crate::consensus::read_index::FollowerAcks;
 use crate::consensus::timing::log_clock::LogClock;
 use crate::consensus::timing::runtime::scale_timeout;
-use crate::consensus::types::{ClusterNode, LogId, TypeConfig, Vote};
+use crate::consensus::types::{ClusterNode, LogId, RaftEntry, TypeConfig, Vote};
 use crate::domain::NodeId;
 use crate::rpc::{CallError, Channel, Peer, Unanswered};
 
@@ -111,19 +110,27 @@ impl Connection {
         Self { channel: Channel::Control, ..self.clone() }
     }
 
-    async fn call<T: DeserializeOwned>(
-        &self,
-        kind: u8,
-        request: Bytes,
-        timeout: Duration,
-        action: RPCTypes,
-    ) -> Result<T, RpcError> {
-        let reply =
-            self.peer().call(kind, request, timeout).await.map_err(|error| self.error(&error, action, timeout))?;
-        self.network.clock.decode_and_record_time(self.target, &reply).map_err(|error| NetworkError::new(&error).into())
+    async fn call<C: Call>(&self, request: &C, timeout: Duration, action: RPCTypes) -> Result<C::Response, RpcError> {
+        self.peer().ask(request, timeout).await.map_err(|error| self.error(&error, action, timeout))
     }
 
-    fn error(&self, error: &CallError, action: RPCTypes, timeout: Duration) -> RpcError {
+    /// A call about leadership, whose response has the other node's time.
+    async fn call_timed<T>(
+        &self,
+        request: &impl Call<Response = Timed<T>>,
+        option: &RPCOption,
+        action: RPCTypes,
+    ) -> Result<T, RpcError> {
+        let Timed { response, time } = self.control().call(request, scale_timeout(option.soft_ttl()), action).await?;
+        self.network.clock.record_time(self.target, time);
+        Ok(response)
+    }
+
+    fn error(&self, error: &AskError, action: RPCTypes, timeout: Duration) -> RpcError {
+        let error = match error {
+            AskError::Call(error) => error,
+            AskError::Undecodable(error) => return NetworkError::new(error).into(),
+        };
         match error {
             // After this error openraft waits before it retries.
             CallError::NotSent(_) | CallError::Refused(_) => Unreachable::new(error).into(),
@@ -135,23 +142,21 @@ impl Connection {
         }
     }
 
-    /// Encodes an append, without its entries if they are large and the follower has them.
+    /// An append, without its entries if they are large and the follower has them.
     ///
     /// A new leader finds the end of a follower's log by resending entries (up to about twenty appends), and nothing
     /// commits until then. An empty append works as well, by the Log Matching Property (Raft, section 5.3).
-    async fn encode_missing(&self, session: u64, request: AppendEntriesRequest<TypeConfig>) -> Bytes {
-        let (whole, last) = (wire::encode_append(session, &request), request.entries.last().map(|entry| entry.log_id));
+    async fn missing(&self, whole: Append) -> Append {
+        let Append { session, ref request } = whole;
+        let last = request.entries.last().map(|entry| entry.log_id);
         let is_from_earlier_term = last.is_some_and(|last| last.leader_id.term < request.vote.leader_id.term);
-        if !is_from_earlier_term || whole.len() < PROBE_BYTES_MIN {
+        if !is_from_earlier_term || proposal_bytes(request) < PROBE_BYTES_MIN {
             return whole;
         }
-        let empty =
-            wire::encode_append(session, &AppendEntriesRequest { prev_log_id: last, entries: Vec::new(), ..request });
+        let request = AppendEntriesRequest { prev_log_id: last, entries: Vec::new(), ..*request };
+        let empty = Append { session, request };
         // Sent outside the session (the current run of pipelined appends), which a conflict would end.
-        let probed = self
-            .control()
-            .call::<AppendReply>(kind::APPEND, empty.clone(), APPEND_TIMEOUT, RPCTypes::AppendEntries)
-            .await;
+        let probed = self.control().call(&empty, APPEND_TIMEOUT, RPCTypes::AppendEntries).await;
         if matches!(probed, Ok(Ok(matching)) if matching == last) { empty } else { whole }
     }
 
@@ -163,26 +168,33 @@ impl Connection {
         min_id: Option<LogId>,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         // Don't export anything for a follower that is unreachable.
-        if let Err(error) = self.peer().call(kind::STATUS, Bytes::new(), APPEND_TIMEOUT).await {
+        if let Err(AskError::Call(error)) = self.peer().ask(&Ping, APPEND_TIMEOUT).await {
             return Err(Unreachable::new(&error).into());
         }
         let network = &self.network;
         // A damaged store is being repaired: openraft tries again.
         let offer = network.exports.offer(&network.replica, min_id).await.map_err(|error| Unreachable::new(&error))?;
-        let request = wire::encode(&InstallSnapshot { vote, offer, source: network.own_address.clone() });
-        let reply: Result<Vote, String> =
-            match self.call(kind::INSTALL_SNAPSHOT, request, SNAPSHOT_TIMEOUT, RPCTypes::InstallSnapshot).await {
-                Ok(reply) => reply,
-                Err(RPCError::Timeout(error)) => return Err(error.into()),
-                Err(RPCError::Unreachable(error)) => return Err(error.into()),
-                Err(RPCError::Network(error)) => return Err(error.into()),
-                Err(RPCError::RemoteError(error)) => match error.source {},
-            };
+        let request = InstallSnapshot { vote, offer, source: network.own_address.clone() };
+        let reply = match self.call(&request, SNAPSHOT_TIMEOUT, RPCTypes::InstallSnapshot).await {
+            Ok(reply) => reply,
+            Err(RPCError::Timeout(error)) => return Err(error.into()),
+            Err(RPCError::Unreachable(error)) => return Err(error.into()),
+            Err(RPCError::Network(error)) => return Err(error.into()),
+            Err(RPCError::RemoteError(error)) => match error.source {},
+        };
         match reply {
             Ok(vote) => Ok(SnapshotResponse::new(vote)),
             Err(reason) => Err(Unreachable::from_string(reason).into()),
         }
     }
+}
+
+fn proposal_bytes(request: &AppendEntriesRequest<TypeConfig>) -> usize {
+    let bytes = |entry: &RaftEntry| match &entry.payload {
+        EntryPayload::Normal(proposal) => proposal.0.len(),
+        EntryPayload::Blank | EntryPayload::Membership(_) => 0,
+    };
+    request.entries.iter().map(bytes).sum()
 }
 
 impl RaftNetworkV2<TypeConfig> for Connection {
@@ -194,9 +206,8 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
         let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
-        let request = wire::encode_append(self.network.peers.next_session(), &request);
-        let reply: AppendReply =
-            self.call(kind::APPEND, request, scale_timeout(option.soft_ttl()), RPCTypes::AppendEntries).await?;
+        let append = Append { session: self.network.peers.next_session(), request };
+        let reply = self.call(&append, scale_timeout(option.soft_ttl()), RPCTypes::AppendEntries).await?;
         Ok(match reply {
             Ok(matching) if matching == last => AppendEntriesResponse::Success,
             Ok(matching) => AppendEntriesResponse::PartialSuccess(matching),
@@ -223,14 +234,13 @@ impl RaftNetworkV2<TypeConfig> for Connection {
             .then(move |request| {
                 let (peer, term, sent_at) = (peer.clone(), request.vote.leader_id.term, Instant::now());
                 async move {
-                    let request = this.encode_missing(session, request).await;
-                    (peer.send(kind::APPEND, request, APPEND_TIMEOUT).await, term, sent_at)
+                    let append = this.missing(Append { session, request }).await;
+                    (peer.queue(&append, APPEND_TIMEOUT).await, term, sent_at)
                 }
             })
             .map(move |(sent, term, sent_at)| async move {
-                let error = |error: CallError| this.error(&error, RPCTypes::AppendEntries, APPEND_TIMEOUT);
-                let reply = sent.map_err(error)?.response().await.map_err(error)?;
-                let reply: AppendReply = wire::decode(&reply).map_err(|error| NetworkError::new(&error))?;
+                let error = |error: AskError| this.error(&error, RPCTypes::AppendEntries, APPEND_TIMEOUT);
+                let (reply, _) = sent.map_err(error)?.response_with_rtt().await.map_err(error)?;
                 if let Ok(_) | Err(StreamAppendError::Conflict(_)) = reply {
                     this.network.follower_acks.record(this.target, term, sent_at);
                 }
@@ -245,7 +255,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        self.control().call(kind::VOTE, wire::encode(&request), scale_timeout(option.soft_ttl()), RPCTypes::Vote).await
+        self.call_timed(&RequestVote(request), &option, RPCTypes::Vote).await
     }
 
     async fn pre_vote(
@@ -253,9 +263,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        self.control()
-            .call(kind::PRE_VOTE, wire::encode(&request), scale_timeout(option.soft_ttl()), RPCTypes::Vote)
-            .await
+        self.call_timed(&RequestPreVote(request), &option, RPCTypes::Vote).await
     }
 
     async fn full_snapshot(
@@ -276,14 +284,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         request: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RpcError> {
-        self.control()
-            .call(
-                kind::TRANSFER_LEADER,
-                wire::encode(&request),
-                scale_timeout(option.soft_ttl()),
-                RPCTypes::TransferLeader,
-            )
-            .await
+        self.call_timed(&TransferLeader(request), &option, RPCTypes::TransferLeader).await
     }
 }
 
@@ -321,7 +322,7 @@ mod tests {
         tokio::spawn(async move { client.vote(request, RPCOption::new(Duration::from_secs(10))).await });
         let (stream, _) = listener.accept().await.expect("a caller");
         let mut accepted = rpc::Connection::accept(&other, stream, |_| None).await.expect("a node");
-        assert_eq!(accepted.next_request().await.map(|request| request.kind), Some(kind::VOTE));
+        assert_eq!(accepted.next_request().await.map(|request| request.kind), Some(RequestVote::KIND));
         assert_eq!(accepted.hello().channel(), Channel::Control);
     }
 }

@@ -7,17 +7,18 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use futures_util::{StreamExt, pin_mut};
 use openraft::Instant as _;
-use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest};
-use serde::Serialize;
+use openraft::raft::AppendEntriesRequest;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::sleep;
 use tokio_stream::wrappers::ReceiverStream;
 use tracing::warn;
 
-use super::wire::{self, AppendReply, InstallSnapshot, ReadSnapshot, kind};
+use super::call::{Body, Call};
+use super::wire::{
+    Append, AppendReply, InstallSnapshot, OpenSnapshot, RaftCall, RequestPreVote, RequestVote, Timed, TransferLeader,
+};
 use crate::consensus::disk::snapshot;
 use crate::consensus::disk::state_machine::{Snapshot, SnapshotData};
-use crate::consensus::timing::log_clock::with_time;
 use crate::consensus::timing::runtime::RaftInstant;
 use crate::consensus::types::{Raft, TypeConfig, Vote};
 use crate::consensus::{Consensus, SnapshotError};
@@ -27,12 +28,12 @@ use crate::rpc::{Channel, Replier, Request};
 const SESSION_QUEUE: usize = 64;
 
 impl Consensus {
-    /// Handles one of Raft's requests. `None` if the kind isn't Raft's or the body can't be decoded.
+    /// Handles one of Raft's requests. `None` if the kind isn't Raft's, the body can't be decoded, or this node
+    /// has failed.
     pub(crate) async fn handle_request(&self, kind: u8, body: &Bytes) -> Option<Bytes> {
         let raft = &self.inner.raft;
-        match kind {
-            kind::APPEND => {
-                let (_, request) = wire::decode_append(body.clone()).ok()?;
+        Some(match RaftCall::decode(kind, body)? {
+            RaftCall::Append(Append { request, .. }, respond) => {
                 let heartbeat = request.entries.is_empty().then_some(request.vote);
                 let reply = tokio::select! {
                     biased;
@@ -40,27 +41,25 @@ impl Consensus {
                     Some(reply) = self.answer_before_flush(heartbeat) => reply,
                 };
                 self.record_append(&reply);
-                Some(wire::encode(&reply))
+                respond(&reply)
             }
-            kind::VOTE => reply(raft.vote(wire::decode(body).ok()?).await),
-            kind::PRE_VOTE => reply(raft.pre_vote(wire::decode(body).ok()?).await),
-            kind::IDENTIFY => Some(wire::encode(&self.inner.member.peer)),
-            kind::TRANSFER_LEADER => {
-                let request: TransferLeaderRequest<TypeConfig> = wire::decode(body).ok()?;
+            RaftCall::RequestVote(RequestVote(request), respond) => {
+                respond(&Timed::now(raft.vote(request).await.ok()?))
+            }
+            RaftCall::RequestPreVote(RequestPreVote(request), respond) => {
+                respond(&Timed::now(raft.pre_vote(request).await.ok()?))
+            }
+            RaftCall::TransferLeader(TransferLeader(request), respond) => {
                 self.record_transfer(request.from_leader().leader_id.term);
-                reply(raft.handle_transfer_leader(request).await)
+                respond(&Timed::now(raft.handle_transfer_leader(request).await.ok()?))
             }
-            kind::INSTALL_SNAPSHOT => Some(wire::encode(&self.install_snapshot(wire::decode(body).ok()?).await)),
-            kind::OPEN_SNAPSHOT => {
-                let offer = self.offer_snapshot(wire::decode(body).ok()?).await;
-                Some(wire::encode(&offer.map_err(|error| error.to_string())))
+            RaftCall::InstallSnapshot(request, respond) => respond(&self.install_snapshot(request).await),
+            RaftCall::OpenSnapshot(OpenSnapshot { purged }, respond) => {
+                respond(&self.offer_snapshot(purged).await.map_err(|error| error.to_string()))
             }
-            kind::READ_SNAPSHOT => {
-                let request: ReadSnapshot = wire::decode(body).ok()?;
-                Some(wire::encode(&self.inner.exports.read(&request).await.ok()?))
-            }
-            _ => None,
-        }
+            RaftCall::ReadSnapshot(request, respond) => respond(&self.inner.exports.read(&request).await.ok()?),
+            RaftCall::Identify(_, respond) => respond(&self.inner.member.peer),
+        })
     }
 
     /// Receives the appends of one connection.
@@ -120,11 +119,6 @@ async fn append(raft: &Raft, request: AppendEntriesRequest<TypeConfig>) -> Optio
     replies.next().await?.ok()
 }
 
-/// Encodes a reply, with this node's time: a new leader needs it to timestamp entries. `None` after a fatal error.
-fn reply<T: Serialize, E>(result: Result<T, E>) -> Option<Bytes> {
-    result.ok().map(|reply| with_time(&reply))
-}
-
 /// Passes the appends of one connection to openraft in order, without waiting for one to be flushed before the next.
 ///
 /// A *session* is a run of consecutive appends. It ends with the first one that openraft refuses; the rest of it is
@@ -146,7 +140,7 @@ struct Session {
 impl AppendPipeline {
     /// Queues an append, which is answered once it is flushed. `None` if the body can't be decoded.
     pub(crate) async fn push(&mut self, request: Request) -> Option<()> {
-        let (number, append) = wire::decode_append(request.payload).ok()?;
+        let Append { session: number, request: append } = Append::decode(&request.payload).ok()?;
         if self.session.as_ref().is_none_or(|session| session.number != number) {
             self.session = Some(Session::start(&self.consensus, number));
         }
@@ -174,7 +168,7 @@ impl Session {
             while let Some(Ok(reply)) = replies.next().await {
                 consensus.record_append(&reply);
                 let Some(replier) = waiting.lock().expect(LOCK).pop_front() else { return };
-                let _ = replier.respond(wire::encode(&reply));
+                let _ = replier.respond(Append::respond(&reply));
             }
             waiting.lock().expect(LOCK).clear();
         });
@@ -200,6 +194,11 @@ mod tests {
         Vote::new_committed(term, NodeId::new(2))
     }
 
+    async fn handle<C: Call>(consensus: &Consensus, request: C) -> C::Response {
+        let response = consensus.handle_request(C::KIND, &request.encode()).await.expect("a response");
+        Body::decode(&response).expect("readable")
+    }
+
     #[tokio::test]
     async fn a_snapshot_of_applied_entries_is_not_fetched() {
         let dir = tempfile::tempdir().expect("a directory");
@@ -209,9 +208,7 @@ mod tests {
         let offer = SnapshotOffer { meta, bytes: 1_000_000, digest: [7; 32] };
         // No node listens there.
         let request = InstallSnapshot { vote: vote(9), offer, source: "127.0.0.1:1".to_owned() };
-        let response =
-            consensus.handle_request(kind::INSTALL_SNAPSHOT, &wire::encode(&request)).await.expect("a response");
-        assert_eq!(wire::decode::<Result<Vote, String>>(&response).expect("readable"), Ok(vote(9)));
+        assert_eq!(handle(&consensus, request).await, Ok(vote(9)));
     }
 
     #[tokio::test]
@@ -221,9 +218,7 @@ mod tests {
         let append = async |term: u64| {
             let (entries, prev_log_id, leader_commit) = (Vec::new(), None, None);
             let request = AppendEntriesRequest { vote: vote(term), prev_log_id, entries, leader_commit };
-            let response =
-                consensus.handle_request(kind::APPEND, &wire::encode_append(1, &request)).await.expect("a response");
-            wire::decode::<AppendReply>(&response).expect("readable").is_ok()
+            handle(&consensus, Append { session: 1, request }).await.is_ok()
         };
         let last_append = || *consensus.inner.last_append.lock().expect(LOCK);
         let before = last_append();
@@ -253,8 +248,7 @@ mod tests {
         let id = |after: u64| LogId { leader_id: 9.into(), index: applied.index + after };
         let append = async |prev: LogId, entries: Vec<RaftEntry>| {
             let request = AppendEntriesRequest { vote: vote(9), prev_log_id: Some(prev), entries, leader_commit: None };
-            let response = consensus.handle_request(kind::APPEND, &wire::encode_append(1, &request)).await;
-            wire::decode::<AppendReply>(&response.expect("a response")).expect("readable")
+            handle(&consensus, Append { session: 1, request }).await
         };
         let joined = vec![RaftEntry { log_id: id(1), payload: openraft::EntryPayload::Membership(voters) }];
         assert_eq!(append(applied, joined).await, Ok(Some(id(1))));
@@ -296,7 +290,7 @@ mod tests {
         let log_id = LogId { leader_id: 9.into(), index: prev_log_id.expect("an entry").index + 1 };
         let entries = vec![RaftEntry { log_id, payload: openraft::EntryPayload::Membership(voters) }];
         let request = AppendEntriesRequest { vote: vote(9), prev_log_id, entries, leader_commit: None };
-        consensus.handle_request(kind::APPEND, &wire::encode_append(1, &request)).await.expect("a response");
+        handle(&consensus, Append { session: 1, request }).await.expect("it is accepted");
         consensus.wait(|now| now.leader == Some(NodeId::new(2))).await;
         assert!(consensus.has_leader_contact());
         assert!(poll!(Box::pin(consensus.transfer_leadership())).is_ready());

@@ -1,15 +1,19 @@
-//! The consensus messages, and the type codes of all requests between nodes.
+//! The [calls](super::call) of consensus, and the type codes of all requests between nodes.
 //!
 //! Bodies are encoded with postcard, except appends, whose own format saves a copy of the entries.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use openraft::raft::{
+    AppendEntriesRequest, StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use super::call::{Body, Call, calls};
 pub(crate) use crate::consensus::codec::{CodecError, decode, decode_first, encode};
 use crate::consensus::types::{ClusterNode, LogId, SnapshotMeta, TypeConfig, Vote};
-use crate::domain::NodeId;
+use crate::domain::{NodeId, Timestamp};
 
 /// Request type codes. Never reused.
 pub(crate) mod kind {
@@ -32,7 +36,29 @@ pub(crate) mod kind {
     pub(crate) const DISCOVER: u8 = 17;
     pub(crate) const FAILED: u8 = 18; // Reports the sender's fatal error.
     pub(crate) const READ_MESSAGES: u8 = 19; // To repair a damaged store.
-    pub(crate) const STOPPING: u8 = 20; // The sender takes no more writes. Older nodes don't respond.
+    pub(crate) const STOPPING: u8 = 20;
+}
+
+calls! {
+    /// The calls that consensus handles.
+    pub(in crate::consensus) enum RaftCall {
+        kind::APPEND => Append -> AppendReply,
+        kind::VOTE => RequestVote -> Timed<VoteResponse<TypeConfig>>,
+        kind::PRE_VOTE => RequestPreVote -> Timed<VoteResponse<TypeConfig>>,
+        kind::TRANSFER_LEADER => TransferLeader -> Timed<TransferLeaderResponse<TypeConfig>>,
+        kind::INSTALL_SNAPSHOT => InstallSnapshot -> Result<Vote, String>,
+        kind::OPEN_SNAPSHOT => OpenSnapshot -> Result<SnapshotOffer, String>,
+        kind::READ_SNAPSHOT => ReadSnapshot -> SnapshotChunk,
+        kind::IDENTIFY => Identify -> String,
+    }
+}
+
+/// Entries for a follower, or a heartbeat.
+#[derive(Debug)]
+pub(crate) struct Append {
+    /// A run of pipelined appends. After a conflict the follower drops the rest of it.
+    pub(in crate::consensus) session: u64,
+    pub(in crate::consensus) request: AppendEntriesRequest<TypeConfig>,
 }
 
 /// An append request without its entries.
@@ -44,30 +70,31 @@ struct AppendHeader {
     leader_commit: Option<LogId>,
 }
 
-/// Encodes an append and its session, a run of pipelined appends. After a conflict the follower drops the rest of it.
-pub(super) fn encode_append(session: u64, request: &AppendEntriesRequest<TypeConfig>) -> Bytes {
-    let AppendEntriesRequest { vote, prev_log_id, leader_commit, .. } = *request;
-    let head = encode(&AppendHeader { session, vote, prev_log_id, leader_commit });
-    let entries: Vec<Bytes> = request.entries.iter().map(crate::consensus::codec::encode_entry).collect();
-    let len = entries.iter().map(|entry| 4 + entry.len()).sum::<usize>();
-    let mut out = BytesMut::with_capacity(4 + head.len() + len);
-    put_framed(&mut out, &head);
-    entries.iter().for_each(|entry| put_framed(&mut out, entry));
-    out.freeze()
-}
-
-pub(in crate::consensus) fn decode_append(
-    mut bytes: Bytes,
-) -> Result<(u64, AppendEntriesRequest<TypeConfig>), CodecError> {
-    let AppendHeader { session, vote, prev_log_id, leader_commit } = decode(&get_framed(&mut bytes)?)?;
-    let mut index = prev_log_id.map_or(0, |prev| prev.index + 1);
-    let mut entries = Vec::new();
-    while bytes.has_remaining() {
-        let entry = get_framed(&mut bytes)?;
-        entries.push(crate::consensus::codec::decode_entry(index, &entry).map_err(|_| CodecError(None))?);
-        index += 1;
+impl Body for Append {
+    fn encode(&self) -> Bytes {
+        let Self { session, ref request } = *self;
+        let AppendEntriesRequest { vote, prev_log_id, leader_commit, .. } = *request;
+        let head = encode(&AppendHeader { session, vote, prev_log_id, leader_commit });
+        let entries: Vec<Bytes> = request.entries.iter().map(crate::consensus::codec::encode_entry).collect();
+        let len = entries.iter().map(|entry| 4 + entry.len()).sum::<usize>();
+        let mut out = BytesMut::with_capacity(4 + head.len() + len);
+        put_framed(&mut out, &head);
+        entries.iter().for_each(|entry| put_framed(&mut out, entry));
+        out.freeze()
     }
-    Ok((session, AppendEntriesRequest { vote, prev_log_id, entries, leader_commit }))
+
+    fn decode(bytes: &Bytes) -> Result<Self, CodecError> {
+        let mut bytes = bytes.clone();
+        let AppendHeader { session, vote, prev_log_id, leader_commit } = decode(&get_framed(&mut bytes)?)?;
+        let mut index = prev_log_id.map_or(0, |prev| prev.index + 1);
+        let mut entries = Vec::new();
+        while bytes.has_remaining() {
+            let entry = get_framed(&mut bytes)?;
+            entries.push(crate::consensus::codec::decode_entry(index, &entry).map_err(|_| CodecError(None))?);
+            index += 1;
+        }
+        Ok(Self { session, request: AppendEntriesRequest { vote, prev_log_id, entries, leader_commit } })
+    }
 }
 
 fn put_framed(out: &mut BytesMut, bytes: &[u8]) {
@@ -86,6 +113,53 @@ fn get_framed(bytes: &mut Bytes) -> Result<Bytes, CodecError> {
 
 /// The last flushed log id, or why the session has ended.
 pub(in crate::consensus) type AppendReply = StreamAppendResult<TypeConfig>;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(in crate::consensus) struct RequestVote(pub(in crate::consensus) VoteRequest<TypeConfig>);
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(in crate::consensus) struct RequestPreVote(pub(in crate::consensus) VoteRequest<TypeConfig>);
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(in crate::consensus) struct TransferLeader(pub(in crate::consensus) TransferLeaderRequest<TypeConfig>);
+
+/// A response, and the time of its sender's clock: a new leader needs it to timestamp entries.
+#[derive(Debug)]
+pub(in crate::consensus) struct Timed<T> {
+    pub(super) response: T,
+    /// Older versions neither send nor read it.
+    pub(super) time: Option<Timestamp>,
+}
+
+impl<T> Timed<T> {
+    pub(in crate::consensus) fn now(response: T) -> Self {
+        Self { response, time: Some(Timestamp::now()) }
+    }
+}
+
+impl<T: Serialize + DeserializeOwned> Body for Timed<T> {
+    fn encode(&self) -> Bytes {
+        self.time.map_or_else(|| encode(&self.response), |time| encode(&(&self.response, time)))
+    }
+
+    fn decode(bytes: &Bytes) -> Result<Self, CodecError> {
+        let (response, rest) = decode_first(bytes)?;
+        Ok(Self { response, time: decode(rest).ok() })
+    }
+}
+
+/// Asks a node for the peer address that it advertises.
+#[derive(Debug, Serialize, Deserialize)]
+pub(in crate::consensus) struct Identify;
+
+/// Checks that a node responds. It sees a request for its status, which the caller doesn't read.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Ping;
+
+impl Call for Ping {
+    const KIND: u8 = kind::STATUS;
+    type Response = ();
+}
 
 /// The response to an empty node that wants to join.
 #[derive(Debug, Serialize, Deserialize)]
@@ -149,6 +223,13 @@ pub(in crate::consensus) struct InstallSnapshot {
     pub(in crate::consensus) source: String,
 }
 
+/// A node that has lost its store asks for a snapshot.
+#[derive(Debug, Serialize, Deserialize)]
+pub(in crate::consensus) struct OpenSnapshot {
+    /// The last entry purged from its log, which the snapshot must include.
+    pub(in crate::consensus) purged: Option<LogId>,
+}
+
 #[derive(Debug, Serialize, Deserialize)]
 pub(in crate::consensus) struct ReadSnapshot {
     pub(in crate::consensus) digest: [u8; 32],
@@ -169,6 +250,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::consensus::call::check_encoding;
     use crate::consensus::types::{Proposal, RaftEntry};
 
     fn log_id(term: u64, index: u64) -> LogId {
@@ -192,17 +274,82 @@ mod tests {
             entries,
             leader_commit: Some(log_id(2, 3)),
         };
-        let (session, read) = decode_append(encode_append(7, &request)).expect("an append");
-        assert_eq!(session, 7);
-        assert_eq!(format!("{read:?}"), format!("{request:?}"));
+        let append = Append { session: 7, request };
+        let read = Append::decode(&append.encode()).expect("an append");
+        assert_eq!(format!("{read:?}"), format!("{append:?}"));
+    }
+
+    #[test]
+    fn the_encodings_of_calls_are_stable() {
+        let (vote, last) = (Vote::new_committed(3, NodeId::new(1)), Some(log_id(2, 4)));
+        let time = Some(Timestamp::from_millis(1_000));
+        let entries = vec![RaftEntry::new(log_id(3, 5), EntryPayload::Normal(Proposal(Bytes::from_static(b"entry"))))];
+        let request = AppendEntriesRequest { vote, prev_log_id: last, entries, leader_commit: Some(log_id(2, 3)) };
+        let candidacy = VoteRequest::new(Vote::new(3, NodeId::new(1)), last);
+        let granted = VoteResponse::new(candidacy.vote, last, true);
+        let transfer = TransferLeaderRequest::new(vote, NodeId::new(2), last);
+        let meta = SnapshotMeta { last_log_id: last, ..SnapshotMeta::default() };
+        let offer = SnapshotOffer { meta, bytes: 300, digest: [b'd'; 32] };
+        let install = InstallSnapshot { vote, offer: offer.clone(), source: "a:1".to_owned() };
+        let chunk = SnapshotChunk { data: Some(Bytes::from_static(b"chunk")), crc32c: 5 };
+        check_encoding(
+            &Append { session: 7, request },
+            &Ok(last),
+            1,
+            ["0000000b07030101010102040102030000000e010000000000000003656e747279", "00010204"],
+        );
+        check_encoding(
+            &RequestVote(candidacy.clone()),
+            &Timed { response: granted.clone(), time },
+            2,
+            ["0301010001020400", "0301010001010204e807"],
+        );
+        check_encoding(
+            &RequestPreVote(candidacy),
+            &Timed { response: granted, time },
+            3,
+            ["0301010001020400", "0301010001010204e807"],
+        );
+        check_encoding(&TransferLeader(transfer), &Timed { response: Ok(()), time }, 4, ["0301010102010204", "00e807"]);
+        check_encoding(
+            &install,
+            &Ok(vote),
+            5,
+            [
+                "0301010101020400000000ac02646464646464646464646464646464646464646464646464646464646464646403613a31",
+                "0003010101",
+            ],
+        );
+        check_encoding(
+            &OpenSnapshot { purged: last },
+            &Ok(offer),
+            6,
+            ["010204", "0001020400000000ac026464646464646464646464646464646464646464646464646464646464646464"],
+        );
+        check_encoding(
+            &ReadSnapshot { digest: [b'd'; 32], offset: 9 },
+            &chunk,
+            7,
+            ["646464646464646464646464646464646464646464646464646464646464646409", "01056368756e6b05"],
+        );
+        check_encoding(&Identify, &"a:1".to_owned(), 13, ["", "03613a31"]);
+        check_encoding(&Ping, &(), 11, ["", ""]);
+    }
+
+    #[test]
+    fn older_versions_neither_read_nor_send_the_time_after_a_response() {
+        let response = (7_u64, "a response".to_owned());
+        assert_eq!(decode::<(u64, String)>(&Timed::now(response.clone()).encode()).expect("a response"), response);
+        let read = Timed::<(u64, String)>::decode(&encode(&response)).expect("a response");
+        assert_eq!((read.response, read.time), (response, None));
     }
 
     proptest! {
         #[test]
         fn any_bytes_are_a_message_or_an_error(bytes: Vec<u8>) {
-            let _ = decode_append(Bytes::from(bytes.clone()));
+            let _ = Append::decode(&Bytes::from(bytes.clone()));
             let _ = decode::<AppendReply>(&bytes);
-            let _ = decode::<openraft::raft::VoteRequest<TypeConfig>>(&bytes);
+            let _ = decode::<RequestVote>(&bytes);
             let _ = decode::<JoinReply>(&bytes);
             let _ = decode::<InstallSnapshot>(&bytes);
         }
@@ -218,7 +365,7 @@ mod tests {
         ];
         let corpus = corpus.into_iter().map(|bytes| bytes.to_vec()).collect();
         crate::fuzz::Target::new("requests of consensus", corpus).run(|input| {
-            let _ = decode_append(Bytes::copy_from_slice(input));
+            let _ = Append::decode(&Bytes::copy_from_slice(input));
             let _ = (decode::<Announce>(input), decode::<ReadSnapshot>(input), decode::<InstallSnapshot>(input));
             let _ = (decode::<SnapshotChunk>(input), decode::<SnapshotOffer>(input));
         });

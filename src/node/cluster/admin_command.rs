@@ -5,7 +5,6 @@ use std::time::Duration;
 use thiserror::Error;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::consensus::wire::{self, kind};
 use crate::consensus::{AdminCommand, AdminCommandRefused, Role};
 use crate::domain::NodeId;
 use crate::node::Node;
@@ -110,9 +109,7 @@ impl Node {
         }
         // Avoids the channel for forwarded writes, where it could queue behind megabytes.
         let peer = consensus.peers().connect(&member.peer, Some(node), Channel::Status);
-        let reply = peer.call(kind::ADMIN_COMMAND, wire::encode(&command), ATTEMPT_TIMEOUT).await;
-        let done = reply.ok().and_then(|reply| wire::decode::<Result<(), AdminCommandRefused>>(&reply).ok());
-        done.ok_or(no_response)?.map_err(AdminCommandError::Refused)
+        peer.ask(&command, ATTEMPT_TIMEOUT).await.map_err(|_| no_response)?.map_err(AdminCommandError::Refused)
     }
 
     /// Whether the effect of a command is visible on this node.

@@ -32,7 +32,6 @@ use uuid::Uuid;
 use super::join::{JOIN_RETRY_INTERVAL, ask};
 use super::seeds::{Seed, resolve};
 use super::wire::{BootstrapPeer, Discover, Discovered, Plan};
-use crate::consensus::wire::kind;
 use crate::consensus::{ClusterNode, Peers};
 use crate::node::{NodeError, NodeSettings};
 use crate::rpc::Channel;
@@ -327,7 +326,7 @@ impl Bootstrap {
     /// `None` if no node responds, or one that neither bootstraps a cluster nor belongs to one.
     async fn ask(&self, peers: &Peers, address: &str, offer: Option<&Plan>, timeout: Duration) -> Option<Discovered> {
         let request = Discover { sender: self.describe_self(&self.state()), offer: offer.cloned() };
-        ask(peers, address, Channel::Join, kind::DISCOVER, &request, timeout).await.ok()
+        ask(peers, address, Channel::Join, &request, timeout).await.ok()
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

@@ -10,7 +10,7 @@ use tokio_util::task::TaskTracker;
 use tracing::warn;
 
 use super::status::{ClusterView, NodeState};
-use crate::consensus::wire::{self, kind};
+use super::wire::Stopping;
 use crate::domain::NodeId;
 use crate::node::{Node, ticker};
 use crate::rpc::Channel;
@@ -105,7 +105,7 @@ impl Node {
         let peers = self.inner.consensus.peers();
         let others: Vec<_> =
             others.map(|other| peers.connect(&other.peer_addr, Some(other.id), Channel::Status)).collect();
-        join_all(others.iter().map(|peer| peer.call(kind::STOPPING, wire::encode(&node), NOTICE_TIMEOUT))).await;
+        join_all(others.iter().map(|peer| peer.ask(&Stopping { node }, NOTICE_TIMEOUT))).await;
     }
 
     /// Returns once no write of this node depends on another one that is about to stop.

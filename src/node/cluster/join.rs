@@ -8,7 +8,8 @@ use uuid::Uuid;
 
 use super::seeds::{Seed, resolve};
 use super::wire::Join;
-use crate::consensus::wire::{self, Announce, AnnounceReply, JoinReply, kind};
+use crate::consensus::call::Call;
+use crate::consensus::wire::{Announce, AnnounceReply, JoinReply};
 use crate::consensus::{ClusterNode, Peers};
 use crate::node::Node;
 use crate::rpc::Channel;
@@ -95,8 +96,7 @@ impl Node {
         let mut addresses = resolve(&self.inner.settings.join).await;
         addresses.extend(leader.into_iter().chain(others.iter().cloned()));
         for address in &addresses {
-            let ask =
-                |address| ask(consensus.peers(), address, Channel::Status, kind::ANNOUNCE, &announce, JOIN_TIMEOUT);
+            let ask = |address| ask(consensus.peers(), address, Channel::Status, &announce, JOIN_TIMEOUT);
             match ask(address).await {
                 Ok(AnnounceReply::NotLeader { leader: None }) => {}
                 Ok(AnnounceReply::NotLeader { leader: Some(leader) }) => {
@@ -136,7 +136,7 @@ pub(in crate::node) async fn join(peers: &Peers, seeds: &[Seed], member: &Cluste
     loop {
         let mut leader = None;
         for address in &addresses {
-            let error = match ask(peers, address, Channel::Join, kind::JOIN, &request, JOIN_TIMEOUT).await {
+            let error = match ask(peers, address, Channel::Join, &request, JOIN_TIMEOUT).await {
                 Ok(JoinReply::Accepted { cluster, node }) => {
                     let cluster = Uuid::from_bytes(cluster);
                     info!(%cluster, node = node.get(), "joined the cluster");
@@ -175,17 +175,14 @@ impl LogThrottle {
 }
 
 /// Calls the node at an address, whatever its id.
-pub(super) async fn ask<T: serde::de::DeserializeOwned>(
+pub(super) async fn ask<C: Call>(
     peers: &Peers,
     address: &str,
     channel: Channel,
-    kind: u8,
-    request: &impl serde::Serialize,
+    request: &C,
     timeout: Duration,
-) -> Result<T, String> {
-    let peer = peers.connect(address, None, channel);
-    let reply = peer.call(kind, wire::encode(request), timeout).await.map_err(|error| with_causes(&error))?;
-    wire::decode(&reply).map_err(|error| with_causes(&error))
+) -> Result<C::Response, String> {
+    peers.connect(address, None, channel).ask(request, timeout).await.map_err(|error| with_causes(&error))
 }
 
 #[cfg(test)]

@@ -13,7 +13,6 @@ use tracing::{error, info, warn};
 use super::capacity::Disk;
 use super::wire::Failed;
 use crate::consensus::Peers;
-use crate::consensus::wire::{self, kind};
 use crate::domain::{NodeId, Timestamp};
 use crate::health::{
     Counters, DownReason, Event, EventLog, Finding, Health, LoadHistory, Observations, ObservedNode, SAMPLE_INTERVAL,
@@ -193,13 +192,13 @@ impl Node {
     pub(crate) async fn report_fault(&self) {
         let Some(fault @ (Fault::Log(_) | Fault::Checkpoint(_))) = self.fault() else { return };
         let consensus = &self.inner.consensus;
-        let request = wire::encode(&Failed { node: consensus.node(), error: with_causes(&fault) });
+        let failed = Failed { node: consensus.node(), error: with_causes(&fault) };
         // The node's own connections are closed by now.
         let peers = Peers::new(Endpoint { stop: CancellationToken::new(), ..self.endpoint().clone() });
         let others = consensus.members_with_roles().into_iter().filter(|(id, ..)| *id != consensus.node());
         let others: Vec<_> =
             others.map(|(id, member, _)| peers.connect(&member.peer, Some(id), Channel::Status)).collect();
-        join_all(others.iter().map(|peer| peer.call(kind::FAILED, request.clone(), REPORT_FAULT_TIMEOUT))).await;
+        join_all(others.iter().map(|peer| peer.ask(&failed, REPORT_FAULT_TIMEOUT))).await;
     }
 
     /// Records the fatal error of another node.

@@ -7,7 +7,6 @@ use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
 use super::wire::ReadMessages;
-use crate::consensus::wire::{self, kind};
 use crate::domain::Position;
 use crate::health::Finding;
 use crate::node::{HistoryQuery, Node};
@@ -77,13 +76,12 @@ impl Node {
 
     async fn fetch_messages(&self, missing: MissingMessages) -> Option<PackedRows> {
         let consensus = &self.inner.consensus;
-        let request =
-            wire::encode(&ReadMessages { topic: missing.topic.clone(), positions: missing.positions.clone() });
+        let request = ReadMessages { topic: missing.topic.clone(), positions: missing.positions.clone() };
         let others = self.cluster().nodes.into_iter().filter(|node| node.id != consensus.node());
         for node in others.filter(|node| node.state.is_reachable()) {
             let peer = consensus.peers().connect(&node.peer_addr, Some(node.id), Channel::Forward);
-            let reply = peer.call(kind::READ_MESSAGES, request.clone(), FETCH_TIMEOUT).await.ok();
-            if let Some(rows) = reply.and_then(|reply| missing.rows(&wire::decode(&reply).ok()?)) {
+            let reply = peer.ask(&request, FETCH_TIMEOUT).await.ok();
+            if let Some(rows) = reply.and_then(|reply| missing.rows(&reply)) {
                 return Some(rows);
             }
         }

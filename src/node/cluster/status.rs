@@ -7,7 +7,6 @@ use std::io::ErrorKind;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -15,7 +14,8 @@ use uuid::Uuid;
 use super::capacity::Measured;
 use super::cpu::{CpuMeter, cores};
 use super::monitor::HealthReport;
-use crate::consensus::wire::{self, kind};
+use super::wire::{GetStatus, StatusReply};
+use crate::consensus::call::AskError;
 use crate::consensus::{ClusterNode, Role};
 use crate::domain::{ClockOffset, NodeId, Position, Timestamp};
 use crate::health::DownReason;
@@ -356,11 +356,10 @@ impl Node {
         }
     }
 
-    /// The encoded reply to a status request. The first release sent and read only its first element.
-    pub(crate) fn status_reply(&self) -> Bytes {
+    pub(crate) fn status_reply(&self) -> StatusReply {
         let status = self.status();
         let report = serde_json::to_string(&self.own_report()).expect("the report serializes to JSON");
-        wire::encode(&(&status, Timestamp::now(), status.format, report))
+        StatusReply { time: Some(Timestamp::now()), format: Some(status.format), report: Some(report), status }
     }
 
     /// Asks the other nodes for their status until this one stops.
@@ -402,8 +401,7 @@ impl Node {
         let (node, peer) =
             (self.clone(), self.inner.consensus.peers().connect(&member.peer, Some(id), Channel::Status));
         self.inner.tasks.spawn(async move {
-            let Ok(reply) = peer.call(kind::STATUS, Bytes::new(), POLL_TIMEOUT).await else { return };
-            let Ok(((.., format), _)) = wire::decode_first::<(Status, Timestamp, u8)>(&reply) else { return };
+            let Ok(StatusReply { format: Some(format), .. }) = peer.ask(&GetStatus, POLL_TIMEOUT).await else { return };
             node.inner.peer_health.saved_formats.lock().expect(LOCK).insert(id, format);
         });
     }
@@ -414,17 +412,15 @@ impl Node {
         let peer = consensus.peers().connect(&member.peer, Some(id), Channel::Control);
         let (health, own) = (&self.inner.peer_health, self.cursor().position);
         let (newest, written_bytes) = (health.peers().newest().max(own), consensus.written_bytes());
-        let response = async { peer.send(kind::STATUS, Bytes::new(), POLL_TIMEOUT).await?.response_with_rtt().await };
-        let (reply, round_trip) = match response.await {
+        let response = async { peer.queue(&GetStatus, POLL_TIMEOUT).await?.response_with_rtt().await };
+        let (StatusReply { status, time, format, report }, round_trip) = match response.await {
             Ok(response) => response,
-            Err(error) => return health.record_down_reason(id, down_reason(&error)),
+            Err(AskError::Call(error)) => return health.record_down_reason(id, down_reason(&error)),
+            Err(AskError::Undecodable(_)) => return,
         };
-        let Ok(status) = consensus.clock().decode_and_record_time::<Status>(id, &reply) else { return };
-        let (format, rest) = wire::decode_first::<(Status, Timestamp, u8)>(&reply)
-            .map(|((.., format), rest)| (format, rest))
-            .unwrap_or_default();
-        let report = wire::decode::<String>(rest).ok().and_then(|json| serde_json::from_str(&json).ok());
-        let (report, status) = (report.map(Arc::new), Some(Status { format, ..status }));
+        consensus.clock().record_time(id, time);
+        let report = report.and_then(|json| serde_json::from_str(&json).ok()).map(Arc::new);
+        let status = Some(Status { format: format.unwrap_or_default(), ..status });
         let reply = LastReply { report, newest, written_bytes, ..LastReply::new(Instant::now(), status) };
         health.peers().nodes.insert(id, reply);
         consensus.record_round_trip(id, round_trip);
@@ -495,6 +491,20 @@ mod tests {
     use tokio::time::advance;
 
     use super::*;
+    use crate::consensus::call::check_encoding;
+
+    #[test]
+    fn the_encoding_of_a_status_is_stable() {
+        let (position, version) = (Position::new(9), "1.0".to_owned());
+        let status = Status { position, cpu: Some(0.5), cores: 2, connections: 3, version, draining: true, format: 4 };
+        let (time, report) = (Some(Timestamp::from_millis(1_000)), Some("{}".to_owned()));
+        check_encoding(
+            &GetStatus,
+            &StatusReply { status, time, format: Some(4), report },
+            11,
+            ["", "0901000000000000e03f020303312e3001e80704027b7d"],
+        );
+    }
 
     /// The silence of another node when this one has not ticked for a while: before its next tick and after it.
     async fn silence_after(pause: Duration) -> [Duration; 2] {

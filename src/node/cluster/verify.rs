@@ -9,7 +9,6 @@ use tokio::time::{Duration, Instant, timeout};
 
 use super::wire::{DigestReply, DigestRequest, DigestScope};
 use crate::consensus::ClusterNode;
-use crate::consensus::wire::{self, kind};
 use crate::domain::{LogIndex, NodeId, Position, TopicName};
 use crate::node::Node;
 use crate::node::write::WriteError;
@@ -108,8 +107,7 @@ impl Node {
         }
         // Sent in the same traffic class as forwarded writes.
         let peer = self.inner.consensus.peers().connect(&member.peer, Some(*node), Channel::Forward);
-        let reply = peer.call(kind::STATE_DIGEST, wire::encode(&request), DIGEST_TIMEOUT).await.ok()?;
-        wire::decode(&reply).ok()?
+        peer.ask(&request, DIGEST_TIMEOUT).await.ok()?
     }
 
     /// The requested digests of this node's state, as of the marker.

@@ -1,16 +1,38 @@
-//! The messages between nodes that have nothing to do with consensus, encoded with postcard. Their type codes are in
-//! [`kind`](crate::consensus::wire::kind).
+//! The [calls](crate::consensus::call) that `node` handles. Their type codes are in [`kind`].
 
+use std::convert::identity;
+use std::mem;
 use std::ops::Range;
 
 use bytes::Bytes;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::status::Status;
+use crate::consensus::call::{Body, Call, calls};
 use crate::consensus::types::Proposed;
-use crate::consensus::wire::{CodecError, decode, decode_first, encode};
-use crate::consensus::{ClusterNode, ProposeError};
-use crate::domain::{LogIndex, NodeId, Position, TopicName, TraceContext};
-use crate::state::{Digest, TopicDigest, TopicId};
+use crate::consensus::wire::{Announce, AnnounceReply, CodecError, JoinReply, decode, decode_first, encode, kind};
+use crate::consensus::{AdminCommand, AdminCommandRefused, ClusterNode, Progress, ProposeError};
+use crate::domain::{LogIndex, NodeId, Position, Timestamp, TopicName, TraceContext};
+use crate::state::{Digest, PackedRows, TopicDigest, TopicId};
+
+calls! {
+    /// The calls that a node handles.
+    pub(crate) enum NodeCall {
+        kind::PROPOSE => Propose -> ProposeReply,
+        kind::JOIN => Join -> JoinReply,
+        kind::ANNOUNCE => Announce -> AnnounceReply,
+        kind::STATUS => GetStatus -> StatusReply,
+        kind::READ_INDEX => ReadIndex -> Option<Progress>,
+        kind::ADMIN_COMMAND => AdminCommand -> Result<(), AdminCommandRefused>,
+        kind::STATE_DIGEST => DigestRequest -> Option<DigestReply>,
+        kind::SUBSCRIBER_COUNT => CountSubscribers -> u64,
+        kind::DISCOVER => Discover -> Discovered,
+        kind::FAILED => Failed -> (),
+        kind::READ_MESSAGES => ReadMessages -> PackedRows,
+        kind::STOPPING => Stopping -> (),
+    }
+}
 
 /// Encoded commands that a follower forwards to the leader.
 #[derive(Debug)]
@@ -20,14 +42,14 @@ pub(crate) struct Propose {
     pub(crate) traces: Vec<TraceContext>,
 }
 
-impl Propose {
+impl Body for Propose {
     /// Traces come last, since older versions read only the commands. Without traces the encoding is identical.
-    pub(crate) fn encode(&self) -> Bytes {
+    fn encode(&self) -> Bytes {
         let Self { commands, traces } = self;
         if traces.is_empty() { encode(commands) } else { encode(&(commands, traces)) }
     }
 
-    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
+    fn decode(bytes: &Bytes) -> Result<Self, CodecError> {
         let (commands, rest) = decode_first(bytes)?;
         let traces = if rest.is_empty() { Vec::new() } else { decode(rest)? };
         Ok(Self { commands, traces })
@@ -36,6 +58,51 @@ impl Propose {
 
 /// The leader's response to [`Propose`].
 pub(crate) type ProposeReply = Result<Proposed, ProposeError>;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct GetStatus;
+
+/// The response to [`GetStatus`]. Older versions send and read only its first fields, the first release only `status`.
+#[derive(Debug)]
+pub(crate) struct StatusReply {
+    pub(super) status: Status,
+    /// The time of the node's clock.
+    pub(super) time: Option<Timestamp>,
+    /// The newest data [format](crate::state::FormatVersion) that it can read.
+    pub(super) format: Option<u8>,
+    /// Its health report, as JSON.
+    pub(super) report: Option<String>,
+}
+
+impl Body for StatusReply {
+    fn encode(&self) -> Bytes {
+        let Self { status, time, format, report } = self;
+        let fields =
+            [Some(encode(status)), time.as_ref().map(encode), format.as_ref().map(encode), report.as_ref().map(encode)];
+        fields.into_iter().map_while(identity).flatten().collect()
+    }
+
+    fn decode(bytes: &Bytes) -> Result<Self, CodecError> {
+        /// Nothing is left after a field that can't be decoded.
+        fn next<T: DeserializeOwned>(rest: &mut &[u8]) -> Option<T> {
+            let (field, after) = decode_first(mem::take(rest)).ok()?;
+            *rest = after;
+            Some(field)
+        }
+        let (status, mut rest) = decode_first(bytes)?;
+        Ok(Self { status, time: next(&mut rest), format: next(&mut rest), report: next(&mut rest) })
+    }
+}
+
+/// Asks the leader how far the log is committed. It responds `None` unless a majority confirms that it leads.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct ReadIndex;
+
+/// Asks a node how many of its streams read a topic.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct CountSubscribers {
+    pub(crate) topic: TopicName,
+}
 
 /// Asks a node for a checksum (*digest*) of its state at a marker entry, a
 /// [`Command::Mark`](crate::state::log::Command::Mark), once it has applied that.
@@ -77,6 +144,13 @@ pub(crate) struct ReadMessages {
 pub(crate) struct Failed {
     pub(crate) node: NodeId,
     pub(crate) error: String,
+}
+
+/// A node takes no more writes. The response comes once no write of the receiver depends on it. Older versions don't
+/// respond.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Stopping {
+    pub(crate) node: NodeId,
 }
 
 /// An empty node wants to join the cluster.
@@ -144,9 +218,81 @@ impl Plan {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::consensus::Expelled;
+    use crate::consensus::call::check_encoding;
 
     fn trace() -> TraceContext {
         TraceContext::parse("00-0af7651916cd43dd8448eb211c80319c-00b7ad6b71692033-01").expect("one")
+    }
+
+    #[test]
+    fn the_encodings_of_calls_are_stable() {
+        let (node, index, position) = (NodeId::new(2), LogIndex::new(7), Position::new(9));
+        let (cluster, topic) = ([b'c'; 16], TopicName::parse("news").expect("a name"));
+        let member = ClusterNode::new("a:1".to_owned(), "http://a".to_owned(), true);
+        let propose = Propose { commands: vec![Bytes::from_static(b"one")], traces: vec![trace()] };
+        let announce = Announce { node, member: member.clone() };
+        let plan = Plan { cluster, voters: vec![member.clone()] };
+        let sender = BootstrapPeer { member: member.clone(), instance: [b'i'; 16], expected: 3, plan: None };
+        let digests = DigestRequest { entry: index, scope: DigestScope::Topics };
+        let read = ReadMessages { topic: topic.clone(), positions: Position::ZERO..position };
+        check_encoding(
+            &propose,
+            &Ok(Proposed { index, outcomes: Vec::new() }),
+            8,
+            ["01036f6e65019ce380e491e4baa484bb8feaeca2c6b2f715b3c0a48bb7adeb5b01", "000700"],
+        );
+        check_encoding(
+            &Join { member },
+            &JoinReply::Accepted { cluster, node },
+            9,
+            ["03613a3108687474703a2f2f6101", "006363636363636363636363636363636302"],
+        );
+        check_encoding(
+            &announce,
+            &AnnounceReply::Expelled(Expelled::Removed),
+            10,
+            ["0203613a3108687474703a2f2f6101", "0200"],
+        );
+        check_encoding(&ReadIndex, &Some(Progress { index: Some(index), position }), 12, ["", "01010709"]);
+        check_encoding(
+            &AdminCommand::Remove { node, force: true },
+            &Err(AdminCommandRefused::LastVoter { node }),
+            14,
+            ["010201", "010202"],
+        );
+        check_encoding(
+            &digests,
+            &Some(DigestReply::Topics(vec![(TopicId::default(), Digest::default())])),
+            15,
+            ["0701", "0101010000"],
+        );
+        check_encoding(&CountSubscribers { topic }, &300, 16, ["046e657773", "ac02"]);
+        check_encoding(
+            &Discover { sender, offer: Some(plan) },
+            &Discovered::Member { cluster },
+            17,
+            [
+                "03613a3108687474703a2f2f61016969696969696969696969696969696903000163636363636363636363636363\
+                 6363630103613a3108687474703a2f2f6101",
+                "0163636363636363636363636363636363",
+            ],
+        );
+        check_encoding(&Failed { node, error: "full".to_owned() }, &(), 18, ["020466756c6c", ""]);
+        check_encoding(&read, &vec![(b"key".to_vec(), b"row".to_vec())], 19, ["046e6577730009", "01036b657903726f77"]);
+        check_encoding(&Stopping { node }, &(), 20, ["02", ""]);
+    }
+
+    #[test]
+    fn the_status_of_an_older_version_ends_early() {
+        let read = |bytes: Bytes| {
+            let StatusReply { time, format, report, .. } = StatusReply::decode(&bytes).expect("a status");
+            (time, format, report)
+        };
+        let (status, time) = (Status::default(), Timestamp::from_millis(1_000));
+        assert_eq!(read(encode(&status)), (None, None, None));
+        assert_eq!(read(encode(&(&status, time))), (Some(time), None, None));
+        assert_eq!(read(encode(&(&status, time, 4_u8))), (Some(time), Some(4), None));
     }
 
     #[test]
@@ -186,8 +332,9 @@ mod tests {
         ];
         let corpus = corpus.into_iter().map(|bytes| bytes.to_vec()).collect();
         crate::fuzz::Target::new("requests between nodes", corpus).run(|input| {
-            let _ = (Propose::decode(input), decode::<DigestRequest>(input), decode::<Join>(input));
-            let _ = decode::<ReadMessages>(input);
+            let body = Bytes::copy_from_slice(input);
+            let _ = (Propose::decode(&body), decode::<DigestRequest>(input), decode::<Join>(input));
+            let _ = (decode::<ReadMessages>(input), StatusReply::decode(&body));
             let _ = (decode::<Discover>(input), decode::<Discovered>(input), decode::<ProposeReply>(input));
         });
     }

@@ -25,7 +25,6 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use thiserror::Error;
 use tokio::time::{Instant, Sleep, sleep_until};
 use tracing::{error, warn};
@@ -42,6 +41,7 @@ pub use self::request::Start;
 pub(crate) use self::request::{StreamRequest, Subscriber};
 use self::sink::StreamSink;
 use self::survey::Surveying;
+use super::cluster::wire::ReadIndex;
 use super::history::ReadError;
 use super::migration::MigrationListener;
 use super::presence::{PresenceGuard, PresenceTargets, PresenceUser};
@@ -49,7 +49,6 @@ use super::{Node, NotReady, Payer};
 use crate::broker::frame::{Control, GapReason};
 use crate::broker::{Chunk, ChunkBuffer, Cut, Delivery, Encoding, Sink, Subscription};
 use crate::consensus::Progress;
-use crate::consensus::wire::{self, kind};
 use crate::domain::topic_settings::SettingsChange;
 use crate::domain::{Cursor, Position, Selection, TopicName};
 use crate::rpc::Channel;
@@ -242,8 +241,7 @@ impl Node {
             return consensus.read_index().await;
         }
         let peer = consensus.peers().connect(&member.peer, Some(leader), Channel::Status);
-        let reply = peer.call(kind::READ_INDEX, Bytes::new(), LEADER_TIMEOUT).await.ok()?;
-        wire::decode::<Option<Progress>>(&reply).ok()?
+        peer.ask(&ReadIndex, LEADER_TIMEOUT).await.ok()?
     }
 }
 

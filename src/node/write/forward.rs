@@ -9,11 +9,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tokio::time::{Duration, Instant, sleep};
 use tokio_util::task::TaskTracker;
 
+use crate::consensus::call::AskError;
 use crate::consensus::types::Proposed;
-use crate::consensus::wire::{self, kind};
 use crate::consensus::{Batcher, Consensus, ProposeError};
 use crate::domain::{NodeId, TraceContext};
-use crate::node::cluster::wire::{Propose, ProposeReply};
+use crate::node::cluster::wire::Propose;
 use crate::rpc::{CallError, Channel, Peer};
 use crate::state::EncodedCommand;
 use crate::trace::{self, Kind, Span};
@@ -111,15 +111,14 @@ async fn wait_until_leader_replaced(consensus: &Consensus, leader: NodeId) {
 
 async fn send(peer: &Peer, propose: &Propose, deadline: Instant) -> Result<Proposed, ProposeError> {
     let timeout = deadline.saturating_duration_since(Instant::now());
-    match peer.call(kind::PROPOSE, propose.encode(), timeout).await {
-        Ok(reply) => match wire::decode::<ProposeReply>(&reply) {
-            // The leader is stopping, not this node.
-            Ok(Err(ProposeError::Stopping)) => Err(ProposeError::NotLeader),
-            Ok(Ok(proposed)) if proposed.outcomes.len() != propose.commands.len() => Err(ProposeError::Unknown),
-            Ok(result) => result,
-            Err(_) => Err(ProposeError::Unknown),
-        },
-        Err(CallError::NotSent(_) | CallError::Refused(_) | CallError::TooLarge { .. }) => Err(ProposeError::NotLeader),
-        Err(CallError::Unanswered(_)) => Err(ProposeError::Unknown),
+    match peer.ask(propose, timeout).await {
+        // The leader is stopping, not this node.
+        Ok(Err(ProposeError::Stopping)) => Err(ProposeError::NotLeader),
+        Ok(Ok(proposed)) if proposed.outcomes.len() != propose.commands.len() => Err(ProposeError::Unknown),
+        Ok(result) => result,
+        Err(AskError::Call(CallError::NotSent(_) | CallError::Refused(_) | CallError::TooLarge { .. })) => {
+            Err(ProposeError::NotLeader)
+        }
+        Err(AskError::Call(CallError::Unanswered(_)) | AskError::Undecodable(_)) => Err(ProposeError::Unknown),
     }
 }
