@@ -1,7 +1,6 @@
 //! Old names in [`crate::http`].
 
-use crate::http::Problem;
-use crate::http::{Api, Code, RateLimiter, StartupGate, StreamLimit};
+use crate::http::{Api, Code, Problem, RateLimiter, StartupGate, StreamLimit};
 use crate::node::{WriteError, write};
 use crate::state::{Refusal, log};
 

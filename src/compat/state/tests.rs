@@ -2,12 +2,10 @@
 
 use super::*;
 use crate::domain::{
-    Expiry, Headers, IdempotencyKey, JsonText, NewMessage, Pattern, RevocationTarget, SettingsChange, TicketId,
-    TokenIdentity, TopicPolicy, TopicSettings,
+    Expiry, Headers, IdempotencyKey, JsonText, LogIndex, NewMessage, Pattern, RevocationTarget, SettingsChange,
+    TicketId, Timestamp, TokenIdentity, TopicPolicy, TopicSettings,
 };
-use crate::domain::{LogIndex, Timestamp};
-use crate::state::Ticket;
-use crate::state::{CodecError, EncodedCommand, FormatVersion, Missed, PageLimit, Quotas};
+use crate::state::{CodecError, EncodedCommand, FormatVersion, Missed, PageLimit, Quotas, Ticket};
 
 fn entry() -> Entry {
     let topic = TopicName::parse("orders:1").expect("a name");

@@ -10,8 +10,7 @@ use super::history::{Clock, History};
 use super::net::SimNetwork;
 use super::world::WriteResult;
 use crate::consensus::disk::replica::Replica;
-use crate::domain::topic_settings::DefaultSettings;
-use crate::domain::topic_settings::SettingsChange;
+use crate::domain::topic_settings::{DefaultSettings, SettingsChange};
 use crate::domain::{NodeId, Retention, TopicName};
 use crate::state::log::{Command, Outcome};
 

@@ -8,8 +8,7 @@ use tokio_util::sync::CancellationToken;
 use super::client::{Client, name};
 use super::publisher::{line, refused_line};
 use super::world::epoch;
-use crate::domain::topic_settings::DefaultSettings;
-use crate::domain::topic_settings::{SettingsChange, TopicPolicy};
+use crate::domain::topic_settings::{DefaultSettings, SettingsChange, TopicPolicy};
 use crate::domain::{
     EndingChange, Expiry, Headers, JsonText, LogIndex, NewMessage, NodeId, Pattern, Position, RetentionChange,
     RevocationTarget, TicketId, TokenIdentity, TopicName,

@@ -12,8 +12,7 @@ use super::net::SimNetwork;
 use super::world::Process;
 use crate::broker::{Delivery, PayloadFormat};
 use crate::domain::{NodeId, Position, Selection, TopicName};
-use crate::state::{MessageSource, PageLimit};
-use crate::state::{Survey, Wanted};
+use crate::state::{MessageSource, PageLimit, Survey, Wanted};
 
 /// Messages that a subscriber reads before it switches to another node.
 const MESSAGES_PER_STREAM: usize = 50;

@@ -20,7 +20,6 @@ use super::unknown_parameters;
 use crate::broker::Encoding;
 use crate::domain::{Cursor, Pattern, Selection, TopicName, UserId};
 use crate::http::access::{self, Caller, Topic};
-use crate::http::credentials;
 use crate::http::gzip::{self, AcceptsGzip};
 use crate::http::limits::{ClientIp, Limit, Permit, RateLimitKey};
 use crate::http::metrics::StreamResult;
@@ -29,7 +28,7 @@ use crate::http::query::{self, FromParameters, Parameters, QueryString};
 use crate::http::requester::Requester;
 use crate::http::retry_later::{STREAM_HEADERS, preamble, refused_by, retry_later};
 use crate::http::server::ConnectionAdmission;
-use crate::http::{App, Code, Options, Problem};
+use crate::http::{App, Code, Options, Problem, credentials};
 use crate::node::stream::StreamRequest;
 use crate::node::{NotServing, PresenceTargets, Start, Stream};
 

@@ -8,8 +8,7 @@ use super::sockets::{Client, Server};
 use super::*;
 use crate::broker::{Chunk, Encoding, SUBSCRIBERS_MIN, Sink};
 use crate::domain::{Position, RevocationTarget, Selection, Timestamp, TokenIdentity, TopicName};
-use crate::node::stream::StreamRequest;
-use crate::node::stream::Subscriber;
+use crate::node::stream::{StreamRequest, Subscriber};
 use crate::node::{Start, StreamAuth};
 
 /// Subscribers that have caught up with the topic `t`: just enough for the broker to write to their sockets directly.

@@ -5,8 +5,7 @@ use crate::broker::Encoding;
 use crate::domain::{Cursor, Position, Selection, Timestamp, TokenIdentity};
 use crate::http::StreamLimit;
 use crate::http::routes::subscribe::{OpenError, stream_response};
-use crate::node::stream::StreamRequest;
-use crate::node::stream::Subscriber;
+use crate::node::stream::{StreamRequest, Subscriber};
 use crate::node::{NotReady, Start, StreamAuth};
 
 /// Opens a stream and checks its head and its first bytes.

@@ -11,8 +11,7 @@ use tokio::task::yield_now;
 use crate::domain::{Position, TopicName};
 use crate::mercure::{Candidates, Envelope, StreamFilter, UpdateIndex};
 use crate::node::{Node, Payer, ReadError, history};
-use crate::state::HistoryRange;
-use crate::state::{Machine, MessageRef, MessageSource, PageLimit};
+use crate::state::{HistoryRange, Machine, MessageRef, MessageSource, PageLimit};
 
 /// Page size for catching up.
 const PAGE: PageLimit = PageLimit { messages: 512, bytes: 4 * 1024 * 1024 };

@@ -5,8 +5,7 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 use crate::domain::{NewMessage, TopicName};
-use crate::node::write::WriteError;
-use crate::node::write::stored_message;
+use crate::node::write::{WriteError, stored_message};
 use crate::node::{NoRoom, Node, Stored};
 use crate::state::log::{Command, Refusal, Reply};
 use crate::state::{Line, LineRefusal, Machine, OutboxBatch, OutboxRow};

@@ -27,19 +27,17 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use super::digest::Digest;
 use super::packing;
-use crate::domain::Retention;
 use crate::domain::topic_settings::TopicPolicy;
 use crate::domain::{
-    Epoch, EventTypeAndEndOfTopic, Expiry, LogIndex, Message, NodeId, Position, Seq, Timestamp, TopicName,
+    Epoch, EventTypeAndEndOfTopic, Expiry, LogIndex, Message, NodeId, Position, Retention, Seq, Timestamp, TopicName,
 };
-use crate::state::PolicyRow;
 use crate::state::log::codec::{self, CodecError};
 use crate::state::log::encoding::{Policy7, Settings9};
 use crate::state::topics::forgotten::Summary;
 use crate::state::topics::keys::IdempotencyRecord;
 use crate::state::topics::tombstones::LastOffsets;
 use crate::state::topics::topic::{Evicted, MessageMeta, TopicId};
-use crate::state::{FormatVersion, OutboxBatch};
+use crate::state::{FormatVersion, OutboxBatch, PolicyRow};
 
 /// The format version before [`FormatVersion::FIRST`]. It decodes the same way, with one record per row.
 const SINGLE_RECORDS: u8 = 5;

@@ -6,10 +6,8 @@ use super::entry_at;
 use super::restore::{commands, rows};
 use crate::domain::NodeId;
 use crate::fuzz::Target;
-use crate::state::log::Outcome;
-use crate::state::log::codec::decode_unversioned;
-use crate::state::log::codec::encode_unversioned;
-use crate::state::log::{Entry, Refusal, Reply};
+use crate::state::log::codec::{decode_unversioned, encode_unversioned};
+use crate::state::log::{Entry, Outcome, Refusal, Reply};
 use crate::state::{EncodedCommand, Machine};
 
 #[test]

@@ -9,18 +9,16 @@ use proptest::prelude::*;
 
 use super::replica::{Replica, Rows};
 use super::{entry_at, locate_all, survey_up_to};
-use crate::domain::topic_settings::DefaultSettings;
-use crate::domain::topic_settings::{SettingsChange, TopicPolicy};
-use crate::domain::{EndPermission, EndingChange};
+use crate::domain::topic_settings::{DefaultSettings, SettingsChange, TopicPolicy};
 use crate::domain::{
-    Expiry, Headers, IdempotencyKey, JsonText, MemberData, Message, NewMessage, NodeId, Pattern, Position, Retention,
-    RetentionChange, RevocationTarget, Selection, TicketId, Timestamp, TokenIdentity, TopicName, UserId,
+    EndPermission, EndingChange, Expiry, Headers, IdempotencyKey, JsonText, MemberData, Message, NewMessage, NodeId,
+    Pattern, Position, Retention, RetentionChange, RevocationTarget, Selection, TicketId, Timestamp, TokenIdentity,
+    TopicName, UserId,
 };
-use crate::state::Line;
 use crate::state::log::{Command, Entry, Reply};
 use crate::state::{
-    DedupWindow, EXPIRY_STEPS_PER_ENTRY_MAX, Event, HistoryRange, MEMBERS_PER_TOPIC_MAX, MEMBERSHIPS_PER_USER_MAX,
-    Machine, Missed, Page, PageLimit, PresenceEntry, PresentUser, Quotas, Ticket, Wanted,
+    DedupWindow, EXPIRY_STEPS_PER_ENTRY_MAX, Event, HistoryRange, Line, MEMBERS_PER_TOPIC_MAX,
+    MEMBERSHIPS_PER_USER_MAX, Machine, Missed, Page, PageLimit, PresenceEntry, PresentUser, Quotas, Ticket, Wanted,
 };
 
 /// An event in the life of a node.

@@ -4,8 +4,7 @@ use proptest::prelude::*;
 
 use super::replica::{Replica, Rows, restore};
 use super::{entry_at, name};
-use crate::domain::topic_settings::DefaultSettings;
-use crate::domain::topic_settings::TopicPolicy;
+use crate::domain::topic_settings::{DefaultSettings, TopicPolicy};
 use crate::domain::{
     Headers, IdempotencyKey, JsonText, LogIndex, NewMessage, NodeId, Pattern, RevocationTarget, TicketId, Timestamp,
     TokenIdentity, UserId,

@@ -9,8 +9,7 @@ use goldenscript::{Argument, Context};
 
 use super::replica::Replica;
 use super::{locate_all, survey, survey_up_to};
-use crate::domain::topic_settings::DefaultSettings;
-use crate::domain::topic_settings::{SettingsChange, TopicPolicy, TopicSettings};
+use crate::domain::topic_settings::{DefaultSettings, SettingsChange, TopicPolicy, TopicSettings};
 use crate::domain::{
     EndingChange, Epoch, Expiry, Headers, IdempotencyKey, JsonText, MemberData, NewMessage, NodeId, Pattern, Position,
     Retention, RetentionChange, RevocationTarget, Selection, TicketId, Timestamp, TokenIdentity, TopicName, UserId,
@@ -18,10 +17,9 @@ use crate::domain::{
 use crate::state::log::{Command, Entry, Outcome, Refusal, Reply};
 use crate::state::topics::TopicInfo;
 use crate::state::{
-    DedupWindow, Event, Gap, HistoryRange, Line, MessageSource, Missed, OutboxRow, Page, PageLimit, PresenceEntry,
-    PresentUser, Published, Quotas, Roster, RosterChange, Ticket, UserStatus,
+    DedupWindow, Event, Found, Gap, HistoryRange, Line, MessageSource, Missed, OutboxRow, Page, PageLimit,
+    PresenceEntry, PresentUser, Published, Quotas, Roster, RosterChange, Ticket, UserStatus, Wanted,
 };
-use crate::state::{Found, Wanted};
 
 macro_rules! scripts {
     ($($name:ident)*) => {$(

@@ -125,8 +125,8 @@ async fn inspect(matches: &ArgMatches, options: Options) -> anyhow::Result<Repor
     let mut cluster = None;
     let mut first_error = None;
     for (client, _) in ready_ones.into_iter().chain(others) {
-        match client.get_once("/cluster").await.and_then(|view| read::<ClusterBody>(client, &view)) {
-            Ok(view) if !view.nodes.is_empty() => {
+        match client.get_once("/cluster").await.map(|view| read::<ClusterBody>(client, &view)) {
+            Ok(Ok(view)) if !view.nodes.is_empty() => {
                 cluster = Some(view);
                 break;
             }
