@@ -184,6 +184,7 @@ impl Service {
         if (channel == Channel::Join) != matches!(kind, Join::KIND | Discover::KIND) {
             return None;
         }
+        // The two tables share no type code, so consensus has no answer to a request of the node that is damaged.
         let Some(call) = NodeCall::decode(kind, payload) else {
             return self.consensus.handle_request(kind, payload).await;
         };

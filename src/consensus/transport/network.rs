@@ -43,7 +43,7 @@ const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
 /// download.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
-/// An append of this size takes longer to send than it takes to ask whether the follower needs it.
+/// An append whose proposals have this size takes longer to send than it takes to ask whether the follower needs it.
 const PROBE_BYTES_MIN: usize = 1024 * 1024;
 
 type RpcError = RPCError<TypeConfig>;

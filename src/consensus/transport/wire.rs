@@ -152,7 +152,8 @@ impl<T: Serialize + DeserializeOwned> Body for Timed<T> {
 #[derive(Debug, Serialize, Deserialize)]
 pub(in crate::consensus) struct Identify;
 
-/// Checks that a node responds. It sees a request for its status, which the caller doesn't read.
+/// Checks that a node responds. It has no type code of its own: the receiver treats it as a request for its status, which the
+/// caller ignores.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Ping;
 
@@ -365,8 +366,8 @@ mod tests {
         ];
         let corpus = corpus.into_iter().map(|bytes| bytes.to_vec()).collect();
         crate::fuzz::Target::new("requests of consensus", corpus).run(|input| {
-            let _ = Append::decode(&Bytes::copy_from_slice(input));
-            let _ = (decode::<Announce>(input), decode::<ReadSnapshot>(input), decode::<InstallSnapshot>(input));
+            let body = Bytes::copy_from_slice(input);
+            (0..32).for_each(|kind| drop(RaftCall::decode(kind, &body)));
             let _ = (decode::<SnapshotChunk>(input), decode::<SnapshotOffer>(input));
         });
     }

@@ -79,7 +79,7 @@ impl Body for StatusReply {
         let Self { status, time, format, report } = self;
         let fields =
             [Some(encode(status)), time.as_ref().map(encode), format.as_ref().map(encode), report.as_ref().map(encode)];
-        fields.into_iter().map_while(identity).flatten().collect()
+        fields.into_iter().map_while(identity).collect::<Vec<_>>().concat().into()
     }
 
     fn decode(bytes: &Bytes) -> Result<Self, CodecError> {
@@ -333,9 +333,8 @@ mod tests {
         let corpus = corpus.into_iter().map(|bytes| bytes.to_vec()).collect();
         crate::fuzz::Target::new("requests between nodes", corpus).run(|input| {
             let body = Bytes::copy_from_slice(input);
-            let _ = (Propose::decode(&body), decode::<DigestRequest>(input), decode::<Join>(input));
-            let _ = (decode::<ReadMessages>(input), StatusReply::decode(&body));
-            let _ = (decode::<Discover>(input), decode::<Discovered>(input), decode::<ProposeReply>(input));
+            (0..32).for_each(|kind| drop(NodeCall::decode(kind, &body)));
+            let _ = (StatusReply::decode(&body), decode::<Discovered>(input), decode::<ProposeReply>(input));
         });
     }
 }

@@ -20,7 +20,7 @@ use crate::api::feed::Sample;
 use crate::cli::arguments::{option, switch};
 use crate::cli::output::{self, is_json};
 use crate::cli::terminal::{RawMode, Screen};
-use crate::client::{Client, ClientError, Server, StatusEvent};
+use crate::client::{Client, Server, StatusEvent};
 
 /// How long a notice is shown, in samples.
 const NOTICE_SAMPLES: usize = 5;
@@ -63,7 +63,7 @@ pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result
 }
 
 /// Takes two samples from the same server, to compute rates.
-async fn sample_twice(client: &Client) -> Result<Load, ClientError> {
+async fn sample_twice(client: &Client) -> anyhow::Result<Load> {
     let (mut feed, mut last) = (client.feed(), None);
     loop {
         if let StatusEvent::Sample(sample) = feed.next().await? {
@@ -77,7 +77,7 @@ async fn sample_twice(client: &Client) -> Result<Load, ClientError> {
 }
 
 /// Reads a sample, and adds the cluster's other nodes to the client's failover list.
-fn receive(client: &Client, sample: &Value) -> Result<Sample, ClientError> {
+fn receive(client: &Client, sample: &Value) -> anyhow::Result<Sample> {
     let sample: Sample = read(client, sample)?;
     client.add_servers(sample.cluster.nodes.iter().filter_map(|node| Server::parse(&node.client_url).ok()));
     Ok(sample)
@@ -116,7 +116,7 @@ impl LiveScreen<'_> {
         }
     }
 
-    fn handle(&mut self, event: StatusEvent) -> Result<(), ClientError> {
+    fn handle(&mut self, event: StatusEvent) -> anyhow::Result<()> {
         let server = self.client.server().to_string();
         match event {
             StatusEvent::Sample(sample) => {
