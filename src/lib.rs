@@ -18,15 +18,25 @@
 //!
 //! ```no_run
 //! use repl::config::Config;
-//! use repl::server::Server;
+//! use repl::server::{Server, ServerEvent};
 //! use tokio::runtime::Runtime;
+//! use tokio::signal::unix::{SignalKind, signal};
 //!
 //! let own = [("REPL_DATA_DIR", "broker"), ("REPL_AUTO_CREATE", "true")].map(|(name, value)| (name.into(), value.into()));
 //! let config = Config::load([], own.into_iter().chain(std::env::vars_os()))?;
 //! repl::logging::init(config.log_format(), config.log_level())?;
+//! // Streams are written on the threads of a second runtime, so that they don't delay publishes.
 //! let (runtime, fan_out) = (Runtime::new()?, Runtime::new()?);
-//! let stop = async { drop(tokio::signal::ctrl_c().await) };
-//! runtime.block_on(Server::new(config)?.run(fan_out.handle().clone(), |_event| Ok(()), stop, Default::default()))?;
+//! let mut terminate = runtime.block_on(async { signal(SignalKind::terminate()) })?;
+//! let stop = async {
+//!     tokio::select! {
+//!         _ = terminate.recv() => {}
+//!         _ = tokio::signal::ctrl_c() => {}
+//!     }
+//! };
+//! // The first hears when the node serves and stops. Notify the second to reload keys and certificates at once.
+//! let (report, reload) = (|_: ServerEvent<'_>| Ok(()), Default::default());
+//! runtime.block_on(Server::new(config)?.run(fan_out.handle().clone(), report, stop, reload))?;
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!

@@ -23,7 +23,7 @@ pub struct Loaded {
 ///
 /// # Errors
 /// The first error. Any other setting is one, unless it has its default.
-#[deprecated(note = "refuses the settings that `Settings` has no field for: use `Config::load`")]
+#[deprecated(note = "refuses the settings that `Settings` has no field for: use `Config::load` and `Server::run`")]
 pub fn load(
     flags: impl IntoIterator<Item = (&'static Setting, Vec<String>)>,
     environment: impl IntoIterator<Item = (OsString, OsString)>,
@@ -54,7 +54,7 @@ impl Loaded {
         };
         let refusal = |setting| ConfigError::Alone {
             name: given.origin(setting).name(setting),
-            missing: "`Config::load` and `Server::run`: `config::Settings` has no field for it".to_owned(),
+            missing: "`Config::load` and `Server::run` in place of `config::load` and `server::run`".to_owned(),
         };
         let refusals: Vec<_> = SETTINGS.iter().filter(is_dropped).map(refusal).collect();
         if refusals.is_empty() { Ok(Self { settings: Settings::of(config), given }) } else { Err(refusals) }
