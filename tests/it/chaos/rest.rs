@@ -23,7 +23,7 @@ const DESCRIPTORS_SLACK: u64 = 24;
 /// Caches fill, and the allocator keeps pages.
 const MEMORY_SLACK_KIB: u64 = 96 * KIB;
 
-/// The log allocates ahead, and sled compacts only when it has grown by 24 MiB.
+/// The log keeps two files of up to 16 MiB here, and sled compacts only when it has grown by 24 MiB.
 const DISK_SLACK_KIB: u64 = 48 * KIB;
 
 /// What segments may hold when no topic is left.
@@ -107,10 +107,12 @@ pub(super) async fn check(testbed: &Testbed, mut caller: Caller, before: Usage) 
 /// What is not at rest on a node.
 async fn unrest(testbed: &Testbed, caller: &mut Caller, node: &Node, before: Usage) -> Option<String> {
     let now = node.usage();
+    // Segments, and what is set aside, have rules of their own.
+    let other_disk_kib = now.disk_kib.saturating_sub((segments_bytes(node) + set_aside_bytes(node)) / KIB);
     let limits = [
         ("descriptors", now.descriptors, before.descriptors + DESCRIPTORS_SLACK),
         ("KiB of memory", now.memory_kib, before.memory_kib + MEMORY_SLACK_KIB),
-        ("KiB of disk", now.disk_kib.saturating_sub(set_aside_bytes(node) / KIB), before.disk_kib + DISK_SLACK_KIB),
+        ("KiB of disk", other_disk_kib, before.disk_kib + DISK_SLACK_KIB),
         ("bytes of segments", segments_bytes(node), segments_bytes_max(testbed)),
     ];
     if let Some((what, used, limit)) = limits.into_iter().find(|(_, used, limit)| used > limit) {
