@@ -189,6 +189,11 @@ impl Consensus {
         self.inner.replica.read_state(|state| state.departed.contains(&node))
     }
 
+    /// All nodes that have ever been removed.
+    pub(crate) fn removed_nodes(&self) -> Vec<NodeId> {
+        self.inner.replica.read_state(|state| state.departed.iter().copied().collect())
+    }
+
     /// A member's peer address, as far as this node knows.
     pub(crate) fn member_address(&self, node: NodeId) -> Option<String> {
         let listed = || self.members().get_node(&node).map(|member| member.peer.clone());

@@ -6,7 +6,7 @@
 //! | `admin_command` | sends an operator's commands to the leader |
 //! | `status`, `cpu`, `formats` | the status of all nodes |
 //! | `readiness` | whether this node serves, and whether the next one may be stopped |
-//! | `monitor` | the health of the cluster, its events and its load |
+//! | `monitor`, `removals` | the health of the cluster, its events and its load |
 //! | `balance` | evens out the streams of the nodes |
 //! | `drain` | a graceful stop |
 //! | `capacity` | refuses publishes before disks are full |
@@ -26,6 +26,7 @@ pub(super) mod formats;
 pub(super) mod join;
 pub(super) mod monitor;
 pub(super) mod readiness;
+mod removals;
 pub(super) mod repair;
 pub(super) mod seeds;
 pub(super) mod status;

@@ -11,6 +11,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
 use super::capacity::Disk;
+use super::removals::Removals;
 use super::wire::Failed;
 use crate::consensus::Peers;
 use crate::domain::{NodeId, Timestamp};
@@ -31,9 +32,6 @@ const STALLED_SAMPLES: u32 = 5;
 
 /// How long a removed node is reported after it has tried to come back: long enough for a monitor to see it.
 const REMOVED_NODE_WARNING_TTL: Duration = Duration::from_secs(300);
-
-/// A node that is removed while it runs learns of it within this time.
-const REMOVAL_GRACE: Duration = Duration::from_secs(10);
 
 /// The longest that an unreachable peer can delay the exit of a failed node.
 const REPORT_FAULT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -71,8 +69,7 @@ struct State {
     stalled_samples: u32,
     /// The commit index at the last sample.
     committed: Option<u64>,
-    /// When nodes were last seen as running members, within [`REMOVAL_GRACE`].
-    running: BTreeMap<NodeId, Instant>,
+    removals: Removals,
     /// Removed nodes that have tried to come back, and when.
     returned: BTreeMap<NodeId, (Instant, Finding)>,
     event_log: EventLog,
@@ -183,7 +180,7 @@ impl Node {
     /// Records that a node was notified of its removal from the cluster.
     pub(crate) fn record_removed(&self, node: NodeId, url: &str) {
         let mut state = self.inner.monitor.lock();
-        if state.running.remove(&node).is_none() {
+        if state.removals.notify(node, Instant::now()) {
             state.returned.insert(node, (Instant::now(), Finding::removed_node(node, url)));
         }
     }
@@ -250,12 +247,12 @@ impl Node {
         let (health, now) = (Health::of(&observations), Timestamp::now());
         let responding = || observations.nodes.iter().filter(|node| node.down_reason.is_none()).map(|node| node.id);
         let counters = responding().filter_map(|node| Some((node, self.report_of(node).counters.clone()?))).collect();
+        let removed = self.inner.consensus.removed_nodes();
         let mut state = self.inner.monitor.lock();
-        state.running.extend(responding().map(|node| (node, Instant::now())));
-        state.running.retain(|node, at| {
-            let is_down = observations.nodes.iter().any(|member| member.id == *node && member.down_reason.is_some());
-            !is_down && at.elapsed() < REMOVAL_GRACE
-        });
+        for member in &observations.nodes {
+            state.removals.observe_member(member.id, member.down_reason.is_none(), Instant::now());
+        }
+        removed.into_iter().for_each(|node| state.removals.observe_removed(node, Instant::now()));
         let events = state.event_log.update(&observations, &health, now);
         let status = state.event_log.status();
         state.history.add(counters, status, now);

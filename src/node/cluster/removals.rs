@@ -1,0 +1,54 @@
+//! Tells a removed node that has come back from one that was removed while it ran.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::domain::NodeId;
+
+/// A node that is removed while it runs learns of it within this time.
+const REMOVAL_GRACE: Duration = Duration::from_secs(10);
+
+/// Until when each node may still be running as the member that it was. `None`: it was down, or has learned of its removal.
+#[derive(Debug, Default)]
+pub(super) struct Removals(BTreeMap<NodeId, Option<Instant>>);
+
+impl Removals {
+    pub(super) fn observe_member(&mut self, node: NodeId, responds: bool, now: Instant) {
+        self.0.insert(node, responds.then(|| now + REMOVAL_GRACE));
+    }
+
+    /// A node that was never observed as a member may have been one a moment ago.
+    pub(super) fn observe_removed(&mut self, node: NodeId, now: Instant) {
+        self.0.entry(node).or_insert(Some(now + REMOVAL_GRACE));
+    }
+
+    /// Records that a node was told of its removal. Returns whether it had come back.
+    pub(super) fn notify(&mut self, node: NodeId, now: Instant) -> bool {
+        self.0.insert(node, None).is_some_and(|until| until.is_none_or(|until| until <= now))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_node_that_must_have_stopped_has_come_back() {
+        let (mut removals, now) = (Removals::default(), Instant::now());
+        let [running, down, unseen, just_removed, long_removed] = [1, 2, 3, 4, 5].map(NodeId::new);
+        removals.observe_member(running, true, now);
+        removals.observe_member(down, false, now);
+        for node in [running, down, just_removed, long_removed] {
+            removals.observe_removed(node, now);
+        }
+        assert_eq!(
+            [running, down, unseen, just_removed].map(|node| removals.notify(node, now)),
+            [false, true, false, false]
+        );
+        assert!(removals.notify(running, now), "it was told before");
+        removals.observe_removed(long_removed, now + REMOVAL_GRACE);
+        assert!(removals.notify(long_removed, now + REMOVAL_GRACE));
+    }
+}
