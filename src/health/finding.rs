@@ -243,7 +243,7 @@ impl Finding {
 
     pub(crate) fn memory_low(node: NodeId, used: u64, limit: u64) -> Self {
         let (used, limit) = (format_bytes(used), format_bytes(limit));
-        let text = format!("Node {node} uses {used} of the {limit} of memory at which it is killed.");
+        let text = format!("Node {node} uses {used} of the {limit} of memory at which it is killed or throttled.");
         let advice = "Raise the limit of its container or service, keep fewer messages, or add a node for streams.";
         Self::new(FindingCode::MemoryLow, Some(node), text, advice)
     }

@@ -1,22 +1,22 @@
 //! The memory limit of this process's control group, which is how containers and systemd set one.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The files of one version of the kernel's interface.
+/// One version of the kernel's interface.
 struct Interface {
     /// Below `/sys/fs/cgroup`.
     mount: &'static str,
     /// Its name in `/proc/self/cgroup`.
     controller: &'static str,
-    limit: &'static str,
-    /// The line of `memory.stat` with the memory that can't be given back, unlike the cache of files.
-    anonymous: &'static str,
+    /// `None` without a limit.
+    measure: fn(&Group) -> Option<MemoryUse>,
 }
 
 const INTERFACES: [Interface; 2] = [
-    Interface { mount: "", controller: "", limit: "memory.max", anonymous: "anon" },
-    Interface { mount: "memory", controller: "memory", limit: "memory.limit_in_bytes", anonymous: "total_rss" },
+    Interface { mount: "", controller: "", measure: Group::version_2 },
+    Interface { mount: "memory", controller: "memory", measure: Group::version_1 },
 ];
 
 /// Memory is reported from this percentage of the limit on.
@@ -25,11 +25,13 @@ const WARNING_PERCENT: u64 = 80;
 /// In bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct MemoryUse {
+    /// What counts against the limit and can't be given back, unlike the cache of files.
     pub(super) used: u64,
     pub(super) limit: u64,
 }
 
-/// The use of a group that this process is in, if it is near its limit. Limits may change while it runs.
+/// Of the groups that this process is in, the one with the least room, if it is near its limit.
+/// Limits may change while it runs.
 pub(super) fn near_limit() -> Option<MemoryUse> {
     find(Path::new("/sys/fs/cgroup"), &fs::read_to_string("/proc/self/cgroup").ok()?)
 }
@@ -37,9 +39,11 @@ pub(super) fn near_limit() -> Option<MemoryUse> {
 fn find(root: &Path, memberships: &str) -> Option<MemoryUse> {
     let is_near = |memory: &MemoryUse| memory.used >= memory.limit / 100 * WARNING_PERCENT;
     INTERFACES.iter().find_map(|interface| {
-        let own = PathBuf::from(interface.group(memberships)?.trim_start_matches('/'));
+        let own = Path::new(interface.group(memberships)?.trim_start_matches('/'));
         // The limit may be that of a parent. In a container, the root is the container's group.
-        own.ancestors().filter_map(|group| interface.read(&root.join(interface.mount).join(group))).find(is_near)
+        let groups = own.ancestors().filter_map(|group| Group::read(root.join(interface.mount).join(group)));
+        let near = groups.filter_map(|group| (interface.measure)(&group)).filter(is_near);
+        near.min_by_key(|memory| memory.limit.saturating_sub(memory.used))
     })
 }
 
@@ -49,14 +53,48 @@ impl Interface {
         let mut lines = memberships.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
         lines.find(|(controllers, _)| controllers.split(',').any(|name| name == self.controller)).map(|(_, path)| path)
     }
+}
 
-    /// `None` without a limit.
-    fn read(&self, group: &Path) -> Option<MemoryUse> {
-        let limit = fs::read_to_string(group.join(self.limit)).ok()?.trim().parse().ok()?;
-        let stat = fs::read_to_string(group.join("memory.stat")).ok()?;
-        let (_, used) =
-            stat.lines().filter_map(|line| line.split_once(' ')).find(|(name, _)| *name == self.anonymous)?;
-        Some(MemoryUse { used: used.parse().ok()?, limit })
+/// A control group. The kernel's `admin-guide/cgroup-v2.rst` and `cgroup-v1/memory.rst` describe its files.
+struct Group {
+    path: PathBuf,
+    /// The lines of `memory.stat`.
+    stat: BTreeMap<String, u64>,
+}
+
+impl Group {
+    fn read(path: PathBuf) -> Option<Self> {
+        let text = fs::read_to_string(path.join("memory.stat")).ok()?;
+        let lines = text.lines().filter_map(|line| line.split_once(' '));
+        let stat = lines.filter_map(|(name, value)| Some((name.to_owned(), value.parse().ok()?))).collect();
+        Some(Self { path, stat })
+    }
+
+    /// At `memory.high` the kernel doesn't kill, but it slows the process down until it stands still.
+    fn version_2(&self) -> Option<MemoryUse> {
+        let limit = ["memory.max", "memory.high"].into_iter().filter_map(|file| self.number(file)).min()?;
+        let kernel = self.sum(&["kernel"]).saturating_sub(self.sum(&["slab_reclaimable"]));
+        // Before Linux 5.18, `kernel` is missing, and only its main parts are listed.
+        let parts = self.sum(&["kernel_stack", "pagetables", "percpu", "slab_unreclaimable"]);
+        Some(MemoryUse { used: self.sum(&["anon", "shmem", "sock"]) + kernel.max(parts), limit })
+    }
+
+    /// This version doesn't count the buffers of sockets against the limit, nor say how much of its own the kernel can free.
+    fn version_1(&self) -> Option<MemoryUse> {
+        // It includes parents that a container can't see.
+        let inherited = self.stat.get("hierarchical_memory_limit").copied();
+        let limit = self.number("memory.limit_in_bytes").into_iter().chain(inherited).min()?;
+        let kernel = self.number("memory.kmem.usage_in_bytes").unwrap_or(0);
+        Some(MemoryUse { used: self.sum(&["total_rss", "total_shmem"]) + kernel, limit })
+    }
+
+    /// `None` if the file is missing, or says `max`.
+    fn number(&self, file: &str) -> Option<u64> {
+        fs::read_to_string(self.path.join(file)).ok()?.trim().parse().ok()
+    }
+
+    fn sum(&self, names: &[&str]) -> u64 {
+        names.iter().filter_map(|name| self.stat.get(*name)).sum()
     }
 }
 
@@ -83,6 +121,34 @@ mod tests {
         assert_eq!(check("0::/a/b\n", &nested), Some((850, 900)));
         let version_1 = [("memory/memory.limit_in_bytes", "1000\n"), ("memory/memory.stat", "rss 1\ntotal_rss 990\n")];
         assert_eq!(check("3:cpu,cpuacct:/x\n2:memory:/docker/1\n0::/\n", &version_1), Some((990, 1000)));
+    }
+
+    #[test]
+    fn the_lowest_limit_counts() {
+        let stat = "anon 850\n";
+        for (max, high) in [("max", "900"), ("1000", "900"), ("900", "1000")] {
+            let files = [("memory.max", max), ("memory.high", high), ("memory.stat", stat)];
+            assert_eq!(check("0::/\n", &files), Some((850, 900)));
+        }
+        let nested = [("a/memory.max", "1000"), ("a/memory.stat", stat), ("memory.max", "900"), ("memory.stat", stat)];
+        assert_eq!(check("0::/a\n", &nested), Some((850, 900)));
+        let stat = "hierarchical_memory_limit 900\ntotal_rss 850\n";
+        let hidden_parent = [("memory/memory.limit_in_bytes", "9223372036854771712"), ("memory/memory.stat", stat)];
+        assert_eq!(check("2:memory:/\n", &hidden_parent), Some((850, 900)));
+    }
+
+    #[test]
+    fn sockets_tmpfs_and_what_the_kernel_can_not_free_are_counted() {
+        for kernel in ["kernel 90\nslab_unreclaimable 30", "kernel_stack 10\npagetables 10\nslab_unreclaimable 30"] {
+            let stat = format!("anon 100\nfile 350\nshmem 300\nsock 400\nslab_reclaimable 40\n{kernel}\n");
+            assert_eq!(check("0::/\n", &[("memory.max", "1000"), ("memory.stat", &stat)]), Some((850, 1000)));
+        }
+        let version_1 = [
+            ("memory/memory.limit_in_bytes", "1000"),
+            ("memory/memory.kmem.usage_in_bytes", "50"),
+            ("memory/memory.stat", "total_cache 400\ntotal_rss 500\ntotal_shmem 300\n"),
+        ];
+        assert_eq!(check("2:memory:/\n", &version_1), Some((850, 1000)));
     }
 
     #[test]
