@@ -85,7 +85,7 @@ client-chaos: ## Kill 100 nodes under a page that uses the TypeScript client, an
 	CLIENT_KILLS=100 $(MAKE) test-client ARGS=tests/cluster.test.ts
 
 # Modules whose tests compare texts with files.
-GOLDEN := problems scripts reference:: cli:: config::
+GOLDEN := problems scripts log::format:: reference:: cli:: config::
 
 golden: ## Update the texts that tests compare with. Review the changes before you commit them
 	UPDATE_GOLDENFILES=1 $(CARGO) test --workspace --locked --lib --test it -- $(GOLDEN)

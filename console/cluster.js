@@ -76,7 +76,9 @@ export function clusterView() {
         lagTolerance: STATUS_DELAY_SECONDS * load.messages,
       }))
       const leaderText = members.some((node) => node.id === cluster.leader && isUp(node)) ? `node ${cluster.leader} leads` : 'no leader'
-      setChildren(summary, `${members.filter(isUp).length} of ${plural(members.length, 'node')} up · ${leaderText} · term ${cluster.term}`)
+      // The sample may come from an older node, which reports no format.
+      const formatText = cluster.format ? ` · data format ${cluster.format.version}, for repl ${cluster.format.oldestRelease} and later` : ''
+      setChildren(summary, `${members.filter(isUp).length} of ${plural(members.length, 'node')} up · ${leaderText} · term ${cluster.term}${formatText}`)
       TILES.forEach(([, {metric}, format, more], n) => tiles[n].show(format(load[metric]), more(sample)))
       range.update(series, load)
       diagram.update(cluster, members, load.messages > 0)

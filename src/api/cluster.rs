@@ -1,5 +1,7 @@
 //! The cluster as one node sees it.
 
+use std::fmt;
+
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -22,7 +24,26 @@ pub(crate) struct ClusterBody {
     #[serde(default, deserialize_with = "if_readable")]
     #[schema(value_type = Health, required)]
     pub(crate) health: Option<Health>,
+    // Older nodes report none.
+    #[serde(default, deserialize_with = "if_readable")]
+    #[schema(value_type = FormatBody, required)]
+    pub(crate) format: Option<FormatBody>,
     pub(crate) nodes: Vec<NodeBody>,
+}
+
+/// The format of the cluster's data. It decides to which release the cluster can go back.
+#[derive(Debug, Deserialize, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[schema(as = DataFormat)]
+pub(crate) struct FormatBody {
+    /// It never falls.
+    pub(crate) version: u8,
+    /// The oldest release of `repl` that can read it.
+    pub(crate) oldest_release: String,
+    /// No newer format begins by itself before this time, a week after an upgrade. Absent if none is held back.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(format = DateTime)]
+    pub(crate) held_until: Option<String>,
 }
 
 #[derive(Debug, Deserialize, Serialize, ToSchema)]
@@ -102,6 +123,14 @@ impl ClusterBody {
     /// The nodes that don't respond.
     pub(crate) fn down(&self) -> impl Iterator<Item = &NodeBody> {
         self.nodes.iter().filter(|node| !node.responds())
+    }
+}
+
+impl fmt::Display for FormatBody {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { version, oldest_release, held_until } = self;
+        write!(f, "data format {version}, which repl {oldest_release} and later can read")?;
+        held_until.iter().try_for_each(|until| write!(f, "; no newer one begins by itself before {until}"))
     }
 }
 

@@ -6,12 +6,11 @@ use tokio::time::Instant;
 
 use super::stream::LEADER_TIMEOUT;
 use super::{Node, ticker};
-use crate::state::FormatVersion;
 
 const INTERVAL: Duration = Duration::from_millis(100);
 
 impl Node {
-    /// Proposes what the state needs while this node is the leader, once all nodes can read it. Never completes.
+    /// Proposes what the state needs while this node is the leader, once its format may begin. Never completes.
     pub(super) async fn keep_house(self) {
         let (consensus, mut ticks) = (&self.inner.consensus, ticker(INTERVAL));
         loop {
@@ -19,7 +18,7 @@ impl Node {
             let keys_max = self.inner.settings.keys_max;
             while consensus.is_leader()
                 && let Some(command) = consensus.replica().read(|machine| machine.housekeeping(keys_max))
-                && !self.has_node_older_than(FormatVersion::ADDED)
+                && self.may_use_unasked(command.format()).await
                 && self.write(&command, Instant::now() + LEADER_TIMEOUT).await.is_ok()
             {}
         }

@@ -28,6 +28,7 @@ impl Node {
         tasks.spawn(stop.clone().run_until_cancelled_owned(self.clone().watch_space()));
         tasks.spawn(stop.clone().run_until_cancelled_owned(self.clone().scrub()));
         tasks.spawn(stop.clone().run_until_cancelled_owned(self.clone().keep_house()));
+        tasks.spawn(stop.clone().run_until_cancelled_owned(self.clone().log_format()));
         tasks.spawn(stop.clone().run_until_cancelled_owned(self.clone().repair()));
     }
 

@@ -63,6 +63,7 @@ use self::cluster::readiness::Rollout;
 pub use self::cluster::seeds::Seed;
 use self::cluster::status::PeerHealth;
 pub use self::cluster::status::{ClusterView, NodeState, NodeView};
+use self::cluster::upgrade::UpgradeTime;
 pub use self::cluster::verify::{Difference, Verification};
 pub(crate) use self::cluster::wire;
 pub use self::history::{HistoryError, HistoryPage, HistoryQuery, ReadError};
@@ -116,6 +117,7 @@ struct Inner {
     /// Messages that were recently encoded as SSE events.
     frame_cache: FrameCache,
     peer_health: PeerHealth,
+    upgraded_at: std::sync::Mutex<UpgradeTime>,
     monitor: Monitor,
     rollout: Rollout,
     capacity: Capacity,

@@ -17,6 +17,7 @@ use super::cluster::monitor::Monitor;
 use super::cluster::readiness::Rollout;
 use super::cluster::seeds::resolve;
 use super::cluster::status::PeerHealth;
+use super::cluster::upgrade::UpgradeTime;
 use super::migration::StreamMigrations;
 use super::presence::LocalPresence;
 use super::stream::FrameCache;
@@ -164,6 +165,7 @@ impl Startup {
             self.unless_stopped(self.bootstrap_or_join(bootstrap, peers)).await??
         };
         self.dir.write_identity(&identity)?;
+        UpgradeTime::never().save(&self.dir)?;
         bootstrap.joined(identity.cluster);
         Ok(identity)
     }
@@ -236,6 +238,7 @@ impl Startup {
             frame_cache: FrameCache::default(),
             settings,
             epoch,
+            upgraded_at: UpgradeTime::load(&dir, consensus.clock().now()).into(),
             consensus,
             forwarder,
             broker,

@@ -215,10 +215,12 @@ impl Service {
         })
     }
 
-    /// A node reports its addresses. If it is no longer a member, `Expelled` tells it to stop.
+    /// A node reports its addresses. If it is no longer a member, or too old to become one, `Expelled` tells it to stop.
     async fn announce(&self, announce: Announce) -> AnnounceReply {
         let (node, url) = (announce.node, announce.member.client.clone());
-        self.node.learn_format(node, &announce.member);
+        if let Err(too_old) = self.node.check_format_of(&announce).await {
+            return AnnounceReply::Expelled(too_old);
+        }
         let reply = self.consensus.announce(announce).await;
         if matches!(reply, AnnounceReply::Expelled(Expelled::Removed)) {
             self.node.record_removed(node, &url);

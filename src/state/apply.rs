@@ -20,9 +20,9 @@ enum Decision {
 }
 
 /// The topic that a batch is published to.
-enum Target<'a> {
-    Existing(&'a Topic),
-    /// To be created once the batch is known to be accepted.
+enum Target {
+    Existing(TopicId),
+    /// To be created.
     New(TopicSettings),
 }
 
@@ -55,6 +55,35 @@ impl Machine {
     /// Marks a Raft-internal entry as applied. It doesn't change the state.
     pub fn skip(&mut self, index: LogIndex) {
         self.applied = index;
+    }
+
+    /// Why a command that may begin a format would be refused now, by the limits of the last entry. Applying it would begin the
+    /// format all the same.
+    pub(crate) fn refusal_of(&self, command: &Command) -> Option<Refusal> {
+        match command {
+            Command::CreateTopic { name, settings, .. } => self.plan_creation(name, settings).err(),
+            Command::ChangeTopic { name, .. } => (!self.has_topic(name)).then_some(Refusal::TopicNotFound),
+            Command::SetPolicy { pattern, .. } => self.check_policy_quota(pattern).err(),
+            Command::Publish { topic, messages, create } => {
+                self.plan_publish(topic, messages, *create, self.window).err()
+            }
+            Command::PublishLines(lines) => self.first_refused(lines).map(|refused| Refusal::Lines(Some(refused))),
+            // These are never refused, or never begin a format.
+            Command::Feed { .. }
+            | Command::Advance { .. }
+            | Command::Lift(_)
+            | Command::Upgrade
+            | Command::ForgetKeys { .. }
+            | Command::DeleteTopic { .. }
+            | Command::DeletePolicy { .. }
+            | Command::CreateTicket { .. }
+            | Command::Revoke { .. }
+            | Command::UpdatePresence { .. }
+            | Command::ClearPresence { .. }
+            | Command::AllotNode
+            | Command::Tick
+            | Command::Mark => None,
+        }
     }
 
     fn execute(&mut self, command: Command, window: DedupWindow, events: &mut Vec<Event>) -> Outcome {
@@ -112,16 +141,20 @@ impl Machine {
         default: DefaultSettings,
         events: &mut Vec<Event>,
     ) -> Outcome {
-        if let Some(topic) = self.topics.get(name) {
-            return if wanted.applied_to(&topic.settings) == topic.settings {
-                Ok(Reply::TopicExists(topic.info()))
-            } else {
-                Err(Refusal::TopicExists { existing: topic.settings.clone() })
-            };
+        if let Some(topic) = self.plan_creation(name, wanted)? {
+            return Ok(Reply::TopicExists(topic.info()));
         }
-        self.check_topic_quota(name)?;
         let settings = wanted.applied_to(&self.new_topic(name, default));
         Ok(Reply::TopicCreated(self.create(name, settings, events).info()))
+    }
+
+    /// The topic if it exists as it is wanted, and `None` if it can be created.
+    fn plan_creation(&self, name: &TopicName, wanted: &SettingsChange) -> Result<Option<&Topic>, Refusal> {
+        match self.topics.get(name) {
+            Some(topic) if wanted.applied_to(&topic.settings) == topic.settings => Ok(Some(topic)),
+            Some(topic) => Err(Refusal::TopicExists { existing: topic.settings.clone() }),
+            None => self.check_topic_quota(name).map(|()| None),
+        }
     }
 
     fn check_topic_quota(&self, name: &TopicName) -> Result<(), Refusal> {
@@ -212,27 +245,9 @@ impl Machine {
         window: DedupWindow,
         events: &mut Vec<Event>,
     ) -> Outcome {
-        let target = match self.topics.get(name) {
-            Some(topic) => Target::Existing(topic),
-            None => {
-                let default = create.ok_or(Refusal::TopicNotFound)?;
-                if self.is_gone(name) {
-                    return Err(Refusal::TopicEnded);
-                }
-                self.check_topic_quota(name)?;
-                Target::New(self.new_topic(name, default))
-            }
-        };
-        let decisions = plan(&messages, |key| match target {
-            Target::Existing(topic) => topic.keys.get(key, window, self.time),
-            Target::New(_) => None,
-        })?;
+        let (target, decisions) = self.plan_publish(name, &messages, create, window)?;
         let id = match target {
-            // A final message has closed the topic; only duplicates still succeed.
-            Target::Existing(topic) if topic.closed && decisions.iter().any(|one| matches!(one, Decision::Store)) => {
-                return Err(Refusal::TopicEnded);
-            }
-            Target::Existing(topic) => topic.id,
+            Target::Existing(id) => id,
             Target::New(new) => self.create(name, new, events).id,
         };
         let (now, position, payloads) = (self.time, &mut self.position, &mut self.payloads);
@@ -258,6 +273,29 @@ impl Machine {
             published
         });
         Ok(Reply::Published(published.expect("the topic was there, or was created")))
+    }
+
+    fn plan_publish(
+        &self,
+        name: &TopicName,
+        messages: &[NewMessage],
+        create: Option<DefaultSettings>,
+        window: DedupWindow,
+    ) -> Result<(Target, Vec<Decision>), Refusal> {
+        let Some(topic) = self.topics.get(name) else {
+            let default = create.ok_or(Refusal::TopicNotFound)?;
+            if self.is_gone(name) {
+                return Err(Refusal::TopicEnded);
+            }
+            self.check_topic_quota(name)?;
+            return Ok((Target::New(self.new_topic(name, default)), plan(messages, |_| None)?));
+        };
+        let decisions = plan(messages, |key| topic.keys.get(key, window, self.time))?;
+        // A final message has closed the topic; only duplicates still succeed.
+        if topic.closed && decisions.iter().any(|one| matches!(one, Decision::Store)) {
+            return Err(Refusal::TopicEnded);
+        }
+        Ok((Target::Existing(topic.id), decisions))
     }
 }
 

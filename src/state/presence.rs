@@ -348,7 +348,7 @@ impl Machine {
     }
 
     /// Publishes joins and leaves in the Mercure hub's topic as messages. In Mercure they are updates like any other,
-    /// which a client that resumes must not miss. They have a topic of their own, unless an older node prevents that.
+    /// which a client that resumes must not miss. They have a topic of their own, once its format has begun.
     fn record_hub_members(&mut self, changes: &mut Changes, window: DedupWindow, events: &mut Vec<Event>) {
         let Some(id) = self.topics.get(&TopicName::hub()).map(|topic| topic.id) else { return };
         let Some(change) = changes.topics.remove(&id) else { return };

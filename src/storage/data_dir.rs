@@ -6,6 +6,7 @@
 //! plan.json   the initial members of a cluster that is being bootstrapped
 //! peers       the last known addresses of the other nodes
 //! formats     the newest format version that each of them can read
+//! upgraded    when an older release last ran in the cluster
 //! log/        the Raft log
 //! state/      the checkpoint store (and state-damaged-<n>/, damaged ones that were moved away)
 //! ballast     holds disk space for when the disk is full
@@ -28,7 +29,8 @@ use uuid::Uuid;
 
 use super::Ballast;
 use super::durable::{DirectoryLock, create_directory, parent, sync_directory, temp_path, write_atomically};
-use crate::domain::NodeId;
+use crate::domain::{NodeId, Timestamp};
+use crate::state::FormatVersion;
 
 /// The version of `node.json`, and of the data that the log and the store keep for Raft. Others are refused.
 const FORMAT_VERSION: u32 = 2;
@@ -41,6 +43,7 @@ const INCOMING: &str = "incoming";
 const EXPORT: &str = "export";
 const PEERS: &str = "peers";
 const FORMATS: &str = "formats";
+const UPGRADED: &str = "upgraded";
 const PLAN: &str = "plan.json";
 const BALLAST: &str = "ballast";
 const ADMIN: &str = "admin.sock";
@@ -206,10 +209,33 @@ impl DataDir {
         write_atomically(&file, |out| out.write_all(encode_formats(formats).as_bytes()))
             .map_err(io_error("cannot write", &file))
     }
+
+    /// When an older release last ran in the cluster. `None` if the file is missing or damaged, or if a release with
+    /// another newest format has written it.
+    pub(crate) fn upgraded_at(&self) -> Option<Timestamp> {
+        let text = fs::read_to_string(self.path.join(UPGRADED)).ok()?;
+        let at = Timestamp::from_millis(text.lines().next()?.rsplit_once(' ')?.1.parse().ok()?);
+        (encode_upgraded(at) == text).then_some(at)
+    }
+
+    /// Saves it, durably.
+    pub(crate) fn save_upgraded_at(&self, at: Timestamp) -> Result<(), DataDirError> {
+        let file = self.path.join(UPGRADED);
+        write_atomically(&file, |out| out.write_all(encode_upgraded(at).as_bytes()))
+            .map_err(io_error("cannot write", &file))
+    }
 }
 
 fn encode_formats(formats: &BTreeMap<NodeId, u8>) -> String {
     let lines: String = formats.iter().map(|(node, format)| format!("node {node} {format}\n")).collect();
+    with_checksum(&lines)
+}
+
+fn encode_upgraded(at: Timestamp) -> String {
+    with_checksum(&format!("format {} since {}\n", FormatVersion::NEWEST.get(), at.as_millis()))
+}
+
+fn with_checksum(lines: &str) -> String {
     format!("{lines}crc32c {:08x}\n", crc32c::crc32c(lines.as_bytes()))
 }
 
@@ -274,7 +300,7 @@ fn refuse_foreign(path: &Path) -> Result<(), DataDirError> {
 }
 
 fn is_ours(name: &OsStr) -> bool {
-    [DirectoryLock::FILE, LOG, STATE, INCOMING, EXPORT, PEERS, FORMATS, PLAN, ADMIN, BALLAST, LOST_AND_FOUND]
+    [DirectoryLock::FILE, LOG, STATE, INCOMING, EXPORT, PEERS, FORMATS, UPGRADED, PLAN, ADMIN, BALLAST, LOST_AND_FOUND]
         .iter()
         .any(|ours| name == *ours)
         || [NODE, PLAN].iter().any(|file| name == temp_path(Path::new(file)).as_os_str())

@@ -37,6 +37,7 @@ mod failing_disk;
 mod failover;
 mod features;
 mod file_encodings;
+mod formats;
 mod forward_auth;
 mod full_disk;
 mod golden;

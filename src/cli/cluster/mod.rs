@@ -17,7 +17,7 @@ use super::arguments::{command_group, switch};
 use super::output::{self, CommandOutput};
 use super::{EnvVars, command, exit};
 use crate::api::admin::TransferBody;
-use crate::api::cluster::ClusterBody;
+use crate::api::cluster::{ClusterBody, FormatBody};
 use crate::config::Config;
 use crate::domain::NodeId;
 
@@ -54,6 +54,10 @@ pub(super) fn command() -> Command {
             Command::new("drain")
                 .about("Move a node's clients to other nodes and stop it, as SIGTERM does")
                 .arg(node("Id of the node [default: the node of --data-dir]")),
+        )
+        .subcommand(
+            Command::new("upgrade-format")
+                .about("Begin the newest data format now; older releases can't read it, and this can't be undone"),
         )
         .mut_subcommands(|command| command.arg(output::argument()))
 }
@@ -97,6 +101,10 @@ pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<
             admin.post("/cluster/rebalance", &json!({}))?;
             let text = "streams are being moved to other nodes; see `repl cluster status`\n";
             (json!({}), text.to_owned())
+        }
+        ("upgrade-format", _) => {
+            let format: FormatBody = admin.post("/cluster/format", &json!({}))?.read()?;
+            (json!(format), format!("{format}\n"))
         }
         ("drain", node) => {
             let node = match node {

@@ -43,7 +43,8 @@ pub(in crate::cli) fn state(node: &NodeBody) -> String {
 
 fn summary(cluster: &ClusterBody) -> String {
     let health = health::of(cluster);
-    [health::headline(cluster)].into_iter().chain(health::lines(&health)).map(|line| line + "\n").collect()
+    let about = [health::headline(cluster)].into_iter().chain(cluster.format.as_ref().map(ToString::to_string));
+    about.chain(health::lines(&health)).map(|line| line + "\n").collect()
 }
 
 fn age(seconds: u64) -> String {

@@ -21,6 +21,7 @@ use tracing::warn;
 
 use super::{cluster, health, metrics_page, revocations};
 use crate::api::admin::{DifferenceBody, DigestBody, TransferBody, VerificationBody};
+use crate::api::cluster::FormatBody;
 use crate::domain::{NodeId, Position};
 use crate::http::access::Caller;
 use crate::http::body::Json;
@@ -46,6 +47,7 @@ fn routes(app: Arc<App>) -> Router {
         .route("/cluster", get(cluster::get))
         .route("/cluster/leader", post(transfer))
         .route("/cluster/verify", post(verify))
+        .route("/cluster/format", post(upgrade_format))
         .route("/cluster/rebalance", post(rebalance))
         .route("/cluster/nodes/{node}", delete(remove))
         .route("/cluster/nodes/{node}/promote", post(promote))
@@ -91,6 +93,11 @@ impl From<Verification> for VerificationBody {
 
 async fn verify(State(app): State<Arc<App>>) -> Result<Json<VerificationBody>, Problem> {
     Ok(Json(app.node.compare_nodes(Instant::now() + COMMAND_TIMEOUT).await?.into()))
+}
+
+async fn upgrade_format(State(app): State<Arc<App>>) -> Result<Json<FormatBody>, Problem> {
+    app.node.upgrade_format(Instant::now() + COMMAND_TIMEOUT).await?;
+    Ok(Json(FormatBody::new(&app.node)))
 }
 
 async fn backup(State(app): State<Arc<App>>) -> Result<Response, Problem> {

@@ -9,7 +9,7 @@ use serde::Serialize;
 use utoipa::{IntoParams, ToSchema};
 
 use crate::api::Open;
-use crate::api::cluster::{ClusterBody, NodeBody, RoleBody, StateBody};
+use crate::api::cluster::{ClusterBody, FormatBody, NodeBody, RoleBody, StateBody};
 use crate::domain::ClockOffset;
 use crate::health::FindingCode;
 use crate::http::access::AnyPermission;
@@ -94,8 +94,16 @@ impl ClusterBody {
             leader: view.leader.map(|leader| leader.get()),
             term: view.term,
             health: Some(health),
+            format: Some(FormatBody::new(node)),
             nodes: view.nodes.into_iter().map(|view| NodeBody::new(node, view, is_admin)).collect(),
         }
+    }
+}
+
+impl FormatBody {
+    pub(super) fn new(node: &Node) -> Self {
+        let (format, held_until) = (node.format(), node.format_held_until().map(|until| until.to_string()));
+        Self { version: format.get(), oldest_release: format.oldest_release().to_owned(), held_until }
     }
 }
 

@@ -7,6 +7,7 @@ use tracing::{info, warn};
 use uuid::Uuid;
 
 use super::seeds::{Seed, resolve};
+use super::upgrade::UpgradeTime;
 use super::wire::Join;
 use crate::consensus::call::Call;
 use crate::consensus::wire::{Announce, AnnounceReply, JoinReply};
@@ -26,12 +27,13 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 const LOG_INTERVAL: Duration = Duration::from_secs(30);
 
 impl Node {
-    /// Announces this node's addresses until the membership has them, and saves those of the other nodes, and
-    /// their format versions.
+    /// Announces this node's addresses until the membership has them, and saves those of the other nodes, their
+    /// format versions, and the time of their upgrade.
     pub(in crate::node) async fn announce(self) {
         let consensus = &self.inner.consensus;
         let mut known = Vec::new();
         let mut saved_formats = self.inner.dir.formats();
+        let mut saved_upgrade = UpgradeTime::saved(&self.inner.dir);
         let mut throttle = LogThrottle::default();
         let mut applied = None;
         while !self.inner.stop.is_cancelled() {
@@ -53,6 +55,10 @@ impl Node {
                 && self.save(&formats, DataDir::save_formats, &mut throttle).await
             {
                 saved_formats = formats;
+            }
+            let upgrade = self.upgraded_at();
+            if Some(upgrade) != saved_upgrade && self.save(&upgrade, |dir, at| at.save(dir), &mut throttle).await {
+                saved_upgrade = Some(upgrade);
             }
             let own = members.iter().find(|(id, ..)| *id == consensus.node());
             let announced = own.is_some_and(|(_, member, _)| member.has_same_addresses(consensus.member()));

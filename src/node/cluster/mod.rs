@@ -4,7 +4,8 @@
 //! |---|---|
 //! | `seeds`, `bootstrap`, `join` | finding other nodes, bootstrapping a cluster with them, or joining theirs |
 //! | `admin_command` | sends an operator's commands to the leader |
-//! | `status`, `cpu`, `formats` | the status of all nodes |
+//! | `status`, `cpu` | the status of all nodes |
+//! | `formats`, `upgrade` | when a data format may begin, and who is too old for it |
 //! | `readiness` | whether this node serves, and whether the next one may be stopped |
 //! | `monitor`, `removals` | the health of the cluster, its events and its load |
 //! | `balance` | evens out the streams of the nodes |
@@ -30,5 +31,6 @@ mod removals;
 pub(super) mod repair;
 pub(super) mod seeds;
 pub(super) mod status;
+pub(super) mod upgrade;
 pub(super) mod verify;
 pub(crate) mod wire;

@@ -12,6 +12,7 @@ use tracing::{error, info, warn};
 
 use super::capacity::Disk;
 use super::removals::Removals;
+use super::upgrade::UpgradeTime;
 use super::wire::Failed;
 use crate::consensus::Peers;
 use crate::domain::{NodeId, Timestamp};
@@ -50,6 +51,7 @@ pub(in crate::node) struct HealthReport {
     counters: Option<Counters>,
     /// The newest format version of each other node, by its id.
     pub(in crate::node) formats: BTreeMap<u64, u8>,
+    pub(super) upgraded_at: Option<UpgradeTime>,
     pub(in crate::node) disk: Option<Disk>,
     /// See [`Node::return_times_after_restart`].
     pub(in crate::node) return_times: BTreeMap<u64, Duration>,
@@ -156,7 +158,7 @@ impl Node {
         let (findings, disk) = (findings.into_iter().flatten().chain(self.capacity_findings()), self.own_disk());
         let formats = self.reported_formats().into_iter().map(|(node, format)| (node.get(), format)).collect();
         let (has_leader_contact, stalled_term) = (consensus.has_leader_contact(), self.stalled_term());
-        let return_times = self.return_times_after_restart();
+        let (return_times, upgraded_at) = (self.return_times_after_restart(), Some(self.upgraded_at()));
         let state = self.inner.monitor.lock();
         let returned = state.returned.values().map(|(_, finding)| finding);
         HealthReport {
@@ -165,6 +167,7 @@ impl Node {
             findings: state.server_findings.iter().chain(returned).cloned().chain(findings).collect(),
             counters: state.counters.clone(),
             formats,
+            upgraded_at,
             disk,
             return_times,
             settings: self.inner.settings.shared.clone(),

@@ -29,7 +29,7 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Timeout of a poll. A connection to a distant node takes several round trips to open: with a shorter timeout, every
 /// attempt would be closed before its first reply.
-const POLL_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const POLL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Poll interval for nodes that have never responded, and for a leader that can't commit.
 pub(super) const FAST_POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -222,6 +222,15 @@ impl PeerHealth {
         self.peers().format(node).or(saved)
     }
 
+    /// Whether a node has sent its status since this one was started.
+    pub(super) fn has_responded(&self, node: NodeId) -> bool {
+        self.peers().format(node).is_some()
+    }
+
+    pub(super) fn record_format(&self, node: NodeId, format: u8) {
+        self.saved_formats.lock().expect(LOCK).insert(node, format);
+    }
+
     fn saved_format(&self, node: NodeId) -> Option<u8> {
         self.saved_formats.lock().expect(LOCK).get(&node).copied()
     }
@@ -391,19 +400,6 @@ impl Node {
                 }
             }
         }
-    }
-
-    /// Asks a node that is about to join for its format version. It may serve, and fail, before the first poll reaches it.
-    pub(crate) fn learn_format(&self, id: NodeId, member: &ClusterNode) {
-        if self.inner.peer_health.format(id).is_some() {
-            return;
-        }
-        let (node, peer) =
-            (self.clone(), self.inner.consensus.peers().connect(&member.peer, Some(id), Channel::Status));
-        self.inner.tasks.spawn(async move {
-            let Ok(StatusReply { format: Some(format), .. }) = peer.ask(&GetStatus, POLL_TIMEOUT).await else { return };
-            node.inner.peer_health.saved_formats.lock().expect(LOCK).insert(id, format);
-        });
     }
 
     async fn poll_peer(self, id: NodeId, member: ClusterNode) {

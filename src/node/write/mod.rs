@@ -179,18 +179,26 @@ impl Node {
         }
     }
 
-    /// Writes a command, and waits until it is applied here. Only an idempotent one is retried after an unknown outcome, and a
-    /// publish only while its keys are remembered.
+    /// Writes a command, and waits until it is applied here. It may begin a format: a caller that no request or setting has
+    /// asked for that checks [`Self::may_use_unasked`] first.
     pub(super) async fn write(&self, command: &Command, deadline: Instant) -> Result<Reply, WriteError> {
-        let (started, encoded) = (Instant::now(), command.encode());
-        let unknown = || WriteError::Unknown { waited: started.elapsed() };
-        // A command in a newer format version must be supported by every node.
-        if encoded.format() > self.inner.consensus.replica().read(Machine::format) {
-            let nodes = Box::pin(self.nodes_not_supporting(encoded.format(), deadline)).await;
-            if !nodes.is_empty() {
-                return Err(WriteError::NotUpgraded { nodes });
-            }
+        let encoded = command.encode();
+        if encoded.format() > self.format() {
+            Box::pin(self.check_new_format(command, deadline)).await?;
         }
+        self.submit(command, encoded, deadline).await
+    }
+
+    /// As [`Self::write`], whatever the format. Only an idempotent command is retried after an unknown outcome, and a publish only
+    /// while its keys are remembered.
+    pub(super) async fn submit(
+        &self,
+        command: &Command,
+        encoded: EncodedCommand,
+        deadline: Instant,
+    ) -> Result<Reply, WriteError> {
+        let started = Instant::now();
+        let unknown = || WriteError::Unknown { waited: started.elapsed() };
         let Drain { writes, detached, .. } = &self.inner.drain;
         let (_in_flight, mut may_be_written, mut attempt_deadline) = (writes.token(), false, deadline);
         loop {

@@ -6,7 +6,6 @@ use super::WriteError;
 use crate::domain::TopicName;
 use crate::domain::topic_settings::{SettingsChange, TopicSettings};
 use crate::node::Node;
-use crate::state::Machine;
 use crate::state::log::{Command, Refusal, Reply};
 use crate::state::topics::TopicInfo;
 
@@ -85,7 +84,7 @@ impl Node {
 
     /// See [`crate::state::FormatVersion::without_needless`].
     async fn without_needless(&self, change: SettingsChange, deadline: Instant) -> Result<SettingsChange, WriteError> {
-        let needed = || self.inner.consensus.replica().read(Machine::format).without_needless(change.clone());
+        let needed = || self.format().without_needless(change.clone());
         if needed() != change {
             // Another node may have raised the version a moment ago.
             self.read_barrier(deadline).await?;

@@ -13,6 +13,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::codec::{self, CodecError, append};
+use super::format::Cause;
 use super::{Command, EncodedCommand, FormatVersion, Outcome, Refusal, Reply};
 use crate::domain::topic_settings::{SettingsChange, TopicPolicy, TopicSettings};
 use crate::domain::{Ending, EndingChange, Expiry, RetentionChange, TopicName};
@@ -55,20 +56,22 @@ type Change9 = (EndingChange, Option<Option<TopicName>>);
 impl Command {
     /// The lowest format version that can express it.
     pub(crate) fn format(&self) -> FormatVersion {
-        let of_name = |name: &TopicName| match name.is_hub() {
-            false => FormatVersion::FIRST,
-            true if *name == TopicName::hub() => FormatVersion::HUB,
-            true => FormatVersion::ADDED,
+        self.cause().map_or(FormatVersion::FIRST, Cause::format)
+    }
+
+    /// Why it needs more than the first version, if it does.
+    pub(crate) fn cause(&self) -> Option<Cause> {
+        let of_name = |name: &TopicName| {
+            name.is_hub().then(|| if *name == TopicName::hub() { Cause::Hub } else { Cause::HubSubscriptions })
         };
         match self {
-            _ if self.change_9().is_some() => FormatVersion::ADDED,
+            _ if self.change_9().is_some() => Some(Cause::Settings),
             Self::CreateTopic { name, settings: change, .. } | Self::ChangeTopic { name, change } => {
-                change.expiry.map_or_else(|| of_name(name), |_| FormatVersion::POLICIES)
+                change.expiry.map_or_else(|| of_name(name), |_| Some(Cause::Expiry))
             }
-            Self::Publish { topic, messages, .. } if messages.iter().any(|message| message.end) => {
-                of_name(topic).max(FormatVersion::POLICIES)
+            Self::Publish { topic, messages, .. } => {
+                of_name(topic).or_else(|| messages.iter().any(|message| message.end).then_some(Cause::FinalMessage))
             }
-            Self::Publish { topic, .. } => of_name(topic),
             Self::DeleteTopic { .. }
             | Self::CreateTicket { .. }
             | Self::Revoke { .. }
@@ -76,14 +79,14 @@ impl Command {
             | Self::ClearPresence { .. }
             | Self::AllotNode
             | Self::Tick
-            | Self::Mark => FormatVersion::FIRST,
-            Self::SetPolicy { .. } | Self::DeletePolicy { .. } => FormatVersion::POLICIES,
-            Self::PublishLines(_)
-            | Self::Feed { .. }
-            | Self::Advance { .. }
-            | Self::Lift(_)
-            | Self::Upgrade
-            | Self::ForgetKeys { .. } => FormatVersion::ADDED,
+            | Self::Mark => None,
+            Self::SetPolicy { .. } | Self::DeletePolicy { .. } => Some(Cause::Policy),
+            Self::PublishLines(_) => Some(Cause::Lines),
+            Self::Feed { .. } => Some(Cause::Outbox),
+            Self::Advance { .. } => Some(Cause::Webhook),
+            Self::Lift(_) => Some(Cause::Lift),
+            Self::Upgrade => Some(Cause::Upgrade),
+            Self::ForgetKeys { .. } => Some(Cause::KeyLimit),
         }
     }
 

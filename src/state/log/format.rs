@@ -38,10 +38,96 @@ impl FormatVersion {
         self.0
     }
 
+    /// The oldest release that can read it. The first and the last commit of 0.1.0 differ in that.
+    pub(crate) fn oldest_release(self) -> &'static str {
+        match self {
+            Self::FIRST => "0.1.0",
+            Self::POLICIES | Self::HUB => "0.1.0 (64f7c26)",
+            Self(_) => "0.2.0",
+        }
+    }
+
     /// Reads the version byte, and returns the bytes after it.
     pub(in crate::state) fn take(bytes: &[u8]) -> Result<(Self, &[u8]), CodecError> {
         let (&found, rest) = bytes.split_first().ok_or(CodecError::Empty)?;
         let format = Self::new(found).ok_or(CodecError::Version { found, expected: Self::NEWEST.0 })?;
         Ok((format, rest))
+    }
+}
+
+/// Declares [`Cause`] from rows of `Name: FORMAT, "words for operators";`.
+macro_rules! causes {
+    ($($name:ident: $format:ident, $text:literal;)+) => {
+        /// Why a command needs more than the first version. Its format follows from this, and so does the manual's table.
+        #[derive(Clone, Copy, Debug)]
+        pub(crate) enum Cause {
+            $($name,)+
+        }
+
+        impl Cause {
+            #[cfg(test)]
+            const ALL: &[Self] = &[$(Self::$name,)+];
+
+            pub(crate) fn format(self) -> FormatVersion {
+                match self {
+                    $(Self::$name => FormatVersion::$format,)+
+                }
+            }
+
+            /// In the words of the manual and the log.
+            pub(crate) fn text(self) -> &'static str {
+                match self {
+                    $(Self::$name => $text,)+
+                }
+            }
+        }
+    };
+}
+
+causes! {
+    Policy: POLICIES, "a topic policy";
+    Expiry: POLICIES, "a topic that expires";
+    FinalMessage: POLICIES, "a message that ends its topic";
+    Hub: HUB, "an update to the Mercure hub, or a leader with `--mercure-subscriptions`";
+    Settings: ADDED, "a topic or policy with `\"endPermission\": \"manage\"`, `endAfterSeconds` or `presenceLog`";
+    Lines: ADDED, "`POST /messages`";
+    Lift: ADDED, "a lifted revocation";
+    Outbox: ADDED, "a row of the outbox";
+    Webhook: ADDED, "a leader with `--webhook-url`";
+    Upgrade: ADDED,
+        "`repl cluster upgrade-format`, or by itself when a topic that expires has ended, or topics and remembered \
+         deletions reach 9,000";
+    KeyLimit: ADDED, "by itself when idempotency keys exceed `--key-max-total`";
+    HubSubscriptions: ADDED, "by itself with `--mercure-subscriptions`";
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{env, fs};
+
+    use super::*;
+
+    const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/install.md");
+    const HEADING: &str = "| Format | Oldest release that reads it | Begins with |\n|---|---|---|\n";
+
+    fn row(format: FormatVersion) -> String {
+        let causes = Cause::ALL.iter().filter(|cause| cause.format() == format).map(|cause| cause.text());
+        let causes: Vec<_> =
+            (format == FormatVersion::FIRST).then_some("a new cluster").into_iter().chain(causes).collect();
+        format!("| {} | {} | {} |\n", format.get(), format.oldest_release(), causes.join("; "))
+    }
+
+    #[test]
+    fn the_table_of_formats_is_up_to_date() {
+        let table: String = (0..=u8::MAX).filter_map(FormatVersion::new).map(row).collect();
+        let page = fs::read_to_string(PAGE).expect("the page");
+        let (before, rest) = page.split_once(HEADING).expect("the table");
+        let (_, after) = rest.split_once("\n\n").expect("the end of the table");
+        let generated = [before, HEADING, &table, "\n", after].concat();
+        if env::var_os("UPDATE_GOLDENFILES").is_some_and(|value| value == "1") {
+            fs::write(PAGE, generated).expect("the page can be written");
+        } else {
+            assert!(page == generated, "{PAGE} is out of date; `make golden` writes it:\n{table}");
+        }
     }
 }

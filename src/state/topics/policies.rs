@@ -37,16 +37,19 @@ impl Policies {
 
 impl Machine {
     pub(in crate::state) fn set_policy(&mut self, row: PolicyRow) -> Outcome {
+        self.check_policy_quota(&row.pattern)?;
         let policies = &mut self.policies;
         if let Some(row_id) = policies.row_id(&row.pattern) {
             policies.0.replace(row_id, row);
             return Ok(Reply::PolicySet { is_new: false });
         }
-        if policies.0.len() >= POLICIES_MAX {
-            return Err(Refusal::PoliciesFull);
-        }
         policies.0.insert(row);
         Ok(Reply::PolicySet { is_new: true })
+    }
+
+    pub(in crate::state) fn check_policy_quota(&self, pattern: &Pattern) -> Result<(), Refusal> {
+        let has_room = self.policies.0.len() < POLICIES_MAX || self.policies.row_id(pattern).is_some();
+        if has_room { Ok(()) } else { Err(Refusal::PoliciesFull) }
     }
 
     pub(in crate::state) fn delete_policy(&mut self, pattern: &Pattern) -> Outcome {

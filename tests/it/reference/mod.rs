@@ -126,6 +126,7 @@ fn the_commands_page_is_up_to_date() {
         "cluster transfer-leader",
         "cluster rebalance",
         "cluster drain",
+        "cluster upgrade-format",
         "backup",
         "backup save",
         "backup verify",

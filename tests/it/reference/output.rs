@@ -47,7 +47,7 @@ async fn the_json_output_page_is_up_to_date() {
     .await;
 
     // Each command with its extra arguments and its exit code.
-    let commands: [(&str, &[&str], i32); 27] = [
+    let commands: [(&str, &[&str], i32); 28] = [
         ("version", &[], 0),
         ("context list", &[], 0),
         ("context show", &[], 0),
@@ -71,6 +71,7 @@ async fn the_json_output_page_is_up_to_date() {
         ("cluster add", &["--data-dir", &node], 0),
         ("cluster transfer-leader", &["--data-dir", &node], 1),
         ("cluster rebalance", &["--data-dir", &node], 0),
+        ("cluster upgrade-format", &["--data-dir", &node], 0),
         ("backup save", &[&backup, "--data-dir", &node], 0),
         ("backup verify", &[&backup], 0),
         ("backup restore", &[&backup, "--data-dir", &path("restored")], 0),
