@@ -71,6 +71,22 @@ groups:
           summary: 'node {{ $labels.node }} has damaged messages that no other node has given it: check its disk'
           runbook: docs/operations.md#stored-messages-are-damaged
 
+      - alert: ReplStoreSetAside
+        expr: max by (node) (repl_health_finding{code="store_set_aside"})
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: 'node {{ $labels.node }} has replaced a damaged store: check its disk'
+          runbook: docs/operations.md#a-damaged-store-was-replaced
+
+      - alert: ReplEraseOverdue
+        expr: max by (node) (repl_health_finding{code="erase_overdue"})
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: 'node {{ $labels.node }} may keep deleted messages for longer than --erase-within'
+          runbook: docs/operations.md#erasing-is-overdue
+
       - alert: ReplMemoryLow
         expr: max by (node) (repl_health_finding{code="memory_low"})
         for: 1m

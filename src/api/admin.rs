@@ -4,6 +4,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::domain::NodeId;
 
+/// The header of a backup that says how many messages it lacks, because the store is damaged.
+pub(crate) const MISSING_MESSAGES: &str = "repl-missing-messages";
+
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct TransferBody {

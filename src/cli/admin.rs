@@ -17,6 +17,8 @@ use tokio::net::UnixStream;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
 
+use crate::api::admin::MISSING_MESSAGES;
+
 /// Longer than a node takes to give up on a request and say so.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -36,6 +38,11 @@ pub(super) enum AdminError {
     },
     #[error("the connection broke before the node responded; check the state of the cluster before you try again")]
     Connection(#[source] hyper::Error),
+    #[error(
+        "the backup is incomplete: the node has stopped, has met damage, or has ended the backup because it was not read for \
+         too long. Its log says which"
+    )]
+    Incomplete(#[source] hyper::Error),
     #[error("no response within {} s; check the state of the cluster before you try again", .0.as_secs())]
     Timeout(Duration),
     #[error("can't read the response of the node")]
@@ -88,21 +95,22 @@ impl Admin {
         self.send(Method::DELETE, route, Bytes::new())
     }
 
-    /// Streams the body of a response to `out`.
-    pub(super) fn download(&self, route: &str, out: &mut impl Write) -> anyhow::Result<()> {
+    /// Streams a backup to `out`. Returns how many messages it lacks.
+    pub(super) fn download_backup(&self, out: &mut impl Write) -> anyhow::Result<u64> {
         self.runtime.block_on(async {
-            let sent = timeout(EXPORT_TIMEOUT, self.request(Method::GET, route, Bytes::new())).await;
+            let sent = timeout(EXPORT_TIMEOUT, self.request(Method::GET, "/backup", Bytes::new())).await;
             let response = sent.map_err(|_| AdminError::Timeout(EXPORT_TIMEOUT))??;
             if !response.status().is_success() {
-                return read(response).await.map(drop).map_err(Into::into);
+                return read(response).await.map(|_| 0).map_err(Into::into);
             }
+            let missing = response.headers().get(MISSING_MESSAGES).and_then(|value| value.to_str().ok()?.parse().ok());
             let mut body = response.into_body();
             while let Some(frame) = body.frame().await {
-                if let Ok(chunk) = frame.map_err(AdminError::Connection)?.into_data() {
+                if let Ok(chunk) = frame.map_err(AdminError::Incomplete)?.into_data() {
                     out.write_all(&chunk)?;
                 }
             }
-            Ok(())
+            Ok(missing.unwrap_or(0))
         })
     }
 

@@ -16,7 +16,7 @@ use super::exit::UsageError;
 use super::output::{self, CommandOutput, pluralize};
 use super::progress::Progress;
 use super::start_hint::start_command;
-use super::{EnvVars, command, exit};
+use super::{EnvVars, command, exit, report};
 use crate::config::Config;
 use crate::server::{self, BackupSummary};
 
@@ -67,7 +67,9 @@ pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<
                 bail!("a backup is binary data: redirect it to a file or another program");
             }
             let progress = Progress::start("saving");
-            admin()?.download("/backup", &mut progress.counting(&mut out))?;
+            let missing = admin()?.download_backup(&mut progress.counting(&mut out))?;
+            drop(progress);
+            warn_of(missing);
             Ok(String::new().into())
         }
         // Replacing /dev/null with a file would break it for everybody.
@@ -113,9 +115,13 @@ fn save(admin: &Admin, file: &Path) -> anyhow::Result<BackupSummary> {
         // As private as the data directory, since it contains the same messages.
         let mut out = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&unfinished)?;
         let progress = Progress::start("saving");
-        admin.download("/backup", &mut progress.counting(&mut out))?;
+        let missing = admin.download_backup(&mut progress.counting(&mut out))?;
         out.sync_all()?;
         drop(progress);
+        warn_of(missing);
+        if missing > 0 && file.exists() {
+            bail!("it may have the messages that this backup lacks, so it is not replaced: choose another name");
+        }
         let _progress = Progress::start("verifying");
         let summary = server::inspect_backup(&unfinished)?;
         fs::rename(&unfinished, file)?;
@@ -128,6 +134,17 @@ fn save(admin: &Admin, file: &Path) -> anyhow::Result<BackupSummary> {
         let _ = fs::remove_file(&unfinished);
     }
     written
+}
+
+fn warn_of(missing_messages: u64) {
+    if missing_messages > 0 {
+        let text = format!(
+            "the node's store is damaged, and this backup lacks {}: each damaged topic begins after its last lost one. The \
+             node's log names the topics",
+            pluralize(missing_messages, "message")
+        );
+        report::notice("backup", &text);
+    }
 }
 
 fn describe(BackupSummary { entry, position, time, topics, messages }: &BackupSummary) -> String {

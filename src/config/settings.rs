@@ -172,6 +172,8 @@ settings! {
         checkpoint_interval: Duration = Value("1m"), from "100ms";
         /// Bytes of messages that all topics together may keep. Publishes that would exceed it are refused.
         max_total_bytes: Option<Size> = Unset("no limit but the disks");
+        /// Remove messages from the files of the node within this time after they have expired, or their topic was deleted.
+        erase_within: Duration = Value("1d"), from "1s";
     }
     "Topics" => {
         /// Create a topic when a message is published to it.

@@ -48,6 +48,11 @@ pub(super) enum Change {
 impl Consensus {
     /// Allocates a never-used id for an empty node that wants to join.
     pub(crate) async fn join(&self) -> JoinReply {
+        // It could give the new node no snapshot, and as one of two it would neither start nor be backed up.
+        let needs_snapshot = self.inner.log.state().purged.is_some();
+        if needs_snapshot && self.members().nodes().count() == 1 && self.inner.replica.damage().is_some() {
+            return JoinReply::NotLeader { leader: None };
+        }
         let allocate_id = Command::AllotNode.encode();
         match self.replicate(vec![allocate_id]).await {
             Ok(proposed) => match proposed.outcomes.first() {

@@ -57,6 +57,7 @@ pub use self::codec::CodecError;
 pub use self::disk::checkpoint::CheckpointOptions;
 pub use self::disk::compaction::CompactionError;
 pub(crate) use self::disk::disk_space::Headroom;
+pub(crate) use self::disk::erasure::{Erasure, Obstacle};
 use self::disk::exports::SnapshotExports;
 use self::disk::log_storage::LogStorage;
 pub use self::disk::new_cluster::{
@@ -90,6 +91,7 @@ pub use crate::compat::consensus::*;
 use crate::domain::{LogIndex, NodeId};
 use crate::histogram::DurationHistogram;
 use crate::state::EncodedCommand;
+use crate::state::eviction::LeftOut;
 use crate::storage::{Log, LogFailure, LogMetrics, VirtualExport};
 
 /// Consensus could not be started.
@@ -391,6 +393,11 @@ impl Consensus {
             return Err(io::Error::new(io::ErrorKind::StorageFull, why).into());
         }
         Ok(disk::exports::export(replica).await?.1)
+    }
+
+    /// After [`Self::export`] has found damage: what is intact, and what is left out.
+    pub(crate) async fn export_intact(&self) -> Result<(VirtualExport, Vec<LeftOut>), SnapshotError> {
+        Ok(disk::exports::export_intact(&self.inner.replica).await?)
     }
 
     /// Takes a checkpoint if the store doesn't hold everything up to `min_id`, which is applied. Goes through Raft, so

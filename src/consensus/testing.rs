@@ -38,7 +38,8 @@ pub(super) async fn start_first_node_on(
     second: Option<ClusterNode>,
 ) -> Consensus {
     let (node, peers, incoming_dir) = (NodeId::new(1), Peers::new(endpoint(1)), dir.join("incoming"));
-    let recovered = recover(log, &dir.join("state"), &incoming_dir, &peers, &[]).await.expect("an empty store");
+    let recovered =
+        Box::pin(recover(log, &dir.join("state"), &incoming_dir, &peers, &[])).await.expect("an empty store");
     // The epoch identifies the cluster's history in SSE event ids.
     let (_, producer, _) = Broker::new(Epoch::from_seed([7; 16]), BrokerOptions::default());
     let options = Options {
@@ -56,7 +57,7 @@ pub(super) async fn start_first_node_on(
     let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
     let voters = (1..).map(NodeId::new).zip([ClusterNode::default()].into_iter().chain(second)).collect();
     let consensus =
-        Consensus::start(options, recovered, producer, Some(voters), &tasks, stop).await.expect("it starts");
+        Box::pin(Consensus::start(options, recovered, producer, Some(voters), &tasks, stop)).await.expect("it starts");
     assert!(timeout(TEST_TIMEOUT, consensus.wait(|now| now.leader == Some(node))).await.expect("it is elected"));
     consensus
 }

@@ -190,6 +190,11 @@ impl IdempotencyKey {
         &self.0
     }
 
+    /// A key that no client can send, and a fingerprint for it.
+    pub(crate) fn unmatchable() -> (Self, Fingerprint) {
+        (Self(Box::default()), Fingerprint([0; 16]))
+    }
+
     /// The key to store in place of this one, if it is long or has a scope: a hash of both.
     pub(crate) fn derived(&self, scope: Option<&KeyScope>) -> Option<Self> {
         let hash = || hex_hash(&[scope.map_or("", KeyScope::as_str), self.as_str()], 16);

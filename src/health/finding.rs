@@ -12,8 +12,6 @@ use crate::domain::{ClockOffset, NodeId, Timestamp, TopicName};
 /// Certificates that are renewed automatically never get this close to their expiry.
 pub(crate) const CERTIFICATE_WARNING_DAYS: u64 = 7;
 
-const FREE_SPACE: &str = "Delete topics, lower their retention";
-
 /// The kind of a finding. More may be added; `other` is one that only a newer node knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
@@ -28,6 +26,9 @@ pub(crate) enum FindingCode {
     DiskFull,
     DiskStalled,
     StoreDamaged,
+    StoreSetAside,
+    BackupStalled,
+    EraseOverdue,
     DiskLow,
     TotalLimit,
     MemoryLow,
@@ -72,6 +73,9 @@ impl FindingCode {
             Self::DiskFull | Self::DiskStalled => "the-disk-is-full-or-fails",
             Self::PublishesRefused | Self::DiskLow | Self::TotalLimit => "space-runs-out",
             Self::StoreDamaged => "stored-messages-are-damaged",
+            Self::StoreSetAside => "a-damaged-store-was-replaced",
+            Self::BackupStalled => "a-backup-stalls",
+            Self::EraseOverdue => "erasing-is-overdue",
             Self::MemoryLow => "memory-runs-out",
             Self::RolloutHeld => "a-new-node-stays-unready",
             Self::NodeLagging => "a-node-is-behind",
@@ -192,53 +196,6 @@ impl Finding {
         let text = format!("Node {node} is {messages} {} behind.", if messages == 1 { "message" } else { "messages" });
         let advice = "After a start it catches up by itself. Otherwise check its disk, CPU and network.";
         Self::new(FindingCode::NodeLagging, Some(node), text, advice)
-    }
-
-    pub(crate) fn disk_full(node: NodeId) -> Self {
-        let text = format!("The disk of node {node} is full.");
-        let advice =
-            "Free some space: the node then continues by itself. If its own data fills it, enlarge or replace it.";
-        Self::new(FindingCode::DiskFull, Some(node), text, advice)
-    }
-
-    pub(crate) fn disk_stalled(node: NodeId) -> Self {
-        let text = format!("The disk of node {node} has stopped completing writes.");
-        let advice = "Check its volume: the node continues by itself when the write completes.";
-        Self::new(FindingCode::DiskStalled, Some(node), text, advice)
-    }
-
-    pub(crate) fn disk_low(node: NodeId, free: u64, watermark: u64) -> Self {
-        let (free, watermark) = (format_bytes(free), format_bytes(watermark));
-        let text = format!("The disk of node {node} has only {free} free.");
-        let advice = format!(
-            "{FREE_SPACE}, or enlarge it: publishes stop when a checkpoint would leave most voters less than {watermark}."
-        );
-        Self::new(FindingCode::DiskLow, Some(node), text, &advice)
-    }
-
-    pub(crate) fn no_room_for_snapshot(node: NodeId, bytes: u64) -> Self {
-        let text = format!("Node {node} needs a snapshot of {}, and has no room for it.", format_bytes(bytes));
-        let advice =
-            format!("{FREE_SPACE}, or enlarge its disk. Or start it with an empty data directory and `--join`.");
-        Self::new(FindingCode::DiskLow, Some(node), text, &advice)
-    }
-
-    pub(crate) fn publishes_refused() -> Self {
-        let text = "Publishes are refused, because the disks are nearly full.".to_owned();
-        let advice = format!("{FREE_SPACE}, or enlarge the disks: publishes then resume by themselves.");
-        Self::new(FindingCode::PublishesRefused, None, text, &advice)
-    }
-
-    pub(crate) fn total_limit(kept: u64, limit: u64) -> Self {
-        let (kept, limit) = (format_bytes(kept), format_bytes(limit));
-        let text = format!("The topics hold {kept}, and publishes that would exceed {limit} are refused.");
-        Self::new(FindingCode::TotalLimit, None, text, &format!("{FREE_SPACE}, or raise `--max-total-bytes`."))
-    }
-
-    pub(crate) fn store_damaged(node: NodeId, cause: String) -> Self {
-        let text = format!("Node {node} can't read some of its stored messages.");
-        let advice = "It fetches them from another node, if one has them. Check its disk.";
-        Self { cause: Some(cause), ..Self::new(FindingCode::StoreDamaged, Some(node), text, advice) }
     }
 
     pub(crate) fn memory_low(node: NodeId, used: u64, limit: u64) -> Self {
@@ -366,6 +323,9 @@ impl Finding {
             FindingCode::DiskStalled => format!("The disk of node {id} works again"),
             FindingCode::DiskLow => format!("Node {id} is no longer low on disk space"),
             FindingCode::StoreDamaged => format!("Node {id} can read all its messages again"),
+            FindingCode::StoreSetAside => format!("Node {id} no longer keeps a damaged store"),
+            FindingCode::BackupStalled => format!("Node {id} no longer waits for the reader of a backup"),
+            FindingCode::EraseOverdue => format!("Node {id} has erased what was overdue"),
             FindingCode::MemoryLow => format!("Node {id} has enough memory again"),
             FindingCode::RolloutHeld => format!("Node {id} no longer holds back the rollout"),
             FindingCode::NodeLagging => format!("Node {id} has caught up"),
@@ -406,7 +366,7 @@ impl Finding {
         (self.code, self.node)
     }
 
-    fn new(code: FindingCode, node: Option<NodeId>, text: String, advice: &str) -> Self {
+    pub(super) fn new(code: FindingCode, node: Option<NodeId>, text: String, advice: &str) -> Self {
         let is_critical =
             code.is_outage() || matches!(code, FindingCode::PublishesRefused | FindingCode::CertificateExpired);
         Self {
@@ -422,7 +382,7 @@ impl Finding {
     }
 }
 
-fn format_bytes(bytes: u64) -> String {
+pub(super) fn format_bytes(bytes: u64) -> String {
     let (unit, shift) =
         [("GiB", 30), ("MiB", 20)].into_iter().find(|(_, shift)| bytes >> shift > 0).unwrap_or(("KiB", 10));
     let tenths = (u128::from(bytes) * 10) >> shift;

@@ -12,6 +12,7 @@ mod event_log;
 mod finding;
 mod load;
 mod observations;
+mod storage;
 #[cfg(test)]
 mod tests;
 
@@ -24,6 +25,7 @@ pub(crate) use self::event_log::{Event, EventLog};
 pub(crate) use self::finding::{CERTIFICATE_WARNING_DAYS, Finding, FindingCode};
 pub(crate) use self::load::{Counters, Load, LoadHistory, POINT_INTERVAL, Point, SAMPLE_INTERVAL};
 pub(crate) use self::observations::{DownReason, Observations, ObservedNode};
+pub(crate) use self::storage::DiskUse;
 
 /// `warning`: writes work, but something needs attention. `critical`: writes fail, or a certificate has expired.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]

@@ -54,6 +54,12 @@ pub enum ReadError {
     Row(#[from] CodecError),
 }
 
+impl ReadError {
+    pub(super) fn is_damage(&self) -> bool {
+        matches!(self, Self::Store(StoreError::Damaged { .. }))
+    }
+}
+
 impl Node {
     /// A page of a topic's history.
     ///
@@ -87,6 +93,29 @@ pub(super) async fn load(
     }
     let replica = replica.clone();
     tokio::task::spawn_blocking(move || read(&replica, sources)).await.expect("reading never panics")
+}
+
+/// As [`load`], but only up to the first damaged message. With them comes the position of the last damaged one in a row from there.
+pub(super) async fn load_up_to_damage(
+    replica: &Replica,
+    sources: Vec<MessageSource>,
+) -> Result<Option<(Vec<Arc<Message>>, Option<Position>)>, ReadError> {
+    let replica = replica.clone();
+    let read_singly = move || {
+        let (mut messages, mut last_lost) = (Vec::new(), None);
+        for source in sources {
+            let position = source.position();
+            match read(&replica, vec![source]) {
+                Err(error) if error.is_damage() => last_lost = Some(position),
+                Ok(Some(_)) if last_lost.is_some() => break,
+                Ok(Some(message)) => messages.extend(message),
+                Ok(None) => return Ok(None),
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(Some((messages, last_lost)))
+    };
+    tokio::task::spawn_blocking(read_singly).await.expect("reading never panics")
 }
 
 fn in_memory(source: MessageSource) -> Option<Arc<Message>> {

@@ -30,6 +30,9 @@ impl Node {
         tasks.spawn(stop.clone().run_until_cancelled_owned(self.clone().keep_house()));
         tasks.spawn(stop.clone().run_until_cancelled_owned(self.clone().log_format()));
         tasks.spawn(stop.clone().run_until_cancelled_owned(self.clone().repair()));
+        tasks.spawn(
+            stop.clone().run_until_cancelled_owned(self.inner.consensus.clone().erase(self.inner.settings.erasure)),
+        );
     }
 
     pub(super) fn has_started_serving(&self) -> bool {

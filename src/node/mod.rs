@@ -87,6 +87,7 @@ pub(crate) use self::write::lines::{FeedError, LinesError};
 use crate::broker::{Broker, BrokerStats};
 pub use crate::compat::node::*;
 // `Expelled` is the reason why the cluster rejects a node.
+pub(crate) use crate::consensus::Erasure;
 pub use crate::consensus::{
     AdminCommand, AdminCommandRefused, BackupSummary, CheckpointOptions, ClusterNode, Expelled, Fault, NewClusterError,
     RecoveryPoint, Role, SnapshotError, StartError, Timing, VOTERS_MAX, inspect_backup,
@@ -121,6 +122,8 @@ struct Inner {
     monitor: Monitor,
     rollout: Rollout,
     capacity: Capacity,
+    upkeep: cluster::repair::Upkeep,
+    backups: cluster::backup::Backups,
     pacing: Pacing,
     presence: LocalPresence,
     return_times: std::sync::Mutex<Option<ReturnTimes>>,

@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::cluster::seeds::Seed;
-use crate::consensus::{CheckpointOptions, ClusterNode, Timing};
+use crate::consensus::{CheckpointOptions, ClusterNode, Erasure, Timing};
 use crate::domain::topic_settings::DefaultSettings;
 use crate::domain::{Pattern, Retention, TopicName};
 use crate::rpc::{Endpoint, Secret};
@@ -45,6 +45,8 @@ pub(crate) struct NodeSettings {
     pub(crate) total_bytes_max: Option<u64>,
     /// When to flush the in-memory state to the store.
     pub(crate) checkpoint: CheckpointOptions,
+    /// How soon what is deleted leaves the disk.
+    pub(crate) erasure: Erasure,
     pub(crate) new_topics: TopicDefaults,
     /// The topics, besides inboxes, whose messages name their senders.
     pub(crate) sender_patterns: Vec<Pattern>,

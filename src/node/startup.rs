@@ -3,10 +3,13 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use thiserror::Error;
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+use tracing::error;
 use uuid::Uuid;
 
 use super::cluster::bootstrap::{self, Bootstrap};
@@ -68,6 +71,8 @@ pub enum NodeError {
     Stopped,
 }
 
+const SPACE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
 /// The id of a cluster's first node.
 const FIRST_NODE: NodeId = NodeId::new(1);
 
@@ -91,6 +96,7 @@ impl Node {
         let unidentified = Peers::new(endpoint.clone());
         let startup = Startup { settings, dir, tasks, stop };
 
+        startup.unless_stopped(startup.wait_for_space()).await?;
         let stored_identity = startup.dir.identity()?;
         let identity @ Identity { cluster, node } = match stored_identity {
             Some(identity) => startup.confirm_identity(identity, &bootstrap, &unidentified).await?,
@@ -106,7 +112,7 @@ impl Node {
         let alone = || (node == FIRST_NODE).then(|| [(node, startup.settings.member.clone())].into());
         let initial_members = planned.clone().or_else(alone);
         let has_joined = stored_identity.is_none() && initial_members.is_none();
-        let recovered = startup.recover(log, &peers).await?;
+        let recovered = startup.unless_stopped(Box::pin(startup.recover(log, &peers))).await??;
 
         // Identifies this cluster's history in the cursors of clients.
         let epoch = Epoch::from_seed(*cluster.as_bytes());
@@ -115,7 +121,8 @@ impl Node {
         let Startup { settings, tasks, stop, .. } = &startup;
         tasks.spawn_on(stop.clone().run_until_cancelled_owned(timer.run()), &settings.fan_out);
         let options = startup.consensus_options(identity, peers);
-        let consensus = Consensus::start(options, recovered, sink, initial_members, tasks, stop.clone()).await?;
+        let consensus =
+            Box::pin(Consensus::start(options, recovered, sink, initial_members, tasks, stop.clone())).await?;
         startup.retire_plan(planned, node)?;
 
         let node = startup.into_node(epoch, consensus, broker, has_joined);
@@ -135,6 +142,15 @@ struct Startup {
 type Members = BTreeMap<NodeId, ClusterNode>;
 
 impl Startup {
+    async fn wait_for_space(&self) {
+        if self.dir.is_full() {
+            error!("disk full, waiting for space to start");
+        }
+        while self.dir.is_full() {
+            sleep(SPACE_RETRY_INTERVAL).await;
+        }
+    }
+
     /// Checks that the stored identity still has its log, and that the seeds don't lead to another cluster.
     async fn confirm_identity(
         &self,
@@ -143,7 +159,7 @@ impl Startup {
         peers: &Peers,
     ) -> Result<Identity, NodeError> {
         let (dir, own) = (self.settings.data_dir.clone(), identity.cluster);
-        if is_empty(&self.dir.log_dir()) {
+        if !Log::exists(&self.dir.log_dir()) {
             return Err(NodeError::LogMissing { dir, node: identity.node });
         }
         match self.unless_stopped(bootstrap.other_cluster(&self.settings.join, peers, own)).await? {
@@ -155,7 +171,7 @@ impl Startup {
     /// Gives an empty data directory its identity: that of a new cluster's first node, or one from other nodes.
     async fn obtain_identity(&self, bootstrap: &Bootstrap, peers: &Peers) -> Result<Identity, NodeError> {
         // The log is created before the identity, since an identity without a log means that the log was lost.
-        if !self.open_log()?.state().is_blank() || self.dir.state_dir().exists() {
+        if self.dir.state_dir().exists() || !self.open_log()?.state().is_blank() {
             return Err(NodeError::IdentityMissing { dir: self.settings.data_dir.clone() });
         }
         let identity = if self.settings.join.is_empty() {
@@ -213,7 +229,7 @@ impl Startup {
             // For idempotency keys.
             key_window: self.settings.key_window,
             quotas: self.settings.quotas,
-            checkpoint: self.settings.checkpoint,
+            checkpoint: self.settings.erasure.adjust(self.settings.checkpoint),
             export_dir: self.dir.export_dir(),
             incoming_dir: self.dir.incoming_dir(),
         }
@@ -245,6 +261,8 @@ impl Startup {
             peer_health: PeerHealth::new(dir.formats()),
             rollout,
             capacity: Capacity::default(),
+            upkeep: Default::default(),
+            backups: Default::default(),
             pacing: Default::default(),
             monitor: Monitor::default(),
             presence: LocalPresence::default(),
@@ -270,9 +288,4 @@ fn open_data_dir(path: &Path) -> Result<DataDir, DataDirError> {
     let _ = std::fs::remove_dir_all(dir.export_dir());
     Space::of(dir.path()).into_iter().for_each(|space| dir.ballast().adjust(space));
     Ok(dir)
-}
-
-/// Whether a directory is empty or missing.
-pub(super) fn is_empty(dir: &Path) -> bool {
-    std::fs::read_dir(dir).map_or(true, |mut entries| entries.next().is_none())
 }

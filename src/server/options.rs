@@ -13,7 +13,7 @@ use crate::auth::TokenVerifier;
 use crate::config::{Config, HeaderName, JoinTarget, Size};
 use crate::domain::Pattern;
 use crate::http::{self, ForwardAuth, Limits, Origin, Proxies, RateLimiter, StreamLimit};
-use crate::node::{CheckpointOptions, ClusterNode, Connections, NodeSettings, Seed, Timing, TopicDefaults};
+use crate::node::{CheckpointOptions, ClusterNode, Connections, Erasure, NodeSettings, Seed, Timing, TopicDefaults};
 use crate::rpc::Secret;
 use crate::state::{DedupWindow, Quotas};
 
@@ -96,6 +96,7 @@ pub(super) fn node_settings(
             interval: config.checkpoint_interval,
             ..CheckpointOptions::default()
         },
+        erasure: Erasure::new(config.erase_within),
         new_topics: TopicDefaults {
             retention: config.retention(),
             presence: config.presence.clone(),

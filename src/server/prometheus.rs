@@ -177,6 +177,14 @@ fn storage(node: &Node, view: &ClusterView, out: &mut Scrape<'_, '_>) -> fmt::Re
     let (replica, disk) = (node.consensus().replica(), node.disk_of(view.node).unwrap_or_default());
     out.gauge("retained_bytes", "Size of the messages of all topics", replica.read(Machine::retained_bytes))?;
     out.gauge("store_disk_bytes", "Size of the stored messages and keys on disk", replica.store().segments_bytes())?;
+    let dead = replica.store().dead_bytes();
+    out.gauge(
+        "store_dead_bytes",
+        "Size of the deleted messages and keys that are still on disk",
+        dead.mixed + dead.held,
+    )?;
+    let help = "Size of the damaged stores that were replaced, and are still on disk";
+    out.gauge("store_set_aside_bytes", help, node.set_aside_bytes().unwrap_or(0))?;
     out.gauge("disk_free_bytes", "Free space on the disk of the data directory", disk.free)?;
     out.gauge("disk_size_bytes", "Size of that disk", disk.size)
 }

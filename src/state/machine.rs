@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::access::Access;
 use super::log::Command;
 use super::persist::digest::RecentDigests;
+use super::persist::salvage::StandIns;
 use super::presence::Presence;
 use super::presence_log::LostChanges;
 use super::topics::forgotten::Forgotten;
@@ -47,6 +48,7 @@ pub struct Machine {
     pub(super) window: DedupWindow,
     pub(super) lost_changes: LostChanges,
     pub(super) lost_keys: LostKeys,
+    pub(super) stand_ins: BTreeMap<TopicId, StandIns>,
     /// Recent hashes of the state, to compare nodes.
     pub(super) recent_digests: RecentDigests,
 }
@@ -77,6 +79,7 @@ impl Machine {
             window: DedupWindow::default(),
             lost_changes: LostChanges::default(),
             lost_keys: LostKeys::default(),
+            stand_ins: BTreeMap::new(),
             recent_digests: RecentDigests::default(),
         }
     }
@@ -210,8 +213,8 @@ impl Machine {
     }
 
     /// How far back duplicates of these messages are detected. That is less than the configured window while the
-    /// topic's limit on idempotency keys evicts them early, or after a topic of its name was deleted, unless it still has the
-    /// keys of all these messages.
+    /// topic's limit on idempotency keys evicts them early, or after some were lost or a topic of its name was deleted,
+    /// unless it still has the keys of all these messages.
     #[must_use]
     pub fn effective_dedup_window(
         &self,
@@ -231,6 +234,7 @@ impl Machine {
         let lost_at = self.lost_keys.last(name).min(topic.map_or(Timestamp::MAX, |topic| topic.created_at));
         let has_lost = deleted.last_position > Position::ZERO && lost_at > Timestamp::default();
         let own = topic.map_or(window.max_age(), |topic| topic.keys.effective_window(window, now));
+        let own = topic.and_then(|topic| self.newest_lost_key(topic)).map_or(own, |(_, at)| own.min(now.since(at)));
         if has_lost { own.min(now.since(lost_at)) } else { own }
     }
 

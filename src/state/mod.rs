@@ -53,10 +53,12 @@ pub use machine::Machine;
 pub(crate) use outbox::{OutboxBatch, OutboxRow};
 pub use persist::checkpoint::Checkpoint;
 pub use persist::digest::{Digest, DigestCheckpoint, TopicDigest};
-pub(crate) use persist::repair::{MissingMessages, PackedRows, RowContent, pack_for_repair};
+pub(crate) use persist::eviction;
+pub(crate) use persist::repair::{Hurt, MissingMessages, PackedRows, RowContent, pack_for_repair};
 pub(crate) use persist::restore::MachineBuilder;
 pub use persist::restore::{Inconsistency, RestoreError};
 pub use persist::rows;
+pub(crate) use persist::salvage::Salvage;
 pub use presence::{
     MEMBERS_MAX, MEMBERS_PER_TOPIC_MAX, MEMBERSHIPS_PER_USER_MAX, PresenceEntry, PresentUser, Roster, RosterChange,
     UserStatus,

@@ -48,6 +48,9 @@ const PLAN: &str = "plan.json";
 const BALLAST: &str = "ballast";
 const ADMIN: &str = "admin.sock";
 
+/// For some directories and small files.
+const START_BYTES: usize = 64 * 1024;
+
 /// Exists on new volumes.
 const LOST_AND_FOUND: &str = "lost+found";
 
@@ -110,6 +113,13 @@ impl DataDir {
         Ok(dir)
     }
 
+    /// Whether a directory is free for a new node, if its log is blank: it has no identity, no store, and no foreign files.
+    pub(crate) fn is_vacant(path: &Path) -> bool {
+        !path.join(NODE).exists()
+            && !path.join(STATE).exists()
+            && !matches!(refuse_foreign(path), Err(DataDirError::NotOurs { .. }))
+    }
+
     /// The node's identity. `None` until it belongs to a cluster.
     ///
     /// # Errors
@@ -137,6 +147,12 @@ impl DataDir {
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
+    }
+
+    /// Whether its disk lacks even the little that a start writes. Asks by writing, since some free space is only for root.
+    pub(crate) fn is_full(&self) -> bool {
+        let probe = tempfile::tempfile_in(&self.path).and_then(|mut file| file.write_all(&vec![0; START_BYTES]));
+        probe.is_err_and(|error| matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded))
     }
 
     pub(crate) fn ballast(&self) -> Ballast {

@@ -3,6 +3,9 @@
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::{Instant, SystemTime};
+
+use super::descriptors;
 
 /// The lock of a directory, held until it is dropped.
 #[derive(Debug)]
@@ -32,7 +35,7 @@ impl Drop for DirectoryLock {
 
 /// Fsyncs a directory, so that file creations, renames and removals in it are durable.
 pub(super) fn sync_directory(dir: &Path) -> io::Result<()> {
-    File::open(dir)?.sync_all()
+    descriptors::when_available(|| File::open(dir))?.sync_all()
 }
 
 /// Creates a directory and its missing parents, durably. Only the owner has access to them.
@@ -81,6 +84,12 @@ pub(super) fn parent(path: &Path) -> &Path {
         _ if path.has_root() => path,
         _ => Path::new("."),
     }
+}
+
+/// A time of a file, on the clock that doesn't jump. One in the future counts as now.
+pub(super) fn as_instant(time: SystemTime) -> Instant {
+    let now = Instant::now();
+    time.elapsed().ok().and_then(|age| now.checked_sub(age)).unwrap_or(now)
 }
 
 /// The name that [`write_atomically`] writes to before the rename.

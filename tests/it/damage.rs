@@ -1,5 +1,5 @@
-//! Damage to each file of a data directory: the node repairs itself, or refuses to start and names the file. It never serves
-//! anything but what was written.
+//! Damage to each file of a data directory: the node repairs itself, reports what it has lost, or refuses to start and names the
+//! file. It never serves anything but what was written.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -11,6 +11,9 @@ use crate::cluster::{Cluster, Message, copy_dir};
 
 /// Small enough that there are files of every kind.
 const ARGUMENTS: [&str; 4] = ["--checkpoint-bytes", "16KiB", "--checkpoint-interval", "500ms"];
+
+/// So that files are also closed and rewritten all the time.
+const ERASING: [&str; 2] = ["--erase-within", "4s"];
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Damage {
@@ -44,15 +47,15 @@ impl Damage {
 }
 
 /// One file of each kind, by its path without digits. If there are several, the first and the last. Files that the node has set
-/// aside as damaged are skipped.
+/// aside as damaged, or was still writing, are skipped.
 pub(crate) fn files_by_kind(dir: &Path) -> BTreeMap<String, PathBuf> {
     let mut files = Vec::new();
     collect(dir, &mut files);
     files.sort();
     let mut kinds = BTreeMap::new();
-    for file in files.into_iter().filter(|file| fs::metadata(file).expect("a file").len() > 0) {
+    for file in files.into_iter().filter(|file| fs::metadata(file).is_ok_and(|file| file.len() > 0)) {
         let name = file.strip_prefix(dir).expect("a path inside the directory").to_str().expect("ASCII").to_owned();
-        if name.starts_with("state-damaged-") {
+        if ["state-damaged-", "state/building", "state/temp-"].iter().any(|prefix| name.starts_with(prefix)) {
             continue;
         }
         // The names of sled's snapshots contain hexadecimal numbers.
@@ -64,19 +67,19 @@ pub(crate) fn files_by_kind(dir: &Path) -> BTreeMap<String, PathBuf> {
     kinds
 }
 
-fn collect(dir: &Path, files: &mut Vec<PathBuf>) {
-    for entry in fs::read_dir(dir).expect("a directory") {
-        let path = entry.expect("an entry").path();
-        match fs::symlink_metadata(&path).expect("an entry").file_type() {
-            kind if kind.is_dir() => collect(&path, files),
-            kind if kind.is_file() => files.push(path),
+pub(crate) fn collect(dir: &Path, files: &mut Vec<PathBuf>) {
+    // A running node deletes files.
+    for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
+        match entry.file_type() {
+            Ok(kind) if kind.is_dir() => collect(&entry.path(), files),
+            Ok(kind) if kind.is_file() => files.push(entry.path()),
             _ => {}
         }
     }
 }
 
-/// For each kind of file and damage: stops the node, damages the file and starts the node. If it refuses, restores the data.
-/// Returns the outcome of each.
+/// For each kind of file and damage: stops the node, damages the file and starts the node. If it refuses, or is alone and
+/// reports the damage, restores the data. Returns the outcome of each.
 async fn damage_all(cluster: &mut Cluster, node: usize, messages: &mut Vec<Message>) -> BTreeMap<String, &'static str> {
     let client = cluster.client.clone();
     let (data_dir, intact) = (cluster.nodes[node].data_dir(), cluster.path("intact"));
@@ -98,17 +101,22 @@ async fn damage_all(cluster: &mut Cluster, node: usize, messages: &mut Vec<Messa
         };
         damage.apply(&file);
         let logged = cluster.nodes[node].log().len();
-        let outcome = if cluster.nodes[node].try_start().await {
-            "starts"
-        } else {
+        let outcome = if !cluster.nodes[node].try_start().await {
             let log = cluster.nodes[node].log();
             let (_, report) = log[logged..].rsplit_once("error: ").expect("a report");
             assert!(report.contains(data_dir.to_str().expect("ASCII")), "{damage:?} of {kind} names no file: {report}");
+            "refuses"
+        } else if others.is_empty() && client.get(cluster.url(node), "/cluster").await.text.contains("store_damaged") {
+            cluster.nodes[node].kill();
+            "reports"
+        } else {
+            "starts"
+        };
+        if outcome != "starts" {
             fs::remove_dir_all(&data_dir).expect("removed");
             fs::rename(&intact, &data_dir).expect("put back");
             cluster.nodes[node].start().await;
-            "refuses"
-        };
+        }
         let _ = fs::remove_dir_all(&intact);
         outcomes.insert(format!("{damage:?} of {kind}"), outcome);
         client.wait_until_stored(cluster.url(node), "orders", messages).await;
@@ -118,7 +126,7 @@ async fn damage_all(cluster: &mut Cluster, node: usize, messages: &mut Vec<Messa
 
 #[tokio::test]
 async fn one_of_three_nodes_with_any_file_damaged_heals_or_refuses_to_start_and_nothing_is_lost() {
-    let mut cluster = Cluster::with(3, &ARGUMENTS).await;
+    let mut cluster = Cluster::with(3, &[&ARGUMENTS[..], &ERASING].concat()).await;
     let client = cluster.client.clone();
     client.ensure_topic_with_retention(cluster.url(0), "orders", 100_000).await;
     let mut messages = Vec::new();
@@ -133,7 +141,7 @@ async fn one_of_three_nodes_with_any_file_damaged_heals_or_refuses_to_start_and_
 }
 
 #[tokio::test]
-async fn a_single_node_with_any_file_damaged_refuses_to_start_or_has_all_it_acknowledged() {
+async fn a_single_node_with_any_file_damaged_refuses_to_start_or_reports_it_or_has_all_it_acknowledged() {
     let mut cluster = Cluster::with(1, &ARGUMENTS).await;
     let client = cluster.client.clone();
     client.ensure_topic_with_retention(cluster.url(0), "orders", 100_000).await;

@@ -31,6 +31,7 @@ mod disaster;
 mod documents;
 mod drain;
 mod embedding;
+mod erasure;
 #[path = "../durability/ext4.rs"]
 mod ext4;
 mod failing_disk;
@@ -58,6 +59,7 @@ mod planned_stop;
 mod presence;
 mod proxies;
 mod publish;
+mod recovery;
 mod reference;
 // Compatibility with the data and the API of released versions.
 mod released;
@@ -70,6 +72,7 @@ mod skip;
 mod slow_disk;
 mod soak;
 mod sources;
+mod space;
 mod storage;
 mod streams;
 mod terminal;

@@ -8,6 +8,8 @@ use serde_json::Value;
 use crate::chaos::history::Update;
 use crate::cluster::hub::{self, KeyFile, PATH};
 use crate::cluster::{Cluster, Observation, STABLE_LEADER, Subscriber, Subscription, wait_until};
+use crate::recovery::flip;
+use crate::storage::save_backup;
 
 const TOPIC: &str = "https://example.com/books/1";
 
@@ -54,6 +56,27 @@ async fn a_publishers_own_id_resumes_on_another_node_and_after_a_restart() {
     cluster.nodes[2].start().await;
     assert_eq!(replay(&cluster, 2, "four", "five").await, ["five"]);
     assert_eq!(replay(&cluster, 2, "two", "five").await, ["three", "four", "five"]);
+}
+
+#[tokio::test]
+async fn a_single_node_with_a_damaged_update_sends_the_others_and_says_that_some_are_missing() {
+    let key = KeyFile::new();
+    let mut cluster = Cluster::with(1, &key.arguments(&["--erase-within", "1s"])).await;
+    // Each gets a row of its own.
+    for id in ["one", "two", "hurt", "four", "five"] {
+        publish(&cluster, id).await;
+        save_backup(&cluster, 0).await;
+    }
+    cluster.nodes[0].wait_for_log("purging the log").await;
+    assert_eq!(cluster.nodes[0].stop().await, Some(0));
+    flip(&cluster.nodes[0], "\"hurt\"");
+    cluster.nodes[0].start().await;
+    assert_eq!(replay(&cluster, 0, "one", "five").await, ["two", "four", "five"]);
+    for (after, resumed_after) in [("one", "earliest"), ("four", "four")] {
+        let request = cluster.client.request(reqwest::Method::GET, &format!("{}{PATH}?topic={TOPIC}", cluster.url(0)));
+        let response = request.header("Last-Event-ID", after).send().await.expect("a stream");
+        assert_eq!(response.headers()["Last-Event-ID"], resumed_after);
+    }
 }
 
 #[tokio::test]

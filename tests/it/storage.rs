@@ -1,6 +1,7 @@
 //! The disk follows what is kept, never fills without a way out, and is repaired while its node runs.
 
 use std::fs;
+use std::ops::Range;
 use std::path::PathBuf;
 
 use reqwest::Method;
@@ -11,28 +12,56 @@ use crate::ext4::Ext4;
 
 const DISK_BYTES: u64 = 64 << 20;
 
-fn segments(cluster: &Cluster, node: usize) -> Vec<PathBuf> {
+pub(crate) fn segments(cluster: &Cluster, node: usize) -> Vec<PathBuf> {
     let entries = fs::read_dir(cluster.nodes[node].data_dir().join("state/segments")).expect("a directory");
     entries.map(|entry| entry.expect("an entry").path()).collect()
 }
 
-async fn publish(client: &Client, node: &str, topic: &str, bytes: usize) -> Response {
+pub(crate) async fn publish(client: &Client, node: &str, topic: &str, bytes: usize) -> Response {
     client.send(client.publish_request(node, topic, &json!("x".repeat(bytes)))).await
 }
 
-async fn delete(client: &Client, node: &str, topic: &str) {
+pub(crate) async fn delete(client: &Client, node: &str, topic: &str) {
     let deleted = client.send_with_retries(client.request(Method::DELETE, &format!("{node}/topics/{topic}"))).await;
     assert!(matches!(deleted.status, 204 | 404), "{deleted:?}");
 }
 
 /// Waits until a finding is reported, or no longer. Returns the health of the cluster.
-async fn wait_for_finding(client: &Client, node: &str, code: &str, is_reported: bool) -> Value {
+pub(crate) async fn wait_for_finding(client: &Client, node: &str, code: &str, is_reported: bool) -> Value {
     wait_until(&format!("the finding {code} is {is_reported}"), async || {
         let health = client.get(node, "/cluster").await.json()["health"].take();
         let has = health["findings"].as_array()?.iter().any(|finding| finding["code"] == code);
         (has == is_reported).then_some(health)
     })
     .await
+}
+
+/// Publishes messages of a kilobyte with idempotency keys, in one request. Each value begins with `<topic>/<number>/`.
+pub(crate) async fn publish_numbered(client: &Client, node: &str, topic: &str, numbers: Range<u64>) -> Response {
+    let line = |number| json!({ "value": format!("{:x<1000}", format!("{topic}/{number}/")), "key": format!("key of {topic} {number}.") });
+    let body: String = numbers.map(|number| format!("{}\n", line(number))).collect();
+    let request = client.request(Method::POST, &format!("{node}/topics/{topic}"));
+    client.send_with_retries(request.header("Content-Type", "application/x-ndjson").body(body)).await
+}
+
+/// Saves a backup, which begins with a checkpoint. Returns its path, and what the command has printed.
+pub(crate) async fn save_backup(cluster: &Cluster, node: usize) -> (PathBuf, String) {
+    let file = cluster.path(&format!("backup-{}", fastrand::u64(..)));
+    let (code, text) = cluster.nodes[node].run(&["backup", "save", file.to_str().expect("UTF-8")]).await;
+    assert_eq!(code, Some(0), "{text}");
+    (file, text)
+}
+
+/// The finding with this code, once it is reported.
+pub(crate) async fn finding(client: &Client, node: &str, code: &str) -> Value {
+    let health = wait_for_finding(client, node, code, true).await;
+    health["findings"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .find(|finding| finding["code"] == code)
+        .expect("it is there")
+        .clone()
 }
 
 #[tokio::test]

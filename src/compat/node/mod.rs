@@ -15,6 +15,7 @@ use tokio_util::task::TaskTracker;
 
 pub use self::reads::{StreamRequest, TopicView};
 pub use self::writes::{Created, WriteError};
+use crate::node::Erasure;
 use crate::node::{
     AdminCommand, AdminCommandError, Bootstrap, CheckpointOptions, ClusterNode, Connections, Node, NodeError,
     NodeMetrics, NodeSettings, NodeState, PresenceTargets, PresenceUser, Seed, Stream, StreamAuth, StreamMetadata,
@@ -166,6 +167,7 @@ impl Settings {
             tracer: self.tracer.clone(),
             keys_max: u64::MAX,
             total_bytes_max: None,
+            erasure: Erasure::new(Duration::MAX),
             sender_patterns: Vec::new(),
             shared: BTreeMap::new(),
         }

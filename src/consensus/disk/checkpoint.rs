@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use tracing::debug;
+use tracing::{debug, info};
 
-use super::replica::{CheckpointError, Replica};
+use super::replica::{CheckpointError, Replica, StoreMetadata};
 use crate::consensus::codec;
-use crate::state::Machine;
 use crate::state::rows::{self, RowChange};
-use crate::storage::{Change, StoreError};
+use crate::state::{Checkpoint, Machine};
+use crate::storage::{Change, ScrubOccasion, StoreError};
 
 /// When to take a checkpoint: whichever limit is reached first.
 #[derive(Clone, Copy, Debug)]
@@ -47,31 +47,49 @@ impl CheckpointOptions {
     }
 }
 
-/// Takes a checkpoint now, if anything has been applied since the last one. The replica remembers a failure.
+/// Takes a checkpoint now, if anything has been applied since the last one, or the store needs its rows anew. The replica
+/// remembers a failure.
 pub(in crate::consensus) async fn take(replica: &Replica) -> Result<(), CheckpointError> {
-    let written = write(replica).await;
+    let mut written = write(replica).await;
+    // While the log still has these entries.
+    replica.scrub_database(ScrubOccasion::Commit).await;
+    if written.is_ok() && replica.store().needs_renewal() {
+        written = write(replica).await;
+    }
     replica.disk_space().end_waiting();
     written.map_err(|error| replica.fail(error))
+}
+
+/// Writes sled's rows anew from memory, if its files are damaged and there is room.
+pub(super) async fn renew(replica: &Replica) -> Result<(), CheckpointError> {
+    if replica.store().needs_renewal() && has_room(replica).await { take(replica).await } else { Ok(()) }
 }
 
 async fn write(replica: &Replica) -> Result<(), StoreError> {
     while !has_room(replica).await && replica.disk_space().wait().await {}
     let _lock = replica.lock_store().await;
+    let damage = replica.store().database_damage().filter(|_| replica.store().needs_renewal());
+    let anew = damage.is_some();
     let taken = replica.write_state(|state| {
         let metadata = state.metadata();
-        (metadata != replica.last_checkpoint()).then(|| (state.machine.begin_checkpoint(), metadata))
+        if anew {
+            state.machine.touch_all_rows();
+        }
+        (anew || metadata != replica.last_checkpoint()).then(|| (state.machine.begin_checkpoint(), metadata))
     });
     let Some((checkpoint, metadata)) = taken else { return Ok(()) };
     let checkpoint = Arc::new(checkpoint.expect("one at a time, within lock_store"));
     let started = Instant::now();
     loop {
-        let value = codec::encode(&metadata).to_vec();
-        let metadata_row = Change::Put { key: vec![rows::RESERVED_CONSENSUS], value };
-        let (store, checkpoint) = (replica.store(), Arc::clone(&checkpoint));
-        let commit = move || (store.commit(checkpoint.changes().map(change).chain([metadata_row])), store.has_failed());
+        let (store, checkpoint, metadata) = (replica.store(), Arc::clone(&checkpoint), metadata.clone());
+        let commit = move || {
+            let changes = changes(&checkpoint, &metadata);
+            (if anew { store.commit_anew(changes) } else { store.commit(changes) }, store.has_failed())
+        };
         match tokio::task::spawn_blocking(commit).await.expect("a commit never panics") {
-            // Something else has filled the disk just now.
-            (Err(error), false) if error.is_disk_full() && replica.disk_space().wait().await => {}
+            // Something else has filled the disk just now, or sled can't create its files.
+            (Err(error), false)
+                if (error.is_disk_full() || error.lacks_descriptors()) && replica.disk_space().wait().await => {}
             (committed, _) => break committed?,
         }
     }
@@ -83,6 +101,7 @@ async fn write(replica: &Replica) -> Result<(), StoreError> {
         elapsed_ms = started.elapsed().as_millis(),
         "checkpoint"
     );
+    damage.inspect(|damage| info!(error = damage as &dyn std::error::Error, "repaired the store"));
     replica.set_last_checkpoint(metadata);
     Ok(())
 }
@@ -90,13 +109,16 @@ async fn write(replica: &Replica) -> Result<(), StoreError> {
 /// Whether the disk has room for a checkpoint now, and reserves what sled needs. After any error but a full disk it says yes:
 /// the commit will fail if the store is broken.
 pub(in crate::consensus) async fn has_room(replica: &Replica) -> bool {
-    let (rows, bytes) = replica.read(|machine| (machine.changed_rows() as u64, machine.changed_bytes()));
+    let (rows, bytes) = replica.read(|machine| (machine.changed_rows(), machine.changed_bytes()));
     let store = replica.store();
-    let check = move || {
-        // sled fills segments of 512 KiB, writes a whole page for each row, and moves pages: measured, 1 KiB for a row.
-        Ok::<_, StoreError>(store.reserve(2 * 1024 * 1024 + 1024 * rows)? && store.space()?.free >= bytes + bytes / 8)
-    };
+    let check = move || Ok::<_, StoreError>(store.reserve_for(rows)? && store.space()?.free >= bytes + bytes / 8);
     tokio::task::spawn_blocking(check).await.expect("reserving never panics").unwrap_or(true)
+}
+
+/// What a checkpoint commits.
+pub(super) fn changes(checkpoint: &Checkpoint, metadata: &StoreMetadata) -> impl Iterator<Item = Change> {
+    let metadata = Change::Put { key: vec![rows::RESERVED_CONSENSUS], value: codec::encode(metadata).to_vec() };
+    checkpoint.changes().map(change).chain([metadata])
 }
 
 /// `state` and `storage` don't know each other, so each has its own type of change.

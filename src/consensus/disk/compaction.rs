@@ -10,7 +10,7 @@ use super::checkpoint::{self, CheckpointOptions};
 use super::disk_space::Headroom;
 use super::replica::CheckpointError;
 use crate::consensus::Consensus;
-use crate::storage::StoreError;
+use crate::storage::{ScrubOccasion, Store, StoreError};
 
 /// No more checkpoints can be taken: this node must stop.
 #[derive(Debug, Error)]
@@ -31,7 +31,16 @@ const CHECKPOINT_WAIT: Duration = Duration::from_secs(2);
 const FOLLOWER_SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// The pause after the store could not be compacted.
-const RECLAIM_RETRY_AFTER: Duration = Duration::from_secs(30);
+pub(super) const RECLAIM_RETRY_AFTER: Duration = Duration::from_secs(30);
+
+/// When space is short, the store is compacted for this long between two checks.
+const RECLAIM_SPURT: Duration = Duration::from_secs(1);
+
+/// After this long without headroom, the log gives up all that it holds. By then followers have what was published before.
+const SQUEEZE_AFTER: Duration = Duration::from_secs(2);
+
+/// With less free space the log isn't rolled early: if that failed, no purge could be written.
+const ROLL_BYTES: u64 = 1024 * 1024;
 
 impl Consensus {
     /// Triggers Raft's snapshots, which are checkpoints, when they are due, and then the purge of the log. After `stop`, takes
@@ -46,15 +55,20 @@ impl Consensus {
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut last, mut logged) = (Instant::now(), log.written_bytes());
         let (mut purged, mut reclaim_at) = (None, Instant::now());
+        let mut had_headroom = Instant::now();
         while stop.run_until_cancelled(checks.tick()).await.is_some() {
             let grown = log.written_bytes() - logged;
             let (rows, freed) = replica.read(|machine| (machine.changed_rows(), machine.freed_bytes()));
-            let is_low = replica.disk_space().headroom() != Headroom::Plenty;
+            let headroom = replica.disk_space().headroom();
+            if headroom != Headroom::None {
+                had_headroom = Instant::now();
+            }
+            let (is_low, squeezes) = (headroom != Headroom::Plenty, had_headroom.elapsed() >= SQUEEZE_AFTER);
             let due = grown.max(freed) >= options.bytes
                 || rows >= options.rows
-                || (grown > 0 && last.elapsed() >= options.interval)
+                || last.elapsed() >= if squeezes { SQUEEZE_AFTER.min(options.interval) } else { options.interval }
                 || (freed > 0 && is_low);
-            let checkpointed = replica.last_checkpoint().applied;
+            let checkpointed = raft.metrics().borrow_watched().snapshot;
             // Without room, purging and deleting go on until there is some.
             if due && replica.read_state(|state| state.applied) > checkpointed && checkpoint::has_room(replica).await {
                 raft.trigger().snapshot().await.map_err(|_| CompactionError::Stopped)?;
@@ -64,54 +78,89 @@ impl Consensus {
                     (last, logged) = (Instant::now(), logged + grown);
                 }
             }
-            if let Some(upto) = self.purgeable(options).filter(|upto| Some(*upto) > purged) {
-                purged = Some(upto);
-                exports.withdraw_before(upto);
-                info!(entry = upto, "purging the log");
-                raft.trigger().purge_log(upto).await.map_err(|_| CompactionError::Stopped)?;
+            checkpoint::renew(replica).await?;
+            if squeezes {
+                self.roll_log(SQUEEZE_AFTER).await;
             }
+            self.purge(self.purgeable(options), &mut purged).await?;
             // A snapshot keeps what was deleted after it on disk.
             let stored = is_low.then(|| replica.store().segments_bytes());
             exports.remove_unwanted(stored.map_or(u64::MAX, |bytes| bytes + bytes / 4));
-            if Instant::now() >= reclaim_at && !self.reclaim().await? {
-                reclaim_at = Instant::now() + RECLAIM_RETRY_AFTER;
+            let spurt_end = Instant::now() + if is_low { RECLAIM_SPURT } else { Duration::ZERO };
+            while Instant::now() >= reclaim_at {
+                let spare = replica.disk_space().spare_bytes();
+                match self.compact_store(move |store, free| store.reclaim(free, spare)).await? {
+                    Some(true) if Instant::now() < spurt_end => {}
+                    Some(_) => break,
+                    None => reclaim_at = Instant::now() + RECLAIM_RETRY_AFTER,
+                }
             }
         }
         if checkpoint::has_room(replica).await {
             checkpoint::take(replica).await?;
+            replica.scrub_database(ScrubOccasion::Stop).await;
+            checkpoint::renew(replica).await?;
         }
         Ok(())
     }
 
-    /// The last entry that the log no longer needs: the store has it, and it is not kept for followers.
+    /// Closes the newest segment of the log if it is this old, and there is room for another.
+    pub(super) async fn roll_log(&self, age: Duration) {
+        if self.inner.log.newest_segment_age() < Some(age) {
+            return;
+        }
+        let store = self.inner.replica.store();
+        let space = tokio::task::spawn_blocking(move || store.space()).await.expect("measuring never panics");
+        if space.is_ok_and(|space| space.free >= ROLL_BYTES) {
+            self.inner.log.roll();
+        }
+    }
+
+    /// Purges the log, as far as the store has its entries. `purged` is what the caller has asked for so far.
+    pub(super) async fn purge(&self, upto: Option<u64>, purged: &mut Option<u64>) -> Result<(), CompactionError> {
+        let stored = self.inner.raft.metrics().borrow_watched().snapshot.map(|id| id.index);
+        let Some(upto) = upto.min(stored).filter(|upto| Some(*upto) > *purged) else { return Ok(()) };
+        *purged = Some(upto);
+        self.inner.exports.withdraw_before(upto);
+        info!(entry = upto, "purging the log");
+        self.inner.raft.trigger().purge_log(upto).await.map_err(|_| CompactionError::Stopped)
+    }
+
+    /// `upto`, or on a leader the last entry before it that all followers have which have responded within this time.
+    pub(super) fn replicated(&self, upto: u64, silence_max: Duration) -> Option<u64> {
+        let metrics = self.inner.raft.metrics().borrow_watched().clone();
+        let followers = metrics.replication.iter().flatten().filter(|(member, _)| **member != self.inner.node);
+        let alive = followers.filter(|(member, _)| self.responded_within(&metrics, **member, silence_max));
+        alive.map(|(_, matched)| matched.map(|id| id.index)).fold(Some(upto), Option::min)
+    }
+
+    /// The last entry that is not kept for followers.
     fn purgeable(&self, options: CheckpointOptions) -> Option<u64> {
-        let crate::consensus::Inner { raft, log, replica, node, .. } = &*self.inner;
-        let metrics = raft.metrics().borrow_watched().clone();
-        let stored = metrics.snapshot?.index;
+        let crate::consensus::Inner { log, replica, .. } = &*self.inner;
         let headroom = replica.disk_space().headroom();
         let kept = if headroom == Headroom::Plenty { options.log_keep_segments } else { 1 };
-        let upto = log.last_before(kept)?.get().min(stored);
+        let upto = log.last_before(kept)?.get();
         // Otherwise a follower that needs a large snapshot would need the next one when it is done.
         if headroom != Headroom::None && log.metrics().disk_bytes < replica.store().segments_bytes() {
-            let followers = metrics.replication.iter().flatten().filter(|(member, _)| *member != node);
-            let alive = followers.filter(|(member, _)| self.responded_within(&metrics, **member, FOLLOWER_SILENCE_MAX));
-            return alive.map(|(_, matched)| matched.map(|id| id.index)).fold(Some(upto), Option::min);
+            return self.replicated(upto, FOLLOWER_SILENCE_MAX);
         }
         Some(upto)
     }
 
-    /// One step of compacting the store. `false` if it has failed, but the store still works.
-    async fn reclaim(&self) -> Result<bool, CheckpointError> {
+    /// One step of compacting the store, which gets the free bytes of its disk. `None` if it has failed, but the store still
+    /// works.
+    pub(super) async fn compact_store<T: Default + Send + 'static>(
+        &self,
+        step: impl FnOnce(&Store, u64) -> Result<T, StoreError> + Send + 'static,
+    ) -> Result<Option<T>, CheckpointError> {
         let (replica, store) = (&self.inner.replica, self.inner.replica.store());
-        let step = tokio::task::spawn_blocking(move || {
-            let reclaimed = store.space().and_then(|space| store.reclaim(space.free));
-            (reclaimed, store.has_failed())
-        });
-        match step.await.expect("reclaiming never panics") {
-            (Ok(_) | Err(StoreError::Replaced), _) => Ok(true),
+        let step = move || (store.space().and_then(|space| step(&store, space.free)), store.has_failed());
+        match tokio::task::spawn_blocking(step).await.expect("compacting never panics") {
+            (Ok(done), _) => Ok(Some(done)),
+            (Err(StoreError::Replaced), _) => Ok(Some(T::default())),
             (Err(error), false) => {
                 warn!(error = &error as &dyn std::error::Error, "can't compact the store");
-                Ok(false)
+                Ok(None)
             }
             (Err(error), true) => Err(replica.fail(error)),
         }

@@ -6,6 +6,7 @@
 //! it, stops its heartbeats in case that failed, and starts no elections. openraft itself may be blocked: it flushes
 //! each vote before it does anything else.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -21,8 +22,8 @@ const STALLED_AFTER: Duration = Duration::from_secs(5);
 /// How often a disk is checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// How long a snapshot that doesn't fit is reported. The leader offers it again much sooner.
-const REFUSED_SNAPSHOT_TTL: Duration = Duration::from_secs(30);
+/// How long a snapshot is not fetched again into the same space, in case something else had taken that for a moment.
+const MISFIT_TTL: Duration = Duration::from_secs(10 * 60);
 
 /// The free space above the watermark.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -31,7 +32,7 @@ pub(crate) enum Headroom {
     Plenty,
     /// Deleted messages leave the disk at once, and the log keeps only what followers are known to need.
     Low,
-    /// The log keeps nothing for followers.
+    /// Publishes are refused. The log keeps nothing for followers.
     None,
 }
 
@@ -39,11 +40,21 @@ pub(crate) enum Headroom {
 #[derive(Debug, Default)]
 pub(in crate::consensus) struct DiskSpace {
     is_full: watch::Sender<bool>,
-    headroom: watch::Sender<Headroom>,
-    /// The size of the snapshot that was last refused for lack of space, and when.
-    refused_snapshot: watch::Sender<Option<(u64, Instant)>>,
+    /// With the free bytes above the watermark. `None` until it is measured.
+    headroom: watch::Sender<Option<(Headroom, u64)>>,
+    /// The size of the last snapshot, if it was refused for lack of space. Otherwise zero.
+    refused_snapshot: AtomicU64,
+    misfit: watch::Sender<Option<Misfit>>,
     /// Cancelled when the node stops.
     stopping: CancellationToken,
+}
+
+/// A snapshot that turned out not to fit: as a store, short messages take half as much again.
+#[derive(Clone, Copy, Debug)]
+struct Misfit {
+    bytes: u64,
+    room: u64,
+    at: Instant,
 }
 
 impl DiskSpace {
@@ -58,23 +69,42 @@ impl DiskSpace {
     }
 
     pub(super) fn headroom(&self) -> Headroom {
-        *self.headroom.borrow()
+        self.headroom.borrow().map(|(headroom, _)| headroom).unwrap_or_default()
     }
 
-    pub(in crate::consensus) fn record_refused_snapshot(&self, bytes: u64) {
-        self.refused_snapshot.send_replace(Some((bytes, Instant::now())));
+    pub(super) fn spare_bytes(&self) -> u64 {
+        self.headroom.borrow().map_or(u64::MAX, |(_, spare)| spare)
+    }
+
+    /// `tried_room`: the free space, if the snapshot had seemed to fit into it.
+    pub(super) fn record_refused_snapshot(&self, bytes: u64, tried_room: Option<u64>) {
+        self.refused_snapshot.store(bytes, Ordering::Relaxed);
+        if let Some(room) = tried_room {
+            self.misfit.send_replace(Some(Misfit { bytes, room, at: Instant::now() }));
+        }
+    }
+
+    /// To be called when the node applies something, and so needs no snapshot.
+    pub(super) fn forget_refused_snapshot(&self) {
+        self.refused_snapshot.store(0, Ordering::Relaxed);
+    }
+
+    /// The free space from which a snapshot of this size is worth another attempt: a sixteenth more than one has failed with.
+    pub(super) fn needed_for_snapshot(&self, bytes: u64) -> u64 {
+        let Some(misfit) = self.misfit.borrow().filter(|misfit| misfit.at.elapsed() < MISFIT_TTL) else { return 0 };
+        let needed = u128::from(misfit.room + misfit.room / 16) * u128::from(bytes) / u128::from(misfit.bytes.max(1));
+        u64::try_from(needed).unwrap_or(u64::MAX)
     }
 }
 
 impl Consensus {
-    pub(crate) fn set_headroom(&self, headroom: Headroom) {
-        self.inner.replica.disk_space().headroom.send_replace(headroom);
+    pub(crate) fn set_headroom(&self, headroom: Headroom, spare_bytes: u64) {
+        self.inner.replica.disk_space().headroom.send_replace(Some((headroom, spare_bytes)));
     }
 
     /// The size of a snapshot that this node needs, and has no room for.
     pub(crate) fn refused_snapshot(&self) -> Option<u64> {
-        let (bytes, at) = (*self.inner.replica.disk_space().refused_snapshot.borrow())?;
-        (at.elapsed() < REFUSED_SNAPSHOT_TTL).then_some(bytes)
+        Some(self.inner.replica.disk_space().refused_snapshot.load(Ordering::Relaxed)).filter(|bytes| *bytes > 0)
     }
 
     /// Bytes that the log has written since the start.

@@ -1,6 +1,6 @@
 //! The [snapshots](super::snapshot) that this node offers to others.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -9,10 +9,11 @@ use tokio::time::Instant;
 use tracing::info;
 
 use super::replica::Replica;
-use super::snapshot::{CHUNK_BYTES, SnapshotError};
+use super::snapshot::{CHUNK_BYTES, CHUNK_TIMEOUT, SnapshotError};
 use crate::consensus::transport::wire::{ReadSnapshot, SnapshotChunk, SnapshotOffer};
 use crate::consensus::types::{LogId, SnapshotMeta};
-use crate::storage::{StoreError, VirtualExport};
+use crate::state::eviction::LeftOut;
+use crate::storage::{FrozenRows, StoreError, VirtualExport};
 
 /// How long a snapshot is kept after it was last read, so that an interrupted transfer can resume. Until then, messages that
 /// were deleted after it keep their disk space.
@@ -24,6 +25,10 @@ pub(in crate::consensus) struct SnapshotExports {
     exported: Arc<Mutex<Vec<Exported>>>,
     /// The log may have been purged up to this entry.
     purged: Arc<AtomicU64>,
+    /// When a chunk of any of them was last read, or a follower has installed one.
+    active_at: Arc<Mutex<Option<Instant>>>,
+    /// The number of [`Transfer`]s.
+    transfers: Arc<AtomicUsize>,
     /// Held during an export.
     exporting: Arc<tokio::sync::Mutex<()>>,
 }
@@ -32,10 +37,39 @@ pub(in crate::consensus) struct SnapshotExports {
 struct Exported {
     offer: SnapshotOffer,
     content: Arc<VirtualExport>,
+    made: Instant,
     used: Instant,
+    /// Whether the chunk that was read last has others after it.
+    is_in_transit: bool,
+}
+
+/// A follower is getting a snapshot, from its export to its installation.
+#[derive(Debug)]
+pub(in crate::consensus) struct Transfer(SnapshotExports);
+
+impl Transfer {
+    pub(in crate::consensus) fn complete(self) {
+        self.0.record_activity();
+    }
+}
+
+impl Drop for Transfer {
+    fn drop(&mut self) {
+        self.0.transfers.fetch_sub(1, Ordering::Relaxed);
+    }
 }
 
 impl SnapshotExports {
+    pub(in crate::consensus) fn begin_transfer(&self) -> Transfer {
+        self.transfers.fetch_add(1, Ordering::Relaxed);
+        Transfer(self.clone())
+    }
+
+    /// Whether a node is getting a snapshot, or has got one within this time.
+    pub(super) fn is_in_use(&self, within: Duration) -> bool {
+        self.transfers.load(Ordering::Relaxed) > 0 || self.was_active(within)
+    }
+
     /// The metadata of the current snapshot. Followers get this one rather than the newest checkpoint, so that an interrupted
     /// transfer can resume.
     pub(in crate::consensus) fn current(&self) -> Option<SnapshotMeta> {
@@ -49,10 +83,25 @@ impl SnapshotExports {
 
     /// Forgets the snapshots that nobody reads any more, and those that hold more than `bytes_max` of segments.
     pub(super) fn remove_unwanted(&self, bytes_max: u64) {
-        let is_unwanted = |exported: &mut Exported| {
-            exported.used.elapsed() >= IDLE_MAX || exported.content.segments_bytes() > bytes_max
-        };
-        let unwanted: Vec<_> = self.lock().extract_if(.., is_unwanted).collect();
+        self.remove(|exported| exported.used.elapsed() >= IDLE_MAX || exported.content.segments_bytes() > bytes_max);
+    }
+
+    /// Forgets old snapshots, unless they are being read.
+    pub(in crate::consensus) fn remove_older_than(&self, age: Duration) {
+        let is_read = self.was_active(CHUNK_TIMEOUT);
+        self.remove(|exported| exported.made.elapsed() >= age && !(exported.is_in_transit && is_read));
+    }
+
+    fn was_active(&self, within: Duration) -> bool {
+        self.active_at.lock().expect(LOCK).is_some_and(|at| at.elapsed() < within)
+    }
+
+    fn record_activity(&self) {
+        *self.active_at.lock().expect(LOCK) = Some(Instant::now());
+    }
+
+    fn remove(&self, is_unwanted: impl Fn(&Exported) -> bool) {
+        let unwanted: Vec<_> = self.lock().extract_if(.., |exported| is_unwanted(exported)).collect();
         if !unwanted.is_empty() {
             // It may delete files.
             tokio::task::spawn_blocking(move || drop(unwanted));
@@ -75,8 +124,8 @@ impl SnapshotExports {
         let last = meta.last_log_id.ok_or(SnapshotError::NoOffer)?;
         info!(entry = last.index, bytes = content.bytes(), "exported a snapshot");
         let offer = SnapshotOffer { meta, bytes: content.bytes(), digest: content.digest };
-        let (content, used) = (Arc::new(content), Instant::now());
-        self.lock().push(Exported { offer: offer.clone(), content, used });
+        let (content, made) = (Arc::new(content), Instant::now());
+        self.lock().push(Exported { offer: offer.clone(), content, made, used: made, is_in_transit: false });
         Ok(offer)
     }
 
@@ -84,9 +133,11 @@ impl SnapshotExports {
         let content =
             self.lock().iter_mut().rfind(|exported| exported.offer.digest == request.digest).map(|exported| {
                 exported.used = Instant::now();
+                exported.is_in_transit = true;
                 Arc::clone(&exported.content)
             });
         let Some(content) = content else { return Ok(SnapshotChunk { data: None, crc32c: 0 }) };
+        self.record_activity();
         let (offset, exports) = (request.offset, self.clone());
         let read = tokio::task::spawn_blocking(move || {
             // A repair doesn't change the segments that it reads.
@@ -95,6 +146,9 @@ impl SnapshotExports {
         });
         let mut data = read.await.expect("reading never panics")?;
         data.truncate(CHUNK_BYTES);
+        for exported in self.lock().iter_mut().filter(|exported| exported.offer.digest == request.digest) {
+            exported.is_in_transit = offset + (data.len() as u64) < exported.offer.bytes;
+        }
         Ok(SnapshotChunk { crc32c: crc32c::crc32c(&data), data: Some(Bytes::from(data)) })
     }
 
@@ -104,16 +158,31 @@ impl SnapshotExports {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<Exported>> {
-        self.exported.lock().expect("nothing panics under this lock")
+        self.exported.lock().expect(LOCK)
     }
 }
 
+const LOCK: &str = "nothing panics under these locks";
+
 /// Exports the last checkpoint. Later ones don't wait for it.
 pub(in crate::consensus) async fn export(replica: &Replica) -> Result<(SnapshotMeta, VirtualExport), StoreError> {
-    // No checkpoint may change the rows between reading the metadata and freezing them.
-    let lock = replica.lock_store().await;
-    let (meta, store) = (replica.last_checkpoint().into(), replica.store());
-    let rows = tokio::task::spawn_blocking(move || store.freeze()).await.expect("freezing never panics")?;
-    drop(lock);
+    replica.damage().map_or(Ok(()), Err)?;
+    let (meta, rows) = freeze(replica).await?;
     Ok((meta, tokio::task::spawn_blocking(move || rows.export()).await.expect("an export never panics")?))
+}
+
+/// As [`export`], but without what is damaged, and all that comes before it in its topic.
+pub(in crate::consensus) async fn export_intact(
+    replica: &Replica,
+) -> Result<(VirtualExport, Vec<LeftOut>), StoreError> {
+    let (_, mut rows) = freeze(replica).await?;
+    let export = move || rows.leave_out_damage().and_then(|left_out| Ok((rows.export()?, left_out)));
+    tokio::task::spawn_blocking(export).await.expect("an export never panics")
+}
+
+async fn freeze(replica: &Replica) -> Result<(SnapshotMeta, FrozenRows), StoreError> {
+    // No checkpoint may change the rows between reading the metadata and freezing them.
+    let _lock = replica.lock_store().await;
+    let (meta, store) = (replica.last_checkpoint().into(), replica.store());
+    Ok((meta, tokio::task::spawn_blocking(move || store.freeze()).await.expect("freezing never panics")?))
 }

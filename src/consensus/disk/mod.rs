@@ -3,7 +3,9 @@
 pub(super) mod checkpoint;
 pub(super) mod compaction;
 pub(super) mod disk_space;
+pub(super) mod erasure;
 pub(super) mod exports;
+pub(super) mod loading;
 pub(super) mod log_storage;
 pub(super) mod new_cluster;
 pub(super) mod recovery;

@@ -15,7 +15,8 @@ use openraft::entry::RaftEntry as _;
 use thiserror::Error;
 
 use super::replica::StoreMetadata;
-use super::snapshot::{self, SnapshotError};
+use super::snapshot::SnapshotError;
+use super::{loading, recovery};
 use crate::consensus::codec;
 use crate::consensus::types::{LogId, Membership, RaftEntry, Vote};
 use crate::domain::{LogIndex, NodeId, Position, Timestamp, TopicName};
@@ -94,7 +95,7 @@ pub fn inspect_backup(backup: &Path) -> Result<BackupSummary, NewClusterError> {
 }
 
 fn read(backup: &Path) -> Result<(Machine, StoreMetadata, LogId), NewClusterError> {
-    let (machine, checkpoint_meta) = snapshot::read(exported_rows(backup)?)?;
+    let (machine, checkpoint_meta) = loading::read(exported_rows(backup)?)?;
     let applied = checkpoint_meta.applied.ok_or(NewClusterError::Empty)?;
     Ok((machine, checkpoint_meta, applied))
 }
@@ -125,18 +126,20 @@ pub fn force_new_cluster(
     node: NodeId,
     before_write: impl FnOnce() -> io::Result<()>,
 ) -> Result<Option<RecoveryPoint>, NewClusterError> {
-    let (machine, checkpoint_meta) = snapshot::load(&Store::open(state_dir)?)?;
-    let purged: Option<LogId> =
-        log.state().purged.map(|(_, bytes)| codec::decode(&bytes)).transpose().map_err(io_error)?;
-    if checkpoint_meta.applied < purged {
-        return Err(NewClusterError::Hole { first: log.state().first });
+    let purged: Option<LogId> = recovery::purged(log).map_err(io_error)?;
+    let hole = NewClusterError::Hole { first: log.state().first };
+    if purged.is_some() && Store::is_blank(state_dir) {
+        return Err(hole);
     }
+    let store =
+        Store::open_if(state_dir, |store| if loading::metadata(store)?.applied < purged { Err(hole) } else { Ok(()) })?;
+    // As a sole member, the node will start with whatever is intact.
+    let (machine, checkpoint_meta) = loading::load(&store).or_else(|_| loading::salvage(&store))?;
     let mut last = checkpoint_meta.applied.max(purged);
     let mut membership = checkpoint_meta.membership.membership().clone();
     let mut time = machine.time();
-    let mut next = log.state().first;
-    while let Some((index, bytes)) = log.read(next, next.next(), None)?.into_iter().next() {
-        let entry = codec::decode_entry(index.get(), &bytes)?;
+    for entry in recovery::entries(log) {
+        let entry = entry?;
         last = last.max(Some(entry.log_id));
         match entry.payload {
             EntryPayload::Membership(changed) => membership = changed,
@@ -145,7 +148,6 @@ pub fn force_new_cluster(
             }
             EntryPayload::Blank => {}
         }
-        next = next.next();
     }
     let last = last.ok_or(NewClusterError::Empty)?;
     if membership.get_node(&node).is_none() {

@@ -1,25 +1,38 @@
 //! Recovery at startup: reads the state from disk, and repairs the checkpoint store if needed.
 //!
-//! The log holds what was acknowledged; the store holds what was purged from the log. A damaged log stops the node. A store
-//! that is damaged, missing or too old is rebuilt: from the log if that reaches back to the beginning, else from another
-//! node's snapshot. If neither works, the node doesn't start, so that nothing it acknowledged is lost.
+//! The log holds what was acknowledged; the store holds what was purged from the log. A damaged log stops the node. For a store
+//! that is damaged, missing or too old, the first of these that applies is done:
+//!
+//! 1. If the log reaches back to the beginning, the store is rebuilt from it.
+//! 2. If only rows of messages are damaged, the node starts, and [repairs](super::repair) them as it runs.
+//! 3. The sole member of a cluster starts with [what is intact](crate::state::Salvage), unless sled's rows are hurt.
+//! 4. Another node's snapshot replaces the store.
+//! 5. The node doesn't start, and has changed no file of the store.
+//!
+//! A store is set aside only when its replacement is at hand, or is offered and needs the room.
 
+use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::time::Duration;
 
+use openraft::EntryPayload;
 use thiserror::Error;
-use tracing::{info, warn};
+use tokio::time::sleep;
+use tracing::{error, info, warn};
 
+use super::disk_space::DiskSpace;
 use super::replica::StoreMetadata;
 use super::snapshot::{self, SnapshotError};
+use super::{checkpoint, loading};
 use crate::consensus::codec::{self, CodecError};
 use crate::consensus::transport::peers::Peers;
 use crate::consensus::transport::wire::OpenSnapshot;
-use crate::consensus::types::LogId;
+use crate::consensus::types::{LogId, RaftEntry};
 use crate::domain::LogIndex;
-use crate::rpc::Channel;
+use crate::rpc::{Channel, Peer};
 use crate::state::{self, Machine};
-use crate::storage::{Log, Store, StoreError};
+use crate::storage::{Log, SetAside, Store, StoreError};
 
 /// The state that consensus starts with.
 #[derive(Debug)]
@@ -63,7 +76,42 @@ const REPAIR_ROUNDS: usize = 3;
 /// Timeout for a node to export its snapshot: it reads its whole store.
 const OFFER_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
+/// How often a start that lacks disk space is tried again.
+const SPACE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A store, and what it holds.
+type Loaded = (Store, Machine, StoreMetadata);
+
+/// Why a store is not used.
+#[derive(Debug)]
+enum Unusable {
+    /// It needs a replacement.
+    Lost(String),
+    Refused(RecoveryError),
+}
+
+impl From<StoreError> for Unusable {
+    fn from(error: StoreError) -> Self {
+        match error {
+            StoreError::Damaged { .. } => Self::Lost(error.to_string()),
+            error => Self::Refused(RecoveryError::Store(error)),
+        }
+    }
+}
+
+impl Unusable {
+    fn of(error: SnapshotError, dir: &Path) -> Self {
+        match error {
+            SnapshotError::Store(error) => error.into(),
+            SnapshotError::Rows(what) => Self::Lost(what),
+            SnapshotError::Version(source) => Self::Refused(RecoveryError::Version { dir: dir.to_owned(), source }),
+            error => Self::Refused(error.into()),
+        }
+    }
+}
+
 /// Reads the store and checks that the log follows it without a gap. Peers at `addresses` can replace a lost store.
+/// If that lacks disk space, it waits for some.
 ///
 /// # Errors
 /// See [`RecoveryError`].
@@ -74,41 +122,63 @@ pub async fn recover(
     peers: &Peers,
     addresses: &[String],
 ) -> Result<Recovered, RecoveryError> {
-    let purged: Option<LogId> = match log.state().purged {
-        Some((_, encoded_id)) => Some(codec::decode(&encoded_id).map_err(RecoveryError::Log)?),
-        None => None,
+    let recovery = Recovery { purged: purged(&log).map_err(RecoveryError::Log)?, log, dir: state_dir.to_owned() };
+    let why = match wait_for_space(|| recovery.load()).await? {
+        Ok(loaded) => return Ok(recovery.finish(loaded)),
+        Err(why) => why,
     };
-    let dir = state_dir.to_owned();
-    let opened = tokio::task::spawn_blocking(move || open(&dir)).await.expect("opening never panics");
-    let (store, why) = match opened {
-        Ok((_, _, StoreMetadata { applied: Some(_), .. })) if log.state().is_blank() => {
-            return Err(RecoveryError::LogMissing { dir: state_dir.to_owned() });
-        }
-        Ok((store, machine, checkpoint_meta)) if checkpoint_meta.applied >= purged => {
-            return Ok(Recovered { log, store, machine, checkpoint_meta });
-        }
-        Ok((store, _, StoreMetadata { applied: None, .. })) => (store, "it is missing".to_owned()),
-        Ok((store, ..)) => (store, "it is older than the log".to_owned()),
-        Err(SnapshotError::Store(error @ StoreError::Damaged { .. })) => quarantine(state_dir, error.to_string())?,
-        Err(SnapshotError::Rows(what)) => quarantine(state_dir, what)?,
-        Err(SnapshotError::Version(source)) => {
-            return Err(RecoveryError::Version { dir: state_dir.to_owned(), source });
-        }
-        Err(SnapshotError::Store(error)) => return Err(RecoveryError::Store(error)),
-        Err(error) => return Err(error.into()),
-    };
-    if purged.is_none() {
+    if recovery.purged.is_none() {
         warn!(error = why, "the checkpoint is lost; replaying the whole log");
-        return Ok(Recovered { log, store, machine: Machine::new(), checkpoint_meta: StoreMetadata::default() });
+        let store = wait_for_space(async || recovery.empty_store().map_err(RecoveryError::Store)).await?;
+        return Ok(recovery.finish((store, Machine::new(), StoreMetadata::default())));
     }
     warn!(error = why, "the checkpoint is lost; asking the other nodes for a snapshot");
-    for _ in 0..REPAIR_ROUNDS {
-        for address in addresses {
-            match repair_from_peer(&store, peers, address, incoming_dir, purged).await {
-                Ok((store, machine, checkpoint_meta)) => {
+    let replacement =
+        Replacement { recovery: &recovery, incoming_dir, store: OnceLock::new(), space: DiskSpace::default() };
+    match Box::pin(wait_for_space(|| replacement.ask_any(peers, addresses))).await? {
+        Some(loaded) => Ok(recovery.finish(loaded)),
+        None => Err(RecoveryError::Lost { dir: state_dir.to_owned(), why, first: recovery.log.state().first }),
+    }
+}
+
+/// Repeats an attempt while it lacks disk space.
+async fn wait_for_space<T, Attempt>(attempt: impl Fn() -> Attempt) -> Result<T, RecoveryError>
+where
+    Attempt: Future<Output = Result<T, RecoveryError>>,
+{
+    let mut has_waited = false;
+    loop {
+        let lack = match attempt().await {
+            Err(RecoveryError::Store(error)) if error.is_disk_full() => error.into(),
+            Err(RecoveryError::Snapshot(error)) if error.is_disk_full() => error,
+            done => return done,
+        };
+        if !std::mem::replace(&mut has_waited, true) {
+            error!(error = &lack as &dyn std::error::Error, "disk full, waiting for space to start");
+        }
+        sleep(SPACE_RETRY_INTERVAL).await;
+    }
+}
+
+/// Replaces a lost store by the snapshot of another node.
+struct Replacement<'a> {
+    recovery: &'a Recovery,
+    incoming_dir: &'a Path,
+    /// The new, empty store, once the snapshot is fetched or needs the room.
+    store: OnceLock<Store>,
+    space: DiskSpace,
+}
+
+impl Replacement<'_> {
+    /// `None` if no node gives one.
+    async fn ask_any(&self, peers: &Peers, addresses: &[String]) -> Result<Option<Loaded>, RecoveryError> {
+        for address in addresses.iter().cycle().take(REPAIR_ROUNDS * addresses.len()) {
+            match self.ask(&peers.connect(address, None, Channel::Snapshot)).await {
+                Ok(loaded) => {
                     info!(peer = address, "restored the checkpoint from another node's snapshot");
-                    return Ok(Recovered { log, store, machine, checkpoint_meta });
+                    return Ok(Some(loaded));
                 }
+                Err(error) if error.is_disk_full() => return Err(error.into()),
                 Err(error) => warn!(
                     peer = address,
                     error = &error as &dyn std::error::Error,
@@ -116,38 +186,127 @@ pub async fn recover(
                 ),
             }
         }
+        Ok(None)
     }
-    Err(RecoveryError::Lost { dir: state_dir.to_owned(), why, first: log.state().first })
+
+    async fn ask(&self, source: &Peer) -> Result<Loaded, SnapshotError> {
+        let purged = self.recovery.purged;
+        let offer = source.ask(&OpenSnapshot { purged }, OFFER_TIMEOUT).await?.ok();
+        let offer = offer.filter(|offer| offer.meta.last_log_id >= purged).ok_or(SnapshotError::NoOffer)?;
+        let received = snapshot::receive(source, &offer, self.incoming_dir, || self.store(), &self.space).await?;
+        Ok(received.put_in_place(self.store()?).await?)
+    }
+
+    /// The first call sets the lost store aside.
+    fn store(&self) -> Result<Store, StoreError> {
+        if let Some(store) = self.store.get() {
+            return Ok(store.clone());
+        }
+        let empty = self.recovery.empty_store();
+        if empty.as_ref().is_err_and(StoreError::is_disk_full) {
+            SetAside::of(&self.recovery.dir).remove(Duration::ZERO, snapshot::NEEDS_THE_ROOM);
+        }
+        empty.map(|empty| self.store.get_or_init(|| empty).clone())
+    }
 }
 
-fn open(dir: &Path) -> Result<(Store, Machine, StoreMetadata), SnapshotError> {
-    let store = Store::open(dir)?;
-    let (machine, checkpoint_meta) = snapshot::load(&store)?;
-    Ok((store, machine, checkpoint_meta))
-}
-
-/// Moves a damaged store aside, where an operator can examine it.
-fn quarantine(dir: &Path, why: String) -> Result<(Store, String), RecoveryError> {
-    let aside = Store::quarantine(dir).map_err(RecoveryError::Store)?;
-    warn!(error = why, "moved the damaged checkpoint to {}", aside.display());
-    Ok((Store::open(dir).map_err(RecoveryError::Store)?, why))
-}
-
-async fn repair_from_peer(
-    store: &Store,
-    peers: &Peers,
-    address: &str,
-    dir: &Path,
+#[derive(Clone, Debug)]
+struct Recovery {
+    log: Log,
     purged: Option<LogId>,
-) -> Result<(Store, Machine, StoreMetadata), SnapshotError> {
-    let source = peers.connect(address, None, Channel::Snapshot);
-    let offer = source.ask(&OpenSnapshot { purged }, OFFER_TIMEOUT).await?.map_err(|_| SnapshotError::NoOffer)?;
-    if offer.meta.last_log_id < purged {
-        return Err(SnapshotError::NoOffer);
+    /// Of the store.
+    dir: PathBuf,
+}
+
+impl Recovery {
+    /// The store, or why it needs a replacement.
+    async fn load(&self) -> Result<Result<Loaded, String>, RecoveryError> {
+        let this = self.clone();
+        match tokio::task::spawn_blocking(move || this.open()).await.expect("opening never panics") {
+            Ok(loaded) => Ok(Ok(loaded)),
+            Err(Unusable::Lost(_)) if self.log.state().is_blank() => {
+                Err(RecoveryError::LogMissing { dir: self.dir.clone() })
+            }
+            Err(Unusable::Lost(why)) => Ok(Err(why)),
+            Err(Unusable::Refused(error)) => Err(error),
+        }
     }
-    let file = snapshot::fetch(&source, &offer, dir).await?;
-    let store = store.clone();
-    tokio::task::spawn_blocking(move || snapshot::import(&store, &file)).await.expect("an import never panics")
+
+    fn finish(&self, (store, machine, checkpoint_meta): Loaded) -> Recovered {
+        Recovered { log: self.log.clone(), store, machine, checkpoint_meta }
+    }
+
+    /// Blocks.
+    fn open(&self) -> Result<Loaded, Unusable> {
+        let Self { log, purged, dir } = self;
+        if purged.is_some() && Store::is_blank(dir) {
+            return Err(Unusable::Lost("it is missing".to_owned()));
+        }
+        let unusable = |error| Unusable::of(error, dir);
+        let store = Store::open_if(dir, |store| match loading::metadata(store).map_err(unusable)? {
+            StoreMetadata { applied: Some(_), .. } if log.state().is_blank() => {
+                Err(Unusable::Refused(RecoveryError::LogMissing { dir: dir.clone() }))
+            }
+            metadata if metadata.applied < *purged => Err(Unusable::Lost("it is older than the log".to_owned())),
+            _ => store.unreadable().filter(|_| !self.is_last_copy(store)).map_or(Ok(()), |error| Err(error.into())),
+        })?;
+        let (machine, metadata) = match loading::load(&store).map_err(unusable) {
+            Err(Unusable::Lost(why)) if self.is_last_copy(&store) => {
+                warn!(error = why, "the checkpoint is damaged, and there is no other node; reading all that is intact");
+                let (mut machine, metadata) = loading::salvage(&store).map_err(unusable)?;
+                if machine.has_stand_ins()
+                    && log.state().last().map(LogIndex::get) > metadata.applied.map(|id| id.index)
+                {
+                    warn!(
+                        "the entries after the checkpoint are applied without what is lost: their messages may get other ids"
+                    );
+                }
+                let checkpoint = machine.begin_checkpoint().expect("it is the first");
+                store.commit(checkpoint::changes(&checkpoint, &metadata))?;
+                machine.end_checkpoint(&checkpoint);
+                (machine, metadata)
+            }
+            loaded => loaded?,
+        };
+        store.damage().filter(|_| purged.is_none()).map_or(Ok((store, machine, metadata)), |error| Err(error.into()))
+    }
+
+    /// Whether neither the log nor another node has what a store holds.
+    fn is_last_copy(&self, store: &Store) -> bool {
+        let members = || {
+            let mut members = loading::metadata(store).ok()?.membership.membership().nodes().count();
+            for entry in entries(&self.log) {
+                if let EntryPayload::Membership(changed) = entry.ok()?.payload {
+                    members = changed.nodes().count();
+                }
+            }
+            Some(members)
+        };
+        self.purged.is_some() && members() == Some(1)
+    }
+
+    /// Moves whatever is there aside, where an operator can examine it.
+    fn empty_store(&self) -> Result<Store, StoreError> {
+        if !Store::is_blank(&self.dir) {
+            let aside = Store::quarantine(&self.dir)?;
+            warn!("moved the damaged checkpoint to {}", aside.display());
+        }
+        Store::open(&self.dir)
+    }
+}
+
+/// The last entry that a log has purged.
+pub(super) fn purged(log: &Log) -> Result<Option<LogId>, CodecError> {
+    log.state().purged.map(|(_, encoded_id)| codec::decode(&encoded_id)).transpose()
+}
+
+/// All entries of a log. Blocks.
+pub(super) fn entries(log: &Log) -> impl Iterator<Item = io::Result<RaftEntry>> {
+    let state = log.state();
+    (state.first.get()..state.next.get()).map(LogIndex::new).map(|index| {
+        let read = log.read(index, index.next(), None).map_err(io::Error::other)?;
+        codec::decode_entry(index.get(), &read.first().ok_or(io::ErrorKind::NotFound)?.1)
+    })
 }
 
 #[cfg(test)]
@@ -172,6 +331,6 @@ mod tests {
         let RecoveryError::Version { source, .. } = error else { panic!("{error}") };
         assert!(matches!(source, state::CodecError::Version { found: 99, .. }));
         let store = Store::open(&state).expect("still there");
-        assert!(matches!(snapshot::load(&store), Err(SnapshotError::Version(_))));
+        assert!(matches!(loading::load(&store), Err(SnapshotError::Version(_))));
     }
 }

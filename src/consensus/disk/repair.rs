@@ -1,16 +1,25 @@
-//! Replaces damaged rows of the store while the node runs.
+//! Replaces damaged parts of the store while the node runs.
+
+use std::collections::BTreeMap;
+
+use futures_util::{StreamExt, stream};
 
 use super::checkpoint;
 use crate::consensus::Consensus;
+use crate::domain::TopicName;
 use crate::state::rows::PackedKey;
-use crate::state::{MissingMessages, PackedRows, RowContent};
+use crate::state::{Hurt, Machine, MissingMessages, PackedRows, RowContent};
 use crate::storage::{Change, DamagedRow, StoreError};
 
-/// The rows of one repair, which are in memory together.
-const ROWS_MAX: usize = 256;
+/// The rows of one repair, which are in memory together: those of a whole segment.
+const ROWS_MAX: usize = 16 * 1024;
+const BYTES_MAX: u64 = 16 * 1024 * 1024;
+
+/// The rows that are fetched at a time, so that distance doesn't slow a repair.
+const FETCHES_MAX: usize = 32;
 
 /// After this many rows that no node had, the others are left to the next repair.
-const FAILURES_MAX: usize = 4;
+const FAILURES_MAX: usize = 2 * FETCHES_MAX;
 
 impl Consensus {
     /// Repairs some of the rows that are known to be damaged, with the messages that `fetch` finds. Returns how many.
@@ -21,25 +30,36 @@ impl Consensus {
         let replica = &self.inner.replica;
         let lock = replica.lock_store().await;
         let store = replica.store();
-        let damaged = store.damaged_rows(ROWS_MAX);
+        let (mut damaged, mut bytes) = (store.damaged_rows(ROWS_MAX), 0);
+        damaged.retain(|row| {
+            bytes += row.bytes;
+            bytes - row.bytes < BYTES_MAX
+        });
         let (contents, applied): (Vec<_>, _) = replica.read_state(|state| {
-            let content = |DamagedRow { key, next }: &DamagedRow| (*key, state.machine.row_content(key, next.as_ref()));
+            let content =
+                |DamagedRow { key, next, .. }: &DamagedRow| (*key, state.machine.row_content(key, next.as_ref()));
             (damaged.iter().map(content).collect(), state.applied)
         });
         drop(lock);
 
-        let mut repaired: Vec<(PackedKey, PackedRows)> = Vec::new();
-        let mut failures = 0;
+        let (mut repaired, mut wanted): (Vec<(PackedKey, PackedRows)>, _) = (Vec::new(), Vec::new());
         for (key, content) in contents {
             match content {
                 RowContent::Known(rows) => repaired.push((key, rows)),
-                RowContent::Missing(_) if failures == FAILURES_MAX => {}
-                RowContent::Missing(messages) => match fetch(messages).await {
-                    Some(rows) => repaired.push((key, rows)),
-                    None => failures += 1,
-                },
+                RowContent::Missing(messages) => wanted.push((key, messages)),
+                RowContent::Lost => {}
             }
         }
+        let fetch = &fetch;
+        let fetches = stream::iter(wanted).map(|(key, messages)| async move { Some((key, fetch(messages).await?)) });
+        let (mut fetches, mut failures) = (fetches.buffer_unordered(FETCHES_MAX), 0);
+        while failures < FAILURES_MAX
+            && let Some(fetched) = fetches.next().await
+        {
+            failures += usize::from(fetched.is_none());
+            repaired.extend(fetched);
+        }
+        drop(fetches);
         // The new rows lack what was evicted since the last checkpoint, so the store must first know that it was.
         if repaired.is_empty() || !self.checkpoint(applied).await || !checkpoint::has_room(replica).await {
             return Ok(0);
@@ -53,5 +73,23 @@ impl Consensus {
         });
         tokio::task::spawn_blocking(move || store.commit(changes)).await.expect("a commit never panics")?;
         Ok(count)
+    }
+
+    /// Removes the segments that were unreadable at the start, once all that they held is evicted.
+    pub(crate) async fn forget_unreadable(&self) -> Result<(), StoreError> {
+        let (replica, store) = (&self.inner.replica, self.inner.replica.store());
+        if store.unreadable().is_none() || replica.read(Machine::has_stand_ins) {
+            return Ok(());
+        }
+        if self.checkpoint(replica.read_state(|state| state.applied)).await && checkpoint::has_room(replica).await {
+            tokio::task::spawn_blocking(move || store.forget_unreadable()).await.expect("a commit never panics")?;
+        }
+        Ok(())
+    }
+
+    /// The topics that have lost something. Of very many damaged rows, it looks at some.
+    pub(crate) fn hurt_topics(&self) -> BTreeMap<TopicName, Hurt> {
+        let damaged = self.inner.replica.store().damaged_rows(ROWS_MAX);
+        self.inner.replica.read(|machine| machine.hurt_topics(damaged.into_iter().map(|row| (row.key, row.next))))
     }
 }

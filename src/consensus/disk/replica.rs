@@ -11,6 +11,7 @@ use std::time::Instant;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tokio::sync::{Mutex, MutexGuard, watch};
+use tracing::warn;
 
 use super::disk_space::DiskSpace;
 use crate::consensus::revocations::{RevocationWatch, RevocationWatchers};
@@ -18,7 +19,7 @@ use crate::consensus::types::{LogId, RaftEntry, StoredMembership};
 use crate::domain::{LogIndex, NodeId, Position, TokenIdentity};
 use crate::state::log::{Command, Entry, Outcome};
 use crate::state::{Event, Machine};
-use crate::storage::{Store, StoreError};
+use crate::storage::{ScrubOccasion, Store, StoreError};
 
 /// How far this node has applied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -110,6 +111,22 @@ impl Replica {
     #[must_use]
     pub fn store(&self) -> Store {
         self.inner.store.read().expect(LOCK).clone()
+    }
+
+    /// Why some of the retained messages or keys can't be read, if that is so.
+    pub(crate) fn damage(&self) -> Option<StoreError> {
+        let store = self.store();
+        let lacking = || self.read(Machine::has_stand_ins).then(|| store.lacks("what was damaged at the start"));
+        store.damage().or_else(lacking)
+    }
+
+    /// Checks sled's files. The next checkpoint replaces them if they are damaged.
+    pub(crate) async fn scrub_database(&self, occasion: ScrubOccasion) {
+        let store = self.store();
+        match tokio::task::spawn_blocking(move || store.scrub_database(occasion)).await.expect("a scrub never panics") {
+            Ok(()) | Err(StoreError::Replaced) => {}
+            Err(error) => warn!(error = &error as &dyn std::error::Error, "can't scrub the store"),
+        }
     }
 
     /// Watches this node's applied index and message position.
@@ -224,6 +241,7 @@ impl Replica {
     /// resume cursor would receive earlier messages again.
     pub(super) fn publish_progress(&self) {
         self.inner.progress.send_replace(self.read_state(State::progress));
+        self.inner.disk_space.forget_refused_snapshot();
     }
 
     /// Switches to the content of an installed snapshot, within [`Self::lock_store`]. Call [`Self::publish_progress`] afterwards.

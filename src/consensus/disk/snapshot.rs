@@ -2,7 +2,8 @@
 //!
 //! A snapshot is the store's rows (key-value records) at one checkpoint, in the format of an exported file. The
 //! receiver reads it in chunks, at its own pace, and can resume after an interruption. The leader tells a follower to
-//! fetch it and [`install`] it; a node that has lost its store asks for one at startup.
+//! [`receive`] it and [`install`] it; a node that has lost its store asks for one at startup. openraft stops a node whose
+//! installation fails, so all that needs space or may fail is done before it hears of the snapshot.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -13,23 +14,28 @@ use tokio::fs;
 use tokio::io::AsyncWriteExt;
 use tracing::info;
 
+use super::disk_space::DiskSpace;
+use super::loading;
 use super::replica::{Replica, StoreMetadata};
-use crate::consensus::codec::{self, CodecError};
+use crate::consensus::codec::CodecError;
 use crate::consensus::transport::call::AskError;
 use crate::consensus::transport::wire::{ReadSnapshot, SnapshotOffer};
 use crate::consensus::types::SnapshotMeta;
 use crate::rpc::{CallError, Peer};
-use crate::state::{self, Machine, MachineBuilder, RestoreError, rows};
-use crate::storage::{self, Row, Space, Store, StoreError};
+use crate::state::{self, Machine};
+use crate::storage::{self, Import, Space, Store, StoreError};
 
 /// Chunk size. Small enough for its timeout on a slow link, and all the memory that a transfer needs.
 pub(super) const CHUNK_BYTES: usize = 1024 * 1024;
 
 /// Timeout of one chunk. 1 MiB in 10 s is 100 KB/s: with less, a follower could not keep up anyway.
-const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The most that an import writes before it has freed as much of its file.
 const IMPORT_BYTES: u64 = 32 * 1024 * 1024;
+
+/// Why a damaged store that was set aside is removed.
+pub(super) const NEEDS_THE_ROOM: &str = "a snapshot of another node needs the room";
 
 /// A snapshot could not be fetched or installed. Retrying is safe.
 #[derive(Debug, Error)]
@@ -65,30 +71,119 @@ impl From<AskError> for SnapshotError {
     }
 }
 
-/// Fetches an offered snapshot into `dir`, and resumes an earlier attempt. Verifies the whole file, since a power cut may have
-/// damaged the earlier part, and openraft stops the node if a snapshot can't be installed.
-pub(in crate::consensus) async fn fetch(
+impl SnapshotError {
+    pub(in crate::consensus) fn is_disk_full(&self) -> bool {
+        match self {
+            Self::File(error) => matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded),
+            Self::Store(error) => error.is_disk_full(),
+            Self::Source(_)
+            | Self::Wire(_)
+            | Self::Gone
+            | Self::Damaged
+            | Self::Version(_)
+            | Self::Rows(_)
+            | Self::NoOffer => false,
+        }
+    }
+}
+
+/// A snapshot in new files of the store, and the state that it holds. Dropping it removes the files.
+#[derive(Debug)]
+pub(in crate::consensus) struct Received {
+    import: Import,
+    machine: Machine,
+    metadata: StoreMetadata,
+}
+
+impl Received {
+    /// Reads a file, and deletes it. Blocks.
+    pub(super) fn read(store: &Store, file: &Path) -> Result<Self, SnapshotError> {
+        let import = store.begin_import(file);
+        // Delete the file either way: if it is damaged, the next attempt must not resume it.
+        std::fs::remove_file(file)?;
+        let import = import?;
+        let (machine, metadata) = loading::load(import.store())?;
+        Ok(Self { import, machine, metadata })
+    }
+
+    /// Replaces the store's rows.
+    pub(super) async fn put_in_place(self, store: Store) -> Result<(Store, Machine, StoreMetadata), StoreError> {
+        let Self { import, machine, metadata } = self;
+        let finished = tokio::task::spawn_blocking(move || store.finish_import(import));
+        Ok((finished.await.expect("an import never panics")?, machine, metadata))
+    }
+}
+
+/// Fetches an offered snapshot into `dir`, and reads it into new files of the store. Damaged stores that were set aside give way,
+/// if that is enough. `store` is called as late as possible.
+pub(in crate::consensus) async fn receive(
     source: &Peer,
     offer: &SnapshotOffer,
     dir: &Path,
-) -> Result<PathBuf, SnapshotError> {
+    store: impl Fn() -> Result<Store, StoreError>,
+    space: &DiskSpace,
+) -> Result<Received, SnapshotError> {
+    let path = file_for(offer, dir).await?;
+    let fetched = fs::metadata(&path).await.map_or(0, |metadata| metadata.len());
+    let needed = space.needed_for_snapshot(offer.bytes).max(offer.bytes + IMPORT_BYTES.min(offer.bytes));
+    let measure = || Space::of(dir).map(|space| space.free + fetched);
+    let mut room = measure()?;
+    if room < needed {
+        let set_aside = store()?.predecessors();
+        let make_room = move || {
+            if set_aside.bytes().is_some_and(|bytes| room + bytes >= needed) {
+                set_aside.remove(Duration::ZERO, NEEDS_THE_ROOM);
+            }
+        };
+        tokio::task::spawn_blocking(make_room).await.expect("removing never panics");
+        room = measure()?;
+    }
+    let attempt = async {
+        if room < needed {
+            let why = format!("it needs at least {needed} bytes of free space");
+            return Err(io::Error::new(io::ErrorKind::StorageFull, why).into());
+        }
+        fetch(source, offer, &path).await?;
+        let (store, file) = (store()?, path.clone());
+        tokio::task::spawn_blocking(move || Received::read(&store, &file)).await.expect("an import never panics")
+    };
+    match attempt.await {
+        Ok(received) if SnapshotMeta::from(received.metadata.clone()) != offer.meta => {
+            Err(SnapshotError::Rows("they don't match the offer".to_owned()))
+        }
+        Err(error) if error.is_disk_full() => {
+            space.record_refused_snapshot(offer.bytes, (room >= needed).then_some(room));
+            // It may be gone already.
+            let _ = fs::remove_file(&path).await;
+            Err(error)
+        }
+        received => received,
+    }
+}
+
+/// The file in `dir` for this snapshot. Removes those of others.
+async fn file_for(offer: &SnapshotOffer, dir: &Path) -> io::Result<PathBuf> {
     fs::create_dir_all(dir).await?;
     let name: String = offer.digest.iter().take(16).map(|byte| format!("{byte:02x}")).collect();
     let path = dir.join(name);
-    let mut others = fs::read_dir(dir).await?;
-    while let Some(other) = others.next_entry().await? {
-        if other.path() != path {
-            fs::remove_file(other.path()).await?;
+    remove_files(dir, Some(&path)).await.map(|()| path)
+}
+
+/// Removes what transfers have left in `dir`.
+pub(super) async fn remove_files(dir: &Path, kept: Option<&Path>) -> io::Result<()> {
+    let mut files = fs::read_dir(dir).await?;
+    while let Some(file) = files.next_entry().await? {
+        if Some(file.path().as_path()) != kept {
+            fs::remove_file(file.path()).await?;
         }
     }
-    let mut file = fs::OpenOptions::new().create(true).append(true).open(&path).await?;
+    Ok(())
+}
+
+/// Resumes an earlier attempt. Verifies the whole file, since a power cut may have damaged the earlier part.
+async fn fetch(source: &Peer, offer: &SnapshotOffer, path: &Path) -> Result<(), SnapshotError> {
+    let mut file = fs::OpenOptions::new().create(true).append(true).open(path).await?;
     let mut offset = file.metadata().await?.len();
-    let needed = offer.bytes.saturating_sub(offset) + IMPORT_BYTES.min(offer.bytes);
-    if Space::of(dir)?.free < needed {
-        fs::remove_file(&path).await?;
-        let why = format!("it needs {} bytes of free space", offer.bytes);
-        return Err(io::Error::new(io::ErrorKind::StorageFull, why).into());
-    }
     while offset < offer.bytes {
         let chunk = source.ask(&ReadSnapshot { digest: offer.digest, offset }, CHUNK_TIMEOUT).await?;
         let data = chunk.data.ok_or(SnapshotError::Gone)?;
@@ -99,82 +194,26 @@ pub(in crate::consensus) async fn fetch(
         offset += data.len() as u64;
     }
     file.flush().await?;
-    let fetched = path.clone();
+    let fetched = path.to_owned();
     let verified = tokio::task::spawn_blocking(move || storage::verify_export(&fetched));
     if let Err(error) = verified.await.expect("verifying never panics") {
         // The next attempt starts from scratch.
-        fs::remove_file(&path).await?;
+        fs::remove_file(path).await?;
         return Err(match error {
             StoreError::BadExport { .. } => SnapshotError::Damaged,
             error => error.into(),
         });
     }
-    Ok(path)
-}
-
-/// Replaces this node's state, on disk and in memory, by a received snapshot.
-pub(super) async fn install(replica: &Replica, file: PathBuf, meta: &SnapshotMeta) -> io::Result<()> {
-    let _lock = replica.lock_store().await;
-    let old = replica.store();
-    let imported = tokio::task::spawn_blocking(move || import(&old, &file)).await.expect("an import never panics");
-    let (store, machine, checkpoint_meta) = imported.map_err(io::Error::other)?;
-    if SnapshotMeta::from(checkpoint_meta.clone()) != *meta {
-        return Err(io::Error::other("the snapshot does not match the offered metadata"));
-    }
-    info!(entry = meta.last_log_id.map(|last| last.index), "installed a snapshot");
-    replica.replace(machine, checkpoint_meta, store);
     Ok(())
 }
 
-/// Replaces a store's rows by the content of `file`, and reads them.
-pub(super) fn import(store: &Store, file: &Path) -> Result<(Store, Machine, StoreMetadata), SnapshotError> {
-    let store = store.import_and_destroy(file);
-    // Delete the file either way: if it is damaged, the next attempt must not resume it.
-    std::fs::remove_file(file)?;
-    let store = store?;
-    let (machine, checkpoint_meta) = load(&store)?;
-    Ok((store, machine, checkpoint_meta))
-}
-
-/// Reads the state machine and Raft's metadata from a store, without reading its messages.
-pub(in crate::consensus) fn load(store: &Store) -> Result<(Machine, StoreMetadata), SnapshotError> {
-    let before = store.range(&[], &rows::MESSAGE_ROWS.start, false);
-    let after = store.range(&rows::MESSAGE_ROWS.end, &[u8::MAX], false);
-    read_with(before.chain(after), |builder| {
-        store.for_each_summary(RestoreError::Read, |key, summary| builder.summary(key, summary))
-    })
-}
-
-/// Reads the state machine and Raft's metadata from all rows. Without rows, nothing was applied.
-pub(in crate::consensus) fn read(
-    rows: impl Iterator<Item = Result<Row, StoreError>>,
-) -> Result<(Machine, StoreMetadata), SnapshotError> {
-    read_with(rows, |_| Ok(()))
-}
-
-fn read_with(
-    rows: impl Iterator<Item = Result<Row, StoreError>>,
-    add_summaries: impl FnOnce(&mut MachineBuilder) -> Result<(), RestoreError<StoreError>>,
-) -> Result<(Machine, StoreMetadata), SnapshotError> {
-    let mut metadata_row = None;
-    let rows = rows.inspect(|row| {
-        if let Ok((key, value)) = row
-            && *key == [rows::RESERVED_CONSENSUS]
-        {
-            metadata_row = Some(value.clone());
-        }
-    });
-    let machine = MachineBuilder::read(rows).and_then(|mut builder| {
-        add_summaries(&mut builder)?;
-        Ok(builder.finish()?)
-    });
-    let machine = machine.map_err(|error| match error {
-        RestoreError::Read(error) => SnapshotError::Store(error),
-        RestoreError::Row { source: source @ state::CodecError::Version { .. }, .. } => SnapshotError::Version(source),
-        error => SnapshotError::Rows(error.to_string()),
-    })?;
-    let checkpoint_meta = metadata_row.map(|row| codec::decode(&row)).transpose()?.unwrap_or_default();
-    Ok((machine, checkpoint_meta))
+/// Replaces this node's state, on disk and in memory, by a received snapshot.
+pub(super) async fn install(replica: &Replica, received: Received) -> Result<(), StoreError> {
+    let _lock = replica.lock_store().await;
+    let (store, machine, checkpoint_meta) = received.put_in_place(replica.store()).await?;
+    info!(entry = checkpoint_meta.applied.map(|last| last.index), "installed a snapshot");
+    replica.replace(machine, checkpoint_meta, store);
+    Ok(())
 }
 
 #[cfg(test)]
@@ -183,6 +222,7 @@ mod tests {
 
     use super::super::exports::SnapshotExports;
     use super::*;
+    use crate::consensus::codec;
     use crate::consensus::testing::endpoint;
     use crate::consensus::types::LogId;
     use crate::rpc::{Channel, Connection, Target};
@@ -217,21 +257,21 @@ mod tests {
         assert!(offer.bytes > 5 * CHUNK_BYTES as u64);
         let source = source(exports).await;
 
-        let incoming = dir.path().join("incoming");
-        let whole = fetch(&source, &offer, &incoming).await.expect("fetched");
+        let whole = dir.path().join("snapshot");
+        fetch(&source, &offer, &whole).await.expect("fetched");
         let expected = fs::read(&whole).await.expect("there");
         // The length was written, the bytes weren't.
         let torn = [&expected[..CHUNK_BYTES], &[0; CHUNK_BYTES]].concat();
         for left in [&torn[..], &vec![0; expected.len()], &[&expected[..], b"more"].concat()] {
             fs::write(&whole, left).await.expect("written");
-            let error = fetch(&source, &offer, &incoming).await.expect_err("it is damaged");
+            let error = fetch(&source, &offer, &whole).await.expect_err("it is damaged");
             assert!(matches!(error, SnapshotError::Damaged), "{error}");
-            assert_eq!(fetch(&source, &offer, &incoming).await.expect("fetched again"), whole);
+            fetch(&source, &offer, &whole).await.expect("fetched again");
             assert_eq!(fs::read(&whole).await.expect("there"), expected);
         }
         // An intact part is used.
         fs::write(&whole, &expected[..CHUNK_BYTES + 1]).await.expect("written");
-        fetch(&source, &offer, &incoming).await.expect("the rest");
+        fetch(&source, &offer, &whole).await.expect("the rest");
         assert_eq!(fs::read(&whole).await.expect("there"), expected);
     }
 

@@ -10,7 +10,7 @@ use openraft::{EntryPayload, OptionalSend};
 use super::checkpoint::{self, CheckpointOptions};
 use super::exports::SnapshotExports;
 use super::replica::{Replica, StoreMetadata};
-use super::snapshot;
+use super::snapshot::{self, Received};
 use crate::broker::Producer;
 use crate::consensus::types::{LogId, Proposed, SnapshotMeta, StoredMembership, TypeConfig};
 use crate::domain::LogIndex;
@@ -26,12 +26,12 @@ const GROUP_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 pub(in crate::consensus) type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotData>;
 
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(in crate::consensus) enum SnapshotData {
     /// The local checkpoint store, exported only when a follower needs it.
     Store(Store),
-    /// A file from another node.
-    Received(PathBuf),
+    /// From another node.
+    Received(Box<Received>),
 }
 
 #[derive(Debug)]
@@ -117,17 +117,15 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: SnapshotData) -> io::Result<()> {
-        let file = match data {
-            SnapshotData::Received(file) => file,
+        let received = match data {
+            SnapshotData::Received(received) => *received,
             SnapshotData::Store(store) => {
-                let file = self.incoming_dir.join("copy");
-                let copy = file.clone();
-                let export = tokio::task::spawn_blocking(move || store.export(&copy));
-                export.await.expect("an export never panics").map_err(io::Error::other)?;
-                file
+                let (own, file) = (self.replica.store(), self.incoming_dir.join("copy"));
+                let copy = tokio::task::spawn_blocking(move || Received::read(&own, &store.export(&file)?.file));
+                copy.await.expect("an export never panics").map_err(io::Error::other)?
             }
         };
-        snapshot::install(&self.replica, file, meta).await?;
+        snapshot::install(&self.replica, received).await.map_err(io::Error::other)?;
         // There is now a gap between any older exported snapshot and the log.
         self.exports.withdraw_before(meta.last_log_id.map_or(0, |last| last.index));
         self.producer.reset(self.replica.read(Machine::position));

@@ -15,7 +15,7 @@ use openraft::raft::{
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{EntryPayload, OptionalSend};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::call::{AskError, Call};
 use super::peers::Peers;
@@ -42,6 +42,10 @@ const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for fetching and installing a whole snapshot. Then the leader offers it again, and the follower resumes the
 /// download.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+
+/// The pause after a follower has refused a snapshot: this much, and a multiple of what its export took.
+const SNAPSHOT_PAUSE_MIN: Duration = Duration::from_secs(2);
+const SNAPSHOT_PAUSE_FACTOR: u32 = 4;
 
 /// An append whose proposals have this size takes longer to send than it takes to ask whether the follower needs it.
 const PROBE_BYTES_MIN: usize = 1024 * 1024;
@@ -171,9 +175,11 @@ impl Connection {
         if let Err(AskError::Call(error)) = self.peer().ask(&Ping, APPEND_TIMEOUT).await {
             return Err(Unreachable::new(&error).into());
         }
-        let network = &self.network;
+        let (network, begun) = (&self.network, Instant::now());
+        let transfer = network.exports.begin_transfer();
         // A damaged store is being repaired: openraft tries again.
         let offer = network.exports.offer(&network.replica, min_id).await.map_err(|error| Unreachable::new(&error))?;
+        let export_time = begun.elapsed();
         let request = InstallSnapshot { vote, offer, source: network.own_address.clone() };
         let reply = match self.call(&request, SNAPSHOT_TIMEOUT, RPCTypes::InstallSnapshot).await {
             Ok(reply) => reply,
@@ -183,8 +189,17 @@ impl Connection {
             Err(RPCError::RemoteError(error)) => match error.source {},
         };
         match reply {
-            Ok(vote) => Ok(SnapshotResponse::new(vote)),
-            Err(reason) => Err(Unreachable::from_string(reason).into()),
+            Ok(vote) => {
+                transfer.complete();
+                Ok(SnapshotResponse::new(vote))
+            }
+            Err(reason) => {
+                // It may have no room for long. While there is an export, the store can neither free space nor erase.
+                drop(transfer);
+                self.network.exports.remove_older_than(Duration::ZERO);
+                sleep(SNAPSHOT_PAUSE_MIN + export_time * SNAPSHOT_PAUSE_FACTOR).await;
+                Err(Unreachable::from_string(reason).into())
+            }
         }
     }
 }

@@ -1,7 +1,6 @@
 //! Handles Raft's requests from the peer port.
 
 use std::collections::VecDeque;
-use std::io::ErrorKind;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
@@ -17,11 +16,11 @@ use super::call::{Body, Call};
 use super::wire::{
     Append, AppendReply, InstallSnapshot, OpenSnapshot, RaftCall, RequestPreVote, RequestVote, Timed, TransferLeader,
 };
+use crate::consensus::Consensus;
 use crate::consensus::disk::snapshot;
 use crate::consensus::disk::state_machine::{Snapshot, SnapshotData};
 use crate::consensus::timing::runtime::RaftInstant;
 use crate::consensus::types::{Raft, TypeConfig, Vote};
-use crate::consensus::{Consensus, SnapshotError};
 use crate::rpc::{Channel, Replier, Request};
 
 /// Queue capacity of one session (a run of pipelined appends).
@@ -97,14 +96,15 @@ impl Consensus {
             SnapshotData::Store(replica.store())
         } else {
             let source = self.inner.peers.connect(&source, None, Channel::Snapshot);
-            let file = snapshot::fetch(&source, &offer, &self.inner.incoming_dir).await.map_err(|error| {
-                if matches!(&error, SnapshotError::File(error) if error.kind() == ErrorKind::StorageFull) {
-                    replica.disk_space().record_refused_snapshot(offer.bytes);
+            let has_refused = self.refused_snapshot().is_some();
+            let (dir, space) = (&self.inner.incoming_dir, replica.disk_space());
+            let received = Box::pin(snapshot::receive(&source, &offer, dir, || Ok(replica.store()), space)).await;
+            SnapshotData::Received(Box::new(received.map_err(|error| {
+                if !(has_refused && error.is_disk_full()) {
+                    warn!(error = &error as &dyn std::error::Error, "can't fetch the snapshot");
                 }
-                warn!(error = &error as &dyn std::error::Error, "can't fetch the snapshot");
                 error.to_string()
-            })?;
-            SnapshotData::Received(file)
+            })?))
         };
         let snapshot = Snapshot { meta: offer.meta, snapshot };
         let installed = self.inner.raft.install_full_snapshot(vote, snapshot).await;

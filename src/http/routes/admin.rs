@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use super::{cluster, health, metrics_page, revocations};
-use crate::api::admin::{DifferenceBody, DigestBody, TransferBody, VerificationBody};
+use crate::api::admin::{DifferenceBody, DigestBody, MISSING_MESSAGES, TransferBody, VerificationBody};
 use crate::api::cluster::FormatBody;
 use crate::domain::{NodeId, Position};
 use crate::http::access::Caller;
@@ -108,12 +108,13 @@ async fn backup(State(app): State<Arc<App>>) -> Result<Response, Problem> {
             format!("This node can't make a backup now: {}. Try another one.", with_causes(&error)),
         )
     })?;
-    let bytes = backup.bytes();
+    let (bytes, missing_messages) = (backup.bytes, backup.missing_messages);
     let chunks = stream::try_unfold(backup, async |mut backup| {
         backup.next_chunk().await.map(|chunk| (!chunk.is_empty()).then_some((chunk, backup)))
     });
     let mut response = Response::new(Body::from_stream(chunks));
     response.headers_mut().insert(CONTENT_LENGTH, bytes.into());
+    response.headers_mut().insert(MISSING_MESSAGES, missing_messages.into());
     Ok(response)
 }
 

@@ -46,6 +46,7 @@ use tokio_util::task::TaskTracker;
 
 use super::limits::{ClientIp, Remote};
 use super::{Api, App, Metrics, Options};
+use crate::node::Erasure;
 use crate::node::{Bootstrap, CheckpointOptions, ClusterNode, Connections, Node, NodeSettings, Timing, TopicDefaults};
 use crate::state::{DedupWindow, Quotas};
 use crate::trace::Tracer;
@@ -73,6 +74,7 @@ async fn node(adjust: impl FnOnce(&mut NodeSettings)) -> Node {
         keys_max: u64::MAX,
         total_bytes_max: None,
         checkpoint: CheckpointOptions::default(),
+        erasure: Erasure::new(Duration::MAX),
         // Inboxes are the per-user topics `inbox:USER`.
         new_topics: TopicDefaults { inboxes: true, ..TopicDefaults::default() },
         sender_patterns: Vec::new(),

@@ -12,10 +12,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::consensus::Headroom;
 use crate::domain::NodeId;
-use crate::health::Finding;
+use crate::health::{DiskUse, Finding};
 use crate::node::{Node, Role, ticker};
 use crate::state::{Machine, Part};
-use crate::storage::Space;
+use crate::storage::{DeadBytes, Space};
 
 /// The watermark is an eighth of a disk, but no more than the publishes in flight, two checkpoints and a compaction can take.
 const WATERMARK_BYTES_MAX: u64 = 512 * 1024 * 1024;
@@ -46,9 +46,10 @@ impl Disk {
         Self { spare: free.saturating_sub(disk.watermark() + unstored + unstored / 2), ..disk }
     }
 
-    fn headroom(self) -> Headroom {
+    /// `refused_bytes`: the size of a publish for which there should be room.
+    fn headroom(self, refused_bytes: u64) -> Headroom {
         match self.spare {
-            0 => Headroom::None,
+            spare if spare < COPIES * refused_bytes => Headroom::None,
             spare if spare < self.watermark() => Headroom::Low,
             _ => Headroom::Plenty,
         }
@@ -119,7 +120,10 @@ impl Node {
         let (consensus, node) = (&self.inner.consensus, self.inner.consensus.node());
         let kept = consensus.replica().read(Machine::retained_bytes);
         let is_low = |disk: &Disk| disk.spare < disk.watermark() + kept / GROWTH_DIVISOR && !consensus.is_disk_full();
-        let low = self.disk_of(node).filter(is_low).map(|disk| Finding::disk_low(node, disk.free, disk.watermark()));
+        let low = self.disk_of(node).filter(is_low).map(|disk| {
+            let DeadBytes { mixed, held } = consensus.replica().store().dead_bytes();
+            Finding::disk_low(node, DiskUse { free: disk.free, watermark: disk.watermark(), kept, dead: mixed, held })
+        });
         let total_max = self.inner.settings.total_bytes_max;
         let near_limit =
             total_max.filter(|max| kept + kept / GROWTH_DIVISOR > *max).map(|max| Finding::total_limit(kept, max));
@@ -142,7 +146,9 @@ impl Node {
             let Ok(Ok(space)) = tokio::task::spawn_blocking(measure).await else { continue };
             let disk = Disk::new(space, unstored);
             *capacity.own.lock().expect(LOCK) = Some((disk, written));
-            consensus.set_headroom(disk.headroom());
+            let headroom = disk.headroom(capacity.refused_bytes.load(Ordering::Relaxed));
+            consensus.set_headroom(headroom, disk.spare);
+            self.end_stalled_backups(headroom);
             let first_full = self.voters().filter_map(|node| self.measured(node)).map(full_at).min();
             capacity.certain_until.store(first_full.unwrap_or(u64::MAX), Ordering::Relaxed);
         }

@@ -13,10 +13,11 @@
 //! | `capacity` | refuses publishes before disks are full |
 //! | `repair` | finds damage on this node's disk, and repairs it from other nodes |
 //! | `verify` | checks that all nodes hold the same data |
-//! | `disaster_recovery` | backups, and recovery of a cluster that lost its majority |
+//! | `backup`, `disaster_recovery` | backups; a new cluster from one, or after the majority is lost |
 //! | `wire` | the calls between nodes that these need |
 
 pub(super) mod admin_command;
+pub(super) mod backup;
 pub(super) mod balance;
 pub(super) mod bootstrap;
 pub(super) mod capacity;

@@ -22,6 +22,7 @@ use crate::health::{
 };
 use crate::node::{ClusterView, Fault, Node, NodeState, NodeView, Role, ticker};
 use crate::rpc::{Channel, Endpoint};
+use crate::storage::lacks_descriptors;
 use crate::text::with_causes;
 
 /// Consecutive samples without leader contact before a node reports it. A shorter gap is just an election.
@@ -148,14 +149,16 @@ impl Node {
         let consensus = &self.inner.consensus;
         let findings = [
             consensus.is_disk_full().then(|| Finding::disk_full(consensus.node())),
-            consensus.is_disk_stalled().then(|| Finding::disk_stalled(consensus.node())),
+            (consensus.is_disk_stalled() || lacks_descriptors())
+                .then(|| Finding::disk_stalled(consensus.node(), lacks_descriptors())),
             consensus.other_cluster().map(|other| Finding::two_clusters(consensus.node(), other)),
             self.rollout_finding(),
-            self.damage_finding(),
+            self.backup_finding(),
             self.presence_log_finding(),
             self.settings_finding(),
         ];
-        let (findings, disk) = (findings.into_iter().flatten().chain(self.capacity_findings()), self.own_disk());
+        let findings = findings.into_iter().flatten().chain(self.store_findings()).chain(self.capacity_findings());
+        let disk = self.own_disk();
         let formats = self.reported_formats().into_iter().map(|(node, format)| (node.get(), format)).collect();
         let (has_leader_contact, stalled_term) = (consensus.has_leader_contact(), self.stalled_term());
         let (return_times, upgraded_at) = (self.return_times_after_restart(), Some(self.upgraded_at()));

@@ -1,30 +1,45 @@
 //! Finds damaged messages on this node's disk, and fetches them from other nodes.
 
+use std::collections::BTreeMap;
 use std::error::Error;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
 use super::wire::ReadMessages;
-use crate::domain::Position;
+use crate::consensus::Obstacle;
+use crate::domain::{Position, TopicName};
 use crate::health::Finding;
-use crate::node::{HistoryQuery, Node};
+use crate::node::{HistoryQuery, Inner, Node};
 use crate::rpc::Channel;
-use crate::state::{self, MissingMessages, PackedRows};
+use crate::state::{self, Hurt, MissingMessages, PackedRows};
+use crate::storage::{ScrubOccasion, StoreError};
 use crate::text::with_causes;
 
 /// The pace of a scrub: a tenth of what a small cloud volume delivers.
 const SCRUB_BYTES_PER_SECOND: u32 = 16 * 1024 * 1024;
 
-/// The pause between two scrubs is this many times as long as one took, and at least a minute: nine hours for 5 GB.
+/// The pause between two scrubs is this many times as long as one took, and at least six hours: nine for 5 GB.
 const SCRUB_PAUSE_FACTOR: u32 = 100;
-const SCRUB_PAUSE_MIN: Duration = Duration::from_secs(60);
+const SCRUB_PAUSE_MIN: Duration = Duration::from_secs(6 * 60 * 60);
 
 /// How often damage is looked for, and a repair that has failed is retried.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(1);
 
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The topics that a finding names.
+const NAMED_TOPICS_MAX: usize = 50;
+
+#[derive(Debug, Default)]
+pub(in crate::node) struct Upkeep {
+    /// Ends the pause of the scrub: damage seldom comes alone.
+    has_new_damage: Notify,
+    /// The disk space of the damaged stores that were set aside, if there are any.
+    set_aside_bytes: watch::Sender<Option<u64>>,
+}
 
 impl Node {
     /// Reads the whole store again and again, slowly, beginning at the start of the node.
@@ -47,31 +62,85 @@ impl Node {
                     }
                 }
             }
-            sleep(SCRUB_PAUSE_MIN.max(started.elapsed() * SCRUB_PAUSE_FACTOR)).await;
+            let pause = SCRUB_PAUSE_MIN.max(started.elapsed() * SCRUB_PAUSE_FACTOR);
+            let _ = timeout(pause, self.inner.upkeep.has_new_damage.notified()).await;
+            // Last, since the start has read all of it.
+            self.inner.consensus.replica().scrub_database(ScrubOccasion::Regular).await;
         }
     }
 
-    /// Repairs what readers and the scrub have found damaged.
+    /// Repairs what readers and the scrub have found damaged, and looks after what the start has set aside.
     pub(in crate::node) async fn repair(self) {
-        let consensus = &self.inner.consensus;
+        let Inner { consensus, upkeep, settings, .. } = &*self.inner;
         loop {
+            upkeep.set_aside_bytes.send_replace(consensus.tend_set_aside(settings.erasure).await);
             sleep(REPAIR_INTERVAL).await;
-            while let Some(damage) = consensus.replica().store().damage() {
-                match consensus.repair(|missing| self.fetch_messages(missing)).await {
-                    Ok(0) => break,
-                    Ok(rows) => info!(rows, error = &damage as &dyn Error, "repaired the store"),
-                    Err(error) => {
-                        warn!(error = &error as &dyn Error, "can't repair the store");
-                        break;
-                    }
-                }
+            if let Err(error) = self.repair_known_damage().await {
+                warn!(error = &error as &dyn Error, "can't repair the store");
             }
         }
     }
 
-    pub(super) fn damage_finding(&self) -> Option<Finding> {
+    /// The disk space of the damaged stores that were set aside, if there are any.
+    pub(crate) fn set_aside_bytes(&self) -> Option<u64> {
+        *self.inner.upkeep.set_aside_bytes.borrow()
+    }
+
+    /// What is wrong with this node's files.
+    pub(super) fn store_findings(&self) -> impl Iterator<Item = Finding> + use<> {
+        let (consensus, node) = (&self.inner.consensus, self.inner.consensus.node());
+        let damage = consensus.replica().damage().or_else(|| consensus.replica().store().database_damage());
+        let damaged = damage.map(|damage| {
+            let cause = format!("{}{}", with_causes(&damage), name_topics(&consensus.hurt_topics()));
+            Finding::store_damaged(node, cause, self.is_alone())
+        });
+        let set_aside = self.set_aside_bytes().map(|bytes| Finding::store_set_aside(node, bytes));
+        let overdue = consensus.erasure_obstacle(self.inner.settings.erasure).map(|obstacle| {
+            let advice = match obstacle {
+                Obstacle::Damage => "They share a file with damaged messages: get those back, or give them up.",
+                Obstacle::Export => "A backup or a snapshot is reading their files: let it finish, or stop it.",
+                Obstacle::Log => "Its log can't be purged: check its disk space, and that all nodes keep up.",
+                Obstacle::Disk => {
+                    "Its disk is too slow or too full to rewrite their files: free space, or raise the setting."
+                }
+            };
+            Finding::erase_overdue(node, advice)
+        });
+        [damaged, set_aside, overdue].into_iter().flatten()
+    }
+
+    /// Whether no other node can have a copy.
+    pub(in crate::node) fn is_alone(&self) -> bool {
+        self.other_members().next().is_none()
+    }
+
+    /// Those of these topics that have lost messages after a position for good, as far as that is known.
+    pub(in crate::node) fn lost_after(
+        &self,
+        topics: impl Iterator<Item = TopicName>,
+        after: Position,
+    ) -> Vec<TopicName> {
         let consensus = &self.inner.consensus;
-        Some(Finding::store_damaged(consensus.node(), with_causes(&consensus.replica().store().damage()?)))
+        if !self.is_alone() || consensus.replica().damage().is_none() {
+            return Vec::new();
+        }
+        let hurt = consensus.hurt_topics();
+        topics.filter(|topic| matches!(hurt.get(topic), Some(Hurt::Messages { last, .. }) if *last > after)).collect()
+    }
+
+    async fn repair_known_damage(&self) -> Result<(), StoreError> {
+        let consensus = &self.inner.consensus;
+        while let Some(damage) = consensus.replica().store().damage() {
+            let store = consensus.replica().store();
+            if tokio::task::spawn_blocking(move || store.assess_damage()).await.expect("a scrub never panics")? {
+                self.inner.upkeep.has_new_damage.notify_one();
+            }
+            match consensus.repair(|missing| self.fetch_messages(missing)).await? {
+                0 => return consensus.forget_unreadable().await,
+                rows => info!(rows, error = &damage as &dyn Error, "repaired the store"),
+            }
+        }
+        Ok(())
     }
 
     async fn fetch_messages(&self, missing: MissingMessages) -> Option<PackedRows> {
@@ -94,4 +163,15 @@ impl Node {
         let query = HistoryQuery { after, before: Some(positions.end), limit: usize::MAX, reverse: false };
         self.history(&topic, query).await.map(|page| state::pack_for_repair(&page.messages)).unwrap_or_default()
     }
+}
+
+/// For the cause of a finding, which only operators see.
+fn name_topics(topics: &BTreeMap<TopicName, Hurt>) -> String {
+    let name = |(topic, hurt): (&TopicName, &Hurt)| match hurt {
+        Hurt::Messages { intact, .. } => format!("{:?} (the newest {intact} are intact)", topic.as_str()),
+        Hurt::Keys => format!("{:?} (only idempotency keys)", topic.as_str()),
+    };
+    let mut names: Vec<_> = topics.iter().take(NAMED_TOPICS_MAX).map(name).collect();
+    names.extend((topics.len() > names.len()).then(|| format!("and {} more", topics.len() - names.len())));
+    if names.is_empty() { String::new() } else { format!(". Topics: {}", names.join(", ")) }
 }

@@ -118,8 +118,15 @@ impl Node {
             while after < newest {
                 let page = read(after, PAGE);
                 let end = page.slots.last().filter(|_| page.more).map_or(newest, MessageSource::position);
-                let Some(messages) = history::load(replica, page.slots).await? else { continue };
-                after = end;
+                let loaded = match history::load(replica, page.slots).await {
+                    // Streams learn of the lost ones from `Node::lost_after`.
+                    Err(error) if error.is_damage() && self.is_alone() => {
+                        history::load_up_to_damage(replica, read(after, PAGE).slots).await?
+                    }
+                    loaded => loaded?.map(|messages| (messages, None)),
+                };
+                let Some((messages, last_lost)) = loaded else { continue };
+                after = last_lost.unwrap_or(end);
                 for message in messages {
                     if let Some(envelope) = Envelope::of(&message) {
                         index.updates.insert(message.position, envelope);

@@ -66,7 +66,8 @@ impl Node {
         let Some(position) = position else { return Some(ResumePoint { start: Start::Earliest, is_complete: false }) };
         let is_whole = |machine: &Machine| filter.hub_topics().all(|topic| machine.gap(&topic, position).is_none());
         let start = Start::Cursor(Cursor { epoch: self.epoch(), position });
-        Some(ResumePoint { start, is_complete: self.inner.consensus.replica().read(is_whole) })
+        let is_intact = self.lost_after(filter.hub_topics(), position).is_empty();
+        Some(ResumePoint { start, is_complete: is_intact && self.inner.consensus.replica().read(is_whole) })
     }
 
     /// Adds subscriptions to the hub topic's presence. No grace period: a client that reconnects is a new subscriber.

@@ -3,12 +3,12 @@
 //! A page and the gaps before it are read from the same state, and the page is sent whole or not at all. So a message is
 //! never sent after a gap that includes it: each gap stands for one hole of its topic.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::{Phase, Stream};
 use crate::broker::Chunk;
-use crate::broker::frame;
+use crate::broker::frame::{self, GapReason};
 use crate::domain::{Message, Position, TopicName};
 use crate::node::history::{self, ReadError};
 use crate::state::{Gap, Machine, MessageRef, MessageSource, Missed, Page, PageLimit};
@@ -48,7 +48,14 @@ impl Stream {
             last = positions.get(count - 1).copied().unwrap_or(last);
             page
         } else {
-            let Some(messages) = history::load(replica, sources).await? else { return Ok(()) };
+            let loaded = match history::load(replica, sources).await {
+                // With other nodes, the stream ends: the client resumes on one of them, or here after the repair.
+                Err(error) if error.is_damage() && self.node.is_alone() => {
+                    return Box::pin(self.pass_damage(gap_reason)).await;
+                }
+                loaded => loaded?,
+            };
+            let Some(messages) = loaded else { return Ok(()) };
             if self.is_revoked() {
                 return Ok(());
             }
@@ -65,6 +72,33 @@ impl Stream {
         }
         self.position = last;
         Ok(())
+    }
+
+    /// Sends the next page up to its first lost messages, or else a gap for those.
+    async fn pass_damage(&mut self, gap_reason: GapReason) -> Result<(), ReadError> {
+        let replica = self.node.inner.consensus.replica();
+        let (sources, gaps) = replica.read(|machine| self.plan_page(machine));
+        let Some(first) = sources.first().map(MessageSource::position) else { return Ok(()) };
+        let loaded = history::load_up_to_damage(replica, sources).await?;
+        let Some((messages, last_lost)) = loaded.filter(|_| !self.is_revoked()) else { return Ok(()) };
+        self.announce_gaps(gap_reason, gaps, false, first);
+        if let Some(last) = messages.last().map(|message| message.position) {
+            self.pass(last);
+            let page = self.encode_page(&messages);
+            self.push_page(page);
+            self.position = last;
+        } else if let Some(last) = last_lost {
+            let topics: Vec<_> = self.pass(last).into_iter().collect();
+            self.announce_gap(self.cursor(), GapReason::Retention, &topics, last.next());
+            self.position = last;
+        }
+        Ok(())
+    }
+
+    /// Takes the messages up to a position out of the backlog. Returns their topics.
+    fn pass(&mut self, last: Position) -> BTreeSet<TopicName> {
+        let covered = self.backlog.partition_point(|message| message.position <= last);
+        self.backlog.drain(..covered).map(|message| message.topic).collect()
     }
 
     /// Whether the stream ends because it has reached its limit of history bytes.

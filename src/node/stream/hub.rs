@@ -34,6 +34,8 @@ pub(super) struct HubStream {
     pub(super) is_complete: bool,
     /// The updates up to here that pass the filter have been located.
     searched: Position,
+    /// Whether it has reported updates that damage has destroyed. The index lacks them.
+    has_reported_damage: bool,
     _subscriptions: Box<[PresenceGuard]>,
 }
 
@@ -56,6 +58,7 @@ impl Node {
             control_events,
             is_complete,
             searched: Position::ZERO,
+            has_reported_damage: false,
             _subscriptions: self.register_active_subscriptions(subscriptions),
         };
         // No limit on history: if a publisher reuses an id, a client that is cut off would resume at the same update forever.
@@ -73,6 +76,8 @@ impl Stream {
             return Ok(());
         }
         (self.backlog, hub.searched) = self.node.next_updates(&hub.filter, after, upto, self.payer).await?;
+        let damaged = self.node.lost_after(hub.filter.hub_topics().filter(|_| !hub.has_reported_damage), after);
+        hub.has_reported_damage |= !damaged.is_empty();
         // Read after the search, to include updates that were evicted during it.
         let (gaps, next) = self.node.inner.consensus.replica().read(|machine| {
             let gap = |topic: &TopicName| Some((topic.clone(), machine.gap(topic, after)?));
@@ -83,6 +88,9 @@ impl Stream {
             (self.selection.topics.iter().filter_map(gap).collect(), next.unwrap_or(upto.next()))
         });
         self.announce_gaps(gap_reason, gaps, false, next);
+        if !damaged.is_empty() {
+            self.announce_gap(self.cursor(), GapReason::Retention, &damaged, next);
+        }
         Ok(())
     }
 }

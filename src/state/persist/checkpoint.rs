@@ -85,6 +85,16 @@ impl Machine {
         })
     }
 
+    /// Makes the next checkpoint write every row that isn't packed, for a store that has lost some.
+    pub(crate) fn touch_all_rows(&mut self) {
+        self.topics.touch(self.topics.all().map(|topic| topic.id).collect(), []);
+        self.tombstones.rows.touch();
+        self.access.tickets.rows.touch();
+        self.access.revocations.rows.touch();
+        self.presence.rows.touch();
+        self.policies.0.touch();
+    }
+
     /// To be called when the checkpoint is in the store. Its payloads are freed when it is dropped, which keeps this call
     /// short.
     pub fn end_checkpoint(&mut self, checkpoint: &Checkpoint) {

@@ -2,9 +2,11 @@
 
 pub(super) mod checkpoint;
 pub(super) mod digest;
+pub(crate) mod eviction;
 pub(super) mod expiring_map;
 pub(super) mod packing;
 pub(super) mod repair;
 pub(super) mod restore;
 pub(super) mod row_set;
 pub mod rows;
+pub(super) mod salvage;

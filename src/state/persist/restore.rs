@@ -96,9 +96,9 @@ impl Machine {
 #[derive(Debug)]
 pub(crate) struct MachineBuilder {
     format: FormatVersion,
-    meta: MetaRow,
+    pub(super) meta: MetaRow,
     policy_count: u64,
-    topics: BTreeMap<TopicId, TopicBuilder>,
+    pub(super) topics: BTreeMap<TopicId, TopicBuilder>,
     tombstones: Tombstones,
     access: Access,
     presence: Presence,
@@ -109,9 +109,9 @@ pub(crate) struct MachineBuilder {
 
 /// A topic while its messages and keys are being read.
 #[derive(Debug)]
-struct TopicBuilder {
-    topic: Topic,
-    row: TopicRow,
+pub(super) struct TopicBuilder {
+    pub(super) topic: Topic,
+    pub(super) row: TopicRow,
 }
 
 impl MachineBuilder {
@@ -326,6 +326,7 @@ impl MachineBuilder {
             window: DedupWindow::default(),
             lost_changes: LostChanges::default(),
             lost_keys: LostKeys::unknown_up_to(meta.time),
+            stand_ins: BTreeMap::new(),
             recent_digests: RecentDigests::default(),
         })
     }

@@ -93,6 +93,11 @@ impl<T: Clone + Serialize> RowSet<T> {
         self.changed.len()
     }
 
+    /// Counts all rows as changed.
+    pub(in crate::state) fn touch(&mut self) {
+        self.changed.extend(self.rows.keys());
+    }
+
     /// The changes since the last call, or since the state machine was restored.
     pub(in crate::state) fn take_changes(&mut self) -> Changes<T> {
         let changed = std::mem::take(&mut self.changed);

@@ -73,6 +73,8 @@ impl Machine {
         let topic = self.topics.get(name)?;
         let start = topic.seq_after(range.after);
         let end = range.before.map_or(u64::MAX, |before| topic.retained.partition_point(|meta| meta.position < before));
+        // A stand-in may come later than its message. Reading it fails, where leaving it out would be silence.
+        let end = if topic.retained.get(end).is_some_and(MessageMeta::is_stand_in) { end + 1 } else { end };
         let messages = topic.retained.range(start..end).map(|meta| (topic, meta));
         Some(if range.reverse { self.page(messages.rev(), limit) } else { self.page(messages, limit) })
     }

@@ -5,6 +5,7 @@ mod fuzz;
 mod properties;
 mod replica;
 mod restore;
+mod salvage;
 mod scale;
 mod scripts;
 

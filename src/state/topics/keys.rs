@@ -32,7 +32,13 @@ impl IdempotencyRecord {
         Self { key, fingerprint, position, seq, created_at }
     }
 
-    fn digest(&self) -> Digest {
+    /// For a [lost](crate::state::persist::salvage) key. It matches no publish.
+    pub(in crate::state) fn stand_in(created_at: Timestamp) -> Self {
+        let (key, fingerprint) = IdempotencyKey::unmatchable();
+        Self { key, fingerprint, position: Position::ZERO, seq: Seq::new(0), created_at }
+    }
+
+    pub(in crate::state) fn digest(&self) -> Digest {
         let Self { key, fingerprint, position, seq, created_at } = self;
         let checksum = crc32c::crc32c_append(crc32c::crc32c(key.as_str().as_bytes()), fingerprint.as_bytes());
         Digest::of([checksum.into(), position.get(), seq.get(), created_at.as_millis()])

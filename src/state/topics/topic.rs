@@ -81,6 +81,16 @@ impl MessageMeta {
         }
     }
 
+    /// For a [lost](crate::state::persist::salvage) message.
+    pub(in crate::state) fn stand_in(position: Position, created_at: Timestamp) -> Self {
+        Self { position, created_at, size_bytes: 0, checksum: 0 }
+    }
+
+    /// A value has at least a byte.
+    pub(in crate::state) fn is_stand_in(&self) -> bool {
+        self.size_bytes == 0
+    }
+
     #[cfg(test)]
     pub(super) fn of_size(position: Position, size_bytes: u32) -> Self {
         Self { position, created_at: Timestamp::default(), size_bytes, checksum: 0 }
@@ -354,7 +364,7 @@ impl Topic {
         self.closed && self.settings.expiry != Expiry::Never
     }
 
-    fn published_at(&self) -> Timestamp {
+    pub(in crate::state) fn published_at(&self) -> Timestamp {
         self.retained.newest().map_or(self.evicted.created_at, |meta| meta.created_at)
     }
 

@@ -210,6 +210,14 @@ impl TopicMap {
         }
     }
 
+    /// Makes the next checkpoint write the rows of some topics, and delete those of others that don't exist.
+    pub(in crate::state) fn touch(&mut self, ids: Vec<TopicId>, deleted: impl IntoIterator<Item = TopicId>) {
+        for id in ids {
+            self.by_id.get_mut(&id).into_iter().for_each(|topic| mark_changed(&mut self.changed, topic));
+        }
+        self.deleted.extend(deleted);
+    }
+
     /// Topic rows that a checkpoint would change now.
     pub(in crate::state) fn changed_rows(&self) -> usize {
         self.changed.len() + self.deleted.len()

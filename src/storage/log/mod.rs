@@ -23,8 +23,8 @@
 //!   nothing else.
 //! - A segment is complete on disk before the next one begins. Segments are deleted oldest first, after the purge record
 //!   that covers them is on disk.
-//! - After a failed write or fsync nothing more is written, and all callers get the error. Only a write to a full disk is
-//!   retried until there is space: to callers it looks like a slow disk. The log also fails within two seconds if its newest
+//! - After a failed write or fsync nothing more is written, and all callers get the error. Only a lack of space or
+//!   descriptors is waited out: to callers it looks like a slow disk. The log also fails within two seconds if its newest
 //!   segment is deleted or unmounted.
 //! - Opening repairs one thing: it cuts off a torn last write that was never acknowledged. The log refuses to open with any
 //!   other damage, and names the file and the offset. Nothing is skipped.
@@ -131,11 +131,12 @@ impl Log {
         let (found, watermark) = recovery::recover(dir, &options)?;
         let end = found.end;
         let segment = found.segments.values().next_back().map(Arc::clone).expect("a log has a segment");
-        let shared = Arc::new(Shared::new(found, options.cache_bytes));
+        let shared = Arc::new(Shared::new(found, &options));
         let writer = Writer {
             shared: Arc::clone(&shared),
             dir: dir.to_path_buf(),
             options,
+            file: segment.open()?,
             segment,
             end,
             synced_len: end,
@@ -148,6 +149,11 @@ impl Log {
         let writer = thread::Builder::new().name("repl-log".into()).spawn(move || writer.run());
         let writer = Some(writer.map_err(LogError::io("start the writer of", dir))?);
         Ok(Self { handle: Arc::new(Handle { shared, writer }) })
+    }
+
+    /// Whether a directory has a log, or a part of one.
+    pub(crate) fn exists(dir: &Path) -> bool {
+        recovery::exists(dir)
     }
 
     /// Appends entries, which can be read when this returns. Their indexes must be consecutive and follow the last one. An
@@ -216,6 +222,26 @@ impl Log {
     #[must_use]
     pub fn last_before(&self, segments: u64) -> Option<LogIndex> {
         self.handle.shared.last_index_before_newest(segments)
+    }
+
+    /// For how long the newest segment has had a record, if it has one.
+    pub(crate) fn newest_segment_age(&self) -> Option<Duration> {
+        self.handle.shared.written_since().map(|since| since.elapsed())
+    }
+
+    /// Closes the newest segment soon: only closed ones can be deleted.
+    pub(crate) fn roll(&self) {
+        self.handle.shared.roll();
+    }
+
+    /// The entry to purge up to, to delete the segments that were closed before this time.
+    pub(crate) fn last_closed_before(&self, time: Instant) -> Option<LogIndex> {
+        self.handle.shared.last_index_closed_before(time)
+    }
+
+    /// When the oldest segment was closed, if it is.
+    pub(crate) fn oldest_closed_at(&self) -> Option<Instant> {
+        self.handle.shared.oldest_closed_at()
     }
 
     /// Becomes `Some` when a write or fsync has failed. Then the node must stop.

@@ -5,15 +5,17 @@ use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::{Instant, SystemTime};
 
 use tracing::warn;
 
 use super::LogOptions;
 use super::error::LogError;
 use super::record::Frame;
-use super::segment::{self, Header, Location, Segment};
+use super::segment::{self, Closed, Header, Location, Segment};
 use super::view::{LogState, LogView, TailCache};
 use super::watermark::{LogOffset, WatermarkFile};
+use crate::storage::durable::as_instant;
 
 /// A log that was read from disk.
 pub(super) struct Recovered {
@@ -24,6 +26,8 @@ pub(super) struct Recovered {
     pub(super) disk_bytes: u64,
     /// The length of the last segment. All of it is on disk.
     pub(super) end: u64,
+    /// The last segment has no record from before this time. `None` if it has none of its own.
+    pub(super) written_since: Option<Instant>,
     /// The number of the first segment.
     first_segment: u64,
 }
@@ -54,16 +58,22 @@ pub(super) fn recover(dir: &Path, options: &LogOptions) -> Result<(Recovered, Wa
     Ok((found, watermark))
 }
 
+/// Whether `dir` has any file of a log.
+pub(super) fn exists(dir: &Path) -> bool {
+    segment::list(dir).is_ok_and(|numbers| !numbers.is_empty()) || WatermarkFile::path(dir).exists()
+}
+
 /// Creates a new log.
 fn create(dir: &Path) -> Result<Recovered, LogError> {
     let state = LogState::default();
-    let (segment, end) = Segment::create(dir, 1, 0, &state)?;
+    let (segment, _, end) = Segment::create(dir, 1, 0, &state)?;
     Ok(Recovered {
         tail: TailCache::new(state.clone()),
         written: LogView::new(state),
         segments: BTreeMap::from([(1, Arc::new(segment))]),
         disk_bytes: end,
         end,
+        written_since: None,
         first_segment: 1,
     })
 }
@@ -91,6 +101,10 @@ fn read(
         if !acceptable {
             return Err(segment.damaged(scan.end as u64, "no intact record begins here"));
         }
+        let metadata = fs::metadata(&segment.path).map_err(LogError::io("inspect", &segment.path))?;
+        // What the file system doesn't know counts as old.
+        let [created, modified] =
+            [metadata.created(), metadata.modified()].map(|time| as_instant(time.unwrap_or(SystemTime::UNIX_EPOCH)));
         if number == last {
             match recorded {
                 Some(recorded) if recorded > (LogOffset { segment: number, bytes: scan.end as u64 }) => {
@@ -105,6 +119,9 @@ fn read(
             so_far.check_no_entries_missing(dir)?;
             segment::sync_dir(dir)?;
             truncate_and_sync(&segment, &bytes, &scan, options)?;
+            so_far.written_since = (scan.end > scan.body).then_some(created.min(modified));
+        } else {
+            segment.closed.get_or_init(|| Closed { bytes: scan.end as u64, at: modified });
         }
         so_far.end = scan.end as u64;
         so_far.disk_bytes += so_far.end;
@@ -154,6 +171,7 @@ impl Recovered {
             segments: BTreeMap::new(),
             disk_bytes: 0,
             end: 0,
+            written_since: None,
             first_segment: header.number,
         }
     }
@@ -203,7 +221,7 @@ impl Recovered {
 /// though it can be read: after a kill it may be only in the page cache, and after a failed fsync the kernel may consider its
 /// pages clean. So it is written again before it is synced.
 fn truncate_and_sync(segment: &Segment, bytes: &[u8], scan: &Scan, options: &LogOptions) -> Result<(), LogError> {
-    let rest = bytes.get(scan.end..).unwrap_or_default();
+    let (file, rest) = (segment.open()?, bytes.get(scan.end..).unwrap_or_default());
     if !rest.is_empty() {
         if let Some(last) = rest.iter().rposition(|byte| *byte != 0) {
             warn!(
@@ -213,9 +231,9 @@ fn truncate_and_sync(segment: &Segment, bytes: &[u8], scan: &Scan, options: &Log
                 segment.path.display()
             );
         }
-        segment.file.set_len(scan.end as u64).map_err(LogError::io("truncate", &segment.path))?;
+        file.set_len(scan.end as u64).map_err(LogError::io("truncate", &segment.path))?;
     }
     let unsynced = bytes.get(scan.synced_len..scan.end).unwrap_or_default();
-    segment.file.write_all_at(unsynced, scan.synced_len as u64).map_err(LogError::io("write", &segment.path))?;
-    (options.sync)(&segment.file).map_err(LogError::io("sync", &segment.path))
+    file.write_all_at(unsynced, scan.synced_len as u64).map_err(LogError::io("write", &segment.path))?;
+    (options.sync)(&file).map_err(LogError::io("sync", &segment.path))
 }

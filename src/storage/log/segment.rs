@@ -13,6 +13,8 @@ use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+use std::time::Instant;
 
 use bytes::Bytes;
 
@@ -20,6 +22,7 @@ use super::error::LogError;
 use super::record::{Frame, Record};
 use super::view::LogState;
 use crate::domain::LogIndex;
+use crate::storage::descriptors;
 use crate::storage::durable::sync_directory;
 
 /// The only version that this build reads and writes.
@@ -39,12 +42,20 @@ pub(super) struct Location {
     pub(super) bytes: usize,
 }
 
+/// Only the writer keeps a file open, so that a long log takes no descriptors from clients.
 #[derive(Debug)]
 pub(super) struct Segment {
     pub(super) number: u64,
     pub(super) path: PathBuf,
-    pub(super) file: File,
     pub(super) salt: u32,
+    /// Set when the next segment begins.
+    pub(super) closed: OnceLock<Closed>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Closed {
+    pub(super) bytes: u64,
+    pub(super) at: Instant,
 }
 
 /// The fixed-length beginning of a segment.
@@ -112,14 +123,14 @@ fn take<const N: usize>(bytes: &mut &[u8]) -> Result<[u8; N], BadHeader> {
 }
 
 impl Segment {
-    /// Creates a segment that begins in `state`, durably. Returns the offset of its body. Update the
+    /// Creates a segment that begins in `state`, durably. Returns its file and the offset of its body. Update the
     /// [watermark](super::watermark) (the last fsynced offset) before anything in it is acknowledged.
     pub(super) fn create(
         dir: &Path,
         number: u64,
         previous_bytes: u64,
         state: &LogState,
-    ) -> Result<(Self, u64), LogError> {
+    ) -> Result<(Self, File, u64), LogError> {
         let salt = fastrand::u32(..);
         let mut repeated = Vec::new();
         for record in state.records() {
@@ -131,25 +142,20 @@ impl Segment {
         let path = path(dir, number);
         let temp = path.with_extension(TEMP_EXTENSION);
         // Overwrites one that a crash has left.
-        let file = OpenOptions::new()
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .open(&temp)
-            .map_err(LogError::io("create", &temp))?;
+        let create = || OpenOptions::new().write(true).create(true).truncate(true).open(&temp);
+        let file = descriptors::when_available(create).map_err(LogError::io("create", &temp))?;
         file.write_all_at(&[header.encode(), repeated].concat(), 0).map_err(LogError::io("write", &temp))?;
         file.sync_all().map_err(LogError::io("sync", &temp))?;
         fs::rename(&temp, &path).map_err(LogError::io("rename", &path))?;
         sync_dir(dir)?;
-        Ok((Self { number, path, file, salt }, body))
+        Ok((Self { number, path, salt, closed: OnceLock::new() }, file, body))
     }
 
-    /// Fails if its path no longer leads to it. Writes and fsyncs go on succeeding in a directory that was deleted or
+    /// Fails if its path no longer leads to `file`. Writes and fsyncs go on succeeding in a directory that was deleted or
     /// lazily unmounted, but the next start would not find them.
-    pub(super) fn look_up(&self) -> Result<(), LogError> {
+    pub(super) fn look_up(&self, file: &File) -> Result<(), LogError> {
         let id = |metadata: fs::Metadata| (metadata.dev(), metadata.ino());
-        let is_gone = match (self.file.metadata().map(id), fs::metadata(&self.path).map(id)) {
+        let is_gone = match (file.metadata().map(id), fs::metadata(&self.path).map(id)) {
             (Ok(open), Ok(found)) => open != found,
             // Other errors may pass. If they concern the file, a write reports them.
             (_, found) => found.is_err_and(|error| error.kind() == io::ErrorKind::NotFound),
@@ -161,10 +167,9 @@ impl Segment {
         Ok(())
     }
 
-    /// Opens a segment and reads all of it.
+    /// Reads all of a segment.
     pub(super) fn load(dir: &Path, number: u64) -> Result<(Self, Header, Vec<u8>), LogError> {
         let path = path(dir, number);
-        let file = OpenOptions::new().read(true).write(true).open(&path).map_err(LogError::io("open", &path))?;
         let bytes = fs::read(&path).map_err(LogError::io("read", &path))?;
         let header = match Header::decode(&bytes) {
             Ok(header) if header.number == number => header,
@@ -172,13 +177,18 @@ impl Segment {
             Err(BadHeader::Damaged) => return Err(damaged(&path, 0, "its header is damaged")),
             Err(BadHeader::Version(found)) => return Err(LogError::Version { file: path, found }),
         };
-        Ok((Self { number, path, file, salt: header.salt }, header, bytes))
+        Ok((Self { number, path, salt: header.salt, closed: OnceLock::new() }, header, bytes))
+    }
+
+    pub(super) fn open(&self) -> Result<File, LogError> {
+        let open = || OpenOptions::new().read(true).write(true).open(&self.path);
+        descriptors::when_available(open).map_err(LogError::io("open", &self.path))
     }
 
     /// Reads the payload of the entry `index`, whose record is at `location`.
-    pub(super) fn read(&self, index: LogIndex, location: Location) -> Result<Bytes, LogError> {
+    pub(super) fn read(&self, file: &File, index: LogIndex, location: Location) -> Result<Bytes, LogError> {
         let mut bytes = vec![0; location.bytes];
-        self.file.read_exact_at(&mut bytes, location.offset).map_err(LogError::io("read", &self.path))?;
+        file.read_exact_at(&mut bytes, location.offset).map_err(LogError::io("read", &self.path))?;
         match Frame::find(&bytes, self.salt).and_then(|frame| frame.read()) {
             Some(Record::Entry { index: found, payload }) if found == index => Ok(payload),
             _ => Err(self.damaged(location.offset, "the entry is damaged")),

@@ -1,6 +1,7 @@
 //! The state shared by the write-ahead log's callers and its writer thread.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::fs::File;
 use std::io;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
@@ -9,12 +10,12 @@ use bytes::Bytes;
 use tokio::sync::watch;
 use tracing::error;
 
-use super::LogMetrics;
 use super::error::{LogError, LogFailure};
 use super::record::Record;
 use super::recovery::Recovered;
 use super::segment::{Location, Segment};
 use super::view::{LogState, LogView, TailCache};
+use super::{LogMetrics, LogOptions};
 use crate::domain::LogIndex;
 
 /// Called once with whether everything queued before it is durable.
@@ -28,6 +29,7 @@ pub(super) struct Shared {
     failed: watch::Sender<Option<LogFailure>>,
     full: watch::Sender<Option<String>>,
     cache_bytes: u64,
+    segment_bytes: u64,
 }
 
 struct State {
@@ -43,6 +45,10 @@ struct State {
     queued: u64,
     /// Records written since the log was opened.
     records_written: u64,
+    /// When the newest segment got its first record.
+    written_since: Option<Instant>,
+    /// Whether the writer is to begin a new segment.
+    rolls: bool,
     closing: bool,
     /// Whether a full disk fails the log instead of being retried.
     fail_when_full: bool,
@@ -66,6 +72,8 @@ pub(super) struct Batch {
     pub(super) records: Vec<Record>,
     /// To be called when the records are durable. If it is empty, no fsync is needed yet.
     pub(super) waiting: VecDeque<Done>,
+    /// Whether a new segment begins after them.
+    pub(super) rolls: bool,
 }
 
 /// A written batch.
@@ -83,7 +91,7 @@ enum Source {
 }
 
 impl Shared {
-    pub(super) fn new(found: Recovered, cache_bytes: u64) -> Self {
+    pub(super) fn new(found: Recovered, options: &LogOptions) -> Self {
         let metrics = LogMetrics { disk_bytes: found.disk_bytes, ..LogMetrics::default() };
         Self {
             state: Mutex::new(State {
@@ -94,6 +102,8 @@ impl Shared {
                 callbacks: 0,
                 queued: 0,
                 records_written: 0,
+                written_since: found.written_since,
+                rolls: false,
                 closing: false,
                 fail_when_full: false,
                 writing_since: None,
@@ -103,7 +113,8 @@ impl Shared {
             wake: Condvar::new(),
             failed: watch::Sender::new(None),
             full: watch::Sender::new(None),
-            cache_bytes,
+            cache_bytes: options.cache_bytes,
+            segment_bytes: options.segment_bytes,
         }
     }
 
@@ -213,13 +224,15 @@ impl Shared {
         to_exclusive: LogIndex,
         max_bytes: Option<u64>,
     ) -> Result<Vec<(LogIndex, Bytes)>, LogError> {
-        let plan = self.lock().plan(from, to_exclusive, max_bytes.unwrap_or(u64::MAX));
-        plan.into_iter()
-            .map(|(index, source)| match source {
-                Source::Memory(payload) => Ok((index, payload)),
-                Source::Disk(segment, location) => Ok((index, segment.read(index, location)?)),
-            })
-            .collect()
+        loop {
+            let plan = self.lock().plan(from, to_exclusive, max_bytes.unwrap_or(u64::MAX));
+            let first = plan.first().map(|(index, _)| *index);
+            match read_planned(plan) {
+                // A purge may have deleted its file.
+                Err(_) if first.is_some_and(|first| first < self.lock().tail.state.first) => {}
+                read => return read,
+            }
+        }
     }
 
     /// As [`Self::read`], if all of them are in memory.
@@ -238,6 +251,16 @@ impl Shared {
             .collect()
     }
 
+    pub(super) fn written_since(&self) -> Option<Instant> {
+        self.lock().written_since
+    }
+
+    /// Has the writer begin a new segment.
+    pub(super) fn roll(&self) {
+        self.lock().rolls = true;
+        self.wake.notify_one();
+    }
+
     /// Ends the writer when the queue is empty.
     pub(super) fn close(&self) {
         self.lock().closing = true;
@@ -249,7 +272,7 @@ impl Shared {
     pub(super) fn next_batch(&self, bytes_max: usize, wait_max: Duration) -> Option<Batch> {
         let waits = |state: &mut State| {
             state.writing_since = None;
-            state.callbacks == 0 && !state.closing
+            state.callbacks == 0 && !state.rolls && !state.closing
         };
         let waited = self.wake.wait_timeout_while(self.lock(), wait_max, waits);
         let (mut state, waited) = waited.expect("nothing panics while holding the lock");
@@ -257,7 +280,7 @@ impl Shared {
         if waited.timed_out() {
             return Some(Batch::default());
         }
-        let mut batch = Batch::default();
+        let mut batch = Batch { rolls: std::mem::take(&mut state.rolls), ..Batch::default() };
         let mut bytes = 0;
         while let Some(work) = state.queue.pop_front() {
             match work {
@@ -275,7 +298,7 @@ impl Shared {
                 }
             }
         }
-        (!batch.records.is_empty() || !batch.waiting.is_empty()).then_some(batch)
+        (!batch.records.is_empty() || !batch.waiting.is_empty() || batch.rolls).then_some(batch)
     }
 
     pub(super) fn record_written(&self, written: &Written<'_>) {
@@ -288,6 +311,9 @@ impl Shared {
             state.metrics.disk_bytes += location.bytes as u64;
         }
         state.records_written += written.records.len() as u64;
+        if state.written_since.is_none() && !written.records.is_empty() {
+            state.written_since = Some(Instant::now());
+        }
         if let Some(took) = written.fsync {
             state.metrics.fsyncs.record(took);
             (state.last_fsync, state.writing_since) = (took, Some(Instant::now()));
@@ -304,6 +330,7 @@ impl Shared {
     pub(super) fn add_segment(&self, segment: Arc<Segment>, bytes: u64) {
         let mut state = self.lock();
         state.metrics.disk_bytes += bytes;
+        (state.written_since, state.rolls) = (None, false);
         state.segments.insert(segment.number, segment);
     }
 
@@ -317,20 +344,32 @@ impl Shared {
         (oldest < needed).then(|| Arc::clone(segment))
     }
 
-    /// The last entry that precedes the newest `segments` segments.
+    /// The last entry that precedes the newest `segments` segments. One that was closed early counts as a part of one.
     pub(super) fn last_index_before_newest(&self, segments: u64) -> Option<LogIndex> {
-        let state = self.lock();
-        let (newest, _) = state.segments.last_key_value()?;
-        let kept_from = (newest + 1).saturating_sub(segments);
-        let older = state.written.entries.partition_point(|location| location.segment < kept_from);
-        let older = u64::try_from(older).ok()?.checked_sub(1)?;
-        Some(LogIndex::new(state.written.first_index().get() + older))
+        let (state, mut wanted) = (self.lock(), segments.saturating_mul(self.segment_bytes));
+        let is_older = |segment: &&Arc<Segment>| {
+            let bytes = segment.closed.get().map_or(u64::MAX, |closed| closed.bytes).min(self.segment_bytes);
+            let left = wanted.saturating_sub(bytes);
+            std::mem::replace(&mut wanted, left) == 0
+        };
+        state.last_index_up_to(state.segments.values().rev().find(is_older)?)
     }
 
-    pub(super) fn remove_segment(&self, number: u64, bytes: u64) {
+    /// The last entry in the segments that were closed before this time.
+    pub(super) fn last_index_closed_before(&self, time: Instant) -> Option<LogIndex> {
+        let state = self.lock();
+        let is_old = |segment: &&Arc<Segment>| segment.closed.get().is_some_and(|closed| closed.at < time);
+        state.last_index_up_to(state.segments.values().rfind(is_old)?)
+    }
+
+    pub(super) fn oldest_closed_at(&self) -> Option<Instant> {
+        Some(self.lock().segments.values().next()?.closed.get()?.at)
+    }
+
+    pub(super) fn remove_segment(&self, segment: &Segment) {
         let mut state = self.lock();
-        state.segments.remove(&number);
-        state.metrics.disk_bytes -= bytes;
+        state.segments.remove(&segment.number);
+        state.metrics.disk_bytes -= segment.closed.get().map_or(0, |closed| closed.bytes);
     }
 
     /// Accepts nothing from now on, and calls all callbacks with the error.
@@ -353,7 +392,28 @@ impl Shared {
     }
 }
 
+/// Has one file open at a time.
+fn read_planned(plan: Vec<(LogIndex, Source)>) -> Result<Vec<(LogIndex, Bytes)>, LogError> {
+    let mut open: Option<(u64, File)> = None;
+    let read = |(index, source)| match source {
+        Source::Memory(payload) => Ok((index, payload)),
+        Source::Disk(segment, location) => {
+            let same = open.take().filter(|(number, _)| *number == segment.number);
+            let file = same.map_or_else(|| segment.open(), |(_, file)| Ok(file))?;
+            let (_, file) = open.insert((segment.number, file));
+            Ok((index, segment.read(file, index, location)?))
+        }
+    };
+    plan.into_iter().map(read).collect()
+}
+
 impl State {
+    /// The last entry that is in this segment or an older one.
+    fn last_index_up_to(&self, segment: &Segment) -> Option<LogIndex> {
+        let older = self.written.entries.partition_point(|location| location.segment <= segment.number);
+        Some(LogIndex::new(self.written.first_index().get() + (older as u64).checked_sub(1)?))
+    }
+
     fn validation_error(&self, records: &[Record]) -> Option<io::Error> {
         if records.iter().any(|record| record.body_bytes() > Record::BODY_BYTES_MAX) {
             return Some(io::Error::new(io::ErrorKind::InvalidInput, "the record is too long"));

@@ -1,6 +1,7 @@
 //! The writer thread.
 
 use std::collections::VecDeque;
+use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
@@ -10,7 +11,7 @@ use std::time::{Duration, Instant};
 use super::LogOptions;
 use super::error::LogError;
 use super::record::Record;
-use super::segment::{self, Location, Segment};
+use super::segment::{self, Closed, Location, Segment};
 use super::shared::{Batch, Done, Shared, Written};
 use super::watermark::{LogOffset, WatermarkFile};
 
@@ -20,6 +21,7 @@ pub(super) struct Writer {
     pub(super) dir: PathBuf,
     pub(super) options: LogOptions,
     pub(super) segment: Arc<Segment>,
+    pub(super) file: File,
     /// Where the last record of the segment ends.
     pub(super) end: u64,
     pub(super) synced_len: u64,
@@ -62,18 +64,22 @@ impl Writer {
         }
     }
 
-    fn store(&mut self, Batch { records, waiting }: Batch) -> Result<(), LogError> {
+    fn store(&mut self, Batch { records, waiting, rolls }: Batch) -> Result<(), LogError> {
         self.waiting = waiting;
         if self.looked_up.elapsed() >= LOOKUP_INTERVAL {
             self.looked_up = Instant::now();
-            self.segment.look_up()?;
+            self.segment.look_up(&self.file)?;
         }
-        if records.is_empty() && self.waiting.is_empty() {
+        if records.is_empty() && self.waiting.is_empty() && !rolls {
             return Ok(());
         }
-        self.write_when_there_is_space(&records)?;
+        self.when_there_is_space(|writer| writer.write(&records))?;
         while let Some(done) = self.waiting.pop_front() {
             done(Ok(()));
+        }
+        if rolls {
+            self.delete_purged()?;
+            self.when_there_is_space(Self::roll)?;
         }
         self.delete_purged()
     }
@@ -83,9 +89,9 @@ impl Writer {
     }
 
     /// Retries while the disk is full, with the same bytes at the same offset. To callers it looks like a slow disk.
-    fn write_when_there_is_space(&mut self, records: &[Record]) -> Result<(), LogError> {
+    fn when_there_is_space(&mut self, write: impl Fn(&mut Self) -> Result<(), LogError>) -> Result<(), LogError> {
         loop {
-            let written = self.write(records);
+            let written = write(self);
             let disk_full = written.as_ref().err().filter(|error| error.is_disk_full());
             if !self.shared.wait_for_space(disk_full) {
                 return written;
@@ -108,7 +114,7 @@ impl Writer {
                 bytes: self.buffer.len() - start,
             });
         }
-        self.segment.file.write_all_at(&self.buffer, self.end).map_err(LogError::io("write", &self.segment.path))?;
+        self.file.write_all_at(&self.buffer, self.end).map_err(LogError::io("write", &self.segment.path))?;
         self.end += self.buffer.len() as u64;
         self.preallocate();
         self.buffer.shrink_to(Self::BATCH_BYTES_MAX);
@@ -132,15 +138,15 @@ impl Writer {
         }
         self.allocated += zeros.len() as u64;
         // This is optional. If there is a real problem, the next write reports it.
-        let _ = self.segment.file.write_all_at(zeros, self.end);
+        let _ = self.file.write_all_at(zeros, self.end);
     }
 
     /// Removes the preallocated zeros, durably.
     fn trim(&mut self) -> Result<(), LogError> {
         if self.allocated > self.end {
-            self.segment.file.set_len(self.end).map_err(LogError::io("truncate", &self.segment.path))?;
+            self.file.set_len(self.end).map_err(LogError::io("truncate", &self.segment.path))?;
             self.allocated = self.end;
-            self.segment.file.sync_all().map_err(LogError::io("sync", &self.segment.path))?;
+            self.file.sync_all().map_err(LogError::io("sync", &self.segment.path))?;
         }
         Ok(())
     }
@@ -151,7 +157,7 @@ impl Writer {
             return Ok(None);
         }
         let start = Instant::now();
-        (self.options.sync)(&self.segment.file).map_err(LogError::io("sync", &self.segment.path))?;
+        (self.options.sync)(&self.file).map_err(LogError::io("sync", &self.segment.path))?;
         self.synced_len = self.end;
         let took = start.elapsed();
         match self.watermark.record(LogOffset { segment: self.segment.number, bytes: self.end }) {
@@ -169,11 +175,12 @@ impl Writer {
         self.trim()?;
         self.shared.record_progress();
         let state = self.shared.written_state();
-        let (segment, body_offset) = Segment::create(&self.dir, self.segment.number + 1, self.end, &state)?;
+        let (segment, file, body_offset) = Segment::create(&self.dir, self.segment.number + 1, self.end, &state)?;
         self.shared.record_progress();
         self.watermark.record_durably(LogOffset { segment: segment.number, bytes: body_offset })?;
         self.shared.record_progress();
-        self.segment = Arc::new(segment);
+        self.segment.closed.get_or_init(|| Closed { bytes: self.end, at: Instant::now() });
+        (self.segment, self.file) = (Arc::new(segment), file);
         self.end = body_offset;
         self.synced_len = body_offset;
         self.allocated = body_offset;
@@ -186,9 +193,8 @@ impl Writer {
         while self.synced_len == self.end
             && let Some(segment) = self.shared.purged_segment()
         {
-            let bytes = segment.file.metadata().map_err(LogError::io("inspect", &segment.path))?.len();
             segment::delete(&self.dir, segment.number)?;
-            self.shared.remove_segment(segment.number, bytes);
+            self.shared.remove_segment(&segment);
             self.shared.record_progress();
         }
         Ok(())

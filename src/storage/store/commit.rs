@@ -1,18 +1,14 @@
 //! Commits: new segments first, then one sled batch with the other rows and the manifest.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::ops::{Range, RangeInclusive};
 use std::sync::{MutexGuard, PoisonError};
 use std::time::Instant;
 
-use super::database::Batch;
+use super::database::{Batch, SledChanges};
 use super::segments::{Edit, Update};
 use super::{Change, Store, StoreError, layout};
 use crate::state::rows::packed_key;
-
-/// Rows to write to sled. `None` deletes one.
-type SledChanges = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
 
 /// What only the one writer uses.
 #[derive(Debug)]
@@ -22,6 +18,10 @@ pub(super) struct Writer {
     pub(super) generation: u64,
     /// When it was last replaced by a copy.
     pub(super) copied_at: Option<Instant>,
+    /// Whether sled writes to a file from before the start that was not scrubbed since.
+    pub(super) is_reopened: bool,
+    /// The numbers of segments that the manifest doesn't name. They are kept while one that it names is unreadable.
+    pub(super) leftovers: Vec<u64>,
 }
 
 /// Whether commits are possible.
@@ -41,7 +41,7 @@ impl Store {
     /// [`StoreError::Replaced`]. After [`StoreError::Io`], or any error of sled, further commits may be refused.
     pub fn commit(&self, changes: impl IntoIterator<Item = Change>) -> Result<(), StoreError> {
         let mut writer = self.write()?;
-        let (update, rows) = self.prepare(changes)?;
+        let (update, rows) = self.prepare(changes, |keys| self.database().keys(keys))?;
         self.complete(&mut writer, update, rows)
     }
 
@@ -50,8 +50,12 @@ impl Store {
         matches!(self.write(), Err(StoreError::Io { .. }))
     }
 
-    /// Writes the packed rows to new segments, and collects the others.
-    fn prepare(&self, changes: impl IntoIterator<Item = Change>) -> Result<(Update, SledChanges), StoreError> {
+    /// Writes the packed rows to new segments, and collects the others. `in_sled` finds the keys of those in a range.
+    pub(super) fn prepare(
+        &self,
+        changes: impl IntoIterator<Item = Change>,
+        in_sled: impl Fn(&Range<Vec<u8>>) -> Result<Vec<Vec<u8>>, StoreError>,
+    ) -> Result<(Update, SledChanges), StoreError> {
         let segments = self.segments();
         let (mut edit, mut rows) = (Edit::new(&segments, &self.inner.directory), SledChanges::new());
         for change in changes {
@@ -65,11 +69,13 @@ impl Store {
                     None => drop(rows.insert(key, None)),
                 },
                 Change::DeleteRange { keys, keep_last } => {
-                    let mut keys = half_open(&keys);
-                    let found = self.database().keys(&keys)?;
+                    let (last, mut keys) = (keys.end(), half_open(&keys));
+                    let found = in_sled(&keys)?;
                     if keep_last {
-                        let packed = segments.index.range(&keys).next_back().map(|(key, _)| key.to_vec());
-                        keys.end = packed.max(found.last().cloned()).unwrap_or_default();
+                        let packed = segments.index.range(&keys).next_back();
+                        // It is kept for the record at the end of the range, and begins with earlier ones.
+                        packed.filter(|(key, _)| key != last.as_slice()).inspect(|(_, place)| edit.shorten(*place));
+                        keys.end = packed.map(|(key, _)| key.to_vec()).max(found.last().cloned()).unwrap_or_default();
                     }
                     rows.extend(found.into_iter().filter(|key| *key < keys.end).map(|key| (key, None)));
                     edit.delete_range(&keys);
@@ -92,7 +98,7 @@ impl Store {
         database.apply(batch.clone())?;
         database.sync()?;
         database.rebalance(batch)?;
-        let emptied = self.inner.segments.write().unwrap_or_else(PoisonError::into_inner).apply(update);
+        let emptied = self.segments_mut().apply(update);
         drop(database);
         self.database().sync()?;
         drop(emptied);

@@ -2,23 +2,27 @@
 //!
 //! ```text
 //! lock        held by the process that uses the store
-//! building    a database that is being filled
+//! building    a database that is being filled, or a copy of the current one while it is opened
+//! temp-<n>    the database of an import that is not in place yet, or a copy for the scrub
 //! state-<n>   the database with the highest number is the current one
 //! segments/   the segments that it names, and those that are being written or still read
 //! ```
 //!
 //! So one rename replaces the whole store. Leftovers of a crash are removed when the store is opened.
 
-use std::ffi::OsStr;
+use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 
 use super::error::StoreError;
-use crate::storage::durable::{DirectoryLock, create_directory, parent, sync_directory};
+use crate::storage::durable::{DirectoryLock, create_directory, sync_directory};
 
 const STAGING: &str = "building";
+const TEMPORARY: &str = "temp-";
 const STATE: &str = "state-";
 const SEGMENTS: &str = "segments";
 const SEGMENT_SUFFIX: &str = ".rows";
@@ -28,7 +32,16 @@ const SEGMENT_SUFFIX: &str = ".rows";
 pub(super) struct Directory {
     path: PathBuf,
     last_segment: AtomicU64,
+    retired: Mutex<BTreeMap<u64, Retired>>,
     _lock: DirectoryLock,
+}
+
+/// A segment that no manifest names any more, and whose file something still reads.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Retired {
+    pub(super) bytes: u64,
+    /// See [`super::segments::Usage::unswept_since`].
+    pub(super) unswept_since: Instant,
 }
 
 impl Directory {
@@ -37,7 +50,16 @@ impl Directory {
         create_directory(path).map_err(StoreError::io("cannot create", path))?;
         let lock = DirectoryLock::acquire(path).map_err(StoreError::io("cannot lock", path))?;
         let lock = lock.ok_or_else(|| StoreError::Locked { dir: path.to_owned() })?;
-        Ok(Self { path: path.to_owned(), last_segment: AtomicU64::new(0), _lock: lock })
+        Ok(Self { path: path.to_owned(), last_segment: AtomicU64::new(0), retired: Mutex::default(), _lock: lock })
+    }
+
+    /// Whether there is neither a database nor a segment at this path.
+    pub(super) fn is_blank(path: &Path) -> bool {
+        let has_none = |found: io::Result<Vec<u64>>| match found {
+            Ok(numbers) => numbers.is_empty(),
+            Err(error) => error.kind() == io::ErrorKind::NotFound,
+        };
+        has_none(numbers(path, STATE, "")) && has_none(numbers(&path.join(SEGMENTS), "", SEGMENT_SUFFIX))
     }
 
     pub(super) fn path(&self) -> &Path {
@@ -46,7 +68,7 @@ impl Directory {
 
     /// The number of the current database.
     pub(super) fn newest(&self) -> Result<Option<u64>, StoreError> {
-        self.numbers().map(|numbers| numbers.into_iter().max()).map_err(StoreError::io("cannot read", &self.path))
+        Ok(numbers(&self.path, STATE, "").map_err(StoreError::io("cannot read", &self.path))?.into_iter().max())
     }
 
     pub(super) fn database_path(&self, number: u64) -> PathBuf {
@@ -60,9 +82,14 @@ impl Directory {
         Ok(staging)
     }
 
-    /// Makes the new database, which must be synced, the current one. It may be open: sled keeps its files open.
-    pub(super) fn install(&self, number: u64) -> Result<(), StoreError> {
-        fs::rename(self.path.join(STAGING), self.database_path(number))
+    /// A path that nothing else uses, for a database.
+    pub(super) fn temporary_path(&self) -> PathBuf {
+        self.path.join(format!("{TEMPORARY}{}", self.next_segment()))
+    }
+
+    /// Makes a new database, which must be synced, the current one. It may be open: sled keeps its files open.
+    pub(super) fn install(&self, new: &Path, number: u64) -> Result<(), StoreError> {
+        fs::rename(new, self.database_path(number))
             .and_then(|()| sync_directory(&self.path))
             .map_err(StoreError::io("cannot put the new database in place", &self.path))
     }
@@ -71,7 +98,7 @@ impl Directory {
     pub(super) fn remove_leftovers(&self, current: u64) -> Result<(), StoreError> {
         let remove_all = || {
             remove(&self.path.join(STAGING))?;
-            for number in self.numbers()?.into_iter().filter(|number| *number != current) {
+            for number in numbers(&self.path, STATE, "")?.into_iter().filter(|number| *number != current) {
                 remove(&self.database_path(number))?;
             }
             sync_directory(&self.path)
@@ -79,27 +106,40 @@ impl Directory {
         remove_all().map_err(StoreError::io("cannot remove old databases", &self.path))
     }
 
+    /// Removes the databases at temporary paths. None may be in use.
+    pub(super) fn remove_temporary(&self) -> Result<(), StoreError> {
+        let remove_one = |number: &u64| remove(&self.path.join(format!("{TEMPORARY}{number}")));
+        let removed = numbers(&self.path, TEMPORARY, "").and_then(|numbers| numbers.iter().try_for_each(remove_one));
+        removed.map_err(StoreError::io("cannot remove old databases", &self.path))
+    }
+
     pub(super) fn segment_path(&self, number: u64) -> PathBuf {
         self.path.join(SEGMENTS).join(format!("{number:016}{SEGMENT_SUFFIX}"))
     }
 
-    /// Removes the segments that aren't needed. Must be called before a new one is made.
-    pub(super) fn retain_segments(&self, is_needed: impl Fn(u64) -> bool) -> Result<(), StoreError> {
+    /// The numbers of the segments that are on disk and not `named`. Must be called before a new one is made.
+    pub(super) fn other_segments(&self, named: &[u64]) -> Result<Vec<u64>, StoreError> {
         let dir = self.path.join(SEGMENTS);
-        let retain = || {
-            create_directory(&dir)?;
-            for entry in fs::read_dir(&dir)? {
-                let name = entry?.file_name();
-                let number = name.to_str().and_then(|name| name.strip_suffix(SEGMENT_SUFFIX)?.parse().ok());
-                let Some(number) = number else { continue };
-                self.last_segment.fetch_max(number, Ordering::Relaxed);
-                if !is_needed(number) {
-                    fs::remove_file(dir.join(name))?;
-                }
-            }
-            Ok(())
-        };
-        retain().map_err(StoreError::io("cannot remove old segments from", &dir))
+        if !named.is_empty() && !dir.exists() {
+            return Err(self.damaged(format!("{} is missing", dir.display())));
+        }
+        let found = create_directory(&dir).and_then(|()| numbers(&dir, "", SEGMENT_SUFFIX));
+        let found = found.map_err(StoreError::io("cannot read", &dir))?;
+        self.last_segment.fetch_max(found.iter().chain(named).copied().max().unwrap_or(0), Ordering::Relaxed);
+        Ok(found.into_iter().filter(|number| named.binary_search(number).is_err()).collect())
+    }
+
+    pub(super) fn remove_segment(&self, number: u64) -> Result<(), StoreError> {
+        let path = self.segment_path(number);
+        match fs::remove_file(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed.map_err(StoreError::io("cannot remove", &path)),
+        }
+    }
+
+    /// By the numbers of their segments.
+    pub(super) fn retired(&self) -> MutexGuard<'_, BTreeMap<u64, Retired>> {
+        self.retired.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The number for a new segment.
@@ -113,32 +153,21 @@ impl Directory {
         sync_directory(&dir).map_err(StoreError::io("cannot sync", &dir))
     }
 
-    /// Renames the whole directory. Returns its new path.
-    pub(super) fn quarantine(self) -> Result<PathBuf, StoreError> {
-        let mut number = 1_u64;
-        let target = loop {
-            let mut name = self.path.file_name().unwrap_or(OsStr::new("state")).to_owned();
-            name.push(format!("-damaged-{number}"));
-            let target = self.path.with_file_name(name);
-            if !target.exists() {
-                break target;
-            }
-            number += 1;
-        };
-        fs::rename(&self.path, &target)
-            .and_then(|()| sync_directory(parent(&target)))
-            .map_err(StoreError::io("cannot rename", &self.path))?;
-        Ok(target)
+    pub(super) fn damaged(&self, what: String) -> StoreError {
+        StoreError::Damaged { dir: self.path.clone(), what }
     }
+}
 
-    fn numbers(&self) -> io::Result<Vec<u64>> {
-        let mut numbers = Vec::new();
-        for entry in fs::read_dir(&self.path)? {
-            let name = entry?.file_name();
-            numbers.extend(name.to_str().and_then(|name| name.strip_prefix(STATE)?.parse::<u64>().ok()));
-        }
-        Ok(numbers)
+/// The numbers in the names of a directory that have this prefix and suffix.
+fn numbers(dir: &Path, prefix: &str, suffix: &str) -> io::Result<Vec<u64>> {
+    let mut numbers = Vec::new();
+    for entry in fs::read_dir(dir)? {
+        let name = entry?.file_name();
+        numbers.extend(
+            name.to_str().and_then(|name| name.strip_prefix(prefix)?.strip_suffix(suffix)?.parse::<u64>().ok()),
+        );
     }
+    Ok(numbers)
 }
 
 fn remove(dir: &Path) -> io::Result<()> {

@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 
 use thiserror::Error;
 
+use crate::storage::descriptors;
+
 #[derive(Debug, Error)]
 pub enum StoreError {
     /// It is already open, in this process or another one.
@@ -51,6 +53,10 @@ impl StoreError {
     pub(crate) fn is_disk_full(&self) -> bool {
         let is_full = |kind| matches!(kind, io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
         matches!(self, Self::Io { source, .. } if is_full(source.kind()))
+    }
+
+    pub(crate) fn lacks_descriptors(&self) -> bool {
+        matches!(self, Self::Io { source, .. } if descriptors::is_lack(source))
     }
 
     /// For `map_err`: adds the failed action and the path.

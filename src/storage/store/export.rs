@@ -65,6 +65,10 @@ impl Block {
         Self { bytes: vec![0; Self::HEADER_BYTES], rows: 0 }
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.rows == 0
+    }
+
     pub(super) fn is_full(&self) -> bool {
         self.bytes.len() >= Self::HEADER_BYTES + BLOCK_BYTES
     }

@@ -1,11 +1,16 @@
-//! A store as of one commit, which reads like an [exported file](super::export) without being one.
+//! A store as of one commit, which reads like an [exported file](super::export) without being one. It has
+//! [nothing that is evicted](super::trim).
 
 use std::io::Write;
+use std::ops::Range;
 use std::path::Path;
 
 use super::export::{self, Block, Export, Trailer};
-use super::segments::Segments;
+use super::scrub::ignore_damage;
+use super::segments::{RowRef, Segments};
+use super::trim::Trimmer;
 use super::{Row, Store, StoreError, layout};
+use crate::state::eviction::{self, LeftOut};
 use crate::storage::durable::write_atomically;
 
 /// How much of an export is written at once.
@@ -17,6 +22,8 @@ const WRITE_BYTES: usize = 1024 * 1024;
 pub(crate) struct FrozenRows {
     in_sled: Vec<Row>,
     segments: Segments,
+    /// Whether the rows of topics say that all damaged rows are evicted.
+    skips_damage: bool,
 }
 
 /// The export of [`FrozenRows`]. Its blocks are encoded whenever they are read.
@@ -34,16 +41,16 @@ pub(crate) struct VirtualExport {
 
 impl Store {
     /// # Errors
-    /// [`StoreError::Damaged`], also if a packed row is known to be; [`StoreError::Replaced`], [`StoreError::Io`].
+    /// [`StoreError::Damaged`], [`StoreError::Replaced`], [`StoreError::Io`].
     pub(crate) fn freeze(&self) -> Result<FrozenRows, StoreError> {
         let _commits_wait = self.write()?;
-        self.damage().map_or(Ok(()), Err)?;
         let mut in_sled = Vec::new();
-        self.for_each_chunk_in_sled(|rows| {
+        let read = self.for_each_chunk_in_sled(|rows| {
             in_sled.extend(rows);
             Ok(())
-        })?;
-        Ok(FrozenRows { in_sled, segments: self.segments().clone() })
+        });
+        read.inspect_err(|error| self.note_database_damage(error))?;
+        Ok(FrozenRows { in_sled, segments: self.segments().clone(), skips_damage: false })
     }
 
     /// Writes all rows to one file, durably. An existing file is replaced when the new one is complete. Commits and readers go
@@ -52,6 +59,7 @@ impl Store {
     /// # Errors
     /// [`StoreError::Damaged`], [`StoreError::Replaced`], [`StoreError::Io`].
     pub fn export(&self, file: &Path) -> Result<Export, StoreError> {
+        self.damage().map_or(Ok(()), Err)?;
         let export = self.freeze()?.export()?;
         write_atomically(file, |out| export.write_to(out)).map_err(|error| {
             error.downcast().unwrap_or_else(|error| StoreError::io("cannot export to", file)(error))
@@ -61,6 +69,24 @@ impl Store {
 }
 
 impl FrozenRows {
+    /// Lets each topic begin after the last of its messages that can't be read, and likewise its keys. Reads all rows.
+    ///
+    /// # Errors
+    /// [`StoreError::Io`].
+    pub(crate) fn leave_out_damage(&mut self) -> Result<Vec<LeftOut>, StoreError> {
+        let newest_first = |keys: Range<Vec<u8>>| {
+            let rows: Vec<_> = self.segments.range(&keys).collect();
+            let intact = |row: RowRef| ignore_damage(row.read().map(|value| (row.key, value))).transpose();
+            rows.into_iter().rev().map_while(intact)
+        };
+        let mut left_out = Vec::new();
+        for (key, value) in &mut self.in_sled {
+            left_out.extend(eviction::evict_lost(key, value, newest_first)?);
+        }
+        self.skips_damage = true;
+        Ok(left_out)
+    }
+
     /// Reads and verifies every row, to compute the length and the digest.
     ///
     /// # Errors
@@ -85,19 +111,33 @@ impl FrozenRows {
         let mut in_sled = self.in_sled.get(skipped..).unwrap_or_default().iter().peekable();
         let mut packed = self.segments.range(&keys).peekable();
         let (mut block, mut next) = (Block::new(), None);
+        let mut trimmer = Trimmer::new(|key: &[u8]| Ok(self.get(key)));
         while !block.is_full() {
             let is_first = |(key, _): &&Row| packed.peek().is_none_or(|row| key.as_slice() < row.key.as_slice());
             if let Some((key, value)) = in_sled.next_if(is_first) {
                 block.push(key, value);
                 next = Some(layout::key_after(key));
             } else if let Some(row) = packed.next() {
-                block.push(&row.key, &row.read()?);
+                let retained = match trimmer.read(&row) {
+                    Err(StoreError::Damaged { .. })
+                        if self.skips_damage && trimmer.boundary_after(&row.key)?.is_some() =>
+                    {
+                        None
+                    }
+                    read => read?,
+                };
+                retained.inspect(|(key, value)| block.push(key, value));
                 next = Some(layout::key_after(&row.key));
             } else {
                 break;
             }
         }
-        Ok(next.map(|next| (block.sealed(), next)))
+        Ok(next.filter(|_| !block.is_empty()).map(|next| (block.sealed(), next)))
+    }
+
+    fn get(&self, wanted: &[u8]) -> Option<Vec<u8>> {
+        let found = self.in_sled.binary_search_by(|(key, _)| key.as_slice().cmp(wanted)).ok()?;
+        self.in_sled.get(found).map(|(_, value)| value.clone())
     }
 }
 

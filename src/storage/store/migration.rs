@@ -7,7 +7,7 @@
 use std::fs::{self, File};
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tracing::info;
@@ -50,25 +50,26 @@ impl Store {
             drop(segments);
             // Only the new database will name these segments.
             update.keep();
-            self.inner.segments.write().unwrap_or_else(PoisonError::into_inner).apply(update);
+            self.segments_mut().apply(update);
             progress.report(self);
         }
-        self.copy_database(&mut writer)
+        self.switch_to(&mut writer, self.copy_database()?)
     }
 
     fn convert_in_place(self, unconverted: &Unconverted) -> Result<Self, StoreError> {
         let (directory, generation) = (Arc::clone(&self.inner.directory), self.write()?.generation);
-        let new = self.fill_copy()?;
+        let new = self.copy_database()?;
         File::create(new.dir().join(INCOMPLETE)).map_err(StoreError::io("cannot write to", new.dir()))?;
         sync_directory(new.dir()).map_err(StoreError::io("cannot sync", new.dir()))?;
+        let staged = new.dir().to_owned();
         drop((self, new));
         let old = directory.database_path(generation);
         Database::write_snapshot(&old)?;
         // Nothing is destroyed unless all rows can be read without sled.
         let doing = "needs as much free space as its messages take, to be converted";
         rehearse(&old, unconverted.checksum).map_err(StoreError::io(doing, &old))?;
-        directory.install(generation + 1)?;
-        Self::open_in(directory, super::Flush::Synced)
+        directory.install(&staged, generation + 1)?;
+        Self::open_intact(&directory, super::Flush::Synced)
     }
 
     /// Completes a conversion in place, if this store is in the middle of one.

@@ -8,10 +8,11 @@
 //! that are written once and deleted with their last row. sled has the other rows, and the [manifest](segments) that says
 //! which rows of which segments are alive. So memory, disk and the time to open follow what is kept, not what was written.
 //!
-//! - *Atomic.* A [commit] syncs its segments, then one sled batch. A segment that no manifest names is a leftover.
+//! - *Atomic.* A [commit] syncs its segments, then one sled batch. A segment that no manifest names is a leftover, which
+//!   [opening] removes once the manifest is known to be the newest.
 //! - *Verified.* Each row has a checksum, which every read checks. Opening reads all of sled, the table of each segment, and
 //!   the newest segments; a [scrub] reads the rest. No row is silently missing: damage is [`StoreError::Damaged`].
-//! - *Compact.* Segments that are mostly dead are [rewritten](reclaim).
+//! - *Compact.* Segments that are mostly dead, or have had dead rows for long, are [rewritten](reclaim).
 //! - *Replaced by a rename.* An [import] fills a new database next to the old one.
 //!
 //! What it takes to make sled 0.34 durable is explained in [database]. It needs about 4 KiB of memory for each row of a
@@ -28,32 +29,37 @@ mod index;
 mod iter;
 mod layout;
 mod migration;
+mod opening;
 mod reclaim;
+mod renewal;
 mod scrub;
 mod segment;
 mod segments;
 mod sled_file;
 #[cfg(test)]
 mod tests;
+mod trim;
 
 use std::fmt;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use self::commit::{WriteState, Writer, half_open};
-use self::database::{Database, Flush, Found};
+use self::database::{Database, Flush};
 use self::directory::Directory;
 use self::segments::Segments;
-use super::Space;
+use super::{SetAside, Space};
 use crate::state::rows::{PackedKey, packed_key};
 
 pub use self::error::StoreError;
 pub use self::export::{Export, exported_rows, verify_export};
-pub(crate) use self::frozen::VirtualExport;
+pub(crate) use self::frozen::{FrozenRows, VirtualExport};
+pub(crate) use self::import::Import;
 pub use self::iter::Rows;
 pub use self::layout::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
-pub(crate) use self::scrub::DamagedRow;
+pub(crate) use self::reclaim::DeadBytes;
+pub(crate) use self::scrub::{DamagedRow, ScrubOccasion};
 
 /// The version of the store. Version 1 had all rows in sled, and is [migrated](migration). Others are refused.
 const FORMAT_VERSION: u32 = 2;
@@ -93,6 +99,8 @@ struct Inner {
     /// Changes while `database` is locked for a commit, so that readers see both change at once.
     segments: RwLock<Segments>,
     writer: Mutex<Writer>,
+    /// See [`Store::database_damage`].
+    database_damage: Mutex<Option<String>>,
     /// The last field, so that the directory is unlocked after the database is closed.
     directory: Arc<Directory>,
 }
@@ -125,31 +133,19 @@ impl Store {
     }
 
     fn open_with(dir: &Path, flush: Flush) -> Result<Self, StoreError> {
-        Self::open_in(Arc::new(Directory::open(dir)?), flush)
-    }
-
-    fn open_in(directory: Arc<Directory>, flush: Flush) -> Result<Self, StoreError> {
-        let (database, found, generation) = if let Some(generation) = directory.newest()? {
-            let (database, found) = Database::open(&directory.database_path(generation), flush)?;
-            (database, found, generation)
-        } else {
-            let mut database = Database::create(&directory.reset_staging()?, flush)?;
-            directory.install(1)?;
-            database.moved_to(directory.database_path(1));
-            (database, Found::default(), 1)
-        };
-        let segments = Segments::open(&directory, &found.manifest)?;
-        segments.verify_newest()?;
-        directory.retain_segments(|number| segments.contains(number))?;
-        let store = Self::new(database, segments, generation, directory);
-        store.finish_conversion(generation)?;
-        store.inner.directory.remove_leftovers(generation)?;
-        if found.unconverted.keys.is_empty() { Ok(store) } else { store.convert(&found.unconverted) }
+        Self::open_intact(&Arc::new(Directory::open(dir)?), flush)
     }
 
     fn new(database: Database, segments: Segments, generation: u64, directory: Arc<Directory>) -> Self {
-        let writer = Mutex::new(Writer { state: WriteState::Open, generation, copied_at: None });
-        Self { inner: Arc::new(Inner { database: database.into(), segments: segments.into(), writer, directory }) }
+        let writer = Mutex::new(Writer {
+            state: WriteState::Open,
+            generation,
+            copied_at: None,
+            is_reopened: false,
+            leftovers: Vec::new(),
+        });
+        let (database, segments, database_damage) = (database.into(), segments.into(), Mutex::default());
+        Self { inner: Arc::new(Inner { database, segments, writer, database_damage, directory }) }
     }
 
     /// Renames a damaged store to `<dir>-damaged-<n>`, so that [`Self::open`] creates an empty one. Returns the new path. The
@@ -158,7 +154,13 @@ impl Store {
     /// # Errors
     /// [`StoreError::Locked`], [`StoreError::Io`].
     pub fn quarantine(dir: &Path) -> Result<PathBuf, StoreError> {
-        Directory::open(dir)?.quarantine()
+        let _locked = Directory::open(dir)?;
+        SetAside::of(dir).add().map_err(StoreError::io("cannot rename", dir))
+    }
+
+    /// Its damaged predecessors.
+    pub(crate) fn predecessors(&self) -> SetAside {
+        SetAside::of(self.inner.directory.path())
     }
 
     /// The value of a row, verified.
@@ -168,7 +170,7 @@ impl Store {
     pub fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         match packed_key(key) {
             Some(key) => Ok(self.packed_row(&key)?.and_then(|(found, value)| (found == key).then_some(value))),
-            None => self.database().get(key),
+            None => self.get_from_sled(key),
         }
     }
 
@@ -199,7 +201,7 @@ impl Store {
 
     /// The error for something that must be in the store, and isn't.
     pub(crate) fn lacks(&self, what: &str) -> StoreError {
-        StoreError::Damaged { dir: self.inner.directory.path().to_owned(), what: format!("{what} is missing") }
+        self.inner.directory.damaged(format!("{what} is missing"))
     }
 
     /// Whether there is a packed row with this key, even a damaged one.
@@ -270,12 +272,29 @@ impl Store {
         self.database().reserve(bytes)
     }
 
+    /// [Reserves](Self::reserve) what sled needs for a commit of this many rows that aren't packed.
+    ///
+    /// # Errors
+    /// [`StoreError::Io`].
+    pub(crate) fn reserve_for(&self, rows: usize) -> Result<bool, StoreError> {
+        // sled fills segments of 512 KiB, writes a whole page for each row, and moves pages: measured, 1 KiB for a row.
+        self.reserve(2 * 1024 * 1024 + 1024 * rows as u64)
+    }
+
+    fn get_from_sled(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+        self.database().get(key).inspect_err(|error| self.note_database_damage(error))
+    }
+
     fn database(&self) -> RwLockReadGuard<'_, Database> {
         self.inner.database.read().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn segments(&self) -> RwLockReadGuard<'_, Segments> {
         self.inner.segments.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn segments_mut(&self) -> RwLockWriteGuard<'_, Segments> {
+        self.inner.segments.write().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -15,15 +15,18 @@ use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 
 use rustix::fs::{Advice, fadvise};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
-use super::directory::Directory;
+use super::directory::{Directory, Retired};
 use super::error::StoreError;
 use super::index::Place;
 use crate::state::rows::{self, PackedKey};
+use crate::storage::descriptors;
+use crate::storage::durable::as_instant;
 
 /// A segment is closed when it reaches this length. That bounds the work and the free space to rewrite one.
 pub(super) const BYTES_MAX: u64 = 16 * 1024 * 1024;
@@ -68,6 +71,8 @@ pub(super) struct Segment {
 pub(super) struct Damage {
     pub(super) table: bool,
     pub(super) rows: BTreeMap<u16, PackedKey>,
+    /// Whether a row was added since the whole segment was read.
+    pub(super) is_new: bool,
 }
 
 impl Damage {
@@ -91,6 +96,7 @@ impl Drop for SegmentFile {
         if !*self.is_needed.get_mut() {
             // If this fails, or a crash undoes it, the file is removed when the store is opened again.
             let _ = fs::remove_file(&self.path);
+            self.directory.retired().remove(&self.number);
         }
     }
 }
@@ -107,29 +113,53 @@ impl SegmentFile {
             Ok(()) => Ok(bytes),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Err(self.damaged("is missing")),
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Err(self.damaged("is cut off")),
-            Err(error) if Errno::from_io_error(&error) == Some(Errno::IO) => Err(self.damaged("has a bad sector")),
+            Err(error) if is_bad_sector(&error) => Err(self.damaged("has a bad sector")),
             Err(error) => Err(StoreError::io("cannot read", &self.path)(error)),
         }
     }
 
     fn read_table(&self, table: TableRef) -> Result<Table, StoreError> {
-        let bytes = self.read(table.offset, table.len)?;
-        if crc32c::crc32c(&bytes) == table.crc { Ok(Table(bytes)) } else { Err(self.damaged("has a damaged table")) }
+        let mut bytes = self.read(table.offset, table.len)?;
+        let difference = crc32c::crc32c(&bytes) ^ table.crc;
+        let was_damaged = difference != 0;
+        if was_damaged && flip_back(&mut bytes, difference).is_none() {
+            return Err(self.damaged("has a damaged table"));
+        }
+        Ok(Table { bytes, was_damaged })
     }
 
     fn damaged(&self, how: &str) -> StoreError {
-        StoreError::Damaged { dir: self.directory.path().to_owned(), what: format!("{} {how}", self.path.display()) }
+        self.directory.damaged(format!("{} {how}", self.path.display()))
     }
+}
+
+/// Corrects the one bit that changes the CRC-32C of these bytes by `difference`, if there is one. Without its table no row of
+/// a segment can be found, so one bit there would cost them all. A wrong guess does no harm: rows have their own checksums,
+/// and summaries add up to the digests of their topics.
+fn flip_back(bytes: &mut [u8], difference: u32) -> Option<()> {
+    const POLYNOMIAL: u32 = 0x82f6_3b78;
+    // What a flip of the last bit changes, then of the one before it, and so on.
+    let mut change = 1_u32;
+    let bit = (0..8 * bytes.len()).rfind(|_| {
+        change = (change >> 1) ^ ((change & 1) * POLYNOMIAL);
+        change == difference
+    })?;
+    *bytes.get_mut(bit / 8)? ^= 1 << (bit % 8);
+    Some(())
 }
 
 /// A table that matches its checksum.
 #[derive(Debug)]
-pub(super) struct Table(Vec<u8>);
+pub(super) struct Table {
+    bytes: Vec<u8>,
+    /// Whether it does so only after a correction.
+    was_damaged: bool,
+}
 
 impl Table {
     /// The entries, with the numbers of their rows.
     pub(super) fn entries(&self) -> impl Iterator<Item = (u16, TableEntry<'_>)> {
-        let mut rest = self.0.as_slice();
+        let mut rest = self.bytes.as_slice();
         (0..=u16::MAX).map_while(move |row| {
             let entry;
             (entry, rest) = postcard::take_from_bytes(rest).ok()?;
@@ -151,7 +181,28 @@ impl Segment {
         if offsets.last() != Some(&at.offset) {
             return Err(file.damaged("doesn't match its table"));
         }
-        Ok((Self::new(file, offsets, at), table))
+        let segment = Self::new(file, offsets, at);
+        segment.damage().table = table.was_damaged;
+        Ok((segment, table))
+    }
+
+    /// Opens a segment that no manifest names, by looking for where its table begins. `None` if it is torn or damaged.
+    pub(super) fn find(directory: &Arc<Directory>, number: u64) -> Result<Option<(Self, Table)>, StoreError> {
+        let path = directory.segment_path(number);
+        let bytes = fs::read(&path).map_err(StoreError::io("cannot read", &path))?;
+        let table_at = |offset: usize| {
+            let (table, mut rows_bytes) = (bytes.get(offset..)?, 0);
+            let mut rest = table;
+            while !rest.is_empty() {
+                let entry: TableEntry<'_>;
+                rows::packed_key(rest.first_chunk::<{ size_of::<PackedKey>() }>()?)?;
+                (entry, rest) = postcard::take_from_bytes(rest).ok()?;
+                rows_bytes = Some(rows_bytes + entry.len as usize).filter(|bytes| *bytes <= offset)?;
+            }
+            let (offset, len) = (u32::try_from(offset).ok()?, u32::try_from(table.len()).ok()?);
+            (rows_bytes == offset as usize).then(|| TableRef { offset, len, crc: crc32c::crc32c(table) })
+        };
+        (1..bytes.len()).find_map(table_at).map(|table| Self::open(directory, number, table)).transpose()
     }
 
     fn new(file: SegmentFile, mut offsets: Vec<u32>, table: TableRef) -> Self {
@@ -180,9 +231,21 @@ impl Segment {
         self.span(row).1.into()
     }
 
-    /// Whether the file outlives this value. It must as soon as a manifest on disk may name it.
-    pub(super) fn set_needed(&self, is_needed: bool) {
-        self.file.is_needed.store(is_needed, Ordering::Relaxed);
+    /// When its file was written.
+    pub(super) fn written_at(&self) -> Result<Instant, StoreError> {
+        let modified = fs::metadata(&self.file.path).and_then(|metadata| metadata.modified());
+        modified.map(as_instant).map_err(StoreError::io("cannot read", &self.file.path))
+    }
+
+    /// Makes the file outlive this value. It must as soon as a manifest on disk may name it.
+    pub(super) fn keep(&self) {
+        self.file.is_needed.store(true, Ordering::Relaxed);
+    }
+
+    /// Lets the file go with its last reader.
+    pub(super) fn retire(&self, unswept_since: Instant) {
+        self.file.is_needed.store(false, Ordering::Relaxed);
+        self.file.directory.retired().insert(self.number(), Retired { bytes: self.file_bytes(), unswept_since });
     }
 
     /// The value of a row, verified.
@@ -197,7 +260,10 @@ impl Segment {
         });
         match value {
             Ok(_) => drop(self.damage().rows.remove(&row)),
-            Err(StoreError::Damaged { .. }) => drop(self.damage().rows.insert(row, *key)),
+            Err(StoreError::Damaged { .. }) => {
+                let mut damage = self.damage();
+                damage.is_new |= damage.rows.insert(row, *key).is_none();
+            }
             Err(_) => {}
         }
         value
@@ -205,7 +271,7 @@ impl Segment {
 
     pub(super) fn read_table(&self) -> Result<Table, StoreError> {
         let table = self.file.read_table(self.table);
-        self.damage().table = matches!(table, Err(StoreError::Damaged { .. }));
+        self.damage().table = matches!(table, Ok(Table { was_damaged: true, .. }) | Err(StoreError::Damaged { .. }));
         table
     }
 
@@ -246,7 +312,8 @@ pub(super) struct SegmentWriter {
 impl SegmentWriter {
     pub(super) fn create(directory: &Arc<Directory>) -> Result<Self, StoreError> {
         let file = SegmentFile::new(directory, directory.next_segment(), false);
-        let out = File::create_new(&file.path).map_err(StoreError::io("cannot create", &file.path))?;
+        let out = descriptors::when_available(|| File::create_new(&file.path));
+        let out = out.map_err(StoreError::io("cannot create", &file.path))?;
         let out = BufWriter::with_capacity(WRITE_BUFFER_BYTES, out);
         Ok(Self { out, file, offsets: vec![0], end: 0, table: Vec::new() })
     }
@@ -281,4 +348,8 @@ impl SegmentWriter {
 
 fn crc(key: &PackedKey, value: &[u8]) -> [u8; CRC_BYTES] {
     crc32c::crc32c_append(crc32c::crc32c(key), value).to_le_bytes()
+}
+
+pub(super) fn is_bad_sector(error: &io::Error) -> bool {
+    Errno::from_io_error(error) == Some(Errno::IO)
 }

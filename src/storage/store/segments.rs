@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Instant;
 
 use serde::{Deserialize, Serialize};
 
@@ -29,6 +30,17 @@ struct ManifestRecord<'a> {
 pub(super) struct Segments {
     pub(super) index: Index,
     by_number: BTreeMap<u64, Usage>,
+    pub(super) unreadable: Vec<Unreadable>,
+}
+
+/// A segment of the manifest whose table could not be read when the store was opened. Its rows are not in the index. Its
+/// record stays, so that they are back at the next start if its file is.
+#[derive(Clone, Debug)]
+pub(super) struct Unreadable {
+    number: u64,
+    record: Vec<u8>,
+    pub(super) why: String,
+    pub(super) since: Instant,
 }
 
 /// A segment, and what is alive in it.
@@ -38,6 +50,10 @@ pub(super) struct Usage {
     dead: Vec<u8>,
     pub(super) live_rows: usize,
     pub(super) live_bytes: u64,
+    /// The evicted records with which its living rows begin. `None` until they are counted.
+    pub(super) evicted_bytes: Option<u64>,
+    /// It holds nothing that the store has deleted before this time. `None` if it is known to hold nothing deleted at all.
+    pub(super) unswept_since: Option<Instant>,
 }
 
 /// A row that can be read without a lock.
@@ -60,9 +76,15 @@ impl RowRef {
 }
 
 impl Usage {
-    fn new(segment: Segment) -> Self {
+    fn new(segment: Segment, written_at: Instant) -> Self {
         let (live_rows, live_bytes) = (segment.rows(), segment.rows_bytes());
-        Self { segment: Arc::new(segment), dead: vec![0; live_rows.div_ceil(8)], live_rows, live_bytes }
+        let (segment, dead) = (Arc::new(segment), vec![0; live_rows.div_ceil(8)]);
+        Self { segment, dead, live_rows, live_bytes, evicted_bytes: None, unswept_since: Some(written_at) }
+    }
+
+    /// What a rewrite would free, as far as it is counted.
+    pub(super) fn dead_bytes(&self) -> u64 {
+        self.segment.rows_bytes() - self.live_bytes + self.evicted_bytes.unwrap_or(0)
     }
 
     pub(super) fn is_alive(&self, row: u16) -> bool {
@@ -84,7 +106,22 @@ impl Usage {
         damage.rows.iter().filter(|(row, _)| self.is_alive(**row)).map(|(row, key)| self.row(*key, *row)).collect()
     }
 
+    pub(super) fn has_damaged_rows(&self) -> bool {
+        self.segment.damage().rows.keys().any(|row| self.is_alive(*row))
+    }
+
+    /// Lets its file go with the last reader.
+    pub(super) fn retire(&self) {
+        self.segment.retire(self.unswept_since.unwrap_or_else(Instant::now));
+    }
+
+    fn note_deletion(&mut self) {
+        self.evicted_bytes = None;
+        self.unswept_since.get_or_insert_with(Instant::now);
+    }
+
     fn kill(&mut self, row: u16) {
+        self.note_deletion();
         if self.is_alive(row)
             && let Some(byte) = self.dead.get_mut(usize::from(row / 8))
         {
@@ -109,12 +146,18 @@ impl Segments {
     pub(super) fn open(directory: &Arc<Directory>, manifest: &[(u64, Vec<u8>)]) -> Result<Self, StoreError> {
         let mut segments = Self::default();
         for (number, record) in manifest {
-            let ManifestRecord { table, dead } = postcard::from_bytes(record).map_err(|_| StoreError::Damaged {
-                dir: directory.path().to_owned(),
-                what: format!("the record of segment {number} can't be read"),
-            })?;
-            let (segment, table) = Segment::open(directory, *number, table)?;
-            let mut usage = Usage::new(segment);
+            let ManifestRecord { table, dead } = postcard::from_bytes(record)
+                .map_err(|_| directory.damaged(format!("the record of segment {number} can't be read")))?;
+            let (segment, table) = match Segment::open(directory, *number, table) {
+                Err(StoreError::Damaged { what: why, .. }) => {
+                    let (number, record, since) = (*number, record.clone(), Instant::now());
+                    segments.unreadable.push(Unreadable { number, record, why, since });
+                    continue;
+                }
+                opened => opened?,
+            };
+            let written_at = segment.written_at()?;
+            let mut usage = Usage::new(segment, written_at);
             for (row, entry) in table.entries() {
                 if is_set(dead, row) {
                     usage.kill(row);
@@ -142,12 +185,22 @@ impl Segments {
         self.all().map(|usage| usage.segment.file_bytes()).sum()
     }
 
-    pub(super) fn contains(&self, number: u64) -> bool {
-        self.by_number.contains_key(&number)
+    pub(super) fn manifest(&self) -> ManifestChanges {
+        let unreadable = self.unreadable.iter().map(|segment| (segment.number, Some(segment.record.clone())));
+        manifest(&self.by_number).into_iter().chain(unreadable).collect()
     }
 
-    pub(super) fn manifest(&self) -> ManifestChanges {
-        manifest(&self.by_number)
+    /// Records how much of a segment's living rows is evicted. No commit may have come between.
+    pub(super) fn set_evicted_bytes(&mut self, number: u64, bytes: u64) {
+        if let Some(usage) = self.by_number.get_mut(&number) {
+            usage.evicted_bytes = Some(bytes);
+            usage.unswept_since = usage.unswept_since.filter(|_| usage.dead_bytes() > 0);
+        }
+    }
+
+    /// The update that removes the unreadable segments from the manifest.
+    pub(super) fn without_unreadable(&self) -> Update {
+        Update { forgotten: self.unreadable.iter().map(|segment| segment.number).collect(), ..Update::default() }
     }
 
     /// The rows in a range, sorted by key.
@@ -162,7 +215,8 @@ impl Segments {
 
     /// Takes over what has been committed. Returns the segments that are no longer needed: dropping them deletes files,
     /// which takes too long for a lock.
-    pub(super) fn apply(&mut self, Update { changed, removed, added }: Update) -> Vec<Arc<Segment>> {
+    pub(super) fn apply(&mut self, Update { changed, removed, added, forgotten }: Update) -> Vec<Arc<Segment>> {
+        self.unreadable.retain(|segment| !forgotten.contains(&segment.number));
         for (first, last) in removed {
             self.index.remove(&first, &last);
         }
@@ -173,7 +227,7 @@ impl Segments {
         for (number, usage) in changed {
             if usage.live_rows == 0 {
                 self.by_number.remove(&number);
-                usage.segment.set_needed(false);
+                usage.retire();
                 emptied.push(usage.segment);
             } else {
                 self.by_number.insert(number, usage);
@@ -200,15 +254,17 @@ pub(super) struct Update {
     /// The first and the last key of each range to remove, before `added` is inserted.
     removed: Vec<(PackedKey, PackedKey)>,
     added: BTreeMap<PackedKey, Place>,
+    /// The numbers of [`Unreadable`] segments that are no longer needed.
+    pub(super) forgotten: Vec<u64>,
 }
 
 impl Update {
     pub(super) fn manifest(&self) -> ManifestChanges {
-        manifest(&self.changed)
+        manifest(&self.changed).into_iter().chain(self.forgotten.iter().map(|number| (*number, None))).collect()
     }
 
     pub(super) fn keep(&self) {
-        self.changed.values().for_each(|usage| usage.segment.set_needed(true));
+        self.changed.values().for_each(|usage| usage.segment.keep());
     }
 }
 
@@ -260,6 +316,11 @@ impl<'a> Edit<'a> {
         self.update.removed.extend(removed);
     }
 
+    /// Notes that some of the records of a row are evicted.
+    pub(super) fn shorten(&mut self, place: Place) {
+        self.usage(place).note_deletion();
+    }
+
     /// Makes the new segments durable.
     pub(super) fn finish(mut self) -> Result<Update, StoreError> {
         if self.writer.is_some() {
@@ -273,13 +334,16 @@ impl<'a> Edit<'a> {
     fn close_segment(&mut self) -> Result<(), StoreError> {
         if let Some(writer) = self.writer.take() {
             let segment = writer.finish()?;
-            self.update.changed.insert(segment.number(), Usage::new(segment));
+            self.update.changed.insert(segment.number(), Usage::new(segment, Instant::now()));
         }
         Ok(())
     }
 
     fn kill(&mut self, place: Place) {
-        let usage = self.update.changed.entry(place.segment());
-        usage.or_insert_with(|| self.before.usage(place).clone()).kill(place.row());
+        self.usage(place).kill(place.row());
+    }
+
+    fn usage(&mut self, place: Place) -> &mut Usage {
+        self.update.changed.entry(place.segment()).or_insert_with(|| self.before.usage(place).clone())
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::time::Instant;
 
 use super::database::Batch;
 use super::segment::BYTES_MAX;
@@ -62,16 +63,16 @@ fn scrub_all(store: &Store) {
 fn segments_go_with_their_last_row_and_sparse_ones_are_rewritten_in_bounded_steps() {
     let dir = tmpfs_dir();
     let store = mixed_store(dir.path());
-    assert!(!store.reclaim(PLENTY).expect("works"), "nothing is dead");
+    assert!(!store.reclaim(PLENTY, PLENTY).expect("works"), "nothing is dead");
     store.commit([1, 2, 3].map(delete_topic)).expect("commits");
     let expected = rows(&store);
-    assert!(!store.reclaim(1024 * 1024).expect("works"), "there is no room");
+    assert!(!store.reclaim(1024 * 1024, PLENTY).expect("works"), "there is no room");
 
     let before = files(dir.path());
-    assert!(store.reclaim(10 * 1024 * 1024).expect("works"));
+    assert!(store.reclaim(10 * 1024 * 1024, PLENTY).expect("works"));
     assert_eq!(files(dir.path()).iter().filter(|file| !before.contains(file)).count(), 1);
     assert_eq!(files(dir.path()).len(), before.len(), "one segment fits into half of the room");
-    while store.reclaim(PLENTY).expect("works") {}
+    while store.reclaim(PLENTY, PLENTY).expect("works") {}
     assert!(disk_bytes(dir.path()) < 20 * 1024 * 1024 + BYTES_MAX);
     drop(store);
 
@@ -87,7 +88,7 @@ fn the_small_segments_of_a_quiet_node_are_merged() {
     let store = Store::open(dir.path()).expect("opens");
     for position in 0..200 {
         store.commit([put(1, position, 100)]).expect("commits");
-        store.reclaim(PLENTY).expect("works");
+        store.reclaim(PLENTY, PLENTY).expect("works");
         assert!(files(dir.path()).len() <= 32);
     }
     assert_eq!(rows(&store).len(), 200);
@@ -104,7 +105,7 @@ fn a_database_that_has_become_mostly_empty_is_replaced() {
     }
     store.commit([Change::DeleteRange { keys: key(10)..=key(u32::MAX), keep_last: false }]).expect("commits");
     let expected = rows(&store);
-    while store.reclaim(PLENTY).expect("works") {}
+    while store.reclaim(PLENTY, PLENTY).expect("works") {}
     assert!(store.size_on_disk().expect("reads") < 25 * 1024 * 1024);
     store.commit([put(1, 0, 100)]).expect("commits go on");
     drop(store);
@@ -144,12 +145,12 @@ fn a_scrub_finds_damage_that_is_never_served_and_replacing_the_row_heals_the_seg
     let damaged: Vec<_> = store.damaged_rows(9).iter().map(|row| (row.key.to_vec(), row.next.map(Vec::from))).collect();
     assert_eq!(damaged, [(key(1, 2), Some(key(1, 3)))]);
     assert!(matches!(store.get(&key(1, 2)), Err(StoreError::Damaged { .. })));
-    assert!(store.all().any(|row| row.is_err()) && store.freeze().is_err());
-    assert!(!store.reclaim(PLENTY).expect("works"), "the row must be repaired first");
+    assert!(store.all().any(|row| row.is_err()) && store.export(&dir.path().join("export")).is_err());
+    assert!(!store.reclaim(PLENTY, PLENTY).expect("works"), "the row must be repaired first");
 
     store.commit([put(1, 2, 1_000)]).expect("commits");
     assert!(store.damage().is_none());
-    assert!(store.reclaim(PLENTY).expect("works") && !file.exists());
+    assert!(store.reclaim(PLENTY, PLENTY).expect("works") && !file.exists());
     assert_eq!(rows(&store), expected);
 }
 
@@ -159,11 +160,110 @@ fn a_damaged_table_is_written_again_from_memory() {
     let store = Store::open(dir.path()).expect("opens");
     store.commit((1..=3).map(|position| put(1, position, 1_000))).expect("commits");
     let expected = rows(&store);
-    flip_a_bit(&files(dir.path())[0], |len| len - 1);
+    (1..3).for_each(|back| flip_a_bit(&files(dir.path())[0], |len| len - back));
     scrub_all(&store);
-    assert!(store.reclaim(PLENTY).expect("works"));
+    assert!(store.reclaim(PLENTY, PLENTY).expect("works"));
     drop(store);
     assert_eq!(rows(&Store::open(dir.path()).expect("opens")), expected);
+}
+
+#[test]
+fn any_one_bit_of_a_table_is_corrected_when_the_store_is_opened() {
+    let dir = tmpfs_dir();
+    let store = Store::open(dir.path()).expect("opens");
+    store.commit((1..=2).map(|position| put(1, position, 10))).expect("commits");
+    let (file, manifest) = (files(dir.path()).remove(0), store.segments().manifest());
+    let (intact, record) = (fs::read(&file).expect("reads"), manifest[0].1.clone().expect("a record"));
+    for bit in 8 * 2 * 14..8 * intact.len() {
+        let mut bytes = intact.clone();
+        bytes[bit / 8] ^= 1 << (bit % 8);
+        fs::write(&file, bytes).expect("writes");
+        let segments = Segments::open(&store.inner.directory, &[(1, record.clone())]).expect("opens");
+        assert!(segments.index.all().eq(store.segments().index.all()), "bit {bit}");
+        assert!(segments.all().all(|usage| usage.segment.damage().table), "it is to be rewritten");
+    }
+}
+
+#[test]
+fn the_less_space_is_left_the_fewer_dead_bytes_are_tolerated() {
+    let dir = tmpfs_dir();
+    let store = mixed_store(dir.path());
+    store.commit([delete_topic(0)]).expect("commits");
+    let dead_after = |spare: u64| {
+        while store.reclaim(PLENTY, spare).expect("works") {}
+        store.dead_bytes().mixed >> 20
+    };
+    assert_eq!([PLENTY, 20 << 20, 0].map(dead_after), [16, 8, 0]);
+}
+
+#[test]
+fn a_sweep_rewrites_only_segments_that_have_had_dead_rows_for_long() {
+    let dir = tmpfs_dir();
+    let store = Store::open(dir.path()).expect("opens");
+    for topic in [0, 2, 4] {
+        store.commit([put(topic, 1, 100), put(topic + 1, 2, 100)]).expect("commits");
+    }
+    let sweep = |before| while store.sweep(before, PLENTY).expect("works").is_some() {};
+    let written = files(dir.path());
+    sweep(Instant::now());
+    assert_eq!((files(dir.path()), store.unswept_since()), (written.clone(), None));
+
+    store.commit([delete_topic(0)]).expect("commits");
+    let between = Instant::now();
+    store.commit([delete_topic(2)]).expect("commits");
+    let expected = rows(&store);
+    sweep(between);
+    assert_eq!(written.iter().map(|file| file.exists()).collect::<Vec<_>>(), [false, true, true]);
+    assert!(store.unswept_since() > Some(between) && rows(&store) == expected);
+}
+
+#[test]
+fn the_scrub_finds_damage_in_sled_that_its_cache_hides() {
+    let dir = tmpfs_dir();
+    let store = Store::open(dir.path()).expect("opens");
+    let all = || [Change::Put { key: vec![1], value: b"a needle".to_vec() }];
+    store.commit(all().into_iter().chain([put(1, 1, 100)])).expect("commits");
+    store.commit([put(1, 2, 100)]).expect("commits");
+    store.scrub_database(ScrubOccasion::Regular).expect("works");
+    assert!(store.database_damage().is_none());
+
+    let file = store.database().dir().join("db");
+    let at = memchr::memmem::find(&fs::read(&file).expect("reads"), b"a needle").expect("it is stored");
+    flip_a_bit(&file, |_| at);
+    let expected = rows(&store);
+    store.scrub_database(ScrubOccasion::Regular).expect("works");
+    assert!(store.needs_renewal());
+    store.commit_anew(all()).expect("commits");
+    assert!(store.database_damage().is_none());
+    drop(store);
+    assert_eq!(rows(&Store::open(dir.path()).expect("opens")), expected);
+}
+
+#[test]
+fn a_leftover_that_can_not_be_read_stays_while_a_segment_is_missing() {
+    let dir = tmpfs_dir();
+    let store = Store::open(dir.path()).expect("opens");
+    store.commit([put(0, 1, 100)]).expect("commits");
+    drop(store);
+    let leftover = dir.path().join("segments/0000000000000009.rows");
+    fs::remove_file(&files(dir.path())[0]).and_then(|()| fs::write(&leftover, [3; 200])).expect("writes");
+
+    assert!(matches!(Store::open(dir.path()), Err(StoreError::Damaged { .. })));
+    let store = Store::open_if(dir.path(), |_| Ok::<_, StoreError>(())).expect("opens");
+    assert!(store.unreadable().is_some() && leftover.exists());
+    store.forget_unreadable().expect("commits");
+    assert!(store.damage().is_none() && files(dir.path()).is_empty());
+}
+
+#[test]
+fn a_database_that_may_have_had_messages_is_copied_once() {
+    let dir = tmpfs_dir();
+    let store = Store::open(dir.path()).expect("opens");
+    let old = store.database().dir().to_owned();
+    fs::remove_file(old.join("no-messages")).expect("removes");
+    assert!(store.reclaim(PLENTY, PLENTY).expect("works") && !old.exists());
+    drop(store);
+    assert!(!Store::open(dir.path()).expect("opens").reclaim(PLENTY, PLENTY).expect("works"));
 }
 
 #[test]
@@ -180,7 +280,6 @@ fn opening_reads_the_newest_segments_and_the_tables_of_all() {
         matches!(opened, Err(StoreError::Damaged { .. }))
     };
     assert!(is_noticed(all.last().expect("five"), |_| 100));
-    assert!(is_noticed(&all[0], |len| len - 1));
     assert!(!is_noticed(&all[0], |_| 100), "the time to open doesn't grow with the payloads");
     fs::remove_file(&all[0]).expect("removes");
     assert!(matches!(Store::open(dir.path()), Err(StoreError::Damaged { .. })));
@@ -220,5 +319,6 @@ fn fuzz_tables_of_segments() {
         if let Ok(segments) = Segments::open(&directory, &[(1, record.expect("encodes"))]) {
             let _ = segments.verify_newest();
         }
+        let _ = segment::Segment::find(&directory, 1);
     });
 }

@@ -320,8 +320,12 @@ impl Node {
 
     /// Lets the running process open this many more files than it has open. Takes effect at once.
     pub(crate) fn limit_free_descriptors(&self, count: u64) {
-        let maximum = getrlimit(Resource::Nofile).maximum;
-        let limit = Rlimit { current: Some(self.usage().descriptors + count), maximum };
+        self.limit_descriptors_now(self.usage().descriptors + count);
+    }
+
+    /// Lets the running process open only descriptors below this number. Those that it has stay open.
+    pub(crate) fn limit_descriptors_now(&self, count: u64) {
+        let limit = Rlimit { current: Some(count), maximum: getrlimit(Resource::Nofile).maximum };
         prlimit(Some(self.pid()), Resource::Nofile, limit).expect("it is our child");
     }
 

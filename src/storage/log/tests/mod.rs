@@ -364,3 +364,43 @@ fn reading_a_damaged_entry_is_an_error() {
     assert!(matches!(error, LogError::Damaged { .. }), "{error}");
     assert_eq!(io::Error::from(error).kind(), io::ErrorKind::InvalidData);
 }
+
+#[test]
+fn a_long_log_keeps_only_the_newest_segment_and_the_watermark_open() {
+    let (dir, log) = new_log(small());
+    (0..40).for_each(|i| append(&log, i..i + 1, 5000));
+    drop(log);
+    let log = reopen(&dir);
+    (40..80).for_each(|i| append(&log, i..i + 1, 5000));
+    assert_eq!(read_all(&log), entries(0..80, 5000));
+    let open = fs::read_dir("/proc/self/fd").expect("Linux").flatten().filter_map(|fd| fs::read_link(fd.path()).ok());
+    assert_eq!(open.filter(|file| file.starts_with(dir.path())).count(), 2);
+}
+
+#[test]
+fn segments_that_are_closed_early_can_be_purged_by_age_and_count_by_their_size() {
+    let (dir, log) = new_log(small());
+    let roll = |log: &Log| {
+        log.roll();
+        // The writer takes the second one only after the roll.
+        (0..2).for_each(|_| append(log, 0..0, 0));
+    };
+    assert_eq!(log.newest_segment_age(), None);
+    for i in 0..3 {
+        append(&log, i..i + 1, 10);
+        roll(&log);
+    }
+    let between = Instant::now();
+    append(&log, 3..4, 10);
+    roll(&log);
+    assert_eq!((segments(&dir).len(), log.newest_segment_age()), (5, None));
+    assert_eq!((log.last_before(1), log.last_before(2)), (Some(index(3)), None));
+    assert_eq!(log.last_closed_before(between), Some(index(2)));
+
+    drop(log);
+    let log = reopen(&dir);
+    assert_eq!(log.last_closed_before(Instant::now() + DEADLINE), Some(index(3)));
+    wait_for_callback(|done| log.purge(index(3), Bytes::new(), done)).expect("durable");
+    append(&log, 4..5, 10);
+    assert_eq!((segments(&dir).len(), log.oldest_closed_at()), (1, None));
+}

@@ -7,6 +7,10 @@
 //! - *Synced* by a call of our own: see [`Flush::Synced`].
 //! - *Small values.* Larger ones are [split](layout), because sled never syncs what it stores in separate files.
 
+mod files;
+#[cfg(test)]
+mod tests;
+
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
@@ -21,6 +25,7 @@ use rustix::fs::{FallocateFlags, fallocate, fstatvfs};
 use rustix::io::Errno;
 use sled::IVec;
 
+pub(super) use self::files::FilesCopy;
 use super::error::StoreError;
 use super::layout::{self, RowHeader, StoreChecksum};
 use super::segments::ManifestChanges;
@@ -38,9 +43,15 @@ const LOCK_RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) const CHUNK_ROWS: usize = 64;
 pub(super) const CHUNK_BYTES: usize = 256 * 1024;
 
+/// A file beside a database that never had messages. In one of version 1, unused pages may keep their text for ever.
+const NO_MESSAGES: &str = "no-messages";
+
 const VERSION: &str = "version";
 /// The on-disk key for the checksum of all rows.
 const CHECKSUM: &str = "tally";
+
+/// Rows to write. `None` deletes one.
+pub(super) type SledChanges = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
 
 /// What a flush does.
 pub(super) enum Flush {
@@ -123,7 +134,8 @@ impl Database {
     pub(super) fn create(dir: &Path, flush: Flush) -> Result<Self, StoreError> {
         let db = start(dir)?;
         let path = dir.join("db");
-        let file = File::open(&path).map_err(StoreError::io("cannot open", &path))?;
+        let file = File::create(dir.join(NO_MESSAGES)).and_then(|_| File::open(&path));
+        let file = file.map_err(StoreError::io("cannot open", &path))?;
         let mut database = Self { db, file, dir: dir.to_owned(), flush, totals: Totals::default() };
         database.apply(Batch::of(&database, BTreeMap::new(), Vec::new())?)?;
         database.sync_all()?;
@@ -142,6 +154,10 @@ impl Database {
 
     pub(super) fn dir(&self) -> &Path {
         &self.dir
+    }
+
+    pub(super) fn may_have_had_messages(&self) -> bool {
+        !self.dir.join(NO_MESSAGES).exists()
     }
 
     /// To be called when its directory was renamed.
@@ -183,6 +199,12 @@ impl Database {
         self.apply(batch)
     }
 
+    /// Changes a database that is not in place yet, and so needs no sync in between.
+    pub(super) fn fill(&mut self, rows: SledChanges, manifest: ManifestChanges) -> Result<(), StoreError> {
+        let batch = Batch::of(self, rows, manifest)?;
+        self.apply(batch.clone()).and_then(|()| self.rebalance(batch))
+    }
+
     /// Makes everything that was applied durable.
     pub(super) fn sync(&self) -> Result<(), StoreError> {
         self.guard(|| self.db.flush())?;
@@ -213,6 +235,11 @@ impl Database {
             Err(Errno::NOSPC | Errno::DQUOT) => Ok(false),
             Err(error) => Err(failed()(error.into())),
         }
+    }
+
+    /// Changes with each commit.
+    pub(super) fn checksum(&self) -> StoreChecksum {
+        self.totals.checksum
     }
 
     /// The length of all keys and values.
@@ -372,11 +399,7 @@ impl Database {
 
 impl Batch {
     /// The changes to the rows and the manifest of a database. `None` removes one.
-    pub(super) fn of(
-        database: &Database,
-        rows: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
-        manifest: ManifestChanges,
-    ) -> Result<Self, StoreError> {
+    pub(super) fn of(database: &Database, rows: SledChanges, manifest: ManifestChanges) -> Result<Self, StoreError> {
         let mut batch = Self { changes: sled::Batch::default(), totals: database.totals };
         for (key, value) in rows {
             if let Some(old) = database.header(&key)? {
@@ -478,6 +501,3 @@ fn strip_crc<const LEN: usize>(name: &str, stored: &[u8]) -> Option<[u8; LEN]> {
     let payload = stored.get(4..)?;
     (add_crc(name, payload) == stored).then_some(payload)?.try_into().ok()
 }
-
-#[cfg(test)]
-mod tests;

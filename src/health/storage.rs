@@ -1,0 +1,112 @@
+//! The findings about a node's disk and its store.
+
+use std::time::Duration;
+
+use super::finding::{Finding, FindingCode, format_bytes};
+use crate::domain::NodeId;
+
+const FREE_SPACE: &str = "Delete topics, lower their retention";
+
+/// What a disk is used for, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct DiskUse {
+    pub(crate) free: u64,
+    pub(crate) watermark: u64,
+    /// The messages of all topics.
+    pub(crate) kept: u64,
+    /// Deleted messages that the node can free.
+    pub(crate) dead: u64,
+    /// Deleted messages in files that a backup or a snapshot reads.
+    pub(crate) held: u64,
+}
+
+impl Finding {
+    pub(crate) fn disk_full(node: NodeId) -> Self {
+        let text = format!("The disk of node {node} is full.");
+        let advice =
+            "Free some space: the node then continues by itself. If its own data fills it, enlarge or replace it.";
+        Self::new(FindingCode::DiskFull, Some(node), text, advice)
+    }
+
+    pub(crate) fn disk_stalled(node: NodeId, lacks_descriptors: bool) -> Self {
+        let (text, advice) = if lacks_descriptors {
+            (
+                format!("Node {node} has no file descriptor left to write to its disk."),
+                "Raise its limit (`LimitNOFILE`, `ulimit -n`), or lower `--max-connections`.",
+            )
+        } else {
+            (
+                format!("The disk of node {node} has stopped completing writes."),
+                "Check its volume: the node continues by itself when the write completes.",
+            )
+        };
+        Self::new(FindingCode::DiskStalled, Some(node), text, advice)
+    }
+
+    pub(crate) fn disk_low(node: NodeId, disk: DiskUse) -> Self {
+        let [free, watermark, kept, dead, held] =
+            [disk.free, disk.watermark, disk.kept, disk.dead, disk.held].map(format_bytes);
+        let text = format!("The disk of node {node} has only {free} free.");
+        let remedy = if disk.held > disk.watermark / 4 {
+            format!("A backup or a snapshot holds {held} of deleted messages. Let it finish, or stop it")
+        } else if disk.kept + disk.dead < disk.watermark / 4 {
+            format!("Its topics hold only {kept}. Remove other files from the disk, or enlarge it")
+        } else {
+            format!(
+                "Its topics hold {kept}, and it frees {dead} of deleted messages as needed. {FREE_SPACE}, or enlarge it"
+            )
+        };
+        let advice =
+            format!("{remedy}: publishes stop when a checkpoint would leave most voters less than {watermark}.");
+        Self::new(FindingCode::DiskLow, Some(node), text, &advice)
+    }
+
+    pub(crate) fn no_room_for_snapshot(node: NodeId, bytes: u64) -> Self {
+        let text = format!("Node {node} needs a snapshot of {}, and has no room for it.", format_bytes(bytes));
+        let advice =
+            format!("{FREE_SPACE}, or enlarge its disk. Or start it with an empty data directory and `--join`.");
+        Self::new(FindingCode::DiskLow, Some(node), text, &advice)
+    }
+
+    pub(crate) fn publishes_refused() -> Self {
+        let text = "Publishes are refused, because the disks are nearly full.".to_owned();
+        let advice = format!("{FREE_SPACE}, or enlarge the disks: publishes then resume by themselves.");
+        Self::new(FindingCode::PublishesRefused, None, text, &advice)
+    }
+
+    pub(crate) fn total_limit(kept: u64, limit: u64) -> Self {
+        let (kept, limit) = (format_bytes(kept), format_bytes(limit));
+        let text = format!("The topics hold {kept}, and publishes that would exceed {limit} are refused.");
+        Self::new(FindingCode::TotalLimit, None, text, &format!("{FREE_SPACE}, or raise `--max-total-bytes`."))
+    }
+
+    pub(crate) fn store_damaged(node: NodeId, cause: String, is_alone: bool) -> Self {
+        let text = format!("Node {node} can't read some of its stored messages.");
+        let advice = if is_alone {
+            "No other node has them, and none can join. Put back the file or a backup, or give them up. Check its disk."
+        } else {
+            "It fetches them from another node, if one has them. Check its disk."
+        };
+        Self { cause: Some(cause), ..Self::new(FindingCode::StoreDamaged, Some(node), text, advice) }
+    }
+
+    pub(crate) fn store_set_aside(node: NodeId, bytes: u64) -> Self {
+        let text = format!("Node {node} has replaced a damaged store, and keeps it: {}.", format_bytes(bytes));
+        let advice = "Check its disk. Then delete `state-damaged-*` in its data directory, or the node will.";
+        Self::new(FindingCode::StoreSetAside, Some(node), text, advice)
+    }
+
+    pub(crate) fn backup_stalled(node: NodeId, ended_after: Duration) -> Self {
+        let text = format!("A backup of node {node} is not being read, and keeps deleted messages on disk.");
+        let advice = format!(
+            "Check the program that `repl backup save` writes to. The node ends the backup after {} s at most.",
+            ended_after.as_secs()
+        );
+        Self::new(FindingCode::BackupStalled, Some(node), text, &advice)
+    }
+
+    pub(crate) fn erase_overdue(node: NodeId, advice: &str) -> Self {
+        let text = format!("Node {node} may keep deleted messages on disk for longer than `--erase-within`.");
+        Self::new(FindingCode::EraseOverdue, Some(node), text, advice)
+    }
+}

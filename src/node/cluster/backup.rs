@@ -1,0 +1,138 @@
+//! Backups. One is read from the store as it is sent, and keeps the files of that moment on disk until it ends.
+
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::time::Duration;
+
+use tokio::time::Instant;
+use tracing::warn;
+
+use crate::consensus::{Headroom, SnapshotError};
+use crate::health::Finding;
+use crate::node::Node;
+use crate::state::Machine;
+use crate::state::eviction::LeftOut;
+use crate::state::log::Command;
+use crate::storage::{StoreError, VirtualExport};
+
+/// How much of a backup is in memory at a time.
+const CHUNK_BYTES: usize = 256 * 1024;
+
+/// A backup whose reader takes no chunk for this long is reported, and then ended: sooner if space is short.
+const STALLED_AFTER: Duration = Duration::from_secs(10);
+const ENDED_AFTER: Duration = Duration::from_secs(60);
+const ENDED_WITHOUT_SPACE_AFTER: Duration = Duration::from_secs(20);
+
+/// How long a backup waits to learn of the latest deletions. It must work without a majority too.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A backup that is being read.
+#[derive(Debug)]
+pub(crate) struct Backup {
+    reading: Arc<Mutex<Reading>>,
+    offset: u64,
+    pub(crate) bytes: u64,
+    /// The messages that it lacks, because the store is damaged.
+    pub(crate) missing_messages: u64,
+}
+
+#[derive(Debug)]
+struct Reading {
+    /// `None` once the node has ended it.
+    export: Option<Arc<VirtualExport>>,
+    read_at: Instant,
+}
+
+/// The backups that are under way.
+#[derive(Debug, Default)]
+pub(in crate::node) struct Backups(Mutex<Vec<Weak<Mutex<Reading>>>>);
+
+impl Node {
+    /// Writes a backup of this node's applied state to an anonymous temporary file.
+    ///
+    /// # Errors
+    /// See [`SnapshotError`].
+    pub async fn back_up(&self) -> Result<tokio::fs::File, SnapshotError> {
+        self.apply_deletions().await;
+        Ok(tokio::fs::File::from_std(self.inner.consensus.back_up().await?))
+    }
+
+    /// A backup of this node's applied state. A damaged node refuses if others may have a whole one.
+    pub(crate) async fn backup(&self) -> Result<Backup, SnapshotError> {
+        self.apply_deletions().await;
+        let (export, left_out) = match self.inner.consensus.export().await {
+            Err(SnapshotError::Store(StoreError::Damaged { .. })) if self.is_alone() => {
+                self.inner.consensus.export_intact().await?
+            }
+            export => (export?, Vec::new()),
+        };
+        for LeftOut { topic, messages, keys } in &left_out {
+            warn!(topic = topic.as_str(), messages, keys, "a backup lacks the oldest of a damaged topic");
+        }
+        let (bytes, missing_messages) = (export.bytes(), left_out.iter().map(|topic| topic.messages).sum());
+        let reading = Arc::new(Mutex::new(Reading { export: Some(Arc::new(export)), read_at: Instant::now() }));
+        lock(&self.inner.backups.0).push(Arc::downgrade(&reading));
+        Ok(Backup { reading, offset: 0, bytes, missing_messages })
+    }
+
+    pub(super) fn backup_finding(&self) -> Option<Finding> {
+        let stalled = self.inner.backups.stalled_for(STALLED_AFTER);
+        (!stalled.is_empty()).then(|| Finding::backup_stalled(self.inner.consensus.node(), ENDED_AFTER))
+    }
+
+    pub(super) fn end_stalled_backups(&self, headroom: Headroom) {
+        let limit = if headroom == Headroom::Plenty { ENDED_AFTER } else { ENDED_WITHOUT_SPACE_AFTER };
+        for reading in self.inner.backups.stalled_for(limit) {
+            warn!("ended a backup that was not read for {} s: it kept deleted messages on disk", limit.as_secs());
+            let export = lock(&reading).export.take();
+            // It may delete files.
+            tokio::task::spawn_blocking(move || drop(export));
+        }
+    }
+
+    /// Applies what has been deleted or has expired by now, if the cluster can tell.
+    async fn apply_deletions(&self) {
+        let (consensus, deadline) = (&self.inner.consensus, || Instant::now() + CATCH_UP_TIMEOUT);
+        if self.read_barrier(deadline()).await.is_err() {
+            return;
+        }
+        // One entry expires only so many. The first brings the leader's time, which may be behind this node's.
+        let mut now = consensus.clock().now();
+        while consensus.replica().read(Machine::next_expiry).is_some_and(|at| at <= now)
+            && Box::pin(self.write(&Command::Tick, deadline())).await.is_ok()
+        {
+            now = now.min(consensus.replica().read(Machine::time));
+        }
+    }
+}
+
+impl Backup {
+    /// Empty at the end.
+    pub(crate) async fn next_chunk(&mut self) -> Result<Vec<u8>, SnapshotError> {
+        let export = lock(&self.reading).export.clone();
+        let export =
+            export.ok_or_else(|| io::Error::new(io::ErrorKind::TimedOut, "the backup was not read in time"))?;
+        let offset = self.offset;
+        let read = tokio::task::spawn_blocking(move || export.read(offset, CHUNK_BYTES));
+        let chunk = read.await.expect("reading never panics")?;
+        self.offset += chunk.len() as u64;
+        lock(&self.reading).read_at = Instant::now();
+        Ok(chunk)
+    }
+}
+
+impl Backups {
+    fn stalled_for(&self, time: Duration) -> Vec<Arc<Mutex<Reading>>> {
+        let mut all = lock(&self.0);
+        all.retain(|reading| reading.strong_count() > 0);
+        let is_stalled = |reading: &Arc<Mutex<Reading>>| {
+            let reading = lock(reading);
+            reading.export.is_some() && reading.read_at.elapsed() >= time
+        };
+        all.iter().filter_map(Weak::upgrade).filter(is_stalled).collect()
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().expect("nothing panics under these locks")
+}

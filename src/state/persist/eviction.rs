@@ -1,0 +1,134 @@
+//! What the row of a topic says about its packed rows: where their retained records begin. With that, a store can leave the
+//! evicted ones out of what it copies.
+
+use std::ops::Range;
+
+use super::digest::Digest;
+use super::rows::{self, PackedKey, RowKey, TopicRow};
+use crate::domain::{Position, TopicName};
+use crate::state::topics::topic::{Evicted, MessageMeta, TopicId};
+
+/// What a backup of a damaged store lacks of a topic: the oldest ones, up to the last that is lost.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct LeftOut {
+    pub(crate) topic: TopicName,
+    pub(crate) messages: u64,
+    pub(crate) keys: u64,
+}
+
+/// The key of the topic that a packed row belongs to.
+pub(crate) fn topic_key(&[_, a, b, c, d, e, f, g, h, ..]: &PackedKey) -> Vec<u8> {
+    RowKey::Topic(TopicId::new(u64::from_be_bytes([a, b, c, d, e, f, g, h]))).encode()
+}
+
+/// Whether two rows have the same kind and topic.
+pub(crate) fn are_neighbours(one: &PackedKey, other: &PackedKey) -> bool {
+    one.first_chunk::<9>() == other.first_chunk::<9>()
+}
+
+/// The smallest key among the neighbours of `key` whose row has no evicted record. `None` if `topic` can't be decoded.
+pub(crate) fn boundary(key: &PackedKey, topic: &[u8]) -> Option<PackedKey> {
+    let (row, ..) = rows::decode_topic(topic).ok()?;
+    let boundary = match RowKey::parse(key)? {
+        RowKey::Messages(id, _) => RowKey::Messages(id, row.evicted.position.next()),
+        RowKey::IdempotencyKeys(id, _) => RowKey::IdempotencyKeys(id, row.first_key),
+        _ => return None,
+    };
+    rows::packed_key(&boundary.encode())
+}
+
+/// Whether `topic` has ever had the record with which this key begins.
+pub(crate) fn is_before_end(key: &PackedKey, topic: &[u8]) -> bool {
+    rows::decode_topic(topic).is_ok_and(|(row, ..)| match RowKey::parse(key) {
+        Some(RowKey::Messages(_, first)) => first <= row.last_position,
+        Some(RowKey::IdempotencyKeys(_, first)) => first < row.next_key,
+        _ => false,
+    })
+}
+
+/// A row without its records before the [`boundary`]. `None` if none is left. One that can't be decoded stays as it is.
+pub(crate) fn trim(key: PackedKey, value: Vec<u8>, boundary: &PackedKey) -> Option<(PackedKey, Vec<u8>)> {
+    let packed: Option<Vec<_>> = match (RowKey::parse(&key), RowKey::parse(boundary)) {
+        (Some(RowKey::Messages(id, first)), Some(RowKey::Messages(_, from))) => {
+            let messages = rows::unpack_messages(&TopicName::hub(), first, &value).ok();
+            messages.map(|all| rows::pack_messages(id, all.iter().filter(|one| one.position >= from)).collect())
+        }
+        (Some(RowKey::IdempotencyKeys(id, first)), Some(RowKey::IdempotencyKeys(_, from))) => {
+            let records = rows::unpack_idempotency_keys(first, &value).ok();
+            records.map(|all| rows::pack_idempotency_keys(id, all.iter().filter(|one| one.0 >= from)).collect())
+        }
+        _ => None,
+    };
+    // They fit into one row, as they did with the others.
+    let Some(mut packed) = packed.filter(|rows| rows.len() <= 1) else { return Some((key, value)) };
+    packed.pop().map(|(key, value)| (rows::packed_key(&key.encode()).expect("it is packed"), value))
+}
+
+/// If `key` is that of a topic, changes its `value` so that it retains only its newest messages and keys, as far back as they can
+/// be read: a topic has no holes. `newest_first` returns the packed rows in a range, up to the first damaged one.
+///
+/// # Errors
+/// Those of `newest_first`.
+pub(crate) fn evict_lost<E, Rows: Iterator<Item = Result<(PackedKey, Vec<u8>), E>>>(
+    key: &[u8],
+    value: &mut Vec<u8>,
+    newest_first: impl Fn(Range<Vec<u8>>) -> Rows,
+) -> Result<Option<LeftOut>, E> {
+    let Some(RowKey::Topic(id)) = RowKey::parse(key) else { return Ok(None) };
+    let Ok((mut row, lifetime, added)) = rows::decode_topic(value) else { return Ok(None) };
+    let all = |key: fn(TopicId, u64) -> RowKey| newest_first(key(id, 0).encode()..key(id, u64::MAX).encode());
+    let messages = keep_intact_messages(&mut row, all(|id, first| RowKey::Messages(id, Position::new(first))))?;
+    let keys = keep_intact_keys(&mut row, all(RowKey::IdempotencyKeys))?;
+    *value = rows::encode_topic(&row, &lifetime, &added);
+    Ok((messages > 0 || keys > 0).then_some(LeftOut { topic: row.name, messages, keys }))
+}
+
+/// Returns how many it has evicted.
+fn keep_intact_messages<E>(
+    row: &mut TopicRow,
+    newest_first: impl Iterator<Item = Result<(PackedKey, Vec<u8>), E>>,
+) -> Result<u64, E> {
+    let (mut first, mut oldest) = (row.next_seq, None);
+    (row.bytes, row.messages_digest) = (0, Digest::default());
+    'rows: for stored in newest_first {
+        let (key, value) = stored?;
+        for message in rows::decode_messages(&row.name, &key, &value).unwrap_or_default().iter().rev() {
+            if first == row.first_seq || message.seq.next() != first {
+                break 'rows;
+            }
+            let meta = MessageMeta::of(message);
+            row.bytes += meta.size_bytes();
+            row.messages_digest.add(meta.digest());
+            (first, oldest) = (message.seq, Some(meta));
+        }
+    }
+    let lost = first.get() - row.first_seq.get();
+    let before = oldest.map_or(row.last_position, |meta| Position::new(meta.position.get() - 1));
+    if lost > 0 || before < row.evicted.position {
+        let created_at = oldest.map_or(row.evicted.created_at, |meta| meta.created_at);
+        row.evicted = Evicted { position: before, created_at };
+    }
+    row.first_seq = first;
+    Ok(lost)
+}
+
+/// Returns how many it has pruned.
+fn keep_intact_keys<E>(
+    row: &mut TopicRow,
+    newest_first: impl Iterator<Item = Result<(PackedKey, Vec<u8>), E>>,
+) -> Result<u64, E> {
+    let mut first = row.next_key;
+    row.keys_digest = Digest::default();
+    'rows: for stored in newest_first {
+        let (key, value) = stored?;
+        let Some(RowKey::IdempotencyKeys(_, start)) = RowKey::parse(&key) else { break };
+        for (number, record) in rows::unpack_idempotency_keys(start, &value).unwrap_or_default().iter().rev() {
+            if first == row.first_key || number + 1 != first {
+                break 'rows;
+            }
+            row.keys_digest.add(record.digest());
+            first = *number;
+        }
+    }
+    Ok(first - std::mem::replace(&mut row.first_key, first))
+}

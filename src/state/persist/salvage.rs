@@ -1,0 +1,173 @@
+//! Restoring the state machine from a store that lacks some packed rows, when no other node has them.
+//!
+//! The row of a topic says which messages and keys it retains. Each that is missing gets a *stand-in* in the index, so that the
+//! topic keeps its seqs, and a reader gets an error where it would get that message. Stand-ins are as new and as small as the lost
+//! ones can have been, so nothing is evicted early, and no cursor passes one that it hasn't read. They are never stored, so a later
+//! start finds whatever has come back.
+//!
+//! Their guesses differ from what other nodes know. So this is only for the sole member of a cluster, and it gives no snapshot
+//! until they are evicted.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use super::restore::{MachineBuilder, RestoreError, TopicBuilder};
+use super::rows::{self, PackedKey, RowKey};
+use crate::domain::{Position, Timestamp, TopicName};
+use crate::state::topics::keys::IdempotencyRecord;
+use crate::state::topics::topic::{MessageMeta, Topic, TopicId};
+use crate::state::{Inconsistency, Machine};
+
+/// The packed rows that could be read.
+#[derive(Debug, Default)]
+pub(crate) struct Salvage(BTreeMap<TopicId, Found>);
+
+/// Sorted by seq, and by number.
+#[derive(Debug, Default)]
+struct Found {
+    messages: Vec<(u64, MessageMeta)>,
+    keys: Vec<(u64, IdempotencyRecord)>,
+}
+
+/// The newest stand-ins of a topic. Not a part of the state.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::state) struct StandIns {
+    seq: Option<u64>,
+    /// The number of the key, and its time.
+    key: Option<(u64, Timestamp)>,
+}
+
+impl StandIns {
+    /// Those that are still retained.
+    fn within(self, topic: &Topic) -> Self {
+        let seq = self.seq.filter(|seq| topic.retained.numbers().contains(seq));
+        Self { seq, key: self.key.filter(|(number, _)| topic.keys.retained().contains(number)) }
+    }
+
+    fn is_any(self) -> bool {
+        self.seq.is_some() || self.key.is_some()
+    }
+}
+
+impl Salvage {
+    /// Rows must come sorted by key.
+    pub(crate) fn add<E>(&mut self, key: &PackedKey, value: &[u8]) -> Result<(), RestoreError<E>> {
+        let undecodable = |source| RestoreError::Row { key: key.to_vec(), source };
+        match RowKey::parse(key) {
+            Some(RowKey::Messages(id, first)) => {
+                let messages = rows::unpack_messages(&TopicName::hub(), first, value).map_err(undecodable)?;
+                let metas = messages.iter().map(|message| (message.seq.get(), MessageMeta::of(message)));
+                self.0.entry(id).or_default().messages.extend(metas);
+            }
+            Some(RowKey::IdempotencyKeys(id, first)) => {
+                let records = rows::unpack_idempotency_keys(first, value).map_err(undecodable)?;
+                self.0.entry(id).or_default().keys.extend(records);
+            }
+            _ => return Err(RestoreError::UnknownKey { key: key.to_vec() }),
+        }
+        Ok(())
+    }
+
+    /// `builder` has read all other rows. Take a checkpoint before anything else uses the store: the rows of topics may have
+    /// been written with stand-ins for messages that are back.
+    pub(crate) fn finish(mut self, mut builder: MachineBuilder) -> Result<Machine, Inconsistency> {
+        let taken = Taken::of(self.0.values().flat_map(|found| &found.messages).map(|(_, meta)| meta.position));
+        let (mut stand_ins, mut changed) = (BTreeMap::new(), Vec::new());
+        for (id, TopicBuilder { topic, row }) in &mut builder.topics {
+            let Found { messages, keys } = self.0.remove(id).unwrap_or_default();
+            let end = (row.last_position.next(), builder.meta.time);
+            let seq = retain_messages(topic, row.first_seq.get()..row.next_seq.get(), messages, end, &taken);
+            let lost = StandIns { seq, key: retain_keys(topic, row.first_key..row.next_key, keys) };
+            stand_ins.extend(lost.is_any().then_some((*id, lost)));
+            topic.last_position = row.last_position;
+            let sums = (topic.evicted, topic.bytes, topic.digest, topic.keys.digest());
+            changed.extend((sums != (row.evicted, row.bytes, row.messages_digest, row.keys_digest)).then_some(*id));
+            (row.evicted, row.bytes, row.messages_digest, row.keys_digest) = sums;
+        }
+        let mut machine = builder.finish()?;
+        // What is left belongs to topics that were deleted while their rows were away.
+        machine.topics.touch(changed, self.0.into_keys());
+        Ok(Machine { stand_ins, ..machine })
+    }
+}
+
+impl Machine {
+    /// The topics that retain stand-ins, each with the seq of the newest one for a message.
+    pub(super) fn topics_with_stand_ins(&self) -> impl Iterator<Item = (&Topic, Option<u64>)> {
+        self.stand_ins.iter().filter_map(|(id, stand_ins)| {
+            let topic = self.topics.by_id(*id)?;
+            Some(stand_ins.within(topic)).filter(|left| left.is_any()).map(|left| (topic, left.seq))
+        })
+    }
+
+    /// Whether it retains messages or keys of which it knows nothing.
+    pub(crate) fn has_stand_ins(&self) -> bool {
+        self.topics_with_stand_ins().next().is_some()
+    }
+
+    /// The number and the time of the newest idempotency key that a topic should remember, and has lost.
+    pub(in crate::state) fn newest_lost_key(&self, topic: &Topic) -> Option<(u64, Timestamp)> {
+        self.stand_ins.get(&topic.id)?.within(topic).key
+    }
+}
+
+/// Retains the messages with these seqs, which all come before the position and not after the time in `end`. Returns the seq of
+/// the newest stand-in.
+fn retain_messages(
+    topic: &mut Topic,
+    seqs: Range<u64>,
+    mut found: Vec<(u64, MessageMeta)>,
+    mut end: (Position, Timestamp),
+    taken: &Taken,
+) -> Option<u64> {
+    let (mut newest_first, mut newest_lost) = (Vec::new(), None);
+    for seq in seqs.rev() {
+        let meta = found.pop_if(|(found, _)| *found == seq).map(|(_, meta)| meta).unwrap_or_else(|| {
+            newest_lost.get_or_insert(seq);
+            MessageMeta::stand_in(taken.free_before(end.0), end.1)
+        });
+        end = (meta.position, meta.created_at);
+        newest_first.push(meta);
+    }
+    newest_first.into_iter().rev().for_each(|meta| topic.retain(meta));
+    topic.evicted.position = topic.evicted.position.min(Position::new(end.0.get().saturating_sub(1)));
+    newest_lost
+}
+
+/// Retains the keys with these numbers. Returns the newest stand-in.
+fn retain_keys(
+    topic: &mut Topic,
+    numbers: Range<u64>,
+    mut found: Vec<(u64, IdempotencyRecord)>,
+) -> Option<(u64, Timestamp)> {
+    let (mut newest_first, mut newest_lost, mut time) = (Vec::new(), None, topic.published_at());
+    for number in numbers.rev() {
+        let record = found.pop_if(|(found, _)| *found == number).map(|(_, record)| record).unwrap_or_else(|| {
+            newest_lost.get_or_insert((number, time));
+            IdempotencyRecord::stand_in(time)
+        });
+        time = record.created_at;
+        newest_first.push(record);
+    }
+    newest_first.into_iter().rev().for_each(|record| topic.keys.restore(record));
+    newest_lost
+}
+
+/// The positions of intact messages, as sorted runs. No stand-in may have one: caches know messages by their position alone.
+struct Taken(Vec<Range<u64>>);
+
+impl Taken {
+    fn of(positions: impl Iterator<Item = Position>) -> Self {
+        let mut positions: Vec<u64> = positions.map(Position::get).collect();
+        positions.sort_unstable();
+        let runs = positions.chunk_by(|one, next| one + 1 == *next);
+        Self(runs.filter_map(|run| Some(*run.first()?..run.last()? + 1)).collect())
+    }
+
+    /// The last position before `end` that is not taken.
+    fn free_before(&self, end: Position) -> Position {
+        let last = end.get().saturating_sub(1);
+        let run = self.0.get(self.0.partition_point(|run| run.end <= last)).filter(|run| run.contains(&last));
+        Position::new(run.map_or(last, |run| run.start.saturating_sub(1)))
+    }
+}
