@@ -3,7 +3,7 @@
 use super::checker::Violation;
 use super::fault::Fault;
 use super::honesty::Flow;
-use super::world::{Feature, World};
+use super::world::World;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(dead_code, reason = "the fields are printed")]
@@ -65,7 +65,7 @@ pub(super) enum Breach {
     SlowRepair { node: usize },
     /// A node holds more descriptors, disk or memory than before the load, or still has a finding.
     NotAtRest { node: usize, what: String },
-    /// A damaged store that a node has set aside stays for ever, and no finding says so.
+    /// A node keeps a damaged store that it has set aside, and no finding says so.
     SetAsideStays { node: usize },
 }
 
@@ -85,10 +85,6 @@ impl Breach {
     pub(super) fn is_known(&self, world: &World) -> bool {
         let has = |wanted: Fault| world.faults().any(|fault| fault == wanted);
         match self {
-            // Storage.
-            Self::DamageSpread { .. } | Self::SetAsideStays { .. } | Self::SlowRepair { .. } => true,
-            Self::SilentStandstill(Flow::Space) => world.has(Feature::StalledBackup),
-            // The outbox and the webhook.
             Self::PostedAfterDeletion { .. }
             | Self::RowsOutranWebhook
             | Self::SilentWebhookLoss

@@ -216,6 +216,10 @@ impl<'a> Injector<'a> {
 
     /// Starts all nodes that are down before it waits for any, as they may need each other.
     async fn recover(&mut self) {
+        let is_single_message = |damaged: &mut Damaged| damaged.copy.is_some() && damaged.fault == Fault::DamageMessage;
+        if let Some(damaged) = self.damaged.take_if(is_single_message) {
+            self.try_damaged_copy(&damaged).await;
+        }
         for node in 0..self.testbed.world.nodes {
             if !self.node(node).is_running() {
                 if !self.down.contains(&node) {
@@ -238,22 +242,32 @@ impl<'a> Injector<'a> {
         }
     }
 
+    /// No other node could repair a message, and the checker would miss it. So a copy of the single node has to start with the
+    /// damage, and the node itself gets the intact file.
+    async fn try_damaged_copy(&mut self, Damaged { node, file, intact, .. }: &Damaged) {
+        let directory = TempDir::new().expect("a directory");
+        let mut copy = Node::new(directory.path(), &[]);
+        copy.set_program(&self.testbed.program);
+        copy_dir(&self.node(*node).data_dir(), &copy.data_dir());
+        if !copy.try_start().await {
+            self.testbed.journal.breach(Breach::DamageSpread { last_line: copy.last_line() });
+        }
+        File::options().write(true).open(file).and_then(|file| file.write_all_at(intact, 0)).expect("written");
+    }
+
     /// If the node refuses to start, one of three is replaced. A single one is restored from its copy, and must then be whole.
-    async fn start_damaged(&mut self, Damaged { node, fault, file, intact, copy }: &Damaged) {
+    async fn start_damaged(&mut self, Damaged { node, copy, .. }: &Damaged) {
         let process = self.node(*node);
         let serves = wait_until("the damaged node serves or exits", async || match process.is_running() {
             true => process.is_ready().then_some(true),
             false => Some(false),
         });
-        let (serves, last_line) = (serves.await, process.last_line());
-        // No other node could repair a message.
-        if copy.is_some() && *fault == Fault::DamageMessage {
-            let _ = File::options().write(true).open(file).and_then(|file| file.write_all_at(intact, 0));
-            if !serves {
-                self.testbed.journal.breach(Breach::DamageSpread { last_line });
-            }
-        }
+        // A database that has lost its last commits may name segments that are gone. A single node starts without those.
+        let serves = serves.await && (copy.is_none() || !process.log().contains("reading all that is intact"));
         if !serves {
+            if process.is_running() {
+                self.kill(*node);
+            }
             self.wipe(*node);
             if let Some(copy) = copy {
                 copy_dir(copy.path(), &self.node(*node).data_dir());

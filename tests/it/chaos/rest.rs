@@ -14,6 +14,7 @@ use super::testbed::Testbed;
 use super::topics;
 use super::world::{Feature, KIB, MIB};
 use crate::cluster::{DEADLINE, Node, Usage, disk_bytes, with_timeout};
+use crate::erasure::files_with;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -32,7 +33,12 @@ const SEGMENTS_BYTES_MAX: u64 = MIB;
 /// The updates of the hub stay. Beside living rows, the store tolerates dead ones of the size of a segment.
 const SEGMENTS_BYTES_MAX_WITH_HUB: u64 = 17 * MIB;
 
+const SET_ASIDE: &str = "store_set_aside";
+
 const HOARD: &str = "hoard";
+
+/// The text of its messages.
+const HOARDED: &str = "hoarded by a world";
 
 /// The most that any node uses.
 pub(super) fn usage(testbed: &Testbed) -> Usage {
@@ -47,7 +53,7 @@ pub(super) fn usage(testbed: &Testbed) -> Usage {
 /// Publishes to a topic that keeps everything, until there is no room or it has sent so many bytes.
 pub(super) async fn hoard(caller: &mut Caller, bytes: u64) {
     topics::create(caller, HOARD, None).await;
-    let line = json!({ "value": "x".repeat(50_000) }).to_string();
+    let line = json!({ "value": format!("{HOARDED:x<50000}") }).to_string();
     let body = format!("{line}\n{line}");
     let (mut requests, path) = (bytes / body.len() as u64, format!("/topics/{HOARD}"));
     let call = Call::post_as(&path, "application/x-ndjson", body);
@@ -99,7 +105,10 @@ pub(super) async fn check(testbed: &Testbed, mut caller: Caller, before: Usage) 
     }
     testbed.flows.expect(Flow::Space, false);
     for node in (0..nodes.len()).filter(|node| set_aside_bytes(&nodes[*node]) > 0) {
-        testbed.journal.breach(Breach::SetAsideStays { node });
+        let findings = honesty::findings(&mut caller, nodes[node].url()).await;
+        if findings.is_some_and(|codes| !codes.contains(SET_ASIDE)) && set_aside_bytes(&nodes[node]) > 0 {
+            testbed.journal.breach(Breach::SetAsideStays { node });
+        }
     }
     testbed.journal.note(format_args!("at rest: {:?}, before the load: {before:?}", usage(testbed)));
 }
@@ -124,8 +133,15 @@ async fn unrest(testbed: &Testbed, caller: &mut Caller, node: &Node, before: Usa
             return Some(format!("{gauge} is {value:?}"));
         }
     }
+    if testbed.world.erase_within.is_some()
+        && let Some(file) = files_with(&node.data_dir(), HOARDED).first()
+    {
+        return Some(format!("deleted messages in {}", file.display()));
+    }
     let findings = honesty::findings(caller, node.url()).await;
-    findings.as_ref().is_none_or(|codes| !codes.is_empty()).then(|| format!("the findings {findings:?}"))
+    let has_set_aside = testbed.cluster.nodes.iter().any(|node| set_aside_bytes(node) > 0);
+    let is_expected = |code: &String| code == SET_ASIDE && has_set_aside;
+    findings.as_ref().is_none_or(|codes| !codes.iter().all(is_expected)).then(|| format!("the findings {findings:?}"))
 }
 
 fn segments_bytes_max(testbed: &Testbed) -> u64 {

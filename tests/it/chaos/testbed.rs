@@ -47,7 +47,9 @@ pub(super) struct Testbed {
 
 impl Testbed {
     /// Prepares everything but the nodes. What this machine can't offer is a skip, and is left out.
-    pub(super) async fn new(world: World, program: &Path) -> Self {
+    pub(super) async fn new(mut world: World, program: &Path) -> Self {
+        // 0.2.0 doesn't have the setting.
+        world.erase_within = world.erase_within.filter(|_| knows(program, "--erase-within"));
         let (mut cluster, journal, flows) = (Cluster::without_nodes(&[]), Journal::default(), Flows::default());
         let network = world.faults().any(Fault::needs_network).then(|| Network::new(NODES_MAX)).flatten();
         let own_host = network.as_ref().map_or("127.0.0.1".to_owned(), Network::own_address);
@@ -228,4 +230,9 @@ fn roots(pem: &str) -> Arc<RootCertStore> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(pem.as_bytes()).expect("PEM")).expect("a certificate");
     Arc::new(roots)
+}
+
+fn knows(program: &Path, flag: &str) -> bool {
+    let help = std::process::Command::new(program).arg("--help").output().expect("it starts");
+    String::from_utf8_lossy(&help.stdout).contains(flag)
 }

@@ -28,6 +28,8 @@ pub(super) struct World {
     pub(super) retentions: Vec<Retention>,
     pub(super) checkpoint_bytes: u64,
     pub(super) checkpoint_interval: Duration,
+    /// `None`: the default, which no world outlasts.
+    pub(super) erase_within: Option<Duration>,
     pub(super) grace: Duration,
     /// The size of each node's own disk. `None`: they use that of the machine.
     pub(super) disk_bytes: Option<u64>,
@@ -152,6 +154,7 @@ impl World {
             retentions: vec![retention(rng), retention(rng)],
             checkpoint_bytes: one_of(rng, &[16 * KIB, 256 * KIB, 2 * MIB, 16 * MIB]),
             checkpoint_interval: Duration::from_millis(one_of(rng, &[200, 200, 1000, 1000, 5000, 60_000])),
+            erase_within: None,
             grace: Duration::from_millis(one_of(rng, &[100, 2000, 10_000])),
             disk_bytes: one_of(rng, &[Some(64 * MIB), Some(64 * MIB), Some(128 * MIB), None]),
             features,
@@ -163,6 +166,7 @@ impl World {
         let fitting: Vec<Fault> = Fault::ALL.into_iter().filter(|fault| fault.fits(&world)).collect();
         let kinds = about_half(rng, &fitting);
         world.disturbances = (0..DISTURBANCES).map(|_| Disturbance::draw(rng, &kinds, world.nodes)).collect();
+        world.erase_within = rng.bool().then(|| Duration::from_secs(one_of(rng, &[2, 8])));
         world
     }
 
@@ -174,6 +178,7 @@ impl World {
             retentions: vec![Retention::Messages(1000)],
             checkpoint_bytes: 64 * KIB,
             checkpoint_interval: Duration::from_millis(500),
+            erase_within: None,
             grace: Duration::from_millis(100),
             disk_bytes: None,
             features: BTreeSet::new(),
@@ -204,7 +209,8 @@ impl World {
             ("--max-creation-rate", "1000000".to_owned()),
         ];
         let keys = SHORT_KEYS.into_iter().filter(|_| self.has(Feature::ShortKeys)).map(str::to_owned);
-        drawn.into_iter().flat_map(|(flag, value)| [flag.to_owned(), value]).chain(keys).collect()
+        let erasing = self.erase_within.map(|time| ("--erase-within", milliseconds(time)));
+        drawn.into_iter().chain(erasing).flat_map(|(flag, value)| [flag.to_owned(), value]).chain(keys).collect()
     }
 }
 
@@ -215,8 +221,9 @@ impl fmt::Display for World {
         writeln!(
             f,
             "  settings: {nodes} nodes, retention {retentions:?}, checkpoints at {} KiB or {checkpoint_interval:?}, \
-             grace {grace:?}, disks {disks}",
-            self.checkpoint_bytes / KIB
+             erasing within {:?}, grace {grace:?}, disks {disks}",
+            self.checkpoint_bytes / KIB,
+            self.erase_within
         )?;
         writeln!(f, "  features: {features:?}")?;
         writeln!(f, "  clients:  {protocols:?}, subscribers {paces:?}, receiver {receiver:?}")?;
