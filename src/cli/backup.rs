@@ -53,10 +53,13 @@ pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<
     let file: &PathBuf = matches.get_one("file").context("a file is required")?;
     let admin = || Admin::new(config.admin_socket_path());
     // `entry` is the last applied Raft index.
-    let done = |BackupSummary { entry, position, time, topics, messages }: &BackupSummary, text| {
-        let document = json!({
+    let done = |BackupSummary { entry, position, time, topics, messages }: &BackupSummary, missing: u64, text| {
+        let mut document = json!({
             "topics": topics, "messages": messages, "position": position.get(), "entry": entry.get(), "time": time.to_string(),
         });
+        if let Some(fields) = document.as_object_mut().filter(|_| missing > 0) {
+            fields.insert("missingMessages".to_owned(), missing.into());
+        }
         output::choose(matches, &document, || text).into()
     };
     let path = file.display();
@@ -82,8 +85,8 @@ pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<
             bail!(UsageError::new(format!("{path} already exists: choose another name, or use --force to replace it")))
         }
         "save" => {
-            let summary = save(&admin()?, file).with_context(|| format!("can't write {path}"))?;
-            Ok(done(&summary, format!("saved {}\n", describe(&summary))))
+            let (summary, missing) = save(&admin()?, file).with_context(|| format!("can't write {path}"))?;
+            Ok(done(&summary, missing, format!("saved {}\n", describe(&summary))))
         }
         "restore" => {
             let progress = Progress::start("restoring");
@@ -95,19 +98,20 @@ pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<
                 describe(&summary),
                 start_command(matches, &config)
             );
-            Ok(done(&summary, text))
+            Ok(done(&summary, 0, text))
         }
         _ => {
             let progress = Progress::start("verifying");
             let summary = server::inspect_backup(file)?;
             drop(progress);
-            Ok(done(&summary, format!("valid backup: {}\n", describe(&summary))))
+            Ok(done(&summary, 0, format!("valid backup: {}\n", describe(&summary))))
         }
     }
 }
 
-/// Writes to a temporary name first, so that a file with the final name is always complete.
-fn save(admin: &Admin, file: &Path) -> anyhow::Result<BackupSummary> {
+/// Writes to a temporary name first, so that a file with the final name is always complete. Also returns how many
+/// messages the backup lacks.
+fn save(admin: &Admin, file: &Path) -> anyhow::Result<(BackupSummary, u64)> {
     let mut unfinished = OsString::from(file);
     unfinished.push(".unfinished");
     let unfinished = PathBuf::from(unfinished);
@@ -127,7 +131,7 @@ fn save(admin: &Admin, file: &Path) -> anyhow::Result<BackupSummary> {
         fs::rename(&unfinished, file)?;
         let directory = file.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new("."));
         File::open(directory)?.sync_all()?;
-        Ok(summary)
+        Ok((summary, missing))
     })();
     if written.is_err() {
         // The first error is the one to report.

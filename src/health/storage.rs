@@ -83,7 +83,8 @@ impl Finding {
     pub(crate) fn store_damaged(node: NodeId, cause: String, is_alone: bool) -> Self {
         let text = format!("Node {node} can't read some of its stored messages.");
         let advice = if is_alone {
-            "No other node has them, and none can join. Put back the file or a backup, or give them up. Check its disk."
+            "No other node has them, and none can join. Put back the file or a backup, or give them up: see \
+             \"Stored messages are damaged\" in the manual. Check its disk."
         } else {
             "It fetches them from another node, if one has them. Check its disk."
         };

@@ -126,6 +126,9 @@ async fn a_single_node_with_a_damaged_message_serves_and_backs_up_the_rest_until
     assert!(code == Some(1) && text.contains("not replaced"), "{text}");
     let (backup, text) = save_backup(&cluster, 0).await;
     assert!(text.contains("lacks 36 messages"), "{text}");
+    let other = cluster.path("other");
+    let (_, text) = cluster.nodes[0].run(&["backup", "save", "--output", "json", other.to_str().expect("UTF-8")]).await;
+    assert!(text.contains(r#""missingMessages":36"#), "{text}");
     let patch = client.request(Method::PATCH, &format!("{url}/topics/orders"));
     client.send(patch.json(&json!({ "retention": { "maxMessages": 24 } }))).await.expect(200);
     wait_for_finding(&client, &url, "store_damaged", false).await;
@@ -136,6 +139,7 @@ async fn a_single_node_with_a_damaged_message_serves_and_backs_up_the_rest_until
     let restored_url = restored.start().await.url;
     assert_eq!(seqs(&cluster, &restored_url, "orders").await, Vec::from_iter(37..=60));
     assert_eq!(seqs(&cluster, &restored_url, "billing").await, Vec::from_iter(1..=60));
+    assert!(!cluster.nodes[0].log().contains("refused a peer"), "the restored node leaves the original alone");
 }
 
 #[tokio::test]

@@ -18,7 +18,7 @@ use super::replica::StoreMetadata;
 use super::snapshot::SnapshotError;
 use super::{loading, recovery};
 use crate::consensus::codec;
-use crate::consensus::types::{LogId, Membership, RaftEntry, Vote};
+use crate::consensus::types::{ClusterNode, LogId, Membership, RaftEntry, Vote};
 use crate::domain::{LogIndex, NodeId, Position, Timestamp, TopicName};
 use crate::state::{self, Machine};
 use crate::storage::{Log, LogError, Store, StoreError, exported_rows};
@@ -107,11 +107,11 @@ fn read(backup: &Path) -> Result<(Machine, StoreMetadata, LogId), NewClusterErro
 /// As [`inspect_backup`]: then nothing was written. Or the disk can't be written.
 pub fn restore(backup: &Path, log: &Log, state_dir: &Path) -> Result<(BackupSummary, NodeId), NewClusterError> {
     let (machine, checkpoint_meta, applied) = read(backup)?;
-    let membership = checkpoint_meta.membership.membership();
-    let node = membership.voter_ids().min().ok_or(NewClusterError::Empty)?;
+    let node = checkpoint_meta.membership.membership().voter_ids().min().ok_or(NewClusterError::Empty)?;
     Store::open(state_dir)?.import(backup)?;
     write_and_flush(|done| log.purge(LogIndex::new(applied.index), codec::encode(&applied), done))?;
-    append_sole_member(log, applied, membership, node)?;
+    // Without its old address: a call there would make the original node take itself for a second cluster.
+    append_sole_member(log, applied, node, ClusterNode::default())?;
     Ok((BackupSummary::of(&machine), node))
 }
 
@@ -150,20 +150,17 @@ pub fn force_new_cluster(
         }
     }
     let last = last.ok_or(NewClusterError::Empty)?;
-    if membership.get_node(&node).is_none() {
-        return Err(NewClusterError::NotMember { node });
-    }
+    let member = membership.get_node(&node).cloned().ok_or(NewClusterError::NotMember { node })?;
     if membership.nodes().count() == 1 && membership.voter_ids().eq([node]) {
         return Ok(None);
     }
     before_write()?;
-    append_sole_member(log, last, &membership, node)?;
+    append_sole_member(log, last, node, member)?;
     Ok(Some(RecoveryPoint { entry: LogIndex::new(last.index), time }))
 }
 
 /// Appends an entry that makes `node` the only member to a log that ends with `last`.
-fn append_sole_member(log: &Log, last: LogId, members: &Membership, node: NodeId) -> Result<(), NewClusterError> {
-    let mut member = members.get_node(&node).cloned().unwrap_or_default();
+fn append_sole_member(log: &Log, last: LogId, node: NodeId, mut member: ClusterNode) -> Result<(), NewClusterError> {
     member.set_permanent_learner(false);
     let vote: Option<Vote> = log.state().vote.map(|bytes| codec::decode(&bytes)).transpose().map_err(io_error)?;
     let term = vote.map_or(0, |vote| vote.leader_id.term).max(*last.leader_id) + 1;
