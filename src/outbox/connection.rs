@@ -3,23 +3,18 @@
 //! Each transaction is one message of the simple query protocol. So there is no session state, which poolers don't keep, and
 //! a node that stalls leaves no transaction waiting for its next statement, with locks that the next leader needs.
 
-use std::pin::Pin;
 use std::time::Duration;
 
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tokio_postgres::error::SqlState;
-use tokio_postgres::{Client, NoTls, SimpleQueryMessage, SimpleQueryRow};
+use tokio_postgres::{Client, SimpleQueryMessage, SimpleQueryRow};
 
-use super::target::Target;
+use super::target::{Io, Target};
 use super::{Options, OutboxError};
-use crate::tls::TlsFault;
 
-/// For connecting, and for each transaction.
+/// For each transaction.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(15);
-
-/// For each address, so that there is time for the next one.
-pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Begins each transaction. Under a stricter isolation, reading could make the application's transactions fail. The server
 /// gives up before [`TIMEOUT`], or each attempt would leave a process behind that waits for the same lock.
@@ -31,24 +26,16 @@ const PREAMBLE: &str = "set transaction isolation level read committed; set loca
 /// Not to be used after an error. Dropping it closes the socket.
 pub(super) struct Connection {
     client: Client,
-    /// Reads and writes the socket while it is polled.
-    io: Pin<Box<dyn Future<Output = Result<(), tokio_postgres::Error>> + Send>>,
+    io: Io,
 }
 
 impl Connection {
     pub(super) async fn open(options: &Options) -> Result<Self, OutboxError> {
         let options = options.clone();
-        let open = async {
-            let read = spawn_blocking(move || Target::read(&options));
-            // It is only cancelled when the runtime stops.
-            let Target { config, tls } = read.await.map_err(|_| OutboxError::Closed)??;
-            let opened = match tls {
-                Some(tls) => config.connect(tls).await.map(|(client, io)| Self { client, io: Box::pin(io) }),
-                None => config.connect(NoTls).await.map(|(client, io)| Self { client, io: Box::pin(io) }),
-            };
-            opened.map_err(OutboxError::from)
-        };
-        timeout(TIMEOUT, Box::pin(open)).await.map_err(|_| OutboxError::Timeout)?
+        // It is only cancelled when the runtime stops.
+        let target = spawn_blocking(move || Target::read(&options)).await.map_err(|_| OutboxError::Closed)??;
+        let (client, io) = Box::pin(target.connect()).await?;
+        Ok(Self { client, io })
     }
 
     /// Runs statements as one transaction. Returns the rows of all of them, once it has committed.
@@ -70,7 +57,6 @@ impl From<tokio_postgres::Error> for OutboxError {
         match error.as_db_error() {
             Some(said) if of_schema.contains(said.code()) => Self::Schema(said.message().to_owned()),
             Some(said) => Self::Refused(said.message().to_owned()),
-            None if TlsFault::of(&error) == Some(TlsFault::Untrusted) => Self::Untrusted(error),
             None => Self::Connection(error),
         }
     }

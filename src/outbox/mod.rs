@@ -27,7 +27,6 @@ mod row;
 mod table;
 mod target;
 
-use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -37,12 +36,11 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 pub(crate) use self::table::schema;
-use self::target::{Target, UrlError};
+use self::target::{Target, TargetError};
 use crate::config::TableName;
 use crate::domain::Pattern;
 use crate::node::Node;
 use crate::node::write::WriteError;
-use crate::tls::TlsError;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Options {
@@ -62,7 +60,7 @@ impl Options {
     ///
     /// # Errors
     /// One of them can't be used.
-    pub(crate) fn check(&self) -> Result<(), OutboxError> {
+    pub(crate) fn check(&self) -> Result<(), TargetError> {
         Target::read(self).map(drop)
     }
 }
@@ -70,18 +68,8 @@ impl Options {
 /// Why rows are not published. They wait meanwhile.
 #[derive(Debug, Error)]
 pub(crate) enum OutboxError {
-    #[error("can't read {} (--outbox-url-file)", path.display())]
-    UrlFile { path: PathBuf, source: io::Error },
-    #[error("--outbox-url-file takes the name of a file that has the URL, not the URL")]
-    NoPath,
-    #[error("can't use the URL in {} (--outbox-url-file)", path.display())]
-    Url { path: PathBuf, source: UrlError },
-    #[error("can't set up TLS for the outbox (--outbox-ca, or a file that the URL names)")]
-    Certificates(#[from] TlsError),
-    #[error(
-        "the database's certificate is not accepted: name its CA with --outbox-ca, and use a host name that it is for"
-    )]
-    Untrusted(#[source] tokio_postgres::Error),
+    #[error(transparent)]
+    Target(#[from] TargetError),
     /// The server's message, without the details, which may quote rows.
     #[error("the database says: {0}")]
     Refused(String),

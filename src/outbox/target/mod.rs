@@ -1,17 +1,20 @@
 //! Where to connect to: the URL of the database, and whether the connection needs TLS.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::net::IpAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::pin::Pin;
+use std::time::Duration;
 
 use percent_encoding::percent_decode_str;
 use thiserror::Error;
-use tokio_postgres::Config;
 use tokio_postgres::config::{ChannelBinding, Host, SslMode, TargetSessionAttrs};
+use tokio_postgres::{Client, Config, NoTls};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-use super::connection::CONNECT_TIMEOUT;
-use super::{Options, OutboxError};
+use super::Options;
+use crate::tls::{TlsError, TlsFault};
 use crate::{text, tls};
 
 /// Parameters that `tokio_postgres` understands as libpq does.
@@ -24,8 +27,33 @@ const FOR_TLS: &str = "sslcert sslkey sslmode sslrootcert";
 const IGNORED: &str = "charset client_encoding connection_limit gssencmode keepalives_count pgbouncer pool_timeout schema \
     serverVersion supa target_session_attrs tcp_user_timeout";
 
+/// For each address, so that there is time for the next one.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
+
 /// The default of Debian and Red Hat.
 const SOCKET_DIRECTORY: &str = "/var/run/postgresql";
+
+/// Why there is no connection.
+#[derive(Debug, Error)]
+pub(crate) enum TargetError {
+    #[error("can't read {} (--outbox-url-file)", path.display())]
+    UrlFile { path: PathBuf, source: io::Error },
+    #[error("--outbox-url-file takes the name of a file that has the URL, not the URL")]
+    NoPath,
+    #[error("can't use the URL in {} (--outbox-url-file)", path.display())]
+    Url { path: PathBuf, source: UrlError },
+    #[error("can't set up TLS for the outbox (--outbox-ca, or a file that the URL names)")]
+    Certificates(#[from] TlsError),
+    #[error(
+        "the database's certificate is not accepted: name its CA with --outbox-ca, and use a host name that it is for"
+    )]
+    Untrusted(#[source] tokio_postgres::Error),
+    #[error(transparent)]
+    Connect(tokio_postgres::Error),
+}
+
+/// Reads and writes the socket of a connection while it is polled.
+pub(super) type Io = Pin<Box<dyn Future<Output = Result<(), tokio_postgres::Error>> + Send>>;
 
 /// Why a URL can't be used. None quotes it: after a typo, any part may be a piece of the password.
 #[derive(Debug, Error)]
@@ -49,19 +77,19 @@ pub(crate) enum UrlError {
 
 /// A database, with all that it takes to connect. It has no `Debug`, because of the password.
 pub(super) struct Target {
-    pub(super) config: Config,
-    pub(super) tls: Option<MakeRustlsConnect>,
+    config: Config,
+    tls: Option<MakeRustlsConnect>,
 }
 
 impl Target {
     /// Reads the URL and the certificates. Does blocking I/O.
-    pub(super) fn read(options: &Options) -> Result<Self, OutboxError> {
+    pub(super) fn read(options: &Options) -> Result<Self, TargetError> {
         let path = || options.url_file.clone();
         if options.url_file.to_string_lossy().contains("://") {
-            return Err(OutboxError::NoPath);
+            return Err(TargetError::NoPath);
         }
-        let url = text::read_to_string(&path()).map_err(|source| OutboxError::UrlFile { path: path(), source })?;
-        let invalid = |source| OutboxError::Url { path: path(), source };
+        let url = text::read_to_string(&path()).map_err(|source| TargetError::UrlFile { path: path(), source })?;
+        let invalid = |source| TargetError::Url { path: path(), source };
         let parameters = Parameters::parse(text::unquoted(&url)).map_err(invalid)?;
         let config = parameters.config(options.ca_file.is_some()).map_err(invalid)?;
         if config.get_ssl_mode() == SslMode::Disable {
@@ -73,6 +101,18 @@ impl Target {
         // Required with `sslnegotiation=direct`.
         tls.alpn_protocols = vec![b"postgresql".to_vec()];
         Ok(Self { config, tls: Some(MakeRustlsConnect::new(tls)) })
+    }
+
+    /// Logs in at the first host that takes writes.
+    pub(super) async fn connect(self) -> Result<(Client, Io), TargetError> {
+        let connected = match self.tls {
+            Some(tls) => self.config.connect(tls).await.map(|(client, io)| (client, Box::pin(io) as Io)),
+            None => self.config.connect(NoTls).await.map(|(client, io)| (client, Box::pin(io) as Io)),
+        };
+        connected.map_err(|error| match TlsFault::of(&error) {
+            Some(TlsFault::Untrusted) => TargetError::Untrusted(error),
+            _ => TargetError::Connect(error),
+        })
     }
 }
 
