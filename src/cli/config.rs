@@ -98,7 +98,7 @@ fn show(matches: &ArgMatches, sources: &Sources) -> String {
     let document = json!({ "settings": settings.iter().map(|setting| object(setting, sources)).collect::<Vec<_>>() });
     output::choose(matches, &document, || {
         let row = |setting: &&Setting| {
-            let values = sources.values(setting).join(",");
+            let values = sources.shown(setting).join(",");
             [setting.name(), if values.is_empty() { "-".to_owned() } else { values }, origin(setting, sources)]
         };
         let rows = columns::rows(["SETTING", "VALUE", "ORIGIN"], settings.iter().map(row));
@@ -120,7 +120,7 @@ fn origin(setting: &Setting, sources: &Sources) -> String {
 }
 
 fn object(setting: &Setting, sources: &Sources) -> Value {
-    let mut values = sources.values(setting);
+    let mut values = sources.shown(setting);
     let value: Value = match setting.kind {
         Kind::Many(_) => values.into(),
         Kind::Switch => matches!(values.pop().as_deref(), Some("true" | "1")).into(),

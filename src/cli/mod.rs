@@ -38,6 +38,7 @@ use std::io::{self, ErrorKind, Write};
 use std::process::ExitCode;
 
 pub use banner::banner;
+use clap::error::{ContextKind, ContextValue};
 pub use exit::EXIT_CODES;
 
 use self::exit::UsageError;
@@ -61,7 +62,7 @@ fn run_with(arguments: Vec<OsString>, environment: EnvVars) -> ExitCode {
         Ok(matches) => matches,
         // Includes --help and --version, which go to standard output and succeed.
         Err(error) => {
-            let error = command::with_advice(error);
+            let error = command::with_advice(without_secrets(error));
             if error.use_stderr() && is_check {
                 return unknown(&error.to_string());
             }
@@ -104,6 +105,16 @@ fn run_with(arguments: Vec<OsString>, environment: EnvVars) -> ExitCode {
         },
         Err(error) => fail(&error),
     }
+}
+
+/// A usage error quotes the argument, which may be a URL with a password.
+fn without_secrets(mut error: clap::Error) -> clap::Error {
+    for kind in [ContextKind::InvalidArg, ContextKind::InvalidSubcommand, ContextKind::InvalidValue] {
+        if let Some(ContextValue::String(text)) = error.get(kind) {
+            error.insert(kind, ContextValue::String(crate::config::redacted(text)));
+        }
+    }
+    error
 }
 
 /// Prints a result. A broken pipe, as with `| head -1`, is not an error.

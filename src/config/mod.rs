@@ -15,6 +15,7 @@ mod check;
 mod environment;
 mod error;
 mod file;
+mod redaction;
 mod schema;
 mod secret;
 mod settings;
@@ -31,6 +32,7 @@ pub use address::{
     Advertised, AudienceUrl, AuthUrl, CollectorUrl, CorsOrigin, HeaderName, JoinTarget, JwksUrl, PeerAddress,
 };
 pub use error::ConfigError;
+pub(crate) use redaction::redacted;
 pub use schema::{Fallback, Kind, Setting};
 pub use secret::{ClusterSecret, SecretError};
 // `reachable` maps a wildcard listen address to loopback.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use super::value::{self, Value};
-use super::{ConfigError, Fallback, Kind, Setting};
+use super::{ConfigError, Fallback, Kind, Setting, redaction};
 
 /// Where the value of a setting came from.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,6 +62,11 @@ impl Sources {
         }
     }
 
+    /// Like [`Self::values`], without the secrets of URLs.
+    pub(crate) fn shown(&self, setting: &Setting) -> Vec<String> {
+        self.values(setting).iter().map(|value| redaction::redacted(value)).collect()
+    }
+
     /// Adds a value unless there is one already: sources are read in order of precedence.
     pub(super) fn add(&mut self, setting: &Setting, origin: Origin, raw_values: Vec<String>) {
         self.0.entry(setting.field).or_insert((origin, raw_values));
@@ -74,6 +79,13 @@ impl Sources {
     /// The error for a value that another module rejects, such as an invalid log filter.
     #[must_use]
     pub fn invalid_value(&self, setting: &Setting, text: &str, reason: String) -> ConfigError {
-        ConfigError::Value { name: self.origin(setting).name(setting), text: text.to_owned(), reason }
+        let is_split = self.texts(setting).iter().any(|whole| whole.contains('@') && whole.contains(text));
+        let shown = redaction::invalid(setting, text, is_split);
+        let is_hidden_url = shown != text && matches!(setting.kind, Kind::One("URL") | Kind::Many("URL"));
+        let reason = match redaction::fault(text).filter(|_| is_hidden_url) {
+            Some(fault) => format!("{reason}: {fault}"),
+            None => reason,
+        };
+        ConfigError::Value { name: self.origin(setting).name(setting), text: shown, reason }
     }
 }

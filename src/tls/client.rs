@@ -1,34 +1,186 @@
 //! TLS to a server that the operator names, such as a database.
 
+use std::error::Error;
+use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
-use rustls::{ClientConfig, RootCertStore};
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 
+use super::authorities::{Authorities, is_signed, public_key};
 use super::pem::{Identity, Pem, to_tls_error};
-use super::{TlsError, provider};
+use super::{TlsError, names, provider};
 
-/// The configuration of a client that verifies the server's certificate and name: with the certificates in the file
-/// `authority`, or else with those of the system. `identity`: the files of its own certificate and key. Does blocking I/O.
-///
-/// # Errors
-/// A file can't be used.
-pub(crate) fn client_config(
-    authority: Option<&Path>,
-    identity: Option<(&Path, &Path)>,
-) -> Result<ClientConfig, TlsError> {
-    let mut roots = RootCertStore::empty();
-    if let Some(path) = authority {
-        for root in Pem::read(path)?.certificates()? {
-            roots.add(root).map_err(|source| TlsError::Unusable { path: path.to_owned(), source })?;
-        }
-    } else {
-        // If there are none, every handshake fails with an unknown issuer.
-        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+/// Which certificates a client accepts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Trust<'a> {
+    /// Those for the host from a CA of the system, by the rules of the web.
+    System,
+    /// Those from a CA in this file, by the rules of libpq.
+    File {
+        path: &'a Path,
+        checks_name: bool,
+    },
+    Any,
+}
+
+/// The TLS settings of a client.
+pub(crate) struct ClientTls {
+    config: ClientConfig,
+    /// `None` if `config` has the verifier.
+    check: Option<Check>,
+}
+
+#[derive(Clone, Debug)]
+enum Check {
+    Nothing,
+    Chain(Arc<Authorities>),
+    ChainAndName(Arc<Authorities>),
+}
+
+impl ClientTls {
+    /// `identity`: the files of the client's own certificate and key. Does blocking I/O.
+    ///
+    /// # Errors
+    /// A file can't be used.
+    pub(crate) fn read(trust: Trust<'_>, identity: Option<(&Path, &Path)>) -> Result<Self, TlsError> {
+        let mut roots = RootCertStore::empty();
+        let check = match trust {
+            Trust::System => {
+                // If there are none, every handshake fails with an unknown issuer.
+                roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+                None
+            }
+            Trust::File { path, checks_name: true } => Some(Check::ChainAndName(Authorities::read(path)?.into())),
+            Trust::File { path, checks_name: false } => Some(Check::Chain(Authorities::read(path)?.into())),
+            Trust::Any => Some(Check::Nothing),
+        };
+        let config = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
+        let config = config.expect("the provider has the default versions").with_root_certificates(roots);
+        let config = match identity {
+            Some((certificate, key)) => config.with_client_cert_resolver(own_certificate(certificate, key)?),
+            None => config.with_no_client_auth(),
+        };
+        Ok(Self { config, check })
     }
-    let config = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
-    let config = config.expect("the provider has the default versions").with_root_certificates(roots);
-    let Some((certificate, key)) = identity else { return Ok(config.with_no_client_auth()) };
+
+    /// The configuration for a connection to `host`.
+    pub(crate) fn config(&self, host: &str) -> ClientConfig {
+        let mut config = self.config.clone();
+        if let Some(check) = self.check.clone() {
+            let algorithms = config.crypto_provider().signature_verification_algorithms;
+            let verifier = Verifier { check, host: host.to_owned(), algorithms };
+            config.dangerous().set_certificate_verifier(Arc::new(verifier));
+        }
+        config
+    }
+
+    /// Whether the handshake must name the address instead. A common name may be any text, such as Cloud SQL's
+    /// `project:instance`, so the verifier for a file has the host from [`Self::config`].
+    pub(crate) fn needs_other_name(&self, host: &str) -> bool {
+        self.check.is_some() && ServerName::try_from(host).is_err()
+    }
+}
+
+/// Why the certificate of a server was refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum CertificateFault {
+    Name,
+    Validity,
+    Chain,
+}
+
+impl CertificateFault {
+    /// Finds the cause of an error. `None` for other causes.
+    pub(crate) fn of(error: &(dyn Error + 'static)) -> Option<Self> {
+        if let Some(rustls::Error::InvalidCertificate(invalid)) = error.downcast_ref() {
+            return Some(match invalid {
+                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => Self::Name,
+                CertificateError::Expired
+                | CertificateError::ExpiredContext { .. }
+                | CertificateError::NotValidYet
+                | CertificateError::NotValidYetContext { .. } => Self::Validity,
+                _ => Self::Chain,
+            });
+        }
+        match error.downcast_ref::<io::Error>() {
+            // Its inner error is not among its sources.
+            Some(error) => Self::of(error.get_ref()?),
+            None => Self::of(error.source()?),
+        }
+    }
+}
+
+#[derive(Debug)]
+struct Verifier {
+    check: Check,
+    host: String,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+/// The signatures of the handshake are always verified, which channel binding relies on. That takes only the key, since
+/// `rustls` can't read a certificate of version 1.
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        own: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        match &self.check {
+            Check::Nothing => {}
+            Check::Chain(authorities) => authorities.verify(own, intermediates, now, self.algorithms.all)?,
+            Check::ChainAndName(authorities) => {
+                authorities.verify(own, intermediates, now, self.algorithms.all)?;
+                names::verify(own, &self.host, authorities.may_constrain_names(intermediates))?;
+            }
+        }
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        let of_scheme = self.algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
+        let algorithms = of_scheme.flat_map(|(_, algorithms)| *algorithms);
+        if is_signed(&public_key(certificate)?, algorithms, message, signed.signature()) {
+            Ok(HandshakeSignatureValid::assertion())
+        } else {
+            Err(CertificateError::BadSignature.into())
+        }
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        verify_tls13_signature_with_raw_key(message, &public_key(certificate)?, signed, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}
+
+/// Compares the keys itself, since the certificate may be of version 1.
+fn own_certificate(certificate: &Path, key: &Path) -> Result<Arc<SingleCertAndKey>, TlsError> {
     let (certificate, key) = (Pem::read(certificate)?, Pem::read(key)?);
     let Identity { chain, key: private, .. } = Identity::read(&certificate, &key)?;
-    config.with_client_auth_cert(chain, private).map_err(|error| to_tls_error(error, &certificate, &key))
+    let private = provider().key_provider.load_private_key(private);
+    let private = private.map_err(|error| to_tls_error(error, &certificate, &key))?;
+    if private.public_key() != chain.first().and_then(|own| public_key(own).ok()) {
+        return Err(TlsError::Mismatch { certificate: certificate.path, key: key.path });
+    }
+    Ok(Arc::new(CertifiedKey::new(chain, private).into()))
 }

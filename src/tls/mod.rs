@@ -1,7 +1,7 @@
 //! TLS for both ports of a node.
 //!
 //! [`Acceptor`] is for clients: only the server has a certificate. [`MutualTls`] is for nodes: both sides have one,
-//! signed by the cluster's own CA, so that every certificate of that CA belongs to a node. [`client_config`] is for connections
+//! signed by the cluster's own CA, so that every certificate of that CA belongs to a node. `ClientTls` is for connections
 //! to a database.
 //!
 //! Files are checked when they are read, so that a certificate that can't work is refused at startup. They are reloaded
@@ -11,9 +11,11 @@
 //! Listening sockets, limits and the protocols inside TLS are elsewhere.
 
 mod acceptor;
+mod authorities;
 mod client;
 mod error;
 mod mutual;
+mod names;
 mod pem;
 mod reloadable;
 mod socket;
@@ -25,7 +27,7 @@ use std::sync::Arc;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 
 pub use self::acceptor::{AcceptError, Acceptor};
-pub(crate) use self::client::client_config;
+pub(crate) use self::client::{CertificateFault, ClientTls, Trust};
 // `TlsError`: a local certificate or key is unusable. `TlsFault`: why a handshake failed.
 pub use self::error::{TlsError, TlsFault};
 pub use self::mutual::{MutualTls, MutualTlsFiles, PeerCertificate, Stream, is_tls_error};

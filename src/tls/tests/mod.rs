@@ -1,6 +1,7 @@
 //! Reading and reloading certificates.
 
 pub(crate) mod ca;
+mod client;
 mod socket;
 
 use std::fs;

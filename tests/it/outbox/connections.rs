@@ -1,5 +1,9 @@
 //! Settings, passwords and TLS.
 
+mod certificates;
+mod hosts;
+mod secrets;
+
 use std::fs;
 
 use super::{Database, PASSWORD, ROLE, wait_for_failure, wait_for_orders, wait_until_resolved};
@@ -54,8 +58,8 @@ async fn the_certificate_of_the_database_is_verified() {
     let server = ca.issue(&dir, "server", &["localhost"]);
     database.postgres.enable_tls(&server.certificate, &server.key, None).await;
     wait_for_failure(&cluster, "name its CA with --outbox-ca").await;
-    database.set_url(&database.url("127.0.0.1", &format!("?sslmode=verify-ca&sslrootcert={right}")));
-    wait_for_failure(&cluster, "not valid for name").await;
+    database.set_url(&database.url("127.0.0.1", &format!("?sslmode=verify-full&sslrootcert={right}")));
+    wait_for_failure(&cluster, "it is for another host").await;
     assert_eq!(database.postgres.query("select count(*) from repl_outbox").await, ["1"]);
 
     // The roots of the system.

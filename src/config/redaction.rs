@@ -1,0 +1,58 @@
+//! URLs without their secrets, for errors and for `repl config show`.
+
+use url::Url;
+
+use super::{Kind, Setting};
+
+const HIDDEN: &str = "***";
+
+/// A text without the user, password, query and fragment that it has if it is a URL.
+pub(crate) fn redacted(text: &str) -> String {
+    if text.contains("://") { without_secrets(text) } else { text.to_owned() }
+}
+
+/// What to show of an invalid value. `is_split`: it may be a piece of a password with a comma.
+pub(super) fn invalid(setting: &Setting, text: &str, is_split: bool) -> String {
+    let is_url = matches!(setting.kind, Kind::One("URL") | Kind::Many("URL" | "ORIGIN"));
+    // The path of a webhook is often its secret.
+    if setting.field == "webhook_url" && text.contains(['/', ':']) || is_url && is_split {
+        return only_scheme(text);
+    }
+    if is_url || text.contains("://") { without_secrets(text) } else { text.to_owned() }
+}
+
+/// Why a text is no http or https URL, for those who can't see it.
+pub(super) fn fault(text: &str) -> Option<String> {
+    let fault = match Url::parse(text) {
+        _ if !text.starts_with("http://") && !text.starts_with("https://") => {
+            "it doesn't start with http:// or https://"
+        }
+        Ok(url) if !url.username().is_empty() || url.password().is_some() => "it must not have a user or a password",
+        Err(_) if text.contains('@') => "it must not have a user or a password",
+        _ if !text.bytes().all(|byte| byte.is_ascii_graphic()) => {
+            "spaces and characters outside of ASCII must be percent-encoded"
+        }
+        Err(error) => return Some(error.to_string()),
+        Ok(url) if url.port() == Some(0) => "its port is 0",
+        Ok(_) => return None,
+    };
+    Some(fault.to_owned())
+}
+
+fn without_secrets(text: &str) -> String {
+    let (base, rest) = text.split_at(text.find(['?', '#']).unwrap_or(text.len()));
+    // A password may have any character, and one whose `@` is missing looks like a port.
+    let has_bad_port = Url::parse(text) == Err(url::ParseError::InvalidPort);
+    match rest.chars().next() {
+        _ if text.contains('@') || has_bad_port => only_scheme(text),
+        Some(separator) => format!("{base}{separator}{HIDDEN}"),
+        None => text.to_owned(),
+    }
+}
+
+fn only_scheme(text: &str) -> String {
+    match text.split_once("://") {
+        Some((scheme, _)) if scheme.bytes().all(|byte| byte.is_ascii_alphabetic()) => format!("{scheme}://{HIDDEN}"),
+        _ => HIDDEN.to_owned(),
+    }
+}
