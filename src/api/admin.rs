@@ -43,3 +43,40 @@ pub(crate) struct DifferenceBody {
     /// The position of a message. Null if the difference isn't in a message.
     pub(crate) position: Option<u64>,
 }
+
+/// How the webhook is doing on the leader.
+#[derive(Debug, Deserialize, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct WebhookBody {
+    /// The leader.
+    pub(crate) node: NodeId,
+    /// Whether it has a webhook.
+    pub(crate) on: bool,
+    /// The age of the oldest message that waits.
+    pub(crate) lag_seconds: u64,
+    /// Messages, since that node started.
+    pub(crate) delivered: u64,
+    pub(crate) last_answer: Option<AnswerBody>,
+    pub(crate) stuck: Option<StuckBody>,
+}
+
+/// The status of a response, or why there was none.
+#[derive(Debug, Deserialize, Serialize)]
+pub(crate) struct AnswerBody {
+    pub(crate) at: String,
+    pub(crate) text: String,
+}
+
+/// A message or a gap that fails in a request of its own.
+#[derive(Debug, PartialEq, Eq, Deserialize, Serialize)]
+pub(crate) struct StuckBody {
+    pub(crate) id: String,
+    /// Null for a gap.
+    pub(crate) topic: Option<String>,
+}
+
+#[derive(Debug, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct SkipBody {
+    pub(crate) id: String,
+}

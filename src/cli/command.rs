@@ -61,6 +61,7 @@ pub(super) fn command() -> Command {
         .subcommand(super::token::command())
         .subcommand(super::config::command())
         .subcommand(super::outbox::command())
+        .subcommand(super::webhook::command())
         .subcommand(super::context::command())
         .subcommand(super::completion::command())
         .subcommand(super::version::command())

@@ -32,6 +32,7 @@ mod start_hint;
 mod terminal;
 mod token;
 mod version;
+mod webhook;
 
 use std::ffi::OsString;
 use std::io::{self, ErrorKind, Write};
@@ -85,6 +86,7 @@ fn run_with(arguments: Vec<OsString>, environment: EnvVars) -> ExitCode {
         Some(("token", matches)) => token::run(matches, environment),
         Some(("config", matches)) => config::run(matches, environment),
         Some(("outbox", matches)) => outbox::run(matches, environment),
+        Some(("webhook", matches)) => webhook::run(matches, environment),
         Some(("context", matches)) => context::run(matches, environment),
         Some(("completion", matches)) => Ok(completion::run(matches)),
         Some(("version", matches)) => Ok(version::run(matches)),

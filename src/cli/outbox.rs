@@ -15,15 +15,16 @@ It connects to nothing, and a node never creates tables. Run the SQL, or put it 
 
 Examples:
   repl outbox schema | psql \"$DATABASE_URL\"
-  repl outbox schema --outbox-table app.outbox --role repl >outbox.sql";
+  repl outbox schema --outbox-table repl.outbox --role repl --app-role app >outbox.sql";
 
 pub(super) fn command() -> Command {
     let role = option("role", "NAME", "Database role of the broker, to which the SQL grants what it needs");
+    let app_role = option("app-role", "NAME", "Database role of the application, which the SQL lets insert rows");
     command_group("outbox", "Set up the outbox: a table in PostgreSQL whose rows are published").subcommand(
         Command::new("schema")
             .about("Print the SQL that creates the tables")
             .after_help(format!("{AFTER_HELP}\n\n{}", exit::help(&[])))
-            .arg(role.value_parser(NonEmptyStringValueParser::new()))
+            .args([role, app_role].map(|role| role.value_parser(NonEmptyStringValueParser::new())))
             .args(command::arguments(&["outbox_table", "message_bytes_max"])),
     )
 }
@@ -31,6 +32,7 @@ pub(super) fn command() -> Command {
 pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<CommandOutput> {
     let (_, matches) = matches.subcommand().context("a command is required")?;
     let config = Config::load(command::flags(matches), environment)?;
-    let role = matches.get_one::<String>("role").map(String::as_str);
-    Ok(outbox::schema(&config.outbox_table, config.message_bytes_max.bytes(), role).into())
+    let role = |name| matches.get_one::<String>(name).map(String::as_str);
+    let roles = outbox::Roles { broker: role("role"), application: role("app-role") };
+    Ok(outbox::schema(&config.outbox_table, config.message_bytes_max.bytes(), roles).into())
 }

@@ -7,7 +7,7 @@ use utoipa::ToSchema;
 use uuid::Uuid;
 
 use super::{DownReason, Observations, ObservedNode, Severity};
-use crate::domain::{ClockOffset, NodeId, Timestamp, TopicName};
+use crate::domain::{ClockOffset, Cursor, NodeId, Timestamp, TopicName};
 
 /// Certificates that are renewed automatically never get this close to their expiry.
 pub(crate) const CERTIFICATE_WARNING_DAYS: u64 = 7;
@@ -46,6 +46,7 @@ pub(crate) enum FindingCode {
     OutboxFailing,
     OutboxRowsRefused,
     WebhookFailing,
+    WebhookMessagesLost,
     PresenceLogLost,
     SettingsDiffer,
     ClockSkew,
@@ -87,6 +88,7 @@ impl FindingCode {
             Self::OutboxFailing => "the-outbox-fails",
             Self::OutboxRowsRefused => "rows-of-the-outbox-are-refused",
             Self::WebhookFailing => "the-webhook-fails",
+            Self::WebhookMessagesLost => "the-webhook-has-lost-messages",
             Self::PresenceLogLost => "a-presence-log-is-missing",
             Self::SettingsDiffer => "nodes-have-different-settings",
             Self::ClockSkew => "a-clock-is-wrong",
@@ -291,6 +293,29 @@ impl Finding {
         Self { cause, ..Self::new(FindingCode::WebhookFailing, Some(node), text, advice) }
     }
 
+    /// A message of `topic`, or else a gap, fails in a request of its own. Only operators get to see which.
+    pub(crate) fn webhook_stuck(
+        node: NodeId,
+        lag: Duration,
+        id: Cursor,
+        topic: Option<&TopicName>,
+        error: &str,
+    ) -> Self {
+        let what = match topic {
+            Some(topic) => format!("message {id} of topic {:?}", topic.as_str()),
+            None => format!("the gap at {id}"),
+        };
+        let advice = "Check your application, and `--webhook-url`. If only one message fails, run `repl webhook skip`.";
+        Self { advice: advice.to_owned(), ..Self::webhook_failing(node, lag, Some(format!("{error}, for {what}"))) }
+    }
+
+    pub(crate) fn webhook_messages_lost(node: NodeId, at: Timestamp, cause: String) -> Self {
+        let at = format_rfc3339_seconds(at);
+        let text = format!("Messages were gone before the webhook's receiver had acknowledged them, last at {at}.");
+        let advice = "It gets a gap instead. Let its topics keep more, or make it faster. This clears after an hour.";
+        Self { cause: Some(cause), ..Self::new(FindingCode::WebhookMessagesLost, Some(node), text, advice) }
+    }
+
     /// Only operators get to see the name of the `log`.
     pub(crate) fn presence_log_lost(log: &TopicName) -> Self {
         let text = "Joins and leaves are lost, because a `presenceLog` is missing or has ended.".to_owned();
@@ -347,6 +372,7 @@ impl Finding {
             | FindingCode::TwoClusters
             | FindingCode::PublishesRefused
             | FindingCode::TotalLimit
+            | FindingCode::WebhookMessagesLost
             | FindingCode::PresenceLogLost
             | FindingCode::SettingsDiffer
             | FindingCode::RemovedNode

@@ -81,6 +81,8 @@ pub(crate) use self::stream::HubStreamRequest;
 use self::stream::{FrameCache, StreamRegistry};
 pub use self::stream::{NotServing, Start, Stream, StreamAuth, StreamMetadata, StreamPhase, StreamStats, StreamView};
 pub use self::topics::SubscriberCount;
+use self::webhook::WebhookState;
+pub(crate) use self::webhook::{Stuck, WebhookLoss, WebhookStatus};
 pub use self::write::Stored;
 use self::write::forward::Forwarder;
 pub(crate) use self::write::lines::{FeedError, LinesError};
@@ -129,6 +131,7 @@ struct Inner {
     return_times: std::sync::Mutex<Option<ReturnTimes>>,
     /// Notified whenever this node has replicated presence changes.
     presence_reports: watch::Sender<()>,
+    webhook: WebhookState,
     mercure_index: Mutex<HubIndex>,
     /// Holds the lock of the data directory.
     dir: DataDir,

@@ -268,6 +268,7 @@ impl Startup {
             presence: LocalPresence::default(),
             return_times: Default::default(),
             presence_reports: Default::default(),
+            webhook: Default::default(),
             mercure_index: Default::default(),
             dir,
             serving: CancellationToken::new(),

@@ -9,21 +9,29 @@
 //!   either side was down.
 //! - A feed names the batch that was settled before its rows were read, and does nothing after another one. So an old leader
 //!   and a retry are harmless.
-//! - No position in the table is remembered: ids are not in the order of commits.
-//! - A row that can't be published delays no other.
+//! - No position in the table is stored: ids are not in the order of commits.
+//! - An empty read counts as caught up only if it could have seen a row.
+//! - A row that can't be published delays no other, but the `end` of its topic is refused too.
+//! - No transaction of the application waits long or fails because of the broker.
 //! - Nothing here affects readiness, and no error quotes the URL.
 //!
 //! | file | content |
 //! |---|---|
 //! | `relay` | the leader's loop |
-//! | `table` | the schema, and the statements |
+//! | `hold` | for how long rows wait for the webhook |
+//! | `reader`, `floor` | finding the next rows with little work |
+//! | `schema`, `table` | the tables, and the statements |
 //! | `row` | from a row to a message, or to the reason why not |
 //! | `connection` | a connection, with timeouts |
 //! | `target` | the URL, and when to use TLS |
 
 mod connection;
+mod floor;
+mod hold;
+mod reader;
 mod relay;
 mod row;
+mod schema;
 mod table;
 mod target;
 
@@ -35,22 +43,24 @@ use thiserror::Error;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-pub(crate) use self::table::schema;
+pub(crate) use self::schema::{Roles, schema};
 use self::target::{Target, TargetError};
 use crate::config::TableName;
-use crate::domain::Pattern;
+use crate::domain::{Pattern, Selection};
 use crate::node::Node;
 use crate::node::write::WriteError;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Options {
-    /// Read for each connection, as the certificates are, so that a password can change.
+    /// Read for each connection, as the certificates are. When it changes, the leader connects again.
     pub(crate) url_file: PathBuf,
     pub(crate) ca_file: Option<PathBuf>,
     pub(crate) table: TableName,
     pub(crate) poll: Duration,
     /// The topics that rows may name.
     pub(crate) publish: Vec<Pattern>,
+    /// The topics of the webhook, if there is one.
+    pub(crate) webhook: Option<Selection>,
     pub(crate) message_bytes_max: u64,
     pub(crate) write_timeout: Duration,
 }
@@ -81,6 +91,15 @@ pub(crate) enum OutboxError {
     Closed,
     #[error("no response from the database within {} s", connection::TIMEOUT.as_secs())]
     Timeout,
+    #[error("a transaction has locked the table or its rows for more than {} s", connection::LOCKED_MAX.as_secs())]
+    Locked,
+    #[error("the database has become read-only")]
+    ReadOnly,
+    #[error(
+        "row-level security may hide rows of {table} from the broker; with its role for ROLE, run: \
+         create policy broker on {table} to ROLE using (true)"
+    )]
+    Hidden { table: String },
     #[error("a column has an unexpected type, or is null: compare the tables with `repl outbox schema`")]
     Column,
     #[error(
@@ -90,6 +109,8 @@ pub(crate) enum OutboxError {
     OtherCluster { table: String, owner: Uuid, own: Uuid },
     #[error("row {id} is still there after it was deleted: does a policy, a rule or a trigger prevent that?")]
     NotDeleted { id: i64 },
+    #[error("row {id} can't be marked as refused: does a policy, a rule or a trigger prevent that?")]
+    NotMarked { id: i64 },
     #[error("there is no room for more messages: the disks are nearly full")]
     DisksFull,
     #[error("there is no room for more messages: they would exceed --max-total-bytes")]
@@ -115,7 +136,7 @@ pub(crate) struct Status {
 pub(crate) struct Leading {
     /// When it last read the table to its end, or became the leader.
     pub(crate) caught_up: Instant,
-    /// The error of the last attempt, with its causes.
+    /// The error of the last attempt, with its causes, or why rows may be hidden.
     pub(crate) failure: Option<String>,
     pub(crate) refused_rows: Option<RefusedRows>,
 }
@@ -136,7 +157,7 @@ pub(crate) struct Outbox(Arc<Mutex<Status>>);
 impl Outbox {
     /// Publishes rows whenever this node is the leader. Never completes, and is safe to cancel.
     pub(crate) async fn run(self, node: Node, options: Options) {
-        Box::pin(relay::Relay { outbox: self, node, options }.run()).await;
+        Box::pin(relay::Relay::new(self, node, options).run()).await;
     }
 
     pub(crate) fn status(&self) -> Status {

@@ -4,11 +4,14 @@ use std::collections::HashSet;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep, sleep_until};
-use tracing::{debug, info};
+use tokio::fs;
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+use tracing::{debug, info, warn};
 
+use super::hold::Hold;
+use super::reader::Reader;
 use super::row::Reason;
-use super::table::{Table, Waiting};
+use super::table::{BATCH_ROWS_MAX, Table, Waiting};
 use super::{Leading, Options, Outbox, OutboxError};
 use crate::node::{FeedError, NoRoom, Node};
 use crate::state::{OutboxBatch, OutboxRow};
@@ -17,36 +20,34 @@ use crate::text::with_causes;
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
 
-/// How often the refused rows are counted.
-const COUNT_INTERVAL: Duration = Duration::from_secs(2);
-
-/// A poll that finds nothing still visits the rows that are not vacuumed yet. The pause after it is this many times as long
-/// as it took, up to [`IDLE_PAUSE_MAX`], so that it can't keep the database busy.
-const IDLE_PAUSE_FACTOR: u32 = 10;
-const IDLE_PAUSE_MAX: Duration = Duration::from_secs(1);
-
 pub(super) struct Relay {
-    pub(super) outbox: Outbox,
-    pub(super) node: Node,
-    pub(super) options: Options,
+    outbox: Outbox,
+    node: Node,
+    options: Options,
+    hold: Hold,
 }
 
 impl Relay {
-    pub(super) async fn run(self) {
+    pub(super) fn new(outbox: Outbox, node: Node, options: Options) -> Self {
+        Self { outbox, node, options, hold: Hold::default() }
+    }
+
+    pub(super) async fn run(mut self) {
         loop {
-            self.node.while_leading(self.lead()).await;
+            self.node.clone().while_leading(self.lead()).await;
             self.outbox.update(|status| status.leading = None);
         }
     }
 
     /// Connects again after each error.
-    async fn lead(&self) -> Infallible {
+    async fn lead(&mut self) -> Infallible {
         let leading = Leading { caught_up: Instant::now(), failure: None, refused_rows: None };
         self.outbox.update(|status| status.leading = Some(leading));
+        self.hold = Hold::default();
         let mut backoff = BACKOFF_MIN;
         loop {
             let mut has_worked = false;
-            let Err(error) = self.connect_and_relay(&mut has_worked).await;
+            let Err(error) = self.connect_and_relay(&mut has_worked).await else { continue };
             let failure = with_causes(&error);
             // The health monitor logs it if it lasts.
             debug!(error = %failure, "the outbox failed");
@@ -57,79 +58,120 @@ impl Relay {
         }
     }
 
-    async fn connect_and_relay(&self, has_worked: &mut bool) -> Result<Infallible, OutboxError> {
+    /// Returns when the URL has changed.
+    async fn connect_and_relay(&mut self, has_worked: &mut bool) -> Result<(), OutboxError> {
         // A new leader may not have applied the last batch yet.
         self.node.read_barrier(self.deadline()).await?;
-        let mut table = Table::open(&self.options, self.node.cluster().cluster).await?;
-        let (mut batch, mut next_count) = (self.node.outbox_batch(), Instant::now());
-        self.settle_batch(&mut table, &batch).await?;
+        let url = self.url().await;
+        let mut reader = Reader::new(Table::open(&self.options, self.node.cluster().cluster).await?);
+        let (mut batch, mut rows_max) = (self.node.outbox_batch(), BATCH_ROWS_MAX);
+        self.settle_batch(&mut reader, &batch).await?;
         loop {
             let began = Instant::now();
-            let waiting = table.read().await?;
-            self.publish(&mut table, &batch, &waiting).await?;
+            let waiting = reader.read(rows_max).await?;
+            let taken = self.publish(&mut reader, &batch, &waiting).await?;
             // At this point each row that is marked has left the last batch, so whoever sees the finding can reset it.
-            if began >= next_count {
-                let refused_rows = table.refused_rows().await?;
+            let is_check_due = reader.is_check_due();
+            if is_check_due {
+                let refused_rows = reader.check().await?;
                 self.outbox.update_leading(|leading| leading.refused_rows = refused_rows);
-                next_count = began + COUNT_INTERVAL;
             }
             let newest = self.node.outbox_batch();
             if newest.number != batch.number {
                 batch = newest;
-                self.settle_batch(&mut table, &batch).await?;
+                self.settle_batch(&mut reader, &batch).await?;
             }
             if !std::mem::replace(has_worked, true) {
                 info!("reading the outbox");
-                self.outbox.update_leading(|leading| leading.failure = None);
             }
-            if !waiting.is_full {
-                self.outbox.update_leading(|leading| leading.caught_up = began);
-                let idle_pause = if waiting.is_empty() { waiting.cost * IDLE_PAUSE_FACTOR } else { Duration::ZERO };
+            let doubt = reader.doubt();
+            if is_check_due {
+                self.outbox.update_leading(|leading| leading.failure = doubt.as_ref().map(ToString::to_string));
+                if self.url().await != url {
+                    info!("the URL of the outbox has changed");
+                    return Ok(());
+                }
+            }
+            // What is read and not taken is read again.
+            rows_max = BATCH_ROWS_MAX.min(2 * taken.unwrap_or(rows_max).max(rows_max / 4).max(1));
+            if taken.is_none() && !waiting.is_full {
+                if doubt.is_none() {
+                    self.outbox.update_leading(|leading| leading.caught_up = began);
+                }
+                self.hold.caught_up(self.node.webhook().status().keeps_up());
+                let pause = Reader::pause(&waiting);
                 drop(waiting);
-                sleep_until(began + self.options.poll.max(idle_pause.min(IDLE_PAUSE_MAX))).await;
+                sleep_until(began + self.options.poll.max(pause)).await;
             }
         }
     }
 
-    /// Feeds the rows that were read after `settled` was settled, and marks those that are no messages.
-    async fn publish(&self, table: &mut Table, settled: &OutboxBatch, waiting: &Waiting) -> Result<(), OutboxError> {
+    /// Feeds the rows that were read after `settled` was settled, and marks those that are no messages. If it leaves some for
+    /// later, it returns how many it has fed.
+    async fn publish(
+        &mut self,
+        reader: &mut Reader,
+        settled: &OutboxBatch,
+        waiting: &Waiting,
+    ) -> Result<Option<usize>, OutboxError> {
         let stored = settled.rows.iter().filter(|(_, refusal)| refusal.is_none() && !waiting.is_empty());
         let deleted: HashSet<_> = stored.map(|(row, _)| (row.id, row.key)).collect();
-        let (mut lines, mut invalid) = (Vec::new(), Vec::new());
+        let (mut lines, mut invalid, mut incomplete) = (Vec::new(), Vec::new(), HashSet::new());
         for row in waiting.rows() {
             let (row, content) = row?;
             if deleted.contains(&(row.id, row.key)) {
                 return Err(OutboxError::NotDeleted { id: row.id });
             }
-            match content.and_then(|content| content.message(row, &self.node, &self.options)) {
+            let is_incomplete = content.has_refused_rows || incomplete.contains(content.topic);
+            match content.message(row, is_incomplete, &self.node, &self.options) {
                 Ok((topic, message)) => lines.push((row, topic, message)),
-                Err(reason) => invalid.push((row, Some(reason))),
+                Err(reason) => {
+                    incomplete.insert(content.topic);
+                    invalid.push((row, Some(reason)));
+                }
             }
         }
-        self.settle(table, &invalid).await?;
-        // Refusals don't stay in the last batch, or the next connection would mark a row again that somebody has reset.
-        if lines.is_empty() && settled.rows.iter().all(|(_, refusal)| refusal.is_none()) {
-            return Ok(());
-        }
-        self.node.feed(settled.number, lines, self.deadline()).await.map_err(|error| match error {
+        self.settle(reader, &invalid).await?;
+        let (count, mut progress) = (lines.len(), self.node.webhook().progress());
+        let spared = self.options.webhook.as_ref().filter(|_| self.hold != Hold::Spent);
+        let fed = self.node.feed(settled.number, lines, spared, self.deadline()).await;
+        let taken = fed.map_err(|error| match error {
             FeedError::NoRoom(NoRoom::Disks(_)) => OutboxError::DisksFull,
             FeedError::NoRoom(NoRoom::Total(_)) => OutboxError::TotalLimit,
             FeedError::Write(error) => error.into(),
-        })
+        })?;
+        if taken == 0 && count > 0 {
+            if self.hold == Hold::Ready {
+                // The receiver may be back after an outage.
+                self.node.webhook().hasten();
+            }
+            let (now, deadline) = (Instant::now(), self.hold.deadline(Instant::now()));
+            if now >= deadline || timeout_at(deadline, progress.changed()).await.is_err() {
+                warn!("the outbox no longer waits for the webhook, whose receiver will miss messages");
+                self.hold = Hold::Spent;
+            }
+        }
+        Ok((taken < count).then_some(taken))
     }
 
-    async fn settle_batch(&self, table: &mut Table, batch: &OutboxBatch) -> Result<(), OutboxError> {
+    async fn settle_batch(&self, reader: &mut Reader, batch: &OutboxBatch) -> Result<(), OutboxError> {
         let rows: Vec<_> = batch.rows.iter().map(|(row, refusal)| (*row, refusal.as_ref().map(Reason::from))).collect();
-        self.settle(table, &rows).await
+        self.settle(reader, &rows).await
     }
 
-    async fn settle(&self, table: &mut Table, rows: &[(OutboxRow, Option<Reason>)]) -> Result<(), OutboxError> {
-        let (deleted, marked) = table.settle(rows).await?;
+    async fn settle(&self, reader: &mut Reader, rows: &[(OutboxRow, Option<Reason>)]) -> Result<(), OutboxError> {
+        let (deleted, marked) = reader.table.settle(rows).await?;
+        reader.count_marked(marked);
         self.outbox.update(|status| {
             status.published += deleted;
             status.refused += marked;
         });
         Ok(())
+    }
+
+    /// The content of the file. If it can't be read, connecting says why.
+    async fn url(&self) -> Option<Vec<u8>> {
+        fs::read(&self.options.url_file).await.ok()
     }
 
     fn deadline(&self) -> Instant {

@@ -14,11 +14,15 @@ use crate::state::{LineRefusal, OutboxRow};
 
 /// The columns of a row that make its message.
 pub(super) struct Content<'a> {
+    /// Of all of them. Those of a row that is too large are not fetched.
+    pub(super) bytes: u64,
     pub(super) topic: &'a str,
     pub(super) value: &'a str,
     pub(super) kind: Option<&'a str>,
     pub(super) headers: Option<&'a str>,
     pub(super) end: bool,
+    /// For an `end`: whether the table has refused rows of its topic.
+    pub(super) has_refused_rows: bool,
 }
 
 /// Why a row is refused: the text for its column `refused`. It starts with the code that the HTTP API has for that problem.
@@ -48,6 +52,8 @@ pub(super) enum Reason {
     TopicsFull,
     #[error("key-reused: another message of the topic has this key")]
     KeyReused,
+    #[error("incomplete: another row of the topic is refused; reset or delete that one, and reset this one")]
+    Incomplete,
 }
 
 impl From<&LineRefusal> for Reason {
@@ -63,13 +69,17 @@ impl From<&LineRefusal> for Reason {
 }
 
 impl Content<'_> {
-    /// Checks what a publish over HTTP is checked for.
+    /// Checks what a publish over HTTP is checked for. `is_incomplete`: whether the topic lacks a refused row.
     pub(super) fn message(
         &self,
         row: OutboxRow,
+        is_incomplete: bool,
         node: &Node,
         options: &Options,
     ) -> Result<(TopicName, NewMessage), Reason> {
+        if self.bytes > options.message_bytes_max {
+            return Err(Reason::TooLarge { bytes: self.bytes, bytes_max: options.message_bytes_max });
+        }
         let topic = TopicName::parse(self.topic)?;
         if !options.publish.iter().any(|pattern| pattern.matches(&topic)) {
             return Err(Reason::Forbidden);
@@ -83,6 +93,9 @@ impl Content<'_> {
         let key = IdempotencyKey::parse(&Uuid::from_u128(row.key).to_string()).expect("a UUID is a key");
         let kind = self.kind.map(EventType::parse).transpose()?;
         let message = NewMessage::new(JsonText::parse(self.value)?, headers.unwrap_or_default(), kind, Some(key));
+        if self.end && is_incomplete {
+            return Err(Reason::Incomplete);
+        }
         Ok((topic, if self.end { message.closing_topic() } else { message }))
     }
 }

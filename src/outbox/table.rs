@@ -1,68 +1,27 @@
-//! The tables of the outbox, and the statements that use them.
+//! The statements that use the tables of the outbox.
 
-use std::str::FromStr;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio_postgres::SimpleQueryRow;
 use uuid::Uuid;
 
-use super::connection::Connection;
+use super::connection::{Connection, column, is_true, text};
+use super::floor::Writer;
 use super::row::{Content, Reason};
+use super::schema::OWNER_SUFFIX;
 use super::{Options, OutboxError, RefusedRows};
-use crate::config::TableName;
 use crate::state::OutboxRow;
 
-/// Of the table that says which cluster reads the outbox.
-const OWNER_SUFFIX: &str = "_cluster";
-
-const BATCH_ROWS_MAX: usize = 1_000;
+pub(super) const BATCH_ROWS_MAX: usize = 1_000;
 
 /// A batch ends with the row that reaches this size. A message has at most 1 MiB, so an entry has at most 4 MiB.
 const BATCH_BYTES: u64 = 3 * 1024 * 1024;
 
 const REFUSED_COUNT_MAX: u64 = 10_000;
 
-/// The SQL that creates the tables. Without a `role` for the broker, the grants are comments.
-pub(crate) fn schema(name: &TableName, message_bytes_max: u64, role: Option<&str>) -> String {
-    let (table, owner) = (name.quoted(""), name.quoted(OWNER_SUFFIX));
-    let grants = [
-        name.schema().map(|schema| format!("usage on schema \"{schema}\"")),
-        Some(format!("select, delete, update (refused) on {table}")),
-        Some(format!("select, insert on {owner}")),
-    ];
-    let grant = |what: String| match role {
-        Some(role) => format!("grant {what} to \"{}\";\n", role.replace('"', "\"\"")),
-        None => format!("--   grant {what} to repl;\n"),
-    };
-    let grants: String = grants.into_iter().flatten().map(grant).collect();
-    format!(
-        r#"-- The application inserts a row for each message. The broker deletes it once it is published.
-create table {table} (
-  id bigint generated always as identity primary key,
-  key uuid not null default gen_random_uuid(),
-  topic text not null check (octet_length(topic) between 1 and 255 and topic !~ '^(repl\.|\$)|[[:cntrl:]]'),
-  value json not null check (octet_length(value::text) <= {message_bytes_max}),
-  type text,
-  headers json,
-  "end" boolean not null default false,
-  refused text -- why the broker can't publish the row. Set it to null to try again.
-) with (
-  -- Deleted rows slow down polling until they are vacuumed. Truncating would lock the application out.
-  autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 1000, vacuum_truncate = false
-);
-create index on {table} (id) where refused is null;
-create index on {table} (id) where refused is not null;
-
--- The cluster that reads the outbox. The first one enters itself, and others are refused.
-create table {owner} (
-  one boolean primary key default true check (one),
-  cluster uuid not null
-);
-
--- The application needs only insert on {table}. The role of the broker, unless it owns the tables:
-{grants}"#
-    )
-}
+/// For how many microseconds the server has worked on this transaction.
+const COST: &str = "(abs(extract(epoch from clock_timestamp() - statement_timestamp())) * 1e6)::bigint";
 
 /// The outbox in the database, once it is known to belong to this cluster.
 pub(super) struct Table {
@@ -75,13 +34,27 @@ pub(super) struct Table {
 }
 
 /// The first rows that wait, by id.
-#[derive(Default)]
 pub(super) struct Waiting {
     rows: Vec<SimpleQueryRow>,
-    message_bytes_max: u64,
     /// Whether a limit has ended the batch, so that more may wait.
     pub(super) is_full: bool,
     /// How long the server has worked on the query.
+    pub(super) cost: Duration,
+}
+
+/// What the role can do with the table.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Access {
+    /// Whether row-level security applies, and no policy is known to show all rows.
+    pub(super) hides_rows: bool,
+    is_serializable: bool,
+}
+
+/// A look at the table from its lowest id.
+pub(super) struct Scan {
+    /// Of the rows that wait.
+    pub(super) lowest: Option<i64>,
+    pub(super) refused_count: u64,
     pub(super) cost: Duration,
 }
 
@@ -98,8 +71,16 @@ impl Table {
         Ok(table)
     }
 
-    pub(super) async fn read(&mut self) -> Result<Waiting, OutboxError> {
-        let Self { name, owner_table, message_bytes_max, .. } = self;
+    /// Whether a row waits after this id.
+    pub(super) async fn has_rows(&mut self, after: i64, access: Access) -> Result<bool, OutboxError> {
+        let query =
+            format!("select from {} where refused is null and id > {} order by id limit 1", self.name, id(after));
+        self.connection.finds(&query, access.is_serializable).await
+    }
+
+    /// The first rows that wait after this id.
+    pub(super) async fn read(&mut self, after: i64, rows_max: usize) -> Result<Waiting, OutboxError> {
+        let (Self { name, owner_table, message_bytes_max, .. }, after) = (&*self, id(after));
         // `batch` is computed only as far as it is read, so the server doesn't unpack large values that are left for later.
         let statements = format!(
             r#"with batch as materialized (
@@ -108,26 +89,96 @@ impl Table {
                     select id, key, topic, value, type, headers, "end",
                         coalesce(octet_length(topic), 0)::bigint + coalesce(octet_length(value::text), 0)
                             + coalesce(octet_length(type), 0) + coalesce(octet_length(headers::text), 0) as bytes
-                    from {name} where refused is null order by id limit {BATCH_ROWS_MAX}
+                    from {name} where refused is null and id > {after} order by id limit {rows_max}
                 ) as waiting
                 window upto as (order by id rows unbounded preceding)
             )
             select id, key, bytes, "end",
-                case when bytes <= {message_bytes_max} then topic end, case when bytes <= {message_bytes_max} then value end,
+                case when bytes <= {message_bytes_max} then topic else left(topic, 256) end,
+                case when bytes <= {message_bytes_max} then value end,
                 case when bytes <= {message_bytes_max} then type end, case when bytes <= {message_bytes_max} then headers end,
-                total >= {BATCH_BYTES} or number = {BATCH_ROWS_MAX}
+                total >= {BATCH_BYTES} or number = {rows_max},
+                case when "end" then topic in (select topic from {name} where refused is not null) end
             from batch limit (select number from batch where total >= {BATCH_BYTES} limit 1);
-            select (select cluster from {owner_table}),
-                (abs(extract(epoch from clock_timestamp() - statement_timestamp())) * 1e6)::bigint"#
+            select (select cluster from {owner_table}), {COST}"#
         );
-        let mut rows = self.connection.transact(&statements).await?;
-        let last = rows.pop().ok_or(OutboxError::Column)?;
-        if column(&last, 0).ok() != Some(self.cluster) {
-            return self.claim().await.map(|()| Waiting::default());
+        loop {
+            let mut rows = self.connection.transact(&statements).await?;
+            let last = rows.pop().ok_or(OutboxError::Column)?;
+            if column(&last, 0).ok() == Some(self.cluster) {
+                let is_full = rows.last().is_some_and(|row| is_true(row, 8));
+                return Ok(Waiting { rows, is_full, cost: Duration::from_micros(column(&last, 1)?) });
+            }
+            self.claim().await?;
         }
-        let is_full = rows.last().is_some_and(|row| text(row, 8) == Some("t"));
-        let cost = Duration::from_micros(column(&last, 1)?);
-        Ok(Waiting { rows, message_bytes_max: self.message_bytes_max, is_full, cost })
+    }
+
+    pub(super) async fn scan(&mut self) -> Result<Scan, OutboxError> {
+        // Short names, as in `access`: an idle outbox gets them for months.
+        let statements = format!(
+            "select (select id from {} where refused is null order by id limit 1) a, ({}) b; select {COST} c",
+            self.name,
+            self.count_of_refused()
+        );
+        let [found, cost] = &*self.connection.transact(&statements).await? else { return Err(OutboxError::Column) };
+        let cost = Duration::from_micros(column(cost, 0)?);
+        Ok(Scan { lowest: column(found, 0).ok(), refused_count: column(found, 1)?, cost })
+    }
+
+    /// The open transactions that may have inserted rows.
+    pub(super) async fn writers(&mut self) -> Result<BTreeSet<Writer>, OutboxError> {
+        let statement = format!(
+            "select virtualtransaction, pid is null from pg_locks
+            where relation = '{}'::regclass and mode = 'RowExclusiveLock'",
+            self.name
+        );
+        let writer = |row: &SimpleQueryRow| Ok(Writer { name: column(row, 0)?, is_prepared: is_true(row, 1) });
+        self.connection.transact(&statement).await?.iter().map(writer).collect()
+    }
+
+    /// # Errors
+    /// Also if the server takes no writes any more, or the table has become that of another cluster.
+    pub(super) async fn access(&mut self) -> Result<Access, OutboxError> {
+        let Self { name, owner_table, cluster, .. } = &*self;
+        let statement = format!(
+            "select current_setting('transaction_read_only')::boolean a, row_security_active('{name}') b,
+                current_setting('default_transaction_isolation') = 'serializable' c,
+                (select cluster from {owner_table}) = '{cluster}' d"
+        );
+        let row = self.connection.row(&statement).await?;
+        if is_true(&row, 0) {
+            return Err(OutboxError::ReadOnly);
+        }
+        if !is_true(&row, 3) {
+            self.claim().await?;
+        }
+        Ok(Access {
+            hides_rows: is_true(&row, 1) && !self.policies_show_all().await?,
+            is_serializable: is_true(&row, 2),
+        })
+    }
+
+    pub(super) fn hidden(&self) -> OutboxError {
+        OutboxError::Hidden { table: self.name.clone() }
+    }
+
+    /// Evaluates the role's policies for reading. One that depends on a column counts as false.
+    async fn policies_show_all(&mut self) -> Result<bool, OutboxError> {
+        let statement = format!(
+            "select '(' || coalesce(string_agg(condition, ' or ') filter (where polpermissive), 'false') || ') and '
+                || coalesce(string_agg(condition, ' and ') filter (where not polpermissive), 'true') a
+            from (
+                select polpermissive,
+                    case when polqual::text like '%{{VAR %' then 'false' else '(' || pg_get_expr(polqual, polrelid) || ')' end
+                from pg_policy
+                where polrelid = '{}'::regclass and polcmd in ('r', '*') and exists (
+                    select from unnest(polroles) role where case when role = 0 then true else pg_has_role(role, 'usage') end
+                )
+            ) as policies (polpermissive, condition)",
+            self.name
+        );
+        let condition: String = column(&self.connection.row(&statement).await?, 0)?;
+        Ok(is_true(&self.connection.row(&format!("select {condition} as a")).await?, 0))
     }
 
     /// Deletes the rows without a reason, and marks the others. Returns how many of each there still were.
@@ -146,17 +197,21 @@ impl Table {
             with deleted as (delete from {name} where {is_stored} returning 1),
             marked as (
                 update {name} set refused = ({reasons}::text[])[array_position({refused_ids}, id::bigint)]
-                where {is_refused} and refused is null returning 1
+                where {is_refused} and refused is null returning id
             )
-            select (select count(*) from deleted), (select count(*) from marked)"
+            select (select count(*) from deleted), (select count(*) from marked),
+                (select min(id) from {name} where {is_refused} and refused is null and id not in (select id from marked))"
         );
-        let counts = self.connection.transact(&statements).await?.pop().ok_or(OutboxError::Column)?;
+        let counts = self.connection.row(&statements).await?;
+        if let Ok(id) = column(&counts, 2) {
+            return Err(OutboxError::NotMarked { id });
+        }
         Ok((column(&counts, 0)?, column(&counts, 1)?))
     }
 
     pub(super) async fn refused_rows(&mut self) -> Result<Option<RefusedRows>, OutboxError> {
         let statement = format!(
-            "select count(*) over (), 'row ' || id || ': ' || left(refused, 200)
+            "select count(*) over () a, 'row ' || id || ': ' || left(refused, 200) b
             from (select id, refused from {} where refused is not null order by id desc limit {REFUSED_COUNT_MAX}) as newest
             order by id desc limit 1",
             self.name
@@ -165,45 +220,70 @@ impl Table {
         Ok(Some(RefusedRows { count: column(&row, 0)?, newest: column(&row, 1)? }))
     }
 
+    pub(super) async fn refused_count(&mut self) -> Result<u64, OutboxError> {
+        column(&self.connection.row(&self.count_of_refused()).await?, 0)
+    }
+
+    fn count_of_refused(&self) -> String {
+        format!("select count(*) from {} where refused is not null", self.name)
+    }
+
     /// Enters this cluster as the owner, unless there is one. Two clusters would each get a part of the rows.
     async fn claim(&mut self) -> Result<(), OutboxError> {
         let (table, own) = (self.owner_table.clone(), self.cluster);
         let statements = format!(
             "insert into {table} (cluster) values ('{own}') on conflict do nothing; select cluster from {table}"
         );
-        let owner = column(&self.connection.transact(&statements).await?.pop().ok_or(OutboxError::Column)?, 0)?;
+        let Some(row) = self.connection.transact(&statements).await?.pop() else {
+            return Err(OutboxError::Hidden { table });
+        };
+        let owner = column(&row, 0)?;
         if owner == own { Ok(()) } else { Err(OutboxError::OtherCluster { table, owner, own }) }
     }
 }
 
 impl Waiting {
+    pub(super) fn none(cost: Duration) -> Self {
+        Self { rows: Vec::new(), is_full: false, cost }
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.rows.is_empty()
     }
 
-    /// Each row, with its content unless that is too large to fetch.
-    pub(super) fn rows(&self) -> impl Iterator<Item = Result<(OutboxRow, Result<Content<'_>, Reason>), OutboxError>> {
+    pub(super) fn has_end(&self) -> bool {
+        self.rows.iter().any(|row| is_true(row, 3))
+    }
+
+    /// The first and the last.
+    pub(super) fn ids(&self) -> Result<Option<(i64, i64)>, OutboxError> {
+        self.rows
+            .first()
+            .zip(self.rows.last())
+            .map(|(first, last)| Ok((column(first, 0)?, column(last, 0)?)))
+            .transpose()
+    }
+
+    pub(super) fn rows(&self) -> impl Iterator<Item = Result<(OutboxRow, Content<'_>), OutboxError>> {
         self.rows.iter().map(|row| {
             let identity = OutboxRow { id: column(row, 0)?, key: column::<Uuid>(row, 1)?.as_u128() };
-            let (bytes, bytes_max) = (column(row, 2)?, self.message_bytes_max);
             let content = Content {
-                end: text(row, 3) == Some("t"),
+                bytes: column(row, 2)?,
+                end: is_true(row, 3),
                 topic: text(row, 4).unwrap_or_default(),
                 value: text(row, 5).unwrap_or("null"),
                 kind: text(row, 6),
                 headers: text(row, 7),
+                has_refused_rows: is_true(row, 9),
             };
-            Ok((identity, if bytes > bytes_max { Err(Reason::TooLarge { bytes, bytes_max }) } else { Ok(content) }))
+            Ok((identity, content))
         })
     }
 }
 
-fn text(row: &SimpleQueryRow, index: usize) -> Option<&str> {
-    row.try_get(index).ok().flatten()
-}
-
-fn column<T: FromStr>(row: &SimpleQueryRow, index: usize) -> Result<T, OutboxError> {
-    text(row, index).and_then(|text| text.parse().ok()).ok_or(OutboxError::Column)
+/// The literal of an id. Without the quotes, the lowest one would be no `bigint`.
+fn id(id: i64) -> String {
+    format!("'{id}'::bigint")
 }
 
 /// A condition for these rows. Ids come again when a table is restored or created anew; keys don't.

@@ -201,6 +201,7 @@ impl Service {
                 respond(&timeout_at(deadline, node.local_digests(request)).await.ok()?)
             }
             NodeCall::ReadMessages(request, respond) => respond(&node.read_messages(request).await),
+            NodeCall::AskWebhook(request, respond) => respond(&node.webhook().answer(request)),
             NodeCall::ReadIndex(_, respond) => respond(&consensus.read_index().await),
             NodeCall::CountSubscribers(request, respond) => respond(&(node.local_stream_count(&request.topic) as u64)),
             NodeCall::GetStatus(_, respond) => respond(&node.status_reply()),

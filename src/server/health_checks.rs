@@ -13,7 +13,6 @@ use crate::http::{Limit, Metrics};
 use crate::node::Node;
 use crate::outbox::Outbox;
 use crate::tls::{Acceptor, MutualTls};
-use crate::webhook::Webhook;
 
 /// The parts of a server that can be unhealthy.
 #[derive(Debug)]
@@ -23,7 +22,6 @@ pub(super) struct HealthChecks {
     pub(super) issuer_errors: Vec<watch::Receiver<Option<String>>>,
     pub(super) forward_auth: Option<Arc<ForwardAuth>>,
     pub(super) outbox: Outbox,
-    pub(super) webhook: Webhook,
 }
 
 impl HealthChecks {
@@ -50,9 +48,12 @@ impl HealthChecks {
                 memory::near_limit().map(|memory| Finding::memory_low(id, memory.used, memory.limit)),
                 auth_errors.outage.map(|error| Finding::auth_unreachable(id, error)),
                 auth_errors.invalid.map(|error| Finding::auth_response_invalid(id, error)),
-                webhook::finding(&self.webhook, id),
             ];
-            let findings = findings.into_iter().flatten().chain(outbox::findings(&self.outbox, id));
+            let findings = findings
+                .into_iter()
+                .flatten()
+                .chain(webhook::findings(&node))
+                .chain(outbox::findings(&self.outbox, id));
             (self.metrics.counters(&node.counts()), findings.collect())
         })
     }

@@ -13,6 +13,7 @@ pub(super) fn options(config: &Config) -> Option<Options> {
         table: config.outbox_table.clone(),
         poll: config.outbox_poll,
         publish: config.outbox_publish.clone(),
+        webhook: super::webhook::options(config).map(|webhook| webhook.selection),
         message_bytes_max: config.message_bytes_max.bytes(),
         write_timeout: config.publish_timeout,
     })

@@ -22,7 +22,6 @@ use crate::http::{self, Api, App, ClientPort, Metrics, StartupGate};
 use crate::node::Node;
 use crate::outbox::Outbox;
 use crate::trace::Tracer;
-use crate::webhook::Webhook;
 use crate::{logging, mercure, peer};
 
 pub(super) struct Parts<'a> {
@@ -41,7 +40,7 @@ pub(super) struct Parts<'a> {
     pub(super) tracer: Tracer,
     health_checks: HealthChecks,
     outbox: Option<(Outbox, crate::outbox::Options)>,
-    webhook: Option<(Webhook, crate::webhook::Options)>,
+    webhook: Option<crate::webhook::Options>,
 }
 
 impl<'a> Parts<'a> {
@@ -58,7 +57,7 @@ impl<'a> Parts<'a> {
         let (hub, hub_keys) = hub::load(config).await?.unzip();
         let keys: Vec<_> = auth.clone().zip(keys).into_iter().chain(hub_keys.into_iter().flatten()).collect();
         let options = http::Options { hub, ..options::http_options(config, auth.clone(), listen)? };
-        let (outbox, webhook) = (Outbox::default(), Webhook::default());
+        let outbox = Outbox::default();
 
         let mut registry = Registry::with_prefix("repl");
         let help = "Lines of the log that are lost, because they could not be written";
@@ -68,14 +67,12 @@ impl<'a> Parts<'a> {
         registry.register_collector(Box::new(CertificateCollector(certificates.clone())));
         registry.register_collector(Box::new(TokenCollector(auth)));
         registry.register_collector(Box::new(OutboxCollector(outbox.clone())));
-        registry.register_collector(Box::new(WebhookCollector(webhook.clone())));
         let health_checks = HealthChecks {
             metrics: metrics.clone(),
             certificates: certificates.clone(),
             issuer_errors: keys.iter().map(|(_, keys)| keys.issuer_error()).collect(),
             forward_auth: options.forward_auth.clone(),
             outbox: outbox.clone(),
-            webhook: webhook.clone(),
         };
 
         tasks.spawn_until_stop(certificates.clone().watch(config.reload_interval, Arc::clone(reload)));
@@ -85,7 +82,7 @@ impl<'a> Parts<'a> {
         }
         let gate = StartupGate::new(&options);
         let outbox = outbox::options(config).map(|options| (outbox, options));
-        let webhook = webhook::options(config).map(|options| (webhook, options));
+        let webhook = webhook::options(config);
         let parts = Self {
             config,
             tasks,
@@ -122,13 +119,14 @@ impl<'a> Parts<'a> {
     /// Starts all that needs the node, and passes the calls of other nodes and the requests of clients to it.
     pub(super) fn connect(self, node: &Node, peers: TcpListener) -> Api {
         let Self { config, tasks, options, mut registry, metrics, .. } = self;
+        registry.register_collector(Box::new(WebhookCollector(node.clone())));
         registry.register_collector(Box::new(NodeCollector(node.clone())));
         tasks.tracker.spawn(self.health_checks.run(node.clone()));
         if let Some((outbox, options)) = self.outbox {
             tasks.spawn_until_stop(outbox.run(node.clone(), options));
         }
-        if let Some((webhook, options)) = self.webhook {
-            tasks.spawn_until_stop(Box::pin(webhook.run(node.clone(), options)));
+        if let Some(options) = self.webhook {
+            tasks.spawn_until_stop(Box::pin(crate::webhook::run(node.clone(), options)));
         }
         for verifier in self.verifiers {
             tasks.spawn_until_stop(keys::end_streams(verifier, node.clone()));

@@ -20,7 +20,6 @@ use crate::node::{ClusterView, Node, NodeMetrics};
 use crate::outbox::{Outbox, Status};
 use crate::state::Machine;
 use crate::tls::{Acceptor, MutualTls};
-use crate::webhook::Webhook;
 
 #[derive(Debug)]
 pub(super) struct NodeCollector(pub(super) Node);
@@ -87,11 +86,11 @@ impl Collector for OutboxCollector {
 }
 
 #[derive(Debug)]
-pub(super) struct WebhookCollector(pub(super) Webhook);
+pub(super) struct WebhookCollector(pub(super) Node);
 
 impl Collector for WebhookCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let (status, mut out) = (self.0.status(), Scrape(&mut encoder));
+        let (status, mut out) = (self.0.webhook().status(), Scrape(&mut encoder));
         out.counter(
             "webhook_delivered",
             "Messages that the webhook's receiver has acknowledged",

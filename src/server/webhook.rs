@@ -1,14 +1,18 @@
-//! Setup of the webhook, and its finding.
+//! Setup of the webhook, and its findings.
 
 use std::time::Duration;
 
 use crate::config::Config;
-use crate::domain::{NodeId, Selection, Timestamp};
+use crate::domain::{Cursor, Selection, Timestamp};
 use crate::health::Finding;
-use crate::webhook::{Options, Webhook};
+use crate::node::{Node, Stuck};
+use crate::webhook::Options;
 
 /// A webhook that is further behind is reported, even if its requests succeed.
 const LAG_MAX: Duration = Duration::from_secs(60);
+
+/// For how long lost messages are reported.
+const LOSS_REPORTED_FOR: Duration = Duration::from_secs(60 * 60);
 
 /// `None` if the webhook is off.
 pub(super) fn options(config: &Config) -> Option<Options> {
@@ -20,8 +24,16 @@ pub(super) fn options(config: &Config) -> Option<Options> {
     })
 }
 
-pub(super) fn finding(webhook: &Webhook, node: NodeId) -> Option<Finding> {
-    let status = webhook.status();
+pub(super) fn findings(node: &Node) -> impl Iterator<Item = Finding> + use<> {
+    let (id, status) = (node.cluster().node, node.webhook().status());
     let lag = status.lag();
-    (status.failure.is_some() || lag > LAG_MAX).then(|| Finding::webhook_failing(node, lag, status.failure))
+    let failing = match (status.failure, status.stuck) {
+        (Some(failure), Some(Stuck { position, topic })) => {
+            let stuck = Cursor { epoch: node.epoch(), position };
+            Some(Finding::webhook_stuck(id, lag, stuck, topic.as_ref(), &failure))
+        }
+        (failure, _) => (failure.is_some() || lag > LAG_MAX).then(|| Finding::webhook_failing(id, lag, failure)),
+    };
+    let loss = status.loss.filter(|loss| Timestamp::now().since(loss.at) < LOSS_REPORTED_FOR);
+    failing.into_iter().chain(loss.map(|loss| Finding::webhook_messages_lost(id, loss.at, loss.cause)))
 }

@@ -1,10 +1,10 @@
 //! Requests to the application's URL.
 
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use reqwest::header::CONTENT_TYPE;
+use reqwest::header::{CONTENT_TYPE, HeaderValue, RETRY_AFTER};
 use reqwest::{Client, StatusCode, redirect};
 use thiserror::Error;
 use tokio::task::spawn_blocking;
@@ -35,8 +35,27 @@ pub(super) enum PostError {
     Http(#[source] reqwest::Error),
     #[error("the response is {0}, and redirects are not followed")]
     Redirect(StatusCode),
-    #[error("the response is {0}")]
-    Status(StatusCode),
+    #[error("the response is {status}")]
+    Status { status: StatusCode, retry_after: Duration },
+}
+
+impl PostError {
+    /// Whether the receiver may have failed on what it was sent.
+    pub(super) fn may_be_about_the_body(&self) -> bool {
+        match self {
+            Self::Secret(_) | Self::Redirect(_) => false,
+            Self::Http(error) => !error.is_connect(),
+            Self::Status { .. } => !self.is_rate_limit(),
+        }
+    }
+
+    pub(super) fn is_rate_limit(&self) -> bool {
+        matches!(self, Self::Status { status: StatusCode::TOO_MANY_REQUESTS, .. })
+    }
+
+    pub(super) fn retry_after(&self) -> Duration {
+        if let Self::Status { retry_after, .. } = self { *retry_after } else { Duration::ZERO }
+    }
 }
 
 impl From<reqwest::Error> for PostError {
@@ -51,7 +70,7 @@ impl Receiver {
     }
 
     /// Makes one attempt. It reads the secrets anew, so that they can be replaced.
-    pub(super) async fn post(&mut self, body: &Bytes) -> Result<(), PostError> {
+    pub(super) async fn post(&mut self, body: &Bytes) -> Result<StatusCode, PostError> {
         let path = self.secret_file.clone();
         let secrets = spawn_blocking(move || Secrets::read(&path)).await.expect("reading never panics")?;
         let (id, timestamp) = (signature::id(body), Timestamp::now().as_millis() / 1_000);
@@ -62,11 +81,12 @@ impl Receiver {
             .header("webhook-timestamp", timestamp);
         let response = request.body(body.clone()).send().await?;
         let status = response.status();
+        let retry_after = response.headers().get(RETRY_AFTER).and_then(parse_retry_after).unwrap_or_default();
         let _ = proxy::body(response, RESPONSE_BYTES_MAX).await;
         match status {
-            _ if status.is_success() => Ok(()),
+            _ if status.is_success() => Ok(status),
             _ if status.is_redirection() => Err(PostError::Redirect(status)),
-            _ => Err(PostError::Status(status)),
+            _ => Err(PostError::Status { status, retry_after }),
         }
     }
 
@@ -78,4 +98,21 @@ impl Receiver {
         let client = builder.user_agent(concat!("repl/", env!("CARGO_PKG_VERSION"))).build()?;
         Ok(self.client.insert(client).clone())
     }
+}
+
+/// Seconds, or a date (RFC 9110, 10.2.3). Some servers send a fraction.
+fn parse_retry_after(value: &HeaderValue) -> Option<Duration> {
+    let text = value.to_str().ok()?.trim();
+    match text.parse() {
+        Ok(seconds) => Duration::try_from_secs_f64(seconds).ok(),
+        Err(_) => httpdate::parse_http_date(text).ok()?.duration_since(SystemTime::now()).ok(),
+    }
+}
+
+#[test]
+fn retry_after_is_seconds_or_a_date() {
+    let parse = |text: &str| parse_retry_after(&text.parse().expect("a value"));
+    assert_eq!(["20", "1.5"].map(parse), [20_000, 1_500].map(|millis| Some(Duration::from_millis(millis))));
+    assert!(parse("Fri, 31 Dec 9999 23:59:59 GMT") > Some(Duration::from_secs(86_400)));
+    assert_eq!(["Fri, 31 Dec 1999 23:59:59 GMT", "-1", "NaN", "soon", ""].map(parse), [None; 5]);
 }

@@ -61,7 +61,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         ],
     ),
     ("outbox", &["domain", "text", "config", "state", "tls", "node"]),
-    ("webhook", &["domain", "text", "broker", "proxy", "node"]),
+    ("webhook", &["domain", "text", "state", "broker", "proxy", "node"]),
     ("peer", &["domain", "state", "rpc", "consensus", "node"]),
     (
         "server",

@@ -37,6 +37,7 @@ pub(crate) mod kind {
     pub(crate) const FAILED: u8 = 18; // Reports the sender's fatal error.
     pub(crate) const READ_MESSAGES: u8 = 19; // To repair a damaged store.
     pub(crate) const STOPPING: u8 = 20;
+    pub(crate) const WEBHOOK: u8 = 21;
 }
 
 calls! {

@@ -19,7 +19,7 @@ use tokio::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-use super::{cluster, health, metrics_page, revocations};
+use super::{cluster, health, metrics_page, revocations, webhook};
 use crate::api::admin::{DifferenceBody, DigestBody, MISSING_MESSAGES, TransferBody, VerificationBody};
 use crate::api::cluster::FormatBody;
 use crate::domain::{NodeId, Position};
@@ -53,6 +53,8 @@ fn routes(app: Arc<App>) -> Router {
         .route("/cluster/nodes/{node}/promote", post(promote))
         .route("/cluster/nodes/{node}/drain", post(drain))
         .route("/revocations", post(revocations::create).get(revocations::list).delete(revocations::lift))
+        .route("/webhook", get(webhook::status))
+        .route("/webhook/skip", post(webhook::skip))
         .route("/backup", get(backup))
         .route("/livez", get(health::live))
         .route("/readyz", get(health::ready))

@@ -20,6 +20,7 @@ pub(crate) mod subscribe;
 pub(crate) mod tickets;
 pub(crate) mod topics;
 mod unknown_parameters;
+mod webhook;
 
 use std::sync::Arc;
 

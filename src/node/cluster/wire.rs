@@ -14,6 +14,7 @@ use crate::consensus::types::Proposed;
 use crate::consensus::wire::{Announce, AnnounceReply, CodecError, JoinReply, decode, decode_first, encode, kind};
 use crate::consensus::{AdminCommand, AdminCommandRefused, ClusterNode, Progress, ProposeError};
 use crate::domain::{LogIndex, NodeId, Position, Timestamp, TopicName, TraceContext};
+use crate::node::WebhookStatus;
 use crate::state::{Digest, PackedRows, TopicDigest, TopicId};
 
 calls! {
@@ -31,6 +32,7 @@ calls! {
         kind::FAILED => Failed -> (),
         kind::READ_MESSAGES => ReadMessages -> PackedRows,
         kind::STOPPING => Stopping -> (),
+        kind::WEBHOOK => AskWebhook -> WebhookStatus,
     }
 }
 
@@ -151,6 +153,13 @@ pub(crate) struct Failed {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Stopping {
     pub(crate) node: NodeId,
+}
+
+/// Asks the leader how its webhook is doing. Older versions don't respond.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct AskWebhook {
+    /// The position of what it is to skip, if that is stuck.
+    pub(crate) skip: Option<Position>,
 }
 
 /// An empty node wants to join the cluster.
@@ -281,6 +290,8 @@ mod tests {
         check_encoding(&Failed { node, error: "full".to_owned() }, &(), 18, ["020466756c6c", ""]);
         check_encoding(&read, &vec![(b"key".to_vec(), b"row".to_vec())], 19, ["046e6577730009", "01036b657903726f77"]);
         check_encoding(&Stopping { node }, &(), 20, ["02", ""]);
+        let status = WebhookStatus { is_on: true, gaps: 3, failure: Some("x".to_owned()), ..WebhookStatus::default() };
+        check_encoding(&AskWebhook { skip: Some(position) }, &status, 21, ["0109", "0100000300010178000000"]);
     }
 
     #[test]

@@ -9,9 +9,6 @@ use crate::broker::frame::{self, AuthReason, Control, GapReason};
 use crate::domain::{Cursor, Position, TopicName};
 use crate::state::{Gap, Machine, Missed};
 
-/// Maximum number of topics that one `repl.gap` names.
-const GAP_TOPICS_MAX: usize = 100;
-
 impl Stream {
     /// Reports the gaps after [`Self::position`] that were not reported yet. `next` is the position of the next
     /// available message.
@@ -68,7 +65,7 @@ impl Stream {
     /// `next` is the position of the next available message.
     pub(super) fn announce_gap(&mut self, requested: Cursor, reason: GapReason, topics: &[TopicName], next: Position) {
         let first_available = Cursor { epoch: self.node.epoch(), position: next };
-        let topics = topics.get(..GAP_TOPICS_MAX).unwrap_or(topics);
+        let topics = topics.get(..self.gap_topics_max.into()).unwrap_or(topics);
         self.resumed_with_gap = self.resumed_with_gap.map(|_| true);
         self.push_control(&Control::Gap { requested, first_available, reason, topics });
         self.is_concluded |= self.hub.as_ref().is_some_and(|hub| hub.ends_at_gap());

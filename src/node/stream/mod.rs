@@ -90,6 +90,7 @@ pub struct Stream {
     /// Bytes of history sent since the stream was last live.
     history_bytes: u64,
     history_bytes_max: u64,
+    gap_topics_max: u8,
     /// To be sent before anything else.
     pending: VecDeque<Chunk>,
     last_sent: Instant,
@@ -159,6 +160,7 @@ impl Node {
             presence_user,
             presence_targets,
             history_bytes_max,
+            gap_topics_max,
             subscriber,
         } = request;
         let Subscriber { auth, key, address, payer } = subscriber;
@@ -189,6 +191,7 @@ impl Node {
             slow: None,
             history_bytes: 0,
             history_bytes_max,
+            gap_topics_max,
             // Rarely holds more, and would otherwise allocate room for four.
             pending: VecDeque::with_capacity(1),
             last_sent,

@@ -7,6 +7,8 @@ use crate::broker::Encoding;
 use crate::domain::{Cursor, Selection, Timestamp, TokenKey};
 use crate::node::{Payer, PresenceTargets, PresenceUser};
 
+const GAP_TOPICS_MAX: u8 = 100;
+
 #[derive(Clone, Debug)]
 pub(crate) struct StreamRequest {
     /// Topic names and patterns.
@@ -21,6 +23,8 @@ pub(crate) struct StreamRequest {
     pub(crate) presence_targets: PresenceTargets,
     /// The stream ends after this many bytes of history in a row, plus up to a page. The client then resumes.
     pub(crate) history_bytes_max: u64,
+    /// The most topics that one `repl.gap` names.
+    pub(crate) gap_topics_max: u8,
     pub(crate) subscriber: Subscriber,
 }
 
@@ -35,6 +39,7 @@ impl StreamRequest {
             presence_user: None,
             presence_targets: PresenceTargets::default(),
             history_bytes_max: u64::MAX,
+            gap_topics_max: GAP_TOPICS_MAX,
             subscriber: Subscriber::default(),
         }
     }

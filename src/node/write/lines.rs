@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
-use crate::domain::{NewMessage, TopicName};
+use crate::domain::{NewMessage, Selection, TopicName};
 use crate::node::write::{WriteError, stored_message};
 use crate::node::{NoRoom, Node, Stored};
 use crate::state::log::{Command, Refusal, Reply};
@@ -92,23 +92,42 @@ impl Node {
     }
 
     /// Publishes the rows that can be published, as the batch after `after_batch`. Does nothing if that isn't the last one.
-    /// If room is short, it takes only the first rows. [`Self::outbox_batch`] has the result.
+    /// [`Self::outbox_batch`] has the result.
+    ///
+    /// Returns how many of the first rows it has taken. It stops where room is short, before an end that would seal a topic with
+    /// a refused row, and before a row that would evict what the `webhook` of these topics has yet to deliver.
     pub(crate) async fn feed(
         &self,
         after_batch: u64,
         rows: Vec<(OutboxRow, TopicName, NewMessage)>,
+        webhook: Option<&Selection>,
         deadline: Instant,
-    ) -> Result<(), FeedError> {
+    ) -> Result<usize, FeedError> {
         let (rows, messages): (Vec<_>, Vec<_>) =
             rows.into_iter().map(|(row, topic, message)| (row, (topic, message))).unzip();
         let mut lines = self.lines(messages, deadline).await.map_err(FeedError::Write)?;
+        let replica = self.inner.consensus.replica();
+        lines.truncate(replica.read(|machine| machine.lines_before_early_end(&lines)));
+        if let Some(topics) = webhook {
+            let sparing = |lines: &[Line]| replica.read(|machine| machine.lines_sparing_webhook(lines, topics));
+            if sparing(&lines) < lines.len() {
+                // The next leader sends what comes after the saved cursor, so that is the one that counts.
+                self.save_webhook(deadline).await.map_err(FeedError::Write)?;
+                lines.truncate(sparing(&lines));
+            }
+        }
+        // Refusals don't stay in the last batch, or the next connection would mark a row again that somebody has reset.
+        if lines.is_empty() && self.outbox_batch().rows.iter().all(|(_, refusal)| refusal.is_none()) {
+            return Ok(0);
+        }
         while let Err(no_room) = self.check_room(&lines.iter().map(Line::part).collect::<Vec<_>>()) {
             if lines.len() <= 1 {
                 return Err(FeedError::NoRoom(no_room));
             }
             lines.truncate(lines.len() / 2);
         }
+        let taken = lines.len();
         let command = Command::Feed { after_batch, rows: rows.into_iter().zip(lines).collect() };
-        self.write(&command, deadline).await.map(drop).map_err(FeedError::Write)
+        self.write(&command, deadline).await.map(|_| taken).map_err(FeedError::Write)
     }
 }

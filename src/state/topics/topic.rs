@@ -380,6 +380,13 @@ impl Topic {
         Some(self.retained.get(self.retained.partition_point(|meta| meta.created_at < time))?.position)
     }
 
+    /// The number and the bytes of the retained messages after a position.
+    pub(in crate::state) fn size_after(&self, position: Position) -> (u64, u64) {
+        let seq = self.seq_after(position);
+        let (_, before) = self.block_sums.oldest(&self.retained, |first, _| first >= seq);
+        (self.retained.numbers().end - seq, self.bytes - before.bytes)
+    }
+
     /// The seq of the first retained message after a position.
     pub(in crate::state) fn seq_after(&self, position: Position) -> u64 {
         self.retained.partition_point(|meta| meta.position <= position)

@@ -1,0 +1,62 @@
+//! `repl webhook`: shows how the webhook is doing, and passes over a message that stops it.
+
+use anyhow::{Context, bail, ensure};
+use clap::{Arg, ArgMatches, Command};
+use serde_json::json;
+
+use super::admin::Admin;
+use super::arguments::command_group;
+use super::output::{self, CommandOutput};
+use super::{EnvVars, columns, command, escape, exit};
+use crate::api::admin::{AnswerBody, SkipBody, StuckBody, WebhookBody};
+use crate::config::Config;
+
+const AFTER_HELP: &str = "\
+The commands connect to a node on this machine, through the socket in its --data-dir. It can be any node of the cluster.";
+
+pub(super) fn command() -> Command {
+    let id = Arg::new("id").value_name("ID").help("Skip only if this is the id of that message");
+    command_group("webhook", "Show how the webhook is doing, or skip a message that stops it")
+        .after_help(format!("{AFTER_HELP}\n\n{}", exit::help(&[exit::UNREACHABLE])))
+        .subcommand(Command::new("status").about("Show the lag, the last answer, and a message that keeps failing"))
+        .subcommand(
+            Command::new("skip").about("Pass over the message that keeps failing; the receiver gets a gap").arg(id),
+        )
+        .mut_subcommands(|command| command.arg(output::argument()))
+}
+
+pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<CommandOutput> {
+    let (name, matches) = matches.subcommand().context("a command is required")?;
+    let admin = Admin::new(Config::load(command::flags(matches), environment)?.admin_socket_path())?;
+    let response = admin.get("/webhook")?;
+    let status: WebhookBody = response.read()?;
+    ensure!(status.on, "node {}, the leader, has no webhook (--webhook-url)", status.node);
+    if name == "status" {
+        return Ok(output::choose(matches, &response.text, || table(&status)).into());
+    }
+    let Some(stuck) = status.stuck else {
+        bail!("nothing was skipped, because no single message fails: see `repl webhook status`");
+    };
+    let what = escape::escaped(&describe(&stuck));
+    let is_meant = matches.get_one::<String>("id").is_none_or(|id| id.trim() == stuck.id);
+    ensure!(is_meant, "nothing was skipped, because what fails is {what}");
+    let before: WebhookBody = admin.post("/webhook/skip", &json!(SkipBody { id: stuck.id.clone() }))?.read()?;
+    ensure!(before.stuck.as_ref() == Some(&stuck), "nothing was skipped, because {what} no longer fails");
+    Ok(output::choose(matches, &json!(stuck), || format!("skipped {what}\n")).into())
+}
+
+fn table(status: &WebhookBody) -> String {
+    let answer = |AnswerBody { at, text }: &AnswerBody| format!("{text} ({at})");
+    let rows = [
+        ("sender", format!("node {}", status.node)),
+        ("lag", format!("{} s", status.lag_seconds)),
+        ("last answer", columns::cell(status.last_answer.as_ref().map(answer))),
+        ("keeps failing", columns::cell(status.stuck.as_ref().map(describe))),
+        ("delivered", format!("{} since this node started", output::pluralize(status.delivered, "message"))),
+    ];
+    columns::aligned(&rows.map(|(name, value)| [name.to_owned(), value]))
+}
+
+fn describe(StuckBody { id, topic }: &StuckBody) -> String {
+    topic.as_ref().map_or_else(|| format!("the gap at {id}"), |topic| format!("message {id} of topic {topic:?}"))
+}

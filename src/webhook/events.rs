@@ -1,0 +1,154 @@
+//! What the webhook has to tell, read from a stream.
+
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::{self, BoxStream};
+use serde::{Deserialize, Serialize};
+use tokio::time::sleep;
+
+use super::portable::portable;
+use crate::broker::Encoding;
+use crate::domain::{Cursor, Selection, Timestamp, TopicName};
+use crate::node::stream::StreamRequest;
+use crate::node::{Node, Start, Stream};
+
+/// The most topics that a gap names.
+const GAP_TOPICS_MAX: u8 = 100;
+
+/// The pause before a stream is opened again. It ends when a disk can't be read, or streams are moved to other nodes.
+const REOPEN_AFTER: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+pub(super) struct Event {
+    /// Where to resume after it.
+    pub(super) id: Cursor,
+    pub(super) content: Content,
+}
+
+#[derive(Debug)]
+pub(super) enum Content {
+    Message(Message),
+    Gap(Gap),
+    /// Only its id matters.
+    Progress,
+}
+
+#[derive(Debug)]
+pub(super) struct Message {
+    pub(super) topic: TopicName,
+    pub(super) created_at: Timestamp,
+    /// As it is sent.
+    pub(super) json: String,
+}
+
+/// The data of `repl.gap`, and what only the webhook adds to it.
+#[derive(Debug, Deserialize, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Gap {
+    requested: String,
+    first_available: String,
+    pub(super) reason: Reason,
+    pub(super) topics: Vec<String>,
+    /// Whether topics that it doesn't name may be affected.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    truncated: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Reason {
+    Retention,
+    Epoch,
+    Overrun,
+    Recreated,
+    /// By `repl webhook skip`.
+    Skipped,
+}
+
+/// A stream that is opened again when it ends.
+struct Reader {
+    node: Node,
+    selection: Selection,
+    cursor: Cursor,
+    stream: Option<Stream>,
+}
+
+/// The events after a cursor, in the chunks in which they come. It never ends.
+pub(super) fn after(node: &Node, selection: &Selection, cursor: Cursor) -> BoxStream<'static, Vec<Event>> {
+    let reader = Reader { node: node.clone(), selection: selection.clone(), cursor, stream: None };
+    stream::unfold(reader, async |mut reader| Some((reader.read().await, reader))).boxed()
+}
+
+impl Gap {
+    pub(super) fn new(requested: Cursor, first_available: Cursor, reason: Reason, topics: Vec<String>) -> Self {
+        let (requested, first_available) = (requested.to_string(), first_available.to_string());
+        Self { requested, first_available, reason, topics, truncated: false }.limited()
+    }
+
+    fn limited(mut self) -> Self {
+        // The names of topics that were deleted long ago are forgotten.
+        let has_lost_names = self.topics.is_empty() && self.reason != Reason::Epoch;
+        self.truncated = has_lost_names || self.topics.len() > GAP_TOPICS_MAX.into();
+        self.topics.truncate(GAP_TOPICS_MAX.into());
+        self
+    }
+
+    pub(super) fn json(&self) -> String {
+        serde_json::to_string(self).expect("texts always have a JSON form")
+    }
+}
+
+impl Reader {
+    async fn read(&mut self) -> Vec<Event> {
+        if self.stream.is_none() {
+            let request = StreamRequest::new(self.selection.clone(), Encoding::Full, Start::Cursor(self.cursor));
+            // One more shows that the list is cut short.
+            self.stream = self.node.open_stream(StreamRequest { gap_topics_max: GAP_TOPICS_MAX + 1, ..request }).ok();
+        }
+        let chunk = match &mut self.stream {
+            Some(stream) => stream.next().await,
+            None => None,
+        };
+        let Some(chunk) = chunk else {
+            self.stream = None;
+            sleep(REOPEN_AFTER).await;
+            return Vec::new();
+        };
+        let events: Vec<_> = String::from_utf8_lossy(chunk.as_ref()).split("\n\n").filter_map(Event::parse).collect();
+        self.cursor = events.last().map_or(self.cursor, |event| event.id);
+        events
+    }
+}
+
+impl Event {
+    /// Reads an event as this program writes it: with an id, and one line of data. `None` for comments.
+    fn parse(frame: &str) -> Option<Self> {
+        let field = |name: &str| frame.split('\n').find_map(|line| line.strip_prefix(name));
+        let (id, data) = (Cursor::parse(field("id: ")?).ok()?, field("data: ")?);
+        let content = match field("event: ") {
+            Some("repl.gap") => Content::Gap(serde_json::from_str::<Gap>(data).expect("a stream's gap").limited()),
+            Some(name) if name.starts_with("repl.") => Content::Progress,
+            Some(_) | None => Content::Message(Message::parse(data).expect("a stream's message")),
+        };
+        Some(Self { id, content })
+    }
+}
+
+impl Message {
+    fn parse(data: &str) -> Option<Self> {
+        #[derive(Deserialize)]
+        #[serde(rename_all = "camelCase")]
+        struct Head {
+            topic: TopicName,
+            created_at: String,
+        }
+        let json = portable(data);
+        let Head { topic, created_at } = serde_json::from_str(&json).ok()?;
+        Some(Self {
+            topic,
+            created_at: Timestamp::parse_rfc3339(&created_at).unwrap_or_else(|_| Timestamp::now()),
+            json,
+        })
+    }
+}

@@ -1,0 +1,212 @@
+//! The events that are read and not yet acknowledged, and the requests that are cut from them.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use bytes::Bytes;
+
+use super::events::{Content, Event, Gap, Reason};
+use crate::domain::{Cursor, Position, Timestamp, TopicName};
+use crate::node::Stuck;
+
+pub(super) const MESSAGES_MAX: usize = 100;
+
+/// Below the 100 KiB that Express reads by default. A larger message travels alone.
+const BYTES_MAX: usize = 96 * 1024;
+
+#[derive(Debug)]
+pub(super) struct Queue {
+    /// All before the events is acknowledged.
+    cursor: Cursor,
+    events: VecDeque<Event>,
+}
+
+/// What one request carries: the first events of the queue.
+#[derive(Debug, Default)]
+pub(super) struct Batch<'a> {
+    /// What is missing before the messages.
+    pub(super) gap: Option<&'a Gap>,
+    pub(super) messages: Vec<&'a str>,
+    /// How many events it covers.
+    pub(super) events: usize,
+}
+
+impl Batch<'_> {
+    /// Its messages, and its gap.
+    pub(super) fn parts(&self) -> usize {
+        self.messages.len() + usize::from(self.gap.is_some())
+    }
+
+    pub(super) fn body(&self) -> Bytes {
+        let gap = self.gap.map(|gap| format!(r#","gap":{}"#, gap.json()));
+        format!(r#"{{"messages":[{}]{}}}"#, self.messages.join(","), gap.unwrap_or_default()).into()
+    }
+}
+
+impl Queue {
+    /// After a restore, `saved` is of a former epoch. It was restored with the messages, so its position still holds as
+    /// `cursor`, and only the receiver has to be told.
+    pub(super) fn new(saved: Cursor, cursor: Cursor) -> Self {
+        let gap = (saved != cursor).then(|| Gap::new(saved, next(cursor), Reason::Epoch, Vec::new()));
+        Self { cursor, events: gap.map(|gap| Event { id: cursor, content: Content::Gap(gap) }).into_iter().collect() }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.events.len()
+    }
+
+    pub(super) fn extend(&mut self, events: Vec<Event>) {
+        self.events.extend(events);
+    }
+
+    /// The time of its first message.
+    pub(super) fn oldest(&self) -> Option<Timestamp> {
+        self.events.iter().find_map(|event| match &event.content {
+            Content::Message(message) => Some(message.created_at),
+            Content::Gap(_) | Content::Progress => None,
+        })
+    }
+
+    pub(super) fn batch(&self, parts_max: usize) -> Batch<'_> {
+        let (mut batch, mut bytes) = (Batch::default(), 0);
+        for Event { content, .. } in &self.events {
+            match content {
+                Content::Message(message) => {
+                    bytes += message.json.len() + 1;
+                    if batch.parts() > 0 && (batch.parts() >= parts_max || bytes > BYTES_MAX) {
+                        break;
+                    }
+                    batch.messages.push(&message.json);
+                }
+                Content::Gap(_) if batch.parts() > 0 => break,
+                Content::Gap(gap) => (batch.gap, bytes) = (Some(gap), gap.json().len()),
+                Content::Progress => {}
+            }
+            batch.events += 1;
+        }
+        batch
+    }
+
+    /// Removes the first events. Returns the cursor after them.
+    pub(super) fn acknowledge(&mut self, events: usize) -> Cursor {
+        self.cursor = self.events.drain(..events).next_back().map_or(self.cursor, |last| last.id);
+        self.cursor
+    }
+
+    /// The first message or gap.
+    pub(super) fn first(&self) -> Option<Stuck> {
+        self.events.iter().find_map(|Event { id, content }| match content {
+            Content::Message(message) => Some(Stuck { position: id.position, topic: Some(message.topic.clone()) }),
+            Content::Gap(_) => Some(Stuck { position: id.position, topic: None }),
+            Content::Progress => None,
+        })
+    }
+
+    /// Replaces the first message with a gap, or drops the first gap.
+    pub(super) fn skip(&mut self) {
+        let Some(first) = self.events.iter_mut().find(|event| !matches!(event.content, Content::Progress)) else {
+            return;
+        };
+        first.content = match &first.content {
+            Content::Message(message) => {
+                let topics = vec![message.topic.as_str().to_owned()];
+                Content::Gap(Gap::new(self.cursor, next(first.id), Reason::Skipped, topics))
+            }
+            Content::Gap(_) | Content::Progress => Content::Progress,
+        };
+    }
+
+    /// Replaces the messages that are lost with a gap for each reason. The gaps go before all messages: a topic loses its oldest.
+    pub(super) fn remove_lost(&mut self, loss: impl Fn(&TopicName, Position) -> Option<Reason>) {
+        let (mut lost, mut first_kept, mut last) = (BTreeMap::<Reason, BTreeSet<String>>::new(), None, self.cursor);
+        for Event { id, content } in &mut self.events {
+            let Content::Message(message) = &*content else { continue };
+            let Some(reason) = loss(&message.topic, id.position) else {
+                first_kept.get_or_insert(*id);
+                continue;
+            };
+            lost.entry(reason).or_default().insert(message.topic.as_str().to_owned());
+            (*content, last) = (Content::Progress, *id);
+        }
+        // An earlier gap stays first, but none may take the cursor past the new ones.
+        let at = self.events.iter().take_while(|event| matches!(event.content, Content::Gap(_))).count();
+        let id = self.events.range(..at).next_back().map_or(self.cursor, |gap| gap.id);
+        for (reason, topics) in lost {
+            let gap = Gap::new(id, first_kept.unwrap_or_else(|| next(last)), reason, topics.into_iter().collect());
+            self.events.insert(at, Event { id, content: Content::Gap(gap) });
+        }
+    }
+}
+
+fn next(cursor: Cursor) -> Cursor {
+    Cursor { position: cursor.position.next(), ..cursor }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::domain::Epoch;
+    use crate::webhook::events::Message;
+
+    fn at(position: u64) -> Cursor {
+        Cursor { epoch: Epoch::from_seed([0; 16]), position: Position::new(position) }
+    }
+
+    fn message(bytes: usize) -> Content {
+        let topic = TopicName::parse("a").expect("a name");
+        Content::Message(Message { topic, created_at: Timestamp::default(), json: "1".repeat(bytes) })
+    }
+
+    fn gap(bytes: usize) -> Content {
+        Content::Gap(Gap::new(at(0), at(0), Reason::Retention, vec!["x".repeat(bytes)]))
+    }
+
+    fn queue(contents: impl IntoIterator<Item = Content>) -> Queue {
+        let mut queue = Queue::new(at(0), at(0));
+        queue.extend((1..).zip(contents).map(|(position, content)| Event { id: at(position), content }).collect());
+        queue
+    }
+
+    /// For each batch: the reason of its gap, its messages, and its end.
+    fn batches(mut queue: Queue) -> Vec<(Option<Reason>, usize, u64)> {
+        let mut found = Vec::new();
+        while queue.len() > 0 {
+            let Batch { gap, messages, events } = queue.batch(MESSAGES_MAX);
+            let (reason, count) = (gap.map(|gap| gap.reason), messages.len());
+            found.push((reason, count, queue.acknowledge(events).position.get()));
+        }
+        found
+    }
+
+    const GAP: Option<Reason> = Some(Reason::Retention);
+
+    #[test]
+    fn a_batch_is_limited_by_number_and_size() {
+        assert_eq!(batches(queue([10; 150].map(message))), [(None, 100, 100), (None, 50, 150)]);
+        let sizes = [40_000, 40_000, 40_000, 200_000, 10];
+        assert_eq!(batches(queue(sizes.map(message))), [(None, 2, 2), (None, 1, 3), (None, 1, 4), (None, 1, 5)]);
+        assert_eq!(batches(queue([gap(25_000), message(80_000)])), [(GAP, 0, 1), (None, 1, 2)]);
+    }
+
+    #[test]
+    fn a_gap_comes_before_all_messages_of_its_batch() {
+        let contents = [message(1), gap(1), gap(1), message(1), Content::Progress];
+        assert_eq!(batches(queue(contents)), [(None, 1, 1), (GAP, 0, 2), (GAP, 1, 5)]);
+    }
+
+    #[test]
+    fn the_cursor_passes_a_lost_message_only_with_its_gap() {
+        let mut queue = queue([gap(1), message(1), message(1), message(1)]);
+        queue.remove_lost(|_, position| (position.get() == 3).then_some(Reason::Recreated));
+        assert_eq!(batches(queue), [(GAP, 0, 1), (Some(Reason::Recreated), 2, 4)]);
+    }
+
+    #[test]
+    fn a_skipped_message_becomes_a_gap_and_a_skipped_gap_nothing() {
+        let [mut once, mut twice] = [(); 2].map(|()| queue([message(1), message(1)]));
+        once.skip();
+        assert_eq!(batches(once), [(Some(Reason::Skipped), 1, 2)]);
+        twice.skip();
+        twice.skip();
+        assert_eq!(batches(twice), [(None, 1, 2)]);
+    }
+}
