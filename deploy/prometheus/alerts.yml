@@ -151,6 +151,14 @@ groups:
           summary: 'messages wait for the webhook: `repl check` says why'
           runbook: docs/operations.md#the-webhook-fails
 
+      - alert: ReplWebhookLostMessages
+        expr: max(repl_health_finding{code="webhook_messages_lost"})
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: 'messages were gone before the webhook had delivered them: `repl check` names their topics'
+          runbook: docs/operations.md#the-webhook-has-lost-messages
+
       - alert: ReplPresenceLogMissing
         expr: max(repl_health_finding{code="presence_log_lost"})
         for: 1m

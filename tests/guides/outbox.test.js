@@ -40,10 +40,11 @@ const TRANSACTION = `
 
 test('the commands for the outbox do what its page says', {skip: NO_POSTGRES, timeout}, async (t) => {
   const guide = Document.of('docs/outbox.md')
-  const {start, publish, trigger, refused, takeOver} = {
+  const {start, publish, trigger, policy, refused, takeOver} = {
     ...guide.codeBlocks('Set it up', 'sh', 'start'),
     ...guide.codeBlocks('Set it up', 'sql', 'publish'),
     ...guide.codeBlocks('Order', 'sql', 'trigger'),
+    ...guide.codeBlocks('Order', 'sh', 'policy'),
     ...guide.codeBlocks('Refused rows', 'sql', 'refused'),
     ...guide.codeBlocks('Failures', 'sql', 'takeOver'),
   }
@@ -52,6 +53,7 @@ test('the commands for the outbox do what its page says', {skip: NO_POSTGRES, ti
   const psql = (sql) => `psql --set ON_ERROR_STOP=1 <<'END'\n${sql}\nEND\n`
   await workspace.createDatabase(t, psql('create table orders (id int, state text)'))
   await workspace.startBroker(`DATABASE_URL="postgresql://postgres@/postgres?host=$PGHOST&port=$PGPORT"\n${start}`)
+  await workspace.runInTerminal(`${policy.trim()} --server ${workspace.brokerUrl}`).waitForSuccess()
   const statements = [publish, trigger, "insert into orders values (42, 'sent');", refused].join('')
   await workspace.runInTerminal(psql(statements)).waitForSuccess()
   const reader = workspace.runInTerminal(`repl sub orders:42 --from earliest --output json --server ${workspace.brokerUrl}`)

@@ -17,7 +17,7 @@ import {until} from '../browser/support/until.js'
 import {withLockedPackages} from './support/packages.js'
 import {TIMEOUT_MS as timeout, Workspace} from './support/workspace.js'
 
-const {NO_PACKAGES, NO_SDKS, SDKS_VENV} = process.env
+const {NO_GO, NO_PACKAGES, NO_PHP, NO_SDKS, SDKS_VENV} = process.env
 
 const SECRET = newSecret()
 const ROOMS = ['rooms:0', 'rooms:1']
@@ -28,12 +28,18 @@ from standardwebhooks import Webhook
 json.dump(Webhook(sys.argv[1]).verify(sys.stdin.buffer.read(), json.loads(sys.argv[2])), sys.stdout)
 `
 
-test("the guide's receiver prints what is published", {skip: NO_PACKAGES, timeout}, async (t) => {
+const DECODE_IN_GO = `package main
+import ("encoding/json"; "os")
+func main() { var body any; if error := json.NewDecoder(os.Stdin).Decode(&body); error != nil { panic(error) } }
+`
+
+test("the guide's receiver prints what is published, while there are two secrets", {skip: NO_PACKAGES, timeout}, async (t) => {
   const guide = Document.of('docs/webhook.md')
   const {start, program} = {...guide.codeBlocks('', 'sh', 'start'), ...guide.codeBlocks('A receiver', 'js', 'program')}
   assert.deepEqual(guide.unusedBlocks(), [])
   const workspace = await Workspace.create(t)
   await workspace.startBroker(start)
+  await workspace.runInTerminal(`echo ${newSecret()} >>webhook.secret`).waitForSuccess()
   const receiver = workspace.runInTerminal(`${withLockedPackages('npm install standardwebhooks@1.4.2\n')}node --input-type=module <<'END'\n${program}END`)
   await workspace.runInTerminal(`repl pub orders:1 '"paid"' --server ${workspace.brokerUrl}`).waitForSuccess()
   await receiver.waitForOutput('orders:1 paid')
@@ -51,6 +57,30 @@ test('the libraries of Standard Webhooks accept a signature, but not with anothe
     assert.equal((await verify(SECRET, body, headers)).messages[0].value, value)
     await assert.rejects(verify(newSecret(), body, headers), /No matching signature/)
     await assert.rejects(verify(SECRET, body.replace('news', 'fake'), headers), /No matching signature/)
+  }
+})
+
+test('PHP, Python, Go and Node.js decode the body, whatever was published', {skip: NO_PHP || NO_GO || NO_SDKS}, async (t) => {
+  const receiver = await Receiver.start(t)
+  const node = await Broker.start(t, ...receiver.flags('news'))
+  await node.create('news')
+  const value = String.raw`["Great \ud83d", {"\u0000key": 1, "\ude00": 2}, 1e999, ${'9'.repeat(5000)}]`
+  const sent = `{"value": ${value}}`
+  const response = await fetch(`${node.url}/topics/news`, {method: 'POST', headers: {'content-type': 'application/json'}, body: sent})
+  assert.equal(response.status, 201)
+  const {body} = await until('a request', () => receiver.requests[0])
+  assert.deepEqual(JSON.parse(body).messages[0].value, ['Great \ufffd', {'\ufffdkey': 1, '\ufffd': 2}, '1e999', '9'.repeat(5000)])
+
+  const dir = mkdtempSync(join(tmpdir(), 'repl-decode-'))
+  t.after(() => rmSync(dir, {recursive: true}))
+  writeFileSync(join(dir, 'decode.go'), DECODE_IN_GO)
+  for (const [program, ...args] of [
+    ['php', '-r', 'json_decode(stream_get_contents(STDIN), false, 512, JSON_THROW_ON_ERROR);'],
+    [`${SDKS_VENV}/bin/python`, '-c', 'import json, sys; json.dumps(json.load(sys.stdin.buffer), allow_nan=False, ensure_ascii=False).encode()'],
+    ['go', 'run', join(dir, 'decode.go')],
+  ]) {
+    const decodes = (input) => spawnSync(program, args, {input}).status === 0
+    assert.deepEqual([decodes(sent), decodes(body)], [false, true], program)
   }
 })
 

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
 use axum::Router;
 use axum::http::{HeaderMap, StatusCode};
@@ -15,10 +16,12 @@ use crate::health::at;
 
 const SECRET: &str = "c2VjcmV0LW9mLXR3ZW50eS1mb3VyLWJ5dGVz";
 
+const RETRY_AFTER: Duration = Duration::from_secs(4);
+
 /// In the URL.
 const PASSWORD: &str = "password-in-the-url";
 
-struct Receiver {
+pub(crate) struct Receiver {
     state: Arc<Mutex<State>>,
     url: String,
     secret_file: String,
@@ -27,8 +30,8 @@ struct Receiver {
 
 #[derive(Default)]
 struct State {
-    /// The status of the responses, if it isn't 204.
-    failure: Option<StatusCode>,
+    /// The status for a body, if it isn't always 204.
+    status: Option<fn(&Value) -> u16>,
     requests: Vec<Request>,
 }
 
@@ -36,18 +39,28 @@ struct State {
 struct Request {
     headers: HeaderMap,
     body: Value,
+    bytes: usize,
+    at: Instant,
     is_acknowledged: bool,
 }
 
 impl Receiver {
-    async fn start() -> Self {
+    pub(crate) async fn start() -> Self {
         let state = Arc::<Mutex<State>>::default();
         let shared = Arc::clone(&state);
         let router = Router::new().fallback(async move |headers: HeaderMap, body: String| {
             let mut state = shared.lock().unwrap();
-            let (body, failure) = (serde_json::from_str(&body).expect("JSON"), state.failure);
-            state.requests.push(Request { headers, body, is_acknowledged: failure.is_none() });
-            (failure.unwrap_or(StatusCode::NO_CONTENT), [("location", "/elsewhere")])
+            let (bytes, body) = (body.len(), serde_json::from_str(&body).expect("JSON"));
+            let status = StatusCode::from_u16(state.status.map_or(204, |status| status(&body))).expect("a status");
+            state.requests.push(Request {
+                headers,
+                body,
+                bytes,
+                at: Instant::now(),
+                is_acknowledged: status.is_success(),
+            });
+            let retry_after = if status == StatusCode::TOO_MANY_REQUESTS { RETRY_AFTER.as_secs() } else { 0 };
+            (status, [("location", "/elsewhere".to_owned()), ("retry-after", retry_after.to_string())])
         });
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let url = format!("http://{}/hook?key={PASSWORD}", listener.local_addr().expect("an address"));
@@ -58,7 +71,7 @@ impl Receiver {
         Self { state, url, secret_file, _dir: dir }
     }
 
-    fn arguments(&self) -> [&str; 6] {
+    pub(crate) fn arguments(&self) -> [&str; 6] {
         ["--webhook-url", &self.url, "--webhook-match", "orders:*", "--webhook-secret-file", &self.secret_file]
     }
 
@@ -66,8 +79,8 @@ impl Receiver {
         Cluster::with(size, &[&self.arguments()[..], &["--auto-create"]].concat()).await
     }
 
-    fn fail_with(&self, failure: Option<StatusCode>) {
-        self.state.lock().unwrap().failure = failure;
+    pub(crate) fn answer_with(&self, status: fn(&Value) -> u16) {
+        self.state.lock().unwrap().status = Some(status);
     }
 
     fn requests(&self) -> Vec<Request> {
@@ -83,7 +96,7 @@ impl Receiver {
     }
 
     /// The values that it has acknowledged, once the last one is among them. A gap is the list of its topics.
-    async fn wait_for(&self, last: u64) -> Vec<Value> {
+    pub(crate) async fn wait_for(&self, last: u64) -> Vec<Value> {
         wait_until(&format!("the receiver has {last}"), async || {
             let mut values = Vec::new();
             for Request { body, .. } in self.requests().iter().filter(|request| request.is_acknowledged) {
@@ -112,12 +125,12 @@ async fn messages_arrive_in_order_through_an_outage_of_the_receiver_and_the_deat
     publish(&cluster, follower, 1..=10).await;
     receiver.wait_for(10).await;
 
-    receiver.fail_with(Some(StatusCode::INTERNAL_SERVER_ERROR));
+    receiver.answer_with(|_| 500);
     publish(&cluster, follower, 11..=130).await;
     receiver.wait_for_refused(1).await;
     cluster.nodes[leader].kill();
     publish(&cluster, follower, 131..=140).await;
-    receiver.fail_with(None);
+    receiver.answer_with(|_| 204);
 
     let mut newest = 0;
     for value in receiver.wait_for(140).await {
@@ -136,7 +149,7 @@ async fn a_failing_receiver_is_reported_and_learns_what_has_expired_meanwhile() 
     let mut cluster = receiver.cluster(1).await;
     let (client, url) = (cluster.client.clone(), cluster.url(0).to_owned());
     client.ensure_topic_with_retention(&url, "orders:0", 2).await;
-    receiver.fail_with(Some(StatusCode::FOUND));
+    receiver.answer_with(|_| 302);
     publish(&cluster, 0, [0].into_iter()).await;
     let refused = receiver.wait_for_refused(2).await;
     assert_eq!(
@@ -157,7 +170,7 @@ async fn a_failing_receiver_is_reported_and_learns_what_has_expired_meanwhile() 
     publish(&cluster, 0, [3, 6, 9].into_iter()).await;
     cluster.nodes[0].kill();
     fs::write(&receiver.secret_file, format!("{SECRET}\n{SECRET}{SECRET}\n")).expect("written");
-    receiver.fail_with(None);
+    receiver.answer_with(|_| 204);
     cluster.nodes[0].start().await;
     assert_eq!(receiver.wait_for(9).await, [json!(["orders:0"]), json!(6), json!(9)]);
     let signatures = receiver.requests().pop().expect("a request").headers["webhook-signature"].clone();
@@ -170,6 +183,99 @@ async fn a_failing_receiver_is_reported_and_learns_what_has_expired_meanwhile() 
     cluster.nodes[0].start().await;
     assert_eq!(receiver.wait_for(0).await[3..], [json!([]), json!(0)]);
     assert!(receiver.requests().iter().any(|request| request.body["gap"]["reason"] == "epoch"));
+}
+
+fn count(body: &Value) -> usize {
+    body["messages"].as_array().expect("messages").len()
+}
+
+#[tokio::test]
+async fn a_batch_that_fails_is_halved_and_grows_again_and_retry_after_is_honoured() {
+    let receiver = Receiver::start().await;
+    let cluster = receiver.cluster(1).await;
+    receiver.answer_with(|_| 429);
+    publish(&cluster, 0, 1..=1).await;
+    receiver.wait_for_refused(1).await;
+    publish(&cluster, 0, 2..=100).await;
+    receiver.answer_with(|body| if count(body) > 30 { 413 } else { 204 });
+    assert_eq!(receiver.wait_for(100).await, Vec::from_iter(1..=100));
+    let requests = receiver.requests();
+    assert!(requests[1].at - requests[0].at >= RETRY_AFTER);
+    let sizes: Vec<_> = requests.iter().map(|request| count(&request.body)).skip_while(|size| *size == 1).collect();
+    assert_eq!(sizes[..4], [99, 50, 25, 29]);
+}
+
+#[tokio::test]
+async fn the_size_of_a_body_holds_after_escaping() {
+    let receiver = Receiver::start().await;
+    let cluster = receiver.cluster(1).await;
+    let value = json!("\u{85}".repeat(32_000));
+    cluster.client.publish(cluster.url(0), "orders:0", value.clone()).await;
+    publish(&cluster, 0, 1..=1).await;
+    assert_eq!(receiver.wait_for(1).await, [value, json!(1)]);
+    assert!(receiver.requests().iter().all(|request| request.bytes < 100 * 1024));
+}
+
+#[tokio::test]
+async fn a_message_that_keeps_failing_is_named_and_can_be_skipped_through_any_node() {
+    let receiver = Receiver::start().await;
+    let mut cluster = receiver.cluster(3).await;
+    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let run = async |arguments: &[&str]| cluster.nodes[follower].run(&[&["webhook"], arguments].concat()).await;
+    assert_eq!(run(&["skip"]).await.0, Some(1));
+    receiver.answer_with(|body| if body.to_string().contains("unusable") { 400 } else { 204 });
+    publish(&cluster, leader, 1..=1).await;
+    let id = cluster.client.publish(cluster.url(leader), "orders:bad", json!("unusable")).await.id;
+    publish(&cluster, leader, 2..=3).await;
+    let named = format!("message {id} of topic ");
+    let has_finding = async || cluster.client.get(cluster.url(follower), "/cluster").await.text.contains(&named);
+    wait_until("the finding names it", async || has_finding().await.then_some(())).await;
+    let (_, status) = run(&["status"]).await;
+    assert!(status.contains("400 Bad Request") && status.contains(&format!("{named}\"orders:bad\"")), "{status}");
+
+    assert_eq!(run(&["skip", "another"]).await.0, Some(1));
+    assert_eq!(run(&["skip", &id]).await.0, Some(0));
+    assert_eq!(receiver.wait_for(3).await, [json!(1), json!(["orders:bad"]), json!(2), json!(3)]);
+    assert!(receiver.requests().iter().any(|request| request.body["gap"]["reason"] == "skipped"));
+    wait_until("the finding ends", async || (!has_finding().await).then_some(())).await;
+}
+
+#[tokio::test]
+async fn what_was_deleted_meanwhile_is_not_posted_and_a_long_list_of_topics_says_that_it_is_cut() {
+    let receiver = Receiver::start().await;
+    let mut cluster = receiver.cluster(1).await;
+    let (client, url) = (cluster.client.clone(), cluster.url(0).to_owned());
+    let publish_and_delete = async |count| {
+        for number in 0..count {
+            client.publish(&url, &format!("orders:gone{number}"), json!("deleted")).await;
+            client
+                .send(client.request(reqwest::Method::DELETE, &format!("{url}/topics/orders:gone{number}")))
+                .await
+                .expect(204);
+        }
+    };
+    receiver.answer_with(|body| if body.to_string().contains("deleted") { 400 } else { 204 });
+    publish_and_delete(2).await;
+    publish(&cluster, 0, 1..=1).await;
+    let values = receiver.wait_for(1).await;
+    let named: Vec<_> = values.iter().filter_map(Value::as_array).flatten().collect();
+    assert!(named.contains(&&json!("orders:gone0")) && named.contains(&&json!("orders:gone1")), "{values:?}");
+    assert!(receiver.requests().iter().all(|request| request.body["gap"]["truncated"].is_null()));
+    let health =
+        at(&cluster, 0).wait_for_fault("webhook_messages_lost", "warning", "Messages were gone", "a gap").await;
+    assert!(health.to_string().contains("their topics were deleted"), "{health}");
+
+    // After a restart, one gap has them all.
+    receiver.answer_with(|_| 502);
+    publish_and_delete(101).await;
+    publish(&cluster, 0, 2..=2).await;
+    cluster.nodes[0].kill();
+    receiver.answer_with(|_| 204);
+    cluster.nodes[0].start().await;
+    let values = receiver.wait_for(2).await;
+    assert!(!values.contains(&json!("deleted")));
+    let is_cut = |gap: &Value| gap["truncated"] == true && gap["topics"].as_array().is_some_and(|all| all.len() == 100);
+    assert!(receiver.requests().iter().any(|request| request.is_acknowledged && is_cut(&request.body["gap"])));
 }
 
 #[tokio::test]

@@ -1,9 +1,7 @@
 //! The rules that judge a world, each named by its breach.
 
 use super::checker::Violation;
-use super::fault::Fault;
 use super::honesty::Flow;
-use super::world::World;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(dead_code, reason = "the fields are printed")]
@@ -78,19 +76,5 @@ impl Breach {
             _ => format!("{self:?}"),
         };
         text.chars().take_while(char::is_ascii_alphanumeric).collect()
-    }
-
-    /// Whether it comes from a fault of the broker that is known, and listed in docs/reliability.md. Such a breach is counted,
-    /// and fails no run. Whoever mends the fault deletes its line, which switches the rule on.
-    pub(super) fn is_known(&self, world: &World) -> bool {
-        let has = |wanted: Fault| world.faults().any(|fault| fault == wanted);
-        match self {
-            Self::PostedAfterDeletion { .. }
-            | Self::RowsOutranWebhook
-            | Self::SilentWebhookLoss
-            | Self::WebhookNeverShrinks => true,
-            Self::SilentStandstill(Flow::Rows) => has(Fault::RowsHidden),
-            _ => false,
-        }
     }
 }

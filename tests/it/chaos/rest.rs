@@ -35,6 +35,9 @@ const SEGMENTS_BYTES_MAX_WITH_HUB: u64 = 17 * MIB;
 
 const SET_ASIDE: &str = "store_set_aside";
 
+/// It lasts for an hour.
+pub(super) const WEBHOOK_LOSS: &str = "webhook_messages_lost";
+
 const HOARD: &str = "hoard";
 
 /// The text of its messages.
@@ -140,7 +143,7 @@ async fn unrest(testbed: &Testbed, caller: &mut Caller, node: &Node, before: Usa
     }
     let findings = honesty::findings(caller, node.url()).await;
     let has_set_aside = testbed.cluster.nodes.iter().any(|node| set_aside_bytes(node) > 0);
-    let is_expected = |code: &String| code == SET_ASIDE && has_set_aside;
+    let is_expected = |code: &String| code == SET_ASIDE && has_set_aside || code == WEBHOOK_LOSS;
     findings.as_ref().is_none_or(|codes| !codes.iter().all(is_expected)).then(|| format!("the findings {findings:?}"))
 }
 

@@ -48,8 +48,8 @@ struct Tally {
     begun: u64,
     acknowledged: usize,
     situations: BTreeMap<Situation, usize>,
-    /// By the name of a rule and whether the breach is known: the numbers of the worlds that had one, counted from 1.
-    breaches: BTreeMap<(bool, String), Vec<u64>>,
+    /// By the name of a rule: the numbers of the worlds that had a breach of it, counted from 1.
+    breaches: BTreeMap<String, Vec<u64>>,
     failures: Vec<String>,
 }
 
@@ -59,8 +59,8 @@ pub(super) fn swarm(plan: &Plan, program: &Path) -> Verdict {
     let work = || {
         while let Some((number, seed)) = next() {
             let (world, runtime) = (World::draw(seed), Builder::new_current_thread().enable_all().build());
-            let (entries, failure) = runtime.expect("a runtime").block_on(visit(world.clone(), program));
-            tally.lock().expect("no panic").add(number, &world, entries, failure);
+            let (entries, failure) = runtime.expect("a runtime").block_on(visit(world, program));
+            tally.lock().expect("no panic").add(number, entries, failure);
         }
     };
     thread::scope(|scope| {
@@ -94,10 +94,9 @@ async fn visit(world: World, program: &Path) -> (Entries, Option<String>) {
     (entries, failure)
 }
 
-/// If the world has a breach that is not known, keeps its files and describes it.
+/// If the world has a breach, keeps its files and describes it.
 pub(super) fn failure(testbed: &mut Testbed) -> Option<String> {
     let (Entries { mut breaches, timeline, .. }, world) = (testbed.journal.entries(), &testbed.world);
-    breaches.retain(|breach| !breach.is_known(world));
     if breaches.is_empty() {
         return None;
     }
@@ -126,13 +125,13 @@ impl Tally {
         Some((self.begun, seed))
     }
 
-    fn add(&mut self, number: u64, world: &World, entries: Entries, failure: Option<String>) {
+    fn add(&mut self, number: u64, entries: Entries, failure: Option<String>) {
         self.acknowledged += entries.acknowledged;
         for (situation, count) in entries.situations {
             *self.situations.entry(situation).or_default() += count;
         }
         for breach in entries.breaches {
-            let worlds = self.breaches.entry((breach.is_known(world), breach.name())).or_default();
+            let worlds = self.breaches.entry(breach.name()).or_default();
             if let Err(index) = worlds.binary_search(&number) {
                 worlds.insert(index, number);
             }
@@ -149,9 +148,8 @@ impl Tally {
         if matches!(plan, Plan::Search { .. }) {
             lines.extend(self.situations.iter().map(|(situation, count)| format!("{count:>8}  {situation:?}")));
         }
-        for ((is_known, name), worlds) in &self.breaches {
-            let kind = if *is_known { "known" } else { "BREACH" };
-            lines.push(format!("{kind:>8}  {name}, in {} worlds, first in number {}", worlds.len(), worlds[0]));
+        for (name, worlds) in &self.breaches {
+            lines.push(format!("  BREACH  {name}, in {} worlds, first in number {}", worlds.len(), worlds[0]));
         }
         let Self { begun, acknowledged, failures, .. } = self;
         let seconds = elapsed.as_secs();

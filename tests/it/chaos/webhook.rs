@@ -25,6 +25,7 @@ use super::history::{Seen, Subscriber};
 use super::honesty::{Flow, Flows};
 use super::journal::Journal;
 use super::outbox::BULK_TOPIC;
+use super::rest::WEBHOOK_LOSS;
 use super::scene::pass;
 use super::situation::Situation;
 use super::topics::{self, Topics, position};
@@ -36,7 +37,6 @@ const SECRET: &[u8] = b"secret-of-twenty-four-bytes";
 // From docs/webhook.md.
 const MESSAGES_MAX: usize = 100;
 const BODY_BYTES_MAX: usize = 100 * 1024;
-const GAP_TOPICS_MAX: usize = 100;
 
 const SLOW_RESPONSE: Duration = Duration::from_millis(400);
 
@@ -85,6 +85,8 @@ struct Body {
 #[derive(Deserialize)]
 struct Gap {
     topics: BTreeSet<String>,
+    #[serde(default)]
+    truncated: bool,
 }
 
 impl Receiver {
@@ -127,8 +129,8 @@ impl Receiver {
         let mut gaps = BTreeMap::<SocketAddr, BTreeSet<String>>::new();
         for Request { connection, body: Body { messages, gap }, .. } in state.acknowledged() {
             let missing = gaps.entry(*connection).or_default();
-            if let Some(Gap { topics: named }) = gap {
-                missing.extend(if named.len() >= GAP_TOPICS_MAX { topics.bounded_names() } else { named & &all });
+            if let Some(Gap { topics: named, truncated }) = gap {
+                missing.extend(if *truncated { topics.bounded_names() } else { named & &all });
             }
             seen.extend((!missing.is_empty()).then(|| Seen::Gap { topics: missing.clone() }));
             for message in messages.iter().filter(|message| all.contains(&message.topic)) {
@@ -160,7 +162,7 @@ impl Receiver {
         let gaps = state.acknowledged().filter_map(|request| request.body.gap.as_ref()).flat_map(|gap| &gap.topics);
         let missed: BTreeSet<&String> = gaps.filter(|topic| !topic.starts_with("doomed:")).collect();
         state.journal.count_if(!missed.is_empty(), Situation::WebhookGap);
-        if !missed.is_empty() && !findings.iter().any(|finding| finding.starts_with("webhook")) {
+        if !missed.is_empty() && !findings.contains(WEBHOOK_LOSS) {
             state.journal.breach(Breach::SilentWebhookLoss);
         }
         let was_quick = world.receiver == Manner::Quick && world.faults().all(|fault| fault != Fault::ReceiverDown);

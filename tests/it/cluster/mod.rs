@@ -36,7 +36,7 @@ pub(crate) use self::fsync::FsyncFaults;
 pub(crate) use self::idle_connections::{IdleConnections, SlowHeaders};
 pub(crate) use self::network::Network;
 pub(crate) use self::node::{Node, Usage, disk_bytes};
-pub(crate) use self::postgres::Postgres;
+pub(crate) use self::postgres::{PgBouncer, Postgres};
 pub(crate) use self::proxy::Proxy;
 pub(crate) use self::publisher::Publisher;
 pub(crate) use self::reserved_address::ReservedAddress;

@@ -9,7 +9,7 @@ use std::process::{Child, Command, Stdio};
 
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 use tempfile::TempDir;
-use tokio_postgres::{NoTls, SimpleQueryMessage};
+use tokio_postgres::{Client, NoTls, SimpleQueryMessage};
 
 use super::{ReservedAddress, wait_until};
 use crate::skip::skip;
@@ -95,6 +95,11 @@ impl Postgres {
         self.try_query(sql).await.unwrap_or_else(|error| panic!("{sql}: {error:?}"))
     }
 
+    /// A connection of the superuser, for a transaction that stays open.
+    pub(crate) async fn session(&self) -> Client {
+        self.connect().await.expect("it accepts connections")
+    }
+
     /// Runs a script over and over, until it is dropped or the server is killed.
     pub(crate) fn pgbench(&self, script: &str, arguments: &[&str]) -> Process {
         self.write("script.sql", script);
@@ -120,9 +125,14 @@ impl Postgres {
         Some(PgBouncer { address, _process: process })
     }
 
-    async fn try_query(&self, sql: &str) -> Result<Vec<String>, tokio_postgres::Error> {
+    async fn connect(&self) -> Result<Client, tokio_postgres::Error> {
         let (client, connection) = tokio_postgres::connect(&self.admin_url(), NoTls).await?;
         tokio::spawn(connection);
+        Ok(client)
+    }
+
+    async fn try_query(&self, sql: &str) -> Result<Vec<String>, tokio_postgres::Error> {
+        let client = self.connect().await?;
         let first = |message| match message {
             SimpleQueryMessage::Row(row) => Some(row.get(0).unwrap_or("null").to_owned()),
             _ => None,

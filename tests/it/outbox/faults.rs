@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::env;
 
-use super::{Database, PASSWORD, ROLE, wait_for_failure, wait_for_orders};
+use super::{Database, ROLE, wait_for_failure, wait_for_orders};
 use crate::cluster::{Cluster, Event, Message, Observation, Subscriber, Subscription, wait_until};
 
 /// Raises one of eight counters, and publishes its new value. A tenth publish a 0, too, and are rolled back.
@@ -33,9 +33,7 @@ async fn committed_rows_arrive_once_and_in_order_while_leaders_and_the_database_
 
 #[tokio::test(flavor = "multi_thread")]
 async fn committed_rows_arrive_once_and_in_order_through_pgbouncer() {
-    let Some(database) = Database::new().await else { return };
-    let Some(pooler) = database.postgres.pgbouncer(ROLE, PASSWORD) else { return };
-    database.set_url(&format!("postgres://{ROLE}:{PASSWORD}@{}/postgres", pooler.address.address));
+    let Some(database) = Database::pooled().await else { return };
     check_under_faults(database).await;
 }
 

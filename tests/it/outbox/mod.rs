@@ -2,7 +2,10 @@
 
 mod connections;
 mod faults;
+mod guest;
+mod hosting;
 mod rows;
+mod webhook;
 
 use std::fs;
 
@@ -10,7 +13,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::cli::repl;
-use crate::cluster::{Cluster, Postgres, wait_until};
+use crate::cluster::{Cluster, PgBouncer, Postgres, wait_until};
 
 const ROLE: &str = "broker";
 const PASSWORD: &str = "hunter2-of-the-outbox";
@@ -18,13 +21,15 @@ const PASSWORD: &str = "hunter2-of-the-outbox";
 /// A database, a role with no more than the documented grants, and a file with its URL.
 struct Database {
     postgres: Postgres,
+    pooler: Option<PgBouncer>,
     files: TempDir,
 }
 
 impl Database {
     /// Without tables. `None`, and a skip, if PostgreSQL is not installed.
     async fn empty() -> Option<Self> {
-        let database = Self { postgres: Postgres::new().await?, files: tempfile::tempdir().expect("a directory") };
+        let database =
+            Self { postgres: Postgres::new().await?, pooler: None, files: tempfile::tempdir().expect("a directory") };
         database.postgres.query(&format!("create role {ROLE} login password '{PASSWORD}'")).await;
         database.set_url(&database.url("127.0.0.1", ""));
         Some(database)
@@ -34,6 +39,14 @@ impl Database {
         let database = Self::empty().await?;
         database.create_tables(&[]).await;
         Some(database)
+    }
+
+    /// Its URL is that of PgBouncer.
+    async fn pooled() -> Option<Self> {
+        let database = Self::new().await?;
+        let pooler = database.postgres.pgbouncer(ROLE, PASSWORD)?;
+        database.set_url(&format!("postgres://{ROLE}:{PASSWORD}@{}/postgres", pooler.address.address));
+        Some(Self { pooler: Some(pooler), ..database })
     }
 
     async fn create_tables(&self, arguments: &[&str]) {

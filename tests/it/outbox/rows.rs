@@ -71,9 +71,10 @@ async fn a_refused_row_stays_with_its_reason_and_delays_no_other() {
 #[tokio::test]
 async fn rows_become_messages_as_they_are_however_many_wait() {
     let Some(database) = Database::empty().await else { return };
-    database.postgres.query("create schema app").await;
-    database.create_tables(&["--outbox-table", "app.Outbox"]).await;
-    let sql = r#"insert into app."Outbox" (topic, value, type, headers) values ('zoë', '{"b": 1.0, "a": "é"}', 'paid', '{"by": "ada"}');
+    database.postgres.query("create role shop").await;
+    database.create_tables(&["--outbox-table", "app.Outbox", "--app-role", "shop"]).await;
+    let sql = r#"set role shop;
+        insert into app."Outbox" (topic, value, type, headers) values ('zoë', '{"b": 1.0, "a": "é"}', 'paid', '{"by": "ada"}') returning *;
         insert into app."Outbox" (topic, value) select 'large', to_json(repeat('x', 60000)) from generate_series(1, 80);
         insert into app."Outbox" (topic, value) select 'orders', to_json(number) from generate_series(1, 2500) as number"#;
     database.postgres.query(sql).await;
@@ -85,5 +86,35 @@ async fn rows_become_messages_as_they_are_however_many_wait() {
     let page = cluster.client.get(cluster.url(0), "/topics/zoë/messages").await.text;
     for part in [r#""value":{"b":1.0,"a":"é"}"#, r#""type":"paid""#, r#""headers":{"by":"ada"}"#] {
         assert!(page.contains(part), "{page}");
+    }
+}
+
+#[tokio::test]
+async fn an_end_is_refused_while_its_topic_lacks_a_refused_row() {
+    let Some(database) = Database::pooled().await else { return };
+    let postgres = &database.postgres;
+    let cluster = database.cluster(1, &["--auto-create"]).await;
+    let (client, node) = (&cluster.client, cluster.url(0));
+    client.ensure_topic_with(node, &json!({ "name": "small", "retention": { "maxBytes": 1000 } })).await;
+    let insert = async |rows: &str| {
+        postgres.query(&format!(r#"insert into repl_outbox (topic, value, "end") values {rows}"#)).await;
+        database.wait_until_no_row_waits().await;
+    };
+    // Refused by the leader, by the state, and in an earlier batch.
+    insert(
+        "('orders', to_json(repeat('x', 65533)), false), ('small', to_json(repeat('x', 2000)), false),
+        ('later', to_json(repeat('x', 65533)), false), ('orders', '2', true), ('small', '2', true), ('whole', '1', true)",
+    )
+    .await;
+    insert("('later', '2', true)").await;
+    let refused = postgres.query("select split_part(refused, ':', 1) from repl_outbox order by id").await;
+    assert_eq!(refused, [["too-large"; 3], ["incomplete"; 3]].concat());
+
+    postgres.query(r#"update repl_outbox set refused = null, value = case when "end" then value else '1' end"#).await;
+    database.wait_until_no_row_waits().await;
+    wait_for_orders(&cluster, 0, 2).await;
+    for (topic, count) in [("orders", 2), ("small", 2), ("later", 2), ("whole", 1)] {
+        let info = client.get(node, &format!("/topics/{topic}")).await.json();
+        assert_eq!((&info["ended"], &info["nextSeq"]), (&json!(true), &json!(count + 1)), "{info}");
     }
 }
