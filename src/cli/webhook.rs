@@ -42,7 +42,7 @@ pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<
     ensure!(is_meant, "nothing was skipped, because what fails is {what}");
     let before: WebhookBody = admin.post("/webhook/skip", &json!(SkipBody { id: stuck.id.clone() }))?.read()?;
     ensure!(before.stuck.as_ref() == Some(&stuck), "nothing was skipped, because {what} no longer fails");
-    Ok(output::choose(matches, &json!(stuck), || format!("skipped {what}\n")).into())
+    Ok(output::choose(matches, &json!(stuck), || format!("the next request skips {what}\n")).into())
 }
 
 fn table(status: &WebhookBody) -> String {

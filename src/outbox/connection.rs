@@ -36,7 +36,7 @@ const YIELDING: &str = "set local lock_timeout = '50ms';";
 const LIMITS: &str = "set local statement_timeout = '10s'; \
     set local enable_seqscan = off; set local enable_sort = off; set local jit = off;";
 
-/// Not to be used after an error. Dropping it closes the socket.
+/// Not to be used after an error, unless the server has sent that. Dropping it closes the socket.
 pub(super) struct Connection {
     client: Client,
     io: Io,

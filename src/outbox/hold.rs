@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 /// Rows wait no longer for a receiver that acknowledges nothing.
 const STANDSTILL_MAX: Duration = Duration::from_secs(10);
@@ -13,46 +13,63 @@ const STANDSTILL_MAX: Duration = Duration::from_secs(10);
 /// Nor for one that works, but is slower than the rows.
 const HOLD_MAX: Duration = Duration::from_secs(30);
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Hold {
-    /// No row has waited since the outbox has last caught up.
-    #[default]
-    Ready,
-    Holding {
-        since: Instant,
-    },
-    /// The receiver has used up its time. No row waits until the outbox and the webhook have both caught up.
-    Spent,
+/// The time that the receiver has left. Only waiting for it counts: an outage of the database doesn't.
+#[derive(Debug)]
+pub(super) struct Hold {
+    left: Duration,
 }
 
 impl Hold {
-    /// Begins or continues to hold. Returns until when a row waits for the next acknowledgement.
-    pub(super) fn deadline(&mut self, now: Instant) -> Instant {
-        let since = match *self {
-            Self::Ready => now,
-            Self::Holding { since } => since,
-            Self::Spent => return now,
-        };
-        *self = Self::Holding { since };
-        (now + STANDSTILL_MAX).min(since + HOLD_MAX)
+    pub(super) fn new() -> Self {
+        Self { left: HOLD_MAX }
+    }
+
+    /// Whether no row has waited since the outbox has last caught up.
+    pub(super) fn is_unused(&self) -> bool {
+        self.left == HOLD_MAX
+    }
+
+    /// If so, no row waits until the outbox and the webhook have both caught up.
+    pub(super) fn is_spent(&self) -> bool {
+        self.left.is_zero()
+    }
+
+    pub(super) async fn wait_for(&mut self, acknowledgement: impl Future) {
+        let began = Instant::now();
+        let is_acknowledged = timeout(self.left.min(STANDSTILL_MAX), acknowledgement).await.is_ok();
+        self.left = if is_acknowledged { self.left.saturating_sub(began.elapsed()) } else { Duration::ZERO };
     }
 
     /// The outbox has published all rows.
     pub(super) fn caught_up(&mut self, webhook_keeps_up: bool) {
-        if *self != Self::Spent || webhook_keeps_up {
-            *self = Self::Ready;
+        if !self.is_spent() || webhook_keeps_up {
+            *self = Self::new();
         }
     }
 }
 
-#[test]
-fn a_receiver_has_a_limited_time_and_gets_it_again_once_it_has_caught_up() {
-    let (mut hold, start) = (Hold::default(), Instant::now());
-    let at = |seconds| start + Duration::from_secs(seconds);
-    assert_eq!([0, 5, 25, 40].map(|seconds| hold.deadline(at(seconds))), [10, 15, 30, 30].map(at));
-    hold = Hold::Spent;
-    hold.caught_up(false);
-    assert_eq!(hold.deadline(at(50)), at(50));
-    hold.caught_up(true);
-    assert_eq!(hold.deadline(at(60)), at(70));
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_receiver_has_a_limited_time_and_gets_it_again_once_it_has_caught_up() {
+        let mut hold = Hold::new();
+        for _ in 0..4 {
+            assert!(!hold.is_spent());
+            hold.wait_for(advance(Duration::from_secs(8))).await;
+            // An outage of the database.
+            advance(Duration::from_secs(60)).await;
+        }
+        hold.caught_up(false);
+        assert!(hold.is_spent());
+        hold.caught_up(true);
+        assert!(hold.is_unused());
+
+        let began = Instant::now();
+        hold.wait_for(std::future::pending::<()>()).await;
+        assert_eq!((hold.is_spent(), began.elapsed()), (true, STANDSTILL_MAX));
+    }
 }

@@ -103,7 +103,8 @@ impl Reader {
         let scan = self.table.scan().await?;
         (self.refused_count, self.scan_cost) = (scan.refused_count, scan.cost);
         self.next_scan = Instant::now() + CHECK_INTERVAL.max(scan.cost * SCAN_PAUSE_FACTOR);
-        self.floor = (scan.cost > SLOW_SCAN).then(|| self.floor.take().unwrap_or_else(Floor::new));
+        let has_floor = scan.cost > SLOW_SCAN && self.table.has_rising_ids().await?;
+        self.floor = has_floor.then(|| self.floor.take().unwrap_or_else(Floor::new));
         if let Some((floor, lowest)) = self.floor.as_mut().zip(scan.lowest) {
             floor.found(lowest);
         }

@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use tokio::fs;
-use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{debug, info, warn};
 
 use super::hold::Hold;
@@ -29,7 +29,7 @@ pub(super) struct Relay {
 
 impl Relay {
     pub(super) fn new(outbox: Outbox, node: Node, options: Options) -> Self {
-        Self { outbox, node, options, hold: Hold::default() }
+        Self { outbox, node, options, hold: Hold::new() }
     }
 
     pub(super) async fn run(mut self) {
@@ -43,7 +43,7 @@ impl Relay {
     async fn lead(&mut self) -> Infallible {
         let leading = Leading { caught_up: Instant::now(), failure: None, refused_rows: None };
         self.outbox.update(|status| status.leading = Some(leading));
-        self.hold = Hold::default();
+        self.hold = Hold::new();
         let mut backoff = BACKOFF_MIN;
         loop {
             let mut has_worked = false;
@@ -133,7 +133,7 @@ impl Relay {
         }
         self.settle(reader, &invalid).await?;
         let (count, mut progress) = (lines.len(), self.node.webhook().progress());
-        let spared = self.options.webhook.as_ref().filter(|_| self.hold != Hold::Spent);
+        let spared = self.options.webhook.as_ref().filter(|_| !self.hold.is_spent());
         let fed = self.node.feed(settled.number, lines, spared, self.deadline()).await;
         let taken = fed.map_err(|error| match error {
             FeedError::NoRoom(NoRoom::Disks(_)) => OutboxError::DisksFull,
@@ -141,14 +141,13 @@ impl Relay {
             FeedError::Write(error) => error.into(),
         })?;
         if taken == 0 && count > 0 {
-            if self.hold == Hold::Ready {
+            if self.hold.is_unused() {
                 // The receiver may be back after an outage.
                 self.node.webhook().hasten();
             }
-            let (now, deadline) = (Instant::now(), self.hold.deadline(Instant::now()));
-            if now >= deadline || timeout_at(deadline, progress.changed()).await.is_err() {
+            self.hold.wait_for(progress.changed()).await;
+            if self.hold.is_spent() {
                 warn!("the outbox no longer waits for the webhook, whose receiver will miss messages");
-                self.hold = Hold::Spent;
             }
         }
         Ok((taken < count).then_some(taken))

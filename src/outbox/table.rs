@@ -125,6 +125,16 @@ impl Table {
         Ok(Scan { lowest: column(found, 0).ok(), refused_count: column(found, 1)?, cost })
     }
 
+    /// Whether ids rise in the order in which they are drawn. With a cache, each session has a range of its own.
+    pub(super) async fn has_rising_ids(&mut self) -> Result<bool, OutboxError> {
+        let statement = format!(
+            "select from pg_sequence
+            where seqrelid = pg_get_serial_sequence('{}', 'id')::regclass and seqcache = 1 and seqincrement > 0",
+            self.name
+        );
+        Ok(!self.connection.transact(&statement).await?.is_empty())
+    }
+
     /// The open transactions that may have inserted rows.
     pub(super) async fn writers(&mut self) -> Result<BTreeSet<Writer>, OutboxError> {
         let statement = format!(
@@ -162,23 +172,38 @@ impl Table {
         OutboxError::Hidden { table: self.name.clone() }
     }
 
-    /// Evaluates the role's policies for reading. One that depends on a column counts as false.
+    /// Evaluates the role's policies for reading: all restrictive ones must hold, and one of the others.
     async fn policies_show_all(&mut self) -> Result<bool, OutboxError> {
         let statement = format!(
-            "select '(' || coalesce(string_agg(condition, ' or ') filter (where polpermissive), 'false') || ') and '
-                || coalesce(string_agg(condition, ' and ') filter (where not polpermissive), 'true') a
-            from (
-                select polpermissive,
-                    case when polqual::text like '%{{VAR %' then 'false' else '(' || pg_get_expr(polqual, polrelid) || ')' end
-                from pg_policy
-                where polrelid = '{}'::regclass and polcmd in ('r', '*') and exists (
-                    select from unnest(polroles) role where case when role = 0 then true else pg_has_role(role, 'usage') end
-                )
-            ) as policies (polpermissive, condition)",
+            "select polpermissive a, case when polqual::text not like '%{{VAR %' then pg_get_expr(polqual, polrelid) end b
+            from pg_policy
+            where polrelid = '{}'::regclass and polcmd in ('r', '*') and polqual is not null and exists (
+                select from unnest(polroles) role where case when role = 0 then true else pg_has_role(role, 'usage') end
+            )
+            order by pg_get_expr(polqual, polrelid) <> 'true'",
             self.name
         );
-        let condition: String = column(&self.connection.row(&statement).await?, 0)?;
-        Ok(is_true(&self.connection.row(&format!("select {condition} as a")).await?, 0))
+        let mut is_permitted = false;
+        for policy in self.connection.transact(&statement).await? {
+            if is_true(&policy, 0) {
+                is_permitted = is_permitted || self.holds(text(&policy, 1)).await?;
+            } else if !self.holds(text(&policy, 1)).await? {
+                return Ok(false);
+            }
+        }
+        Ok(is_permitted)
+    }
+
+    /// Whether the condition of a policy is known to hold. `None` is one that depends on a column.
+    async fn holds(&mut self, condition: Option<&str>) -> Result<bool, OutboxError> {
+        let Some(condition) = condition.filter(|condition| *condition != "true") else {
+            return Ok(condition.is_some());
+        };
+        match self.connection.transact(&format!("select where {condition}")).await {
+            // It may name what the role can use only through the policy.
+            Err(OutboxError::Schema(_) | OutboxError::Refused(_)) => Ok(false),
+            rows => Ok(!rows?.is_empty()),
+        }
     }
 
     /// Deletes the rows without a reason, and marks the others. Returns how many of each there still were.

@@ -46,7 +46,10 @@ impl Pace {
     /// A batch with so many parts has failed. Smaller ones are no help against a limit on the number of requests.
     pub(super) fn fail(&mut self, parts: usize, is_rate_limit: bool, retry_after: Duration) -> Pause {
         let backoff = self.backoff.mul_f64(1.0 - fastrand::f64() / 2.0);
-        self.parts_max = if is_rate_limit { self.parts_max } else { parts.div_ceil(2) };
+        if !is_rate_limit {
+            // One part that fails alone says nothing about the size.
+            self.parts_max = if parts > 1 { parts } else { self.parts_max }.div_ceil(2);
+        }
         if is_rate_limit || parts == 1 {
             self.backoff = BACKOFF_MAX.min(2 * self.backoff);
         }

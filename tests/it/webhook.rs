@@ -197,12 +197,14 @@ async fn a_batch_that_fails_is_halved_and_grows_again_and_retry_after_is_honoure
     publish(&cluster, 0, 1..=1).await;
     receiver.wait_for_refused(1).await;
     publish(&cluster, 0, 2..=100).await;
-    receiver.answer_with(|body| if count(body) > 30 { 413 } else { 204 });
+    receiver.answer_with(|body| if count(body) > 10 { 413 } else { 204 });
     assert_eq!(receiver.wait_for(100).await, Vec::from_iter(1..=100));
     let requests = receiver.requests();
     assert!(requests[1].at - requests[0].at >= RETRY_AFTER);
-    let sizes: Vec<_> = requests.iter().map(|request| count(&request.body)).skip_while(|size| *size == 1).collect();
-    assert_eq!(sizes[..4], [99, 50, 25, 29]);
+    let sizes: Vec<_> = requests.iter().map(|request| count(&request.body)).collect();
+    assert!(sizes.windows(2).all(|pair| pair[0] <= 10 || pair[1] == pair[0].div_ceil(2)), "{sizes:?}");
+    let mut shrunk = sizes.iter().skip_while(|size| **size <= 10).skip_while(|size| **size > 10);
+    assert!(shrunk.any(|size| *size > 10), "{sizes:?}");
 }
 
 #[tokio::test]

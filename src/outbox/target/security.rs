@@ -51,8 +51,10 @@ impl<'a> Security<'a> {
         let is_system = parameters.get("sslrootcert") == Some("system");
         let is_strict = is_system || verifies == Some(true) || mode == Mode::VerifyFull;
         let opts_out = !is_strict && mode != Mode::VerifyCa && (mode == Mode::NoVerify || verifies == Some(false));
+        // libpq's `require` skips the name, but only a file in the URL is one that libpq would use.
+        let wants_name = mode == Mode::Unset || mode == Mode::Require && ca_file.is_some();
         let trust = match ca_file.or(file("sslrootcert").filter(|_| !is_system)) {
-            Some(path) => Trust::File { path, checks_name: is_strict || mode == Mode::Unset && !opts_out },
+            Some(path) => Trust::File { path, checks_name: is_strict || wants_name && !opts_out },
             None if opts_out => Trust::Any,
             // Anybody can get a certificate from a public CA, so the name is always checked.
             None => Trust::System,

@@ -52,6 +52,9 @@ const REPEATS_MAX: usize = 4;
 /// A request may be under way when its topic is deleted, and one of an old leader may come late.
 const POSTS_AFTER_DELETION_MAX: usize = 2;
 
+/// After a gap, a node that keeps running has been asked for its findings within this time.
+const FINDING_WITHIN: Duration = Duration::from_secs(10);
+
 pub(super) struct Receiver {
     pub(super) arguments: Vec<String>,
     state: Arc<Mutex<State>>,
@@ -162,7 +165,9 @@ impl Receiver {
         let gaps = state.acknowledged().filter_map(|request| request.body.gap.as_ref()).flat_map(|gap| &gap.topics);
         let missed: BTreeSet<&String> = gaps.filter(|topic| !topic.starts_with("doomed:")).collect();
         state.journal.count_if(!missed.is_empty(), Situation::WebhookGap);
-        if !missed.is_empty() && !findings.contains(WEBHOOK_LOSS) {
+        // Older builds don't have the finding.
+        let is_upgrade = world.faults().any(|fault| matches!(fault, Fault::Restart(_)));
+        if !is_upgrade && state.has_gap_of_a_lasting_sender() && !findings.contains(WEBHOOK_LOSS) {
             state.journal.breach(Breach::SilentWebhookLoss);
         }
         let was_quick = world.receiver == Manner::Quick && world.faults().all(|fault| fault != Fault::ReceiverDown);
@@ -215,6 +220,15 @@ impl State {
             }
             Manner::Quick | Manner::Slow | Manner::Moody | Manner::Limited => StatusCode::NO_CONTENT,
         }
+    }
+
+    /// A finding ends with its node, which may be killed before anybody has asked it.
+    fn has_gap_of_a_lasting_sender(&self) -> bool {
+        let last: BTreeMap<_, _> = self.requests.iter().map(|request| (request.connection, request.at)).collect();
+        self.acknowledged().any(|request| {
+            request.body.gap.as_ref().is_some_and(|gap| !gap.topics.is_empty())
+                && last[&request.connection] > request.at + FINDING_WITHIN
+        })
     }
 
     fn acknowledged(&self) -> impl Iterator<Item = &Request> {

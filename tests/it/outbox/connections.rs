@@ -62,9 +62,17 @@ async fn the_certificate_of_the_database_is_verified() {
     wait_for_failure(&cluster, "it is for another host").await;
     assert_eq!(database.postgres.query("select count(*) from repl_outbox").await, ["1"]);
 
+    // With `--outbox-ca`, `require` checks the name too.
+    cluster.nodes[0].kill();
+    cluster.nodes[0].set_variable("REPL_OUTBOX_CA", &right);
+    database.set_url(&database.url("127.0.0.1", "?sslmode=require"));
+    cluster.nodes[0].start().await;
+    wait_for_failure(&cluster, "sslmode=verify-ca").await;
+
     // The roots of the system.
     cluster.nodes[0].kill();
     cluster.nodes[0].set_variable("SSL_CERT_FILE", &right);
+    cluster.nodes[0].set_variable("REPL_OUTBOX_CA", "");
     database.set_url(&database.url("localhost", "?sslmode=verify-full&channel_binding=require"));
     cluster.nodes[0].start().await;
     wait_for_orders(&cluster, 0, 1).await;

@@ -127,3 +127,23 @@ async fn the_cost_of_a_row_does_not_grow_with_the_dead_ones_and_late_rows_keep_t
     postgres.query(&format!("{reset}; {end}")).await;
     wait_for_orders(&cluster, 0, last + 4).await;
 }
+
+#[tokio::test]
+async fn with_cached_ids_an_end_does_not_overtake_a_row_below_the_dead_ones() {
+    let Some(database) = Database::new().await else { return };
+    let postgres = &database.postgres;
+    let (long, early) = (postgres.session().await, postgres.session().await);
+    postgres.query("alter table repl_outbox alter id set cache 20").await;
+    long.batch_execute("begin isolation level repeatable read; select").await.expect("begun");
+    early.batch_execute("select nextval('repl_outbox_id_seq')").await.expect("it has the lowest ids");
+    postgres.query("insert into repl_outbox (topic, value) select 'dead', '0' from generate_series(1, 150000)").await;
+    postgres.query("delete from repl_outbox").await;
+    let cluster = database.cluster(1, &["--auto-create", "--outbox-poll", "500ms"]).await;
+    for last in 1..=4 {
+        database.insert([last]).await;
+        wait_for_orders(&cluster, 0, last).await;
+    }
+    early.batch_execute("insert into repl_outbox (topic, value) values ('orders', '5')").await.expect("inserted");
+    postgres.query(r#"insert into repl_outbox (topic, value, "end") values ('orders', '6', true)"#).await;
+    wait_for_orders(&cluster, 0, 6).await;
+}

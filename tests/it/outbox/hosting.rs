@@ -10,7 +10,10 @@ async fn a_policy_that_hides_rows_is_reported_and_one_that_shows_all_works() {
     let cluster = database.cluster(1, &["--auto-create"]).await;
     database.insert([1]).await;
     database.wait_until_no_row_waits().await;
-    let for_others = "create policy others on repl_outbox to pg_monitor using (true)";
+    // The role can't use the schema of the second, as on Supabase.
+    let for_others = "create policy others on repl_outbox to pg_monitor using (true);
+        create schema auth; create function auth.role() returns text language sql as $$ select 'anon' $$;
+        create policy service on repl_outbox using (auth.role() = 'service_role')";
     postgres.query(&format!("alter table repl_outbox enable row level security; {for_others}")).await;
     database.insert([2]).await;
     let cause = wait_for_failure(&cluster, "row-level security may hide rows").await;
