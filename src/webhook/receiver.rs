@@ -1,7 +1,7 @@
 //! Requests to the application's URL.
 
 use std::path::PathBuf;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 use reqwest::header::{CONTENT_TYPE, HeaderValue, RETRY_AFTER};
@@ -105,7 +105,10 @@ fn parse_retry_after(value: &HeaderValue) -> Option<Duration> {
     let text = value.to_str().ok()?.trim();
     match text.parse() {
         Ok(seconds) => Duration::try_from_secs_f64(seconds).ok(),
-        Err(_) => httpdate::parse_http_date(text).ok()?.duration_since(SystemTime::now()).ok(),
+        Err(_) => {
+            let now = UNIX_EPOCH + Duration::from_millis(Timestamp::now().as_millis());
+            httpdate::parse_http_date(text).ok()?.duration_since(now).ok()
+        }
     }
 }
 
