@@ -305,14 +305,15 @@ impl Finding {
             Some(topic) => format!("message {id} of topic {:?}", topic.as_str()),
             None => format!("the gap at {id}"),
         };
-        let advice = "Check your application, and `--webhook-url`. If only one message fails, run `repl webhook skip`.";
+        let advice =
+            "Check your application, and `--webhook-url`. If only one message fails, run `repl webhook skip ID`.";
         Self { advice: advice.to_owned(), ..Self::webhook_failing(node, lag, Some(format!("{error}, for {what}"))) }
     }
 
     pub(crate) fn webhook_messages_lost(node: NodeId, at: Timestamp, cause: String) -> Self {
         let at = format_rfc3339_seconds(at);
         let text = format!("Messages were gone before the webhook's receiver had acknowledged them, last at {at}.");
-        let advice = "It gets a gap instead. Let its topics keep more, or make it faster. This clears after an hour.";
+        let advice = "It gets a gap instead. Keep messages longer, or make it faster. This clears after an hour.";
         Self { cause: Some(cause), ..Self::new(FindingCode::WebhookMessagesLost, Some(node), text, advice) }
     }
 

@@ -13,6 +13,10 @@ const STANDSTILL_MAX: Duration = Duration::from_secs(10);
 /// Nor for one that works, but is slower than the rows.
 const HOLD_MAX: Duration = Duration::from_secs(30);
 
+/// A quicker acknowledgement counts only in part: a receiver that takes 1,000 messages a second is worth a longer wait.
+const QUICK: Duration = Duration::from_millis(100);
+const QUICK_DIVISOR: u32 = 4;
+
 /// The time that the receiver has left. Only waiting for it counts: an outage of the database doesn't.
 #[derive(Debug)]
 pub(super) struct Hold {
@@ -37,7 +41,9 @@ impl Hold {
     pub(super) async fn wait_for(&mut self, acknowledgement: impl Future) {
         let began = Instant::now();
         let is_acknowledged = timeout(self.left.min(STANDSTILL_MAX), acknowledgement).await.is_ok();
-        self.left = if is_acknowledged { self.left.saturating_sub(began.elapsed()) } else { Duration::ZERO };
+        let waited = began.elapsed();
+        let counted = if waited < QUICK { waited / QUICK_DIVISOR } else { waited };
+        self.left = if is_acknowledged { self.left.saturating_sub(counted) } else { Duration::ZERO };
     }
 
     /// The outbox has published all rows.
@@ -67,6 +73,13 @@ mod tests {
         assert!(hold.is_spent());
         hold.caught_up(true);
         assert!(hold.is_unused());
+
+        let began = Instant::now();
+        while !hold.is_spent() {
+            hold.wait_for(advance(Duration::from_millis(80))).await;
+        }
+        assert!((119..=120).contains(&began.elapsed().as_secs()));
+        hold.caught_up(true);
 
         let began = Instant::now();
         hold.wait_for(std::future::pending::<()>()).await;

@@ -11,6 +11,9 @@ use super::{OutboxError, RefusedRows};
 /// How often the access to the table is checked, and at most how often the table is scanned from the bottom.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
+/// So that the finding follows soon.
+const CHECK_AFTER_REFUSAL: Duration = Duration::from_secs(1);
+
 /// If a scan takes longer, reads begin at a [`Floor`].
 const SLOW_SCAN: Duration = Duration::from_millis(5);
 
@@ -66,6 +69,9 @@ impl Reader {
 
     pub(super) fn count_marked(&mut self, rows: u64) {
         self.refused_count += rows;
+        if rows > 0 {
+            self.next_check = self.next_check.min(Instant::now() + CHECK_AFTER_REFUSAL);
+        }
     }
 
     /// The first rows that wait, at most `rows_max`.

@@ -259,8 +259,19 @@ impl Table {
         let statements = format!(
             "insert into {table} (cluster) values ('{own}') on conflict do nothing; select cluster from {table}"
         );
-        let Some(row) = self.connection.transact(&statements).await?.pop() else {
-            return Err(OutboxError::Hidden { table });
+        let row = match self.connection.transact(&statements).await.map(|mut rows| rows.pop()) {
+            Ok(Some(row)) => row,
+            Ok(None) => return Err(OutboxError::Hidden { table }),
+            // A missing grant and a missing policy have the same code.
+            Err(error @ OutboxError::Schema(_)) => {
+                let lacks_policy = format!(
+                    "select row_security_active('{table}')
+                        and has_table_privilege('{table}', 'select') and has_table_privilege('{table}', 'insert')"
+                );
+                let lacks_policy = self.connection.row(&lacks_policy).await.is_ok_and(|row| is_true(&row, 0));
+                return Err(if lacks_policy { OutboxError::Hidden { table } } else { error });
+            }
+            Err(error) => return Err(error),
         };
         let owner = column(&row, 0)?;
         if owner == own { Ok(()) } else { Err(OutboxError::OtherCluster { table, owner, own }) }

@@ -7,7 +7,12 @@ use crate::cluster::wait_until;
 async fn a_policy_that_hides_rows_is_reported_and_one_that_shows_all_works() {
     let Some(database) = Database::pooled().await else { return };
     let postgres = &database.postgres;
+    postgres.query("alter table repl_outbox_cluster enable row level security").await;
     let cluster = database.cluster(1, &["--auto-create"]).await;
+    let follow = async |cause: String| {
+        postgres.query(&cause.split_once("run: ").expect("a statement").1.replace("ROLE", ROLE)).await;
+    };
+    follow(wait_for_failure(&cluster, r#"rows of "repl_outbox_cluster""#).await).await;
     database.insert([1]).await;
     database.wait_until_no_row_waits().await;
     // The role can't use the schema of the second, as on Supabase.
@@ -16,10 +21,10 @@ async fn a_policy_that_hides_rows_is_reported_and_one_that_shows_all_works() {
         create policy service on repl_outbox using (auth.role() = 'service_role')";
     postgres.query(&format!("alter table repl_outbox enable row level security; {for_others}")).await;
     database.insert([2]).await;
-    let cause = wait_for_failure(&cluster, "row-level security may hide rows").await;
+    let cause = wait_for_failure(&cluster, r#"rows of "repl_outbox" "#).await;
     let lag = async || cluster.client.metric(cluster.url(0), "repl_outbox_lag_seconds").await.filter(|lag| *lag > 0);
     wait_until("a lag", lag).await;
-    postgres.query(&cause.split_once("run: ").expect("a statement").1.replace("ROLE", ROLE)).await;
+    follow(cause).await;
     wait_for_orders(&cluster, 0, 2).await;
     wait_until_resolved(&cluster, "outbox_failing").await;
 
