@@ -4,6 +4,7 @@ from contextlib import ExitStack, closing, contextmanager
 import pytest
 from adapters import Async, Blocking
 from nodes import Node, until
+from providers import Provider
 
 
 @contextmanager
@@ -55,6 +56,12 @@ def connect(request):
 @pytest.fixture
 def client(connect, node):
     return connect(node.url)
+
+
+@pytest.fixture(scope="session")
+def provider():
+    with Provider() as provider:
+        yield provider
 
 
 @pytest.fixture

@@ -30,6 +30,21 @@ def until(condition):
     raise TimeoutError(f"{condition} stayed false")
 
 
+def forward(request):
+    """Sends the request that a mock has got, as a proxy would."""
+    response = http.request(request.method, request.url, headers=request.headers, content=request.content)
+    return httpx.Response(response.status_code, headers=response.headers, content=response.content)
+
+
+def sockets():
+    """The descriptors of this process that are sockets, each with its inode."""
+    links = []
+    for descriptor in Path("/proc/self/fd").iterdir():
+        with suppress(FileNotFoundError):
+            links.append(os.readlink(descriptor))
+    return {link for link in links if link.startswith("socket:")}
+
+
 class Node:
     """Its ports and its data survive restarts."""
 
@@ -69,6 +84,13 @@ class Node:
 
     def values(self, topic):
         return [message["value"] for message in self.messages(topic)]
+
+    def outcome(self, topic):
+        """The values of an ended topic, and why it has failed."""
+        *pieces, last = self.messages(topic)
+        assert last["end"]
+        assert last["headers"] == ({} if last["value"] is None else {"repl.end": "failed"})
+        return [piece["value"] for piece in pieces], last["value"]
 
     def _is_ready(self):
         assert self._process.poll() is None, self._log.read_text()

@@ -1,25 +1,19 @@
-import asyncio
 import itertools
 import json
+import re
 import socket
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import httpx
 import pytest
-from adapters import PATIENT, Blocking
-from nodes import WAIT, until
-from repl_broker import AsyncClient, RefusedError, ReplError
+from adapters import Blocking
+from nodes import WAIT, forward, http, until
+from repl_broker import Client, Message, NewMessage, PipeResult, RefusedError, ReplError, UnavailableError
+from repl_broker._sse import Parser
 
 
-def outcome(node, topic):
-    """The values of an ended topic, and why it has failed."""
-    *pieces, last = node.messages(topic)
-    assert last["end"]
-    assert last["headers"] == ({} if last["value"] is None else {"repl.end": "failed"})
-    return [piece["value"] for piece in pieces], last["value"]
-
-
-@pytest.mark.parametrize("pieces", [range(2_500), ["x" * 60_000] * 80], ids=["many", "large"])
+@pytest.mark.parametrize("pieces", [range(2_500), ["x" * 59_000] * 80], ids=["many", "large"])
 def test_pieces_arrive_in_order_and_once_although_responses_are_lost(connect, node, topic, pieces):
     responses = itertools.count()
 
@@ -40,7 +34,7 @@ def test_a_piece_does_not_wait_for_the_next(client, node, topic):
         yield 2
 
     client.pipe(topic, source())
-    assert outcome(node, topic) == ([1, 2], None)
+    assert node.outcome(topic) == ([1, 2], None)
 
 
 def test_the_events_of_a_response_become_messages(client, node, topic):
@@ -49,47 +43,103 @@ def test_the_events_of_a_response_become_messages(client, node, topic):
     assert stored == [("delta", "a\u2028b"), (None, "c\nd"), (None, None)]
 
 
-def events(*data):
-    return "".join(f"data: {each if isinstance(each, str) else json.dumps(each)}\n\n" for each in data)
+CASES = json.loads((Path(__file__).parents[3] / "tests/answers/cases.json").read_text())
 
 
-UNFINISHED = "the response stops before the provider's last event"
+def parsed(stream):
+    return [(event.type, event.data) for event in Parser().feed(stream)]
 
 
-@pytest.mark.parametrize(
-    ("stream", "count", "cause"),
-    [
-        ("event: message_start\ndata: a\n\nevent: message_stop\ndata: b\n\n", 2, None),
-        (events({"type": "response.created"}, {"type": "response.incomplete"}), 2, None),
-        (events({"choices": [{}]}, {"choices": [{"finish_reason": "stop"}]}, {"choices": [], "error": None}), 3, None),
-        (events({"choices": [{}]}, "[DONE]"), 2, None),
-        (events({"type": "text-start", "error": False}, {"type": "finish"}), 2, None),
-        (events({"type": "text-start"}), 1, UNFINISHED),
-        ("event: message_start\ndata: a\n\ndata: b\n\n", 2, UNFINISHED),
-        (events({"type": "response.created"}), 1, UNFINISHED),
-        (events({"choices": [{"finish_reason": None}]}), 1, UNFINISHED),
-        ("data: a\n\nevent: error\ndata: overloaded\n\ndata: b\n\n", 1, "overloaded"),
-        (events({"error": 1}), 0, '{"error": 1}'),
-        ("data: a\n\ndata: b", 1, "the response stops within an event"),
-        ('{"error": "no key"}\n', 0, "the response has no events"),
-    ],
-)
-def test_only_a_whole_answer_ends_its_topic_as_complete(client, node, topic, stream, count, cause):
-    try:
-        client.pipe(topic, client.response([stream.encode()]))
-        raised = None
-    except ReplError as error:
-        raised = str(error)
-    pieces, failure = outcome(node, topic)
-    assert len(pieces) == count
-    assert failure == raised == (cause and f"source-failed: {cause}")
+@pytest.mark.parametrize("case", CASES, ids=lambda case: case["name"])
+def test_a_case_of_all_writers(client, node, topic, case):
+    text, count = case.get("fill", ("", 0))
+    events = "".join(event.replace("…", text * count) + "\n\n" for event in case["events"]).encode()
+    before = case.get("before", [])
+    for message in before:
+        node.request("POST", f"/topics/{topic}", message)
+    source = client.response([events, case.get("rest", "").encode()])
+
+    if case["outcome"] == "failed":
+        with pytest.raises(ReplError, match=f"source-failed: .*{re.escape(case['cause'])}"):
+            client.pipe(topic, source)
+    elif case["outcome"] == "whole":
+        assert client.pipe(topic, source) == PipeResult(stopped=False)
+    else:
+        assert client.pipe(topic, source) == PipeResult(stopped=True, reason=case["outcome"])
+        assert node.values(topic) == [message["value"] for message in before]
+        return
+
+    read = parsed(http.get(f"{node.url}/topics/{topic}/sse?format=raw").content)
+    if case["outcome"] == "failed":
+        name, data = read.pop()
+        assert name == "error"
+        assert case["cause"] in json.loads(data)["error"]["message"]
+    assert read == parsed(events)[: case.get("read")]
+    if "messages" in case:
+        assert node.request("GET", f"/topics/{topic}")["messages"] == case["messages"]
+
+
+def test_values_that_look_like_events_are_only_values(client, node, topic):
+    values = [{"error": "none"}, {"choices": [{}]}, {"type": "start"}]
+    client.pipe(topic, values)
+    client.pipe(f"{topic}:empty", [])
+    assert (node.outcome(topic), node.outcome(f"{topic}:empty")) == ((values, None), ([], None))
+
+
+def test_of_several_writers_one_answer_stays(node, topic):
+    def write(name):
+        return client.pipe(topic, [*range(50), *(f"{name}{n}" for n in range(50))])
+
+    with Blocking(node.url) as client, ThreadPoolExecutor() as threads:
+        results = dict(zip("abc", threads.map(write, "abc"), strict=True))
+    [winner] = (name for name, result in results.items() if result != PipeResult(stopped=True, reason="lost"))
+    assert node.outcome(topic) == ([*range(50), *(f"{winner}{n}" for n in range(50))], None)
+
+
+@pytest.mark.parametrize("size", [70_000, 1_048_000, 1_100_000])
+def test_a_large_value_is_stored_in_parts_with_keys_of_their_own(client, node, topic, size):
+    value = {"text": "é" * (size // 2)}
+    client.pipe(topic, [NewMessage(value, type="tool", headers={"a": "b"})])
+    *parts, _ = [event for event in client.subscribe(topic, after="earliest") if isinstance(event, Message)]
+    assert json.loads("".join(part.value for part in parts)) == value
+    for number, part in enumerate(parts, 1):
+        assert (part.type, part.headers) == ("tool", {"a": "b", "repl.part": f"{number}/{len(parts)}"})
+    second = parts[1]
+    assert client.publish(topic, second.value, type="tool", headers=second.headers, key="piece-1.2").repeated
+
+
+def test_a_piece_that_the_nodes_take_is_not_split(connect, start, topic):
+    node = start("--message-bytes-max", "1MiB")
+    connect(node.url).pipe(topic, [1, "x" * 500_000])
+    assert node.outcome(topic) == ([1, "x" * 500_000], None)
+
+
+def test_a_batch_is_halved_until_it_passes_a_proxy(node, topic):
+    def proxy(request):
+        return httpx.Response(413) if len(request.content) > 1_000 else forward(request)
+
+    with Client(node.url, http=httpx.Client(transport=httpx.MockTransport(proxy))) as client:
+        client.pipe(topic, range(200))
+    assert node.outcome(topic) == ([*range(200)], None)
+
+
+def test_pieces_that_may_be_stored_are_sent_again_before_the_failed_end(connect, node, topic):
+    responses = itertools.count()
+
+    def lose_the_first(_):
+        if next(responses) == 0:
+            raise httpx.ReadError("lost")
+
+    with pytest.raises(UnavailableError) as failure:
+        connect(node.url, lose_the_first).pipe(topic, [1], patience=0)
+    assert node.outcome(topic) == ([1], str(failure.value))
 
 
 def test_the_refusal_of_a_provider_is_not_quoted(client, node, topic):
     response = client.response([b"data: the key sk-123 is wrong\n\n"], status=401)
     with pytest.raises(ReplError, match="source-failed"):
         client.pipe(topic, response)
-    assert outcome(node, topic) == ([], "source-failed: the response has the status 401")
+    assert node.outcome(topic) == ([], "source-failed: the response has the status 401")
     assert response.is_closed
 
 
@@ -105,7 +155,7 @@ def test_a_connection_to_a_provider_that_breaks_is_a_failure(client, node, topic
         threads.submit(serve, listener)
         with pytest.raises(ReplError, match="source-failed: the response can't be read") as failure:
             client.pipe(topic, client.get(f"http://127.0.0.1:{listener.getsockname()[1]}"))
-    assert outcome(node, topic) == (["a"], str(failure.value))
+    assert node.outcome(topic) == (["a"], str(failure.value))
 
 
 def test_what_the_source_raises_ends_the_topic_after_its_pieces(client, node, topic):
@@ -115,14 +165,18 @@ def test_what_the_source_raises_ends_the_topic_after_its_pieces(client, node, to
 
     with pytest.raises(OSError, match="é"):
         client.pipe(topic, source())
-    assert outcome(node, topic) == ([1], "é" * 1_000)
+    assert node.outcome(topic) == ([1], "é" * 1_000)
 
 
-@pytest.mark.parametrize(("piece", "kind"), [("x" * 70_000, RefusedError), ({1j}, TypeError)], ids=["large", "no JSON"])
+@pytest.mark.parametrize(
+    ("piece", "kind"),
+    [(NewMessage(3, type="repl.own"), RefusedError), ("x" * (2**24 + 1), ValueError), ({1j}, TypeError)],
+    ids=["refused", "too large", "no JSON"],
+)
 def test_nothing_is_stored_after_a_piece_that_fails(client, node, topic, piece, kind):
     with pytest.raises(kind) as failure:
         client.pipe(topic, [1, 2, piece, 4])
-    assert outcome(node, topic) == ([1, 2], str(failure.value))
+    assert node.outcome(topic) == ([1, 2], str(failure.value))
 
 
 def test_somebody_who_ends_the_topic_stops_an_endless_source(client, node, topic):
@@ -130,15 +184,17 @@ def test_somebody_who_ends_the_topic_stops_an_endless_source(client, node, topic
 
     def source():
         try:
+            yield "first"
+            until(lambda: node.values(topic))
             node.request("POST", f"/topics/{topic}", {"value": "stop", "end": True})
             yield from itertools.count()
         finally:
             closed.append(True)
 
     endless = source()
-    assert client.pipe(topic, endless).stopped
+    assert client.pipe(topic, endless) == PipeResult(stopped=True, reason=None)
     assert closed
-    assert node.values(topic) == ["stop"]
+    assert node.values(topic) == ["first", "stop"]
 
 
 @pytest.mark.parametrize("rest", [[2], []])
@@ -152,37 +208,7 @@ def test_a_pipe_notices_that_its_topic_was_deleted(client, node, topic, rest):
     with pytest.raises(ReplError, match="topic-deleted") as failure:
         client.pipe(topic, source())
     # Without another piece, only the acknowledgement of the final message shows it.
-    assert outcome(node, topic) == (rest, str(failure.value) if rest else None)
-
-
-def test_ctrl_c_ends_the_topic_as_failed(node, topic):
-    def source():
-        yield 1
-        raise KeyboardInterrupt
-
-    with Blocking(node.url) as client:
-        with pytest.raises(KeyboardInterrupt):
-            client.pipe(topic, source())
-        until(lambda: len(node.values(topic)) == 2)
-    assert outcome(node, topic) == ([1], "cancelled: the writer was interrupted")
-
-
-def test_a_cancelled_task_ends_the_topic_as_failed(node, topic):
-    async def source():
-        yield 1
-        await asyncio.Event().wait()
-
-    async def main():
-        async with AsyncClient(node.url, **PATIENT) as client:
-            task = asyncio.create_task(client.pipe(topic, source()))
-            async for _ in client.subscribe(topic, after="earliest"):
-                if node.values(topic) and not task.cancelling():
-                    task.cancel()
-            with pytest.raises(asyncio.CancelledError):
-                await task
-
-    asyncio.run(main())
-    assert outcome(node, topic) == ([1], "cancelled: the writer was interrupted")
+    assert node.outcome(topic) == (rest, str(failure.value) if rest else None)
 
 
 def test_a_source_that_meets_another_ended_topic_has_failed(client, node, topic):
@@ -192,18 +218,4 @@ def test_a_source_that_meets_another_ended_topic_has_failed(client, node, topic)
 
     with pytest.raises(RefusedError):
         client.pipe(topic, source())
-    assert outcome(node, topic) == ([1], "topic-ended: another one")
-
-
-def test_a_pipe_that_outlives_its_event_loop_has_failed(node, topic):
-    async def source():
-        yield 1
-        await asyncio.Event().wait()
-
-    async def main():
-        task = asyncio.create_task(AsyncClient(node.url, **PATIENT).pipe(topic, source()))
-        await asyncio.to_thread(until, lambda: node.values(topic))
-        return task
-
-    asyncio.run(main())
-    assert outcome(node, topic) == ([1], "cancelled: the writer was interrupted")
+    assert node.outcome(topic) == ([1], "topic-ended: another one")

@@ -1,13 +1,21 @@
+import enum
 import pickle
 import subprocess
 import sys
 import time
+from dataclasses import dataclass
+from datetime import UTC, date, datetime, timedelta
+from decimal import Decimal
 from email.utils import formatdate
 from pathlib import Path
+from uuid import UUID
 
 import httpx
+import pydantic
 import pytest
 import repl_broker
+from django.core.serializers.json import DjangoJSONEncoder
+from django.utils.functional import lazystr
 from nodes import free_ports
 from repl_broker import Client, NewMessage, RefusedError, ReplError, UnavailableError
 
@@ -18,6 +26,50 @@ def test_a_message_is_stored_with_all_its_members(client, node, topic):
     expected = {"value": {"text": "é\n"}, "type": "note", "headers": {"a": "b"}, "end": True, "id": acknowledgement.id}
     assert stored.items() >= expected.items()
     assert (acknowledgement.seq, acknowledgement.repeated) == (1, False)
+
+
+class State(enum.Enum):
+    PAID = "paid"
+
+
+@dataclass
+class Item:
+    price: Decimal
+
+
+class Order(pydantic.BaseModel):
+    paid_on: date = pydantic.Field(alias="paidOn")
+    items: list[Item]
+
+
+def test_the_types_of_a_backend_are_published_as_json(client, node, topic):
+    id = UUID(int=42)
+    values = [
+        ({id: (id,), State.PAID: State.PAID}, {str(id): [str(id)], "paid": "paid"}),
+        (datetime(2026, 1, 2, 3, 4, 5, 6, UTC), "2026-01-02T03:04:05.000006+00:00"),
+        (datetime(2026, 1, 2, 3, 4).time(), "03:04:00"),
+        ([timedelta(days=1), timedelta(seconds=-1.5)], ["PT86400S", "-PT1.5S"]),
+        (Item(Decimal("19.90")), {"price": "19.90"}),
+        (Order(paidOn=date(2026, 1, 2), items=[Item(Decimal(1))]), {"paidOn": "2026-01-02", "items": [{"price": "1"}]}),
+    ]
+    given, expected = (list(each) for each in zip(*values, strict=True))
+    client.publish_batch(topic, given)
+    client.publish_all((topic, value) for value in given)
+    client.pipe(topic, given)
+    assert node.values(topic) == [*expected * 3, None]
+
+
+def test_an_encoder_is_asked_first(connect, node, topic):
+    def encoder(value):
+        if isinstance(value, Decimal):
+            return float(value)
+        raise TypeError
+
+    connect(node.url, encoder=encoder).publish(topic, [Item(Decimal("1.5")), State.PAID])
+    connect(node.url, encoder=DjangoJSONEncoder).publish(topic, [lazystr("late"), timedelta(1), State.PAID])
+    assert node.values(topic) == [[{"price": 1.5}, "paid"], ["late", "P1DT00H00M00S", "paid"]]
+    with pytest.raises(TypeError, match="encoder"):
+        connect(node.url).publish(topic, lazystr("late"))
 
 
 def test_any_name_reaches_its_topic(client, topic):
@@ -98,7 +150,7 @@ def test_nodes_that_are_down_are_passed_over(connect, node, topic):
 
 def test_without_a_node_patience_runs_out(connect):
     with pytest.raises(UnavailableError, match="unreachable") as failure:
-        connect(f"http://127.0.0.1:{free_ports()}").publish("news", 1, patience=0.3)
+        connect(f"http://127.0.0.1:{free_ports()}").publish("news", 1, patience=2)
     assert isinstance(failure.value.__cause__, httpx.ConnectError)
 
 
@@ -192,15 +244,18 @@ def test_a_node_on_this_machine_is_not_reached_through_a_proxy(node, topic, monk
         client.publish(topic, 1)
 
 
-def test_a_forked_process_has_connections_of_its_own(node, topic):
+def test_a_forked_process_has_connections_of_its_own_until_it_exits(node, topic):
     script = """
-import os, sys
+import atexit, os, sys
 from repl_broker import Client
 client, topic = Client(sys.argv[1], timeout=600), sys.argv[2]
 client.publish(topic, 0)
 os.fork()
-for key in (f"{os.getpid()}-{n}" for n in range(20)):
-    os.write(1, (key + " " + client.publish(topic, key).id + os.linesep).encode())
+def publish():
+    for key in (f"{os.getpid()}-{n}" for n in range(10)):
+        os.write(1, (key + " " + client.publish(topic, key).id + os.linesep).encode())
+atexit.register(publish)
+publish()
 """
     source = str(Path(repl_broker.__file__).parent.parent)
     output = subprocess.check_output([sys.executable, "-c", script, node.url, topic], cwd=source, text=True)
@@ -209,7 +264,7 @@ for key in (f"{os.getpid()}-{n}" for n in range(20)):
     assert sorted(output.splitlines()) == sorted(stored)
 
 
-@pytest.mark.parametrize("value", ["hello", {"a": 1}])
+@pytest.mark.parametrize("value", ["hello", {"a": 1}, Order(paidOn=date.min, items=[])])
 def test_one_value_is_no_batch(client, topic, value):
     with pytest.raises(TypeError, match="a list of values"):
         client.publish_batch(topic, value)

@@ -1,17 +1,17 @@
 """The two clients. They have the same methods, and no logic of their own: see `_io`."""
 
-from collections.abc import AsyncGenerator, AsyncIterable, Awaitable, Callable, Generator, Iterable, Mapping
-from contextlib import aclosing, closing, nullcontext
+from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Iterable, Mapping
 from typing import Self
 
 import httpx
 
-from ._answer import Response, pieces_of
-from ._io import AsyncIO, BlockingIO, as_async, as_blocking, run
+from ._io import AsyncIO, BlockingIO, as_blocking, run
+from ._json import Codec, Encoder
 from ._messages import Acknowledgement, Event, NewMessage
 from ._names import Names, listed
 from ._pipe import PIPE_PATIENCE, PipeResult, pipe
-from ._publish import PATIENCE, lines_of, publish, publish_all
+from ._publish import PATIENCE
+from ._queues import Queues
 from ._session import Session
 from ._subscribe import Subscription
 
@@ -24,7 +24,10 @@ class Client:
         token: A bearer token, or a function that returns one. It is called again when the broker refuses the last one.
         timeout: How long to wait for a node, before the next one is tried.
         keep_alive: The broker's `--keep-alive`. A stream that is silent for twice as long is reconnected.
-        http: For settings such as certificates. It is closed with this client.
+        http: For settings such as certificates. It is closed with this client. A function that makes one is called
+            again after a fork, or for each event loop.
+        encoder: Is asked first for each object that JSON lacks: a function such as `default` of `json.dumps`, or a
+            `JSONEncoder` class.
     """
 
     def __init__(
@@ -34,10 +37,12 @@ class Client:
         token: str | Callable[[], str] | None = None,
         timeout: float = 10,
         keep_alive: float = 15,
-        http: httpx.Client | None = None,
+        http: httpx.Client | Callable[[], httpx.Client] | None = None,
+        encoder: Encoder | None = None,
     ) -> None:
         self._io = BlockingIO(http)
-        self._session = Session(self._io, listed(url), token, timeout, keep_alive)
+        self._session = Session(self._io, listed(url), token, timeout, keep_alive, Codec(encoder))
+        self._queues = Queues(self._session)
 
     def publish(
         self,
@@ -52,6 +57,8 @@ class Client:
     ) -> Acknowledgement:
         """Stores a message once, trying one node after another. `NewMessage` explains the arguments.
 
+        Publishes to one topic are stored in the order of the calls. If one fails, so does an `end` behind it.
+
         Raises:
             RefusedError: Retrying can't help.
             UnavailableError: No node confirmed it within `patience`. It may be stored: repeat it with the same `key`.
@@ -63,7 +70,7 @@ class Client:
         self, topic: str, messages: Iterable[NewMessage | object], *, patience: float = PATIENCE
     ) -> list[Acknowledgement]:
         """As `publish`, for up to 1,000 messages or bare values. All are stored, next to each other, or none is."""
-        return run(publish(self._session, topic, lines_of(messages), patience))
+        return run(self._queues.publish(topic, messages, patience))
 
     def publish_all(
         self, messages: Iterable[tuple[str, NewMessage | object]], *, patience: float = PATIENCE
@@ -74,7 +81,7 @@ class Client:
             RefusedError: If one message is the reason, `problem` has its `topic`, and its `line`, counted from 1.
             ValueError: There are more than 1,000 messages or 4 MiB. They are never split: a part could fail alone.
         """
-        return run(publish_all(self._session, messages, patience))
+        return run(self._queues.publish_all(messages, patience))
 
     def subscribe(
         self, *topics: Names, match: Names = (), after: str | None = None, tail: int | None = None
@@ -89,27 +96,24 @@ class Client:
         """
         return as_blocking(Subscription(self._session, listed(*topics), listed(match), after, tail).events())
 
-    def pipe(self, topic: str, source: Response | Iterable[object], *, patience: float = PIPE_PATIENCE) -> PipeResult:
+    def pipe(self, topic: str, source: object, *, patience: float = PIPE_PATIENCE) -> PipeResult:
         """Publishes a source in order and exactly once, closes it, and ends the topic with the value `None`.
 
-        The source is a streaming response with Server-Sent Events, whose `event` becomes a message's `type` and whose
-        `data` its value, or an iterable of values. If somebody else ends the topic, it is closed at its next piece.
+        The source is an iterable of values, a response of httpx with Server-Sent Events, or what a streaming call of
+        OpenAI's or Anthropic's SDK returns. An event's `event` becomes a message's `type`, and its `data` the value.
+        If somebody else ends the topic or writes another answer to it, the source is closed at its next piece.
 
         After a failure, the final message has the header `"repl.end": "failed"`, and the error's message as its value.
 
         Raises:
             ReplError: `source-failed`, `topic-deleted`, or why a piece was not stored.
-            Exception: What an iterable raises.
+            TypeError: This is no source. The message says what to pass.
+            Exception: What the source raises.
         """
-        if not isinstance(source, Response):
-            return run(pipe(self._session, topic, as_async(source), patience))
-        with closing(source):
-            return run(
-                pipe(self._session, topic, pieces_of(source.status_code, as_async(source.iter_bytes())), patience)
-            )
+        return run(pipe(self._session, topic, source, patience))
 
     def close(self) -> None:
-        self._io.http.close()
+        self._io.pools.close()
 
     def __enter__(self) -> Self:
         return self
@@ -119,7 +123,7 @@ class Client:
 
 
 class AsyncClient:
-    """As `Client`, for asyncio. `token` may also be a coroutine function."""
+    """As `Client`, for asyncio. Event loops may share it. `token` may also be a coroutine function."""
 
     def __init__(
         self,
@@ -128,10 +132,12 @@ class AsyncClient:
         token: str | Callable[[], str | Awaitable[str]] | None = None,
         timeout: float = 10,
         keep_alive: float = 15,
-        http: httpx.AsyncClient | None = None,
+        http: httpx.AsyncClient | Callable[[], httpx.AsyncClient] | None = None,
+        encoder: Encoder | None = None,
     ) -> None:
         self._io = AsyncIO(http)
-        self._session = Session(self._io, listed(url), token, timeout, keep_alive)
+        self._session = Session(self._io, listed(url), token, timeout, keep_alive, Codec(encoder))
+        self._queues = Queues(self._session)
 
     async def publish(
         self,
@@ -152,13 +158,13 @@ class AsyncClient:
         self, topic: str, messages: Iterable[NewMessage | object], *, patience: float = PATIENCE
     ) -> list[Acknowledgement]:
         """As `Client.publish_batch`."""
-        return await publish(self._session, topic, lines_of(messages), patience)
+        return await self._queues.publish(topic, messages, patience)
 
     async def publish_all(
         self, messages: Iterable[tuple[str, NewMessage | object]], *, patience: float = PATIENCE
     ) -> list[Acknowledgement]:
         """As `Client.publish_all`."""
-        return await publish_all(self._session, messages, patience)
+        return await self._queues.publish_all(messages, patience)
 
     def subscribe(
         self, *topics: Names, match: Names = (), after: str | None = None, tail: int | None = None
@@ -166,22 +172,12 @@ class AsyncClient:
         """As `Client.subscribe`."""
         return Subscription(self._session, listed(*topics), listed(match), after, tail).events()
 
-    async def pipe(
-        self,
-        topic: str,
-        source: Response | AsyncIterable[object] | Iterable[object],
-        *,
-        patience: float = PIPE_PATIENCE,
-    ) -> PipeResult:
-        """As `Client.pipe`. If it is cancelled, it ends the topic as failed."""
-        if not isinstance(source, Response):
-            pieces = source if isinstance(source, AsyncIterable) else as_async(source)
-            return await pipe(self._session, topic, pieces, patience)
-        async with nullcontext() if source.is_closed else aclosing(source):
-            return await pipe(self._session, topic, pieces_of(source.status_code, source.aiter_bytes()), patience)
+    async def pipe(self, topic: str, source: object, *, patience: float = PIPE_PATIENCE) -> PipeResult:
+        """As `Client.pipe`, also for async sources. If it is cancelled, it ends the topic first."""
+        return await pipe(self._session, topic, source, patience)
 
     async def aclose(self) -> None:
-        await self._io.http.aclose()
+        await self._io.finish(self._io.pools.close)
 
     async def __aenter__(self) -> Self:
         return self

@@ -6,31 +6,47 @@ coroutines. With `BlockingIO` they block where they would suspend, so `run` comp
 
 import asyncio
 import contextvars
-import os
+import math
 import threading
 import time
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine, Generator, Iterable
-from typing import Protocol, TypeAlias, TypeVar, cast
+from concurrent.futures import Future
+from contextlib import suppress
+from typing import Any, Protocol, TypeVar, cast
 
 import httpx
 
-# Each subscription holds a connection. With a limit, enough of them would starve all publishes.
-LIMITS = httpx.Limits(max_connections=None, max_keepalive_connections=20)
-
-# Requests for this machine, with their token, never go to the proxy that the environment names.
-DIRECT = {"all://localhost": None, "all://127.0.0.1": None, "all://[::1]": None}
+from ._pools import LoopPools, ProcessPools
 
 T = TypeVar("T")
 
-Join: TypeAlias = Callable[[float | None], Awaitable[object]]
-"""Waits until work in the background is done, or for that many seconds. The work goes on either way."""
+
+class Signal(Protocol):
+    """Wakes the thread or task that has made it. Any thread may set it."""
+
+    @property
+    def is_orphaned(self) -> bool:
+        """Whether its owner will never run again."""
+
+    def set(self) -> None: ...
+
+    async def wait(self, seconds: float) -> None:
+        """Waits until it is set, or for that many seconds, and clears it."""
+
+
+class Background(Protocol):
+    async def join(self, seconds: float | None = None) -> None:
+        """Waits until the work is done, or for that many seconds. It goes on either way."""
+
+    async def cancel(self) -> None:
+        """Ends a task. A thread goes on."""
 
 
 class IO(Protocol):
     @property
-    def http(self) -> httpx.Client | httpx.AsyncClient: ...
+    def is_async(self) -> bool: ...
 
-    async def send(self, request: httpx.Request) -> httpx.Response:
+    async def send(self, method: str, url: str, **options: object) -> httpx.Response:
         """Returns once the headers are there. Follows no redirect, which could turn a POST into a GET."""
 
     async def read(self, response: httpx.Response) -> bytes: ...
@@ -41,18 +57,29 @@ class IO(Protocol):
 
     async def sleep(self, seconds: float) -> None: ...
 
-    def start(self, work: Coroutine[object, None, None]) -> Join:
-        """Runs `work` in the background."""
+    def signal(self) -> Signal: ...
+
+    def start(self, work: Coroutine[object, None, None]) -> Background: ...
+
+    async def within(self, seconds: float, work: Awaitable[T]) -> T:
+        """Raises `TimeoutError` if `work` takes longer. The timeouts of httpx limit only each step of a request."""
+
+    async def finish(self, work: Callable[[], Coroutine[object, None, None]]) -> None:
+        """Completes `work` even if the task is cancelled meanwhile, which it raises afterwards. It may be restarted."""
 
 
 class AsyncIO:
-    def __init__(self, http: httpx.AsyncClient | None) -> None:
-        self.http = http or httpx.AsyncClient(limits=LIMITS, mounts=DIRECT)
-        # The event loop holds its tasks only weakly.
-        self._tasks: set[asyncio.Task[None]] = set()
+    is_async = True
 
-    async def send(self, request: httpx.Request) -> httpx.Response:
-        return await self.http.send(request, stream=True, follow_redirects=False)
+    def __init__(self, http: httpx.AsyncClient | Callable[[], httpx.AsyncClient] | None) -> None:
+        self.pools = LoopPools(http)
+
+    async def send(self, method: str, url: str, **options: object) -> httpx.Response:
+        http = await self.pools.get()
+        request = http.build_request(method, url, **cast(Any, options))
+        response = await http.send(request, stream=True, follow_redirects=False)
+        self.pools.track(response)
+        return response
 
     async def read(self, response: httpx.Response) -> bytes:
         return await response.aread()
@@ -66,26 +93,79 @@ class AsyncIO:
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
 
-    def start(self, work: Coroutine[object, None, None]) -> Join:
-        task = asyncio.create_task(work)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
-        return lambda seconds: asyncio.wait([task], timeout=seconds)
+    def signal(self) -> Signal:
+        return AsyncSignal()
+
+    def start(self, work: Coroutine[object, None, None]) -> Background:
+        return BackgroundTask(work)
+
+    async def within(self, seconds: float, work: Awaitable[T]) -> T:
+        async with asyncio.timeout(None if seconds == math.inf else seconds):
+            return await work
+
+    async def finish(self, work: Callable[[], Coroutine[object, None, None]]) -> None:
+        task, cancellation = asyncio.create_task(work()), None
+        # AnyIO, and thus Starlette, cancels a task again at each of its awaits.
+        while not task.done():
+            try:
+                await asyncio.wait([task])
+            except asyncio.CancelledError as error:
+                cancellation = error
+            # `asyncio.run` cancels all tasks when it ends, but waits for this one.
+            if task.cancelled():
+                task = asyncio.create_task(work())
+        task.result()
+        if cancellation:
+            raise cancellation
+
+
+class AsyncSignal:
+    def __init__(self) -> None:
+        self._loop, self._event = asyncio.get_running_loop(), asyncio.Event()
+
+    @property
+    def is_orphaned(self) -> bool:
+        return self._loop.is_closed()
+
+    def set(self) -> None:
+        # The loop may be closed.
+        with suppress(RuntimeError):
+            self._loop.call_soon_threadsafe(self._event.set)
+
+    async def wait(self, seconds: float) -> None:
+        timer = self._loop.call_later(seconds, self._event.set)
+        try:
+            await self._event.wait()
+        finally:
+            timer.cancel()
+        self._event.clear()
+
+
+class BackgroundTask:
+    def __init__(self, work: Coroutine[object, None, None]) -> None:
+        self._task = asyncio.create_task(work)
+
+    async def join(self, seconds: float | None = None) -> None:
+        await asyncio.wait([self._task], timeout=seconds)
+
+    async def cancel(self) -> None:
+        # A library may swallow a cancellation that coincides with one of its own.
+        while self._task.cancel():
+            await self.join(0.1)
 
 
 class BlockingIO:
-    def __init__(self, http: httpx.Client | None) -> None:
-        self.http = http or httpx.Client(limits=LIMITS, mounts=DIRECT)
-        self._is_own = http is None
-        self._used_by: int | None = None
+    is_async = False
 
-    async def send(self, request: httpx.Request) -> httpx.Response:
-        # Processes that share a connection would read each other's responses.
-        if self._used_by not in (None, os.getpid()):
-            if not self._is_own:
-                raise RuntimeError("`http` has the connections of the parent process: make the client after the fork")
-            self.http = httpx.Client(limits=LIMITS, mounts=DIRECT)
-        self._used_by = os.getpid()
+    def __init__(self, http: httpx.Client | Callable[[], httpx.Client] | None) -> None:
+        self.pools = ProcessPools(http)
+
+    @property
+    def http(self) -> httpx.Client:
+        return self.pools.get()
+
+    async def send(self, method: str, url: str, **options: object) -> httpx.Response:
+        request = self.http.build_request(method, url, **cast(Any, options))
         return self.http.send(request, stream=True, follow_redirects=False)
 
     async def read(self, response: httpx.Response) -> bytes:
@@ -100,14 +180,55 @@ class BlockingIO:
     async def sleep(self, seconds: float) -> None:
         time.sleep(seconds)  # noqa: ASYNC251
 
-    def start(self, work: Coroutine[object, None, None]) -> Join:
-        thread = threading.Thread(target=contextvars.copy_context().run, args=(run, work), daemon=True)
-        thread.start()
+    def signal(self) -> Signal:
+        return BlockingSignal()
 
-        async def join(seconds: float | None) -> None:
-            thread.join(seconds)
+    def start(self, work: Coroutine[object, None, None]) -> Background:
+        return BackgroundThread(work)
 
-        return join
+    async def within(self, seconds: float, work: Awaitable[T]) -> T:
+        # Python starts no threads while it exits.
+        if seconds > threading.TIMEOUT_MAX or not threading.main_thread().is_alive():
+            return await work
+        result: Future[T] = Future()
+
+        async def complete() -> None:
+            try:
+                result.set_result(await work)
+            except BaseException as error:  # noqa: BLE001 (`result` raises it)
+                result.set_exception(error)
+
+        self.start(complete())
+        return result.result(seconds)
+
+    async def finish(self, work: Callable[[], Coroutine[object, None, None]]) -> None:
+        await work()
+
+
+class BlockingSignal:
+    is_orphaned = False
+
+    def __init__(self) -> None:
+        self._event = threading.Event()
+
+    def set(self) -> None:
+        self._event.set()
+
+    async def wait(self, seconds: float) -> None:
+        self._event.wait(seconds)
+        self._event.clear()
+
+
+class BackgroundThread:
+    def __init__(self, work: Coroutine[object, None, None]) -> None:
+        self._thread = threading.Thread(target=contextvars.copy_context().run, args=(run, work), daemon=True)
+        self._thread.start()
+
+    async def join(self, seconds: float | None = None) -> None:
+        self._thread.join(seconds)
+
+    async def cancel(self) -> None:
+        pass
 
 
 def run(work: Awaitable[T]) -> T:

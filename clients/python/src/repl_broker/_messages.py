@@ -11,7 +11,7 @@ class NewMessage:
     """A value, with what is sent along with it."""
 
     value: object
-    """Anything that `json.dumps` takes."""
+    """JSON's own types, a UUID, date, time, `Decimal`, enum, dataclass or pydantic model, or what `encoder` takes."""
     _: KW_ONLY
     key: str | None = None
     """The idempotency key: a message is stored once under a key, however often it is sent. Default: random."""

@@ -4,31 +4,28 @@ The source is read by the caller's thread or task, to which it may be tied. A wr
 meanwhile, so that no piece waits for the next one.
 """
 
-from collections import deque
-from collections.abc import AsyncGenerator, AsyncIterable
-from contextlib import suppress
+from collections.abc import Callable
+from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass
-from inspect import isawaitable
+from typing import Literal, TypeAlias
 
+from ._backlog import Backlog
 from ._errors import RefusedError, ReplError
-from ._messages import NewMessage
-from ._publish import BATCH_BYTES_MAX, BATCH_LINES_MAX, PATIENCE, line_of, publish
-from ._session import DefaultPatience, Session
+from ._io import Background
+from ._messages import Acknowledgement
+from ._patience import DefaultPatience, Patience
+from ._publish import BATCH_LINES_MAX, PATIENCE, Batcher, path_of, post
+from ._session import Session
+from ._source import Opener
 
 # How many seconds a batch is retried by default. The broker remembers idempotency keys for ten minutes.
 PIPE_PATIENCE: float = DefaultPatience(9 * 60)
 
-# How many seconds an interrupted pipe waits for its last pieces, and then again for its final message.
+# How many seconds an interrupted pipe waits for its writer, and then for another that takes over.
 INTERRUPTED_PATIENCE = 3.0
 
 # How many seconds pieces are collected for a batch. Without it, nearly every token of a model takes a request.
 LINGER = 0.03
-
-# Pieces that may wait for the writer. Then the source waits.
-BACKLOG_MAX = 2 * BATCH_LINES_MAX
-
-# How much of a failure's message the topic's readers get.
-CAUSE_CHARS_MAX = 1_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,123 +33,144 @@ class PipeResult:
     """How a pipe has ended."""
 
     stopped: bool
-    """Whether somebody else ended the topic first, such as a stop button or `endAfterSeconds`."""
+    """Whether somebody else has ended the topic first, such as a stop button or `endAfterSeconds`, or writes it."""
+    reason: Literal["lost", "already-ended"] | None = None
+    """`lost`: another writer's answer is in the topic. `already-ended`: it ended before this pipe stored a piece."""
 
 
-async def pipe(session: Session, topic: str, pieces: AsyncIterable[object], patience: float) -> PipeResult:
-    writer = Writer(session, topic, patience)
-    join = session.io.start(writer.run())
+Outcome: TypeAlias = PipeResult | Exception
+
+
+async def pipe(session: Session, topic: str, source: object, patience: float) -> PipeResult:
+    backlog = Backlog(session.codec)
+    writer = Writer(session, topic, backlog)
+    background = session.io.start(writer.run(patience))
     try:
-        await _copy(pieces, writer)
-    except Exception as error:  # noqa: BLE001 (`result` raises it)
-        writer.close(error)
-    except BaseException:
-        writer.close(ReplError("cancelled", "the writer was interrupted"))
-        await join(INTERRUPTED_PATIENCE)
-        await writer.abandon()
+        backlog.close(await _copy(session, source, backlog))
+        await background.join()
+        if writer.outcome is None:
+            raise _interrupted()
+    except BaseException as error:
+        # A task that is collected with its closed event loop can't wait for anything.
+        if not isinstance(error, GeneratorExit):
+            backlog.close(_interrupted())
+            await session.io.finish(lambda: writer.hurry(background))
         raise
-    else:
-        writer.close()
-    await join(None)
-    return writer.result()
+    if isinstance(writer.outcome, Exception):
+        raise writer.outcome
+    return writer.outcome
 
 
-async def _copy(pieces: AsyncIterable[object], writer: "Writer") -> None:
-    iterator = aiter(pieces)
+async def _copy(session: Session, source: object, backlog: Backlog) -> Exception | None:
+    """Reads the source for as long as the backlog is open, and closes it. Returns its failure."""
     try:
-        async for piece in iterator:
-            if not await writer.put(line_of(piece)):
-                break
-    finally:
-        if isinstance(iterator, AsyncGenerator):
-            await iterator.aclose()
-        # The streams of SDKs are no generators.
-        if (close := getattr(pieces, "close", None)) and isawaitable(closed := close()):
-            await closed
+        async with AsyncExitStack() as stack:
+            async for piece in await Opener(stack, session.io.is_async).pieces_of(source):
+                backlog.add(piece)
+                while backlog.is_full and not backlog.is_closed:
+                    await session.io.sleep(LINGER)
+                if backlog.is_closed:
+                    break
+    except Exception as error:  # noqa: BLE001 (`pipe` raises it)
+        return error
+    return None
 
 
 class Writer:
-    """One thread may call `run` and another the rest. Only the deque is changed by both, so there is no lock."""
+    """Publishes a backlog, up to its final message."""
 
-    def __init__(self, session: Session, topic: str, patience: float) -> None:
+    def __init__(self, session: Session, topic: str, backlog: Backlog) -> None:
         self._session = session
         self._topic = topic
-        self._patience = patience
-        self._backlog: deque[bytes] = deque()
-        self._is_closed = False
-        self._source_error: Exception | None = None
-        self._outcome: PipeResult | Exception | None = None
+        self._backlog = backlog
+        self._batcher = Batcher()
         self._last_seq = 0
+        self._has_stored = False
+        self.outcome: Outcome | None = None
 
-    async def put(self, line: bytes) -> bool:
-        """Queues a line. Returns whether more are wanted."""
-        self._backlog.append(line)
-        while len(self._backlog) >= BACKLOG_MAX and self._outcome is None:
-            await self._session.io.sleep(LINGER)
-        return self._outcome is None
-
-    def close(self, error: Exception | None = None) -> None:
-        """No more lines will come, because the source is complete or has failed."""
-        self._source_error = error
-        self._is_closed = True
-
-    async def abandon(self) -> None:
-        """Ends the topic as failed, unless `run` has ended it. `asyncio.run` cancels that too."""
-        if self._outcome is None and self._source_error:
-            self._outcome = self._source_error
-            await self._end_as_failed(self._source_error, INTERRUPTED_PATIENCE)
-
-    def result(self) -> PipeResult:
-        if isinstance(self._outcome, PipeResult):
-            return self._outcome
-        raise self._outcome or ReplError("cancelled", "the writer was interrupted")
-
-    async def run(self) -> None:
+    async def run(self, patience: float) -> None:
+        # The failed end of a batch that is given up is part of its patience.
+        for_end = min(PATIENCE, patience / 4)
+        for_batch = DefaultPatience(patience - for_end) if isinstance(patience, DefaultPatience) else patience - for_end
         try:
-            await self._write_all()
-            self._outcome = PipeResult(stopped=False)
-        except Exception as error:  # noqa: BLE001 (`result` raises it)
-            if isinstance(error, RefusedError) and error.code == "topic-ended" and error is not self._source_error:
-                self._outcome = PipeResult(stopped=True)
-            else:
-                self._outcome = error
-                await self._end_as_failed(error, PATIENCE)
+            self.outcome = await self._write_all(lambda: Patience(for_batch))
+        except Exception as error:  # noqa: BLE001 (`pipe` raises it)
+            self.outcome = await self._give_up(error, Patience(for_end))
+        finally:
+            self._backlog.close(_interrupted())
 
-    async def _write_all(self) -> None:
-        while not self._is_closed or self._backlog:
-            if not self._is_closed and len(self._backlog) < BATCH_LINES_MAX:
-                await self._session.io.sleep(LINGER)
-            await self._write(self._take_batch())
-        if self._source_error is not None:
-            raise self._source_error
-        await self._write([line_of(NewMessage(None, end=True))])
+    async def hurry(self, background: Background) -> None:
+        """Ends the topic soon, although `run` may wait for a node that hangs, or was cancelled by `asyncio.run`."""
+        await background.join(INTERRUPTED_PATIENCE)
+        if self.outcome is None:
+            await background.cancel()
+            # A thread goes on, but sends the same messages with the same keys.
+            successor = Writer(self._session, self._topic, self._backlog.copy())
+            patience = Patience(INTERRUPTED_PATIENCE)
+            with suppress(ReplError):
+                await successor._write_all(lambda: patience)
 
-    def _take_batch(self) -> list[bytes]:
-        batch: list[bytes] = []
-        size = 0
-        while self._backlog and len(batch) < BATCH_LINES_MAX:
-            size += len(self._backlog[0])
-            if batch and size > BATCH_BYTES_MAX:
-                break
-            batch.append(self._backlog.popleft())
-        return batch
+    async def _give_up(self, error: Exception, patience: Patience) -> Outcome:
+        if (failure := self._failure()) is not None:
+            return failure
+        # The acknowledgement of the final message may have shown the failure.
+        if self._backlog or not self._backlog.is_closed:
+            self._backlog.abandon(error, keeps_sent=not isinstance(error, RefusedError))
+            # If this fails too, `endAfterSeconds` tells the readers.
+            with suppress(Exception):
+                return await self._write_all(lambda: patience)
+        return error
 
-    async def _write(self, batch: list[bytes]) -> None:
+    async def _write_all(self, patience: Callable[[], Patience]) -> Outcome:
+        """`patience` is called for each batch."""
+        backlog = self._backlog
+        outcome = PipeResult(stopped=False)
         try:
-            acknowledgements = await publish(self._session, self._topic, batch, self._patience)
+            while not backlog.is_closed or backlog:
+                if not backlog.is_closed and len(backlog) < BATCH_LINES_MAX:
+                    await self._session.io.sleep(LINGER)
+                if backlog:
+                    await self._write_batch(patience())
         except RefusedError as error:
-            # A batch is refused as a whole. What readers get must not depend on how pieces fell into batches.
-            await self._write(batch[: error.problem.get("line", 1) - 1])
-            raise
-        for acknowledgement in acknowledgements:
-            # A publish may create a deleted topic anew. An inbox shows every `seq` as 0.
-            if 0 < acknowledgement.seq <= self._last_seq and not acknowledgement.repeated:
-                raise ReplError("topic-deleted", "the first pieces were deleted")
-            self._last_seq = max(self._last_seq, acknowledgement.seq)
+            if error.code == "key-reused":
+                return PipeResult(stopped=True, reason="lost")
+            if error.code != "topic-ended":
+                raise
+            outcome = PipeResult(stopped=True, reason=None if self._has_stored else "already-ended")
+        return outcome if (failure := self._failure()) is None else failure
 
-    async def _end_as_failed(self, error: Exception, patience: float) -> None:
-        cause = (str(error) or type(error).__name__)[:CAUSE_CHARS_MAX].encode(errors="replace").decode()
-        last = NewMessage(cause, headers={"repl.end": "failed"}, end=True)
-        # If this fails too, `endAfterSeconds` tells the readers.
-        with suppress(ReplError):
-            await publish(self._session, self._topic, [line_of(last)], min(self._patience, patience))
+    def _failure(self) -> Exception | None:
+        """The cause of a failed end that no piece precedes any more. It counts, whether that end is stored or not."""
+        # First, since another thread may close the backlog meanwhile.
+        error = self._backlog.error
+        return error if len(self._backlog) <= 1 else None
+
+    async def _write_batch(self, patience: Patience) -> None:
+        waiting = self._backlog.first()
+        batch = self._batcher.take((each, [each.line], each.line.end or bool(each.large)) for each in waiting)
+        try:
+            acknowledgements = await post(self._session, path_of(self._topic), [each.line for each in batch], patience)
+        except RefusedError as error:
+            # What readers get must not depend on how pieces fell into batches.
+            if len(batch) > 1:
+                self._batcher.refused(len(batch))
+            elif error.status == 413 and batch[0].large:
+                self._backlog.split_first(batch[0].large)
+            else:
+                raise
+        else:
+            self._batcher.stored()
+            self._backlog.remove_first(len(batch))
+            for acknowledgement in acknowledgements:
+                self._note(acknowledgement)
+
+    def _note(self, acknowledgement: Acknowledgement) -> None:
+        # A publish may create a deleted topic anew. An inbox shows every `seq` as 0.
+        if 0 < acknowledgement.seq <= self._last_seq and not acknowledgement.repeated:
+            raise ReplError("topic-deleted", "the first pieces were deleted")
+        self._last_seq = max(self._last_seq, acknowledgement.seq)
+        self._has_stored |= not acknowledgement.repeated
+
+
+def _interrupted() -> ReplError:
+    return ReplError("cancelled", "the writer was interrupted")

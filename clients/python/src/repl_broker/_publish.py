@@ -1,14 +1,18 @@
-"""Publishing. Every message has an idempotency key, so a request can be repeated at any node."""
+"""A request that publishes. Every message has an idempotency key, so it can be repeated at any node."""
 
 import json
 import math
 import secrets
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from typing import TypeVar
 from urllib.parse import quote
 
-from ._errors import RefusedError, UnavailableError
+from ._errors import RefusedError, ReplError, UnavailableError
+from ._json import Codec, compact
 from ._messages import Acknowledgement, NewMessage
-from ._session import Attempts, DefaultPatience, Session
+from ._patience import DefaultPatience, Patience, Stopwatch
+from ._session import Attempts, Session
 
 # How many seconds a publish is retried by default: much longer than an election, yet somebody may be waiting for it.
 PATIENCE: float = DefaultPatience(30)
@@ -16,78 +20,94 @@ PATIENCE: float = DefaultPatience(30)
 # The broker's limits for a batch.
 BATCH_LINES_MAX, BATCH_BYTES_MAX = 1_000, 4 * 1024 * 1024
 
+T = TypeVar("T")
 
-def line_of(message: object, topic: str | None = None) -> bytes:
-    """A `NewMessage` or a bare value, as a line of a batch."""
-    if not isinstance(message, NewMessage):
-        message = NewMessage(message)
+
+@dataclass(eq=False, slots=True)
+class Line:
+    """A message, as a line of a batch."""
+
+    json: bytes
+    key: str
+    end: bool
+    sent: Stopwatch | None = None
+    """Runs since the first attempt that may have stored it."""
+
+
+def message_of(message: object) -> NewMessage:
+    return message if isinstance(message, NewMessage) else NewMessage(message)
+
+
+def line_of(codec: Codec, message: NewMessage, topic: str | None = None) -> Line:
+    key = secrets.token_urlsafe(16) if message.key is None else message.key
     members = {
         "topic": topic,
         "value": message.value,
-        "key": secrets.token_urlsafe(16) if message.key is None else message.key,
+        "key": key,
         "type": message.type,
         "headers": dict(message.headers) if message.headers else None,
         "end": message.end or None,
     }
     present = {name: member for name, member in members.items() if member is not None or name == "value"}
-    return json.dumps(present, ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode() + b"\n"
+    return Line(compact(codec.plain(present)).encode() + b"\n", key, message.end)
 
 
-def lines_of(messages: Iterable[object]) -> list[bytes]:
-    if isinstance(messages, str | bytes | Mapping):
-        raise TypeError(f"a batch is a list of values, not one {type(messages).__name__}")
-    return [line_of(message) for message in messages]
+def path_of(topic: str) -> str:
+    return "/topics/" + quote(topic, safe=":")
 
 
-async def publish(session: Session, topic: str, lines: Sequence[bytes], patience: float) -> list[Acknowledgement]:
+class Batcher:
+    """Forms batches of what is independent. Since one is refused as a whole, it finds the cause by halving."""
+
+    def __init__(self) -> None:
+        self._count_max = BATCH_LINES_MAX
+
+    def take(self, waiting: Iterable[tuple[T, Sequence[Line], bool]]) -> list[T]:
+        """The next batch. Each item comes with its lines, and with whether it must be sent alone."""
+        batch: list[T] = []
+        count = size = 0
+        for item, lines, is_alone in waiting:
+            count, size = count + len(lines), size + sum(len(line.json) for line in lines)
+            if batch and (is_alone or count > BATCH_LINES_MAX or size > BATCH_BYTES_MAX):
+                break
+            batch.append(item)
+            if is_alone or len(batch) == self._count_max:
+                break
+        return batch
+
+    def refused(self, count: int) -> None:
+        self._count_max = count // 2
+
+    def stored(self) -> None:
+        self._count_max = min(2 * self._count_max, BATCH_LINES_MAX)
+
+
+async def post(session: Session, path: str, lines: Sequence[Line], patience: Patience) -> list[Acknowledgement]:
     """Stores all lines next to each other, or none."""
-    return await _post(session, "/topics/" + quote(topic, safe=":"), lines, patience)
-
-
-async def publish_all(
-    session: Session, messages: Iterable[tuple[str, object]], patience: float
-) -> list[Acknowledgement]:
-    """As `publish`, for messages that each have a topic."""
-    lines = [_line_of_pair(pair) for pair in messages]
-    for count, limit, unit in (
-        (len(lines), BATCH_LINES_MAX, "messages"),
-        (sum(map(len, lines)), BATCH_BYTES_MAX, "bytes"),
-    ):
-        if count > limit:
-            raise ValueError(f"publish_all takes at most {limit} {unit}, not {count}")
-    try:
-        return await _post(session, "/messages", lines, patience)
-    except RefusedError as error:
-        if error.code != "route-not-found":
-            raise
-        detail = "This node is too old to publish to many topics at once. Upgrade all nodes."
-        raise RefusedError("not-upgraded", detail, error.status, error.problem) from error
-
-
-def _line_of_pair(pair: object) -> bytes:
-    # Unpacking would also take a dict of two members, or a name of two letters.
-    match pair:
-        case (str(topic), message):
-            return line_of(message, topic)
-        case _:
-            raise TypeError("publish_all takes pairs of a topic and a message, such as the items() of a dict")
-
-
-async def _post(session: Session, path: str, lines: Sequence[bytes], patience: float) -> list[Acknowledgement]:
-    if not lines:
-        return []
-    headers, content = {"Content-Type": "application/x-ndjson"}, b"".join(lines)
-    attempts = Attempts(session, patience)
+    attempts = Attempts(session)
     while True:
-        async with attempts:
-            # A node refuses a retry if it may have forgotten the keys by now.
-            query = {"ageMs": [str(math.ceil(attempts.sent_age * 1000))]} if attempts.is_repeated else {}
-            response = await attempts.send("POST", path, query=query, headers=headers, content=content)
-            return _acknowledgements(await session.io.read(response))
+        await attempts.wait(patience)
+        with attempts:
+            return await post_once(attempts, path, lines, patience)
 
 
-def _acknowledgements(body: bytes) -> list[Acknowledgement]:
+async def post_once(attempts: Attempts, path: str, lines: Sequence[Line], patience: Patience) -> list[Acknowledgement]:
+    # A node refuses a retry if it may have forgotten the keys by now.
+    ages = [sent.age for line in lines if (sent := line.sent)]
+    query = {"ageMs": [str(math.ceil(max(ages) * 1000))]} if ages else {}
+    unsent, now = [line for line in lines if not line.sent], Stopwatch()
+    for line in unsent:
+        line.sent = now
     try:
-        return [Acknowledgement(each["id"], each["seq"], each["repeated"]) for each in json.loads(body)["messages"]]
+        content = b"".join(line.json for line in lines)
+        body = await attempts.post(path, query, {"Content-Type": "application/x-ndjson"}, content, patience)
+    except ReplError as error:
+        if isinstance(error, RefusedError) or error.code == "publish-rate":
+            for line in unsent:
+                line.sent = None
+        raise
+    try:
+        pairs = zip(lines, json.loads(body)["messages"], strict=True)
+        return [Acknowledgement(each["id"], each["seq"], each["repeated"]) for _, each in pairs]
     except (ValueError, LookupError, TypeError) as error:
         raise UnavailableError("not-a-broker", "the response is no acknowledgement") from error

@@ -11,8 +11,10 @@ from typing import TypeAlias
 
 import httpx
 
-from ._errors import RefusedError, ReplError, UnavailableError, error_of
+from ._errors import RefusedError, UnavailableError, error_of
 from ._io import IO
+from ._json import Codec
+from ._patience import Patience
 
 # Bounds of the random wait after the first failure and after many, in seconds. It doubles in between.
 BACKOFF_MIN, BACKOFF_MAX = 0.2, 15.0
@@ -22,19 +24,18 @@ TokenSource: TypeAlias = str | Callable[[], str | Awaitable[str]] | None
 log = logging.getLogger("repl_broker")
 
 
-class DefaultPatience(float):
-    """Seconds of patience that the caller has not chosen. Waiting for the publish rate doesn't use them up."""
-
-
 class Session:
     """What the operations of a client share. It needs no lock: a race costs one more attempt, or one more token."""
 
-    def __init__(self, io: IO, urls: Iterable[str], token: TokenSource, timeout: float, keep_alive: float) -> None:
+    def __init__(
+        self, io: IO, urls: Iterable[str], token: TokenSource, timeout: float, keep_alive: float, codec: Codec
+    ) -> None:
         self.io = io
         self.nodes = Nodes(urls)
-        self.token = Token(token)
+        self.token = Token(io, token)
         self.timeout = timeout
         self.keep_alive = keep_alive
+        self.codec = codec
 
 
 class Nodes:
@@ -57,17 +58,19 @@ class Nodes:
 class Token:
     """A token, or the last one that the application's function has returned."""
 
-    def __init__(self, source: TokenSource) -> None:
+    def __init__(self, io: IO, source: TokenSource) -> None:
+        self._io = io
         self._source = source
         self._fetched: str | None = None
 
-    async def get(self) -> str | None:
+    async def get(self, patience: Patience) -> str | None:
         if not callable(self._source):
             return self._source
         if (token := self._fetched) is None:
             try:
                 result = self._source()
-                token = self._fetched = await result if isinstance(result, Awaitable) else result
+                token = await self._io.within(patience.left, result) if isinstance(result, Awaitable) else result
+                self._fetched = token
             except Exception as error:
                 raise UnavailableError("no-way", f"`token` raised {error!r}") from error
         return token
@@ -80,121 +83,138 @@ class Token:
 
 
 class Attempts:
-    """The attempts at one operation, each in a block of its own:
+    """The attempts at one operation, or at those of one queue, each in a block of its own:
 
         while True:
-            async with attempts:
-                response = await attempts.send(…)
+            await attempts.wait(patience)
+            with attempts:
+                return await attempts.post(…)
 
-    Leaving the block closes the response. If another attempt may help, it also swallows the error, and backs off.
+    If another attempt may help, leaving the block swallows the error.
     """
 
-    def __init__(self, session: Session, patience: float = math.inf) -> None:
+    def __init__(self, session: Session) -> None:
         self._session = session
-        self._patience = patience
-        self._started = time.monotonic(), time.time()
-        self._limited = 0.0
-        self._is_in_doubt = False
+        self._failure: UnavailableError | None = None
         self._failures = 0
         self._is_token_renewed = False
         self._not_before: dict[str, float] = {}
-        self._url = session.nodes.choose()
+        self._url = self._failed_url = session.nodes.choose()
+        self._started_at = self._next_at = -math.inf
         self._token: str | None = None
-        self._response: httpx.Response | None = None
-        self.is_repeated = False
-        """Whether a request has been sent before."""
+
+    def check(self, patience: Patience) -> float:
+        """Returns the seconds until the next attempt. Raises the last failure if that is too late."""
+        wait = max(0, self._next_at - time.monotonic())
+        if self._failure and self._failure.code == "publish-rate":
+            patience.excuse(wait)
+        if wait >= patience.left or (self._failure and not patience.allows_retries):
+            raise self.failure
+        return wait
+
+    async def wait(self, patience: Patience) -> None:
+        """As `check`, and waits that long."""
+        wait = self.check(patience)
+        if self._failure:
+            # A single failure is routine: a node is restarted, or a token expires.
+            level = logging.WARNING if self._failures > 1 else logging.INFO
+            node = httpx.URL(self._failed_url).netloc.decode()
+            log.log(level, "%s: %s; retrying in %.1f s", node, self._failure, wait)
+            await self._session.io.sleep(wait)
 
     @property
-    def age(self) -> float:
-        """Seconds since the start. One clock stands still while the machine sleeps, and the other may be set back."""
-        return max(time.monotonic() - self._started[0], time.time() - self._started[1])
+    def failure(self) -> UnavailableError:
+        """What is raised when patience runs out."""
+        return self._failure or UnavailableError("timeout", "no node has answered in time")
 
-    @property
-    def sent_age(self) -> float:
-        """Seconds since the first attempt that may have taken effect."""
-        return max(0, self.age - self._limited)
-
-    async def send(
+    async def post(
         self,
-        method: str,
         path: str,
-        *,
         query: Mapping[str, Sequence[str]],
         headers: Mapping[str, str],
-        content: bytes | None = None,
-        silence: float | None = None,
+        content: bytes,
+        patience: Patience,
+    ) -> bytes:
+        """Returns the body of a successful response."""
+        io, url = self._session.io, self._url + path
+        headers, timeout = await self._authorized(headers, patience), min(self._session.timeout, patience.share)
+
+        async def exchange() -> bytes:
+            response = await self._send("POST", url, params=query, headers=headers, content=content, timeout=timeout)
+            return await _read_and_close(io, response)
+
+        try:
+            return await io.within(patience.left, exchange())
+        except TimeoutError:
+            raise self.failure from self.failure.__cause__
+
+    async def get(
+        self, path: str, query: Mapping[str, Sequence[str]], headers: Mapping[str, str], silence: float
     ) -> httpx.Response:
-        """Returns a successful response, whose body is yet to be read. It may pause for `silence` seconds."""
-        io, timeout = self._session.io, self._session.timeout
-        if io.http.is_closed:
-            raise ReplError("closed", "the client is closed")
-        self._token = await self._session.token.get()
-        request = io.http.build_request(
-            method,
-            self._url + path,
-            params=query,
-            headers={**headers, "Authorization": _bearer(self._token)} if self._token else headers,
-            content=content,
-            timeout=httpx.Timeout(timeout, read=silence or timeout),
-        )
-        self.is_repeated = True
-        response = self._response = await io.send(request)
-        if not response.is_success:
-            await io.read(response)
-            raise error_of(response)
-        return response
+        """Returns a successful response, which the caller reads and closes. It may pause for `silence` seconds."""
+        headers = await self._authorized(headers, Patience())
+        timeout = httpx.Timeout(self._session.timeout, read=silence)
+        return await self._send("GET", self._url + path, params=query, headers=headers, timeout=timeout)
 
     def made_progress(self) -> None:
         """The next failure counts as the first."""
-        self._failures, self._is_token_renewed = 0, False
+        self._failure, self._failures, self._is_token_renewed = None, 0, False
 
     def discard_token(self) -> bool:
         return self._session.token.discard(self._token)
 
-    async def __aenter__(self) -> None:
-        self._response = None
+    def __enter__(self) -> None:
+        self._started_at = time.monotonic()
 
-    async def __aexit__(self, _type: object, error: BaseException | None, _traceback: TracebackType | None) -> bool:
-        if self._response is not None:
-            await self._session.io.close(self._response)
+    def __exit__(self, _type: object, error: BaseException | None, _traceback: TracebackType | None) -> bool:
         match error:
             # A topic for which a token has no right at all is "not found".
             case RefusedError(status=401 | 403) | RefusedError(code="topic-not-found") if not self._is_token_renewed:
                 self._is_token_renewed = True
                 return self.discard_token()
             case UnavailableError():
-                await self._back_off(error)
+                self._back_off(error)
             case httpx.RequestError():
                 code = "timeout" if isinstance(error, httpx.TimeoutException) else "unreachable"
                 failure = UnavailableError(code, repr(error))
                 failure.__cause__ = error
-                await self._back_off(failure)
+                self._back_off(failure)
             case _:
                 return False
         return True
 
-    async def _back_off(self, error: UnavailableError) -> None:
-        """Chooses the next node, and waits until it may be tried. Raises `error` if that would take too long."""
-        nodes, failed, now = self._session.nodes, self._url, time.monotonic()
-        self._not_before[failed] = now + error.retry_after
+    async def _authorized(self, headers: Mapping[str, str], patience: Patience) -> Mapping[str, str]:
+        token = self._token = await self._session.token.get(patience)
+        return {**headers, "Authorization": _bearer(token)} if token else headers
+
+    async def _send(self, method: str, url: str, **options: object) -> httpx.Response:
+        response = await self._session.io.send(method, url, **options)
+        if not response.is_success:
+            await _read_and_close(self._session.io, response)
+            raise error_of(response)
+        return response
+
+    def _back_off(self, error: UnavailableError) -> None:
+        """Chooses the next node, and when it may be tried."""
+        nodes, now = self._session.nodes, time.monotonic()
+        self._failed_url = self._url
+        self._not_before[self._url] = now + error.retry_after
         # "Too many requests" is about the user, not the node.
         if error.status != 429:
-            nodes.failed(failed)
+            nodes.failed(self._url)
             self._url = nodes.choose()
         backoff = random.uniform(0, min(BACKOFF_MIN * 2 ** min(self._failures, 16), BACKOFF_MAX))
-        wait = max(backoff, self._not_before.get(self._url, now) - now)
-        self._is_in_doubt |= error.code != "publish-rate"
-        if not self._is_in_doubt:
-            self._limited += wait
-        if error.code == "publish-rate" and isinstance(self._patience, DefaultPatience):
-            self._patience = DefaultPatience(self._patience + wait)
-        if self.age + wait > self._patience:
-            raise error
-        # A single failure is routine: a node is restarted, or a token expires.
-        level = logging.WARNING if self._failures else logging.INFO
-        log.log(level, "%s: %s; retrying in %.1f s", httpx.URL(failed).netloc.decode(), error, wait)
-        self._failures, self._is_token_renewed = self._failures + 1, False
-        await self._session.io.sleep(wait)
+        # Waiting for a silent node counts as backoff.
+        since = self._started_at if error.code == "timeout" else now
+        self._next_at = max(since + backoff, self._not_before.get(self._url, now))
+        self._failure, self._failures, self._is_token_renewed = error, self._failures + 1, False
+
+
+async def _read_and_close(io: IO, response: httpx.Response) -> bytes:
+    try:
+        return await io.read(response)
+    finally:
+        await io.close(response)
 
 
 def _bearer(token: str) -> str:

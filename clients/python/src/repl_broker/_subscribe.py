@@ -9,6 +9,7 @@ import httpx
 
 from ._errors import UnavailableError
 from ._messages import Deleted, Ended, Event, Gap, Message, Ready
+from ._patience import Patience
 from ._session import Attempts, Session
 from ._sse import Parser, StreamEvent
 
@@ -36,23 +37,25 @@ class Subscription:
 
     async def events(self) -> AsyncGenerator[Event, None]:
         while True:
-            async with self._attempts:
+            await self._attempts.wait(Patience())
+            with self._attempts:
                 response, parser = await self._connect(), Parser()
-                async for chunk in self._session.io.chunks(response):
-                    for event in self._feed(parser, chunk):
-                        yield event
-                        if isinstance(event, Ended) and self._is_one_topic:
-                            return
+                try:
+                    if not response.headers.get("Content-Type", "").startswith("text/event-stream"):
+                        raise UnavailableError("not-a-broker", "the response is no event stream")
+                    async for chunk in self._session.io.chunks(response):
+                        for event in self._feed(parser, chunk):
+                            yield event
+                            if isinstance(event, Ended) and self._is_one_topic:
+                                return
+                finally:
+                    await self._session.io.close(response)
                 raise UnavailableError("ended", "the node ended the stream", retry_after=parser.retry)
 
     async def _connect(self) -> httpx.Response:
         # The header takes precedence over `after` and `tail`.
         headers = {"Accept": "text/event-stream"} | ({"Last-Event-ID": self._cursor} if self._cursor else {})
-        silence = HEARTBEATS_MISSED_MAX * self._session.keep_alive
-        response = await self._attempts.send("GET", "/sse", query=self._query, headers=headers, silence=silence)
-        if not response.headers.get("Content-Type", "").startswith("text/event-stream"):
-            raise UnavailableError("not-a-broker", "the response is no event stream")
-        return response
+        return await self._attempts.get("/sse", self._query, headers, HEARTBEATS_MISSED_MAX * self._session.keep_alive)
 
     def _feed(self, parser: Parser, chunk: bytes) -> Iterator[Event]:
         try:

@@ -1,0 +1,113 @@
+"""Which httpx client may be used here: a connection belongs to the process, and to the event loop, that opened it."""
+
+import asyncio
+import os
+from collections.abc import AsyncGenerator, Callable
+from typing import Any, NamedTuple
+from weakref import WeakSet
+
+import httpx
+
+from ._errors import ReplError
+
+# Each subscription holds a connection. With a limit, enough of them would starve all publishes.
+LIMITS = httpx.Limits(max_connections=None, max_keepalive_connections=20)
+
+# Requests for this machine, with their token, never go to the proxy that the environment names.
+DIRECT = {"all://localhost": None, "all://127.0.0.1": None, "all://[::1]": None}
+
+
+class ProcessPools:
+    def __init__(self, http: httpx.Client | Callable[[], httpx.Client] | None) -> None:
+        self._source = http or (lambda: httpx.Client(limits=LIMITS, mounts=DIRECT))
+        self._http = self._source() if callable(self._source) else self._source
+        self._used_by: int | None = None
+
+    def get(self) -> httpx.Client:
+        if self._http.is_closed:
+            raise _closed()
+        # Processes that share a connection would read each other's responses.
+        if self._used_by not in (None, os.getpid()):
+            if not callable(self._source):
+                raise RuntimeError("`http` has the connections of the parent process: pass a function that makes one")
+            self._http = self._source()
+        self._used_by = os.getpid()
+        return self._http
+
+    def close(self) -> None:
+        self._http.close()
+
+
+class LoopPool(NamedTuple):
+    http: httpx.AsyncClient
+    connections: WeakSet[Any]
+    keeper: AsyncGenerator[None, None]
+    """A loop has no callback for its end. But it closes its generators then, and also those that are dropped."""
+
+
+class LoopPools:
+    """It needs no lock: an open loop's entry is added by that loop's thread alone."""
+
+    def __init__(self, http: httpx.AsyncClient | Callable[[], httpx.AsyncClient] | None) -> None:
+        self._source = http or _default_source()
+        self._pools: dict[asyncio.AbstractEventLoop, LoopPool] = {}
+        self._is_closed = False
+
+    async def get(self) -> httpx.AsyncClient:
+        if self._is_closed:
+            raise _closed()
+        loop = asyncio.get_running_loop()
+        if (pool := self._pools.get(loop)) is None:
+            http, connections = self._for_new_loop(), WeakSet[Any]()
+            pool = self._pools[loop] = LoopPool(http, connections, self._keep(loop, http, connections))
+            await anext(pool.keeper)
+        if pool.http.is_closed:
+            raise _closed()
+        return pool.http
+
+    def track(self, response: httpx.Response) -> None:
+        """Notes that the connection of this response belongs to the running loop."""
+        pool, connection = self._pools.get(asyncio.get_running_loop()), response.extensions.get("network_stream")
+        if pool and connection:
+            pool.connections.add(connection)
+
+    async def close(self) -> None:
+        self._is_closed = True
+        pool = self._pools.get(asyncio.get_running_loop())
+        self._pools.clear()
+        if pool:
+            await pool.keeper.aclose()
+        if not callable(self._source):
+            await self._source.aclose()
+
+    def _for_new_loop(self) -> httpx.AsyncClient:
+        if not callable(self._source):
+            if any(pool.connections for pool in self._pools.copy().values()):
+                raise RuntimeError("`http` has the connections of another event loop: pass a function that makes one")
+            return self._source
+        # If a loop was closed without its generators, only the garbage collector can close its connections.
+        for loop in self._pools.copy():
+            if loop.is_closed():
+                self._pools.pop(loop, None)
+        return self._source()
+
+    async def _keep(
+        self, loop: asyncio.AbstractEventLoop, http: httpx.AsyncClient, connections: WeakSet[Any]
+    ) -> AsyncGenerator[None, None]:
+        try:
+            yield
+        finally:
+            # The application's own `http` stays open for the next loop.
+            for resource in [http] if callable(self._source) else list(connections):
+                await resource.aclose()
+            self._pools.pop(loop, None)
+
+
+def _default_source() -> Callable[[], httpx.AsyncClient]:
+    # Loading the certificates takes much longer than a publish, and a loop may last for only one.
+    context = httpx.create_ssl_context()
+    return lambda: httpx.AsyncClient(limits=LIMITS, mounts=DIRECT, verify=context)
+
+
+def _closed() -> ReplError:
+    return ReplError("closed", "the client is closed")

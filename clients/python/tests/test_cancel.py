@@ -1,0 +1,145 @@
+import asyncio
+import itertools
+import types
+
+import anyio
+import httpx
+import pytest
+from adapters import PATIENT, Blocking
+from nodes import forward, sockets, until
+from providers import CALLS, EVENTS
+from repl_broker import AsyncClient, _pipe
+
+
+def test_ctrl_c_ends_the_topic_as_failed(node, topic):
+    def source():
+        yield 1
+        raise KeyboardInterrupt
+
+    with Blocking(node.url) as client:
+        with pytest.raises(KeyboardInterrupt):
+            client.pipe(topic, source())
+        until(lambda: len(node.values(topic)) == 2)
+    assert node.outcome(topic) == ([1], "cancelled: the writer was interrupted")
+
+
+def test_a_cancelled_task_ends_the_topic_as_failed(node, topic):
+    async def source():
+        yield 1
+        await asyncio.Event().wait()
+
+    async def main():
+        async with AsyncClient(node.url, **PATIENT) as client:
+            task = asyncio.create_task(client.pipe(topic, source()))
+            async for _ in client.subscribe(topic, after="earliest"):
+                if node.values(topic) and not task.cancelling():
+                    task.cancel()
+            with pytest.raises(asyncio.CancelledError):
+                await task
+
+    asyncio.run(main())
+    assert node.outcome(topic) == ([1], "cancelled: the writer was interrupted")
+
+
+@pytest.mark.parametrize("is_cancelled_before", [False, True])
+def test_a_pipe_that_outlives_its_event_loop_has_failed(node, topic, is_cancelled_before):
+    async def source():
+        yield 1
+        await asyncio.Event().wait()
+
+    async def main():
+        task = asyncio.create_task(AsyncClient(node.url, **PATIENT).pipe(topic, source()))
+        await asyncio.to_thread(until, lambda: node.values(topic))
+        if is_cancelled_before:
+            task.cancel()
+        return task
+
+    asyncio.run(main())
+    assert node.outcome(topic) == ([1], "cancelled: the writer was interrupted")
+
+
+@types.coroutine
+def cancelled_at(step, coroutine, cancel):
+    """Calls `cancel` when the coroutine suspends for that time, counted from 0."""
+    resume, value = coroutine.send, None
+    for count in itertools.count():
+        try:
+            future = resume(value)
+        except StopIteration as done:
+            return done.value
+        if count == step:
+            cancel()
+        try:
+            resume, value = coroutine.send, (yield future)
+        except asyncio.CancelledError as error:
+            resume, value = coroutine.throw, error
+
+
+async def once(step, work):
+    task = asyncio.ensure_future(cancelled_at(step, work, lambda: task.cancel()))
+    await asyncio.wait([task])
+    return task.cancelling()
+
+
+async def at_every_await(step, work):
+    """As Starlette cancels a request."""
+    with anyio.CancelScope() as scope:
+        await cancelled_at(step, work, scope.cancel)
+    return scope.cancel_called
+
+
+@pytest.mark.parametrize("cancel", [once, at_every_await])
+def test_a_pipe_that_is_cancelled_at_any_await_ends_its_topic_and_leaks_nothing(node, topic, provider, cancel):
+    async def job(topic, sdk):
+        async with AsyncClient(node.url, http=lambda: httpx.AsyncClient(verify=False, trust_env=False)) as client:
+            await client.pipe(topic, CALLS["messages"](sdk).create(stream=True))
+
+    async def main():
+        async with provider.sdk("messages", is_async=True) as sdk:
+            for step in itertools.count():
+                was_cancelled = await cancel(step, job(f"{topic}:{step}", sdk))
+                pieces, cause = node.outcome(f"{topic}:{step}")
+                assert cause == "cancelled: the writer was interrupted" or (not cause and len(pieces) == count)
+                await asyncio.to_thread(until, lambda: sockets() <= before)
+                await until_alone()
+                if not was_cancelled:
+                    return step
+
+    async def until_alone():
+        while others := asyncio.all_tasks() - {asyncio.current_task()}:
+            await asyncio.wait(others)
+
+    count = len(EVENTS["messages"])
+    with asyncio.Runner() as runner:
+        runner.get_loop()
+        node.values(topic)
+        before = sockets()
+        assert runner.run(main()) > 3
+
+
+def test_a_pipe_that_is_cancelled_while_its_node_hangs_ends_its_topic(node, topic, monkeypatch):
+    # Only the wait for the writer that hangs is short.
+    monkeypatch.setattr(_pipe, "INTERRUPTED_PATIENCE", 0)
+    hangs = asyncio.Event()
+
+    async def hang_once(request):
+        response = forward(request)
+        if not hangs.is_set():
+            hangs.set()
+            await asyncio.Event().wait()
+        return response
+
+    async def source():
+        yield 1
+        await asyncio.Event().wait()
+
+    async def main():
+        async with AsyncClient(node.url, http=httpx.AsyncClient(transport=httpx.MockTransport(hang_once))) as client:
+            task = asyncio.create_task(client.pipe(topic, source()))
+            await hangs.wait()
+            task.cancel()
+            await asyncio.wait([task])
+        assert asyncio.all_tasks() == {asyncio.current_task()}
+
+    asyncio.run(main())
+    assert node.outcome(topic) == ([1], "cancelled: the writer was interrupted")

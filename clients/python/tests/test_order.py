@@ -1,0 +1,156 @@
+"""Publishes that are not awaited one by one, and how long they may take."""
+
+import asyncio
+import itertools
+import socket
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import httpx
+import pytest
+from adapters import PATIENT, Blocking
+from nodes import forward
+from repl_broker import AsyncClient, Client, RefusedError, ReplError, UnavailableError
+
+
+def together(node, publishes, through=forward):
+    """Starts all that `publishes` returns at once, behind a proxy. Returns their results and errors."""
+
+    async def proxy(request):
+        await asyncio.sleep(0)
+        return through(request)
+
+    async def main():
+        http = httpx.AsyncClient(transport=httpx.MockTransport(proxy))
+        async with AsyncClient(node.url, http=http, **PATIENT) as client:
+            return await asyncio.gather(*publishes(client), return_exceptions=True)
+
+    return asyncio.run(main())
+
+
+def test_publishes_are_stored_in_the_order_of_the_calls_through_retries(node, topic):
+    requests = itertools.count()
+
+    def lose_some(request):
+        number = next(requests) % 3
+        response = forward(request) if number else None
+        if number < 2:
+            raise httpx.ReadError("lost")
+        return response
+
+    def publishes(client):
+        yield from (client.publish(topic, number) for number in range(100))
+        yield client.publish_all([(f"{topic}:other", 0), (topic, 100)])
+        yield client.publish_batch(topic, [101, 102])
+        yield client.publish(topic, 103, end=True)
+
+    results = together(node, publishes, lose_some)
+    assert node.values(topic) == [*range(104)]
+    assert [each.seq for each in results[:100]] == [*range(1, 101)]
+    assert next(requests) < 30
+
+
+@pytest.mark.parametrize(("value", "kind"), [("x" * 70_000, RefusedError), (1j, TypeError)], ids=["refused", "no JSON"])
+def test_a_failure_spares_later_publishes_but_not_the_end_behind_them(node, topic, value, kind):
+    values = [0, 1, value, 3, "end"]
+    results = together(node, lambda client: [client.publish(topic, each, end=each == "end") for each in values])
+    assert [isinstance(each, kind) for each in results] == [False, False, True, False, True]
+    assert node.values(topic) == [0, 1, 3]
+
+
+def test_publishes_that_pass_a_proxy_alone_pass_it_together(node, topic):
+    def limit(request):
+        return httpx.Response(413) if len(request.content) > 200 else forward(request)
+
+    together(node, lambda client: [client.publish(topic, number) for number in range(20)], limit)
+    assert node.values(topic) == [*range(20)]
+
+
+def test_the_next_publish_takes_over_from_one_that_is_cancelled(node, topic):
+    async def main():
+        async with AsyncClient(node.url, **PATIENT) as client:
+            tasks = [asyncio.create_task(client.publish(topic, number, end=number == 2)) for number in range(3)]
+            await asyncio.sleep(0)
+            tasks[0].cancel()
+            assert (await tasks[1]).seq == 1
+            with pytest.raises(ReplError, match="cancelled"):
+                await tasks[2]
+            # Now the caller knows of the hole.
+            await client.publish(topic, 3, end=True)
+
+    asyncio.run(main())
+    assert node.values(topic) == [1, 3]
+
+
+def test_a_thread_does_not_overtake_one_that_retries(node, topic):
+    has_failed, is_behind = threading.Event(), threading.Event()
+
+    def fail_once(request):
+        if has_failed.is_set():
+            return forward(request)
+        has_failed.set()
+        is_behind.wait()
+        return httpx.Response(503, headers={"Retry-After": "1"})
+
+    def second():
+        has_failed.wait()
+        is_behind.set()
+        client.publish(topic, 2)
+
+    http = httpx.Client(transport=httpx.MockTransport(fail_once))
+    with Client(node.url, http=http) as client, ThreadPoolExecutor() as threads:
+        threads.submit(second)
+        client.publish(topic, 1)
+    assert node.values(topic) == [1, 2]
+
+
+def test_a_publish_from_within_another_does_not_wait_for_it(node, topic):
+    responses = itertools.count()
+    with Blocking(node.url, lambda _: next(responses) or client.publish(topic, "inner")) as client:
+        client.publish(topic, "outer")
+    assert node.values(topic) == ["outer", "inner"]
+
+
+# A node has half a day for each answer, so these would hang if only `timeout` counted.
+ENDLESS = 43_200
+
+
+@pytest.fixture
+def hanging():
+    """The URL of something that takes connections, and never answers."""
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        yield f"http://127.0.0.1:{listener.getsockname()[1]}"
+
+
+@pytest.mark.parametrize("method", ["publish_batch", "pipe"])
+def test_patience_ends_the_wait_for_a_node_that_hangs(connect, hanging, method):
+    with pytest.raises(UnavailableError, match="timeout"):
+        getattr(connect(hanging, timeout=ENDLESS), method)("news", [1], patience=0.3)
+
+
+def test_a_node_that_hangs_leaves_patience_for_the_next(connect, node, hanging, topic, monkeypatch):
+    monkeypatch.setattr("random.shuffle", lambda _: None)
+    connect([hanging, node.url], timeout=ENDLESS).publish(topic, 1, patience=8)
+    assert node.values(topic) == [1]
+
+
+def test_patience_ends_a_request_that_no_timeout_of_httpx_ends():
+    released = threading.Event()
+    http = httpx.Client(transport=httpx.MockTransport(lambda _: released.wait()))
+    with Client("http://broker.invalid", http=http) as client, pytest.raises(UnavailableError, match="timeout"):
+        client.publish("news", 1, patience=0.1)
+    released.set()
+
+
+def test_patience_ends_the_wait_for_a_token_and_for_earlier_publishes(node):
+    async def main():
+        async with AsyncClient(node.url, token=asyncio.Event().wait) as client:
+            with pytest.raises(UnavailableError, match="no-way"):
+                await client.publish("news", 1, patience=0.1)
+            first = asyncio.create_task(client.publish("news", 1, patience=ENDLESS))
+            await asyncio.sleep(0)
+            with pytest.raises(UnavailableError, match="timeout"):
+                await client.publish("news", 2, patience=0.1)
+            first.cancel()
+
+    asyncio.run(main())
