@@ -14,12 +14,15 @@ use serde_json::value::RawValue;
 
 use super::Cut;
 pub use crate::compat::frame::*;
-use crate::domain::{Cursor, Epoch, MemberData, Message, Timestamp, TopicName, UserId};
+use crate::domain::{Cursor, Epoch, MemberData, Message, Position, Timestamp, TopicName, UserId};
 use crate::mercure::Update;
 use crate::state::{PresentUser, Roster, RosterChange};
 
 /// Keeps proxies from closing a quiet stream. Clients ignore it.
 pub const COMMENT: &str = ":\n";
+
+/// A comment that stands for the last part of an event in a raw stream. Its position follows.
+const LAST_PART: &str = ": parts up to ";
 
 /// Payload format: the content of a message's `data:` field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -218,6 +221,12 @@ pub(crate) fn message_as(message: &Message, epoch: Epoch, encoding: Encoding, ou
     {
         return Cut::Ended { reason, cause: (value != "null").then(|| unquoted(value).into_owned()) }.encode(out);
     }
+    if encoding == Encoding::Raw
+        && let Some(part) = message.headers.part()
+    {
+        let last = part.is_last().then(|| format!("{LAST_PART}{}\n", message.position.get()));
+        return out.push_str(last.as_deref().unwrap_or(COMMENT));
+    }
     if is_text && message.end && value == "null" {
         // It only marks the end. Pages would show the word, and SDKs fail on it.
         out.push_str(COMMENT);
@@ -239,6 +248,16 @@ pub(crate) fn message_as(message: &Message, epoch: Epoch, encoding: Encoding, ou
     if message.end && matches!(encoding, Encoding::Value | Encoding::Text) {
         control(&Control::End { topic: &message.topic }, id, out);
     }
+}
+
+/// The first last part among the events of a raw stream: its position, and where its line ends.
+pub(crate) fn last_part_in(events: &[u8]) -> Option<(Position, usize)> {
+    let mut end = 0;
+    events.split_inclusive(|byte| *byte == b'\n').find_map(|line| {
+        end += line.len();
+        let position = std::str::from_utf8(line.strip_prefix(LAST_PART.as_bytes())?).ok()?.trim_end().parse().ok()?;
+        Some((Position::new(position), end))
+    })
 }
 
 /// Encodes a control event. A client that reconnects after it resumes from `id`.
@@ -270,7 +289,7 @@ pub(super) fn json_line(out: &mut String, write: impl FnOnce(&mut String)) {
 }
 
 /// The text of a JSON string, with U+FFFD for each half of a surrogate pair. Other JSON stays as it is.
-fn unquoted(json: &str) -> Cow<'_, str> {
+pub(crate) fn unquoted(json: &str) -> Cow<'_, str> {
     struct Lossy;
 
     impl Visitor<'_> for Lossy {

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use sha2::{Digest, Sha256};
 use thiserror::Error;
 
-use super::{Cursor, Epoch, JsonError, JsonText, Position, Seq, Timestamp, TopicName};
+use super::{Cursor, Epoch, JsonError, JsonText, Part, Position, Seq, Timestamp, TopicName};
 
 /// An SSE event name chosen by a publisher: 1 to 255 bytes without control characters, not `open` or `error`, and not
 /// starting with `repl.`. It can't contain CR, LF or NUL, so it can't forge a field of the stream.
@@ -129,6 +129,12 @@ impl Headers {
     /// The inverse of [`Self::for_cut`].
     pub(crate) fn cut_reason(&self) -> Option<String> {
         self.to_map().remove(Self::CUT)
+    }
+
+    pub(crate) fn part(&self) -> Option<Part> {
+        // Most messages are none, and their headers need no parsing.
+        let headers = self.as_str().contains(Part::HEADER).then(|| self.to_map())?;
+        Part::parse(headers.get(Part::HEADER)?)
     }
 
     /// The headers of the message that records a presence join or leave in the Mercure hub's topic.

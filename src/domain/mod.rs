@@ -35,6 +35,7 @@ mod json;
 mod lookup_hash;
 mod message;
 mod origin_pattern;
+mod part;
 mod pattern;
 mod pattern_index;
 mod timestamp;
@@ -56,6 +57,7 @@ pub use message::{
 };
 pub(crate) use message::{EventTypeAndEndOfTopic, KeyScope};
 pub(crate) use origin_pattern::OriginPattern;
+pub(crate) use part::Part;
 // A selection is a subscription's topic names and patterns.
 pub use pattern::{Pattern, PatternError, Selection};
 pub(crate) use pattern_index::PatternIndex;

@@ -87,6 +87,35 @@ test("the AI SDK's useChat", {skip: noBrowser || NO_PACKAGES, timeout}, async (t
     await shows(answer.text, 'error')
   })
 
+  await t.test('shows a new answer after Retry and after an edit, also after a reload', async () => {
+    const first = await ask()
+    first.cut()
+    page.once('dialog', (dialog) => dialog.accept('Tell another'))
+    for (const [name, words] of [['Retry', 3], ['Edit', 5]]) {
+      await page.getByRole('button', {name}).click()
+      const answer = await provider.nextAnswer()
+      answer.say(words)
+      answer.finish()
+      await shows(answer.text, 'ready')
+      await page.reload()
+      await shows(answer.text, 'ready')
+    }
+    assert.deepEqual(await page.locator('.user').allTextContents(), ['Tell another'])
+  })
+
+  await t.test('shows one answer if a question is sent twice, and stops the other model', async () => {
+    const answer = await ask()
+    await page.evaluate(async () => {
+      await fetch(`/answers/${sessionStorage.answer}`, {method: 'POST', body: `{"messages": ${sessionStorage.chat}}`})
+    })
+    const other = await provider.nextAnswer()
+    other.say(1, 'other')
+    await until('the abort of the model', () => other.isClosed)
+    answer.say(5)
+    answer.finish()
+    await shows(answer.text, 'ready')
+  })
+
   await t.test('reports an error when the writer has died, also after a reload', async () => {
     const answer = await ask()
     await server.close()
@@ -94,7 +123,7 @@ test("the AI SDK's useChat", {skip: noBrowser || NO_PACKAGES, timeout}, async (t
     await serve()
     await page.reload()
     await shows(answer.text, 'streaming')
-    const id = await page.evaluate(() => JSON.parse(sessionStorage.chat).at(-1).id)
+    const id = await page.evaluate(() => sessionStorage.answer)
     await run(`repl topic set answers:${id} --end-after 1s`).waitForSuccess()
     await shows(answer.text, 'error')
   })

@@ -4,6 +4,7 @@ use std::io::Write;
 use std::process::{Command, Stdio};
 
 use reqwest::Method;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, Response, Subscriber, wait_until, with_timeout};
@@ -155,34 +156,57 @@ async fn a_retry_after_a_deletion_is_refused() {
     publish("other?ageMs=300000").await.expect(201);
 }
 
+/// See tests/answers/README.md.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct Case {
+    name: String,
+    before: Vec<Value>,
+    events: Vec<String>,
+    fill: (String, usize),
+    rest: String,
+    outcome: String,
+    read: Option<usize>,
+    cause: String,
+    messages: Option<usize>,
+}
+
 #[tokio::test]
-async fn events_from_a_shell_are_read_back_as_they_were_sent() {
+async fn a_shell_writes_the_cases_of_all_writers() {
     let cluster = Cluster::with(1, &["--auto-create"]).await;
-    let too_large = format!("data: a\n\ndata: {}\n\n", "x".repeat(70_000));
-    for (topic, input, code, last) in [
-        (
-            "whole",
-            "event: delta\ndata: {\"a\":1}\n\ndata: [DONE]\n\n".to_owned(),
-            0,
-            r#"event: delta|data: {"a":1}|data: [DONE]"#,
-        ),
-        ("cut", "data: a\n\ndata: b".to_owned(), 1, "data: a|event: error|failed"),
-        ("refused", too_large, 1, "event: error|failed"),
-    ] {
+    let cases: Vec<Case> = serde_json::from_str(include_str!("../answers/cases.json")).expect("cases");
+    for (number, case) in cases.into_iter().enumerate() {
+        let (name, topic, fill) = (&case.name, format!("case:{number}"), case.fill.0.repeat(case.fill.1));
+        let events: Vec<_> = case.events.iter().map(|event| event.replace('…', &fill) + "\n\n").collect();
+        if !case.before.is_empty() {
+            cluster.publish_lines(&topic, &case.before).await.expect(201);
+        }
+        let input = events.concat() + &case.rest;
         let mut command = Command::new(env!("CARGO_BIN_EXE_repl"));
-        command
-            .env_clear()
-            .args(["pub", topic, "--sse", "--server", cluster.url(0)])
-            .stdin(Stdio::piped())
-            .stderr(Stdio::piped());
+        command.env_clear().args(["pub", &topic, "--sse", "--server", cluster.url(0)]);
         let run = move || {
-            let mut child = command.spawn().expect("it runs");
+            let mut child = command.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it runs");
             child.stdin.take().expect("a pipe").write_all(input.as_bytes()).expect("written");
             child.wait_with_output().expect("it ends")
         };
         let output = tokio::task::spawn_blocking(run).await.expect("no panic");
-        assert_eq!(output.status.code(), Some(code), "{output:?}");
-        let events = read(cluster.open_raw(topic, "").await).await;
-        assert!(events.ends_with(last), "{topic}: {events}");
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some((case.outcome != "whole").into()), "{name}: {error}");
+        let stored = cluster.client.get(cluster.url(0), &format!("/topics/{topic}")).await.json()["messages"].take();
+        if let outcome @ ("lost" | "already-ended") = case.outcome.as_str() {
+            assert!(error.contains(&outcome.replace('-', " ")) && stored == case.before.len(), "{name}: {error}");
+            continue;
+        }
+        assert!(case.messages.is_none_or(|messages| stored == messages), "{name}: {stored}");
+        let text = with_timeout("the stream ends", cluster.open_raw(&topic, "").await.text()).await.expect("a body");
+        let text: String = text.split_inclusive('\n').filter(|line| line.starts_with(['d', 'e', '\n'])).collect();
+        let expected = events[..case.read.unwrap_or(events.len())].concat();
+        let end = text.strip_prefix(&expected).expect(name);
+        if case.outcome == "whole" {
+            assert_eq!(end, "", "{name}");
+        } else {
+            assert!(end.starts_with("event: error") && end.contains(&case.cause), "{name}: {end}");
+            assert!(error.contains(&case.cause), "{name}: {error}");
+        }
     }
 }

@@ -35,24 +35,6 @@ export interface PublishOptions extends MessageOptions {
   readonly latest?: boolean
 }
 
-/**
- * Creates a function that returns what `encode` does. If that throws, so does an `end` of the same topic in the same
- * tick: its caller can't know of the hole yet.
- */
-export function createEndGuard(): (topic: string, end: boolean | undefined, encode: () => string) => string {
-  const errors = new Map<string, unknown>()
-  return (topic, end, encode) => {
-    if (end && errors.has(topic)) throw errors.get(topic)
-    try {
-      return encode()
-    } catch (error) {
-      errors.set(topic, error)
-      void Promise.resolve().then(() => errors.delete(topic))
-      throw error
-    }
-  }
-}
-
 export function topicPath(topic: string): string {
   return `/topics/${encodeURIComponent(topic)}`
 }

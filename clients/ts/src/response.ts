@@ -6,6 +6,7 @@ import {RefusedError, type ReplError} from './error.js'
 import {internals} from './internals.js'
 import type {Message} from './message.js'
 import type {StreamEvent} from './parser.js'
+import {createJoiner, textOf} from './parts.js'
 import {topicPath} from './publish.js'
 import {retry} from './retry.js'
 import {abortable, sleep} from './signal.js'
@@ -13,8 +14,12 @@ import {abortable, sleep} from './signal.js'
 /** Unread bytes at which the connection is paused. */
 const UNREAD_BYTES_MAX = 64 * 1024
 
-/** `X-Accel-Buffering` is for a route that returns the response from behind nginx. */
-const HEADERS = {'Content-Type': 'text/event-stream', 'Cache-Control': 'no-store', 'X-Accel-Buffering': 'no'}
+/** As a node's, for a route that returns the response from behind compression or nginx, which would hold it back. */
+const HEADERS = {
+  'Content-Type': 'text/event-stream',
+  'Cache-Control': 'no-store, no-transform',
+  'X-Accel-Buffering': 'no',
+}
 
 /** Keeps the connection of a route alive. With a blank line after it, some SDKs would see an event. */
 const COMMENT = ':\n'
@@ -92,6 +97,7 @@ export async function response(
  */
 async function copy(context: Context, topic: string, patienceMs: number, {write, signal}: Output): Promise<void> {
   const {clock, nodes, tokens, backoffMs, user} = context
+  const join = createJoiner()
   let after = 'earliest'
   let hasEnded = false
   let connection: Connection | undefined
@@ -110,8 +116,10 @@ async function copy(context: Context, topic: string, patienceMs: number, {write,
         stopWatching()
         const message = parse(data) as Message
         const reason = message.end && message.headers['repl.end']
+        const whole = join(message)
         if (reason) failure = incomplete(reason, reason === 'idle' ? 'The writer fell silent.' : message.value)
-        else text += encode(message)
+        else if (whole === 'gap') failure = incomplete('gap', 'Messages are missing.')
+        else if (whole !== 'incomplete') text += encode(whole)
         after = id
         hasEnded = !!message.end
       } else if (type === 'repl.gap' || type === 'repl.end') failure = incomplete('gap', 'Messages are missing.')
@@ -197,7 +205,7 @@ function watchForWriter(
 /** A message as `format=raw` has it. */
 function encode({id, type, value, end}: Message): string {
   if (end && value === null) return ''
-  const data = (typeof value === 'string' ? value : JSON.stringify(value)).replace(/\r\n|\r|\n/g, '\ndata: ')
+  const data = textOf(value).replace(/\r\n|\r|\n/g, '\ndata: ')
   return `${type ? `event: ${type}\n` : ''}id: ${id}\ndata: ${data}\n\n`
 }
 

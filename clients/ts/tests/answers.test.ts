@@ -1,3 +1,5 @@
+import {readFileSync} from 'node:fs'
+
 import {describe, expect, test} from 'vitest'
 
 import {
@@ -12,7 +14,7 @@ import {
 } from '../src/index.js'
 import type {Client, Message} from '../src/index.js'
 import {FakeClock} from './support/clock.js'
-import {startNode, startNodes, until} from './support/cluster.js'
+import {leaderOf, startNode, startNodes, until} from './support/cluster.js'
 import {MockServer, message, open} from './support/mock-server.js'
 import {revoke, sign, startClient, startNodeWithAuth, writer} from './support/tokens.js'
 
@@ -44,7 +46,76 @@ function provider() {
   return {source: new Response(body), state, send, cut: () => controller.error(new Error('terminated'))}
 }
 
+/** See tests/answers/README.md. */
+interface Case {
+  name: string
+  before?: {value: unknown; key?: string; end?: boolean}[]
+  events: string[]
+  fill?: [string, number]
+  rest?: string
+  outcome: string
+  read?: number
+  cause?: string
+  messages?: number
+}
+
+const CASES: Case[] = JSON.parse(readFileSync(new URL('../../../tests/answers/cases.json', import.meta.url), 'utf8'))
+
 describe('pipe', () => {
+  test('writes the cases of all writers', async () => {
+    const {url} = await startNode('--auto-create')
+    const client = createClient({url})
+    for (const {name, before = [], fill, rest = '', outcome, read, cause = '', messages, ...source} of CASES) {
+      const topic = `case:${CASES.findIndex((each) => each.name === name)}`
+      const events = source.events.map((event) => `${event.replace('…', fill?.[0].repeat(fill[1]) ?? '')}\n\n`)
+      for (const {value, ...options} of before) await client.publish(topic, value, options)
+      const piped = pipe(client, topic, new Response(events.join('') + rest))
+      if (outcome === 'failed') await expect(piped, name).rejects.toThrow(cause)
+      else expect(await piped, name).toEqual(outcome === 'whole' ? {stopped: false} : {stopped: true, reason: outcome})
+      const count = (await getTopic(client, topic))?.messages
+      if (messages) expect(count, name).toBe(messages)
+      if (outcome === 'lost' || outcome === 'already-ended') {
+        expect(count, name).toBe(before.length)
+        continue
+      }
+      for (const reader of [await response(client, topic), await fetch(`${url}/topics/${topic}/sse?format=raw`)]) {
+        const [text, expected] = [await eventsOf(reader), events.slice(0, read).join('')]
+        expect(text.startsWith(expected), name).toBe(true)
+        const end = text.slice(expected.length)
+        if (outcome === 'whole') expect(end, name).toBe('')
+        else expect(errorOf(end), name).toMatchObject({reason: 'failed', message: expect.stringContaining(cause)})
+      }
+    }
+  })
+
+  test('stores one whole answer of three writers, for each of 100 topics, while the leader is killed', async () => {
+    const nodes = await startNodes('--auto-create')
+    const connect = (): Client => createClient({url: nodes.map(({url}) => url)})
+    const [reader, writers, leader] = [connect(), [connect(), connect(), connect()], await leaderOf(nodes)]
+    const wordsOf = (writer: number): string[] =>
+      Array.from({length: 20}, (_, n) => (n < 8 ? `${n}` : `${writer}-${n}`))
+    const killed = until('a first piece', () => getTopic(reader, 'answer:0')).then(() => leader.kill())
+    async function* model(writer: number) {
+      for (const word of wordsOf(writer)) {
+        if (word === '5') await killed
+        yield word
+      }
+    }
+    const answer = async (topic: string): Promise<void> => {
+      const results = await Promise.all(writers.map((client, n) => pipe(client, topic, model(n))))
+      expect(results.filter(({reason}) => reason === 'lost')).toHaveLength(2)
+      const words = wordsOf(results.findIndex(({stopped}) => !stopped))
+      expect(await eventsOf(await response(reader, topic))).toBe(words.map((word) => `data: ${word}\n\n`).join(''))
+    }
+    await Promise.all(Array.from({length: 100}, (_, n) => answer(`answer:${n}`)))
+  })
+
+  test('stores a large value as one message if the node takes it', async () => {
+    const client = createClient({url: (await startNode('--auto-create', '--message-bytes-max', '1MiB')).url})
+    await pipe(client, 'answer', new Response(`data: ${TOO_LARGE}\n\n`))
+    expect(await stored(client)).toHaveLength(2)
+  })
+
   test("stores a provider's events, and response returns them as a raw stream does", async () => {
     const {url} = await startNode('--auto-create')
     const client = createClient({url})
@@ -86,15 +157,7 @@ describe('pipe', () => {
     }
     const cases: [Response | AsyncIterable<unknown>, string[], string][] = [
       [new Response('data: a\n\n', {status: 429}), [], 'status 429'],
-      [new Response('{"text": "not a stream"}'), [], 'no events'],
-      [new Response('data: a\n\ndata: b'), ['a'], 'within an event'],
-      [new Response('data: a\n\nevent: b\n'), ['a'], 'within an event'],
-      [new Response('data: a\n\nevent: error\ndata: overloaded\n\ndata: b\n\n'), ['a'], 'overloaded'],
-      [new Response('data: a\n\ndata: {"error": "overloaded"}\n\n'), ['a'], 'overloaded'],
-      [new Response(`data: a\n\ndata: ${TOO_LARGE}\n\ndata: b\n\n`), ['a'], 'too-large'],
-      [new Response('event: message_start\ndata: a\n\n'), ['a'], 'last event'],
-      [new Response('data: {"choices":[{}]}\n\n'), ['{"choices":[{}]}'], 'last event'],
-      [new Response('data: {"type":"text-start"}\n\n'), ['{"type":"text-start"}'], 'last event'],
+      [new Response('data: a\n\nevent: open\ndata: b\n\ndata: c\n\n'), ['a'], 'open'],
       [new Response('data: a\n\n').body as unknown as AsyncIterable<unknown>, [], 'not its body'],
       [throwing(), ['a'], 'no credit'],
     ]
@@ -140,6 +203,8 @@ describe('pipe', () => {
     const client = await connect()
     const {source, send, state} = provider()
     const piped = pipe(client, 'answer', source)
+    send('data: early\n\n')
+    for await (const _ of client.subscribe('answer', {from: 'earliest'})) break
     await client.publish('answer', 'stop', {end: true})
     send('data: late\n\n')
     expect(await piped).toEqual({stopped: true})
@@ -148,6 +213,24 @@ describe('pipe', () => {
 })
 
 describe('response', () => {
+  test("keeps compression and proxies from holding it back, as a node's stream does", async () => {
+    const {url} = await startNode('--auto-create')
+    const client = createClient({url})
+    await client.publish('answer', null, {end: true})
+    const [ours, nodes] = [await response(client, 'answer'), await fetch(`${url}/topics/answer/sse?format=raw`)]
+    for (const name of ['Cache-Control', 'X-Accel-Buffering'])
+      expect(ours.headers.get(name)).toBe(nodes.headers.get(name))
+  })
+
+  test('has nothing of an event whose writer stops among its parts', async () => {
+    const {url} = await startNode('--auto-create')
+    const client = createClient({url})
+    await client.publish('answer', 'half', {headers: {'repl.part': '1/2'}})
+    await client.publish('answer', 'stop', {end: true})
+    for (const reader of [await response(client, 'answer'), await fetch(`${url}/topics/answer/sse?format=raw`)])
+      expect(await eventsOf(reader)).toBe('data: stop\n\n')
+  })
+
   test('ends with an error if no writer comes', async () => {
     const client = await connect()
     const body = JSON.stringify({autoCreate: true, endAfterSeconds: 1})
@@ -220,6 +303,15 @@ describe('response', () => {
 })
 
 describe('a publisher', () => {
+  test('halves a batch that a proxy refuses for its size', async () => {
+    const {url} = await startNode('--auto-create')
+    const limited: typeof fetch = async (url, init) =>
+      `${init?.body}`.length > 10_000 ? new Response(null, {status: 413}) : fetch(url, init)
+    const publisher = createPublisher(createClient({url, fetch: limited}), 'rows', {stopOnFailure: true})
+    const results = await Promise.all(Array.from({length: 50}, () => publisher.publish('x'.repeat(2_000))))
+    expect(results.map(({seq}) => seq)).toEqual(results.map((_, n) => n + 1))
+  })
+
   test('with stopOnFailure stores nothing after a refused piece', async () => {
     const client = await connect()
     const publisher = createPublisher(client, 'answer', {stopOnFailure: true})

@@ -1,9 +1,9 @@
 //! Commands that connect to a server as clients: `repl pub`, `sub`, `topic`, `policy`, `presence`, `revocation`,
 //! `top` and `check`.
 
+mod answer;
 mod check;
 mod cursor_file;
-mod events;
 mod input;
 mod lines;
 mod policy;

@@ -1,20 +1,19 @@
 //! `repl pub`: publishes messages. Each is stored exactly once, even if it has to be sent again.
 
 use std::collections::BTreeMap;
-use std::io::Read;
 use std::path::Path;
 
-use anyhow::{Context, anyhow, ensure};
+use anyhow::{Context, anyhow};
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use serde::Serialize;
 use serde_json::Value;
 use serde_json::value::{RawValue, to_raw_value};
-use tokio::sync::mpsc::{self, Receiver};
+use tokio::sync::mpsc::Receiver;
 use uuid::Uuid;
 
-use super::input::{self, BATCH_BYTES_MAX, BATCH_LINES_MAX, Line, READ_AHEAD_LINES, read_lines, read_whole};
-use super::{events, read, route};
-use crate::api::messages::{BatchBody, BatchMessage};
+use super::input::{self, BATCH_BYTES_MAX, BATCH_LINES_MAX, Line, read_lines, read_whole};
+use super::{answer, read, route};
+use crate::api::messages::BatchBody;
 use crate::cli::arguments::{file, option, switch};
 use crate::cli::exit::UsageError;
 use crate::cli::output::{is_json, pluralize};
@@ -119,53 +118,19 @@ pub(super) async fn run(matches: &ArgMatches, client: &Client) -> anyhow::Result
     }
     let input = input::open(matches)?;
     if matches.get_flag("sse") {
-        publish_answer(matches, client, &route, &template, input).await?;
+        answer::write(client, &route, input, is_json(matches)).await?;
     } else {
-        publish_all(matches, client, &route, &template, read_lines(input, template.is_text), |_| Ok(())).await?;
+        publish_all(matches, client, &route, &template, read_lines(input, template.is_text)).await?;
     }
     Ok(String::new())
 }
 
-/// Publishes Server-Sent Events, and ends the topic: as failed, unless it has them all.
-async fn publish_answer(
-    matches: &ArgMatches,
-    client: &Client,
-    route: &str,
-    template: &Template,
-    input: Box<dyn Read + Send>,
-) -> anyhow::Result<()> {
-    let line = |number, message: Value| Line { number, text: Ok(message.to_string()) };
-    let (sender, lines) = mpsc::channel(READ_AHEAD_LINES);
-    let reading = std::thread::spawn(move || {
-        let mut numbers = 1..;
-        events::read(input, |message| sender.blocking_send(line(numbers.next().unwrap_or_default(), message)).is_ok())
-    });
-    let mut last_seq = 0;
-    // A publish may create the topic anew. An inbox doesn't show its `seq`.
-    let mut check = |stored: &Value| {
-        let BatchMessage { seq, .. } = read(client, stored)?;
-        ensure!(std::mem::replace(&mut last_seq, seq) < seq || seq == 0, "the topic was deleted with the first pieces");
-        Ok(())
-    };
-    let published = publish_all(matches, client, route, template, lines, &mut check).await;
-    let answer = match &published {
-        Ok(()) => reading.join().unwrap_or_else(|_| Err("can't read the input".to_owned())),
-        Err(_) => Err("a piece could not be stored".to_owned()),
-    };
-    let ended = publish(client, route, vec![template.encode(line(0, events::final_message(&answer)))]).await;
-    published?;
-    ended.context("can't end the topic")?.iter().try_for_each(check)?;
-    answer.map_err(|cause| anyhow!("the answer is incomplete, and its topic was ended as failed: {cause}"))
-}
-
-/// `check` gets the server's result for each message.
 async fn publish_all(
     matches: &ArgMatches,
     client: &Client,
     route: &str,
     template: &Template,
     mut lines: Receiver<Line>,
-    mut check: impl FnMut(&Value) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
     let mut published = 0;
     let is_one_batch = template.mode == InputMode::Addressed && !matches.get_flag("batches");
@@ -182,7 +147,6 @@ async fn publish_all(
         let stored = publish(client, route, batch).await;
         let stored = stored.map_err(|error| with_progress(error, published))?;
         published += messages;
-        stored.iter().try_for_each(&mut check)?;
         if is_json(matches) {
             stored
                 .iter()
@@ -193,7 +157,7 @@ async fn publish_all(
 }
 
 /// Says how much was published before an error.
-fn with_progress(error: anyhow::Error, published: usize) -> anyhow::Error {
+pub(super) fn with_progress(error: anyhow::Error, published: usize) -> anyhow::Error {
     // Without a refusal, the last batch may have been stored.
     let is_certain = error
         .downcast_ref::<ClientError>()
@@ -211,7 +175,7 @@ fn file_name_error(value: &str) -> Option<UsageError> {
     is_file.then(|| UsageError::new(format!("{value} is a file, not a message: did you mean `--file {value}`?")))
 }
 
-async fn publish(client: &Client, route: &str, batch: Vec<Line>) -> anyhow::Result<Vec<Value>> {
+pub(super) async fn publish(client: &Client, route: &str, batch: Vec<Line>) -> anyhow::Result<Vec<Value>> {
     let refused = |number: u64| format!("can't publish line {number}");
     let (numbers, texts): (Vec<_>, Vec<_>) = batch.into_iter().map(|line| (line.number, line.text)).unzip();
     let mut body = String::new();

@@ -85,8 +85,8 @@ impl Events {
 }
 
 impl Chunks for Events {
-    /// `None`: the stream has ended, the server stops, or the replay limit was reached. It always ends
-    /// between two events, since chunks hold whole events. If the future is dropped, its events are lost.
+    /// `None`: the stream has ended, the server stops, or the replay limit was reached. It ends between two
+    /// events, unless it is broken. If the future is dropped, its events are lost.
     async fn next(&mut self, connection: Option<&Arc<dyn Sink>>) -> Option<Chunk> {
         if self.gzip.as_ref().is_some_and(|gzip| gzip.is_finished()) {
             return None;
@@ -94,9 +94,13 @@ impl Chunks for Events {
         let compressing = self.gzip.as_ref().zip(connection).map(|(gzip, connection)| gzip.sink(connection));
         let plain = self.next_plain(compressing.as_ref().or(connection)).await;
         let Some(gzip) = &self.gzip else { return plain };
-        let Some(plain) = plain else { return Some(gzip.finish()) };
+        let Some(plain) = plain else { return (!self.is_broken()).then(|| gzip.finish()) };
         let Encoded { chunk, fresh_bytes } = gzip.encode(&plain);
         self.compressed_bytes += fresh_bytes;
         Some(chunk)
+    }
+
+    fn is_broken(&self) -> bool {
+        self.stream.is_within_event()
     }
 }

@@ -23,7 +23,6 @@ mod socket;
 mod sse_writer;
 mod stream_socket;
 
-use std::convert::Infallible;
 use std::error::Error;
 use std::io;
 use std::net::SocketAddr;
@@ -146,6 +145,9 @@ pub(super) enum ServiceResponse<S> {
 pub(super) trait Chunks: Send + 'static {
     /// `None` at the end. Until it returns, chunks may also be sent straight to `connection`.
     fn next(&mut self, connection: Option<&Arc<dyn Sink>>) -> impl Future<Output = Option<Chunk>> + Send;
+
+    /// After the end: whether the body is incomplete, so that the connection must break.
+    fn is_broken(&self) -> bool;
 }
 
 impl<S: Chunks> ServiceResponse<S> {
@@ -154,9 +156,9 @@ impl<S: Chunks> ServiceResponse<S> {
         match self {
             Self::Complete(response) => response,
             Self::Stream(response) => response.map(|chunks| {
-                Body::from_stream(stream::unfold(chunks, async |mut chunks| {
-                    let chunk = chunks.next(None).await?;
-                    Some((Ok::<_, Infallible>(chunk.sse_bytes()), chunks))
+                Body::from_stream(stream::try_unfold(chunks, async |mut chunks| match chunks.next(None).await {
+                    None if chunks.is_broken() => Err(io::Error::other("the stream stops within an event")),
+                    chunk => Ok(chunk.map(|chunk| (chunk.sse_bytes(), chunks))),
                 }))
             }),
         }

@@ -125,3 +125,42 @@ async fn a_page_whose_rows_are_deleted_while_it_is_loaded_is_planned_again() {
     let page = interrupt(api.get("/topics/a/messages?limit=2"), evict(10)).await;
     assert_eq!([page.at("/messages/0/seq"), page.at("/messages/1/seq")], [91, 92]);
 }
+
+/// A topic with an event in 20 parts, of which the first ends within a CRLF, and with another message among them.
+async fn with_parts() -> (Api, String) {
+    let api = Api::with_topics(&["a"]).await;
+    let part = |number: usize| {
+        let value = ["a\r", "\nb"].get(number - 1).unwrap_or(&"c");
+        format!("{}\n", json!({ "value": value, "type": "tool", "headers": { "repl.part": format!("{number}/20") } }))
+    };
+    assert_eq!(api.post_lines("/topics/a", (1..=10).map(part).collect::<String>()).await.code(), "");
+    let between = api.post("/topics/a", r#"{"value":"between"}"#).await.at("/id").as_str().expect("an id").to_owned();
+    assert_eq!(api.post_lines("/topics/a", (11..=20).map(part).collect::<String>()).await.code(), "");
+    assert_eq!(api.post("/topics/a", r#"{"value":"last","end":true}"#).await.code(), "");
+    api.checkpoint().await;
+    (api, between)
+}
+
+#[tokio::test]
+async fn a_raw_stream_that_resumes_among_parts_gets_the_whole_event_or_a_gap() {
+    let (api, between) = with_parts().await;
+    let read = async || {
+        let body = api.get_raw(&format!("/topics/a/sse?format=raw&after={between}"), None).await.into_body();
+        let text = axum::body::to_bytes(body, usize::MAX).await.expect("a whole body");
+        let text = String::from_utf8_lossy(&text);
+        text.lines().filter(|line| line.starts_with(['d', 'e'])).collect::<Vec<_>>().join("|")
+    };
+    assert_eq!(read().await, format!("event: tool|data: a|data: b{}|data: last", "c".repeat(18)));
+    api.keep("a", 21).await;
+    let cut = read().await;
+    assert!(cut.starts_with("event: error|") && cut.contains(r#""reason":"gap""#) && !cut.contains("last"), "{cut}");
+}
+
+#[tokio::test]
+async fn a_raw_stream_breaks_if_parts_expire_while_it_sends_them() {
+    let (api, _) = with_parts().await;
+    let mut body = api.get_raw("/topics/a/sse?format=raw", None).await.into_body();
+    read_until(&mut body, "data: b").await;
+    api.keep("a", 2).await;
+    assert!(axum::body::to_bytes(body, usize::MAX).await.is_err());
+}

@@ -14,6 +14,7 @@ mod backlog;
 mod cache;
 mod control;
 mod hub;
+mod join;
 mod raw;
 mod registry;
 mod request;
@@ -34,6 +35,7 @@ use self::auth::{ActiveAuth, revocation};
 pub(super) use self::cache::FrameCache;
 use self::hub::HubStream;
 pub(crate) use self::hub::HubStreamRequest;
+use self::join::Join;
 pub(super) use self::registry::StreamRegistry;
 use self::registry::{Registration, SlowGuard};
 pub use self::registry::{StreamMetadata, StreamPhase, StreamStats, StreamView};
@@ -108,6 +110,8 @@ pub struct Stream {
     ends_with_topic: bool,
     /// For a raw stream: when it gives up if its topic has not been created.
     topic_due: Option<Instant>,
+    /// For a raw stream: the event that it sends in parts, before anything that is pending.
+    join: Option<Box<Join>>,
     /// Whether it has sent its last chunk.
     is_concluded: bool,
     /// When the stream ends, if it is moving to another node or is no longer authorized.
@@ -204,6 +208,7 @@ impl Node {
             hub,
             ends_with_topic: false,
             topic_due: None,
+            join: None,
             is_concluded: false,
             end: None,
         };
@@ -272,8 +277,8 @@ impl Stream {
         }
     }
 
-    /// The next chunk of complete events, never empty. `None` if the stream has ended, and the client should resume.
-    /// Not cancel-safe: if the future is dropped, drop the stream too.
+    /// The next chunk, never empty. Only a raw stream spreads an event over several. `None` if the stream has ended, and the client
+    /// should resume. Not cancel-safe: if the future is dropped, drop the stream too.
     pub async fn next(&mut self) -> Option<Chunk> {
         self.next_or_send(None).await
     }
@@ -284,11 +289,14 @@ impl Stream {
             if self.is_concluded {
                 return None;
             }
+            if let Some(join) = self.join.as_deref().copied() {
+                let Some(chunk) = Box::pin(self.continue_join(join)).await else { continue };
+                return Some(self.record_sent(chunk));
+            }
             if let Some(chunk) = self.take_pending() {
+                let chunk = self.up_to_join(chunk);
                 let chunk = self.up_to_cut(chunk);
-                self.last_sent = Instant::now();
-                self.registration.record_sent(chunk.as_ref().len(), self.position, self.last_sent);
-                return Some(chunk);
+                return Some(self.record_sent(chunk));
             }
             if self.reached_replay_limit() || self.end.is_some_and(|end| end <= Instant::now()) {
                 return self.conclude(&if self.reached_replay_limit() { Cut::ReplayLimit } else { Cut::Stopping });
@@ -318,6 +326,12 @@ impl Stream {
                 return self.conclude(&Cut::Unreadable);
             }
         }
+    }
+
+    fn record_sent(&mut self, chunk: Chunk) -> Chunk {
+        self.last_sent = Instant::now();
+        self.registration.record_sent(chunk.as_ref().len(), self.position, self.last_sent);
+        chunk
     }
 
     /// Takes all pending data as one chunk, so that nothing stays queued that a revocation would have to stop.

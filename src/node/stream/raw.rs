@@ -27,7 +27,8 @@ impl Stream {
         let was_concluded = std::mem::replace(&mut self.is_concluded, true);
         // Before that, its position doesn't say what it has sent.
         let has_begun = matches!(self.phase, Phase::History { .. } | Phase::Live);
-        if !self.is_raw() || was_concluded || has_begun && self.pending.is_empty() && self.has_topic_ended() {
+        let has_sent_all = has_begun && self.pending.is_empty() && !self.is_joining();
+        if !self.is_raw() || was_concluded || self.is_within_event() || has_sent_all && self.has_topic_ended() {
             return None;
         }
         Some(chunk(cut))

@@ -29,6 +29,7 @@ const FORMATS = {
 export class Provider {
   /** Commands that point the SDKs at this server. */
   exports = ''
+  url = ''
   /** @type {Answer[]} */
   #asked = []
 
@@ -41,6 +42,7 @@ export class Provider {
     await once(server.listen(0, '127.0.0.1'), 'listening')
     t.after(() => server.close().closeAllConnections())
     const url = `http://127.0.0.1:${server.address().port}`
+    provider.url = url
     provider.exports = `export MODEL=mock OPENAI_BASE_URL=${url}/v1 OPENAI_API_KEY=mock ANTHROPIC_BASE_URL=${url} ANTHROPIC_API_KEY=mock\n`
     return provider
   }
@@ -66,9 +68,9 @@ class Answer {
   }
 
   /** Sends numbered words, each as an event. */
-  say(count) {
+  say(count, stem = 'wörd') {
     for (let n = 0; n < count; n++) {
-      const word = `wörd${++this.#words}${this.#words % 7 === 0 ? '\n' : ' '}`
+      const word = `${stem}${++this.#words}${this.#words % 7 === 0 ? '\n' : ' '}`
       this.text += word
       this.#response.write(this.#format.piece(word))
     }
@@ -76,6 +78,11 @@ class Answer {
 
   finish() {
     this.#response.end(this.#format.tail)
+  }
+
+  /** Ends the response without its last events, as a proxy may. */
+  stop() {
+    this.#response.end()
   }
 
   /** Breaks the connection. */

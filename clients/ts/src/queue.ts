@@ -1,0 +1,198 @@
+import {RefusedError, ReplError} from './error.js'
+import type {ApiResponse, Request} from './http.js'
+import type {Acknowledgement} from './message.js'
+import {BATCH_LINES_MAX} from './publish.js'
+
+/** Small enough to pass a slow uplink before the request times out. */
+const BATCH_CHARS_MAX = 200_000
+
+/** A message to publish. */
+export interface Outgoing {
+  /** The message without its key. */
+  readonly json: string
+  readonly key: string | undefined
+  readonly end?: boolean | undefined
+  /** Whether only the newest value matters, so that its failure leaves no hole. */
+  readonly latest?: boolean | undefined
+  /** Called when it is acknowledged or has failed. */
+  onSettled?(): void
+}
+
+/** A message in a queue. */
+export interface Line {
+  /** Increases in the order of the calls. */
+  readonly number: number
+  readonly result: Promise<Acknowledgement>
+  isSent?: boolean
+  resolve(acknowledgement: Acknowledgement | Promise<Acknowledgement>): void
+  reject(error: unknown): void
+}
+
+/** The lines of one request. */
+export interface Batch<Entry> {
+  /** Those that have no result yet. */
+  readonly open: ReadonlySet<Entry & Line>
+  /** Aborts when none is left. */
+  readonly signal: AbortSignal
+  /** What an attempt sends: the lines that are open now. */
+  content(): Pick<Request, 'headers' | 'body'>
+}
+
+export interface QueueOptions<Entry> {
+  /** Sends a batch until a node responds. */
+  post(batch: Batch<Entry>): Promise<ApiResponse>
+  readonly batchMax?: number
+  /** Waits for more lines before the first batch. */
+  linger?(): Promise<void>
+  /** Whether all lines fail behind one that the broker hasn't stored. */
+  readonly stopOnFailure?: boolean | undefined
+  onIdle?(): void
+}
+
+/**
+ * The publishes to one topic, stored in the order of the calls. One request is in flight, and lines that wait for it
+ * form the next batch. If a line fails, so does an `end` that waits behind it.
+ */
+export interface Queue<Entry> {
+  readonly lines: ReadonlySet<Entry & Line>
+  /** How many of them wait for a batch. */
+  unsent: number
+  /** With `stopOnFailure`: why it has stopped. */
+  failure?: {readonly error: unknown}
+  add(entry: Entry): Entry & Line
+  /** Resolves when every line has its result. Rejects if it has stopped. */
+  flush(): Promise<void>
+}
+
+export function createQueue<Entry extends Outgoing>(options: QueueOptions<Entry>): Queue<Entry> {
+  const {post, batchMax = BATCH_LINES_MAX, linger, stopOnFailure, onIdle} = options
+  const lines = new Set<Entry & Line>()
+  /** Those that end the topic, and are not sent yet. */
+  const ends = new Set<Entry & Line>()
+  let count = 0
+  let sending: Promise<void> | undefined
+  /** Tells the batch in flight. */
+  let onSettled: ((line: Entry & Line) => void) | undefined
+
+  /** A final message goes alone: it may need a right that the others don't, and waits for their results. */
+  const nextBatch = (): (Entry & Line)[] => {
+    const batch: (Entry & Line)[] = []
+    let chars = 0
+    for (const line of lines) {
+      chars += line.json.length
+      if (batch[0] && (batch[0].end || line.end || chars > BATCH_CHARS_MAX || batch.length >= batchMax)) break
+      line.isSent = true
+      queue.unsent--
+      ends.delete(line)
+      batch.push(line)
+    }
+    return batch
+  }
+
+  /** Settles every line of a batch. */
+  const send = async (batch: readonly (Entry & Line)[]): Promise<void> => {
+    const abort = new AbortController()
+    const open = new Set(batch.filter((line) => lines.has(line)))
+    if (!open.size) return
+    onSettled = (line) => open.delete(line) && !open.size && abort.abort()
+    let sent = batch
+    try {
+      const {status, body} = await post({open, signal: abort.signal, content: () => encode((sent = [...open]))})
+      const {id, seq, messages} = body as Acknowledgement & {messages?: Acknowledgement[]}
+      // 200 instead of 201: a duplicate of a message that is already stored.
+      sent.forEach((line, n) => line.resolve(messages?.[n] ?? {id, seq, repeated: status === 200}))
+    } catch (error) {
+      // A batch is refused as a whole because of one line, or because of its size, perhaps by a proxy.
+      if (sent[1] && error instanceof RefusedError && (error.problem['line'] || error.status === 413)) {
+        const middle = sent.length >> 1
+        for (const half of [sent.slice(0, middle), sent.slice(middle)]) await send(half)
+      } else {
+        if (stopOnFailure) queue.failure = {error}
+        for (const line of stopOnFailure ? lines : open) line.reject(error)
+      }
+    }
+  }
+
+  const sendAll = async (): Promise<void> => {
+    if (linger) await linger()
+    while (lines.size) await send(nextBatch())
+    sending = undefined
+    onIdle?.()
+  }
+
+  const leave = (line: Entry & Line): void => {
+    if (!lines.delete(line)) return
+    if (!line.isSent) queue.unsent--
+    ends.delete(line)
+    line.onSettled?.()
+    onSettled?.(line)
+  }
+
+  const queue: Queue<Entry> = {
+    lines,
+    unsent: 0,
+    add(entry) {
+      let resolve!: Line['resolve']
+      let reject!: Line['reject']
+      const line: Entry & Line = {
+        ...entry,
+        number: count++,
+        result: new Promise((...settlers) => ([resolve, reject] = settlers)),
+        resolve(acknowledgement) {
+          leave(line)
+          resolve(acknowledgement)
+        },
+        reject(error) {
+          leave(line)
+          reject(error)
+          // Their callers could not know that they would close a topic with a hole.
+          if (!line.latest) for (const other of ends) if (other.number > line.number) other.reject(error)
+        },
+      }
+      lines.add(line)
+      queue.unsent++
+      if (line.end) ends.add(line)
+      sending ??= sendAll()
+      return line
+    },
+    async flush() {
+      await sending
+      if (queue.failure) throw queue.failure.error
+    },
+  }
+  return queue
+}
+
+/**
+ * Creates a function that returns what `encode` does. If that throws, so does an `end` of the same topic in the same
+ * tick: its caller can't know of the hole yet.
+ */
+export function createEndGuard(): (topic: string, end: boolean | undefined, encode: () => string) => string {
+  const errors = new Map<string, unknown>()
+  return (topic, end, encode) => {
+    if (end && errors.has(topic)) throw errors.get(topic)
+    try {
+      return encode()
+    } catch (error) {
+      errors.set(topic, error)
+      void Promise.resolve().then(() => errors.delete(topic))
+      throw error
+    }
+  }
+}
+
+function encode(batch: readonly Outgoing[]): Pick<Request, 'headers' | 'body'> {
+  const [first, second] = batch
+  if (!first) throw new ReplError('closed', 'nothing is left to send')
+  if (second) return {headers: {'Content-Type': 'application/x-ndjson'}, body: batch.map(withKey).join('\n')}
+  const {json, key = ''} = first
+  const headers = {'Content-Type': 'application/json'}
+  // A header would lose the quotes and spaces of a key, and can't hold every character.
+  return /^[\w-]+$/.test(key)
+    ? {headers: {...headers, 'Idempotency-Key': key}, body: json}
+    : {headers, body: withKey(first)}
+}
+
+function withKey({json, key}: Outgoing): string {
+  return key === undefined ? json : `{"key":${JSON.stringify(key)},${json.slice(1)}`
+}

@@ -1,0 +1,144 @@
+//! Sends the [parts](Part) of a large event to a raw stream as one event.
+//!
+//! The stream passes over the parts. At the last one it reads back to the first, and then sends them page by page. So it never
+//! holds the event in memory, and begins it only if the topic has all of it, wherever the stream started.
+
+use std::fmt::Write;
+
+use tracing::error;
+
+use super::{Phase, Stream};
+use crate::broker::{Chunk, Cut, frame};
+use crate::domain::{Cursor, Part, Position};
+use crate::node::history::{HistoryError, HistoryPage, HistoryQuery};
+
+/// Messages in a page: about as many bytes as a page of history, if they are parts.
+const PAGE_MESSAGES: usize = 8;
+
+/// What reading a page costs, roughly.
+const PAGE_MICROS: usize = 200;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Join {
+    /// The position of the last part.
+    last: Position,
+    step: Step,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Step {
+    Begin,
+    /// A `data` line is open, so no other event can follow.
+    Within {
+        /// Where the next page begins.
+        after: Position,
+        parts_sent: usize,
+        /// A line feed in the next part completes that line end.
+        is_after_cr: bool,
+    },
+    Done,
+}
+
+impl Stream {
+    /// Whether it has stopped within an event. Its connection must break, or readers would take that for the end of the topic.
+    pub(crate) fn is_within_event(&self) -> bool {
+        self.join.as_ref().is_some_and(|join| matches!(join.step, Step::Within { .. }))
+    }
+
+    /// Whether an event up to its position is not sent completely.
+    pub(super) fn is_joining(&self) -> bool {
+        self.join.as_ref().is_some_and(|join| !matches!(join.step, Step::Done))
+    }
+
+    /// What follows the last part of an event waits until that event is sent.
+    pub(super) fn up_to_join(&mut self, chunk: Chunk) -> Chunk {
+        let found = self.is_raw().then(|| frame::last_part_in(chunk.as_ref())).flatten();
+        let Some((last, end)) = found else { return chunk };
+        let (before, rest) = chunk.as_ref().split_at(end);
+        self.pending.extend((!rest.is_empty()).then(|| rest.into()));
+        self.join = Some(Box::new(Join { last, step: Step::Begin }));
+        before.into()
+    }
+
+    /// The next chunk of the event, if this step has one.
+    pub(super) async fn continue_join(&mut self, Join { last, step }: Join) -> Option<Chunk> {
+        let advanced = match self.auth.as_ref().and_then(|auth| auth.end_reason(&self.node)) {
+            Some(reason) => Err(Cut::Auth(reason)),
+            None => self.advance(last, step).await,
+        };
+        match advanced {
+            Ok((next, text)) => {
+                self.join = next.map(|step| Box::new(Join { last, step }));
+                if !matches!(self.phase, Phase::Live) {
+                    self.history_bytes += text.len() as u64;
+                }
+                (!text.is_empty()).then(|| text.as_bytes().into())
+            }
+            Err(cut) => self.conclude(&cut),
+        }
+    }
+
+    async fn advance(&self, last: Position, step: Step) -> Result<(Option<Step>, String), Cut> {
+        let (after, mut parts_sent, mut is_after_cr) = match step {
+            Step::Begin => return self.begin_event(last).await.map(|(step, head)| (Some(step), head)),
+            Step::Within { after, parts_sent, is_after_cr } => (after, parts_sent, is_after_cr),
+            // One page may hold the last parts of many events.
+            Step::Done if self.reached_replay_limit() => return Err(Cut::ReplayLimit),
+            Step::Done => return Ok((None, String::new())),
+        };
+        let page = self.read_parts(Some(after), last.next(), false).await?;
+        let mut out = String::new();
+        for message in &page.messages {
+            let Some(part) = message.headers.part() else { continue };
+            parts_sent += 1;
+            if part.number != parts_sent {
+                return Err(Cut::Gap);
+            }
+            let text = frame::unquoted(message.value.as_str());
+            let text = text.strip_prefix('\n').filter(|_| is_after_cr).unwrap_or(&text);
+            is_after_cr = text.ends_with('\r');
+            out += &text.replace("\r\n", "\n").replace(['\r', '\n'], "\ndata: ");
+            if message.position == last {
+                // After the data: a reader that is cut off before must not resume behind the event.
+                let _ = write!(out, "\nid: {}\n\n", Cursor { epoch: self.node.epoch(), position: last });
+                return Ok((Some(Step::Done), out));
+            }
+        }
+        Ok((Some(Step::Within { after: page.next.ok_or(Cut::Gap)?, parts_sent, is_after_cr }), out))
+    }
+
+    /// Reads back to the first part. Other messages may lie between the parts.
+    async fn begin_event(&self, last: Position) -> Result<(Step, String), Cut> {
+        let (mut before, mut head, mut later) = (last.next(), String::new(), None::<Part>);
+        loop {
+            let page = self.read_parts(None, before, true).await?;
+            for message in &page.messages {
+                let Some(part) = message.headers.part() else { continue };
+                if later.map_or(message.position != last, |later| part.number + 1 != later.number) {
+                    return Err(Cut::Gap);
+                }
+                if let (None, Some(kind)) = (later.replace(part), &message.kind) {
+                    head = format!("event: {}\n", kind.as_str());
+                }
+                if part.number == 1 {
+                    let after = Position::new(message.position.get() - 1);
+                    return Ok((Step::Within { after, parts_sent: 0, is_after_cr: false }, head + "data: "));
+                }
+            }
+            before = page.next.ok_or(Cut::Gap)?;
+        }
+    }
+
+    async fn read_parts(&self, after: Option<Position>, before: Position, reverse: bool) -> Result<HistoryPage, Cut> {
+        self.pace(PAGE_MICROS).await;
+        let topic = self.selection.topics.iter().next().expect("a raw stream has one topic");
+        let query = HistoryQuery { after, before: Some(before), limit: PAGE_MESSAGES, reverse };
+        self.node.history(topic, query).await.map_err(|error| match error {
+            HistoryError::TopicNotFound => Cut::Deleted,
+            HistoryError::Storage(error) => {
+                error!(error = &error as &dyn std::error::Error, "can't read history, ending a stream");
+                Cut::Unreadable
+            }
+        })
+    }
+}
