@@ -160,7 +160,7 @@ async fn a_raw_stream_that_resumes_among_parts_gets_the_whole_event_or_a_gap() {
 async fn a_raw_stream_breaks_if_parts_expire_while_it_sends_them() {
     let (api, _) = with_parts().await;
     let mut body = api.get_raw("/topics/a/sse?format=raw", None).await.into_body();
-    read_until(&mut body, "data: b").await;
+    read_until(&mut body, "data: bc").await;
     api.keep("a", 2).await;
     assert!(axum::body::to_bytes(body, usize::MAX).await.is_err());
 }
