@@ -54,7 +54,8 @@ export async function createTopic(
 
 /** Returns a topic, or `undefined` if it doesn't exist. */
 export async function getTopic(client: AnyClient, name: string, options?: RequestOptions): Promise<Topic | undefined> {
-  return (await send(client, 'GET', topicPath(name), undefined, options).catch(ignoreNotFound)) as Topic | undefined
+  return (await send(client, 'GET', topicPath(name), undefined, options).catch(ignore('topic-not-found'))) as
+    Topic | undefined
 }
 
 /** Changes a topic's settings. Omitted ones are unchanged. */
@@ -75,12 +76,12 @@ export async function getOccupancy(
   options?: RequestOptions,
 ): Promise<Occupancy | undefined> {
   const path = `${topicPath(name)}/occupancy`
-  return (await send(client, 'GET', path, undefined, options).catch(ignoreNotFound)) as Occupancy | undefined
+  return (await send(client, 'GET', path, undefined, options).catch(ignore('topic-not-found'))) as Occupancy | undefined
 }
 
 /** Deletes a topic and its messages, if it exists. Subscribers are notified. */
 export async function deleteTopic(client: AnyClient, name: string, options?: RequestOptions): Promise<void> {
-  await send(client, 'DELETE', topicPath(name), undefined, options).catch(ignoreNotFound)
+  await send(client, 'DELETE', topicPath(name), undefined, options).catch(ignore('topic-not-found'))
 }
 
 /** Lists all topics, or those with a prefix, sorted by the bytes of their names. */
@@ -109,7 +110,8 @@ function settingsOf({
   return {presence, presenceLog, expireAfterSeconds, endAfterSeconds, endPermission}
 }
 
-async function send(
+/** Sends a request with JSON, and returns the body of the response. */
+export async function send(
   client: AnyClient,
   method: string,
   path: string,
@@ -120,6 +122,9 @@ async function send(
   return (await client.request({method, path, ...content, signal, patienceMs})).body
 }
 
-function ignoreNotFound(error: unknown): undefined {
-  if (!(error instanceof RefusedError) || error.code !== 'topic-not-found') throw error
+/** For `catch`: swallows the refusal with this code. */
+export function ignore(code: string): (error: unknown) => undefined {
+  return (error) => {
+    if (!(error instanceof RefusedError) || error.code !== code) throw error
+  }
 }

@@ -1,0 +1,34 @@
+import type {Member} from '../presence-snapshot.js'
+import {topicPath} from '../publish.js'
+import {send, type AnyClient, type RequestOptions} from '../topics.js'
+import {idText, type Id} from './topic-name.js'
+
+/** The largest page that the broker gives. */
+const PAGE_MEMBERS_MAX = 1_000
+
+/**
+ * Returns who is present in a topic, sorted by the bytes of their ids. Needs `subscribe` for the topic.
+ *
+ * @throws {RefusedError} The topic has no presence, or the token may not read it.
+ */
+export async function getMembers<Data = unknown>(
+  client: AnyClient,
+  topic: string,
+  options?: RequestOptions,
+): Promise<Member<Data>[]> {
+  const members: Member<Data>[] = []
+  const query = new URLSearchParams({limit: `${PAGE_MEMBERS_MAX}`})
+  for (;;) {
+    const path = `${topicPath(topic)}/presence?${query}`
+    const page = (await send(client, 'GET', path, undefined, options)) as {members: Member<Data>[]; next?: string}
+    members.push(...page.members)
+    if (!page.next) return members
+    query.set('after', page.next)
+  }
+}
+
+/** Whether a user is a member of any topic that has presence. Needs `presence` for the user; `**` matches every id. */
+export async function isOnline(client: AnyClient, user: Id, options?: RequestOptions): Promise<boolean> {
+  const path = `/users/${encodeURIComponent(idText(user))}/presence`
+  return ((await send(client, 'GET', path, undefined, options)) as {online: boolean}).online
+}

@@ -1,0 +1,41 @@
+import type {Retention} from '../message.js'
+import {ignore, send, type AnyClient, type RequestOptions, type TopicSettings} from '../topics.js'
+
+/** The settings that new topics get. Omitted ones are the nodes' defaults. */
+export interface PolicySettings extends TopicSettings {
+  readonly retention?: Retention
+  /** Whether a publish creates its topic. */
+  readonly autoCreate?: boolean
+}
+
+export interface Policy extends PolicySettings {
+  /** If several patterns match a topic, the most specific one applies. */
+  readonly pattern: string
+  readonly retention: Retention
+  /** Why the settings may not do what was meant. Usually absent. */
+  readonly warning?: string
+}
+
+/** Sets or replaces the policy of a pattern. Existing topics stay as they are. Needs `admin`. */
+export async function setPolicy(
+  client: AnyClient,
+  pattern: string,
+  settings: PolicySettings,
+  options?: RequestOptions,
+): Promise<Policy> {
+  return (await send(client, 'PUT', policyPath(pattern), settings, options)) as Policy
+}
+
+/** Returns all policies, sorted by the bytes of their patterns. Needs `admin`. */
+export async function listPolicies(client: AnyClient, options?: RequestOptions): Promise<Policy[]> {
+  return ((await send(client, 'GET', '/policies', undefined, options)) as {policies: Policy[]}).policies
+}
+
+/** Deletes the policy of a pattern, if it has one. Needs `admin`. */
+export async function deletePolicy(client: AnyClient, pattern: string, options?: RequestOptions): Promise<void> {
+  await send(client, 'DELETE', policyPath(pattern), undefined, options).catch(ignore('policy-not-found'))
+}
+
+function policyPath(pattern: string): string {
+  return `/policies/${encodeURIComponent(pattern)}`
+}

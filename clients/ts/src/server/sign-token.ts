@@ -1,0 +1,83 @@
+import {randomKey} from '../publish.js'
+import {binaryString, sign, type SigningAlgorithm} from './signing-key.js'
+import {idText, type Id} from './topic-name.js'
+
+/** One name or pattern, or several. Build those that contain an id with `topicName`. */
+export type Patterns = string | readonly string[]
+
+/** What a token allows. */
+export interface Rights {
+  /** Topics to publish to. */
+  readonly publish?: Patterns | undefined
+  /** Topics to read. */
+  readonly subscribe?: Patterns | undefined
+  /** Topics to create, change and delete. */
+  readonly manage?: Patterns | undefined
+  /** Users whose presence may be seen everywhere. */
+  readonly presence?: Patterns | undefined
+  /** Marks a backend, to which the limits for one user don't apply. Never for a browser. */
+  readonly service?: boolean | undefined
+  /** Revocations, policies, metrics and the console, but no topic. */
+  readonly admin?: boolean | undefined
+  /** With `admin`: lifting revocations. */
+  readonly lift?: boolean | undefined
+}
+
+export interface TokenOptions extends Rights {
+  /** The user. */
+  readonly subject?: Id | undefined
+  /** What others see of this user where they are present: up to 1 KiB of JSON. */
+  readonly data?: unknown
+  /** How long the token is valid, in seconds, at most the nodes' `--token-life-max`. Default 3,600. */
+  readonly expiresIn?: number | undefined
+  /** The `jti`, by which this token alone can be revoked. Default: random. */
+  readonly tokenId?: string | undefined
+  /** For nodes with `--token-audience`. */
+  readonly audience?: string | undefined
+  /** For nodes with `--token-issuer`. */
+  readonly issuer?: string | undefined
+  /** The `kid`, which chooses among the keys of a JWKS. */
+  readonly keyId?: string | undefined
+  /** Default `HS256`. */
+  readonly algorithm?: SigningAlgorithm | undefined
+}
+
+/**
+ * Returns a token with these rights, as `repl token create` does.
+ *
+ * @param key The nodes' token secret. With another `algorithm`, a private key in PEM.
+ * @throws {TypeError} The key is missing or unfit, or an option is not what the types say.
+ */
+export async function signToken(key: string | Uint8Array | undefined, options: TokenOptions = {}): Promise<string> {
+  const {subject, data, expiresIn = 3_600, tokenId, audience, issuer, keyId, algorithm = 'HS256', ...rights} = options
+  if (!key) throw new TypeError('signToken has no key: is its variable set?')
+  if (!Number.isFinite(expiresIn)) throw new TypeError('`expiresIn` must be a number of seconds')
+  const now = Math.floor(Date.now() / 1_000)
+  const header = {alg: algorithm, typ: 'JWT', kid: keyId}
+  const claims = {
+    sub: subject === undefined ? undefined : idText(subject),
+    iat: now,
+    exp: now + expiresIn,
+    jti: tokenId ?? randomKey(),
+    aud: audience,
+    iss: issuer,
+    repl: {...rightsClaim(rights), data},
+  }
+  const text = [header, claims].map((part) => base64Url(JSON.stringify(part))).join('.')
+  return `${text}.${base64Url(await sign(text, key, algorithm))}`
+}
+
+/** Only what is set, since nodes refuse a token with a right that they don't know yet. */
+function rightsClaim({publish, subscribe, manage, presence, service, admin, lift, ...others}: Rights): object {
+  // With `sub` for `subject`, plain JavaScript would get a token that no revocation of its user covers.
+  const [unknown] = Object.keys(others)
+  if (unknown) throw new TypeError(`signToken has no option \`${unknown}\``)
+  const granted = Object.entries({publish, subscribe, manage, presence, service, admin, lift}).filter(
+    ([, right]) => right,
+  )
+  return Object.fromEntries(granted.map(([name, right]) => [name, typeof right === 'string' ? [right] : right]))
+}
+
+function base64Url(data: string | Uint8Array): string {
+  return btoa(binaryString(data)).replaceAll('+', '-').replaceAll('/', '_').replaceAll('=', '')
+}

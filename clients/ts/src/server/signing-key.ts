@@ -1,0 +1,68 @@
+/** `HS256` signs with a shared secret, the others with a private key. */
+export type SigningAlgorithm = 'HS256' | 'EdDSA' | 'ES256' | 'RS256'
+
+/** What Web Crypto needs to import a key, and to sign with it. */
+const PARAMETERS = {
+  HS256: {name: 'HMAC', hash: 'SHA-256'},
+  EdDSA: {name: 'Ed25519'},
+  ES256: {name: 'ECDSA', namedCurve: 'P-256', hash: 'SHA-256'},
+  RS256: {name: 'RSASSA-PKCS1-v1_5', hash: 'SHA-256'},
+}
+
+const SECRET_BYTES_MIN = 32
+
+/** An ASCII character after a byte-order mark, or three without one. */
+const UTF16 = /^(\xff\xfe.\0|\xfe\xff\0.|([^\0]\0){3}|(\0[^\0]){3})/s
+
+/** What a node ignores around a secret: a byte-order mark, and the whitespace of ASCII. */
+const PADDING = /^(\xef\xbb\xbf)?[ \t\n\f\r]*|[ \t\n\f\r]+$/g
+
+/** Inner whitespace, JSON, PEM or DER indicate a key or some other document, which may be public. */
+const DOCUMENT = /[ \t\n\f\r]|^(\{|-----|\x30\x82)/
+
+/** Signs a text with the content of a key's file, which it reads as a node does. No error quotes the key. */
+export async function sign(text: string, key: string | Uint8Array, algorithm: SigningAlgorithm): Promise<Uint8Array> {
+  const parameters = PARAMETERS[algorithm]
+  if (!parameters) throw new TypeError(`the algorithm must be one of ${Object.keys(PARAMETERS).join(', ')}`)
+  const content = binaryString(key)
+  if (UTF16.test(content)) throw new TypeError('the key is UTF-16: save it as UTF-8')
+  const imported = await (algorithm === 'HS256' ? importSecret(content) : importPrivateKey(content, algorithm))
+  return new Uint8Array(await crypto.subtle.sign(parameters, imported, new TextEncoder().encode(text)))
+}
+
+/** One character for each byte, as `btoa` takes it. */
+export function binaryString(data: string | Uint8Array): string {
+  const bytes = typeof data === 'string' ? new TextEncoder().encode(data) : data
+  return Array.from(bytes, (byte) => String.fromCharCode(byte)).join('')
+}
+
+function importSecret(content: string): Promise<CryptoKey> {
+  const secret = content.replace(PADDING, '')
+  if (DOCUMENT.test(secret)) {
+    throw new TypeError('this is a key or a document, not a secret: name the `algorithm` of a private key')
+  }
+  if (secret.length < SECRET_BYTES_MIN) {
+    throw new TypeError(
+      `the secret has ${secret.length} bytes, but needs ${SECRET_BYTES_MIN}: try \`openssl rand -hex 32\``,
+    )
+  }
+  return crypto.subtle.importKey('raw', bytesOf(secret), PARAMETERS.HS256, false, ['sign'])
+}
+
+async function importPrivateKey(pem: string, algorithm: SigningAlgorithm): Promise<CryptoKey> {
+  const base64 = /-----BEGIN PRIVATE KEY-----([^-]+)/.exec(pem)?.[1]
+  if (!base64) {
+    throw new TypeError(`${algorithm} needs PEM with "BEGIN PRIVATE KEY": \`openssl pkey\` converts other private keys`)
+  }
+  try {
+    // In variables, line breaks are often written as `\n`.
+    const der = bytesOf(atob(base64.replace(/\s|\\[rn]/g, '')))
+    return await crypto.subtle.importKey('pkcs8', der, PARAMETERS[algorithm], false, ['sign'])
+  } catch (cause) {
+    throw new TypeError(`the private key is damaged, or not one for ${algorithm}`, {cause})
+  }
+}
+
+function bytesOf(binary: string): Uint8Array<ArrayBuffer> {
+  return Uint8Array.from(binary, (character) => character.charCodeAt(0))
+}

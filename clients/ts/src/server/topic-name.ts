@@ -1,0 +1,55 @@
+/** The id of a user, or of anything else in an application. */
+export type Id = string | number | bigint
+
+/** What {@link topicName} makes of a level, as far as types can express it. */
+export type Level<Text extends Id> = Text extends `${string}${'%' | ':' | '*' | '{' | '$' | '.'}${string}`
+  ? string
+  : `${Text}`
+
+/** Levels with `:` between them. */
+export type Joined<Levels extends readonly Id[]> = Levels extends readonly [
+  infer First extends Id,
+  ...infer Rest extends readonly Id[],
+]
+  ? Rest extends readonly []
+    ? Level<First>
+    : `${Level<First>}:${Joined<Rest>}`
+  : string
+
+/** The broker's limit. */
+const NAME_BYTES_MAX = 255
+
+/** The escape itself, the separator, the wildcard, the start of `{sub}`, and what no name may contain. */
+const SPECIAL = /[%:*{\p{Cc}]/gu
+
+/** The first character of a name that the broker reserves. */
+const RESERVED = /^(?=\$|repl\.|\.\.?$)./
+
+/**
+ * Joins levels to the name of a topic: `topicName('user', 'a:*')` is `user:a%3A%2A`. Whatever an id contains, it stays
+ * one level, differs from every other id, and is no wildcard in a token's rights.
+ *
+ * @throws {TypeError} A level is no id.
+ * @throws {RangeError} The name has more than 255 bytes.
+ */
+export function topicName<const Levels extends readonly [Id, ...Id[]]>(...levels: Levels): Joined<Levels> {
+  const escaped = levels.map((level) => idText(level).replace(SPECIAL, percentEncoded))
+  const name = escaped.join(':').replace(RESERVED, percentEncoded)
+  const bytes = new TextEncoder().encode(name).length
+  if (bytes > NAME_BYTES_MAX)
+    throw new RangeError(`the topic's name has ${bytes} bytes, but may have ${NAME_BYTES_MAX}`)
+  return name as Joined<Levels>
+}
+
+/** Refuses what many users would share: `undefined`, `[object Object]`, or the stand-in for half a surrogate pair. */
+export function idText(id: Id): string {
+  const isText = typeof id === 'string' && /^\P{Cs}+$/u.test(id)
+  if (isText || typeof id === 'bigint' || Number.isSafeInteger(id)) return `${id}`
+  const found = typeof id === 'string' ? JSON.stringify(id) : String(id)
+  throw new TypeError(`an id must be a whole number or a text that isn't empty, not ${found}`)
+}
+
+function percentEncoded(character: string): string {
+  const bytes = [...new TextEncoder().encode(character)]
+  return bytes.map((byte) => `%${byte.toString(16).toUpperCase().padStart(2, '0')}`).join('')
+}

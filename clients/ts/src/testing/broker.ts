@@ -1,0 +1,122 @@
+/// <reference types="node" />
+/// <reference lib="esnext.disposable" preserve="true" />
+import {spawn} from 'node:child_process'
+import {randomBytes} from 'node:crypto'
+import {once} from 'node:events'
+import {mkdtemp, readFile, writeFile} from 'node:fs/promises'
+import {tmpdir} from 'node:os'
+import {join} from 'node:path'
+import process from 'node:process'
+import {setTimeout as sleep} from 'node:timers/promises'
+
+export interface BrokerOptions {
+  /** The path of a settings file. */
+  readonly config?: string | undefined
+  /** Variables for the node. Of this process's own, it gets none that start with `REPL_`. */
+  readonly env?: Readonly<Record<string, string | undefined>> | undefined
+  /** Flags for the node, such as `--auto-create`. */
+  readonly args?: readonly string[] | undefined
+  /** The path of the program. Default: `repl`, from the `PATH`. */
+  readonly program?: string | undefined
+}
+
+/** A running node. `await using` stops it at the end of the block. */
+export interface Broker extends AsyncDisposable {
+  readonly url: string
+  /** The key for `signToken`. */
+  readonly secret: string
+  /** Ends the node, and deletes its data. */
+  stop(): Promise<void>
+}
+
+const START_MS_MAX = 60_000
+const POLL_MS = 10
+
+/** The status of a shell that doesn't find a program. */
+const NOT_FOUND = 127
+
+/**
+ * Runs the node until the input ends, as it also does when the tests are killed. Then it prints the end of the log, and
+ * deletes the directory. The Python client has the same script.
+ */
+const SUPERVISOR = `
+directory=$1; shift
+"$@" >"$directory/log" 2>&1 &
+node=$!
+exec 3<&0
+(read -r _ <&3; kill -KILL $node) &
+wait $node; status=$?
+kill $!
+tail -n 20 "$directory/log"
+rm -rf "$directory"
+exit $status`
+
+/**
+ * Starts an empty node on free ports, and waits until it serves. It ends with this process at the latest.
+ *
+ * @throws {Error} The program is not installed, or doesn't start. The message says why.
+ */
+export async function startBroker({config, env, args = [], program = 'repl'}: BrokerOptions = {}): Promise<Broker> {
+  const directory = await mkdtemp(join(tmpdir(), 'repl-'))
+  const [secretFile, readyFile] = [join(directory, 'secret'), join(directory, 'ready')]
+  const secret = randomBytes(32).toString('hex')
+  await writeFile(secretFile, secret, {mode: 0o600})
+
+  const flags = ['--data-dir', join(directory, 'data'), '--ready-file', readyFile, '--token-secret-file', secretFile]
+  const inherited = Object.entries(process.env).filter(([name]) => !name.startsWith('REPL_'))
+  // As variables, these take precedence over the file, but not over `env` and `args`.
+  const defaults = {
+    REPL_CONFIG: config ?? '',
+    REPL_LISTEN: '127.0.0.1:0',
+    REPL_PEER_LISTEN: '127.0.0.1:0',
+    REPL_LOG_FORMAT: 'text',
+  }
+  const supervisor = spawn('/bin/sh', ['-c', SUPERVISOR, 'sh', directory, program, ...flags, ...args], {
+    env: {...Object.fromEntries(inherited), ...defaults, ...env},
+    stdio: ['pipe', 'pipe', 'ignore'],
+    // Ctrl-C must not end it before it has cleaned up.
+    detached: true,
+  })
+  await once(supervisor, 'spawn')
+  const closed = once(supervisor, 'close')
+  let log = ''
+  supervisor.stdout.setEncoding('utf8').on('data', (text) => (log += text))
+
+  const stop = async (): Promise<void> => {
+    supervisor.ref()
+    supervisor.stdin.end()
+    await closed
+  }
+
+  const url = await waitForUrl(readyFile, () => supervisor.exitCode === null)
+  if (!url) {
+    const status = supervisor.exitCode
+    await stop()
+    throw startError(program, status, log)
+  }
+  // A broker that nobody stops must not keep this process alive.
+  supervisor.stdout.destroy()
+  supervisor.unref()
+  return {url, secret, stop, [Symbol.asyncDispose]: stop}
+}
+
+/** Counts its attempts, since tests may have stopped the clock. */
+async function waitForUrl(readyFile: string, isRunning: () => boolean): Promise<string | undefined> {
+  for (let waitedMs = 0; waitedMs < START_MS_MAX && isRunning(); waitedMs += POLL_MS) {
+    const report = await readFile(readyFile, 'utf8').catch(() => sleep(POLL_MS))
+    if (!report) continue
+    // Not its `url`: the settings may advertise that of production.
+    const {listen, servesTls} = JSON.parse(report) as {listen: string; servesTls: boolean}
+    return `${servesTls ? 'https' : 'http'}://${listen}`
+  }
+  return undefined
+}
+
+function startError(program: string, status: number | null, log: string): Error {
+  if (status === null) return new Error(`${program} was not ready within ${START_MS_MAX / 1_000} s:\n${log}`)
+  if (status !== NOT_FOUND) return new Error(`${program} did not start:\n${log}`)
+  return new Error(
+    `${program} was not found. Install it with \`cargo install --locked --git URL repl\`, where URL is that of repl's ` +
+      'repository, or from a release (docs/install.md). If it is not in the PATH, pass its path as `program`.',
+  )
+}

@@ -1,0 +1,1 @@
+export {startBroker, type BrokerOptions, type Broker} from './broker.js'
