@@ -167,6 +167,14 @@ groups:
           summary: 'joins and leaves are lost: create the topic that `presenceLog` names'
           runbook: docs/operations.md#a-presence-log-is-missing
 
+      - alert: ReplRevocationsRunOut
+        expr: max(repl_health_finding{code="revocation_limit"})
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: 'half of the revocations are used: lower `--token-life-max`'
+          runbook: docs/operations.md#revocations-run-out
+
       - alert: ReplSettingsDiffer
         expr: max(repl_health_finding{code="settings_differ"})
         for: 15m

@@ -73,7 +73,7 @@ settings! {
         token_audience: Option<String> = Unset("not checked");
         /// Issuer that tokens must name (`iss`).
         token_issuer: Option<String> = Unset("not checked");
-        /// Longest time until a token expires. Tokens that are valid for longer are refused.
+        /// Longest time until a token expires. Tokens that are valid for longer are refused. A revocation lasts this long, and a minute.
         token_life_max: Duration = Value("1d"), from "1s";
         /// Topics that clients without a token may read, as patterns.
         anonymous_subscribe: Vec<Pattern> = Unset("none");

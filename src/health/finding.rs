@@ -40,6 +40,7 @@ pub(crate) enum FindingCode {
     CertificateExpiring,
     ConnectionLimit,
     LimitReached,
+    RevocationLimit,
     IssuerUnreachable,
     AuthUnreachable,
     AuthResponseInvalid,
@@ -83,6 +84,7 @@ impl FindingCode {
             Self::CertificateExpired | Self::CertificateExpiring => "a-certificate-expires",
             Self::ConnectionLimit => "connections-are-turned-away",
             Self::LimitReached => "a-limit-keeps-refusing",
+            Self::RevocationLimit => "revocations-run-out",
             Self::IssuerUnreachable | Self::AuthUnreachable => "the-token-issuer-or-the-auth-url-is-down",
             Self::AuthResponseInvalid => "the-auth-url-gives-an-invalid-response",
             Self::OutboxFailing => "the-outbox-fails",
@@ -254,6 +256,17 @@ impl Finding {
         Self { cause: Some(clients.join("; ")), ..Self::new(FindingCode::LimitReached, Some(node), text, advice) }
     }
 
+    /// `None` while fewer than half are in force. That early, since the remedy only shortens later revocations.
+    pub(crate) fn revocation_limit(count: u64, max: u64) -> Option<Self> {
+        (count >= max / 2).then(|| {
+            let text =
+                format!("{count} of at most {max} revocations are in force. At the limit, nobody else can be revoked.");
+            let advice =
+                "Each lasts for `--token-life-max` and a minute. Lower that setting to the life of your tokens.";
+            Self::new(FindingCode::RevocationLimit, None, text, advice)
+        })
+    }
+
     pub(crate) fn issuer_unreachable(node: NodeId, cause: String) -> Self {
         let text = format!("Node {node} can't fetch the keys of the token issuer, so tokens with new keys don't work.");
         let advice = "Check the issuer, and `--token-jwks-url`.";
@@ -373,6 +386,7 @@ impl Finding {
             | FindingCode::TwoClusters
             | FindingCode::PublishesRefused
             | FindingCode::TotalLimit
+            | FindingCode::RevocationLimit
             | FindingCode::WebhookMessagesLost
             | FindingCode::PresenceLogLost
             | FindingCode::SettingsDiffer

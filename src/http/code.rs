@@ -210,7 +210,7 @@ catalogue! {
     /// Retry later: tickets expire.
     TicketsFull: SERVICE_UNAVAILABLE, "tickets-full", "There are too many tickets";
     /// The cluster has reached its limit of revocations.
-    /// They expire together with the tokens. If it can't wait, replace the key that the tokens are signed with.
+    /// Each lasts for `--token-life-max` and a minute, so lower that setting. If it can't wait, lift one whose tokens have expired, or replace the key that the tokens are signed with.
     RevocationsFull: SERVICE_UNAVAILABLE, "revocations-full", "There are too many revocations";
     /// The node is stopping.
     /// Nothing was written. Use another node.

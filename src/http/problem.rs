@@ -357,8 +357,8 @@ impl From<Refusal> for Problem {
             ),
             Refusal::RevocationsFull => Self::new(
                 Code::RevocationsFull,
-                "The cluster has reached its limit of revocations. They expire together with the tokens. If it can't wait, \
-                 replace the key that the tokens are signed with.",
+                "The cluster has reached its limit of revocations. Each lasts for `--token-life-max` and a minute: \
+                 lower that setting to the life of your tokens. If it can't wait, lift an old revocation.",
             ),
             Refusal::TopicsFull => Self::new(
                 Code::TopicsFull,

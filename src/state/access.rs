@@ -162,6 +162,11 @@ impl Machine {
         self.access.revocations.get(target).map(Revocation::from)
     }
 
+    /// How many are in force: at most [`REVOCATIONS_MAX`].
+    pub(crate) fn revocation_count(&self) -> u64 {
+        self.access.revocations.len()
+    }
+
     /// Oldest first.
     pub(crate) fn all_revocations(&self) -> Vec<Revocation> {
         self.access.revocations.rows.values().map(Revocation::from).collect()

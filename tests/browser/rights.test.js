@@ -29,7 +29,7 @@ test('the page of the guide follows a member who is added and removed, a sign-ou
 
   mkdirSync(join(shell.dir, 'node_modules/@repl-broker'), {recursive: true})
   symlinkSync(new URL('../../clients/ts', import.meta.url), join(shell.dir, 'node_modules/@repl-broker/client'))
-  await run(`${STEPS.backend}${STEPS.page}${STEPS.start.trim()} &`)
+  await run(`${STEPS.backend}${STEPS.page}${STEPS.start.trim()} & BROKER=$!`)
   for (const url of [`${node}/readyz`, site]) await until(url, async () => (await fetch(url).catch(() => undefined))?.ok)
 
   const page = await browse(t, site)
@@ -71,5 +71,21 @@ test('the page of the guide follows a member who is added and removed, a sign-ou
 
   await signIn('ada')
   await showsRooms('room:kitchen Welcome Tea For Ada')
+
+  const token = (await run('repl token create --secret-file secret --admin --subscribe room:none --expires-in 15m')).trim()
+  const ask = (path) => fetch(node + path, {headers: {Authorization: `Bearer ${token}`}})
+  const [{revokedAt, expiresAt}] = (await (await ask('/revocations')).json()).revocations
+  const inForce = (100_000 * (Date.parse(expiresAt) - Date.parse(revokedAt))) / 86_400_000
+  assert.ok(inForce > 1_000 && inForce < 1_500, `100,000 sign-outs a day take ${inForce} revocations`)
+  for (const [pattern, status] of Object.entries({'room:*': 200, 'user:*': 403})) {
+    const response = await ask(`/sse?match=${pattern}`)
+    await response.body.cancel()
+    assert.equal(response.status, status, pattern)
+  }
+
+  await run('kill -KILL $BROKER')
+  await page.getByRole('button', {name: 'Sign out'}).click()
+  await page.getByRole('heading', {name: 'Nobody'}).waitFor()
+  await signIn('bob')
   assert.deepEqual(errors, [])
 })

@@ -3,6 +3,7 @@
 use std::fs;
 use std::process::Command;
 
+use futures_util::{StreamExt, stream};
 use jsonwebtoken::{EncodingKey, Header};
 use reqwest::{Method, RequestBuilder};
 use serde_json::{Value, json};
@@ -251,4 +252,21 @@ async fn large_payloads_and_many_rights_cost_no_stream() {
     for body in [json!({ "topics": topics }), json!({ "match": ["**"] })] {
         cluster.client.send(cluster.with_token(0, Method::POST, "/tickets", &token).json(&body)).await.expect(201);
     }
+}
+
+#[tokio::test]
+async fn a_finding_comes_long_before_revocations_are_full() {
+    let cluster = Cluster::of(1).await;
+    let revoke = |number: u32| {
+        let request = cluster.client.request(Method::POST, &format!("{}/revocations", cluster.url(0)));
+        request.json(&json!({ "token": number.to_string() }))
+    };
+    let store = async |number| drop(cluster.client.send_with_retries(revoke(number)).await.expect(204));
+    stream::iter(0..5_000).for_each_concurrent(100, store).await;
+    let health = crate::health::at(&cluster, 0);
+    health.wait_for_fault("revocation_limit", "warning", "5000 of at most 10000", "--token-life-max").await;
+
+    stream::iter(5_000..10_000).for_each_concurrent(100, store).await;
+    let problem = cluster.client.send(revoke(10_000)).await.expect(503).json();
+    assert!(problem["detail"].as_str().expect("a text").contains("`--token-life-max`"), "{problem}");
 }

@@ -39,8 +39,8 @@ impl FromParameters for LiftQuery {
 /// Revoke
 ///
 /// Once this returns, this node no longer accepts what was revoked, and has stopped sending to its streams; they
-/// end with `repl.auth`. The other nodes follow as soon as they apply the revocation. It is kept until everything that
-/// it revokes would have expired. It is safe to retry.
+/// end with `repl.auth`. The other nodes follow as soon as they apply the revocation. It is kept for `--token-life-max` and a
+/// minute, however soon the tokens expire. It is safe to retry.
 ///
 /// For a subject it returns in the next whole second, so that a token that is signed afterwards has a later `iat`.
 #[utoipa::path(post, path = "/revocations", operation_id = "revoke", tag = "access", request_body = NewRevocation,

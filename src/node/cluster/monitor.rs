@@ -22,6 +22,7 @@ use crate::health::{
 };
 use crate::node::{ClusterView, Fault, Node, NodeState, NodeView, Role, ticker};
 use crate::rpc::{Channel, Endpoint};
+use crate::state::{Machine, REVOCATIONS_MAX};
 use crate::storage::lacks_descriptors;
 use crate::text::with_causes;
 
@@ -145,6 +146,10 @@ impl Node {
         consensus.replica().read(|machine| machine.broken_presence_log(now)).as_ref().map(Finding::presence_log_lost)
     }
 
+    fn revocations_finding(&self) -> Option<Finding> {
+        Finding::revocation_limit(self.inner.consensus.replica().read(Machine::revocation_count), REVOCATIONS_MAX)
+    }
+
     pub(super) fn own_report(&self) -> HealthReport {
         let consensus = &self.inner.consensus;
         let findings = [
@@ -155,6 +160,7 @@ impl Node {
             self.rollout_finding(),
             self.backup_finding(),
             self.presence_log_finding(),
+            self.revocations_finding(),
             self.settings_finding(),
         ];
         let findings = findings.into_iter().flatten().chain(self.store_findings()).chain(self.capacity_findings());
