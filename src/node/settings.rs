@@ -96,6 +96,11 @@ impl TopicDefaults {
         let by_policy = || machine.policy_for(name)?.auto_create;
         (self.inboxes && name.is_inbox() || by_policy().unwrap_or(self.auto_create)).then(|| self.settings(name))
     }
+
+    /// See [`Machine::missing_topic_has_presence`].
+    pub(super) fn give_presence(&self, machine: &Machine, name: &TopicName) -> bool {
+        machine.missing_topic_has_presence(name, self.settings(name), self.on_publish(machine, name).is_some())
+    }
 }
 
 /// Counts the open connections of clients. Cheap to clone.

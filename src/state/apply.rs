@@ -43,13 +43,20 @@ impl Machine {
                 Due::End(topic) => self.end_idle_topic(topic, dedup_window, events),
                 Due::Deletion(name) => {
                     let is_gone = self.format >= FormatVersion::ADDED && self.final_position(&name).is_some();
+                    self.keep_members(&name);
                     let deleted = self.delete_topic(name, is_gone, dedup_window, events);
                     debug_assert_eq!(deleted, Ok(Reply::TopicDeleted));
                 }
             }
         }
         self.access.expire(self.time);
-        commands.into_iter().map(|command| self.execute(command, dedup_window, events)).collect()
+        let apply = |command| {
+            let first_event = events.len();
+            let outcome = self.execute(command, dedup_window, events);
+            self.adopt_members(first_event, dedup_window, events);
+            outcome
+        };
+        commands.into_iter().map(apply).collect()
     }
 
     /// Marks a Raft-internal entry as applied. It doesn't change the state.
@@ -72,13 +79,14 @@ impl Machine {
             Command::Feed { .. }
             | Command::Advance { .. }
             | Command::Lift(_)
-            | Command::Upgrade
+            | Command::Upgrade(_)
             | Command::ForgetKeys { .. }
             | Command::DeleteTopic { .. }
             | Command::DeletePolicy { .. }
             | Command::CreateTicket { .. }
             | Command::Revoke { .. }
             | Command::UpdatePresence { .. }
+            | Command::JoinMissing { .. }
             | Command::ClearPresence { .. }
             | Command::AllotNode
             | Command::Tick
@@ -110,9 +118,10 @@ impl Machine {
                 Ok(Reply::Done)
             }
             Command::UpdatePresence { node, joined, left } => self.update_presence(node, joined, left, window, events),
+            Command::JoinMissing { node, joined } => self.join_missing(node, joined, window, events),
             Command::ClearPresence { node } => self.clear_node_presence(node, window, events),
             Command::AllotNode => Ok(Reply::NodeAllotted(self.allocate_node_id())),
-            Command::Tick | Command::Upgrade => Ok(Reply::Done),
+            Command::Tick | Command::Upgrade(_) => Ok(Reply::Done),
             Command::Mark => {
                 self.record_digest();
                 Ok(Reply::Marked { entry: self.applied })

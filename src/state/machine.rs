@@ -9,8 +9,7 @@ use super::access::Access;
 use super::log::Command;
 use super::persist::digest::RecentDigests;
 use super::persist::salvage::StandIns;
-use super::presence::Presence;
-use super::presence_log::LostChanges;
+use super::presence::{LostChanges, Presence};
 use super::topics::forgotten::Forgotten;
 use super::topics::lost_keys::LostKeys;
 use super::topics::payloads::Payloads;
@@ -179,7 +178,8 @@ impl Machine {
         // One entry can delete thousands of topics.
         let may_drop_tombstones = self.topics.len() + self.tombstones.rows.len() >= TOMBSTONES_MAX / 10 * 9;
         let needs_upgrade = may_drop_tombstones || self.topics.has_ended_and_expiring;
-        let upgrade = (needs_upgrade && self.format < FormatVersion::ADDED).then_some(Command::Upgrade);
+        let upgrade =
+            (needs_upgrade && self.format < FormatVersion::ADDED).then_some(Command::Upgrade(FormatVersion::ADDED));
         let forget = self.topics.key_counts().next_to_forget(keys_max);
         upgrade.or(forget.map(|_| Command::ForgetKeys { total_max: keys_max }))
     }

@@ -38,7 +38,6 @@ mod machine;
 mod outbox;
 mod persist;
 mod presence;
-mod presence_log;
 mod read;
 #[cfg(test)]
 mod tests;

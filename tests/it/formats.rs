@@ -14,7 +14,7 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::cluster::{Cluster, Node, WallClock, hub, wait_until};
+use crate::cluster::{Cluster, Node, Subscriber, WallClock, hub, wait_until};
 
 const DAY_SECONDS: i64 = 86_400;
 
@@ -56,7 +56,13 @@ async fn after_an_upgrade_a_format_waits_for_the_operator() {
     assert_eq!(format(&cluster, 0).await, json!({ "version": 6, "oldestRelease": "0.1.0" }), "a new one doesn't wait");
     cluster.nodes[0].kill();
     make_old(&cluster.nodes[0]);
-    cluster.nodes[0].set_arguments(&key.arguments(&["--mercure-subscriptions", "--key-max-total", "1"]));
+    cluster.nodes[0].set_arguments(&key.arguments(&[
+        "--mercure-subscriptions",
+        "--key-max-total",
+        "1",
+        "--presence",
+        "room",
+    ]));
     cluster.nodes[0].start().await;
     let (client, url, node) = (&cluster.client, cluster.url(0), &cluster.nodes[0]);
     client.ensure_topic(url, "orders").await;
@@ -64,13 +70,15 @@ async fn after_an_upgrade_a_format_waits_for_the_operator() {
         client.send(client.publish_request(url, "orders", &json!(1)).header("idempotency-key", key)).await.expect(201);
     }
     end_a_topic_and_let_it_expire(&cluster).await;
+    let _reader = Subscriber::live(client, url, "/sse?topic=room&as=ada").await;
+    node.wait_for_log("have no members before data format 10").await;
     let status = node.admin(&["status"]).await;
     let held = "data format 8, which repl 0.1.0 (64f7c26) and later can read; no newer one begins by itself before ";
     assert!(status.contains(held), "{status}");
     node.wait_for_log("; no newer one begins by itself before ").await;
 
-    assert_eq!(node.admin(&["upgrade-format"]).await, "data format 9, which repl 0.2.0 and later can read\n");
-    node.wait_for_log("Data format 9 has begun. Only repl 0.2.0 and later can read it.").await;
+    assert_eq!(node.admin(&["upgrade-format"]).await, "data format 10, which repl 0.3.0 and later can read\n");
+    node.wait_for_log("Data format 10 has begun. Only repl 0.3.0 and later can read it.").await;
 }
 
 #[tokio::test]
@@ -172,7 +180,7 @@ async fn an_older_node_joins_only_while_it_can_read_the_format() {
     node.admin(&["remove", "2"]).await;
     node.admin(&["upgrade-format"]).await;
     let reason =
-        "is too old to join: it reads data formats up to 8, and the cluster uses format 9. Upgrade it to repl 0.2.0";
+        "is too old to join: it reads data formats up to 8, and the cluster uses format 10. Upgrade it to repl 0.3.0";
     let reply = announce_old_node(&cluster, 3).await;
     assert!(String::from_utf8_lossy(&reply).contains(reason), "{reply:?}");
     node.wait_for_log(reason).await;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::{Command, Stdio};
 
+use reqwest::Method;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -97,6 +98,34 @@ async fn assert_members_outlast_a_visit(client: &Client, node: &String, members:
     wait_for_listed_members(client, node, &names(&[members, &["visitor"]].concat())).await;
     drop(visitor);
     wait_for_listed_members(client, node, &names(members)).await;
+}
+
+#[tokio::test]
+async fn the_readers_of_a_new_room_see_each_other_and_create_no_topic() {
+    let cluster = Cluster::with(3, &[&SHORT_GRACE[..], &STABLE_LEADER, &["--max-topics", "1"]].concat()).await;
+    let (client, urls) = (&cluster.client, cluster.urls());
+    let watcher = Subscriber::live(client, &urls[0], "/sse?presence=room").await;
+    let _ada = Subscriber::live(client, &urls[1], "/sse?topic=room&as=ada").await;
+    client.get(&urls[0], "/topics/room/presence").await.expect(404);
+    let policy = client.request(Method::PUT, &format!("{}/policies/**", urls[0]));
+    client.send(policy.json(&json!({ "presence": true }))).await.expect(201);
+    assert_eq!(client.get(&urls[0], "/topics/empty/presence").await.expect(200).json()["count"], 0);
+
+    let many: String = (0..200).map(|number| format!("&topic=room-{number}")).collect();
+    let bob = Subscriber::live(client, &urls[2], &format!("/sse?topic=room&as=bob{many}")).await;
+    wait_for_members(&watcher, &names(&["ada", "bob"])).await;
+    assert_eq!(client.get(&urls[0], "/users/bob/presence").await.json()["topics"].as_array().map(Vec::len), Some(201));
+    assert_eq!(client.get(&urls[0], "/topics").await.json()["topics"], json!([]));
+
+    client.post(&urls[0], "/topics", &json!({ "name": "room", "retention": { "maxMessages": 5 } })).await.expect(201);
+    drop(bob);
+    wait_for_members(&watcher, &names(&["ada"])).await;
+    assert_eq!(MemberList::of(&watcher.seen()).left, BTreeMap::from([("bob".to_owned(), 1)]));
+
+    // No publish would bring it back.
+    client.send(client.request(Method::DELETE, &format!("{}/topics/room", urls[0]))).await.expect(204);
+    wait_for_members(&watcher, &names(&[])).await;
+    client.get(&urls[0], "/topics/room/presence").await.expect(404);
 }
 
 #[tokio::test]

@@ -103,7 +103,7 @@ pub(super) fn all_commands() -> BTreeSet<String> {
     }
     names! {
         CreateTopic ChangeTopic DeleteTopic SetPolicy DeletePolicy Publish PublishLines Feed Advance CreateTicket Revoke Lift
-        UpdatePresence ClearPresence AllotNode Tick Mark Upgrade ForgetKeys
+        UpdatePresence JoinMissing ClearPresence AllotNode Tick Mark Upgrade ForgetKeys
     }
 }
 

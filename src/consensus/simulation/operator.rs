@@ -14,7 +14,7 @@ use crate::domain::{
     RevocationTarget, TicketId, TokenIdentity, TopicName,
 };
 use crate::state::log::{Command, Refusal, Reply};
-use crate::state::{Machine, Ticket};
+use crate::state::{FormatVersion, Machine, Ticket};
 
 /// A topic to which nobody publishes. It ends after a second, and expires after another.
 const IDLE: &str = "idle";
@@ -68,7 +68,7 @@ pub(super) async fn churn_topics(mut client: Client, stop: CancellationToken) {
 
 /// Grants and revokes access, moves the webhook's cursor, and allots the ids of nodes.
 pub(super) async fn administer(mut client: Client, stop: CancellationToken) {
-    client.apply_all([Command::Upgrade]).await;
+    client.apply_all([Command::Upgrade(FormatVersion::NEWEST)]).await;
     let (mut newest_node, mut newest_position, mut delivered) = (NodeId::new(0), Position::ZERO, Position::ZERO);
     for round in 0.. {
         grant_and_revoke(&mut client, round).await;

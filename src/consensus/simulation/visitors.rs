@@ -25,6 +25,9 @@ pub(super) async fn come_and_go(mut client: Client, stop: CancellationToken) {
     let (pattern, policy) = (Pattern::parse("room:*").expect("a pattern"), TopicPolicy { settings, auto_create: None });
     client.apply_all([Command::SetPolicy { pattern, policy }, set_presence(TopicName::hub(), true)]).await;
     loop {
+        let joined = (0..4).map(|_| any_entry(&mut client.rng)).filter(|entry| !entry.topic.is_hub()).collect();
+        let node = client.any_node();
+        client.apply_all([Command::JoinMissing { node, joined }]).await;
         for room in ROOMS {
             client.create(name(room)).await;
         }

@@ -24,7 +24,7 @@ impl Node {
 
     /// Begins the newest format, for an operator who won't go back.
     pub(crate) async fn upgrade_format(&self, deadline: Instant) -> Result<(), WriteError> {
-        self.write(&Command::Upgrade, deadline).await.map(drop)
+        self.write(&Command::Upgrade(FormatVersion::NEWEST), deadline).await.map(drop)
     }
 
     /// Checks that a command may begin its format, which can't be undone: all nodes read that, and it isn't refused anyway.

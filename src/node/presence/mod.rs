@@ -12,6 +12,7 @@
 
 pub(super) mod grace;
 pub(super) mod isolation;
+mod report;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -22,11 +23,9 @@ use tokio::task::yield_now;
 use tokio::time::Instant;
 use tracing::warn;
 
-use super::write::WriteError;
 use super::{Node, ticker};
-use crate::domain::{MemberData, NodeId, Timestamp, TopicName, UserId};
-use crate::state::log::{Command, Reply};
-use crate::state::{Machine, PresenceEntry, Roster, UserStatus};
+use crate::domain::{MemberData, Timestamp, TopicName, UserId};
+use crate::state::{Machine, Roster, UserStatus};
 
 /// How often changes are reported.
 const REPORT_INTERVAL: Duration = Duration::from_millis(250);
@@ -234,10 +233,14 @@ impl LocalMembers {
 }
 
 impl Node {
-    /// At most `limit` members of a topic after `after`. `None` if the topic doesn't exist, or has no presence.
+    /// At most `limit` members of a topic after `after`. `None` if it has no presence, or doesn't exist and wouldn't get it.
     #[must_use]
     pub fn roster(&self, topic: &TopicName, after: Option<&UserId>, limit: usize) -> Option<Roster> {
-        self.inner.consensus.replica().read(|machine| machine.roster(topic, after, limit))
+        self.inner.consensus.replica().read(|machine| {
+            let nobody = || Roster { version: machine.presence_version(), ..Roster::default() };
+            let new_topics = &self.inner.settings.new_topics;
+            machine.roster(topic, after, limit).or_else(|| new_topics.give_presence(machine, topic).then(nobody))
+        })
     }
 
     /// The topics that a user is a member of, if there are any.
@@ -314,37 +317,6 @@ impl Node {
             yield_now().await;
         }
     }
-
-    /// Writes the changes missing from the replicated state. Returns the number of users skipped because of a limit.
-    async fn report(&self, changes: &[Change]) -> Result<u64, WriteError> {
-        let node = self.inner.consensus.node();
-        let (joined, left) = self.inner.consensus.replica().read(|machine| not_in_state(machine, node, changes));
-        if joined.is_empty() && left.is_empty() {
-            return Ok(0);
-        }
-        let command = Command::UpdatePresence { node, joined, left };
-        match self.write(&command, Instant::now() + WRITE_TIMEOUT).await? {
-            // The node's presence was updated.
-            Reply::Attended { passed_over: skipped } => Ok(skipped),
-            reply => unreachable!("unexpected reply to a presence report: {reply:?}"),
-        }
-    }
-}
-
-/// The changes missing from the replicated state: members that joined, and members that left.
-fn not_in_state(machine: &Machine, node: NodeId, changes: &[Change]) -> (Vec<PresenceEntry>, Vec<Membership>) {
-    let (mut joined, mut left) = (Vec::new(), Vec::new());
-    for ((topic, user), data) in changes {
-        let known = machine.presence_entry(topic, user, node);
-        match data {
-            Some(data) if machine.has_presence(topic) && known != Some(data.as_ref()) => {
-                joined.push(PresenceEntry { topic: topic.clone(), user: user.clone(), data: data.clone() });
-            }
-            None if known.is_some() => left.push((topic.clone(), user.clone())),
-            Some(_) | None => {}
-        }
-    }
-    (joined, left)
 }
 
 #[cfg(test)]

@@ -82,6 +82,11 @@ pub(crate) enum Command {
         joined: Vec<PresenceEntry>,
         left: Vec<(TopicName, UserId)>,
     },
+    /// Reports users who have begun reading topics that don't exist, and will have presence.
+    JoinMissing {
+        node: NodeId,
+        joined: Vec<PresenceEntry>,
+    },
     /// Clears the presence of all users who read through a node.
     ClearPresence {
         node: NodeId,
@@ -93,8 +98,8 @@ pub(crate) enum Command {
     Tick,
     /// Records a [hash of the state](crate::state::DigestCheckpoint) on each node, to compare the nodes at this entry.
     Mark,
-    /// Only raises the format version of the state, and so puts its rules into force.
-    Upgrade,
+    /// Only raises the format version of the state, to 9 or higher, and so puts its rules into force.
+    Upgrade(FormatVersion),
     /// Forgets some idempotency keys, if all topics together have more than this.
     ForgetKeys {
         total_max: u64,
@@ -119,6 +124,7 @@ impl Command {
             | Self::Advance { .. }
             | Self::CreateTicket { .. }
             | Self::UpdatePresence { .. }
+            | Self::JoinMissing { .. }
             | Self::Tick
             | Self::Mark => true,
             // A retry could undo what another command has done meanwhile, or do more than was asked.
@@ -130,7 +136,7 @@ impl Command {
             | Self::ClearPresence { .. }
             | Self::AllotNode => false,
             // The leader looks anew whether they are needed.
-            Self::Upgrade | Self::ForgetKeys { .. } => false,
+            Self::Upgrade(_) | Self::ForgetKeys { .. } => false,
         }
     }
 

@@ -36,6 +36,8 @@ enum Tag {
     CreateTopicWithExpiry,
     ChangeTopicWithExpiry,
     Of9(Tag9),
+    UpgradeTo10,
+    JoinMissing,
 }
 
 /// The tags of format 9.
@@ -85,7 +87,9 @@ impl Command {
             Self::Feed { .. } => Some(Cause::Outbox),
             Self::Advance { .. } => Some(Cause::Webhook),
             Self::Lift(_) => Some(Cause::Lift),
-            Self::Upgrade => Some(Cause::Upgrade),
+            Self::JoinMissing { .. } => Some(Cause::MissingTopic),
+            Self::Upgrade(FormatVersion::ADDED) => Some(Cause::Deletions),
+            Self::Upgrade(_) => Some(Cause::Upgrade),
             Self::ForgetKeys { .. } => Some(Cause::KeyLimit),
         }
     }
@@ -123,11 +127,13 @@ impl Command {
             Self::Revoke { whom, until } => append(bytes, &(Tag::Revoke, whom, until)),
             Self::Lift(whom) => append(bytes, &(Tag::Of9(Tag9::Lift), whom)),
             Self::UpdatePresence { node, joined, left } => append(bytes, &(Tag::UpdatePresence, node, joined, left)),
+            Self::JoinMissing { node, joined } => append(bytes, &(Tag::JoinMissing, node, joined)),
             Self::ClearPresence { node } => append(bytes, &(Tag::ClearPresence, node)),
             Self::AllotNode => append(bytes, &Tag::AllotNode),
             Self::Tick => append(bytes, &Tag::Tick),
             Self::Mark => append(bytes, &Tag::Mark),
-            Self::Upgrade => append(bytes, &Tag::Of9(Tag9::Upgrade)),
+            Self::Upgrade(FormatVersion::ADDED) => append(bytes, &Tag::Of9(Tag9::Upgrade)),
+            Self::Upgrade(_) => append(bytes, &Tag::UpgradeTo10),
             Self::ForgetKeys { total_max } => append(bytes, &(Tag::Of9(Tag9::ForgetKeys), total_max)),
         }
     }
@@ -195,11 +201,13 @@ impl Fields<'_> {
             Tag::UpdatePresence => {
                 Command::UpdatePresence { node: self.next()?, joined: self.next()?, left: self.next()? }
             }
+            Tag::JoinMissing => Command::JoinMissing { node: self.next()?, joined: self.next()? },
             Tag::ClearPresence => Command::ClearPresence { node: self.next()? },
             Tag::AllotNode => Command::AllotNode,
             Tag::Tick => Command::Tick,
             Tag::Mark => Command::Mark,
-            Tag::Of9(Tag9::Upgrade) => Command::Upgrade,
+            Tag::Of9(Tag9::Upgrade) => Command::Upgrade(FormatVersion::ADDED),
+            Tag::UpgradeTo10 => Command::Upgrade(FormatVersion::MISSING_TOPICS),
             Tag::Of9(Tag9::ForgetKeys) => Command::ForgetKeys { total_max: self.next()? },
             Tag::Of9(Tag9::WithSettings) => return Err(UNKNOWN_TAG),
         })

@@ -24,8 +24,11 @@ impl FormatVersion {
     /// summaries of deleted topics, and the hub's topic for subscriptions.
     pub(crate) const ADDED: Self = Self(9);
 
+    /// Adds members of topics that don't exist.
+    pub(crate) const MISSING_TOPICS: Self = Self(10);
+
     /// The newest one that this program can read.
-    pub const NEWEST: Self = Self::ADDED;
+    pub const NEWEST: Self = Self::MISSING_TOPICS;
 
     /// `None` if this program can't read it.
     #[must_use]
@@ -43,7 +46,8 @@ impl FormatVersion {
         match self {
             Self::FIRST => "0.1.0",
             Self::POLICIES | Self::HUB => "0.1.0 (64f7c26)",
-            Self(_) => "0.2.0",
+            Self::ADDED => "0.2.0",
+            Self(_) => "0.3.0",
         }
     }
 
@@ -94,11 +98,11 @@ causes! {
     Lift: ADDED, "a lifted revocation";
     Outbox: ADDED, "a row of the outbox";
     Webhook: ADDED, "a leader with `--webhook-url`";
-    Upgrade: ADDED,
-        "`repl cluster upgrade-format`, or by itself when a topic that expires has ended, or topics and remembered \
-         deletions reach 9,000";
+    Deletions: ADDED, "by itself when a topic that expires has ended, or topics and remembered deletions reach 9,000";
     KeyLimit: ADDED, "by itself when idempotency keys exceed `--key-max-total`";
     HubSubscriptions: ADDED, "by itself with `--mercure-subscriptions`";
+    Upgrade: MISSING_TOPICS, "`repl cluster upgrade-format`";
+    MissingTopic: MISSING_TOPICS, "by itself when a user reads a topic that doesn't exist, and will have presence";
 }
 
 #[cfg(test)]

@@ -4,9 +4,10 @@
 use super::{Command, EncodedCommand, FormatVersion, Outcome, Refusal, Reply, codec, serialize_outcomes};
 use crate::domain::topic_settings::{DefaultSettings, SettingsChange, TopicPolicy, TopicSettings};
 use crate::domain::{
-    EndPermission, EndingChange, Expiry, Headers, JsonText, NewMessage, Pattern, Retention, RevocationTarget, TopicName,
+    EndPermission, EndingChange, Expiry, Headers, JsonText, NewMessage, NodeId, Pattern, Retention, RevocationTarget,
+    TopicName, UserId,
 };
-use crate::state::{Line, LineRefusal, OutboxRow};
+use crate::state::{Line, LineRefusal, OutboxRow, PresenceEntry};
 
 const RETENTION: Retention = Retention { max_messages: 1, max_bytes: 2, max_age_seconds: 3 };
 
@@ -28,7 +29,7 @@ fn the_encoding_of_format_version_9_is_stable() {
     let (settings, line_bytes) =
         ([1, 1, 1, 1, 60, 1, 1, 1, b'b'], [1, b'a', 1, b'1', 2, b'{', b'}', 0, 0, 1, 1, 2, 3, 1]);
     let expected: [(Command, &[&[u8]]); 8] = [
-        (Command::Upgrade, &[&[0]]),
+        (Command::Upgrade(FormatVersion::ADDED), &[&[0]]),
         (Command::ForgetKeys { total_max: 7 }, &[&[1, 7]]),
         (Command::ChangeTopic { name: name("a"), change }, &[&[2, 1, 1, b'a', 0, 0, 0, 0], &settings]),
         (
@@ -49,6 +50,19 @@ fn the_encoding_of_format_version_9_is_stable() {
     for (command, parts) in expected {
         let bytes = [&[9, 15], &parts.concat()[..]].concat();
         assert_eq!(command.encode().as_bytes()[..], bytes, "{command:?}");
+        assert_eq!(Command::take(&bytes[1..]), Ok((command, &[][..])));
+    }
+}
+
+#[test]
+fn the_encoding_of_format_version_10_is_stable() {
+    let joined = vec![PresenceEntry { topic: name("a"), user: UserId::parse("b").expect("a user"), data: None }];
+    let expected: [(Command, &[u8]); 2] = [
+        (Command::Upgrade(FormatVersion::MISSING_TOPICS), &[10, 16]),
+        (Command::JoinMissing { node: NodeId::new(2), joined }, &[10, 17, 2, 1, 1, b'a', 1, b'b', 0]),
+    ];
+    for (command, bytes) in expected {
+        assert_eq!(command.encode().as_bytes(), bytes, "{command:?}");
         assert_eq!(Command::take(&bytes[1..]), Ok((command, &[][..])));
     }
 }

@@ -14,8 +14,7 @@ use crate::domain::{Epoch, Message, Position};
 use crate::state::access::Access;
 use crate::state::log::codec::{self, CodecError};
 use crate::state::log::encoding::Settings9;
-use crate::state::presence::{MemberRow, Presence};
-use crate::state::presence_log::LostChanges;
+use crate::state::presence::{LostChanges, MemberRow, Presence, TopicRef};
 use crate::state::topics::forgotten::Forgotten;
 use crate::state::topics::keys::{IdempotencyKeys, IdempotencyRecord};
 use crate::state::topics::lost_keys::LostKeys;
@@ -160,7 +159,7 @@ impl MachineBuilder {
                     check(machine.access.revocations.restore(number, row), Inconsistency::Access)?;
                 }
                 (RowKey::Member(number), Some(machine)) => {
-                    machine.member(number, codec::decode_unversioned(&value).map_err(damaged)?)?;
+                    machine.member(number, MemberRow::decode(&value).map_err(damaged)?)?;
                 }
                 (RowKey::Policy(number), Some(machine)) => {
                     let row = rows::decode_policy(&value).map_err(damaged)?;
@@ -267,7 +266,10 @@ impl MachineBuilder {
     }
 
     fn member(&mut self, number: u64, row: MemberRow) -> Result<(), Inconsistency> {
-        let has_topic = self.topics.get(&row.topic).is_some_and(|rebuilt| rebuilt.row.presence);
+        let has_topic = match &row.topic {
+            TopicRef::Existing(id) => self.topics.get(id).is_some_and(|rebuilt| rebuilt.row.presence),
+            TopicRef::Missing(_) => self.format >= FormatVersion::MISSING_TOPICS,
+        };
         check(self.presence.restore(number, row) && has_topic, Inconsistency::Presence)
     }
 

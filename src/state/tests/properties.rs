@@ -102,6 +102,8 @@ fn command() -> impl Strategy<Value = Command> {
         }),
         4 => (node(), prop::collection::vec(presence_entry(), 0..4), prop::collection::vec((name(), user()), 0..3))
             .prop_map(|(node, joined, left)| Command::UpdatePresence { node, joined, left }),
+        2 => (node(), prop::collection::vec(presence_entry(), 0..4))
+            .prop_map(|(node, joined)| Command::JoinMissing { node, joined }),
         1 => node().prop_map(|node| Command::ClearPresence { node }),
     ]
 }
@@ -379,10 +381,10 @@ fn check_presence(machine: &Machine, model: &Model) {
     let mut online: BTreeSet<UserId> = BTreeSet::new();
     for name in NAMES.map(super::name) {
         let roster = machine.roster(&name, None, usize::MAX);
-        let has_presence = machine.topic_info(&name).is_some_and(|info| info.settings.presence);
-        assert_eq!(roster.is_some(), has_presence);
         let members: Vec<PresentUser> =
             model.rosters.get(&name).into_iter().flatten().map(|(_, member)| member.clone()).collect();
+        let has_presence = machine.topic_info(&name).map_or(!members.is_empty(), |info| info.settings.presence);
+        assert_eq!(roster.is_some(), has_presence);
         let roster = roster.unwrap_or_default();
         assert_eq!((roster.count, &roster.members), (members.len(), &members), "the members of {name}");
         online.extend(members.into_iter().map(|member| member.user));

@@ -17,8 +17,8 @@ use crate::domain::{
 use crate::state::log::{Command, Entry, Outcome, Refusal, Reply};
 use crate::state::topics::TopicInfo;
 use crate::state::{
-    DedupWindow, Event, Found, Gap, HistoryRange, Line, MessageSource, Missed, OutboxRow, Page, PageLimit,
-    PresenceEntry, PresentUser, Published, Quotas, Roster, RosterChange, Ticket, UserStatus, Wanted,
+    DedupWindow, Event, FormatVersion, Found, Gap, HistoryRange, Line, MessageSource, Missed, OutboxRow, Page,
+    PageLimit, PresenceEntry, PresentUser, Published, Quotas, Roster, RosterChange, Ticket, UserStatus, Wanted,
 };
 
 macro_rules! scripts {
@@ -34,6 +34,7 @@ macro_rules! scripts {
 scripts! {
     a_batch_is_stored_whole_or_not_at_all
     a_live_only_topic_retains_nothing
+    a_missing_topic_has_members
     a_page_of_history_is_a_range_of_positions
     a_repeated_key_gives_the_first_message
     a_selection_is_read_in_one_order
@@ -162,10 +163,10 @@ fn parse_command(name: &str, args: &mut Args<'_>) -> Fallible<Option<Command>> {
             Command::Revoke { whom: target, until: args.time("until")? }
         }
         "lift" => Command::Lift(RevocationTarget::Subject(args.text()?)),
-        "update-presence" => update_presence(args)?,
+        "update-presence" | "join-missing" => update_presence(name, args)?,
         "clear-presence" => Command::ClearPresence { node: args.node()? },
         "allocate-node-id" => Command::AllotNode,
-        "upgrade" => Command::Upgrade,
+        "upgrade" => Command::Upgrade(FormatVersion::ADDED),
         "tick" => Command::Tick,
         _ => return Ok(None),
     };
@@ -173,7 +174,7 @@ fn parse_command(name: &str, args: &mut Args<'_>) -> Fallible<Option<Command>> {
 }
 
 /// Joining is +topic@user or +topic@user=data, leaving is -topic@user.
-fn update_presence(args: &mut Args<'_>) -> Fallible<Command> {
+fn update_presence(name: &str, args: &mut Args<'_>) -> Fallible<Command> {
     let node = args.node()?;
     let (mut joined, mut left) = (Vec::new(), Vec::new());
     for arg in args.0 {
@@ -189,7 +190,11 @@ fn update_presence(args: &mut Args<'_>) -> Fallible<Command> {
             left.push((topic, user));
         }
     }
-    Ok(Command::UpdatePresence { node, joined, left })
+    Ok(if name == "join-missing" {
+        Command::JoinMissing { node, joined }
+    } else {
+        Command::UpdatePresence { node, joined, left }
+    })
 }
 
 impl Runner {

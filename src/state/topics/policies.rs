@@ -38,6 +38,10 @@ impl Policies {
 impl Machine {
     pub(in crate::state) fn set_policy(&mut self, row: PolicyRow) -> Outcome {
         self.check_policy_quota(&row.pattern)?;
+        if row.policy.settings.presence == Some(true) {
+            // The readers of its missing topics become members.
+            self.presence.count_reset_of_all();
+        }
         let policies = &mut self.policies;
         if let Some(row_id) = policies.row_id(&row.pattern) {
             policies.0.replace(row_id, row);

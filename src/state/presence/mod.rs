@@ -5,15 +5,21 @@
 //! gone ([`super::log::Command::ClearPresence`]). So a user who moves from one node to another stays a member. Nothing
 //! here depends on time: timeouts are applied before a command is proposed.
 
+mod log;
+mod missing;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+pub(super) use self::log::LostChanges;
+use self::log::{MemberChange, MemberEvent};
+pub(super) use self::missing::TopicRef;
+use super::log::codec::{self, CodecError};
 use super::log::{Event, Outcome, Reply};
 use super::persist::row_set::RowSet;
-use super::presence_log::{MemberChange, MemberEvent};
 use super::topics::topic::TopicId;
 use super::{DedupWindow, Machine};
 use crate::domain::{Headers, MemberData, NewMessage, NodeId, Position, Timestamp, TopicName, UserId};
@@ -84,9 +90,9 @@ pub struct UserStatus {
 }
 
 /// A member of a topic, as stored in its row (key-value record) of a checkpoint.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(super) struct MemberRow {
-    pub(super) topic: TopicId,
+    pub(super) topic: TopicRef,
     pub(super) user: UserId,
     since: Timestamp,
     /// When the user came online, in any topic.
@@ -99,7 +105,7 @@ pub(super) struct MemberRow {
 #[derive(Debug)]
 pub(super) struct Presence {
     pub(super) rows: RowSet<MemberRow>,
-    rosters: BTreeMap<TopicId, BTreeMap<UserId, u64>>,
+    rosters: BTreeMap<TopicRef, BTreeMap<UserId, u64>>,
     users: BTreeMap<UserId, BTreeSet<u64>>,
     nodes: BTreeMap<NodeId, BTreeSet<u64>>,
     pub(super) version: u64,
@@ -116,18 +122,24 @@ pub(super) struct Presence {
 /// The changes of one command.
 #[derive(Debug, Default)]
 struct Changes {
-    topics: BTreeMap<TopicId, RosterChange>,
+    topics: BTreeMap<TopicRef, RosterChange>,
     /// Users who were offline before.
     came_online: BTreeSet<UserId>,
     /// Users who may be offline now.
     left: BTreeSet<UserId>,
     /// The data of members who have left, by topic.
-    left_data: BTreeMap<TopicId, Vec<MemberData>>,
+    left_data: BTreeMap<TopicRef, Vec<MemberData>>,
     /// The joins and leaves, in order.
-    log: Vec<(TopicId, MemberChange)>,
+    log: Vec<(TopicRef, MemberChange)>,
 }
 
 impl MemberRow {
+    pub(super) fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
+        let (topic, rest) = TopicRef::take(bytes)?;
+        let (user, since, online_since, data, nodes) = codec::decode_unversioned(rest)?;
+        Ok(Self { topic, user, since, online_since, data, nodes })
+    }
+
     fn member(&self) -> PresentUser {
         PresentUser { user: self.user.clone(), since: self.since, data: self.data.clone() }
     }
@@ -151,13 +163,13 @@ impl Presence {
 
     /// Adds a member from the store. `false` if it exists, has no nodes, or its row id is invalid.
     pub(super) fn restore(&mut self, row_id: u64, row: MemberRow) -> bool {
-        let is_valid = self.row_id(row.topic, &row.user).is_none() && !row.nodes.is_empty();
+        let is_valid = self.row_id(&row.topic, &row.user).is_none() && !row.nodes.is_empty();
         self.index(row_id, &row);
         self.rows.restore(row_id, row) && is_valid
     }
 
-    fn row_id(&self, topic: TopicId, user: &UserId) -> Option<u64> {
-        self.rosters.get(&topic)?.get(user).copied()
+    fn row_id(&self, topic: &TopicRef, user: &UserId) -> Option<u64> {
+        self.rosters.get(topic)?.get(user).copied()
     }
 
     fn online_since(&self, user: &UserId) -> Option<Timestamp> {
@@ -168,14 +180,14 @@ impl Presence {
     /// Records that a user reads a topic through a node. `false` if a limit is reached.
     fn join(
         &mut self,
-        topic: TopicId,
+        topic: TopicRef,
         presence_entry: PresenceEntry,
         node: NodeId,
         now: Timestamp,
         changes: &mut Changes,
     ) -> bool {
         let PresenceEntry { topic: name, user, data } = presence_entry;
-        if let Some(row_id) = self.row_id(topic, &user) {
+        if let Some(row_id) = self.row_id(&topic, &user) {
             let Some(mut row) = self.rows.get(row_id).cloned() else { return true };
             let is_new_here = row.nodes.insert(node);
             let has_new_data = row.data != data;
@@ -201,7 +213,7 @@ impl Presence {
             now
         });
         let row = MemberRow { topic, user, since: now, online_since, data, nodes: BTreeSet::from([node]) };
-        changes.topics.entry(topic).or_default().joined.push(row.member());
+        changes.topics.entry(row.topic.clone()).or_default().joined.push(row.member());
         self.index(self.rows.next(), &row);
         changes.log.push(self.change(&row, MemberEvent::Joined));
         self.rows.insert(row);
@@ -229,7 +241,7 @@ impl Presence {
     }
 
     fn index(&mut self, row_id: u64, row: &MemberRow) {
-        self.rosters.entry(row.topic).or_default().insert(row.user.clone(), row_id);
+        self.rosters.entry(row.topic.clone()).or_default().insert(row.user.clone(), row_id);
         self.users.entry(row.user.clone()).or_default().insert(row_id);
         for node in &row.nodes {
             self.nodes.entry(*node).or_default().insert(row_id);
@@ -246,19 +258,21 @@ impl Presence {
         }
         remove_row_id(&mut self.users, &row.user, row_id);
         changes.log.push(self.change(&row, MemberEvent::Left));
-        changes.topics.entry(row.topic).or_default().left.push(row.user.clone());
+        changes.topics.entry(row.topic.clone()).or_default().left.push(row.user.clone());
         changes.left_data.entry(row.topic).or_default().extend(row.data);
         changes.left.insert(row.user);
     }
 
     /// The change that has just been made.
-    fn change(&self, MemberRow { topic, user, .. }: &MemberRow, event: MemberEvent) -> (TopicId, MemberChange) {
+    fn change(&self, MemberRow { topic, user, .. }: &MemberRow, event: MemberEvent) -> (TopicRef, MemberChange) {
         let (members, online) = (self.rosters.get(topic).map_or(0, BTreeMap::len), self.users.contains_key(user));
-        (*topic, MemberChange { user: user.clone(), event, members, online })
+        (topic.clone(), MemberChange { user: user.clone(), event, members, online })
     }
 
-    pub(super) fn members_of(&self, topic: TopicId) -> impl Iterator<Item = &UserId> {
-        self.rosters.get(&topic).into_iter().flat_map(BTreeMap::keys)
+    /// Makes nodes report all their subscribers again.
+    pub(super) fn count_reset_of_all(&mut self) {
+        self.resets += 1;
+        self.reset_topics.clear();
     }
 
     /// Makes nodes report their subscribers of a topic again.
@@ -295,15 +309,13 @@ impl Machine {
         let mut changes = Changes::default();
         let mut skipped = 0;
         for presence_entry in joined {
-            let Some(topic) = self.topics.get(&presence_entry.topic).filter(|topic| topic.settings.presence) else {
-                continue;
-            };
-            if !self.presence.join(topic.id, presence_entry, node, self.time, &mut changes) {
+            let Some(topic) = self.with_presence(&presence_entry.topic) else { continue };
+            if !self.presence.join(topic, presence_entry, node, self.time, &mut changes) {
                 skipped += 1;
             }
         }
         for (topic, user) in left {
-            let row_id = self.topics.get(&topic).and_then(|topic| self.presence.row_id(topic.id, &user));
+            let row_id = self.with_presence(&topic).and_then(|topic| self.presence.row_id(&topic, &user));
             if let Some(row_id) = row_id {
                 self.presence.leave(row_id, node, &mut changes);
             }
@@ -324,8 +336,7 @@ impl Machine {
         for row_id in self.presence.nodes.get(&node).cloned().unwrap_or_default() {
             self.presence.leave(row_id, node, &mut changes);
         }
-        self.presence.resets += 1;
-        self.presence.reset_topics.clear();
+        self.presence.count_reset_of_all();
         let members = changes.topics.values().map(|change| change.left.len() as u64).sum();
         self.record_hub_members(&mut changes, window, events);
         self.emit_presence(changes, window, events);
@@ -335,8 +346,12 @@ impl Machine {
     /// Removes all members of a topic that is deleted, or whose presence setting changes.
     pub(super) fn reset_presence(&mut self, topic: TopicId, window: DedupWindow, events: &mut Vec<Event>) {
         self.presence.count_reset(self.topics.by_id(topic).expect("the topic exists").name.clone());
+        self.remove_members(&TopicRef::Existing(topic), window, events);
+    }
+
+    fn remove_members(&mut self, topic: &TopicRef, window: DedupWindow, events: &mut Vec<Event>) {
         let row_ids: Vec<u64> =
-            self.presence.rosters.get(&topic).into_iter().flatten().map(|(_, row_id)| *row_id).collect();
+            self.presence.rosters.get(topic).into_iter().flatten().map(|(_, row_id)| *row_id).collect();
         let mut changes = Changes::default();
         for row_id in row_ids {
             let nodes = self.presence.rows.get(row_id).map(|row| row.nodes.clone()).unwrap_or_default();
@@ -351,9 +366,9 @@ impl Machine {
     /// which a client that resumes must not miss. They have a topic of their own, once its format has begun.
     fn record_hub_members(&mut self, changes: &mut Changes, window: DedupWindow, events: &mut Vec<Event>) {
         let Some(id) = self.topics.get(&TopicName::hub()).map(|topic| topic.id) else { return };
-        let Some(change) = changes.topics.remove(&id) else { return };
+        let Some(change) = changes.topics.remove(&TopicRef::Existing(id)) else { return };
         let joined = change.joined.into_iter().filter_map(|member| Some((member.data?, true)));
-        let left = changes.left_data.remove(&id).into_iter().flatten().map(|data| (data, false));
+        let left = changes.left_data.remove(&TopicRef::Existing(id)).into_iter().flatten().map(|data| (data, false));
         let id = self.topics.get(&TopicName::hub_subscriptions()).map_or(id, |topic| topic.id);
         let (now, position, payloads) = (self.time, &mut self.position, &mut self.payloads);
         self.topics.update(id, window, |topic| {
@@ -368,8 +383,8 @@ impl Machine {
     fn emit_presence(&mut self, changes: Changes, window: DedupWindow, events: &mut Vec<Event>) {
         self.log_presence(&changes.log, window, events);
         let position = self.position;
-        for (id, change) in changes.topics {
-            let Some(topic) = self.topics.by_id(id).map(|topic| topic.name.clone()) else { continue };
+        for (topic, change) in changes.topics {
+            let Some(topic) = self.name_of(&topic).cloned() else { continue };
             for change in change.split() {
                 self.presence.version += 1;
                 let version = self.presence.version;
@@ -386,18 +401,18 @@ impl Machine {
         }
     }
 
-    /// Whether a topic exists and has presence.
+    /// Whether a topic exists and has presence, or is missing and has members.
     #[must_use]
     pub fn has_presence(&self, topic: &TopicName) -> bool {
-        self.topics.get(topic).is_some_and(|topic| topic.settings.presence)
+        self.with_presence(topic).is_some()
     }
 
-    /// The first `limit` members of a topic after `after`. `None` if the topic doesn't exist or has no presence.
+    /// The first `limit` members of a topic after `after`. `None` unless it [has presence](Self::has_presence).
     #[must_use]
     pub fn roster(&self, topic: &TopicName, after: Option<&UserId>, limit: usize) -> Option<Roster> {
-        let topic = self.topics.get(topic).filter(|topic| topic.settings.presence)?;
+        let topic = self.with_presence(topic)?;
         let version = self.presence.version;
-        let Some(roster) = self.presence.rosters.get(&topic.id) else {
+        let Some(roster) = self.presence.rosters.get(&topic) else {
             return Some(Roster { version, ..Roster::default() });
         };
         let start = after.map_or(Bound::Unbounded, Bound::Excluded);
@@ -422,7 +437,7 @@ impl Machine {
     pub fn user_status(&self, user: &UserId) -> Option<UserStatus> {
         let rows = self.presence.users.get(user)?.iter().filter_map(|row_id| self.presence.rows.get(*row_id));
         let topics = rows.filter_map(|row| {
-            let name = self.topics.by_id(row.topic)?.name.clone();
+            let name = self.name_of(&row.topic)?.clone();
             Some((name, row.since, row.nodes.iter().copied().collect()))
         });
         Some(UserStatus { since: self.presence.online_since(user)?, topics: topics.collect() })
@@ -431,7 +446,7 @@ impl Machine {
     /// The data of a user who reads a topic through a node. `None` if the user isn't known to do so.
     #[must_use]
     pub fn presence_entry(&self, topic: &TopicName, user: &UserId, node: NodeId) -> Option<Option<&MemberData>> {
-        let row_id = self.presence.row_id(self.topics.get(topic)?.id, user)?;
+        let row_id = self.presence.row_id(&self.with_presence(topic)?, user)?;
         let row = self.presence.rows.get(row_id)?;
         row.nodes.contains(&node).then_some(row.data.as_ref())
     }
@@ -450,7 +465,7 @@ impl Machine {
         let row_ids = self.presence.nodes.get(&node).into_iter().flat_map(move |row_ids| row_ids.range(row_id..));
         row_ids.filter_map(|row_id| {
             let row = self.presence.rows.get(*row_id)?;
-            Some((row_id + 1, &self.topics.by_id(row.topic)?.name, &row.user))
+            Some((row_id + 1, self.name_of(&row.topic)?, &row.user))
         })
     }
 
@@ -486,7 +501,7 @@ impl Machine {
     pub(crate) fn partly_left_since(&self, leaves: u64) -> Option<Vec<(TopicName, UserId)>> {
         let row_ids = last(&self.presence.partly_left, self.presence.partial_leaves.checked_sub(leaves)?)?;
         let rows = row_ids.filter_map(|row_id| self.presence.rows.get(*row_id));
-        Some(rows.filter_map(|row| Some((self.topics.by_id(row.topic)?.name.clone(), row.user.clone()))).collect())
+        Some(rows.filter_map(|row| Some((self.name_of(&row.topic)?.clone(), row.user.clone()))).collect())
     }
 }
 

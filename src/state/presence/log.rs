@@ -8,10 +8,9 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::log::Event;
-use super::topics::topic::TopicId;
-use super::{DedupWindow, Machine};
+use super::TopicRef;
 use crate::domain::{EventType, Headers, JsonText, NewMessage, Timestamp, TopicName, UserId};
+use crate::state::{DedupWindow, Event, Machine, TopicId};
 
 const CHANGES_PER_MESSAGE_MAX: usize = 256;
 
@@ -48,7 +47,7 @@ struct Logged<'a> {
 
 /// Changes whose log was missing or had ended. Not a part of the state.
 #[derive(Debug, Default)]
-pub(super) struct LostChanges {
+pub(in crate::state) struct LostChanges {
     count: u64,
     /// The log of the last ones, and their time.
     last: Option<(TopicName, Timestamp)>,
@@ -58,15 +57,14 @@ impl Machine {
     /// Appends changes to the logs of their topics.
     pub(super) fn log_presence(
         &mut self,
-        changes: &[(TopicId, MemberChange)],
+        changes: &[(TopicRef, MemberChange)],
         window: DedupWindow,
         events: &mut Vec<Event>,
     ) {
         let mut logs: BTreeMap<TopicName, Vec<String>> = BTreeMap::new();
-        for (id, change) in changes {
-            let Some(topic) = self.topics.by_id(*id) else { continue };
-            let Some(log) = topic.settings.presence_log.clone() else { continue };
-            let logged = Logged { topic: topic.name.as_str(), change };
+        for (topic, change) in changes {
+            let Some((name, log)) = self.name_of(topic).zip(self.log_of(topic).cloned()) else { continue };
+            let logged = Logged { topic: name.as_str(), change };
             logs.entry(log).or_default().push(serde_json::to_string(&logged).expect("its keys are strings"));
         }
         for (log, changes) in logs {
@@ -82,22 +80,35 @@ impl Machine {
     }
 
     /// Gives a topic another log, or none.
-    pub(super) fn move_presence_log(
+    pub(in crate::state) fn move_presence_log(
         &mut self,
         id: TopicId,
         log: Option<TopicName>,
         window: DedupWindow,
         events: &mut Vec<Event>,
     ) {
-        let users: Vec<UserId> = self.presence.members_of(id).cloned().collect();
-        let change = |event, (members, user): (usize, &UserId)| {
-            (id, MemberChange { user: user.clone(), event, members, online: true })
-        };
-        let left: Vec<_> = users.iter().enumerate().rev().map(|member| change(MemberEvent::Left, member)).collect();
-        let joined: Vec<_> = (1..).zip(&users).map(|member| change(MemberEvent::Joined, member)).collect();
-        self.log_presence(&left, window, events);
+        self.log_all_members(&TopicRef::Existing(id), MemberEvent::Left, window, events);
         self.topics.update(id, window, |topic| topic.settings.presence_log = log);
-        self.log_presence(&joined, window, events);
+        self.log_all_members(&TopicRef::Existing(id), MemberEvent::Joined, window, events);
+    }
+
+    /// Logs that the members of a topic join or leave one after the other, although they stay.
+    pub(super) fn log_all_members(
+        &mut self,
+        topic: &TopicRef,
+        event: MemberEvent,
+        window: DedupWindow,
+        events: &mut Vec<Event>,
+    ) {
+        let Some(users) = self.presence.rosters.get(topic).map(BTreeMap::keys) else { return };
+        let change = |(members, user): (usize, &UserId)| {
+            (topic.clone(), MemberChange { user: user.clone(), event, members, online: true })
+        };
+        let changes: Vec<_> = match event {
+            MemberEvent::Joined => (1..).zip(users).map(change).collect(),
+            MemberEvent::Left => users.enumerate().rev().map(change).collect(),
+        };
+        self.log_presence(&changes, window, events);
     }
 
     /// How many changes have found no log since this state machine was created or restored.

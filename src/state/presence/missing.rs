@@ -1,0 +1,166 @@
+//! Members of topics that don't exist, such as the readers of a room in which nobody has written yet.
+//!
+//! Readers create no topic: it would outlast them, count towards the limit of topics, and keep its owner from creating it with
+//! other settings. A missing topic is only a name in the rows of its members, so nothing is left when the last one leaves.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize, Serializer};
+
+use super::log::MemberEvent;
+use super::{Changes, Presence, PresenceEntry};
+use crate::domain::topic_settings::DefaultSettings;
+use crate::domain::{NodeId, TopicName};
+use crate::state::log::codec::{self, CodecError};
+use crate::state::log::{Event, Outcome, Reply};
+use crate::state::{DedupWindow, FormatVersion, Machine, TopicId};
+
+/// The topic of a member.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::state) enum TopicRef {
+    Existing(TopicId),
+    Missing(Arc<MissingTopic>),
+}
+
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(in crate::state) struct MissingTopic {
+    name: TopicName,
+    /// Fixed while it has members, so that each leave is in the log that has the join.
+    presence_log: Option<TopicName>,
+}
+
+impl TopicRef {
+    /// No topic has this id. In a row, a [`MissingTopic`] follows it.
+    const NO_ID: TopicId = TopicId::new(0);
+
+    fn missing(name: &TopicName, presence_log: Option<TopicName>) -> Self {
+        Self::Missing(Arc::new(MissingTopic { name: name.clone(), presence_log }))
+    }
+
+    /// Reads it, and returns the bytes after it.
+    pub(super) fn take(bytes: &[u8]) -> Result<(Self, &[u8]), CodecError> {
+        match codec::take(bytes)? {
+            (Self::NO_ID, rest) => codec::take(rest).map(|(missing, rest)| (Self::Missing(Arc::new(missing)), rest)),
+            (id, rest) => Ok((Self::Existing(id), rest)),
+        }
+    }
+}
+
+impl Serialize for TopicRef {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        match self {
+            Self::Existing(id) => id.serialize(to),
+            Self::Missing(missing) => (Self::NO_ID, &**missing).serialize(to),
+        }
+    }
+}
+
+impl Machine {
+    /// Whether the readers of a topic that doesn't exist are its members. They are if it will have presence, unless it was
+    /// deleted and no publish brings it back.
+    pub(crate) fn missing_topic_has_presence(
+        &self,
+        name: &TopicName,
+        default: DefaultSettings,
+        is_created_by_publish: bool,
+    ) -> bool {
+        let may_come = || is_created_by_publish || self.tombstones.get(name).is_none();
+        self.is_missing(name) && (self.has_presence(name) || self.new_topic(name, default).presence && may_come())
+    }
+
+    /// Applies the joins for which a node has found [`Self::missing_topic_has_presence`]. Some of the topics may exist by now.
+    pub(in crate::state) fn join_missing(
+        &mut self,
+        node: NodeId,
+        joined: Vec<PresenceEntry>,
+        window: DedupWindow,
+        events: &mut Vec<Event>,
+    ) -> Outcome {
+        let (mut changes, mut skipped) = (Changes::default(), 0);
+        for entry in joined {
+            let name = &entry.topic;
+            let new = || TopicRef::missing(name, self.new_topic(name, DefaultSettings::default()).presence_log);
+            if let Some(topic) = self.with_presence(name).or_else(|| self.is_missing(name).then(new)) {
+                skipped += u64::from(!self.presence.join(topic, entry, node, self.time, &mut changes));
+            }
+        }
+        self.emit_presence(changes, window, events);
+        Ok(Reply::Attended { passed_over: skipped })
+    }
+
+    /// Hands their members to the topics that the events from index `first` on have created. This follows the command, so that
+    /// no message of a presence log comes between those of a publish.
+    pub(in crate::state) fn adopt_members(&mut self, first: usize, window: DedupWindow, events: &mut Vec<Event>) {
+        for index in first..events.len() {
+            let Some(Event::TopicCreated { name, .. }) = events.get(index) else { continue };
+            let Some(missing) = self.presence.missing(name) else { continue };
+            match self.with_presence(name) {
+                None => self.remove_members(&missing, window, events),
+                Some(topic) if self.log_of(&topic) == self.log_of(&missing) => {
+                    self.presence.move_members(&missing, topic);
+                }
+                Some(topic) => {
+                    self.log_all_members(&missing, MemberEvent::Left, window, events);
+                    self.presence.move_members(&missing, topic.clone());
+                    self.log_all_members(&topic, MemberEvent::Joined, window, events);
+                }
+            }
+        }
+    }
+
+    /// Lets the members of an idle topic stay when it expires, if they owe their presence to a policy: they haven't left.
+    pub(in crate::state) fn keep_members(&mut self, name: &TopicName) {
+        if self.format >= FormatVersion::MISSING_TOPICS
+            && let Some(topic) = self.topics.get(name).filter(|topic| topic.settings.presence && !topic.closed)
+            && self.new_topic(name, DefaultSettings::default()).presence
+        {
+            let missing = TopicRef::missing(name, topic.settings.presence_log.clone());
+            self.presence.move_members(&TopicRef::Existing(topic.id), missing);
+        }
+    }
+
+    /// The topic of this name, if it has presence, or is missing and has members.
+    pub(super) fn with_presence(&self, name: &TopicName) -> Option<TopicRef> {
+        match self.topics.get(name) {
+            Some(topic) => topic.settings.presence.then_some(TopicRef::Existing(topic.id)),
+            None => self.presence.missing(name),
+        }
+    }
+
+    pub(super) fn name_of<'a>(&'a self, topic: &'a TopicRef) -> Option<&'a TopicName> {
+        match topic {
+            TopicRef::Existing(id) => Some(&self.topics.by_id(*id)?.name),
+            TopicRef::Missing(missing) => Some(&missing.name),
+        }
+    }
+
+    pub(super) fn log_of<'a>(&'a self, topic: &'a TopicRef) -> Option<&'a TopicName> {
+        match topic {
+            TopicRef::Existing(id) => self.topics.by_id(*id)?.settings.presence_log.as_ref(),
+            TopicRef::Missing(missing) => missing.presence_log.as_ref(),
+        }
+    }
+
+    fn is_missing(&self, name: &TopicName) -> bool {
+        !self.has_topic(name) && !self.is_gone(name) && !name.is_hub()
+    }
+}
+
+impl Presence {
+    /// The missing topic of this name, if it has members.
+    fn missing(&self, name: &TopicName) -> Option<TopicRef> {
+        let (topic, _) = self.rosters.range(TopicRef::missing(name, None)..).next()?;
+        matches!(topic, TopicRef::Missing(missing) if missing.name == *name).then(|| topic.clone())
+    }
+
+    /// Nobody sees this: both have one name, and `to` has no members.
+    fn move_members(&mut self, from: &TopicRef, to: TopicRef) {
+        let Some(roster) = self.rosters.remove(from) else { return };
+        for row_id in roster.values() {
+            let mut row = self.rows.get(*row_id).expect("a member has a row").clone();
+            row.topic = to.clone();
+            self.rows.replace(*row_id, row);
+        }
+        self.rosters.insert(to, roster);
+    }
+}
