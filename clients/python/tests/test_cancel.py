@@ -1,4 +1,5 @@
 import asyncio
+import gc
 import itertools
 import types
 
@@ -143,3 +144,23 @@ def test_a_pipe_that_is_cancelled_while_its_node_hangs_ends_its_topic(node, topi
 
     asyncio.run(main())
     assert node.outcome(topic) == ([1], "cancelled: the writer was interrupted")
+
+
+def test_a_pipe_whose_task_is_collected_ends_its_topic(node, topic):
+    class Silent:
+        def __aiter__(self):
+            return self
+
+        def __anext__(self):
+            return asyncio.Future()
+
+    async def main():
+        async with AsyncClient(node.url, **PATIENT) as client:
+            task = asyncio.create_task(client.pipe(topic, Silent()))
+            await asyncio.sleep(0)
+            del task
+            gc.collect()
+            await asyncio.to_thread(until, lambda: node.values(topic))
+
+    asyncio.run(main())
+    assert node.outcome(topic)[1]

@@ -2,6 +2,7 @@
 
 import asyncio
 import itertools
+import logging
 import socket
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -111,6 +112,36 @@ def test_a_publish_from_within_another_does_not_wait_for_it(node, topic):
     assert node.values(topic) == ["outer", "inner"]
 
 
+def test_a_task_that_was_started_within_a_publish_keeps_the_order_after_it(node, topic):
+    async def later():
+        await is_done.wait()
+        pieces = client.publish(topic, "x" * 70_000), client.publish(topic, "end", end=True)
+        await asyncio.gather(*pieces, return_exceptions=True)
+
+    async def main():
+        await client.publish(topic, "first")
+        is_done.set()
+        await tasks[0]
+
+    is_done, tasks = asyncio.Event(), []
+    client = AsyncClient(node.url, token=lambda: tasks.append(asyncio.create_task(later())) or "", **PATIENT)
+    asyncio.run(main())
+    assert node.values(topic) == ["first"]
+
+
+def test_a_logging_handler_publishes_although_httpx_logs_to_it(node, topic, caplog, monkeypatch):
+    class Handler(logging.Handler):
+        def emit(self, record):
+            if record.name == "shop":
+                client.publish(topic, record.getMessage())
+
+    caplog.set_level(logging.INFO)
+    with Blocking(node.url) as client, monkeypatch.context() as patch:
+        patch.setattr(logging.root, "handlers", [Handler()])
+        logging.getLogger("shop").info("paid")
+    assert node.values(topic) == ["paid"]
+
+
 # A node has half a day for each answer, so these would hang if only `timeout` counted.
 ENDLESS = 43_200
 
@@ -132,6 +163,12 @@ def test_a_node_that_hangs_leaves_patience_for_the_next(connect, node, hanging, 
     monkeypatch.setattr("random.shuffle", lambda _: None)
     connect([hanging, node.url], timeout=ENDLESS).publish(topic, 1, patience=8)
     assert node.values(topic) == [1]
+
+
+def test_the_only_node_may_take_all_of_the_patience(connect, node, topic):
+    responses = []
+    connect(node.url, responses.append, timeout=ENDLESS).publish(topic, 1, patience=1_000)
+    assert responses[0].request.extensions["timeout"]["read"] > 500
 
 
 def test_patience_ends_a_request_that_no_timeout_of_httpx_ends():

@@ -65,7 +65,8 @@ def test_a_case_of_all_writers(client, node, topic, case):
     elif case["outcome"] == "whole":
         assert client.pipe(topic, source) == PipeResult(stopped=False)
     else:
-        assert client.pipe(topic, source) == PipeResult(stopped=True, reason=case["outcome"])
+        result = client.pipe(topic, source)
+        assert (result, result.reason) == (PipeResult(stopped=True), case["outcome"])
         assert node.values(topic) == [message["value"] for message in before]
         return
 
@@ -92,7 +93,7 @@ def test_of_several_writers_one_answer_stays(node, topic):
 
     with Blocking(node.url) as client, ThreadPoolExecutor() as threads:
         results = dict(zip("abc", threads.map(write, "abc"), strict=True))
-    [winner] = (name for name, result in results.items() if result != PipeResult(stopped=True, reason="lost"))
+    [winner] = (name for name, result in results.items() if result.reason != "lost")
     assert node.outcome(topic) == ([*range(50), *(f"{winner}{n}" for n in range(50))], None)
 
 
@@ -192,7 +193,8 @@ def test_somebody_who_ends_the_topic_stops_an_endless_source(client, node, topic
             closed.append(True)
 
     endless = source()
-    assert client.pipe(topic, endless) == PipeResult(stopped=True, reason=None)
+    result = client.pipe(topic, endless)
+    assert (result.stopped, result.reason) == (True, None)
     assert closed
     assert node.values(topic) == ["first", "stop"]
 

@@ -40,7 +40,8 @@ class Backlog:
 
     def __init__(self, codec: Codec) -> None:
         self._codec = codec
-        self._lock = threading.Lock()
+        # Reentrant, since the garbage collector may end a pipe at any moment.
+        self._lock = threading.RLock()
         self._entries: deque[Entry] = deque()
         self._bytes = 0
         self._count = 0

@@ -6,9 +6,11 @@ coroutines. With `BlockingIO` they block where they would suspend, so `run` comp
 
 import asyncio
 import contextvars
+import logging
 import math
 import threading
 import time
+import traceback
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine, Generator, Iterable
 from concurrent.futures import Future
 from contextlib import suppress
@@ -188,7 +190,7 @@ class BlockingIO:
 
     async def within(self, seconds: float, work: Awaitable[T]) -> T:
         # Python starts no threads while it exits.
-        if seconds > threading.TIMEOUT_MAX or not threading.main_thread().is_alive():
+        if seconds > threading.TIMEOUT_MAX or not threading.main_thread().is_alive() or _is_in_logging_handler():
             return await work
         result: Future[T] = Future()
 
@@ -259,3 +261,8 @@ async def as_async(items: Iterable[T]) -> AsyncGenerator[T, None]:
     finally:
         if close := getattr(items, "close", None):
             close()
+
+
+def _is_in_logging_handler() -> bool:
+    """Then this thread holds the handler's lock, for which another would wait as soon as httpx logs its request."""
+    return any(frame.f_code is logging.Handler.handle.__code__ for frame, _ in traceback.walk_stack(None))

@@ -6,7 +6,7 @@ meanwhile, so that no piece waits for the next one.
 
 from collections.abc import Callable
 from contextlib import AsyncExitStack, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Literal, TypeAlias
 
 from ._backlog import Backlog
@@ -34,7 +34,8 @@ class PipeResult:
 
     stopped: bool
     """Whether somebody else has ended the topic first, such as a stop button or `endAfterSeconds`, or writes it."""
-    reason: Literal["lost", "already-ended"] | None = None
+    # Programs of version 0.2.0 compare with `PipeResult(stopped=True)`.
+    reason: Literal["lost", "already-ended"] | None = field(default=None, compare=False)
     """`lost`: another writer's answer is in the topic. `already-ended`: it ended before this pipe stored a piece."""
 
 
@@ -51,9 +52,9 @@ async def pipe(session: Session, topic: str, source: object, patience: float) ->
         if writer.outcome is None:
             raise _interrupted()
     except BaseException as error:
-        # A task that is collected with its closed event loop can't wait for anything.
+        backlog.close(_interrupted())
+        # A task that the garbage collector ends can't wait for anything.
         if not isinstance(error, GeneratorExit):
-            backlog.close(_interrupted())
             await session.io.finish(lambda: writer.hurry(background))
         raise
     if isinstance(writer.outcome, Exception):

@@ -30,7 +30,7 @@ MANY_TOPICS = "/messages"
 Outcome: TypeAlias = list[Acknowledgement] | Exception
 
 # A publish from within another, as by a logging handler, would wait for its own caller.
-_is_sending = ContextVar("is_sending", default=False)
+_sending: ContextVar["Call | None"] = ContextVar("sending", default=None)
 
 
 @dataclass(eq=False)
@@ -119,7 +119,8 @@ class Queues:
         """`topics` says of each whether the lines end it."""
         if not lines:
             return []
-        if _is_sending.get():
+        # A task inherits the variable, and may outlive that call.
+        if (outer := _sending.get()) and outer.outcome is None:
             return await post(self._session, path, lines, patience)
         for topic, is_end in topics.items():
             if is_end and (failure := self._unencodable.get(topic)):
@@ -167,11 +168,11 @@ class Queues:
             ahead.attempts.check(call.patience)
             await call.signal.wait(min(call.patience.left, WATCH_INTERVAL))
             return
-        _is_sending.set(True)
+        _sending.set(call)
         try:
             await self._send(call, call.queues[0])
         finally:
-            _is_sending.set(False)
+            _sending.set(None)
 
     async def _send(self, first: Call, queue: Queue) -> None:
         await queue.attempts.wait(first.patience)

@@ -48,6 +48,9 @@ class Nodes:
         random.shuffle(urls)
         self._failed_at = dict.fromkeys(urls, -math.inf)
 
+    def __len__(self) -> int:
+        return len(self._failed_at)
+
     def choose(self) -> str:
         return min(self._failed_at, key=self._failed_at.__getitem__)
 
@@ -137,7 +140,10 @@ class Attempts:
     ) -> bytes:
         """Returns the body of a successful response."""
         io, url = self._session.io, self._url + path
-        headers, timeout = await self._authorized(headers, patience), min(self._session.timeout, patience.share)
+        headers = await self._authorized(headers, patience)
+        # With no other node to try, leaving a slow one would only begin the wait anew.
+        share = patience.share if len(self._session.nodes) > 1 else max(patience.share, patience.left)
+        timeout = min(self._session.timeout, share)
 
         async def exchange() -> bytes:
             response = await self._send("POST", url, params=query, headers=headers, content=content, timeout=timeout)
