@@ -1,22 +1,28 @@
 import assert from 'node:assert/strict'
+import {once} from 'node:events'
+import {createServer} from 'node:http'
+import {Readable} from 'node:stream'
 import test from 'node:test'
 
 import {Broker} from '../browser/support/broker.js'
+import {startTlsNode, writeCertificate} from '../browser/support/tls.js'
 import {Provider} from './support/provider.js'
 import {TIMEOUT_MS as timeout} from './support/workspace.js'
 
 test('pipe takes what the streaming calls of the SDKs return', {skip: process.env.NO_PACKAGES, timeout}, async (t) => {
   const {createClient, pipe, response} = await import('../../clients/ts/dist/index.js')
   const [{OpenAI}, {Anthropic}] = [await import('openai'), await import('@anthropic-ai/sdk')]
-  const [{streamText}, {createOpenAI}] = [await import('ai'), await import('@ai-sdk/openai')]
+  const [{createUIMessageStream, streamText}, {createOpenAI}] = [await import('ai'), await import('@ai-sdk/openai')]
   const [node, provider] = [await Broker.start(t, '--auto-create'), await Provider.start(t)]
   const client = createClient({url: node.url})
   const request = {model: 'mock', max_tokens: 9, messages: [], stream: true}
   const openai = (options) => new OpenAI({apiKey: 'mock', baseURL: `${provider.url}/v1`, ...options}).chat.completions
+  const responses = (options) => new OpenAI({apiKey: 'mock', baseURL: `${provider.url}/v1`, ...options}).responses
   const anthropic = (options) => new Anthropic({apiKey: 'mock', baseURL: provider.url, ...options}).messages
   const model = createOpenAI({apiKey: 'mock', baseURL: `${provider.url}/v1`}).chat('mock')
   const readers = new Map([
     [openai, (fetch) => openai({fetch}).stream(request).finalContent()],
+    [responses, async (fetch) => (await responses({fetch}).stream(request).finalResponse()).output_text],
     [anthropic, (fetch) => anthropic({fetch}).stream(request).finalText()],
   ])
   const calls = {
@@ -27,20 +33,61 @@ test('pipe takes what the streaming calls of the SDKs return', {skip: process.en
 
   for (const [sdk, read] of readers) {
     for (const [name, call] of Object.entries(calls)) {
-      await t.test(`${sdk.name}: ${name} is read back whole, or fails if it is cut`, async () => {
-        for (const ending of ['finish', 'stop']) {
+      await t.test(`${sdk.name}: ${name} is read back whole, or fails if it is cut or reports an error`, async () => {
+        for (const ending of ['finish', 'stop', 'fail']) {
           const topic = `${sdk.name}:${name}:${ending}`
           const piped = pipe(client, topic, call(sdk))
           const answer = await provider.nextAnswer()
           answer.say(5)
-          answer[ending]()
+          // Too large for a message. While it is stored, the SDK reads on.
+          answer.say(1, 'x'.repeat(80_000))
+          answer[ending]('Overloaded')
           const fetch = () => response(client, topic)
           if (ending === 'finish') assert.deepEqual([await piped, await read(fetch)], [{stopped: false}, answer.text])
-          else await assert.rejects(piped).then(() => assert.rejects(read(fetch)))
+          else await assert.rejects(piped).then(() => assert.rejects(read(fetch), ending === 'fail' ? /Overloaded/ : Error))
         }
       })
     }
+
+    await t.test(`${sdk.name}: a stream that has dropped events is refused`, async () => {
+      for (const hasEnded of [false, true]) {
+        const stream = sdk().stream(request)
+        const begun = Promise.race(['chunk', 'event', 'streamEvent'].map((name) => stream.emitted(name)))
+        const [answer] = await Promise.all([provider.nextAnswer(), begun])
+        answer.finish()
+        if (hasEnded) await stream.done()
+        await assert.rejects(pipe(client, `${sdk.name}:late:${hasEnded}`, stream), /before any await/)
+      }
+    })
+
+    await t.test(`${sdk.name}: readers don't get the refusal of an API key`, async () => {
+      const fetch = async () => Response.json({error: {message: 'the key sk-123 is wrong'}}, {status: 401})
+      await assert.rejects(pipe(client, `${sdk.name}:key`, sdk({fetch}).create(request)), /sk-123/)
+      assert.match(await (await response(client, `${sdk.name}:key`)).text(), /"message":"source-failed: the response has the status 401"/)
+    })
   }
+
+  await t.test('a provider without a finish_reason is piped, or refused with the call to use', async () => {
+    const ask = (...chunks) => {
+      const events = [...chunks.map((chunk) => JSON.stringify(chunk)), '[DONE]'].map((data) => `data: ${data}\n\n`)
+      return openai({fetch: async () => new Response(events.join(''))}).create(request)
+    }
+    const chunk = (reason) => ({choices: [{index: 0, delta: {content: 'a'}, finish_reason: reason}]})
+    await pipe(client, 'reason:missing', await ask(chunk()))
+    await pipe(client, 'reason:usage', await ask(chunk(null), {choices: [], usage: {}}))
+    await assert.rejects(pipe(client, 'reason:null', await ask(chunk(null))), /asResponse/)
+    await pipe(client, 'reason:response', ask(chunk(null)).asResponse())
+    await assert.rejects(pipe(client, 'reason:both', ask(chunk(null)).withResponse()), /`data`/)
+  })
+
+  await t.test("the AI SDK's streams need no finish, but fail with an error", async () => {
+    const piped = pipe(client, 'ui:step', streamText({model, prompt: 'a'}).toUIMessageStream({sendFinish: false}))
+    ;(await provider.nextAnswer()).finish()
+    await piped
+    const written = (part) => createUIMessageStream({execute: ({writer}) => writer.write(part)})
+    await pipe(client, 'ui:own', written({type: 'text-start', id: '1'}))
+    await assert.rejects(pipe(client, 'ui:error', written({type: 'error', errorText: 'Overloaded'})), /Overloaded/)
+  })
 
   await t.test('the result of streamText is refused with the call to use', async () => {
     const refused = assert.rejects(pipe(client, 'result', streamText({model, prompt: 'a'})), /toUIMessageStreamResponse/)
@@ -53,4 +100,27 @@ test('pipe takes what the streaming calls of the SDKs return', {skip: process.en
     ;(await provider.nextAnswer()).finish()
     await refused
   })
+})
+
+test('a large event passes TLS and compression() while its answer is open', {skip: process.env.NO_PACKAGES, timeout}, async (t) => {
+  const {createClient, pipe, response} = await import('../../clients/ts/dist/index.js')
+  const [{Stream}, {default: compression}] = [await import('openai/streaming'), await import('compression')]
+  const node = await startTlsNode(t, writeCertificate(t), '--auto-create')
+  const client = createClient({url: node.url})
+  const server = createServer(async (request, reply) => {
+    const {headers, body} = await response(client, 'answer')
+    compression()(request, reply, () => Readable.fromWeb(body).pipe(reply.setHeaders(headers)))
+  })
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  t.after(() => server.close().closeAllConnections())
+
+  const event = {image: 'x'.repeat(300_000)}
+  async function* model() {
+    yield event
+    for (const url of [`http://127.0.0.1:${server.address().port}`, `${node.url}/topics/answer/sse?format=raw`]) {
+      const events = Stream.fromSSEResponse(await fetch(url), new AbortController())
+      assert.deepEqual(await Readable.from(events).take(1).toArray(), [event])
+    }
+  }
+  assert.deepEqual(await pipe(client, 'answer', model()), {stopped: false})
 })

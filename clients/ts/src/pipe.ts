@@ -1,5 +1,5 @@
 import type {Client} from './client.js'
-import {RefusedError, ReplError} from './error.js'
+import {ReplError} from './error.js'
 import {internals} from './internals.js'
 import {userChanged} from './request.js'
 import {abortable} from './signal.js'
@@ -10,8 +10,6 @@ import {createWriter} from './writer.js'
 
 /** How much of a failure's message the topic's readers get. */
 const CAUSE_CHARS_MAX = 1_000
-
-const LOST: PipeResult = {stopped: true, reason: 'lost'}
 
 /** Options of {@link pipe}. */
 export interface PipeOptions {
@@ -25,7 +23,7 @@ export interface PipeResult {
   readonly stopped: boolean
   /**
    * Missing if this answer was stopped halfway. `lost`: the topic holds another writer's answer, which may still go on.
-   * `already-ended`: it had ended before this writer stored its first piece.
+   * `already-ended`: it had ended before this writer stored its first piece. It is not enumerable.
    */
   readonly reason?: 'lost' | 'already-ended'
 }
@@ -62,10 +60,12 @@ export async function pipe<Map extends TopicMap, Name extends TopicOf<Map>>(
       const next = await abortable(signal, abortable(writer.failed, read))
       if (hasUserChanged?.()) throw userChanged()
       if (next.done) return
-      client.check(topic, next.value.value as InputOf<Map, Name>)
-      await writer.write(next.value)
+      const {value, type} = next.value
+      await writer.write({value: client.check(topic, value as InputOf<Map, Name>), type})
     }
   }
+
+  const ended = (): PipeResult => (writer.hasStored ? {stopped: true} : stoppedFor('already-ended'))
 
   const release = tokens?.hold()
   try {
@@ -77,20 +77,33 @@ export async function pipe<Map extends TopicMap, Name extends TopicOf<Map>>(
     await writer.end()
     return {stopped: false}
   } catch (error) {
-    const code = error !== sourceError && error instanceof ReplError && error.code
-    if (code === 'key-reused') return LOST
-    if (code === 'topic-ended') return writer.hasStored ? {stopped: true} : {stopped: true, reason: 'already-ended'}
+    const code = error !== sourceError && codeOf(error)
+    if (code === 'key-reused') return stoppedFor('lost')
+    if (code === 'topic-ended') return ended()
     // The next user must not end the previous one's topic.
     if (code === 'user-changed') throw error
     // If this fails, `endAfterSeconds` tells the readers.
-    const refusal = await writer.endAsFailed(causeOf(error)).catch((refusal: unknown) => refusal)
-    if (refusal instanceof RefusedError && refusal.code === 'key-reused' && !signal?.aborted) return LOST
+    const refusal = await writer.endAsFailed(causeOf(error)).catch(codeOf)
+    if (refusal === 'key-reused' && !signal?.aborted) return stoppedFor('lost')
+    // The source publishes to this topic too, and was the first to meet its end.
+    if (refusal === 'topic-ended' && codeOf(error) === refusal) return ended()
     throw error
   } finally {
     release?.()
   }
 }
 
+/** Equal to `{stopped: true}`, with which programs of version 0.2.0 compare it. */
+function stoppedFor(reason: PipeResult['reason']): PipeResult {
+  return Object.defineProperty({stopped: true}, 'reason', {value: reason})
+}
+
+function codeOf(error: unknown): string | undefined {
+  return error instanceof ReplError ? error.code : undefined
+}
+
 function causeOf(error: unknown): string {
+  // An SDK quotes the provider's refusal, which may contain a part of the API key.
+  if (Object(error).status === 401 && !codeOf(error)) return 'source-failed: the response has the status 401'
   return [...`${(error as Error | undefined)?.message ?? error}`].slice(0, CAUSE_CHARS_MAX).join('')
 }

@@ -3,6 +3,7 @@ export interface Members {
   readonly type?: unknown
   readonly error?: {readonly message?: unknown} | null
   readonly errorText?: unknown
+  readonly usage?: unknown
   readonly response?: Members | null
   readonly choices?: readonly (Choice | null)[] | null
 }

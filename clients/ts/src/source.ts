@@ -1,6 +1,7 @@
 import {ReplError} from './error.js'
 import {createParser, type StreamEvent} from './parser.js'
 import {createProgress, type Members} from './progress.js'
+import * as sdk from './sdk.js'
 
 /** What `pipe` publishes as one message, or in parts. */
 export interface Piece {
@@ -14,63 +15,81 @@ export interface Source {
   cancel(): Promise<unknown>
 }
 
-/** The streams of the SDKs of OpenAI and Anthropic have a `controller`. */
-type Values = AsyncIterable<unknown> & {readonly controller?: Partial<AbortController>}
-
 const UNFINISHED = "stops before the provider's last event"
+const LATE = "the stream's first events are gone: pipe the result of stream() before any await"
 
 /** Reads a `Response` or an async iterable, or a promise of one. Anything else fails at the first piece. */
 export function openSource(given: unknown): Source {
   // Not after a tick: the helpers of SDKs drop the events that come before somebody iterates.
-  if (Symbol.asyncIterator in Object(given)) return fromValues(given as Values)
+  if (Symbol.asyncIterator in Object(given)) return fromValues(given as sdk.Values)
   const source = Promise.resolve(given).then((value): Source => {
     const members = Object(value) as object
-    if (Symbol.asyncIterator in members) return fromValues(value as Values)
+    if (Symbol.asyncIterator in members) return fromValues(value as sdk.Values)
     if ('toUIMessageStreamResponse' in members) throw new TypeError('pipe takes result.toUIMessageStreamResponse()')
     if ('ok' in members) return fromResponse(value as Response)
+    if ('partialObjectStream' in members) throw new TypeError('pipe takes result.partialObjectStream')
+    if ('data' in members && 'response' in members) throw new TypeError('pipe takes the `data` of withResponse()')
     throw new TypeError('pipe takes a Response or an async iterable: call the model with `stream: true`')
   })
   return {pieces: {next: async () => (await source).pieces.next()}, cancel: async () => (await source).cancel()}
 }
 
-function fromValues(values: Values): Source {
+function fromValues(values: sdk.Values): Source {
+  if (sdk.isOfSdk(values)) return fromSdk(values)
   const iterator = values[Symbol.asyncIterator]()
-  const controller = values.controller?.signal && values.controller
-  /** An application's own generator may be empty, or pass on only some of a provider's events. */
-  const isOfSdk = !!controller || 'getReader' in values
+
+  /** An application's own values may be none, or only some of a provider's events. */
+  async function* read(): AsyncGenerator<Piece> {
+    for (let next; !(next = await iterator.next()).done;) {
+      if (ArrayBuffer.isView(next.value)) throw new TypeError('pipe got bytes: pass the Response, not its body')
+      yield {value: next.value}
+      // The AI SDK's `createUIMessageStream` returns a plain stream.
+      const {type, errorText} = Object(next.value) as Members
+      if ('getReader' in values && type === 'error' && errorText) throw failure(`${errorText}`)
+    }
+  }
+
+  return {pieces: read(), cancel: async () => iterator.return?.()}
+}
+
+function fromSdk(values: sdk.Values): Source {
+  const iterator = values[Symbol.asyncIterator]()
+  const isLate = sdk.hasDroppedEvents(values)
 
   async function* read(): AsyncGenerator<Piece> {
+    if (isLate) {
+      await sdk.throwIfFailed(values)
+      throw failure(LATE)
+    }
     const progress = createProgress()
-    let isEmpty = true
+    let last: Members | undefined
     let isNamed = false
-    for (let next; !(next = await iterator.next()).done; isEmpty = false) {
-      const value = 'finalMessage' in values ? withoutLaterContent(next.value) : next.value
-      if (ArrayBuffer.isView(value)) throw new TypeError('pipe got bytes: pass the Response, not its body')
-      const members: Members = isOfSdk && typeof value === 'object' ? (value ?? {}) : {}
+    for (let next; !(next = await iterator.next()).done;) {
+      const value = sdk.withoutLaterContent(values, next.value)
+      const members = Object(value) as Members
+      if (!last && sdk.beginsLate(values, members)) throw failure(LATE)
+      last = members
       // Anthropic's SDK drops the names of events, and skips events without one.
       isNamed ||= members.type === 'message_start' && 'message' in members
-      const cause = progress.follow(members.choices?.[0]?.delta ? members : {...members, choices: null})
+      // From the AI SDK, `choices` would be those of an application's object.
+      const cause = progress.follow(values.controller ? members : {...members, choices: null})
       yield {value, type: isNamed && !cause && typeof members.type === 'string' ? members.type : undefined}
       if (cause !== undefined) throw failure(cause)
     }
+    await sdk.throwIfFailed(values)
     // The AI SDK's `textStream` ends quietly after an error.
-    if (isEmpty && isOfSdk)
-      throw failure('the stream is empty: to see why, pipe asResponse() or toUIMessageStreamResponse()')
-    if (progress.isUnfinished()) throw failure(`the stream ${UNFINISHED}`)
+    if (!last) throw failure('the stream is empty: to see why, pipe asResponse() or toUIMessageStreamResponse()')
+    if (sdk.mayBeLast(last) && !values.controller?.signal.aborted) progress.follow({}, '', '[DONE]')
+    const advice = last.choices ? ': if the provider never sends a finish_reason, pipe asResponse()' : ''
+    if (progress.isUnfinished()) throw failure(`the stream ${UNFINISHED}${advice}`)
   }
 
   const cancel = async (): Promise<unknown> => {
     // A generator only returns at its next value.
-    controller?.abort?.()
+    values.controller?.abort()
     return iterator.return?.()
   }
   return {pieces: read(), cancel}
-}
-
-/** Anthropic's `messages.stream()` collects the answer in its first event, so readers would get the beginning twice. */
-function withoutLaterContent(event: unknown): unknown {
-  const {type, message} = Object(event) as {type?: unknown; message?: object}
-  return type === 'message_start' ? {type, message: {...message, content: []}} : event
 }
 
 function fromResponse({ok, status, body}: Response): Source {

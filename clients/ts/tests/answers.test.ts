@@ -1,4 +1,5 @@
 import {readFileSync} from 'node:fs'
+import {Readable} from 'node:stream'
 
 import {describe, expect, test} from 'vitest'
 
@@ -71,7 +72,10 @@ describe('pipe', () => {
       for (const {value, ...options} of before) await client.publish(topic, value, options)
       const piped = pipe(client, topic, new Response(events.join('') + rest))
       if (outcome === 'failed') await expect(piped, name).rejects.toThrow(cause)
-      else expect(await piped, name).toEqual(outcome === 'whole' ? {stopped: false} : {stopped: true, reason: outcome})
+      else {
+        expect(await piped, name).toStrictEqual({stopped: outcome !== 'whole'})
+        expect((await piped).reason ?? 'whole', name).toBe(outcome)
+      }
       const count = (await getTopic(client, topic))?.messages
       if (messages) expect(count, name).toBe(messages)
       if (outcome === 'lost' || outcome === 'already-ended') {
@@ -208,7 +212,39 @@ describe('pipe', () => {
     await client.publish('answer', 'stop', {end: true})
     send('data: late\n\n')
     expect(await piped).toEqual({stopped: true})
+    expect((await piped).reason).toBeUndefined()
     expect(state.isCancelled).toBe(true)
+  })
+
+  test('is stopped if its source meets the end of this topic, but fails for that of another', async () => {
+    const client = await connect()
+    async function* publishing() {
+      yield await client.publish('answer', 'progress')
+    }
+    await client.publish('answer', 'stop', {end: true})
+    expect(await pipe(client, 'answer', publishing())).toEqual({stopped: true})
+    await expect(pipe(client, 'other', publishing())).rejects.toThrow('topic-ended')
+  })
+
+  test("takes an application's ReadableStream as values, whatever they look like", async () => {
+    const client = await connect()
+    for (const values of [[], [{type: 'start'}, {type: 'text-start'}, {type: 'error'}, {choices: [{delta: {}}]}]]) {
+      const topic = `answer:${values.length}`
+      await pipe(client, topic, Readable.toWeb(Readable.from(values)))
+      expect((await stored(client, topic)).map(({value}) => value)).toEqual([...values, null])
+    }
+  })
+
+  test('loses to a writer with the token of another user', async () => {
+    const node = await startNodeWithAuth()
+    const first = provider()
+    const connect = (sub: string): Client => startClient(node, sign({publish: ['**'], manage: ['**']}, {sub}))
+    const piped = pipe(connect('ada'), 'answer', first.source)
+    first.send('data: a\n\n')
+    await until('the first piece', () => getTopic(writer(node), 'answer'))
+    expect((await pipe(connect('bob'), 'answer', new Response('data: b\n\n'))).reason).toBe('lost')
+    first.cut()
+    await expect(piped).rejects.toThrow('terminated')
   })
 })
 
@@ -272,16 +308,17 @@ describe('response', () => {
     expect(errorOf(events)).toMatchObject({code: 'stream-interrupted'})
   })
 
-  test('resumes with a new token', async () => {
+  test('resumes with a new token, also among the parts of an event', async () => {
     const node = await startNodeWithAuth()
     const tokens: string[] = []
     const reader = startClient(node, () => tokens[tokens.push(sign({subscribe: ['answer']})) - 1] ?? '')
-    await writer(node).publish('answer', 'a')
+    await writer(node).publish('answer', 'a', {headers: {'repl.part': '1/2'}})
     const opened = await response(reader, 'answer')
     await revoke(node, tokens[0] ?? '')
     await until('another token', () => tokens.length > 1)
+    await writer(node).publish('answer', 'z', {headers: {'repl.part': '2/2'}})
     await writer(node).publish('answer', {b: 1}, {end: true})
-    expect(await eventsOf(opened)).toBe('data: a\n\ndata: {"b":1}\n\n')
+    expect(await eventsOf(opened)).toBe('data: az\n\ndata: {"b":1}\n\n')
   })
 
   test('has the status of a refusal', async () => {

@@ -3,12 +3,25 @@ import {createServer} from 'node:http'
 
 import {until} from '../../browser/support/until.js'
 
+const ITEM = {id: 'msg_1', type: 'message', role: 'assistant', content: []}
+const PART = {type: 'output_text', text: '', annotations: []}
+const PLACE = {item_id: ITEM.id, output_index: 0, content_index: 0}
+
 /** For each path: the events before the text, the event of a piece of it, and the events after it. */
 const FORMATS = {
   '/v1/chat/completions': {
     head: chunk({role: 'assistant', content: ''}),
     piece: (content) => chunk({content}),
-    tail: `${chunk({}, 'stop')}data: [DONE]\n\n`,
+    tail: () => `${chunk({}, 'stop')}data: [DONE]\n\n`,
+  },
+  '/v1/responses': {
+    head:
+      event('response.created', {response: {id: 'resp_1', object: 'response', output: []}}) +
+      event('response.output_item.added', {output_index: 0, item: ITEM}) +
+      event('response.content_part.added', {...PLACE, part: PART}),
+    piece: (delta) => event('response.output_text.delta', {...PLACE, delta}),
+    tail: (text) =>
+      event('response.completed', {response: {id: 'resp_1', object: 'response', output: [{...ITEM, content: [{...PART, text}]}]}}),
   },
   '/v1/messages': {
     head:
@@ -18,7 +31,7 @@ const FORMATS = {
       event('content_block_start', {index: 0, content_block: {type: 'text', text: ''}}) +
       event('ping'),
     piece: (text) => event('content_block_delta', {index: 0, delta: {type: 'text_delta', text}}),
-    tail:
+    tail: () =>
       event('content_block_stop', {index: 0}) +
       event('message_delta', {delta: {stop_reason: 'end_turn'}, usage: {output_tokens: 1}}) +
       event('message_stop'),
@@ -77,7 +90,12 @@ class Answer {
   }
 
   finish() {
-    this.#response.end(this.#format.tail)
+    this.#response.end(this.#format.tail(this.text))
+  }
+
+  /** Ends the response with an error, in a form that all SDKs know. */
+  fail(message) {
+    this.#response.end(event('error', {error: {message}}))
   }
 
   /** Ends the response without its last events, as a proxy may. */
