@@ -48,6 +48,7 @@ pub(super) const FILES: &[File] = &[
     console_file!("topic.js", JAVASCRIPT),
     console_file!("topics.js", JAVASCRIPT),
     console_file!("topology.js", JAVASCRIPT),
+    console_file!("user.js", JAVASCRIPT),
     console_file!("views.css", CSS),
     console_file!("warning.svg", "image/svg+xml"),
 ];
