@@ -1,5 +1,5 @@
 import {createContext, type Context} from './context.js'
-import type {Transport} from './transport.js'
+import {createTransport, type Transport} from './transport.js'
 import type {ApiResponse, Request} from './http.js'
 import {internals} from './internals.js'
 import type {Acknowledgement, Message} from './message.js'
@@ -11,7 +11,6 @@ import type {PublishOptions} from './publish.js'
 import {request} from './request.js'
 import {check} from './schema.js'
 import type {ConnectionState} from './state.js'
-import {createStreams} from './streams.js'
 import {
   subscribe,
   type MessageStream,
@@ -46,7 +45,7 @@ export type ExplicitTopics<S> = S extends {readonly topics: infer Topics} ? Sele
 /** A message of a topic. */
 export type MessageOf<Map extends TopicMap, Name extends string> = Message<ValueOf<Map, Name>, Name>
 
-/** A client of a broker. It connects with the first subscription; all subscriptions share one stream. */
+/** A client of a broker. It connects with the first subscription; by default, all subscriptions share one stream. */
 export interface Client<Map extends TopicMap = TopicMap> {
   /** The state of the connection. */
   readonly state: ConnectionState
@@ -108,7 +107,7 @@ export function createClient<const SchemaMap extends Schemas>(
 export function createClient<Map extends TopicMap = TopicMap>(options: SchemalessOptions): Client<Map>
 export function createClient(options: ClientOptions): Client {
   const context = createContext(options)
-  return assembleClient(options, context, createStreams(context))
+  return assembleClient(options, context, createTransport(context, options.streamPerSubscription))
 }
 
 /** Assembles a client from its parts. */

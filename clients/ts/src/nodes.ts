@@ -93,7 +93,9 @@ export function createNodes(source: UrlSource, clock: Clock, backoffMs: (failure
       return known.reduce((first, node) => (node.notBefore < first.notBefore ? node : first))
     },
     failed(node, retryMs) {
-      node.notBefore = clock.now() + Math.max(retryMs, backoffMs(node.failures++))
+      // A thousand streams that break together are one failure.
+      if (node.notBefore <= clock.now()) node.failures++
+      node.notBefore = clock.now() + Math.max(retryMs, backoffMs(node.failures - 1))
     },
     succeeded(node) {
       node.failures = node.notBefore = 0

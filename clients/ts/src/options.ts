@@ -30,6 +30,11 @@ export interface ClientOptions {
    * who must not read them, except inboxes: sizes can betray a text. Default `false`.
    */
   readonly compress?: boolean | undefined
+  /**
+   * Gives each subscription a stream of its own, for a server that subscribes for its users: a slow loop delays no
+   * other, and there may be more than 256. Not for pages, where connections are scarce. Default `false`.
+   */
+  readonly streamPerSubscription?: boolean | undefined
   /** The broker's `--keep-alive`. A stream that is silent for twice as long is reconnected. Default 15,000. */
   readonly keepAliveMs?: number
   /** How long to wait for a node's response, and for `token` and `url`. Default 10,000. */

@@ -32,11 +32,14 @@ export interface StateStore {
   listen(listener: (state: ConnectionState) => void): () => void
   /** A request or the stream has failed for `ms` because of `error`. If nobody listens, logs one warning. */
   reportFailure(ms: number, error: ReplError): void
+  /** Logs a warning, once in the client's life. */
+  warn(text: string): void
 }
 
 export function createStateStore(clock: Clock): StateStore {
   const listeners = new Set<(state: ConnectionState) => void>()
   let current: ConnectionState = {kind: 'idle'}
+  const warnings = new Set<string>()
   let isReported = false
   /** When the stream went offline; `undefined` while it is connected. */
   let offlineAt: number | undefined
@@ -62,7 +65,11 @@ export function createStateStore(clock: Clock): StateStore {
     reportFailure(ms, error) {
       if (isReported || listeners.size > 0 || ms < WARN_AFTER_MS) return
       isReported = true
-      console.warn(`repl: still trying: ${error.message}`)
+      states.warn(`still trying: ${error.message}`)
+    },
+    warn(text) {
+      if (!warnings.has(text)) console.warn(`repl: ${text}`)
+      warnings.add(text)
     },
   }
   return states

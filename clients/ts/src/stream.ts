@@ -12,6 +12,12 @@ import {report, type Subscriber} from './subscriber.js'
 /** A connection whose token ends sooner than this is reopened with backoff: the next may fare no better. */
 const SHORT_LIFE_MS = 1_000
 
+/** How long a loop may hold other subscriptions back before a warning is logged. */
+const HELD_BACK_MS_MAX = 3_000
+
+/** The remedy for subscriptions that get in each other's way. */
+export const SEPARATE_STREAMS = ' In a server, set streamPerSubscription.'
+
 /** Callbacks of a stream. */
 export interface StreamOwner {
   /** A connection received its first event, which has not been dispatched yet. */
@@ -102,6 +108,14 @@ export function openStream(
     return streamPath(dispatcher.begin(included, oldest), oldest ? {after: oldest} : from, context.user)
   }
 
+  /** If a loop is not reading, returns a promise that settles when it is. Warns if others wait for it for long. */
+  const watchLoops = (): Promise<unknown> | undefined => {
+    const drained = dispatcher.drained()
+    const warn = (): void => context.states.warn(`a slow loop stalls the stream.${SEPARATE_STREAMS}`)
+    if (subscribers.size > 1) void drained?.finally(clock.after(HELD_BACK_MS_MAX, warn))
+    return drained
+  }
+
   const sink = (markHealthy: () => void, onTokenEnded: () => void): ConnectionSink => {
     let hasOpened = false
     return {
@@ -126,7 +140,7 @@ export function openStream(
       },
       afterChunk() {
         if (hasOpened) markHealthy()
-        return dispatcher.drained()
+        return watchLoops()
       },
     }
   }
@@ -194,6 +208,7 @@ export function openStream(
     add(subscriber) {
       subscribers.add(subscriber)
       if (stream.state.kind !== 'live') return
+      void watchLoops()
       // A tab resumes from there if its hub goes away before the first message.
       subscriber.cursor = dispatcher.cursor
       if (dispatcher.add(subscriber)) subscriber.ready()

@@ -1,11 +1,10 @@
 import type {Context} from './context.js'
 import type {RefusedError} from './error.js'
-import type {Transport} from './transport.js'
-import {isEmpty, startKey, type StartPosition} from './selection.js'
+import {startKey, type StartPosition} from './selection.js'
 import type {ConnectionState} from './state.js'
-import {openStream, type Stream, type StreamOwner} from './stream.js'
-import {runCallback, type Subscriber} from './subscriber.js'
-import {onWakeup} from './wakeup.js'
+import {openStream, SEPARATE_STREAMS, type Stream, type StreamOwner} from './stream.js'
+import type {Subscriber} from './subscriber.js'
+import type {TokenChange} from './token.js'
 
 /**
  * Maximum number of streams, not counting a replacement. Browsers allow six HTTP/1.1 connections to a server, and
@@ -13,27 +12,42 @@ import {onWakeup} from './wakeup.js'
  */
 const STREAMS_MAX = 3
 
-/** The client's state is that of its worst stream. */
-const WORST_FIRST: readonly ConnectionState['kind'][] = ['offline', 'connecting', 'catching-up', 'live']
+/** The streams that some subscribers share. */
+export interface Streams {
+  add(subscriber: Subscriber): void
+  remove(subscriber: Subscriber): void
+  /** Moves every stream to the current token. */
+  replace(change: TokenChange): void
+  /** Resolves when no stream uses an outdated token. */
+  renewed(): Promise<void>
+  /** Ends all waits, and replaces the connections that may be dead. */
+  wake(networkChanged: boolean): void
+  /** Closes the streams that are open. Subscribers may be added afterwards. */
+  close(): void
+}
 
 /**
- * The streams of a client: usually one. When the subscriptions change, a replacement is opened, and takes over with its
+ * There is usually one stream. When the subscriptions change, a replacement is opened, and takes over with its
  * first event; until then the current stream continues. A subscription that starts in the past gets a stream of its
  * own, so that the others don't receive the history again, and joins them once it is up to date.
+ *
+ * @param onChange Gets the states of the streams.
+ * @param onRefusal Gets the subscribers that have lost their stream for good, and whether no other has one.
  */
-export function createStreams(context: Context): Transport {
-  const {nodes, tokens, states, keepAliveMs} = context
+export function createStreams(
+  context: Context,
+  onChange: (before: readonly ConnectionState[], now: readonly ConnectionState[]) => void,
+  onRefusal: (lost: readonly Subscriber[], error: RefusedError, isLast: boolean) => void,
+): Streams {
   const streams = new Set<Stream>()
   /** The replacement that is about to take over. */
   let successor: Stream | undefined
-  const subscribers = new Set<Subscriber>()
   /** Subscribers without a stream. */
   const waiting = new Set<Subscriber>()
   let isScheduled = false
   /** Callers of `renewed`. */
   const renewals: (() => void)[] = []
-  let releaseToken: () => void
-  let stopListening: (() => void) | undefined
+  let states: readonly ConnectionState[] = []
 
   const all = (): Stream[] => [...streams, ...(successor ? [successor] : [])]
   const subscribersOf = (stream: Stream): Subscriber[] =>
@@ -73,7 +87,9 @@ export function createStreams(context: Context): Transport {
       // The nodes to try first, if the broker asked a stream to move.
       successor.nextNodes = live.flatMap(({nextNodes}) => nextNodes)
     }
-    update()
+    const before = states
+    states = [...streams].map(({state}) => state)
+    onChange(before, states)
     settleRenewals()
   }
 
@@ -107,35 +123,10 @@ export function createStreams(context: Context): Transport {
     }
   }
 
-  /** Updates the client's state, and listens for network changes while there are streams. */
-  const update = (): void => {
-    const all = [...streams].map(({state}) => state)
-    if (all[0]) {
-      stopListening ??= onWakeup(wakeUp)
-      states.set(WORST_FIRST.flatMap((kind) => all.filter((state) => state.kind === kind))[0] ?? all[0])
-    } else {
-      stopListening?.()
-      stopListening = undefined
-      if (states.state.kind !== 'denied') states.set({kind: 'idle'})
-    }
-  }
-
-  /** The network changed, or the page was asleep. */
-  const wakeUp = (networkChanged: boolean): void => {
-    nodes.retryAll()
-    for (const stream of all()) stream.wake(networkChanged)
-    for (const stream of streams) if (networkChanged || stream.idleMs() > keepAliveMs) stream.replace()
-  }
-
   const detach = (subscriber: Subscriber): void => {
     waiting.delete(subscriber)
     for (const stream of all()) stream.remove(subscriber)
     reconcileSoon()
-  }
-
-  const end = (subscriber: Subscriber, error?: RefusedError): void => {
-    transport.remove(subscriber)
-    runCallback(() => subscriber.end(error))
   }
 
   const owner: StreamOwner = {
@@ -168,48 +159,45 @@ export function createStreams(context: Context): Transport {
       // Under a new token, the existing subscribers may be the cause too.
       const isInDoubt = lost[1] || (lost[0] && !stream.replaces.every(isCurrent))
       if (isInDoubt && !isClientWide(error)) return retryHalves(stream.from, lost)
-      const isLast = !streams.size && !waiting.size
-      for (const subscriber of lost) end(subscriber, error)
-      if (isLast) states.set({kind: 'denied', error})
+      // Too many topics for the broker, which has no code for that, or for the longest URL of a proxy.
+      if (error.message.includes('256 of') || error.status === 414) {
+        error.message += SEPARATE_STREAMS
+        // If streams could not be merged, nobody gets the error, but later subscribers wait for a stream.
+        context.states.warn(error.message)
+      }
+      onRefusal(lost, error, !streams.size && !waiting.size)
       if (!lost[0]) settleRenewals()
     },
   }
 
-  const transport: Transport = {
+  return {
     add(subscriber) {
-      if (!subscribers.size) releaseToken = tokens.hold(true)
-      subscribers.add(subscriber)
-      if (isEmpty(subscriber.selection)) return subscriber.ready()
       waiting.add(subscriber)
       reconcileSoon()
     },
-    remove(subscriber) {
-      detach(subscriber)
-      if (!subscribers.delete(subscriber) || subscribers.size) return
-      // At once: a subscriber that is added in this tick may be the next user's.
-      for (const stream of all()) stream.close()
-      streams.clear()
-      successor = undefined
-      releaseToken()
+    remove: detach,
+    replace(change) {
+      for (const stream of all()) {
+        // A request that is still on its way might be refused for the rights of before.
+        if (change === 'user' || (change === 'refresh' && !isLive(stream))) stream.reconnect()
+        else stream.replace(stream.nextNodes)
+      }
     },
     renewed: () =>
       new Promise((resolve) => {
         renewals.push(resolve)
         reconcileSoon()
       }),
+    wake(networkChanged) {
+      for (const stream of all()) stream.wake(networkChanged)
+      for (const stream of streams) if (networkChanged || stream.idleMs() > context.keepAliveMs) stream.replace()
+    },
     close() {
-      states.set({kind: 'closed'})
-      for (const subscriber of subscribers) end(subscriber)
+      for (const stream of all()) stream.close()
+      streams.clear()
+      successor = undefined
     },
   }
-  tokens.listen((change) => {
-    for (const stream of all()) {
-      // A request that is still on its way might be refused for the rights of before.
-      if (change === 'user' || (change === 'refresh' && !isLive(stream))) stream.reconnect()
-      else stream.replace(stream.nextNodes)
-    }
-  })
-  return transport
 }
 
 /** Whether the client is refused whatever it subscribes to. Without a token, it may still read public topics. */

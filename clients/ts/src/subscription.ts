@@ -5,6 +5,7 @@ import type {Gap, Message} from './message.js'
 import {check, type Schema} from './schema.js'
 import {checkStartOptions, streamPath, type Selection, type StartPosition} from './selection.js'
 import type {PresenceSnapshot} from './presence-snapshot.js'
+import {onAbort} from './signal.js'
 import type {StateStore} from './state.js'
 import {runCallback, report, type Subscriber} from './subscriber.js'
 import {schemaOf, type Schemas} from './topic-map.js'
@@ -154,7 +155,7 @@ export function subscribe(
 
   const close = (why: ReplError | true): void => {
     endReason ??= why
-    signal?.removeEventListener('abort', unsubscribe)
+    stopListening()
     wake()
     resume()
     watch?.onEnd()
@@ -196,6 +197,7 @@ export function subscribe(
 
   // A mistake is thrown at the caller here. Later, it would hit the stream of all subscriptions.
   streamPath(subscriber.selection, from)
+  const stopListening = onAbort(signal, unsubscribe)
   if (signal?.aborted) unsubscribe()
   else if (states.state.kind === 'closed') {
     console.warn(
@@ -203,7 +205,6 @@ export function subscribe(
     )
     subscriber.end()
   } else transport.add(subscriber)
-  signal?.addEventListener('abort', unsubscribe)
   return {
     ready,
     get cursor() {

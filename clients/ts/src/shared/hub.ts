@@ -1,8 +1,7 @@
 import {createContext, type Context} from '../context.js'
 import {UnavailableError} from '../error.js'
-import type {Transport} from '../transport.js'
+import {createTransport, type Transport} from '../transport.js'
 import {randomKey} from '../publish.js'
-import {createStreams} from '../streams.js'
 import type {Subscriber} from '../subscriber.js'
 import {createPollableClock} from './pollable-clock.js'
 import {packError, packState, type SubscriptionEvent, type HubOptions, type ToHub, type ToTab} from './protocol.js'
@@ -56,7 +55,7 @@ export function createHub(post: Post, onTabGone?: (tab: string) => void): Hub {
     context.states.listen(() => {
       for (const name of tabs.keys()) sendState(name)
     })
-    return createStreams(context)
+    return createTransport(context)
   }
 
   const join = (name: string): Tab => {

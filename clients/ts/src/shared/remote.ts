@@ -155,7 +155,7 @@ export function createHubTransport(
         drop(subscriptionId)
       }
     },
-    renewed: () => new Promise((resolve) => (subscribers.size ? renewals.push(resolve) : resolve())),
+    renewed: () => new Promise<void>((resolve) => (subscribers.size ? renewals.push(resolve) : resolve())),
     close() {
       states.set({kind: 'closed'})
       for (const [subscriptionId, subscriber] of subscribers) {

@@ -3,8 +3,8 @@ import {onTestFinished} from 'vitest'
 import {Broker, startCluster} from '../../../../tests/browser/support/broker.js'
 
 export {Balancer} from '../../../../tests/browser/support/balancer.js'
-export {leaderOf} from '../../../../tests/browser/support/broker.js'
-export {WAIT_TIMEOUT_MS, until} from '../../../../tests/browser/support/until.js'
+export {REPL_BINARY, freePorts, leaderOf} from '../../../../tests/browser/support/broker.js'
+export {WAIT_TIMEOUT_MS, until, untilEqual} from '../../../../tests/browser/support/until.js'
 export type {Broker}
 
 /** The running test, in the form that the browser tests' helpers expect. */
