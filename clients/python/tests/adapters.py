@@ -37,14 +37,9 @@ class Async:
         self._run = self._runner.get_loop().run_until_complete
         self._subscriptions = []
 
-    def publish(self, *arguments, **options):
-        return self._run(self._client.publish(*arguments, **options))
-
-    def publish_batch(self, *arguments, **options):
-        return self._run(self._client.publish_batch(*arguments, **options))
-
-    def publish_all(self, *arguments, **options):
-        return self._run(self._client.publish_all(*arguments, **options))
+    def __getattr__(self, name):
+        method = getattr(self._client, name)
+        return lambda *arguments, **options: self._run(method(*arguments, **options))
 
     def subscribe(self, *topics, **options):
         events = self._client.subscribe(*topics, **options)

@@ -69,6 +69,7 @@ PRINTS = {
     "The answer of a model": "False\n",
     "asyncio": "Hello\nworld\nNone\n",
     "Tokens": "",
+    "Revocations, policies, presence": "room:a%3A%2A [] False\n",
 }
 
 

@@ -2,9 +2,13 @@
 
 from ._client import AsyncClient, Client
 from ._errors import RefusedError, ReplError, UnavailableError
+from ._members import Member
 from ._messages import Acknowledgement, Deleted, Ended, Event, Gap, Message, NewMessage, Ready
 from ._pipe import PipeResult
+from ._policies import Policy, PolicySettings, Retention
 from ._token import sign_token
+from ._topic_name import topic_name
+from ._webhook import WebhookBody, WebhookGap, WebhookMessage
 
 __all__ = [
     "Acknowledgement",
@@ -14,12 +18,20 @@ __all__ = [
     "Ended",
     "Event",
     "Gap",
+    "Member",
     "Message",
     "NewMessage",
     "PipeResult",
+    "Policy",
+    "PolicySettings",
     "Ready",
     "RefusedError",
     "ReplError",
+    "Retention",
     "UnavailableError",
+    "WebhookBody",
+    "WebhookGap",
+    "WebhookMessage",
     "sign_token",
+    "topic_name",
 ]

@@ -1,19 +1,23 @@
 """The two clients. They have the same methods, and no logic of their own: see `_io`."""
 
 from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Iterable, Mapping
-from typing import Self
+from typing import Self, Unpack
 
 import httpx
 
 from ._io import AsyncIO, BlockingIO, as_blocking, run
 from ._json import Codec, Encoder
+from ._members import Member, get_members, is_online
 from ._messages import Acknowledgement, Event, NewMessage
 from ._names import Names, listed
 from ._pipe import PIPE_PATIENCE, PipeResult, pipe
+from ._policies import Policy, PolicySettings, delete_policy, list_policies, set_policy
 from ._publish import PATIENCE
 from ._queues import Queues
+from ._revocations import lift, revoke
 from ._session import Session
 from ._subscribe import Subscription
+from ._topic_name import Id
 
 
 class Client:
@@ -112,6 +116,44 @@ class Client:
         """
         return run(pipe(self._session, topic, source, patience))
 
+    def revoke(
+        self,
+        *,
+        subject: Id | None = None,
+        token_id: str | None = None,
+        ticket: str | None = None,
+        patience: float = PATIENCE,
+    ) -> None:
+        """Revokes a user's tokens, one token or a ticket, and ends their streams. Needs `admin`.
+
+        For a subject it takes up to a second. Tokens that are signed afterwards are valid.
+        """
+        run(revoke(self._session, patience, subject=subject, token=token_id, ticket=ticket))
+
+    def lift(self, *, subject: Id | None = None, token_id: str | None = None, patience: float = PATIENCE) -> None:
+        """Lifts a revocation, if there is one: its tokens are valid again. Needs `admin` and `lift`."""
+        run(lift(self._session, patience, subject=subject, token=token_id))
+
+    def set_policy(self, pattern: str, *, patience: float = PATIENCE, **settings: Unpack[PolicySettings]) -> Policy:
+        """Sets or replaces the policy of a pattern. Existing topics stay as they are. Needs `admin`."""
+        return run(set_policy(self._session, pattern, settings, patience))
+
+    def list_policies(self, *, patience: float = PATIENCE) -> list[Policy]:
+        """Returns all policies, sorted by their patterns. Needs `admin`."""
+        return run(list_policies(self._session, patience))
+
+    def delete_policy(self, pattern: str, *, patience: float = PATIENCE) -> None:
+        """Deletes the policy of a pattern, if it has one. Needs `admin`."""
+        run(delete_policy(self._session, pattern, patience))
+
+    def get_members(self, topic: str, *, patience: float = PATIENCE) -> list[Member]:
+        """Returns who is present in a topic that has presence, sorted by their ids. Needs `subscribe` for the topic."""
+        return run(get_members(self._session, topic, patience))
+
+    def is_online(self, user: Id, *, patience: float = PATIENCE) -> bool:
+        """Whether a user is a member of any topic. Needs `presence` for the user; `**` matches every id."""
+        return run(is_online(self._session, user, patience))
+
     def close(self) -> None:
         self._io.pools.close()
 
@@ -175,6 +217,43 @@ class AsyncClient:
     async def pipe(self, topic: str, source: object, *, patience: float = PIPE_PATIENCE) -> PipeResult:
         """As `Client.pipe`, also for async sources. If it is cancelled, it ends the topic first."""
         return await pipe(self._session, topic, source, patience)
+
+    async def revoke(
+        self,
+        *,
+        subject: Id | None = None,
+        token_id: str | None = None,
+        ticket: str | None = None,
+        patience: float = PATIENCE,
+    ) -> None:
+        """As `Client.revoke`."""
+        await revoke(self._session, patience, subject=subject, token=token_id, ticket=ticket)
+
+    async def lift(self, *, subject: Id | None = None, token_id: str | None = None, patience: float = PATIENCE) -> None:
+        """As `Client.lift`."""
+        await lift(self._session, patience, subject=subject, token=token_id)
+
+    async def set_policy(
+        self, pattern: str, *, patience: float = PATIENCE, **settings: Unpack[PolicySettings]
+    ) -> Policy:
+        """As `Client.set_policy`."""
+        return await set_policy(self._session, pattern, settings, patience)
+
+    async def list_policies(self, *, patience: float = PATIENCE) -> list[Policy]:
+        """As `Client.list_policies`."""
+        return await list_policies(self._session, patience)
+
+    async def delete_policy(self, pattern: str, *, patience: float = PATIENCE) -> None:
+        """As `Client.delete_policy`."""
+        await delete_policy(self._session, pattern, patience)
+
+    async def get_members(self, topic: str, *, patience: float = PATIENCE) -> list[Member]:
+        """As `Client.get_members`."""
+        return await get_members(self._session, topic, patience)
+
+    async def is_online(self, user: Id, *, patience: float = PATIENCE) -> bool:
+        """As `Client.is_online`."""
+        return await is_online(self._session, user, patience)
 
     async def aclose(self) -> None:
         await self._io.finish(self._io.pools.close)

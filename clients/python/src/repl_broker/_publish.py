@@ -100,7 +100,7 @@ async def post_once(attempts: Attempts, path: str, lines: Sequence[Line], patien
         line.sent = now
     try:
         content = b"".join(line.json for line in lines)
-        body = await attempts.post(path, query, {"Content-Type": "application/x-ndjson"}, content, patience)
+        body = await attempts.request("POST", path, query, {"Content-Type": "application/x-ndjson"}, content, patience)
     except ReplError as error:
         if isinstance(error, RefusedError) or error.code == "publish-rate":
             for line in unsent:

@@ -91,7 +91,7 @@ class Attempts:
         while True:
             await attempts.wait(patience)
             with attempts:
-                return await attempts.post(…)
+                return await attempts.request(…)
 
     If another attempt may help, leaving the block swallows the error.
     """
@@ -130,8 +130,9 @@ class Attempts:
         """What is raised when patience runs out."""
         return self._failure or UnavailableError("timeout", "no node has answered in time")
 
-    async def post(
+    async def request(
         self,
+        method: str,
         path: str,
         query: Mapping[str, Sequence[str]],
         headers: Mapping[str, str],
@@ -146,7 +147,7 @@ class Attempts:
         timeout = min(self._session.timeout, share)
 
         async def exchange() -> bytes:
-            response = await self._send("POST", url, params=query, headers=headers, content=content, timeout=timeout)
+            response = await self._send(method, url, params=query, headers=headers, content=content, timeout=timeout)
             return await _read_and_close(io, response)
 
         try:

@@ -8,6 +8,7 @@ from typing import Literal
 import jwt
 
 from ._names import Names, listed
+from ._topic_name import Id
 
 SECRET_BYTES_MIN = 32
 
@@ -21,7 +22,7 @@ UTF16 = re.compile(rb"\xff\xfe.\x00|\xfe\xff\x00.|([^\x00]\x00){3}|(\x00[^\x00])
 def sign_token(
     key: str | bytes,
     *,
-    subject: str | int | None = None,
+    subject: Id | None = None,
     publish: Names = (),
     subscribe: Names = (),
     manage: Names = (),

@@ -1,0 +1,41 @@
+"""Who is present."""
+
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Any
+
+from ._patience import Patience
+from ._request import request, segment
+from ._session import Session
+from ._topic_name import Id, id_text
+
+# The largest page that the broker gives.
+PAGE_MEMBERS_MAX = 1_000
+
+
+@dataclass(frozen=True, slots=True)
+class Member:
+    """A user who is subscribed to a topic, on any node and in any number of tabs."""
+
+    id: str
+    since: datetime
+    data: Any
+    """From the user's token, or `None`."""
+
+
+async def get_members(session: Session, topic: str, patience: float) -> list[Member]:
+    members: list[Member] = []
+    query, for_all_pages = {"limit": str(PAGE_MEMBERS_MAX)}, Patience(patience)
+    while True:
+        page = await request(session, "GET", f"/topics/{segment(topic)}/presence", for_all_pages, query=query)
+        members += [
+            Member(each["id"], datetime.fromisoformat(each["since"]), each.get("data")) for each in page["members"]
+        ]
+        if not page.get("next"):
+            return members
+        query["after"] = page["next"]
+
+
+async def is_online(session: Session, user: Id, patience: float) -> bool:
+    status = await request(session, "GET", f"/users/{segment(id_text(user))}/presence", Patience(patience))
+    return bool(status["online"])

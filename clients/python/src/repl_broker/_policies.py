@@ -1,0 +1,74 @@
+"""Policies: the settings that new topics get."""
+
+import re
+from collections.abc import Callable, Mapping
+from typing import Literal, Required, TypedDict, cast
+
+from ._patience import Patience
+from ._request import request, segment
+from ._session import Session
+
+
+class Retention(TypedDict, total=False):
+    """How much a topic keeps. The limit that is reached first applies."""
+
+    max_messages: int
+    max_bytes: int
+    max_age_seconds: int
+
+
+class PolicySettings(TypedDict, total=False):
+    """Omitted ones are the nodes' defaults."""
+
+    retention: Retention
+    auto_create: bool
+    """Whether a publish creates its topic."""
+    presence: bool
+    presence_log: str | None
+    """The topic to which joins and leaves are appended."""
+    expire_after_seconds: int | None
+    """A topic is deleted after this long without a publish."""
+    end_after_seconds: int | None
+    """A topic is ended after this long without a publish."""
+    end_permission: Literal["publish", "manage"]
+
+
+class Policy(PolicySettings, total=False):
+    pattern: Required[str]
+    """If several patterns match a topic, the most specific one applies."""
+    declared: Literal[True]
+    """It stands in the nodes' settings, so requests can't change it."""
+    warning: str
+    """Why the settings may not do what was meant. Usually absent."""
+
+
+async def set_policy(session: Session, pattern: str, settings: PolicySettings, patience: float) -> Policy:
+    body = _renamed(settings, _camel_case)
+    return _policy(await request(session, "PUT", f"/policies/{segment(pattern)}", Patience(patience), body=body))
+
+
+async def list_policies(session: Session, patience: float) -> list[Policy]:
+    response = await request(session, "GET", "/policies", Patience(patience))
+    return [_policy(each) for each in response["policies"]]
+
+
+async def delete_policy(session: Session, pattern: str, patience: float) -> None:
+    await request(session, "DELETE", f"/policies/{segment(pattern)}", Patience(patience), ignore="policy-not-found")
+
+
+def _policy(members: Mapping[str, object]) -> Policy:
+    return cast(Policy, _renamed(members, _snake_case))
+
+
+def _renamed(value: object, rename: Callable[[str], str]) -> object:
+    if not isinstance(value, Mapping):
+        return value
+    return {rename(name): _renamed(member, rename) for name, member in value.items()}
+
+
+def _camel_case(name: str) -> str:
+    return re.sub("_([a-z])", lambda letter: letter[1].upper(), name)
+
+
+def _snake_case(name: str) -> str:
+    return re.sub("([A-Z])", r"_\1", name).lower()

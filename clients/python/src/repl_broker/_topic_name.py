@@ -1,0 +1,44 @@
+"""Names of topics that are safe for any id. The TypeScript client makes the same."""
+
+import re
+from typing import TypeAlias
+from uuid import UUID
+
+Id: TypeAlias = str | int | UUID
+"""The id of a user, or of anything else in an application."""
+
+# The broker's limit.
+NAME_BYTES_MAX = 255
+
+# The escape itself, the separator, the wildcard, the start of `{sub}`, and what no name may contain.
+SPECIAL = re.compile(r"[%:*{\x00-\x1f\x7f-\x9f]")
+
+# The first character of a name that the broker reserves.
+RESERVED = re.compile(r"^(?=\$|repl\.|\.\.?$).")
+
+
+def topic_name(first: Id, /, *levels: Id) -> str:
+    """Joins levels to the name of a topic: `topic_name("user", "a:*")` is `user:a%3A%2A`.
+
+    Whatever an id contains, it stays one level, differs from every other id, and is no wildcard in a token's rights.
+
+    Raises:
+        TypeError: A level is no id.
+        ValueError: The name has more than 255 bytes.
+    """
+    escaped = [SPECIAL.sub(_percent_encoded, id_text(level)) for level in (first, *levels)]
+    name = RESERVED.sub(_percent_encoded, ":".join(escaped))
+    if (size := len(name.encode())) > NAME_BYTES_MAX:
+        raise ValueError(f"the topic's name has {size} bytes, but may have {NAME_BYTES_MAX}")
+    return name
+
+
+def id_text(id: Id) -> str:
+    """Refuses what many users would share, such as `None`."""
+    if not isinstance(id, Id) or isinstance(id, bool) or id == "":
+        raise TypeError(f"an id must be a whole number, a UUID or a text that isn't empty, not {id!r}")
+    return str(id)
+
+
+def _percent_encoded(character: re.Match[str]) -> str:
+    return "".join(f"%{byte:02X}" for byte in character[0].encode())

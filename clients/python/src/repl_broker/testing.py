@@ -1,0 +1,132 @@
+"""A broker for tests."""
+
+import json
+import os
+import secrets
+import subprocess
+import tempfile
+import time
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Self
+
+__all__ = ["Broker", "start_broker"]
+
+START_SECONDS_MAX = 60
+POLL_SECONDS = 0.01
+
+# The status of a shell that doesn't find a program.
+NOT_FOUND = 127
+
+# Runs the node until the input has a line or ends, as it does when the tests are killed. Then it prints the end of the
+# log, and deletes the directory. The TypeScript client has the same script.
+SUPERVISOR = """
+directory=$1; shift
+"$@" >"$directory/log" 2>&1 &
+node=$!
+exec 3<&0
+(read -r _ <&3; kill -KILL $node) &
+wait $node; status=$?
+kill $!
+tail -n 20 "$directory/log"
+rm -rf "$directory"
+exit $status"""
+
+
+class Broker:
+    """A running node, with its `url`, and the `secret` for `sign_token`. `with` stops it at the end of the block."""
+
+    def __init__(self, url: str, secret: str, supervisor: subprocess.Popen[bytes]) -> None:
+        self.url = url
+        self.secret = secret
+        self._supervisor = supervisor
+
+    def stop(self) -> None:
+        """Ends the node, and deletes its data."""
+        if self._supervisor.returncode is None:
+            _stop(self._supervisor)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.stop()
+
+
+def start_broker(
+    *,
+    config: str | os.PathLike[str] | None = None,
+    env: Mapping[str, str] | None = None,
+    args: Sequence[str | os.PathLike[str]] = (),
+    program: str | os.PathLike[str] = "repl",
+) -> Broker:
+    """Starts an empty node on free ports, and waits until it serves. It ends with this process at the latest.
+
+    Args:
+        config: The path of a settings file.
+        env: Variables for the node. Of this process's own, it gets none that start with `REPL_`.
+        args: Flags for the node, such as `--auto-create`.
+        program: The path of the program, if it is not in the `PATH`.
+
+    Raises:
+        RuntimeError: The program is not installed, or doesn't start. The message says why.
+    """
+    directory = Path(tempfile.mkdtemp(prefix="repl-"))
+    secret_file, ready_file = directory / "secret", directory / "ready"
+    secret = secrets.token_hex(32)
+    secret_file.touch(0o600)
+    secret_file.write_text(secret)
+
+    flags = [f"--data-dir={directory / 'data'}", f"--ready-file={ready_file}", f"--token-secret-file={secret_file}"]
+    inherited = {name: value for name, value in os.environ.items() if not name.startswith("REPL_")}
+    # As variables, these take precedence over the file, but not over `env` and `args`.
+    defaults = {
+        "REPL_CONFIG": os.fspath(config or ""),
+        "REPL_TEMPORARY": "true",
+        "REPL_LISTEN": "127.0.0.1:0",
+        "REPL_PEER_LISTEN": "127.0.0.1:0",
+        "REPL_LOG_FORMAT": "text",
+    }
+    supervisor = subprocess.Popen(
+        ["/bin/sh", "-c", SUPERVISOR, "sh", directory, program, *flags, *args],
+        env={**inherited, **defaults, **(env or {})},
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.DEVNULL,
+        # Ctrl-C must not end it before it has cleaned up.
+        start_new_session=True,
+    )
+    if url := _wait_for_url(ready_file, supervisor):
+        return Broker(url, secret, supervisor)
+    status = supervisor.returncode
+    raise RuntimeError(_failure(os.fspath(program), status, _stop(supervisor)))
+
+
+def _wait_for_url(ready_file: Path, supervisor: subprocess.Popen[bytes]) -> str | None:
+    """Counts its attempts, since tests may have stopped the clock."""
+    for _ in range(round(START_SECONDS_MAX / POLL_SECONDS)):
+        if supervisor.poll() is not None:
+            break
+        if ready_file.exists():
+            # Not its `url`: the settings may advertise that of production.
+            report = json.loads(ready_file.read_bytes())
+            return f"{'https' if report['servesTls'] else 'http'}://{report['listen']}"
+        time.sleep(POLL_SECONDS)
+    return None
+
+
+def _stop(supervisor: subprocess.Popen[bytes]) -> str:
+    """Returns the end of the log. It sends a line, since a fork may hold the input open."""
+    log, _ = supervisor.communicate(b"\n")
+    return log.decode(errors="replace")
+
+
+def _failure(program: str, status: int | None, log: str) -> str:
+    if status is None:
+        return f"{program} was not ready within {START_SECONDS_MAX} s:\n{log}"
+    if status != NOT_FOUND:
+        return f"{program} did not start:\n{log}"
+    return (
+        f"{program} was not found. Install it with `cargo install --locked --git URL repl`, where URL is that of "
+        "repl's repository, or from a release (docs/install.md). If it is not in the PATH, pass its path as `program`."
+    )
