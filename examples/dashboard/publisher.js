@@ -1,4 +1,5 @@
 import {createClient, createPublisher} from '../../clients/ts/dist/index.js'
+import {setPolicy} from '../../clients/ts/dist/server/index.js'
 
 /**
  * An order's topic is created by the first publish, and keeps the newest version. It is deleted an hour after the last
@@ -17,9 +18,7 @@ export class OrderPublisher {
   }
 
   async prepare(options) {
-    const path = `/policies/${encodeURIComponent('orders:*')}`
-    const headers = {'Content-Type': 'application/json'}
-    await this.#client.request({method: 'PUT', path, headers, body: JSON.stringify(TOPIC_POLICY), ...options})
+    await setPolicy(this.#client, 'orders:*', TOPIC_POLICY, options)
   }
 
   /** Resolves when this version is stored, or the publish has failed. */

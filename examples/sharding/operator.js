@@ -1,6 +1,7 @@
 import {setTimeout as pause} from 'node:timers/promises'
 
 import {createPublisher, createTopic, getOccupancy, history, listTopics} from '../../clients/ts/dist/index.js'
+import {setPolicy} from '../../clients/ts/dist/server/index.js'
 import {LIST_TOPIC} from './sharding.js'
 
 /** How often to check whether a cluster may go on to its next step. */
@@ -59,9 +60,7 @@ export class Operator {
   async #prepare(url) {
     const client = this.#multiClient.connect(url)
     await createTopic(client, LIST_TOPIC, LIST_RETENTION)
-    const path = `/policies/${encodeURIComponent(this.#channels)}`
-    const headers = {'Content-Type': 'application/json'}
-    await client.request({method: 'PUT', path, headers, body: JSON.stringify(this.#topicPolicy)})
+    await setPolicy(client, this.#channels, this.#topicPolicy)
   }
 
   /** Resolves when one cluster has the new list. The others get it too, at the latest when they are back. */

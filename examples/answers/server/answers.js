@@ -1,6 +1,7 @@
 import {randomUUID} from 'node:crypto'
 
 import {createClient, pipe} from '../../../clients/ts/dist/index.js'
+import {setPolicy} from '../../../clients/ts/dist/server/index.js'
 
 const DAY_SECONDS = 24 * 3600
 
@@ -27,9 +28,7 @@ export class Answers {
 
   /** Sets the topic policy. */
   async prepare(options) {
-    const path = `/policies/${encodeURIComponent('answers:*')}`
-    const headers = {'Content-Type': 'application/json'}
-    await this.#client.request({method: 'PUT', path, headers, body: JSON.stringify(TOPIC_POLICY), ...options})
+    await setPolicy(this.#client, 'answers:*', TOPIC_POLICY, options)
   }
 
   /** Starts an answer, and returns its id as soon as the question is stored. */

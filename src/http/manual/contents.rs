@@ -48,6 +48,7 @@ pub(super) static CHAPTERS: &[Chapter] = &[
         pages: &[
             page!("typescript", "TypeScript client", "clients/ts/README.md"),
             page!("python", "Python client", "clients/python/README.md"),
+            page!("server", "A TypeScript backend", "docs/server.md"),
             page!("backends", "Backends", "docs/backends.md"),
             page!("model-answers", "A model's answer", "docs/answers.md"),
             page!("html", "HTML", "docs/html.md"),
@@ -58,6 +59,7 @@ pub(super) static CHAPTERS: &[Chapter] = &[
             page!("outbox", "Outbox", "docs/outbox.md"),
             page!("webhook", "Webhook", "docs/webhook.md"),
             page!("offline", "When a user has gone", "docs/offline.md"),
+            page!("testing", "Test your application", "docs/testing.md"),
             page!("mercure", "Mercure hub", "docs/mercure.md"),
             page!("guarantees", "Guarantees", "docs/guarantees.md"),
         ],

@@ -17,14 +17,17 @@ const UTF16 = /^(\xff\xfe.\0|\xfe\xff\0.|([^\0]\0){3}|(\0[^\0]){3})/s
 /** What a node ignores around a secret: a byte-order mark, and the whitespace of ASCII. */
 const PADDING = /^(\xef\xbb\xbf)?[ \t\n\f\r]*|[ \t\n\f\r]+$/g
 
+/** Some readers of `.env` files leave the quotes in a variable. */
+const QUOTED = /^\s*(["'])(.*)\1\s*$/s
+
 /** Inner whitespace, JSON, PEM or DER indicate a key or some other document, which may be public. */
 const DOCUMENT = /[ \t\n\f\r]|^(\{|-----|\x30\x82)/
 
-/** Signs a text with the content of a key's file, which it reads as a node does. No error quotes the key. */
+/** Signs a text with a key, which it reads as a node reads a variable or a file. No error quotes the key. */
 export async function sign(text: string, key: string | Uint8Array, algorithm: SigningAlgorithm): Promise<Uint8Array> {
   const parameters = PARAMETERS[algorithm]
   if (!parameters) throw new TypeError(`the algorithm must be one of ${Object.keys(PARAMETERS).join(', ')}`)
-  const content = binaryString(key)
+  const content = binaryString(typeof key === 'string' ? key.replace(QUOTED, '$2') : key)
   if (UTF16.test(content)) throw new TypeError('the key is UTF-16: save it as UTF-8')
   const imported = await (algorithm === 'HS256' ? importSecret(content) : importPrivateKey(content, algorithm))
   return new Uint8Array(await crypto.subtle.sign(parameters, imported, new TextEncoder().encode(text)))

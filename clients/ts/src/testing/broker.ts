@@ -67,6 +67,7 @@ export async function startBroker({config, env, args = [], program = 'repl'}: Br
   // As variables, these take precedence over the file, but not over `env` and `args`.
   const defaults = {
     REPL_CONFIG: config ?? '',
+    REPL_TEMPORARY: 'true',
     REPL_LISTEN: '127.0.0.1:0',
     REPL_PEER_LISTEN: '127.0.0.1:0',
     REPL_LOG_FORMAT: 'text',

@@ -8,6 +8,7 @@ export async function bundle(file: string): Promise<string> {
     format: 'esm',
     target: 'es2022',
     define: {'process.env.NODE_ENV': '"development"'},
+    external: ['node:*'],
     write: false,
   })
   return result.outputFiles[0]?.text ?? ''

@@ -1,0 +1,169 @@
+import {execFileSync, spawn, type ChildProcess} from 'node:child_process'
+import {once} from 'node:events'
+import {mkdirSync, readFileSync, symlinkSync} from 'node:fs'
+import {dirname, join} from 'node:path'
+
+import {createTRPCUntypedClient, httpSubscriptionLink} from '@trpc/client'
+import {transformSync} from 'esbuild'
+import {EventSource} from 'eventsource'
+import {expect, onTestFinished, test} from 'vitest'
+
+import {createClient, createTopic, publishAll} from '../src/index.js'
+import {signToken} from '../src/server/index.js'
+import {startBroker} from '../src/testing/index.js'
+import {freePorts, leaderOf, REPL_BINARY, startNodes, until, WAIT_TIMEOUT_MS as timeout} from './support/cluster.js'
+import {folderWith} from './support/folder.js'
+
+const root = new URL('..', import.meta.url).pathname
+
+/** The blocks of docs/server.md and docs/testing.md. */
+const FILES = ['repl', 'calls', 'router', 'test']
+
+const SERVER = `
+  import {createHTTPServer} from '@trpc/server/adapters/standalone'
+  import {router} from './router.js'
+  const server = createHTTPServer({router, createContext: ({info}) => info.connectionParams})
+  server.listen({host: '127.0.0.1', port: process.env.PORT, backlog: 2_000}, () => console.log('listening'))`
+
+/** A project with each block, as written and as JavaScript. */
+function createProject(): string {
+  const pages = ['server', 'testing'].map((page) => readFileSync(`${root}/../../docs/${page}.md`, 'utf8')).join('')
+  const blocks = pages.match(/(?<=```ts\n)[^]*?(?=```)/g) ?? []
+  expect(blocks).toHaveLength(FILES.length)
+  const files = blocks.flatMap((block, n) => [
+    [`${FILES[n]}.ts`, block],
+    [`${FILES[n]}.js`, transformSync(block, {loader: 'ts'}).code],
+  ])
+  const project = folderWith({...Object.fromEntries(files), 'server.js': SERVER, 'package.json': '{"type": "module"}'})
+  mkdirSync(join(project, 'node_modules/@repl-broker'), {recursive: true})
+  symlinkSync(root, join(project, 'node_modules/@repl-broker/client'))
+  for (const name of ['@trpc', '@types', 'zod'])
+    symlinkSync(join(root, 'node_modules', name), join(project, 'node_modules', name))
+  return project
+}
+
+test('the examples compile and run', async () => {
+  const cwd = createProject()
+  const flags = '--strict --noEmit --skipLibCheck --module nodenext --types node'.split(' ')
+  execFileSync(join(root, 'node_modules/.bin/tsc'), [...flags, ...FILES.map((file) => `${file}.ts`)], {
+    cwd,
+    stdio: 'inherit',
+  })
+  await using broker = await startBroker({program: REPL_BINARY})
+  const env = {
+    PATH: `${dirname(REPL_BINARY)}:${process.env['PATH']}`,
+    REPL_URL: broker.url,
+    REPL_TOKEN_SECRET: broker.secret,
+  }
+  const run = (file: string): string => execFileSync(process.execPath, [file], {cwd, env, encoding: 'utf8', timeout})
+  expect(run('calls.js')).toBe('[] false\n')
+  expect(run('test.js')).toContain('pass 1')
+})
+
+test('1,000 users of tRPC get every message once, while one does not read, and the leader and the server die', async () => {
+  const secret = 's'.repeat(32)
+  const secretFile = join(folderWith({secret}), 'secret')
+  // With an anonymous right, the helpers may ask who leads.
+  const nodes = await startNodes('--auto-create', '--token-secret-file', secretFile, '--anonymous-subscribe', 'news')
+  const leader = await until('a leader', () => leaderOf(nodes))
+  const url = nodes.find((node) => node !== leader)?.url ?? ''
+  const backend = createClient({url, token: await signToken(secret, {service: true, publish: '**', manage: '**'})})
+  const [project, port] = [createProject(), await freePorts()]
+  // The first server is given the leader, so that it has streams there.
+  const server = await startServer(project, {REPL_URL: leader.url, REPL_TOKEN_SECRET: secret, PORT: `${port}`})
+
+  const slow = connectUser(port, 'slow')
+  const quiet = connectUser(port, 'quiet')
+  const others = Array.from({length: 998}, (_, n) => connectUser(port, `${n}`))
+  const users = [slow, quiet, ...others]
+  const publish = async (recipients: readonly User[], value: string): Promise<void> => {
+    const stored = await publishAll(
+      backend,
+      recipients.map(({topic}) => ({topic, value})),
+    )
+    stored.forEach(({id}, n) => recipients[n]?.sent.push(id))
+  }
+  const caughtUp = (users: readonly User[]): Promise<unknown> =>
+    until('all messages', () => users.every(({sent, received}) => received.at(-1) === sent.at(-1)))
+  await until('all subscriptions', () => users.every(({hasCursor}) => hasCursor))
+
+  const resume = slow.pause()
+  await createTopic(backend, slow.topic, {maxMessages: 10_000})
+  // More than the buffers of loopback and the queue of the loop hold.
+  for (let n = 0; n < 4; n++) await publish(Array(1_000).fill(slow), 'x'.repeat(3_000))
+  await publish(others, 'beside the slow user')
+  await caughtUp(others)
+
+  await Promise.all([publish(others, 'while the leader dies'), leader.kill()])
+  await caughtUp(others)
+
+  await publish(others, 'while the server dies')
+  server.kill('SIGKILL')
+  await once(server, 'exit')
+  await publish(users, 'without a server')
+  await startServer(project, {REPL_URL: url, REPL_TOKEN_SECRET: secret, PORT: `${port}`})
+  await caughtUp([quiet, ...others])
+
+  expect(slow.received).toEqual([])
+  resume()
+  await publish(users, 'the last')
+  await caughtUp(users)
+  for (const {topic, sent, received} of users) expect(received, topic).toEqual(sent)
+})
+
+async function startServer(cwd: string, env: Record<string, string>): Promise<ChildProcess> {
+  const server = spawn(process.execPath, ['server.js'], {cwd, env, stdio: ['ignore', 'pipe', 'inherit']})
+  onTestFinished(() => void server.kill('SIGKILL'))
+  await once(server.stdout, 'data')
+  return server
+}
+
+/** A page with the client of tRPC, and the ids of its messages. */
+interface User {
+  readonly topic: string
+  readonly sent: string[]
+  readonly received: string[]
+  hasCursor: boolean
+  /** Stops reading from its connection, until the returned function is called. */
+  pause(): () => void
+}
+
+function connectUser(port: number, name: string): User {
+  let paused: Promise<void> | undefined
+  const user: User = {
+    topic: `user:${name}`,
+    sent: [],
+    received: [],
+    hasCursor: false,
+    pause() {
+      let resume!: () => void
+      paused = new Promise((resolve) => (resume = resolve))
+      return resume
+    },
+  }
+  const pausableFetch = async (url: string | URL, init: RequestInit): Promise<Response> => {
+    const response = await fetch(url, init)
+    const gate = new TransformStream({
+      async transform(chunk, output) {
+        await paused
+        output.enqueue(chunk)
+      },
+    })
+    return new Response(response.body?.pipeThrough(gate), response)
+  }
+  const link = httpSubscriptionLink({
+    url: `http://127.0.0.1:${port}`,
+    connectionParams: {user: name},
+    EventSource,
+    eventSourceOptions: {fetch: pausableFetch},
+  })
+  const subscription = createTRPCUntypedClient({links: [link]}).subscription('notifications', undefined, {
+    onData(event) {
+      const {id, data} = event as {id: string; data: unknown}
+      if (data === null) user.hasCursor = true
+      else user.received.push(id)
+    },
+  })
+  onTestFinished(() => subscription.unsubscribe())
+  return user
+}
