@@ -21,14 +21,19 @@ test("the manifest at the root agrees with the client's", () => {
   for (const [name, version] of Object.entries(root.devDependencies)) assert.equal(version, client.devDependencies[name])
 })
 
-test('npm installs a client that receives a message', async (t) => {
+test('npm installs a client that receives a message', () => {
   const project = newProject()
   sh(project, substitute(npm, {'/path/to/repl': clone}))
-  checkClient(project, await serve(t, REPL_BINARY))
+  checkClient(project)
+  assert.match(read(project, 'node_modules/@repl-broker/client/manual/README.md'), /^# repl\n/)
 })
 
-test('pip installs a Python client that receives a message', {skip: process.env.NO_PYTHON}, async (t) => {
-  checkPythonClient(substitute(pip, {'/path/to/repl': clone}), await serve(t, REPL_BINARY))
+test('npm leaves the README of a checkout alone', () => {
+  assert.equal(sh(clone, "npm exec --call 'node deploy/packages/git-install.js'; git status --short"), '')
+})
+
+test('pip installs a Python client that receives a message', {skip: process.env.NO_PYTHON}, () => {
+  checkPythonClient(substitute(pip, {'/path/to/repl': clone}))
 })
 
 test('cargo installs a binary that can publish and deliver a message', async (t) => {

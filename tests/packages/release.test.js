@@ -87,10 +87,10 @@ test('the build context of the image has everything that its Dockerfile copies',
   assert.equal(sh(context, './repl --version'), `repl ${version}\n`)
 })
 
-test("the client's tarball installs offline, and receives a message", async (t) => {
+test("the client's tarball installs offline, and receives a message", () => {
   const project = newProject()
   sh(project, `npm install --offline --no-audit ${join(release, CLIENT)}`)
-  checkClient(project, await serve(t, REPL_BINARY))
+  checkClient(project)
 })
 
 test("no link in the client's tarball leads to a missing file", () => {
@@ -104,8 +104,8 @@ test("no link in the client's tarball leads to a missing file", () => {
   }
 })
 
-test('the wheel installs a Python client that receives a message', {skip: NO_PYTHON}, async (t) => {
-  checkPythonClient(`pip install ${join(release, WHEEL)}`, await serve(t, REPL_BINARY))
+test('the wheel installs a Python client that receives a message', {skip: NO_PYTHON}, () => {
+  checkPythonClient(`pip install ${join(release, WHEEL)}`)
 })
 
 test('every package names the repository of Cargo.toml', {skip: NO_DPKG}, () => {

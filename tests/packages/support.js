@@ -2,10 +2,10 @@ import assert from 'node:assert/strict'
 import {execFileSync} from 'node:child_process'
 import {mkdtempSync, readFileSync, rmSync, writeFileSync} from 'node:fs'
 import {tmpdir} from 'node:os'
-import {join} from 'node:path'
+import {dirname, join} from 'node:path'
 import {fileURLToPath} from 'node:url'
 
-import {LONG_TIMEOUT_ENV, freePorts} from '../browser/support/broker.js'
+import {LONG_TIMEOUT_ENV, REPL_BINARY, freePorts} from '../browser/support/broker.js'
 import {Shell} from '../browser/support/shell.js'
 import {WAIT_TIMEOUT_MS, until} from '../browser/support/until.js'
 
@@ -13,6 +13,9 @@ export const ROOT = fileURLToPath(new URL('../../', import.meta.url))
 
 const SCRATCH = mkdtempSync(join(tmpdir(), 'repl-packages-'))
 process.on('exit', () => rmSync(SCRATCH, {recursive: true}))
+
+/** Variables with which a test broker finds the program. */
+const WITH_PROGRAM = {...process.env, PATH: `${dirname(REPL_BINARY)}:${process.env.PATH}`}
 
 /** An empty folder outside of the checkout. */
 export const newFolder = () => mkdtempSync(join(SCRATCH, 'repl-test-'))
@@ -72,35 +75,37 @@ export function checkBinary(binary, url) {
 }
 
 /**
- * Asserts that the client in a project is complete, publishes a message, and receives it.
+ * Asserts that the client in a project is complete, starts a broker, publishes a message, and receives it.
  *
  * @param {string} project
- * @param {string} url
  */
-export function checkClient(project, url) {
+export function checkClient(project) {
   const installed = join(project, 'node_modules/@repl-broker/client')
   assert.equal(read(installed, 'LICENSE'), read(ROOT, 'LICENSE'))
+  assert.match(read(installed, 'README.md'), /^# @repl-broker\/client\n/)
   for (const file of read(installed, 'package.json').match(/\.\/dist\/[^"]+/g)) assert.ok(read(installed, file), file)
   assert.equal(sh(project, 'ls node_modules'), '@repl-broker\n', 'it has no dependencies')
 
   const script = `
     import {createClient} from '@repl-broker/client'
-    const client = createClient({url: '${url}'})
+    import {signToken} from '@repl-broker/client/server'
+    import {startBroker} from '@repl-broker/client/testing'
+    const {url, secret} = await startBroker({args: ['--auto-create']})
+    const client = createClient({url, token: await signToken(secret, {publish: 'news', subscribe: 'news'})})
     const received = new Promise((resolve) => client.subscribe('news', resolve, {from: 'earliest'}))
     await client.publish('news', 'hello')
     console.log((await received).value)
     client.close()`
   writeFileSync(join(project, 'main.js'), script)
-  assert.equal(execFileSync('node', ['main.js'], {cwd: project, encoding: 'utf8', timeout: WAIT_TIMEOUT_MS}), 'hello\n')
+  assert.equal(execFileSync('node', ['main.js'], {cwd: project, env: WITH_PROGRAM, encoding: 'utf8', timeout: WAIT_TIMEOUT_MS}), 'hello\n')
 }
 
 /**
- * Asserts that a command installs a Python client that is complete, publishes a message, and receives it.
+ * Asserts that a command installs a Python client that is complete, starts a broker, publishes a message, and receives it.
  *
  * @param {string} install It runs in a new virtual environment, and gets the dependencies that the client is tested with.
- * @param {string} url
  */
-export function checkPythonClient(install, url) {
+export function checkPythonClient(install) {
   const project = newFolder()
   const versions = read(ROOT, 'clients/python/requirements.txt').match(/^\w\S*==\S+/gm)
   writeFileSync(join(project, 'versions.txt'), versions.join('\n'))
@@ -108,10 +113,12 @@ export function checkPythonClient(install, url) {
   const licence = sh(project, 'cd venv/lib/*/site-packages; cat repl_broker/py.typed repl_broker-*/licenses/LICENSE')
   assert.equal(licence, read(ROOT, 'LICENSE'))
 
-  const script = `from repl_broker import Client
-with Client("${url}") as client:
+  const script = `from repl_broker import Client, sign_token
+from repl_broker.testing import start_broker
+with start_broker(args=["--auto-create"]) as broker:
+    client = Client(broker.url, token=sign_token(broker.secret, publish="news", subscribe="news"))
     client.publish("news", "hello")
     print(next(client.subscribe("news", after="earliest")).value)`
-  const options = {cwd: project, encoding: 'utf8', timeout: WAIT_TIMEOUT_MS}
+  const options = {cwd: project, env: WITH_PROGRAM, encoding: 'utf8', timeout: WAIT_TIMEOUT_MS}
   assert.equal(execFileSync(join(project, 'venv/bin/python'), ['-c', script], options), 'hello\n')
 }
