@@ -7,7 +7,7 @@ import {dialog, field, input} from './form.js'
 import {describeSettings, settingsFields, settingsList} from './settings.js'
 import {table} from './table.js'
 
-/** @typedef {import('./settings.js').Settings & {pattern: string}} Policy */
+/** @typedef {import('./settings.js').Settings & {pattern: string, declared?: boolean}} Policy */
 
 /** All policies. */
 export function policiesPanel() {
@@ -16,7 +16,7 @@ export function policiesPanel() {
     {name: 'Pattern', kind: 'long', cell: ({pattern}) => h('code', {}, pattern)},
     {name: 'Settings', kind: 'long', cell: (policy) =>
       h('p', {class: 'chips'}, ...describeSettings(policy).map(([label, text]) => h('span', {}, `${label}: `, h('strong', {}, text))))},
-    {name: 'Actions', kind: 'actions', cell: ({pattern}) => [
+    {name: 'Actions', kind: 'actions', cell: ({pattern, declared}) => declared ? 'Declared in the settings' : [
       button('Edit…', () => edit(policies.find((each) => each.pattern === pattern), refresh), {'aria-label': `Edit the policy for ${pattern}`}),
       button('Delete…', () => remove(pattern, refresh), {'aria-label': `Delete the policy for ${pattern}`}),
     ]},
@@ -38,7 +38,7 @@ export function policyPanel(name) {
   const change = button('', () => edit(policy, refresh, name.replace(/:[^:]*$/, ':*')), {hidden: true})
   const refresh = loader((all) => {
     policy = policyOf(name, all)
-    change.hidden = false
+    change.hidden = Boolean(policy?.declared)
     setChildren(change, policy ? 'Edit policy…' : 'New policy…')
     if (!policy) return setChildren(content, h('p', {class: 'empty'}, 'No policy matches this name.'))
     setChildren(content, h('p', {class: 'note'}, 'New topics that match ', h('code', {}, policy.pattern), ' start with:'), settingsList(policy))

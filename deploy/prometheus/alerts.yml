@@ -183,6 +183,14 @@ groups:
           summary: 'nodes differ in a setting that must be the same: `repl check` says which'
           runbook: docs/operations.md#nodes-have-different-settings
 
+      - alert: ReplPoliciesNotSet
+        expr: max(repl_health_finding{code="policies_not_set"})
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: 'declared policies are not set: `repl check` says why'
+          runbook: docs/operations.md#declared-policies-are-not-set
+
       - alert: ReplRemovedNode
         expr: max by (node) (repl_health_finding{code="removed_node"})
         for: 30s

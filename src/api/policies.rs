@@ -67,6 +67,9 @@ pub(crate) struct PolicyBody {
     /// The topic to which joins and leaves are appended. Absent: none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) presence_log: Option<String>,
+    /// `true` if the settings of the responding node declare it, so that only they can change it. Otherwise absent.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) declared: bool,
     /// Why the settings may not do what was meant. Usually absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) warning: Option<String>,

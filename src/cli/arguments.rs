@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use clap::{Arg, ArgAction, Command, value_parser};
 
-use crate::text;
+use crate::text::{self, Input};
 
 /// A command that only groups subcommands.
 pub(super) fn command_group(name: &'static str, about: &'static str) -> Command {
@@ -30,7 +30,12 @@ pub(super) fn file(name: &'static str, help: &'static str) -> Arg {
 
 /// Reads a file that an argument names. It must not be empty.
 pub(super) fn read_file(path: &Path) -> anyhow::Result<Vec<u8>> {
-    text::read_non_empty(path).with_context(|| format!("can't read {}", path.display()))
+    read_input(&Input::file(path))
+}
+
+/// As [`read_file`], also from a variable.
+pub(super) fn read_input(input: &Input) -> anyhow::Result<Vec<u8>> {
+    input.read_non_empty().with_context(|| format!("can't read {input}"))
 }
 
 /// Reads a token from standard input.

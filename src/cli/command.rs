@@ -5,7 +5,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, ArgMatches, Command, Error};
 
 use super::exit;
-use crate::config::{CONFIG, Fallback, Kind, SETTINGS, Setting};
+use crate::config::{CONFIG, Fallback, Kind, SETTINGS, Setting, secret_advice};
 
 const USAGE: &str = "repl [OPTIONS]                      start a stand-alone node
        repl --bootstrap [OPTIONS]          start the first node of a cluster
@@ -68,10 +68,12 @@ pub(super) fn command() -> Command {
         .subcommand(super::dev::command())
         .subcommands(super::remote::commands())
         .args(SETTINGS.iter().chain([&CONFIG]).map(argument));
-    let hide = |command: Command| command.args(global().map(|setting| argument(setting).hide(true)));
-    WITHOUT_GLOBAL.iter().fold(command, |command, (path, _)| match path.split_once(' ') {
-        Some((outer, inner)) => command.mut_subcommand(outer, |outer| outer.mut_subcommand(inner, hide)),
-        None => command.mut_subcommand(path, hide),
+    WITHOUT_GLOBAL.iter().fold(command, |command, (path, _)| {
+        let hide = |command: Command| command.args(unused_by(path).map(|setting| argument(setting).hide(true)));
+        match path.split_once(' ') {
+            Some((outer, inner)) => command.mut_subcommand(outer, |outer| outer.mut_subcommand(inner, hide)),
+            None => command.mut_subcommand(path, hide),
+        }
     })
 }
 
@@ -113,7 +115,7 @@ pub(super) fn with_advice(mut error: Error) -> Error {
             let usages: Vec<_> = usages(&command(), "repl", option).into_iter().take(3).collect();
             (!usages.is_empty()).then(|| format!("other commands take it, such as {}", usages.join(", ")))
         };
-        let advice = advice.map(str::to_owned).or_else(elsewhere);
+        let advice = advice.map(str::to_owned).or_else(|| secret_advice(name.strip_prefix("--")?)).or_else(elsewhere);
         if let Some(advice) = advice {
             error.remove(ContextKind::SuggestedArg);
             let advice = StyledStr::from(advice);
@@ -152,7 +154,7 @@ pub(super) fn misplaced_setting(matches: &ArgMatches) -> Option<String> {
     }
     WITHOUT_GLOBAL.iter().find_map(|(path, reason)| {
         let matches = path.split(' ').try_fold(matches, |matches, name| matches.subcommand_matches(name))?;
-        let setting = global().find(|setting| matches.value_source(setting.field).is_some())?;
+        let setting = unused_by(path).find(|setting| matches.value_source(setting.field).is_some())?;
         reason.map(|reason| format!("`repl {path}` takes no {}: {reason}", setting.flag()))
     })
 }
@@ -169,6 +171,11 @@ pub(super) fn hidden_setting_args() -> impl Iterator<Item = Arg> {
 
 fn global() -> impl Iterator<Item = &'static Setting> {
     SETTINGS.iter().chain([&CONFIG]).filter(|setting| GLOBAL.contains(&setting.field))
+}
+
+/// The global settings that a command of [`WITHOUT_GLOBAL`] doesn't use. `repl dev` passes the file on to its nodes.
+fn unused_by(command: &str) -> impl Iterator<Item = &'static Setting> {
+    global().filter(move |setting| (command, setting.field) != ("dev", CONFIG.field))
 }
 
 fn not_global() -> impl Iterator<Item = &'static Setting> {

@@ -51,7 +51,11 @@ pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<
         return Ok(show(matches, &sources).into());
     }
     let loaded = Config::load_reporting_all_errors(command::flags(matches), environment);
-    let warnings = loaded.as_ref().map(Config::warnings).unwrap_or_default();
+    let warnings = loaded.as_ref().map(Config::all_warnings).unwrap_or_default();
+    // Also before an error, which they may explain.
+    if !output::is_json(matches) {
+        warnings.iter().for_each(|warning| report::notice("config", &format!("warning: {warning}")));
+    }
     let mut errors = startup_errors(loaded);
     match errors.pop() {
         None => Ok(valid(matches, &warnings).into()),
@@ -67,15 +71,12 @@ pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<
     }
 }
 
-fn valid(matches: &ArgMatches, warnings: &[&str]) -> String {
+fn valid(matches: &ArgMatches, warnings: &[String]) -> String {
     let document = match warnings {
         [] => json!({ "valid": true }),
         _ => json!({ "valid": true, "warnings": warnings }),
     };
-    output::choose(matches, &document, || {
-        warnings.iter().for_each(|warning| report::notice("config", &format!("warning: {warning}")));
-        "a node can start with these settings\n".to_owned()
-    })
+    output::choose(matches, &document, || "a node can start with these settings\n".to_owned())
 }
 
 /// All errors that a start would report before it opens a port.
@@ -112,8 +113,7 @@ fn show(matches: &ArgMatches, sources: &Sources) -> String {
 
 fn origin(setting: &Setting, sources: &Sources) -> String {
     match sources.origin(setting) {
-        Origin::Flag => setting.flag(),
-        Origin::Environment => setting.variable(),
+        Origin::Flag | Origin::Environment => sources.name(setting),
         Origin::File { path, line } => format!("{}, line {line}", path.display()),
         Origin::Default => "default".to_owned(),
     }

@@ -4,18 +4,20 @@ use std::fmt::Write;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::Context;
 use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command};
 use serde_json::{Value, json};
 use tokio::runtime::Builder;
 
-use super::arguments::{command_group, file, option, read_file, read_token, switch};
+use super::arguments::{command_group, file, option, read_input, read_token, switch};
+use super::exit::UsageError;
 use super::output::{self, CommandOutput};
 use super::{EnvVars, command, exit, report};
 use crate::auth::{ClaimError, Credential, Principal, SigningKey, TokenPolicy, UnsignedToken};
-use crate::config::{self, Config};
+use crate::config::{self, Config, TOKEN_SECRET};
 use crate::domain::{JsonText, MemberData, Pattern, Timestamp, TokenIdentity};
 use crate::server;
+use crate::text::Input;
 
 const AFTER_HELP: &str = "\
 To create a key pair, of which nodes need the public key (--token-key-file public.pem):
@@ -51,8 +53,8 @@ pub(super) fn command() -> Command {
             Command::new("create")
                 .about("Create a token, and print it")
                 .arg(file("key-file", "Private key to sign with, in PEM (PKCS #8)"))
-                .arg(file("secret-file", "Secret to sign with (HS256)"))
-                .group(ArgGroup::new("signer").args(["key-file", "secret-file"]).required(true))
+                .arg(file("secret-file", "Secret to sign with (HS256) [default: the secret in REPL_TOKEN_SECRET]"))
+                .group(ArgGroup::new("signer").args(["key-file", "secret-file"]))
                 .arg(option("subject", "TEXT", "User that the token is for (sub)"))
                 .arg(patterns("publish", "Topics that can be published to; {sub} stands for the subject"))
                 .arg(patterns("subscribe", "Topics that can be read"))
@@ -79,20 +81,15 @@ pub(super) fn command() -> Command {
 
 pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<CommandOutput> {
     match matches.subcommand().context("a command is required")? {
-        ("create", matches) => create(matches).map(CommandOutput::from),
+        ("create", matches) => create(matches, &environment).map(CommandOutput::from),
         (_, matches) => verify(matches, environment),
     }
 }
 
-fn create(matches: &ArgMatches) -> anyhow::Result<String> {
+fn create(matches: &ArgMatches, environment: &EnvVars) -> anyhow::Result<String> {
     let text = |name: &str| matches.get_one::<String>(name).cloned();
     let patterns = |name: &str| matches.get_many::<Pattern>(name).into_iter().flatten().cloned().collect();
-    let (path, key) = match (matches.get_one::<PathBuf>("key-file"), matches.get_one::<PathBuf>("secret-file")) {
-        (Some(path), _) => (path, SigningKey::from_pem(&read_file(path)?)),
-        (None, Some(path)) => (path, SigningKey::from_secret(&read_file(path)?)),
-        (None, None) => bail!("a key or a secret is required"),
-    };
-    let key = key.with_context(|| format!("can't use {}", path.display()))?;
+    let key = signing_key(matches, environment)?;
     let now = Timestamp::now();
     let ttl: Duration = matches.get_one("expires-in").copied().context("--expires-in has a default")?;
     let max_lifetime = TokenPolicy::default().life_max;
@@ -119,6 +116,26 @@ fn create(matches: &ArgMatches) -> anyhow::Result<String> {
         lift: matches.get_flag("lift"),
     };
     Ok(key.issue(&token)? + "\n")
+}
+
+fn signing_key(matches: &ArgMatches, environment: &EnvVars) -> anyhow::Result<SigningKey> {
+    let file = |name: &str| matches.get_one::<PathBuf>(name).map(Input::file);
+    if let Some(key) = file("key-file") {
+        return SigningKey::from_pem(&read_input(&key)?).with_context(|| format!("can't use {key}"));
+    }
+    let variable = environment.iter().find(|(name, value)| name == TOKEN_SECRET && !value.is_empty());
+    let secret = match (file("secret-file"), variable.and_then(|(_, value)| value.to_str())) {
+        (Some(file), _) => file,
+        (None, Some(value)) => config::content(TOKEN_SECRET, value)?,
+        (None, None) => {
+            return Err(UsageError::new(format!("--key-file, --secret-file or {TOKEN_SECRET} is required")).into());
+        }
+    };
+    let content = read_input(&secret)?;
+    if let Some(warning) = config::secret_warning(&secret, &content) {
+        report::notice("token", &format!("warning: {warning}"));
+    }
+    SigningKey::from_secret(&content).with_context(|| format!("can't use {secret}"))
 }
 
 fn verify(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<CommandOutput> {

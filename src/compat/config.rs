@@ -10,6 +10,7 @@ use crate::config::{
     JoinTarget, JwksUrl, LogFormat, PeerAddress, SETTINGS, Setting, Size, Sources,
 };
 use crate::domain::{Pattern, Retention};
+use crate::text::Input;
 
 /// Valid settings, and where each came from.
 #[derive(Debug)]
@@ -50,14 +51,51 @@ impl Loaded {
     fn of(config: Config) -> Result<Self, Vec<ConfigError>> {
         let (given, defaults) = (config.sources.clone(), Sources::default());
         let is_dropped = |setting: &&Setting| {
-            !Settings::FIELDS.contains(&setting.field) && given.values(setting) != defaults.values(setting)
+            given.content(setting).is_some()
+                || !Settings::FIELDS.contains(&setting.field) && given.values(setting) != defaults.values(setting)
         };
         let refusal = |setting| ConfigError::Alone {
-            name: given.origin(setting).name(setting),
+            name: given.name(setting),
             missing: "`Config::load` and `Server::run` in place of `config::load` and `server::run`".to_owned(),
         };
         let refusals: Vec<_> = SETTINGS.iter().filter(is_dropped).map(refusal).collect();
         if refusals.is_empty() { Ok(Self { settings: Settings::of(config), given }) } else { Err(refusals) }
+    }
+}
+
+/// The type in [`Settings`] of a field that is a `T` in [`Config`].
+trait Released<T> {
+    fn of(value: T) -> Self;
+    fn complete(self) -> T;
+}
+
+impl<T> Released<T> for T {
+    fn of(value: T) -> Self {
+        value
+    }
+
+    fn complete(self) -> T {
+        self
+    }
+}
+
+impl Released<Option<Input>> for Option<PathBuf> {
+    fn of(input: Option<Input>) -> Self {
+        input?.path().map(PathBuf::from)
+    }
+
+    fn complete(self) -> Option<Input> {
+        self.map(Input::file)
+    }
+}
+
+impl Released<Vec<Input>> for Vec<PathBuf> {
+    fn of(inputs: Vec<Input>) -> Self {
+        inputs.iter().filter_map(Input::path).map(PathBuf::from).collect()
+    }
+
+    fn complete(self) -> Vec<Input> {
+        self.into_iter().map(Input::file).collect()
     }
 }
 
@@ -74,13 +112,13 @@ macro_rules! released_settings {
             const FIELDS: &[&str] = &[$(stringify!($field)),+];
 
             fn of(config: Config) -> Self {
-                Self { $($field: config.$field,)+ }
+                Self { $($field: Released::of(config.$field),)+ }
             }
 
             /// The other settings have their defaults.
             pub(super) fn complete(&self) -> Config {
                 let Self { $($field,)+ } = self.clone();
-                Config { $($field,)+ ..Config::default() }
+                Config { $($field: Released::complete($field),)+ ..Config::default() }
             }
         }
     };

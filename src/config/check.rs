@@ -1,7 +1,7 @@
 //! Checks that the settings are consistent with each other.
 
 use super::settings::is_loopback;
-use super::{Config, ConfigError, SETTINGS, Setting};
+use super::{Config, ConfigError, Origin, Setting};
 
 /// The limit of Linux, unix(7): 108 with the terminating zero.
 const SOCKET_PATH_BYTES_MAX: usize = 107;
@@ -11,12 +11,14 @@ const SOCKET_PATH_BYTES_MAX: usize = 107;
 /// # Errors
 /// The first violated rule.
 pub(super) fn check(config: &Config) -> Result<(), ConfigError> {
-    let name = |field: &str| {
-        let setting = setting(field);
-        config.sources.origin(setting).name(setting)
-    };
+    let name = |field: &str| config.sources.name(Setting::of(field));
     // `Alone`: a setting lacks another one that it requires.
-    let requires = |given, missing| Err(ConfigError::Alone { name: name(given), missing: setting(missing).flag() });
+    let requires = |given, missing| {
+        let (is_variable, missing) =
+            (config.sources.origin(Setting::of(given)) == Origin::Environment, Setting::of(missing));
+        let variable = missing.content_variable().filter(|_| is_variable).map(|variable| format!(" or {variable}"));
+        Err(ConfigError::Alone { name: name(given), missing: missing.flag() + &variable.unwrap_or_default() })
+    };
     if config.bootstrap && !config.join.is_empty() {
         return Err(ConfigError::BootstrapAndJoin { bootstrap: name("bootstrap"), join: name("join") });
     }
@@ -84,7 +86,7 @@ pub(super) fn check(config: &Config) -> Result<(), ConfigError> {
     let unspecified = |field: &str, address: std::net::SocketAddr, advertise: &str| ConfigError::Unspecified {
         name: name(field),
         address: address.to_string(),
-        advertise: setting(advertise).flag(),
+        advertise: Setting::of(advertise).flag(),
     };
     if config.expects_peers() && listen.ip().is_unspecified() && config.advertise.is_none() {
         return Err(unspecified("listen", listen, "advertise"));
@@ -118,6 +120,11 @@ pub(super) fn check(config: &Config) -> Result<(), ConfigError> {
 }
 
 impl Config {
+    /// [`Self::warnings`], and those about the content of files. Does blocking I/O.
+    pub(crate) fn all_warnings(&self) -> Vec<String> {
+        self.warnings().into_iter().map(str::to_owned).chain(self.secret_warnings()).collect()
+    }
+
     /// Combinations that work, but are probably a mistake.
     #[must_use]
     pub fn warnings(&self) -> Vec<&'static str> {
@@ -137,8 +144,4 @@ impl Config {
         ];
         warnings.into_iter().filter_map(|(applies, warning)| applies.then_some(warning)).collect()
     }
-}
-
-fn setting(field: &str) -> &'static Setting {
-    SETTINGS.iter().find(|setting| setting.field == field).expect("the rules only use settings of the table")
 }

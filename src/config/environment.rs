@@ -2,37 +2,66 @@
 
 use std::ffi::{OsStr, OsString};
 
-use super::{CONFIG, ConfigError, SETTINGS, Setting};
-use crate::text;
+use super::{CONFIG, ConfigError, SETTINGS, Setting, inputs};
+use crate::text::{self, HIDDEN, Input};
 
 /// Variables that client commands read, and nodes ignore.
 const FOR_CLIENTS: [&str; 3] = ["REPL_CONTEXT", "REPL_SERVER", "REPL_TOKEN"];
+
+/// What a variable holds.
+#[derive(Debug, PartialEq)]
+pub(super) enum Variable {
+    /// The value of its setting.
+    Text(String),
+    /// The content of the file that its setting would name.
+    Content(Input),
+}
 
 /// Reads the settings among the variables. Adds misspelt names and values that are not UTF-8 to `errors`. Platforms and
 /// applications have variables of their own that start with `REPL_`.
 pub(super) fn read(
     variables: impl IntoIterator<Item = (OsString, OsString)>,
     errors: &mut Vec<ConfigError>,
-) -> Vec<(&'static Setting, String)> {
+) -> Vec<(&'static Setting, Variable)> {
     let mut found = Vec::new();
     for (name, value) in variables {
         let name = name.to_string_lossy();
         if !name.starts_with("REPL_") || FOR_CLIENTS.contains(&&*name) || is_service_link(&name, &value) {
             continue;
         }
-        let setting = SETTINGS.iter().chain([&CONFIG]).find(|setting| setting.variable() == name);
-        match (setting, value.into_string()) {
-            (None, _) if resembles_setting(&name) => errors.push(ConfigError::unknown_variable(&name)),
-            (None, _) => {}
-            (Some(setting), Err(_)) => errors.push(ConfigError::NotUnicode { name: setting.variable() }),
-            (Some(setting), Ok(value)) => match text::unquoted(&value) {
-                // Unit files and compose files can only omit a variable by leaving it empty.
-                "" => {}
-                value => found.push((setting, value.to_owned())),
+        let is_named = |setting: &&Setting| setting.variable() == name || setting.content_variable() == Some(&name);
+        match SETTINGS.iter().chain([&CONFIG]).find(is_named) {
+            Some(setting) => match variable(setting, &name, &value) {
+                Ok(variable) => found.extend(variable.map(|variable| (setting, variable))),
+                Err(error) => errors.push(error),
             },
+            None if resembles_setting(&name) => errors.push(ConfigError::unknown_variable(&name)),
+            None => {}
         }
     }
+    errors.extend(conflicts(&found));
     found
+}
+
+/// `None` if it is empty: unit files and compose files can omit a variable in no other way.
+fn variable(setting: &Setting, name: &str, value: &OsStr) -> Result<Option<Variable>, ConfigError> {
+    let value = value.to_str().ok_or_else(|| ConfigError::NotUnicode { name: name.to_owned() })?;
+    let holds_content = |variable: &&str| *variable == name && (setting.variable() != name || inputs::is_pem(value));
+    Ok(match (text::unquoted(value), setting.content_variable().filter(holds_content)) {
+        ("", _) => None,
+        (_, Some(variable)) => Some(Variable::Content(inputs::content(variable, value)?)),
+        (text, None) => Some(Variable::Text(text.to_owned())),
+    })
+}
+
+/// The settings for which one variable names a file, and another one has the content.
+fn conflicts(found: &[(&Setting, Variable)]) -> impl Iterator<Item = ConfigError> {
+    found.iter().filter_map(|(setting, variable)| {
+        let Variable::Content(content) = variable else { return None };
+        found.iter().find(|(other, variable)| other.field == setting.field && matches!(variable, Variable::Text(_)))?;
+        let reason = format!("conflicts with {}: leave out one of them", setting.variable());
+        Some(ConfigError::Value { name: content.to_string(), text: HIDDEN.to_owned(), reason })
+    })
 }
 
 /// Whether a variable has the name of a setting with a typo, with words added or missing at its end, or two or more of its words.
@@ -44,8 +73,8 @@ fn resembles_setting(variable: &str) -> bool {
         let is_part = name.contains('_') && name.split('_').all(|word| field.split('_').any(|own| own == word));
         begins_alike || is_part || strsim::normalized_damerau_levenshtein(&name, field) >= SIMILARITY_MIN
     };
-    // `REPL_LISTEN` was probably meant.
-    name == "port" || SETTINGS.iter().chain([&CONFIG]).any(|setting| resembles(setting.field))
+    // `REPL_LISTEN` or `REPL_POLICIES` was probably meant.
+    matches!(&*name, "port" | "policy") || SETTINGS.iter().chain([&CONFIG]).any(|setting| resembles(setting.field))
 }
 
 /// Whether Kubernetes has set the variable, as it does in every pod for a service named `repl` or `repl-…`:
@@ -98,7 +127,7 @@ mod tests {
             "DATADIR",
             "LISTNE",
             "JION",
-            "TOKEN_KEY",
+            "TOKEN_KEYS",
             "JWKS_URL",
             "SECRET_FILE",
             "CORS_ORIGINS",
@@ -113,7 +142,7 @@ mod tests {
     fn quotes_from_an_env_file_are_stripped() {
         let variables = [("REPL_LOG_LEVEL", "\"debug\"\r"), ("REPL_DATA_DIR", "''"), ("REPL_JOIN", "a,b")];
         let found = read(variables.map(|(name, value)| (name.into(), value.into())), &mut Vec::new());
-        let found: Vec<_> = found.iter().map(|(setting, value)| (setting.field, value.as_str())).collect();
-        assert_eq!(found, [("log_level", "debug"), ("join", "a,b")]);
+        let found: Vec<_> = found.into_iter().map(|(setting, value)| (setting.field, value)).collect();
+        assert_eq!(found, [("log_level", Variable::Text("debug".into())), ("join", Variable::Text("a,b".into()))]);
     }
 }

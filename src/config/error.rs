@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use thiserror::Error;
 
-use super::{CONFIG, SETTINGS, SecretError, Setting};
+use super::{CONFIG, SETTINGS, SecretError, Setting, secret_advice};
 
 /// Why settings are refused: where the error is, and what to do about it. `name` is the setting as it was given: a
 /// flag, a variable, or a line of the file.
@@ -80,13 +80,17 @@ impl ConfigError {
             // The usual heading in the files of other programs, not a misspelt `sender`.
             NO_SUGGESTION.to_owned()
         } else {
-            advice(name, |setting| format!("`{}`", setting.name()))
+            let suggestion =
+                nearest(name, SETTINGS.iter().map(Setting::name)).map(|it| format!("did you mean `{it}`?"));
+            secret_advice(name).or(suggestion).unwrap_or_else(|| NO_SUGGESTION.to_owned())
         };
         Self::UnknownKey { path: path.to_owned(), line, name: name.to_owned(), advice }
     }
 
     pub(super) fn unknown_variable(name: &str) -> Self {
-        let advice = advice(name.trim_start_matches("REPL_"), Setting::variable);
+        let contents = SETTINGS.iter().filter_map(Setting::content_variable).map(str::to_owned);
+        let nearest = nearest(name, SETTINGS.iter().map(Setting::variable).chain(contents));
+        let advice = nearest.map_or_else(|| NO_SUGGESTION.to_owned(), |it| format!("did you mean {it}?"));
         Self::UnknownVariable { name: name.to_owned(), advice }
     }
 }
@@ -96,13 +100,10 @@ const NO_SUGGESTION: &str = "see `repl --help` for all settings";
 /// Below this similarity a suggestion is more often wrong than right.
 pub(super) const SIMILARITY_MIN: f64 = 0.8;
 
-/// Suggests the setting with the most similar name, formatted by `spell`.
-fn advice(name: &str, spell: impl Fn(&Setting) -> String) -> String {
-    let name = name.to_lowercase().replace('-', "_");
-    let similarity = |setting: &Setting| strsim::jaro_winkler(&name, setting.field);
-    let nearest = SETTINGS.iter().max_by(|a, b| similarity(a).total_cmp(&similarity(b)));
-    match nearest.filter(|setting| similarity(setting) >= SIMILARITY_MIN) {
-        Some(setting) => format!("did you mean {}?", spell(setting)),
-        None => NO_SUGGESTION.to_owned(),
-    }
+/// The known name that is most similar to a misspelt one, if any is similar enough.
+pub(super) fn nearest(name: &str, known: impl IntoIterator<Item = String>) -> Option<String> {
+    let plain = |name: &str| name.trim_start_matches("REPL_").to_lowercase().replace('-', "_");
+    let similarity = |known: &String| strsim::jaro_winkler(&plain(name), &plain(known));
+    let similar = known.into_iter().filter(|known| similarity(known) >= SIMILARITY_MIN);
+    similar.max_by(|a, b| similarity(a).total_cmp(&similarity(b)))
 }

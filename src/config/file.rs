@@ -2,10 +2,12 @@
 
 use std::path::Path;
 
-use toml::de::{DeTable, DeValue};
+use serde::Deserialize;
+use toml::de::{DeTable, DeValue, Error, ValueDeserializer};
 
-use super::{ConfigError, SETTINGS, Setting};
-use crate::text;
+use super::value::InvalidText;
+use super::{ConfigError, Origin, SETTINGS, Setting, policies};
+use crate::text::{self, Lookalike};
 
 /// A setting, its line, and its values.
 type Entry = (&'static Setting, usize, Vec<String>);
@@ -22,11 +24,12 @@ pub(super) fn read(path: &Path, errors: &mut Vec<ConfigError>) -> Result<Vec<Ent
 
 fn parse(path: &Path, text: &str, errors: &mut Vec<ConfigError>) -> Result<Vec<Entry>, ConfigError> {
     let line_of = |at: usize| text.bytes().take(at).filter(|byte| *byte == b'\n').count() + 1;
-    let table = DeTable::parse(text).map_err(|error| ConfigError::Syntax {
+    let invalid = |error: Error| ConfigError::Syntax {
         path: path.to_owned(),
         line: line_of(error.span().map_or(0, |span| span.start)),
-        message: error.message().trim().replace('\n', ", "),
-    })?;
+        message: syntax_error(text, &error),
+    };
+    let table = DeTable::parse(text).map_err(invalid)?;
     let mut entries = Vec::new();
     for (key, value) in table.get_ref() {
         let line = line_of(key.span().start);
@@ -34,6 +37,19 @@ fn parse(path: &Path, text: &str, errors: &mut Vec<ConfigError>) -> Result<Vec<E
         let setting = SETTINGS.iter().find(|setting| setting.name() == *name);
         match (setting, raw_values(value.get_ref())) {
             (None, _) => errors.push(ConfigError::unknown_key(path, line, name)),
+            (Some(setting @ Setting { field: "policies", .. }), None) => {
+                // Only here are the lines of its faults known.
+                if let Some(Err(faults)) = value.get_ref().as_table().map(policies::parse) {
+                    errors.extend(faults.into_iter().map(|fault| {
+                        let origin = Origin::File { path: path.to_owned(), line: line_of(fault.span().start) };
+                        let InvalidText { text, reason } = fault.into_inner();
+                        ConfigError::Value { name: origin.name(setting), text, reason }
+                    }));
+                } else {
+                    let inline = toml::Value::deserialize(ValueDeserializer::from(value.clone())).map_err(invalid)?;
+                    entries.push((setting, line, vec![inline.to_string()]));
+                }
+            }
             (Some(setting), None) => errors.push(ConfigError::ValueKind {
                 path: path.to_owned(),
                 line,
@@ -46,6 +62,15 @@ fn parse(path: &Path, text: &str, errors: &mut Vec<ConfigError>) -> Result<Vec<E
     Ok(entries)
 }
 
+/// The parser's message, and the causes that it doesn't name. It never quotes the line, which may have a secret.
+pub(super) fn syntax_error(text: &str, error: &Error) -> String {
+    let before = text.get(..error.span().map_or(0, |span| span.start)).unwrap_or_default();
+    let line = text.lines().nth(before.matches('\n').count()).unwrap_or_default();
+    let is_bare_pattern = line.trim_start().starts_with("[policies.") && !line.contains(['"', '\'']);
+    let advice = if is_bare_pattern { r#"; a pattern needs quotes, as in [policies."room:*"]"# } else { "" };
+    format!("{}{advice}{}", error.message().trim().replace('\n', ", "), Lookalike::remark(line))
+}
+
 /// The value as strings. `None` for types that no setting has.
 fn raw_values(value: &DeValue<'_>) -> Option<Vec<String>> {
     match value {
@@ -54,7 +79,7 @@ fn raw_values(value: &DeValue<'_>) -> Option<Vec<String>> {
     }
 }
 
-fn scalar(value: &DeValue<'_>) -> Option<String> {
+pub(super) fn scalar(value: &DeValue<'_>) -> Option<String> {
     match value {
         DeValue::String(text) => Some(text.clone().into_owned()),
         // A number that doesn't fit is refused later, with the error message of its setting.

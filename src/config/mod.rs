@@ -3,6 +3,7 @@
 //! A setting is defined once, in the table [`SETTINGS`], which generates [`Config`], the flags, the help
 //! and the checks. It has one name in three spellings: `--data-dir`, `REPL_DATA_DIR`, and `data-dir = …` in a TOML file. A
 //! flag overrides the environment, which overrides the file, which overrides the default. Lists are replaced, not merged.
+//! A secret is never a flag or a line of that file: a setting names its file, or a variable holds it.
 //!
 //! Unknown names are refused with a suggestion, since a setting that is silently ignored is only noticed in production.
 //! Strings are parsed into types here, so that other modules need no checks.
@@ -15,6 +16,8 @@ mod check;
 mod environment;
 mod error;
 mod file;
+mod inputs;
+mod policies;
 mod redaction;
 mod schema;
 mod secret;
@@ -31,7 +34,9 @@ use std::path::Path;
 pub use address::{
     Advertised, AudienceUrl, AuthUrl, CollectorUrl, CorsOrigin, HeaderName, JoinTarget, JwksUrl, PeerAddress,
 };
+use environment::Variable;
 pub use error::ConfigError;
+pub(crate) use inputs::{TOKEN_SECRET, content, secret_advice, secret_warning};
 pub(crate) use redaction::redacted;
 pub use schema::{Fallback, Kind, Setting};
 pub use secret::{ClusterSecret, SecretError};
@@ -70,8 +75,11 @@ impl Config {
         for (setting, raw_values) in flags {
             sources.add(setting, Origin::Flag, raw_values);
         }
-        for (setting, text) in environment::read(environment, &mut errors) {
-            sources.add(setting, Origin::Environment, vec![text]);
+        for (setting, variable) in environment::read(environment, &mut errors) {
+            match variable {
+                Variable::Text(text) => sources.add(setting, Origin::Environment, vec![text]),
+                Variable::Content(content) => sources.add_content(setting, content),
+            }
         }
         let file = sources.texts(&CONFIG).first().cloned();
         if let Some(path) = file.as_deref().map(Path::new) {
@@ -83,6 +91,9 @@ impl Config {
                 }
                 Err(error) => errors.push(error),
             }
+        }
+        if sources.read(Setting::of("temporary")).unwrap_or(false) {
+            sources.ignore_in_file(Setting::places_node);
         }
         let config = Self::read(sources, &mut errors).filter(|_| errors.is_empty()).ok_or(errors)?;
         check::check(&config).map_err(|error| vec![error])?;

@@ -1,14 +1,23 @@
-//! URLs without their secrets, for errors and for `repl config show`.
+//! Values without their secrets, for errors and for `repl config show`.
 
 use url::Url;
 
+use super::inputs::is_pem;
 use super::{Kind, Setting};
+use crate::text::{HIDDEN, is_file_name};
 
-const HIDDEN: &str = "***";
-
-/// A text without the user, password, query and fragment that it has if it is a URL.
+/// A text without the user, password, query and fragment that it has if it is a URL. Nothing is left of PEM.
 pub(crate) fn redacted(text: &str) -> String {
+    if is_pem(text) {
+        return HIDDEN.to_owned();
+    }
     if text.contains("://") { without_secrets(text) } else { text.to_owned() }
+}
+
+/// What to show of a valid value.
+pub(super) fn valid(setting: &Setting, text: &str) -> String {
+    let may_be_secret = setting.content_variable().is_some() && !is_file_name(text.as_ref());
+    if may_be_secret { only_scheme(text) } else { redacted(text) }
 }
 
 /// What to show of an invalid value. `is_split`: it may be a piece of a password with a comma.
@@ -18,7 +27,7 @@ pub(super) fn invalid(setting: &Setting, text: &str, is_split: bool) -> String {
     if setting.field == "webhook_url" && text.contains(['/', ':']) || is_url && is_split {
         return only_scheme(text);
     }
-    if is_url || text.contains("://") { without_secrets(text) } else { text.to_owned() }
+    if is_url { without_secrets(text) } else { valid(setting, text) }
 }
 
 /// Why a text is no http or https URL, for those who can't see it.

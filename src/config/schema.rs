@@ -1,5 +1,6 @@
 //! The definition of a setting: its name in three spellings, its help, its default and its bounds.
 
+use super::SETTINGS;
 use super::value::Value;
 
 /// A row of the table of settings.
@@ -58,6 +59,17 @@ impl Setting {
         format!("REPL_{}", self.field.to_ascii_uppercase())
     }
 
+    pub(super) fn of(field: &str) -> &'static Self {
+        SETTINGS.iter().find(|setting| setting.field == field).expect("each field has a row")
+    }
+
+    /// Whether it gives a node its place: its addresses, its own files, or its cluster.
+    pub(super) fn places_node(&self) -> bool {
+        const ADDRESSES: [&str; 5] = ["listen", "peer_listen", "metrics_listen", "advertise", "advertise_peer"];
+        const FILES: [&str; 3] = ["data_dir", "admin_socket", "ready_file"];
+        ADDRESSES.contains(&self.field) || FILES.contains(&self.field) || self.group == "Cluster"
+    }
+
     pub(super) const fn new<V: Value>(
         field: &'static str,
         help: &'static str,
@@ -107,7 +119,7 @@ macro_rules! settings {
             /// Parses all values. Adds the invalid ones to `errors`.
             pub(super) fn read(sources: Sources, errors: &mut Vec<ConfigError>) -> Option<Self> {
                 $($(
-                    let row = SETTINGS.iter().find(|row| row.field == stringify!($field)).expect("each field has a row");
+                    let row = Setting::of(stringify!($field));
                     let $field = sources.read(row).map_err(|error| errors.push(error)).ok();
                 )+)+
                 Some(Self { $($($field: $field?,)+)+ sources })

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use thiserror::Error;
 use tracing::warn;
 
-use crate::text;
+use crate::text::Input;
 
 /// The secret that nodes authenticate each other with. Never printed and never sent.
 #[derive(Clone, PartialEq, Eq)]
@@ -53,18 +53,22 @@ impl ClusterSecret {
     /// # Errors
     /// The file can't be read, or the secret is too short or too long.
     pub fn read(path: &Path) -> Result<Self, SecretError> {
-        let unreadable = |source| SecretError::Unreadable { path: path.to_owned(), source };
-        let bytes = text::read(path).map_err(unreadable)?;
-        let mode = fs::metadata(path).map_err(unreadable)?.permissions().mode();
+        Self::from_input(&Input::file(path))
+    }
+
+    pub(super) fn from_input(input: &Input) -> Result<Self, SecretError> {
+        let unreadable = |source| SecretError::Unreadable { path: input.name(), source };
+        let bytes = input.read().map_err(unreadable)?;
+        let file = input.path().map(fs::metadata).transpose().map_err(unreadable)?;
         if bytes.len() > Self::LEN_BYTES_MAX {
-            return Err(SecretError::Long { path: path.to_owned() });
+            return Err(SecretError::Long { path: input.name() });
         }
         let secret = Self(bytes.trim_ascii().to_vec());
         if secret.0.len() < Self::LEN_BYTES_MIN {
-            return Err(SecretError::Short { path: path.to_owned(), len_bytes: secret.0.len() });
+            return Err(SecretError::Short { path: input.name(), len_bytes: secret.0.len() });
         }
-        if is_exposed(mode) {
-            warn!(file = %path.display(), "the cluster secret is readable by every user of this machine: run chmod o-rwx on the file");
+        if file.is_some_and(|file| is_exposed(file.permissions().mode())) {
+            warn!(file = %input, "the cluster secret is readable by every user of this machine: run chmod o-rwx on the file");
         }
         Ok(secret)
     }

@@ -12,7 +12,9 @@ use super::{
     Advertised, AudienceUrl, AuthUrl, ClusterSecret, CollectorUrl, ConfigError, CorsOrigin, HeaderName, JoinTarget,
     JwksUrl, LogFormat, PeerAddress, Setting, Size, Sources, TableName, WebhookUrl,
 };
+use crate::domain::topic_settings::DeclaredPolicies;
 use crate::domain::{OriginPattern, Pattern, Retention};
+use crate::text::Input;
 
 /// The path of the configuration file. Not part of the table, since the file can't name itself.
 pub static CONFIG: Setting = Setting::new::<Option<PathBuf>>(
@@ -39,9 +41,11 @@ settings! {
         advertise_peer: Option<PeerAddress> = Unset("the address of --peer-listen");
         /// TLS certificate to present to clients, in PEM, followed by its intermediate certificates. Clients can then
         /// connect over TLS only.
-        tls_cert: Option<PathBuf> = Unset("none: no TLS");
+        /// The variable can also hold the PEM itself.
+        tls_cert: Option<Input> = Unset("none: no TLS");
         /// Private key of --tls-cert, in PEM. Both files are reloaded when they change, and on SIGHUP.
-        tls_key: Option<PathBuf> = Unset("none");
+        /// The variable can also hold the PEM itself.
+        tls_key: Option<Input> = Unset("none");
         /// Origin of web pages and apps that may use the API from a browser. `https://*.app.example` allows all
         /// subdomains, `*` all origins.
         cors_origin: Vec<CorsOrigin> = Unset("pages served from localhost");
@@ -59,9 +63,11 @@ settings! {
     "Access" => {
         /// Public key that verifies tokens (JWT), in PEM, or several keys as JWK or JWKS; for EdDSA, ES256 and RS256. Reloaded
         /// when it changes.
-        token_key_file: Vec<PathBuf> = Unset("none; without keys and anonymous rights, everyone may do everything");
+        /// The variable REPL_TOKEN_KEY can hold the key itself.
+        token_key_file: Vec<Input> = Unset("none; without keys and anonymous rights, everyone may do everything");
         /// Secret that verifies tokens signed with HS256, at least 32 bytes. Reloaded when it changes.
-        token_secret_file: Vec<PathBuf> = Unset("none");
+        /// The variable REPL_TOKEN_SECRET can hold the secret itself.
+        token_secret_file: Vec<Input> = Unset("none");
         /// URL at which a token issuer publishes its keys (JWKS). Fetched every minute.
         token_jwks_url: Option<JwksUrl> = Unset("none");
         /// URL of your application that says who a request without a token is from. It gets the request's Cookie and
@@ -88,9 +94,11 @@ settings! {
     "Mercure" => {
         /// Key that verifies the tokens of publishers: a secret of at least 32 bytes, or a public key. Turns the Mercure hub on,
         /// at /.well-known/mercure. Reloaded when it changes.
-        mercure_publisher_key_file: Vec<PathBuf> = Unset("none: no hub");
+        /// The variable REPL_MERCURE_PUBLISHER_KEY can hold the key itself.
+        mercure_publisher_key_file: Vec<Input> = Unset("none: no hub");
         /// Key that verifies the tokens of subscribers. May be the same file.
-        mercure_subscriber_key_file: Vec<PathBuf> = Unset("none");
+        /// The variable REPL_MERCURE_SUBSCRIBER_KEY can hold the key itself.
+        mercure_subscriber_key_file: Vec<Input> = Unset("none");
         /// Send public updates to subscribers without a token.
         mercure_anonymous: bool = Unset("off");
         /// Accept tokens in URLs, tokens of Mercure 0.x without `exp`, and tokens that outlive --token-life-max.
@@ -117,9 +125,11 @@ settings! {
     "Outbox" => {
         /// File with the URL of a PostgreSQL database: `postgresql://USER:PASSWORD@HOST/DATABASE`. Turns the outbox on: the
         /// leader publishes the rows of a table there. Give it to every node. Read again for each connection.
-        outbox_url_file: Option<PathBuf> = Unset("none: no outbox");
+        /// The variable REPL_OUTBOX_URL can hold the URL itself.
+        outbox_url_file: Option<Input> = Unset("none: no outbox");
         /// Certificate authority that verifies the database, in PEM.
-        outbox_ca: Option<PathBuf> = Unset("`sslrootcert` of the URL, else those of the system");
+        /// The variable can also hold the PEM itself.
+        outbox_ca: Option<Input> = Unset("`sslrootcert` of the URL, else those of the system");
         /// Table of the outbox. `repl outbox schema` prints the SQL that creates it.
         outbox_table: TableName = Value("repl_outbox");
         /// How often the leader looks for new rows.
@@ -134,7 +144,8 @@ settings! {
         webhook_match: Vec<Pattern> = Unset("none");
         /// File with the secret that signs the requests, as Standard Webhooks: `whsec_` and at least 24 bytes in base64. Read
         /// again for each request.
-        webhook_secret_file: Option<PathBuf> = Unset("none");
+        /// The variable REPL_WEBHOOK_SECRET can hold the secret itself.
+        webhook_secret_file: Option<Input> = Unset("none");
     }
     "Cluster" => {
         /// Create a cluster that other nodes can join. No effect once the data directory belongs to a cluster.
@@ -150,15 +161,19 @@ settings! {
         /// Join without a vote, as a copy of the data close to its readers. `repl cluster promote` gives the node a vote later.
         learner: bool = Unset("off");
         /// File with the secret that nodes authenticate each other with: at least 16 bytes, the same on every node.
-        cluster_secret_file: Option<PathBuf> = Unset("none: peers on loopback only");
+        /// The variable REPL_CLUSTER_SECRET can hold the secret itself.
+        cluster_secret_file: Option<Input> = Unset("none: peers on loopback only");
         /// TLS certificate to present to other nodes, in PEM, valid for the address that they connect to. Nodes then
         /// use TLS between each other, and need no secret.
-        peer_tls_cert: Option<PathBuf> = Unset("none: no TLS between nodes");
+        /// The variable can also hold the PEM itself.
+        peer_tls_cert: Option<Input> = Unset("none: no TLS between nodes");
         /// Private key of --peer-tls-cert, in PEM.
-        peer_tls_key: Option<PathBuf> = Unset("none");
+        /// The variable can also hold the PEM itself.
+        peer_tls_key: Option<Input> = Unset("none");
         /// Certificate authority of this cluster, in PEM. Any certificate that it signs is accepted as a node's, so it must sign
         /// nothing else.
-        peer_tls_ca: Option<PathBuf> = Unset("none");
+        /// The variable can also hold the PEM itself.
+        peer_tls_ca: Option<Input> = Unset("none");
     }
     "Data" => {
         // In the working directory, as etcd and Prometheus have it: the data is easy to find and delete, and two directories
@@ -202,6 +217,9 @@ settings! {
         /// Topics whose messages name their sender, as patterns: the node adds the header `repl.sender` with the subject of the
         /// publisher's token, in place of any that was sent. Give all nodes the same.
         sender: Vec<Pattern> = Unset("only inboxes");
+        /// Policies that the cluster sets once all nodes that are up declare the same: for each pattern, the options of
+        /// `repl policy set`. In the file, each can be a table at its end: `[policies."room:*"]`.
+        policies: DeclaredPolicies = Unset("none");
     }
     "Limits" => {
         /// Largest message: the body of a publish, or a line of a batch.
@@ -244,6 +262,9 @@ settings! {
         drain_window: Duration = Value("10s");
         /// File to write once the node is ready: JSON with its addresses and ids.
         ready_file: Option<PathBuf> = Unset("none");
+        /// Run for development or a test, as `repl dev` does: ignore the addresses, the data directory and the cluster in the
+        /// --config file. A cluster that this node creates takes the outbox over from other temporary ones.
+        temporary: bool = Unset("off");
         /// Format of the log on standard error: text, json, or auto (text on a terminal, else JSON).
         log_format: LogFormat = Value("auto");
         /// Log level: error, warn, info, debug or trace; or filter directives such as `info,openraft=debug`.
@@ -376,7 +397,7 @@ impl Config {
     /// # Errors
     /// The file can't be read, or the secret is too short or too long.
     pub(crate) fn cluster_secret(&self) -> Result<Option<ClusterSecret>, ConfigError> {
-        Ok(self.cluster_secret_file.as_deref().map(ClusterSecret::read).transpose()?)
+        Ok(self.cluster_secret_file.as_ref().map(ClusterSecret::from_input).transpose()?)
     }
 }
 

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use super::value::{self, Value};
 use super::{ConfigError, Fallback, Kind, Setting, redaction};
+use crate::text::{HIDDEN, Input, Lookalike};
 
 /// Where the value of a setting came from.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,18 +35,22 @@ impl Origin {
 
 /// The settings that were configured, as text, each with its origin.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Sources(BTreeMap<&'static str, (Origin, Vec<String>)>);
+pub struct Sources {
+    texts: BTreeMap<&'static str, (Origin, Vec<String>)>,
+    /// The variables that hold the content of a setting's file. Its text is `***` then.
+    contents: BTreeMap<&'static str, Input>,
+}
 
 impl Sources {
     #[must_use]
     pub fn origin(&self, setting: &Setting) -> Origin {
-        self.0.get(setting.field).map_or(Origin::Default, |(origin, _)| origin.clone())
+        self.texts.get(setting.field).map_or(Origin::Default, |(origin, _)| origin.clone())
     }
 
     /// The value of a setting as it was written, or its default.
     #[must_use]
     pub fn texts(&self, setting: &Setting) -> Vec<String> {
-        match (self.0.get(setting.field), setting.fallback) {
+        match (self.texts.get(setting.field), setting.fallback) {
             (Some((_, raw_values)), _) => raw_values.clone(),
             (None, Fallback::Value(text)) => vec![text.to_owned()],
             (None, Fallback::Unset(_)) => Vec::new(),
@@ -62,17 +67,42 @@ impl Sources {
         }
     }
 
-    /// Like [`Self::values`], without the secrets of URLs.
+    /// Like [`Self::values`], without secrets.
     pub(crate) fn shown(&self, setting: &Setting) -> Vec<String> {
-        self.values(setting).iter().map(|value| redaction::redacted(value)).collect()
+        self.values(setting).iter().map(|value| redaction::valid(setting, value)).collect()
+    }
+
+    /// The setting as it was written, for messages.
+    pub(crate) fn name(&self, setting: &Setting) -> String {
+        self.content(setting).map_or_else(|| self.origin(setting).name(setting), ToString::to_string)
+    }
+
+    pub(crate) fn content(&self, setting: &Setting) -> Option<&Input> {
+        self.contents.get(setting.field)
     }
 
     /// Adds a value unless there is one already: sources are read in order of precedence.
     pub(super) fn add(&mut self, setting: &Setting, origin: Origin, raw_values: Vec<String>) {
-        self.0.entry(setting.field).or_insert((origin, raw_values));
+        self.texts.entry(setting.field).or_insert((origin, raw_values));
+    }
+
+    /// As [`Self::add`], for a variable with the content of the setting's file.
+    pub(super) fn add_content(&mut self, setting: &Setting, content: Input) {
+        if !self.texts.contains_key(setting.field) {
+            self.add(setting, Origin::Environment, vec![HIDDEN.to_owned()]);
+            self.contents.insert(setting.field, content);
+        }
+    }
+
+    pub(super) fn ignore_in_file(&mut self, is_ignored: impl Fn(&Setting) -> bool) {
+        self.texts
+            .retain(|field, (origin, _)| !(matches!(origin, Origin::File { .. }) && is_ignored(Setting::of(field))));
     }
 
     pub(super) fn read<V: Value>(&self, setting: &Setting) -> Result<V, ConfigError> {
+        if let Some(value) = self.content(setting).and_then(V::of_content) {
+            return Ok(value);
+        }
         V::read(setting, &self.texts(setting)).map_err(|error| self.invalid_value(setting, &error.text, error.reason))
     }
 
@@ -86,6 +116,8 @@ impl Sources {
             Some(fault) => format!("{reason}: {fault}"),
             None => reason,
         };
-        ConfigError::Value { name: self.origin(setting).name(setting), text: shown, reason }
+        let remark = Lookalike::remark(text);
+        let reason = if reason.ends_with(&remark) { reason } else { reason + &remark };
+        ConfigError::Value { name: self.name(setting), text: shown, reason }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use super::{Fallback, Kind, SETTINGS, Setting};
+use super::{Fallback, Kind, SETTINGS, Setting, policies};
 
 const HEAD: &str = "\
 # Settings of repl. All are commented out and show their defaults: remove the # before a setting to change it. Flags
@@ -44,6 +44,7 @@ fn value(setting: &Setting) -> String {
         (Fallback::Value(text), _) if text.parse::<u64>().is_ok() => text.to_owned(),
         (Fallback::Value(text), _) => format!("{text:?}"),
         (Fallback::Unset(_), Kind::Switch) => "false".to_owned(),
+        (Fallback::Unset(_), Kind::One("TABLE")) => policies::EXAMPLE.to_owned(),
         (Fallback::Unset(_), Kind::One(name)) => format!("{name:?}"),
         (Fallback::Unset(_), Kind::Many(name)) => format!("[{name:?}]"),
     }

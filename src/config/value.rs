@@ -1,6 +1,7 @@
 //! Parsing the text of a setting into a value.
 
 use super::{Kind, Setting};
+use crate::text::Input;
 
 /// A single value that can be parsed from text.
 pub(super) trait ParseValue: Sized + PartialOrd {
@@ -20,6 +21,11 @@ pub(super) trait Value: Sized {
     /// # Errors
     /// The first invalid text.
     fn read(setting: &Setting, raw_values: &[String]) -> Result<Self, InvalidText>;
+
+    /// The value if a variable holds the content of the setting's file. `None` for other types of settings.
+    fn of_content(_: &Input) -> Option<Self> {
+        None
+    }
 }
 
 /// An invalid text, and what is wrong with it.
@@ -29,7 +35,7 @@ pub(super) struct InvalidText {
 }
 
 impl InvalidText {
-    fn new(text: &str, reason: impl Into<String>) -> Self {
+    pub(super) fn new(text: &str, reason: impl Into<String>) -> Self {
         Self { text: text.to_owned(), reason: reason.into() }
     }
 }
@@ -52,7 +58,7 @@ fn parse<T: ParseValue>(setting: &Setting, text: &str) -> Result<T, InvalidText>
 }
 
 /// The text of a setting that takes one value.
-fn at_most_one(raw_values: &[String]) -> Result<Option<&str>, InvalidText> {
+pub(super) fn at_most_one(raw_values: &[String]) -> Result<Option<&str>, InvalidText> {
     match raw_values {
         [] => Ok(None),
         [text] => Ok(Some(text)),

@@ -38,6 +38,7 @@ mod origin_pattern;
 mod part;
 mod pattern;
 mod pattern_index;
+mod temporary_cluster;
 mod timestamp;
 mod token_identity;
 mod token_key;
@@ -61,6 +62,7 @@ pub(crate) use part::Part;
 // A selection is a subscription's topic names and patterns.
 pub use pattern::{Pattern, PatternError, Selection};
 pub(crate) use pattern_index::PatternIndex;
+pub(crate) use temporary_cluster::TemporaryCluster;
 pub use timestamp::{Timestamp, TimestampError};
 pub use token_identity::{RevocationTarget, TicketId, TokenIdentity};
 pub(crate) use token_key::TokenKey;

@@ -1,8 +1,13 @@
 //! Topic settings, and the policies that give them to new topics.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
-use super::TopicName;
+use super::{Pattern, TopicName};
+
+/// Kept small, since each publish matches its topic against all policies.
+pub const POLICIES_MAX: usize = 256;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct TopicSettings {
@@ -65,6 +70,19 @@ pub(crate) struct TopicPolicy {
     /// Whether a publish creates the topic.
     pub(crate) auto_create: Option<bool>,
 }
+
+impl TopicPolicy {
+    /// Whether both give topics the same settings. A default may be spelt out or left out, unless nodes have a setting for it.
+    pub(crate) fn is_equivalent(&self, other: &Self) -> bool {
+        let effect = |Self { settings, auto_create }: &Self| {
+            (*auto_create, settings.retention, settings.presence, settings.applied_to(&TopicSettings::default()))
+        };
+        effect(self) == effect(other)
+    }
+}
+
+/// The policies in the settings of a node.
+pub(crate) type DeclaredPolicies = BTreeMap<Pattern, TopicPolicy>;
 
 /// When an idle topic is deleted automatically.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -50,6 +50,7 @@ pub(crate) enum FindingCode {
     WebhookMessagesLost,
     PresenceLogLost,
     SettingsDiffer,
+    PoliciesNotSet,
     ClockSkew,
     RemovedNode,
     #[serde(other)]
@@ -93,6 +94,7 @@ impl FindingCode {
             Self::WebhookMessagesLost => "the-webhook-has-lost-messages",
             Self::PresenceLogLost => "a-presence-log-is-missing",
             Self::SettingsDiffer => "nodes-have-different-settings",
+            Self::PoliciesNotSet => "declared-policies-are-not-set",
             Self::ClockSkew => "a-clock-is-wrong",
             Self::RemovedNode => "a-removed-node-comes-back",
             Self::Other => "where-to-look-first",
@@ -343,6 +345,19 @@ impl Finding {
         Self::new(FindingCode::SettingsDiffer, None, text, "Start all nodes with the same.")
     }
 
+    pub(crate) fn policies_differ(node: NodeId, others: &[NodeId]) -> Self {
+        let others = others.iter().map(|other| format!("node {other}")).collect::<Vec<_>>().join(" and ");
+        let text = format!("The policies that node {node} declares are not set: they differ from those of {others}.");
+        let advice = "Start all nodes with the same `policies`, and with a release that has this setting.";
+        Self::new(FindingCode::PoliciesNotSet, None, text, advice)
+    }
+
+    pub(crate) fn policy_refused(cause: String) -> Self {
+        let text = "The cluster refuses a declared policy.".to_owned();
+        let advice = "Delete policies or topics if there are too many, or upgrade all nodes. The leader keeps trying.";
+        Self { cause: Some(cause), ..Self::new(FindingCode::PoliciesNotSet, None, text, advice) }
+    }
+
     pub(crate) fn removed_node(node: NodeId, url: &str) -> Self {
         let text = format!("Node {node} ({url}) was removed from the cluster, and has tried to come back.");
         let advice = "Disable its service, or start it with an empty data directory and `--join`.";
@@ -390,6 +405,7 @@ impl Finding {
             | FindingCode::WebhookMessagesLost
             | FindingCode::PresenceLogLost
             | FindingCode::SettingsDiffer
+            | FindingCode::PoliciesNotSet
             | FindingCode::RemovedNode
             | FindingCode::Other => {
                 return None;

@@ -251,8 +251,21 @@ impl ProblemType {
         nearest: Code::RouteNotFound,
     };
 
+    pub(crate) const POLICY_DECLARED: Self = Self {
+        code: "policy-declared",
+        status: StatusCode::CONFLICT,
+        title: "The policy is declared",
+        condition: "A request would change or delete a policy that the node's settings declare.",
+        advice: "Change `policies` in the settings of all nodes, and restart them.",
+        nearest: Code::TopicExists,
+    };
+
     pub(crate) fn all() -> impl Iterator<Item = Self> {
-        Code::ALL.iter().copied().map(Self::from).chain([Self::STORAGE_FULL, Self::REVOCATION_NOT_FOUND])
+        Code::ALL.iter().copied().map(Self::from).chain([
+            Self::STORAGE_FULL,
+            Self::REVOCATION_NOT_FOUND,
+            Self::POLICY_DECLARED,
+        ])
     }
 }
 

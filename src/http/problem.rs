@@ -117,6 +117,11 @@ impl Problem {
         )
     }
 
+    pub(super) fn policy_declared() -> Self {
+        let detail = "The settings of this node declare the policy. Change it there, or remove it there first.";
+        Self::of(ProblemType::POLICY_DECLARED, detail.to_owned())
+    }
+
     pub(super) fn tls_required() -> Self {
         Self::new(Code::TlsRequired, "Use a URL that begins with https.")
     }

@@ -28,6 +28,7 @@ impl Node {
         tasks.spawn(stop.clone().run_until_cancelled_owned(self.clone().watch_space()));
         tasks.spawn(stop.clone().run_until_cancelled_owned(self.clone().scrub()));
         tasks.spawn(stop.clone().run_until_cancelled_owned(self.clone().keep_house()));
+        tasks.spawn(stop.clone().run_until_cancelled_owned(self.clone().keep_policies()));
         tasks.spawn(stop.clone().run_until_cancelled_owned(self.clone().log_format()));
         tasks.spawn(stop.clone().run_until_cancelled_owned(self.clone().repair()));
         tasks.spawn(
@@ -77,6 +78,7 @@ impl Node {
             let committed = self.inner.consensus.leadership().committed;
             let mut progress = self.inner.consensus.progress();
             let _ = progress.wait_for(|progress| progress.index.map(|index| index.get()) >= committed).await;
+            self.wait_for_policies().await;
         };
         if self.inner.stop.run_until_cancelled(caught_up).await.is_some() {
             info!(node = self.inner.consensus.node().get(), "serving");

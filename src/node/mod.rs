@@ -24,6 +24,7 @@
 //! - A stream has every message of its topics after its cursor, in order and once, or reports what it missed (a gap).
 
 mod cluster;
+mod declared;
 mod history;
 mod housekeeping;
 mod hub;
@@ -66,6 +67,7 @@ pub use self::cluster::status::{ClusterView, NodeState, NodeView};
 use self::cluster::upgrade::UpgradeTime;
 pub use self::cluster::verify::{Difference, Verification};
 pub(crate) use self::cluster::wire;
+use self::declared::Declarations;
 pub use self::history::{HistoryError, HistoryPage, HistoryQuery, ReadError};
 use self::hub::HubIndex;
 use self::migration::StreamMigrations;
@@ -123,6 +125,7 @@ struct Inner {
     upgraded_at: std::sync::Mutex<UpgradeTime>,
     monitor: Monitor,
     rollout: Rollout,
+    declarations: Declarations,
     capacity: Capacity,
     upkeep: cluster::repair::Upkeep,
     backups: cluster::backup::Backups,

@@ -12,7 +12,7 @@ use tokio_util::task::TaskTracker;
 
 use super::cluster::seeds::Seed;
 use crate::consensus::{CheckpointOptions, ClusterNode, Erasure, Timing};
-use crate::domain::topic_settings::DefaultSettings;
+use crate::domain::topic_settings::{DeclaredPolicies, DefaultSettings};
 use crate::domain::{Pattern, Retention, TopicName};
 use crate::rpc::{Endpoint, Secret};
 use crate::state::{DedupWindow, Machine, Quotas};
@@ -29,6 +29,8 @@ pub(crate) struct NodeSettings {
     pub(crate) join: Vec<Seed>,
     /// How many new nodes bootstrap a cluster together if there is none to join.
     pub(crate) expected: Option<usize>,
+    /// Whether a cluster that this node creates by itself is one for development or a test.
+    pub(crate) is_temporary: bool,
     /// The shared secret with which nodes authenticate each other.
     pub(crate) secret: Option<Secret>,
     /// For mutual TLS between nodes.
@@ -48,6 +50,7 @@ pub(crate) struct NodeSettings {
     /// How soon what is deleted leaves the disk.
     pub(crate) erasure: Erasure,
     pub(crate) new_topics: TopicDefaults,
+    pub(crate) policies: DeclaredPolicies,
     /// The topics, besides inboxes, whose messages name their senders.
     pub(crate) sender_patterns: Vec<Pattern>,
     /// The values, by flag, that must be the same on all nodes. The others learn them, so they must hold no secret.

@@ -21,6 +21,7 @@ use super::cluster::readiness::Rollout;
 use super::cluster::seeds::resolve;
 use super::cluster::status::PeerHealth;
 use super::cluster::upgrade::UpgradeTime;
+use super::declared::Declarations;
 use super::migration::StreamMigrations;
 use super::presence::LocalPresence;
 use super::stream::FrameCache;
@@ -28,7 +29,7 @@ use super::write::forward::Forwarder;
 use super::{Inner, Node, NodeSettings};
 use crate::broker::{Broker, BrokerOptions};
 use crate::consensus::{ClusterNode, Consensus, Options, Peers, Recovered, RecoveryError, StartError, recover};
-use crate::domain::{Epoch, NodeId};
+use crate::domain::{Epoch, NodeId, TemporaryCluster, Timestamp};
 use crate::rpc::Endpoint;
 use crate::storage::{DataDir, DataDirError, Identity, Log, LogError, LogOptions, Space};
 
@@ -175,7 +176,7 @@ impl Startup {
             return Err(NodeError::IdentityMissing { dir: self.settings.data_dir.clone() });
         }
         let identity = if self.settings.join.is_empty() {
-            Identity { cluster: Uuid::new_v4(), node: FIRST_NODE }
+            Identity { cluster: self.new_cluster_id(), node: FIRST_NODE }
         } else {
             bootstrap.enable();
             self.unless_stopped(self.bootstrap_or_join(bootstrap, peers)).await??
@@ -184,6 +185,11 @@ impl Startup {
         UpgradeTime::never().save(&self.dir)?;
         bootstrap.joined(identity.cluster);
         Ok(identity)
+    }
+
+    fn new_cluster_id(&self) -> Uuid {
+        let random = Uuid::new_v4();
+        if self.settings.is_temporary { TemporaryCluster::new(random, Timestamp::now()).id() } else { random }
     }
 
     /// Bootstraps a cluster together with other new nodes, or joins an existing one.
@@ -252,6 +258,7 @@ impl Startup {
         let inner = Inner {
             streams: Arc::default(),
             frame_cache: FrameCache::default(),
+            declarations: Declarations::new(&settings.policies),
             settings,
             epoch,
             upgraded_at: UpgradeTime::load(&dir, consensus.clock().now()).into(),

@@ -21,6 +21,7 @@
 //! | `hold` | for how long rows wait for the webhook |
 //! | `reader`, `floor` | finding the next rows with little work |
 //! | `schema`, `table` | the tables, and the statements |
+//! | `owner` | which cluster reads the table |
 //! | `row` | from a row to a message, or to the reason why not |
 //! | `connection` | a connection, with timeouts |
 //! | `target` | the URL, and when to use TLS |
@@ -28,6 +29,7 @@
 mod connection;
 mod floor;
 mod hold;
+mod owner;
 mod reader;
 mod relay;
 mod row;
@@ -35,7 +37,6 @@ mod schema;
 mod table;
 mod target;
 
-use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -49,12 +50,13 @@ use crate::config::TableName;
 use crate::domain::{Pattern, Selection};
 use crate::node::Node;
 use crate::node::write::WriteError;
+use crate::text::Input;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Options {
     /// Read for each connection, as the certificates are. When it changes, the leader connects again.
-    pub(crate) url_file: PathBuf,
-    pub(crate) ca_file: Option<PathBuf>,
+    pub(crate) url: Input,
+    pub(crate) ca: Option<Input>,
     pub(crate) table: TableName,
     pub(crate) poll: Duration,
     /// The topics that rows may name.
@@ -107,6 +109,15 @@ pub(crate) enum OutboxError {
          update {table} set cluster = '{own}'"
     )]
     OtherCluster { table: String, owner: Uuid, own: Uuid },
+    #[error(
+        "the table belongs to cluster {owner}, which is not a temporary one: use another database, or, if that cluster is gone \
+         for good, run: delete from {table}"
+    )]
+    LastingCluster { table: String, owner: Uuid },
+    #[error(
+        "a later `repl dev` or test (cluster {owner}) has the table until it stops: to run both, use two databases"
+    )]
+    Borrowed { owner: Uuid },
     #[error("row {id} is still there after it was deleted: does a policy, a rule or a trigger prevent that?")]
     NotDeleted { id: i64 },
     #[error("row {id} can't be marked as refused: does a policy, a rule or a trigger prevent that?")]

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use tokio::fs;
+use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{debug, info, warn};
 
@@ -33,6 +33,8 @@ impl Relay {
     }
 
     pub(super) async fn run(mut self) {
+        // Rows that wait may need the declared policies.
+        self.node.wait_until_serving().await;
         loop {
             self.node.clone().while_leading(self.lead()).await;
             self.outbox.update(|status| status.leading = None);
@@ -168,9 +170,10 @@ impl Relay {
         Ok(())
     }
 
-    /// The content of the file. If it can't be read, connecting says why.
+    /// If it can't be read, connecting says why.
     async fn url(&self) -> Option<Vec<u8>> {
-        fs::read(&self.options.url_file).await.ok()
+        let url = self.options.url.clone();
+        spawn_blocking(move || url.read()).await.ok()?.ok()
     }
 
     fn deadline(&self) -> Instant {

@@ -27,7 +27,7 @@ pub(crate) fn schema(name: &TableName, message_bytes_max: u64, roles: Roles<'_>)
         usage.iter().chain(rights).map(grant).collect()
     };
     let application = grants(roles.application, "app", &[format!("insert, select on {table}")]);
-    let rights = [format!("select, delete, update (refused) on {table}"), format!("select, insert on {owner}")];
+    let rights = [format!("select, delete, update (refused) on {table}"), format!("select, insert, update on {owner}")];
     let broker = grants(roles.broker, "repl", &rights);
     format!(
         r#"{create_schema}-- The application inserts a row for each message. The broker deletes it once it is published.

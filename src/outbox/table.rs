@@ -10,7 +10,7 @@ use super::connection::{Connection, column, is_true, text};
 use super::floor::Writer;
 use super::row::{Content, Reason};
 use super::schema::OWNER_SUFFIX;
-use super::{Options, OutboxError, RefusedRows};
+use super::{Options, OutboxError, RefusedRows, owner};
 use crate::state::OutboxRow;
 
 pub(super) const BATCH_ROWS_MAX: usize = 1_000;
@@ -253,28 +253,8 @@ impl Table {
         format!("select count(*) from {} where refused is not null", self.name)
     }
 
-    /// Enters this cluster as the owner, unless there is one. Two clusters would each get a part of the rows.
     async fn claim(&mut self) -> Result<(), OutboxError> {
-        let (table, own) = (self.owner_table.clone(), self.cluster);
-        let statements = format!(
-            "insert into {table} (cluster) values ('{own}') on conflict do nothing; select cluster from {table}"
-        );
-        let row = match self.connection.transact(&statements).await.map(|mut rows| rows.pop()) {
-            Ok(Some(row)) => row,
-            Ok(None) => return Err(OutboxError::Hidden { table }),
-            // A missing grant and a missing policy have the same code.
-            Err(error @ OutboxError::Schema(_)) => {
-                let lacks_policy = format!(
-                    "select row_security_active('{table}')
-                        and has_table_privilege('{table}', 'select') and has_table_privilege('{table}', 'insert')"
-                );
-                let lacks_policy = self.connection.row(&lacks_policy).await.is_ok_and(|row| is_true(&row, 0));
-                return Err(if lacks_policy { OutboxError::Hidden { table } } else { error });
-            }
-            Err(error) => return Err(error),
-        };
-        let owner = column(&row, 0)?;
-        if owner == own { Ok(()) } else { Err(OutboxError::OtherCluster { table, owner, own }) }
+        owner::claim(&mut self.connection, &self.owner_table, self.cluster).await
     }
 }
 

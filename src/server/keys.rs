@@ -13,11 +13,11 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tracing::{info, warn};
 
 use crate::auth::{KeyError, KeySet, Rights, TokenPolicy, TokenVerifier};
-use crate::config::{Config, JwksUrl};
+use crate::config::{Config, JwksUrl, secret_warning};
 use crate::domain::Timestamp;
 use crate::node::Node;
 use crate::proxy;
-use crate::text::{self, TextError};
+use crate::text::{self, Input, TextError};
 
 /// Interval between fetches from the issuer. Most issuers publish a key long before they use it.
 const FETCH_INTERVAL: Duration = Duration::from_secs(60);
@@ -80,7 +80,7 @@ pub(super) struct Keys {
 
 #[derive(Clone, Debug)]
 struct KeyFile {
-    path: PathBuf,
+    input: Input,
     setting: &'static str,
     parse: fn(&[u8]) -> Result<KeySet, KeyError>,
 }
@@ -143,9 +143,9 @@ impl Keys {
     }
 
     /// Keys of the Mercure hub. Each file holds a secret or public keys.
-    pub(super) fn for_hub(paths: &[PathBuf], setting: &'static str, url: Option<&JwksUrl>) -> Result<Self, KeysError> {
-        let file = |path: &PathBuf| KeyFile { path: path.clone(), setting, parse: KeySet::secret_or_keys };
-        Ok(Self { url: url.cloned(), ..Self::from_files(paths.iter().map(file).collect())? })
+    pub(super) fn for_hub(inputs: &[Input], setting: &'static str, url: Option<&JwksUrl>) -> Result<Self, KeysError> {
+        let file = |input: &Input| KeyFile { input: input.clone(), setting, parse: KeySet::secret_or_keys };
+        Ok(Self { url: url.cloned(), ..Self::from_files(inputs.iter().map(file).collect())? })
     }
 
     pub(super) fn verifier(&self, policy: TokenPolicy, anonymous: Rights) -> Result<TokenVerifier, KeyError> {
@@ -184,6 +184,9 @@ impl Keys {
             return Ok(false);
         }
         self.file_keys = parse(&self.files, &contents)?;
+        let warnings =
+            self.files.iter().zip(&contents).filter_map(|(file, content)| secret_warning(&file.input, content));
+        warnings.for_each(|warning| warn!("{warning}"));
         self.file_contents = contents;
         Ok(true)
     }
@@ -251,23 +254,23 @@ impl Keys {
 }
 
 fn key_files(config: &Config) -> Vec<KeyFile> {
-    let file = |setting, parse| move |path: &PathBuf| KeyFile { path: path.clone(), setting, parse };
+    let file = |setting, parse| move |input: &Input| KeyFile { input: input.clone(), setting, parse };
     let public = config.token_key_file.iter().map(file("token-key-file", KeySet::parse));
     let secret = config.token_secret_file.iter().map(file("token-secret-file", KeySet::secret));
     public.chain(secret).collect()
 }
 
 fn read(files: &[KeyFile]) -> Result<Vec<Vec<u8>>, KeysError> {
-    let read = |KeyFile { path, setting, .. }: &KeyFile| {
-        let unreadable = |source| KeysError::Unreadable { path: path.clone(), setting, source };
-        text::read_non_empty(path).map_err(unreadable)
+    let read = |KeyFile { input, setting, .. }: &KeyFile| {
+        let unreadable = |source| KeysError::Unreadable { path: input.name(), setting, source };
+        input.read_non_empty().map_err(unreadable)
     };
     files.iter().map(read).collect()
 }
 
 fn parse(files: &[KeyFile], contents: &[Vec<u8>]) -> Result<KeySet, KeysError> {
-    files.iter().zip(contents).try_fold(KeySet::default(), |keys, (KeyFile { path, setting, parse }, content)| {
-        let parsed = parse(content).map_err(|source| KeysError::File { path: path.clone(), setting, source })?;
+    files.iter().zip(contents).try_fold(KeySet::default(), |keys, (KeyFile { input, setting, parse }, content)| {
+        let parsed = parse(content).map_err(|source| KeysError::File { path: input.name(), setting, source })?;
         Ok(keys.and(parsed)?)
     })
 }

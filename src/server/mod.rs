@@ -114,7 +114,7 @@ impl Server {
         let (config, tasks, mut stop) = (&self.config, Tasks::default(), pin!(stop));
         self.check_leader_files()?;
         self.remove_ready_file()?;
-        config.warnings().into_iter().for_each(|warning| warn!("{warning}"));
+        config.all_warnings().iter().for_each(|warning| warn!("{warning}"));
         let (secret, data_dir, certificates) = (self.peer_secret()?, self.data_dir()?, Certificates::load(config)?);
         let Listeners { clients, peers, monitors, listen, peer_listen } = Listeners::bind(config)?;
         let (parts, exporter) = Parts::start(config, &tasks, certificates, listen, &reload).await?;
@@ -170,8 +170,8 @@ impl Server {
         if let Some(options) = outbox::options(&self.config) {
             options.check().map_err(|error| RunError::Outbox(error.into()))?;
         }
-        if let Some(path) = &self.config.webhook_secret_file {
-            Secrets::read(path).map_err(|error| RunError::Webhook(error.into()))?;
+        if let Some(input) = &self.config.webhook_secret_file {
+            Secrets::read(input).map_err(|error| RunError::Webhook(error.into()))?;
         }
         Ok(())
     }

@@ -74,6 +74,7 @@ pub(super) fn node_settings(
         member,
         join: config.join.iter().map(seed).collect(),
         expected: config.bootstrap_expect.map(count),
+        is_temporary: config.temporary,
         secret,
         tls: parts.certificates.peers.clone(),
         timing: Timing {
@@ -104,6 +105,7 @@ pub(super) fn node_settings(
             // Per-user topics, `inbox:USER`.
             inboxes: config.inboxes,
         },
+        policies: config.policies.clone(),
         sender_patterns: config.sender.clone(),
         shared: shared_settings(config),
         presence_grace: config.presence_grace,

@@ -8,8 +8,8 @@ use crate::outbox::{Options, Outbox};
 /// `None` if the outbox is off.
 pub(super) fn options(config: &Config) -> Option<Options> {
     Some(Options {
-        url_file: config.outbox_url_file.clone()?,
-        ca_file: config.outbox_ca.clone(),
+        url: config.outbox_url_file.clone()?,
+        ca: config.outbox_ca.clone(),
         table: config.outbox_table.clone(),
         poll: config.outbox_poll,
         publish: config.outbox_publish.clone(),

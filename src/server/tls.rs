@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use super::RunError;
 use crate::config::Config;
-use crate::tls::{Acceptor, MutualTls, MutualTlsFiles};
+use crate::tls::{Acceptor, MutualTls};
 
 /// The certificates that a node presents, as far as it has any.
 #[derive(Clone, Debug)]
@@ -46,7 +46,7 @@ impl Certificates {
 
 fn for_clients(config: &Config) -> Result<Option<Acceptor>, RunError> {
     let (Some(certificate), Some(key)) = (&config.tls_cert, &config.tls_key) else { return Ok(None) };
-    let acceptor = Acceptor::new(certificate.clone(), key.clone());
+    let acceptor = Acceptor::read(certificate.clone(), key.clone());
     let error = |source| RunError::Tls { setting: "--tls-cert, --tls-key", source };
     acceptor.map(Some).map_err(error)
 }
@@ -56,8 +56,8 @@ fn for_peers(config: &Config) -> Result<Option<MutualTls>, RunError> {
     let (Some(certificate), Some(key), Some(authority)) = (peer_tls_cert, peer_tls_key, peer_tls_ca) else {
         return Ok(None);
     };
-    let files = MutualTlsFiles { certificate: certificate.clone(), key: key.clone(), authority: authority.clone() };
-    let mutual_tls = MutualTls::new(files, config.peer_host(config.peer_listen_address()));
+    let host = config.peer_host(config.peer_listen_address());
+    let mutual_tls = MutualTls::read(certificate.clone(), key.clone(), authority.clone(), host);
     let setting = "--peer-tls-cert, --peer-tls-key, --peer-tls-ca";
     mutual_tls.map(Some).map_err(|source| RunError::Tls { setting, source })
 }

@@ -19,7 +19,7 @@ pub(super) fn options(config: &Config) -> Option<Options> {
     Some(Options {
         url: config.webhook_url.as_ref()?.0.clone(),
         selection: Selection { patterns: config.webhook_match.iter().cloned().collect(), ..Selection::default() },
-        secret_file: config.webhook_secret_file.clone()?,
+        secrets: config.webhook_secret_file.clone()?,
         since: Timestamp::now(),
     })
 }

@@ -67,9 +67,9 @@ pub use read::history::{HistoryRange, MessageRef, MessageSource, Page, PageLimit
 pub(crate) use read::search::Search;
 pub(crate) use read::survey::{Found, Survey, Unread, Wanted};
 pub use topics::expiry::EXPIRY_STEPS_PER_ENTRY_MAX;
-pub use topics::policies::POLICIES_MAX;
 pub(crate) use topics::policies::PolicyRow;
 pub use topics::tombstones::TOMBSTONES_MAX;
 pub use topics::topic::TopicId;
 
 pub use crate::compat::state::*;
+pub use crate::domain::topic_settings::POLICIES_MAX;

@@ -16,6 +16,7 @@ use super::pem::{Identity, Pem, to_tls_error};
 use super::reloadable::Reloadable;
 use super::socket::TlsSocket;
 use super::{TlsError, provider};
+use crate::text::Input;
 
 /// ALPN protocols, in order of preference.
 const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
@@ -46,6 +47,11 @@ impl Acceptor {
     /// # Errors
     /// The files can't be used.
     pub fn new(certificate: PathBuf, key: PathBuf) -> Result<Self, TlsError> {
+        Self::read(Input::file(certificate), Input::file(key))
+    }
+
+    /// As [`Self::new`], also from variables.
+    pub(crate) fn read(certificate: Input, key: Input) -> Result<Self, TlsError> {
         Ok(Self(Arc::new(Reloadable::new([certificate, key], Box::new(server))?)))
     }
 

@@ -3,8 +3,6 @@
 //! `webpki` decides, except for two kinds of certificates that PostgreSQL's manual makes and the web forbids: those of X.509
 //! version 1, and those that are marked as a CA.
 
-use std::path::Path;
-
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer, UnixTime};
 use rustls::server::ParsedCertificate;
@@ -18,6 +16,7 @@ use x509_cert::{Certificate, Version};
 
 use super::TlsError;
 use super::pem::Pem;
+use crate::text::Input;
 
 type Algorithm = &'static dyn SignatureVerificationAlgorithm;
 
@@ -36,10 +35,10 @@ pub(super) struct Authorities {
 
 impl Authorities {
     /// Does blocking I/O.
-    pub(super) fn read(path: &Path) -> Result<Self, TlsError> {
+    pub(super) fn read(file: &Input) -> Result<Self, TlsError> {
         let mut all = Vec::new();
-        for der in Pem::read(path)?.certificates()? {
-            let unusable = |source| TlsError::Unusable { path: path.to_owned(), source };
+        for der in Pem::read(file)?.certificates()? {
+            let unusable = |source| TlsError::Unusable { path: file.name(), source };
             RootCertStore::empty().add(der.clone()).map_err(unusable)?;
             let parsed = Parsed::new(&der);
             all.push((der, parsed));

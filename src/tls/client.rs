@@ -14,15 +14,16 @@ use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStor
 use super::authorities::{Authorities, is_signed, public_key};
 use super::pem::{Identity, Pem, to_tls_error};
 use super::{TlsError, names, provider};
+use crate::text::Input;
 
 /// Which certificates a client accepts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Trust<'a> {
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Trust {
     /// Those for the host from a CA of the system, by the rules of the web.
     System,
     /// Those from a CA in this file, by the rules of libpq.
     File {
-        path: &'a Path,
+        file: Input,
         checks_name: bool,
     },
     Any,
@@ -47,7 +48,7 @@ impl ClientTls {
     ///
     /// # Errors
     /// A file can't be used.
-    pub(crate) fn read(trust: Trust<'_>, identity: Option<(&Path, &Path)>) -> Result<Self, TlsError> {
+    pub(crate) fn read(trust: Trust, identity: Option<(&Path, &Path)>) -> Result<Self, TlsError> {
         let mut roots = RootCertStore::empty();
         let check = match trust {
             Trust::System => {
@@ -55,8 +56,8 @@ impl ClientTls {
                 roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
                 None
             }
-            Trust::File { path, checks_name: true } => Some(Check::ChainAndName(Authorities::read(path)?.into())),
-            Trust::File { path, checks_name: false } => Some(Check::Chain(Authorities::read(path)?.into())),
+            Trust::File { file, checks_name: true } => Some(Check::ChainAndName(Authorities::read(&file)?.into())),
+            Trust::File { file, checks_name: false } => Some(Check::Chain(Authorities::read(&file)?.into())),
             Trust::Any => Some(Check::Nothing),
         };
         let config = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
@@ -175,7 +176,7 @@ impl ServerCertVerifier for Verifier {
 
 /// Compares the keys itself, since the certificate may be of version 1.
 fn own_certificate(certificate: &Path, key: &Path) -> Result<Arc<SingleCertAndKey>, TlsError> {
-    let (certificate, key) = (Pem::read(certificate)?, Pem::read(key)?);
+    let (certificate, key) = (Pem::read(&Input::file(certificate))?, Pem::read(&Input::file(key))?);
     let Identity { chain, key: private, .. } = Identity::read(&certificate, &key)?;
     let private = provider().key_provider.load_private_key(private);
     let private = private.map_err(|error| to_tls_error(error, &certificate, &key))?;

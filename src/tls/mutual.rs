@@ -18,6 +18,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use super::pem::{Identity, Pem, to_tls_error};
 use super::reloadable::Reloadable;
 use super::{TlsError, provider};
+use crate::text::Input;
 
 /// The files for mutual TLS.
 #[derive(Clone, Debug)]
@@ -52,7 +53,12 @@ impl MutualTls {
     /// # Errors
     /// The files can't be used, or other nodes would not accept the certificate.
     pub fn new(files: MutualTlsFiles, host: String) -> Result<Self, TlsError> {
-        let MutualTlsFiles { certificate, key, authority: ca } = files;
+        let MutualTlsFiles { certificate, key, authority } = files;
+        Self::read(Input::file(certificate), Input::file(key), Input::file(authority), host)
+    }
+
+    /// As [`Self::new`], also from variables.
+    pub(crate) fn read(certificate: Input, key: Input, ca: Input, host: String) -> Result<Self, TlsError> {
         let make = move |files: &[Pem; 3]| configs(files, &host);
         Ok(Self(Arc::new(Reloadable::new([certificate, key, ca], Box::new(make))?)))
     }

@@ -1,7 +1,7 @@
 //! PEM files with certificates and keys.
 
 use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use jiff::Timestamp;
 use rustls::pki_types::pem::PemObject;
@@ -10,19 +10,20 @@ use x509_cert::Certificate;
 use x509_cert::der::Decode;
 
 use super::TlsError;
-use crate::text;
+use crate::text::Input;
 
 /// The content of a PEM file.
 pub(super) struct Pem {
+    /// For messages.
     pub(super) path: PathBuf,
     pub(super) text: Vec<u8>,
 }
 
 impl Pem {
     /// Does blocking file I/O.
-    pub(super) fn read(path: &Path) -> Result<Self, TlsError> {
-        let path = path.to_owned();
-        match text::read_non_empty(&path) {
+    pub(super) fn read(input: &Input) -> Result<Self, TlsError> {
+        let path = input.name();
+        match input.read_non_empty() {
             Ok(text) => Ok(Self { path, text }),
             Err(error) if error.kind() == ErrorKind::FileTooLarge => Err(TlsError::TooLarge { path }),
             Err(source) => Err(TlsError::Unreadable { path, source }),

@@ -2,7 +2,6 @@
 
 use std::error::Error;
 use std::fmt;
-use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use sha2::{Digest, Sha256};
@@ -10,13 +9,14 @@ use tracing::{info, warn};
 
 use super::TlsError;
 use super::pem::Pem;
+use crate::text::Input;
 
 /// Makes the value from the content of the files.
 type Build<T, const N: usize> = Box<dyn Fn(&[Pem; N]) -> Result<T, TlsError> + Send + Sync>;
 
 /// A value that is made from files, and replaced when they change.
 pub(super) struct Reloadable<T, const N: usize> {
-    paths: [PathBuf; N],
+    inputs: [Input; N],
     build: Build<T, N>,
     current: RwLock<Arc<T>>,
     /// The digest of the files when they were last read, valid or not. `None` if they could not be read.
@@ -25,10 +25,10 @@ pub(super) struct Reloadable<T, const N: usize> {
 
 impl<T, const N: usize> Reloadable<T, N> {
     /// Does blocking file I/O.
-    pub(super) fn new(paths: [PathBuf; N], build: Build<T, N>) -> Result<Self, TlsError> {
-        let files = read(&paths)?;
+    pub(super) fn new(inputs: [Input; N], build: Build<T, N>) -> Result<Self, TlsError> {
+        let files = read(&inputs)?;
         let current = RwLock::new(Arc::new(build(&files)?));
-        Ok(Self { paths, build, current, seen: Mutex::new(Some(digest(&files))) })
+        Ok(Self { inputs, build, current, seen: Mutex::new(Some(digest(&files))) })
     }
 
     pub(super) fn current(&self) -> Arc<T> {
@@ -37,13 +37,13 @@ impl<T, const N: usize> Reloadable<T, N> {
 
     /// Reads the files again. If they can't be used, keeps the old value, and logs a warning once. Does blocking I/O.
     pub(super) fn reload(&self) {
-        let files = read(&self.paths);
+        let files = read(&self.inputs);
         let found = files.as_ref().ok().map(digest);
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         if std::mem::replace(&mut *seen, found) == found {
             return;
         }
-        let certificate = self.paths.first().map(|path| path.display().to_string()).unwrap_or_default();
+        let certificate = self.inputs.first().map(ToString::to_string).unwrap_or_default();
         match files.and_then(|files| (self.build)(&files)) {
             Ok(value) => {
                 *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(value);
@@ -58,13 +58,13 @@ impl<T, const N: usize> Reloadable<T, N> {
 
 impl<T, const N: usize> fmt::Debug for Reloadable<T, N> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Reloadable").field(&self.paths).finish()
+        f.debug_tuple("Reloadable").field(&self.inputs).finish()
     }
 }
 
-fn read<const N: usize>(paths: &[PathBuf; N]) -> Result<[Pem; N], TlsError> {
-    let files: Vec<Pem> = paths.iter().map(|path| Pem::read(path)).collect::<Result<_, _>>()?;
-    Ok(files.try_into().unwrap_or_else(|_| unreachable!("as many as there are paths")))
+fn read<const N: usize>(inputs: &[Input; N]) -> Result<[Pem; N], TlsError> {
+    let files: Vec<Pem> = inputs.iter().map(Pem::read).collect::<Result<_, _>>()?;
+    Ok(files.try_into().unwrap_or_else(|_| unreachable!("as many as there are inputs")))
 }
 
 fn digest<const N: usize>(files: &[Pem; N]) -> [u8; 32] {

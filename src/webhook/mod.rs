@@ -28,7 +28,6 @@ mod signature;
 
 use std::convert::Infallible;
 use std::error::Error;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use thiserror::Error;
@@ -43,7 +42,7 @@ pub(crate) use self::signature::Secrets;
 use crate::domain::{Selection, Timestamp};
 use crate::node::Node;
 use crate::node::write::WriteError;
-use crate::text::with_causes;
+use crate::text::{Input, with_causes};
 
 /// The least time between two writes of the position. What was acknowledged since the last is sent again by the next leader.
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
@@ -54,7 +53,7 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct Options {
     pub(crate) url: Url,
     pub(crate) selection: Selection,
-    pub(crate) secret_file: PathBuf,
+    pub(crate) secrets: Input,
     /// If the cluster has never had a webhook, it starts with the messages since this time.
     pub(crate) since: Timestamp,
 }
@@ -65,7 +64,7 @@ struct StartError(#[source] WriteError);
 
 /// Delivers whenever this node is the leader. Never completes.
 pub(crate) async fn run(node: Node, options: Options) {
-    let mut receiver = Receiver::new(options.url.clone(), options.secret_file.clone());
+    let mut receiver = Receiver::new(options.url.clone(), options.secrets.clone());
     node.webhook().update(|status| status.is_on = true);
     loop {
         node.while_leading(lead(&node, &options, &mut receiver)).await;

@@ -1,6 +1,5 @@
 //! Requests to the application's URL.
 
-use std::path::PathBuf;
 use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
@@ -13,6 +12,7 @@ use url::Url;
 use super::signature::{self, SecretError, Secrets};
 use crate::domain::Timestamp;
 use crate::proxy;
+use crate::text::Input;
 
 /// Standard Webhooks recommends 15 to 30 seconds.
 const TIMEOUT: Duration = Duration::from_secs(15);
@@ -23,7 +23,7 @@ const RESPONSE_BYTES_MAX: usize = 64 * 1024;
 #[derive(Debug)]
 pub(super) struct Receiver {
     url: Url,
-    secret_file: PathBuf,
+    secrets: Input,
     client: Option<Client>,
 }
 
@@ -65,14 +65,14 @@ impl From<reqwest::Error> for PostError {
 }
 
 impl Receiver {
-    pub(super) fn new(url: Url, secret_file: PathBuf) -> Self {
-        Self { url, secret_file, client: None }
+    pub(super) fn new(url: Url, secrets: Input) -> Self {
+        Self { url, secrets, client: None }
     }
 
     /// Makes one attempt. It reads the secrets anew, so that they can be replaced.
     pub(super) async fn post(&mut self, body: &Bytes) -> Result<StatusCode, PostError> {
-        let path = self.secret_file.clone();
-        let secrets = spawn_blocking(move || Secrets::read(&path)).await.expect("reading never panics")?;
+        let input = self.secrets.clone();
+        let secrets = spawn_blocking(move || Secrets::read(&input)).await.expect("reading never panics")?;
         let (id, timestamp) = (signature::id(body), Timestamp::now().as_millis() / 1_000);
         let request = self.client()?.post(self.url.clone()).header(CONTENT_TYPE, "application/json");
         let request = request

@@ -1,6 +1,5 @@
 //! Signatures of [Standard Webhooks](https://www.standardwebhooks.com), version `v1`: HMAC-SHA256 with a shared secret.
 
-use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
 use base64::Engine;
@@ -9,7 +8,7 @@ use hmac::{Hmac, KeyInit, Mac};
 use sha2::{Digest, Sha256};
 use thiserror::Error;
 
-use crate::text;
+use crate::text::{self, Debris, Input};
 
 /// The least that the standard allows.
 const SECRET_BYTES_MIN: usize = 24;
@@ -19,30 +18,24 @@ pub(crate) struct Secrets(Vec<Vec<u8>>);
 
 #[derive(Debug, Error)]
 pub(crate) enum SecretError {
-    #[error("can't read {} (--webhook-secret-file)", path.display())]
-    Unreadable {
-        path: PathBuf,
-        #[source]
-        source: io::Error,
-    },
+    #[error("can't read {input} (--webhook-secret-file)")]
+    Unreadable { input: Input, source: io::Error },
     #[error(
-        "each line of {} (--webhook-secret-file) must be a secret of at least {SECRET_BYTES_MIN} bytes in base64: create one \
-         with `echo whsec_$(openssl rand -base64 32)`",
-        path.display()
+        "each line of {input} (--webhook-secret-file) must be a secret of at least {SECRET_BYTES_MIN} bytes in base64: create one \
+         with `echo whsec_$(openssl rand -base64 32)`"
     )]
-    Invalid { path: PathBuf },
-    #[error("--webhook-secret-file takes the name of a file that has the secret, not the secret")]
-    NoPath,
+    Invalid { input: Input },
+    #[error("the secret in {input} (--webhook-secret-file) {debris}: paste it alone")]
+    Pasted { input: Input, debris: Debris },
 }
 
 impl Secrets {
-    pub(crate) fn read(path: &Path) -> Result<Self, SecretError> {
-        let unreadable = |source| match path.to_string_lossy().starts_with("whsec_") {
-            true => SecretError::NoPath,
-            false => SecretError::Unreadable { path: path.to_owned(), source },
-        };
-        let text = text::read_to_string(path).map_err(unreadable)?;
-        Self::parse(&text).ok_or_else(|| SecretError::Invalid { path: path.to_owned() })
+    pub(crate) fn read(input: &Input) -> Result<Self, SecretError> {
+        let text = input.read_to_string().map_err(|source| SecretError::Unreadable { input: input.clone(), source })?;
+        Self::parse(&text).ok_or_else(|| match text.lines().map(text::unquoted).find_map(Debris::find) {
+            Some(debris) => SecretError::Pasted { input: input.clone(), debris },
+            None => SecretError::Invalid { input: input.clone() },
+        })
     }
 
     fn parse(text: &str) -> Option<Self> {

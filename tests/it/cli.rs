@@ -266,7 +266,7 @@ fn the_banner_suggests_what_to_try_next() {
 
 /// The first port of a range for four development nodes, which is below the ephemeral ports, and sockets that keep it free:
 /// all suites of the repository hold such a socket for each of their ports.
-fn reserve_ports() -> (u16, Vec<UnixListener>) {
+pub(crate) fn reserve_ports() -> (u16, Vec<UnixListener>) {
     let reserve = |port: u16| {
         let name = SocketAddr::from_abstract_name(format!("repl-test-port-{port}")).expect("a short name");
         UnixListener::bind_addr(&name).ok().filter(|_| TcpListener::bind(("127.0.0.1", port)).is_ok())

@@ -9,7 +9,7 @@ use crate::cli::repl;
 use crate::golden;
 
 /// Runs `repl config`. Returns the exit code, and standard output followed by standard error.
-fn config(args: &[&str], variables: &[(&str, &str)]) -> (Option<i32>, String) {
+pub(crate) fn config(args: &[&str], variables: &[(&str, &str)]) -> (Option<i32>, String) {
     let mut command = repl(&[&["config"], args].concat());
     let Output { status, stdout, stderr } = command.envs(variables.iter().copied()).output().expect("it runs");
     (status.code(), String::from_utf8([stdout, stderr].concat()).expect("UTF-8"))

@@ -75,6 +75,9 @@ fn the_released_settings_refuse_by_name_all_that_they_would_drop() {
     let refusals: Vec<_> = refusals.iter().map(|refusal| refusal.to_string().replace(file, "repl.toml")).collect();
     let names: Vec<_> = refusals.iter().filter_map(|refusal| refusal.split(" also needs").next()).collect();
     assert_eq!(names, ["REPL_TOKEN_SUBJECT_CLAIM", "repl.toml, line 2: `sender`"]);
+
+    let secret = variables(&directory, &[("REPL_TOKEN_SECRET", "0123456789abcdef0123456789abcdef")]);
+    assert!(config::load([], secret).expect_err("refused").to_string().starts_with("REPL_TOKEN_SECRET also needs"));
 }
 
 #[tokio::test]

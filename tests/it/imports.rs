@@ -97,6 +97,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         "compat",
         &[
             "domain",
+            "text",
             "histogram",
             "trace",
             "auth",

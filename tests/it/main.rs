@@ -25,6 +25,7 @@ mod config;
 mod containers;
 mod context;
 mod damage;
+mod declared_policies;
 mod deploy;
 mod digest;
 mod disaster;
@@ -66,6 +67,7 @@ mod released;
 mod resume;
 mod rights;
 mod rollout;
+mod secrets;
 mod service;
 #[path = "../verify/skip.rs"]
 mod skip;

@@ -23,6 +23,7 @@ use self::node::Node;
 use self::watch::Watch;
 use super::arguments::{option, switch};
 use super::signal;
+use crate::config::CONFIG;
 
 /// Each node needs a digit key.
 const NODES_MAX: u16 = 9;
@@ -39,6 +40,9 @@ Keys:
 If standard input is not a terminal, the same letters are read from it. Options after -- are passed to every node:
 
   repl dev --nodes 5 -- --auto-create --cors-origin http://localhost:5173
+
+The nodes read the variables and the --config file as any node does, but ignore the file's addresses, data directory and \
+cluster. They take the table of an outbox over from an earlier `repl dev` or test.
 
 Each node has a directory of its own, by which other commands find it. The first line says where:
 
@@ -92,6 +96,9 @@ pub(super) fn run(matches: &ArgMatches) -> anyhow::Result<String> {
     let number = |name: &str| matches.get_one::<u16>(name).copied().context("it has a default");
     let mut options: Vec<OsString> =
         matches.get_many::<String>("options").unwrap_or_default().map(OsString::from).collect();
+    if let Some(file) = matches.get_one::<String>(CONFIG.field) {
+        options.extend([CONFIG.flag().into(), file.into()]);
+    }
     let directory = tempfile::Builder::new().prefix("repl-dev-").tempdir().context("can't create a directory")?;
     if matches.get_flag("mercure") {
         options.extend(hub::prepare(directory.path(), number("port")?)?);

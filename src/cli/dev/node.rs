@@ -53,7 +53,7 @@ impl Node {
             .arg(format!("127.0.0.1:{}", self.port))
             .arg("--data-dir")
             .arg(&self.directory)
-            .args(["--log-format", "json"])
+            .args(["--temporary", "--log-format", "json"])
             .args(&self.options)
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
@@ -125,8 +125,9 @@ struct LogLine {
 fn event(node: u16, line: &str) -> Option<Event> {
     match serde_json::from_str(line) {
         // The `monitor` module logs changes in the cluster's health.
-        Ok(LogLine { target: Some(module), message, .. }) if module.ends_with("::monitor") => {
-            Some(Event::Health { node, text: message? })
+        Ok(LogLine { target: Some(module), message, error, .. }) if module.ends_with("::monitor") => {
+            let cause = error.map(|cause| format!("\n  because: {cause}"));
+            Some(Event::Health { node, text: message? + &cause.unwrap_or_default() })
         }
         _ => warning(line).map(|text| Event::Warning { node, text }),
     }

@@ -74,6 +74,7 @@ fn new_policy(matches: &ArgMatches) -> NewPolicy<String> {
 fn table(policies: &[PolicyBody]) -> String {
     let rows = policies.iter().map(|policy| {
         let keeps = settings::of_policy(policy);
+        let keeps = if policy.declared { format!("{keeps} (declared)").trim_start().to_owned() } else { keeps };
         [policy.pattern.clone(), cell(policy.auto_create), cell(policy.presence), cell(Some(keeps))]
     });
     columns::table(&columns::rows(["PATTERN", "AUTO-CREATE", "PRESENCE", "KEEPS"], rows))

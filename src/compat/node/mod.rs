@@ -170,6 +170,8 @@ impl Settings {
             erasure: Erasure::new(Duration::MAX),
             sender_patterns: Vec::new(),
             shared: BTreeMap::new(),
+            policies: BTreeMap::new(),
+            is_temporary: false,
         }
     }
 }

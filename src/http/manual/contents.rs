@@ -88,6 +88,7 @@ pub(super) static CHAPTERS: &[Chapter] = &[
         title: "Deploy",
         pages: &[
             page!("install", "Installation", "docs/install.md"),
+            page!("configuration", "One settings file", "docs/configuration.md"),
             page!("production", "Production", "docs/production.md"),
             page!("cluster", "Cluster", "docs/cluster.md"),
             page!("reverse-proxy", "Reverse proxy", "docs/reverse-proxy.md"),

@@ -170,6 +170,7 @@ pub(crate) fn describe() -> OpenApi {
         let newer = match id {
             "publish" | "publishAll" => Some(ProblemType::STORAGE_FULL),
             "liftRevocation" => Some(ProblemType::REVOCATION_NOT_FOUND),
+            "setPolicy" | "deletePolicy" => Some(ProblemType::POLICY_DECLARED),
             _ => None,
         };
         let types: Vec<_> = [COMMON, &access, &own].concat().into_iter().map(ProblemType::from).chain(newer).collect();

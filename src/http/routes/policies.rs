@@ -62,7 +62,7 @@ pub(crate) async fn get(
 /// Create or replace a policy
 ///
 /// It applies to topics that are created from now on. Existing ones stay as they are. After a 504 it may have been
-/// set.
+/// set. A declared policy can only be set to what is declared.
 #[utoipa::path(put, path = "/policies/{pattern}", operation_id = "setPolicy", tag = "policies", params(PolicyPath),
     request_body = NewPolicy,
     responses(
@@ -87,8 +87,11 @@ pub(crate) async fn set(
     let settings =
         SettingsPatch { retention, presence, expire_after_seconds, end_permission, end_after_seconds, presence_log }
             .into();
-    app.open_presence_log(&requester, &settings, Selection::pattern(pattern.clone())).await?;
     let policy = TopicPolicy { settings, auto_create };
+    if app.node.declared_policy(&pattern).is_some_and(|declared| !declared.is_equivalent(&policy)) {
+        return Err(Problem::policy_declared());
+    }
+    app.open_presence_log(&requester, &policy.settings, Selection::pattern(pattern.clone())).await?;
     let is_new = app.node.put_policy(pattern.clone(), policy.clone(), app.write_deadline()).await?;
     let status = if is_new { StatusCode::CREATED } else { StatusCode::OK };
     Ok((status, Json(app.policy_body(PolicyRow { pattern, policy }))).into_response())
@@ -104,6 +107,9 @@ pub(crate) async fn delete(
     _: Admin,
     PolicyPath { pattern }: PolicyPath,
 ) -> Result<StatusCode, Problem> {
+    if app.node.declared_policy(&pattern).is_some() {
+        return Err(Problem::policy_declared());
+    }
     app.node.remove_policy(pattern, app.write_deadline()).await?;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -120,6 +126,7 @@ impl App {
         let warning = body::age_warning(retention.applied_to(defaults.retention), expiry)
             .or_else(|| self.log_warning(presence_log.as_ref(), may_have_presence));
         PolicyBody {
+            declared: self.node.declared_policy(&pattern).is_some(),
             pattern: pattern.into(),
             retention: retention.into(),
             presence,

@@ -79,6 +79,8 @@ async fn node(adjust: impl FnOnce(&mut NodeSettings)) -> Node {
         new_topics: TopicDefaults { inboxes: true, ..TopicDefaults::default() },
         sender_patterns: Vec::new(),
         shared: BTreeMap::new(),
+        policies: BTreeMap::new(),
+        is_temporary: false,
         presence_grace: Duration::from_millis(100),
         keep_alive: Duration::from_secs(15),
         // How long SSE streams have to move to another node.

@@ -121,6 +121,7 @@ async fn every_code_has_its_golden_response() {
         traced_response(WriteError::NotUpgraded { nodes: vec![NodeId::new(2)] }).await,
         traced_response(NoRoom::Disks([1, 2].map(NodeId::new).into())).await,
         traced_response(Problem::revocation_not_found()).await,
+        traced_response(Problem::policy_declared()).await,
         traced_response(WriteError::NoLeader).await,
         traced_response(NotReady::NoMajority { voters: 3, missing: [1, 3].map(NodeId::new).into() }).await,
         traced_response(WriteError::Stopping).await,

@@ -59,6 +59,8 @@ pub(in crate::node) struct HealthReport {
     pub(in crate::node) return_times: BTreeMap<u64, Duration>,
     /// See [`NodeSettings::shared`](crate::node::NodeSettings::shared).
     settings: BTreeMap<String, String>,
+    /// The digest of the policies that it declares, if any.
+    pub(in crate::node) policies: Option<[u8; 8]>,
 }
 
 #[derive(Debug, Default)]
@@ -162,6 +164,7 @@ impl Node {
             self.presence_log_finding(),
             self.revocations_finding(),
             self.settings_finding(),
+            self.policies_finding(),
         ];
         let findings = findings.into_iter().flatten().chain(self.store_findings()).chain(self.capacity_findings());
         let disk = self.own_disk();
@@ -180,6 +183,7 @@ impl Node {
             disk,
             return_times,
             settings: self.inner.settings.shared.clone(),
+            policies: self.inner.declarations.digest,
         }
     }
 

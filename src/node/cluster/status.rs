@@ -124,7 +124,7 @@ impl ClusterView {
     }
 
     /// If too few voters respond for a quorum: the number of voters, and those that don't respond.
-    pub(super) fn lost_majority(&self) -> Option<(usize, Vec<NodeId>)> {
+    pub(in crate::node) fn lost_majority(&self) -> Option<(usize, Vec<NodeId>)> {
         let voters = self.voters().count();
         let missing: Vec<NodeId> =
             self.voters().filter(|node| !node.state.is_reachable()).map(|node| node.id).collect();

@@ -20,7 +20,6 @@ mod url;
 mod vocabulary;
 
 use std::io;
-use std::path::PathBuf;
 use std::pin::Pin;
 use std::time::Duration;
 
@@ -32,18 +31,18 @@ use self::login::Failures;
 use self::security::Security;
 use self::url::{Parameters, UrlError};
 use super::Options;
-use crate::text;
+use crate::text::{self, Debris, Input};
 use crate::tls::{ClientTls, TlsError};
 
 /// Why there is no connection.
 #[derive(Debug, Error)]
 pub(crate) enum TargetError {
-    #[error("can't read {} (--outbox-url-file)", path.display())]
-    UrlFile { path: PathBuf, source: io::Error },
-    #[error("--outbox-url-file takes the name of a file that has the URL, not the URL")]
-    NoPath,
-    #[error("can't use the URL in {} (--outbox-url-file)", path.display())]
-    Url { path: PathBuf, source: UrlError },
+    #[error("can't read {input} (--outbox-url-file)")]
+    UrlFile { input: Input, source: io::Error },
+    #[error("can't use the URL in {input} (--outbox-url-file)")]
+    Url { input: Input, source: UrlError },
+    #[error("the URL in {input} (--outbox-url-file) {debris}: paste it alone")]
+    Pasted { input: Input, debris: Debris },
     #[error("can't set up TLS for the outbox (--outbox-ca, or a file that the URL names)")]
     Certificates(#[from] TlsError),
     #[error("{0}")]
@@ -69,15 +68,16 @@ pub(super) struct Target {
 impl Target {
     /// Reads the URL and the certificates. Does blocking I/O.
     pub(super) fn read(options: &Options) -> Result<Self, TargetError> {
-        let path = || options.url_file.clone();
-        if ["://", "password="].iter().any(|part| options.url_file.to_string_lossy().contains(part)) {
-            return Err(TargetError::NoPath);
-        }
-        let url = text::read_to_string(&path()).map_err(|source| TargetError::UrlFile { path: path(), source })?;
-        let invalid = |source| TargetError::Url { path: path(), source };
-        let parameters = Parameters::parse(text::unquoted(&url)).map_err(invalid)?;
+        let input = || options.url.clone();
+        let url = options.url.read_to_string().map_err(|source| TargetError::UrlFile { input: input(), source })?;
+        let url = text::without_outer_quotes(&url);
+        let invalid = |source| match Debris::find(url) {
+            Some(debris) => TargetError::Pasted { input: input(), debris },
+            None => TargetError::Url { input: input(), source },
+        };
+        let parameters = Parameters::parse(url).map_err(invalid)?;
         let hosts = Host::list(&parameters).map_err(invalid)?;
-        let security = Security::of(&parameters, &hosts, options.ca_file.as_deref()).map_err(invalid)?;
+        let security = Security::of(&parameters, &hosts, options.ca.as_ref()).map_err(invalid)?;
         Ok(Self {
             config: parameters.config().map_err(invalid)?,
             hosts,

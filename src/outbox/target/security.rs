@@ -4,11 +4,12 @@ use std::path::Path;
 
 use super::hosts::Host;
 use super::url::{Parameters, UrlError};
+use crate::text::Input;
 use crate::tls::Trust;
 
 /// How to use TLS.
 pub(super) struct Security<'a> {
-    pub(super) trust: Trust<'a>,
+    pub(super) trust: Trust,
     /// The files of the client's certificate and key.
     pub(super) identity: Option<(&'a Path, &'a Path)>,
 }
@@ -29,7 +30,7 @@ impl<'a> Security<'a> {
     pub(super) fn of(
         parameters: &'a Parameters,
         hosts: &[Host],
-        ca_file: Option<&'a Path>,
+        ca_file: Option<&Input>,
     ) -> Result<Option<Self>, UrlError> {
         let file = |name| parameters.get(name).map(Path::new);
         if file("sslcert").is_some() != file("sslkey").is_some() {
@@ -41,7 +42,8 @@ impl<'a> Security<'a> {
             return if ca_file.is_some() { Err(UrlError::CaWithoutTls(name)) } else { Ok(None) };
         }
         let is_asked_for = mode != Mode::Unset
-            || ca_file.or(file("sslrootcert")).or(file("sslcert")).is_some()
+            || ca_file.is_some()
+            || file("sslrootcert").or(file("sslcert")).is_some()
             || parameters.get("channel_binding") == Some("require");
         // PostgreSQL has none at a socket.
         if !hosts.iter().any(|host| !host.is_socket() && (is_asked_for || host.is_remote())) {
@@ -53,8 +55,8 @@ impl<'a> Security<'a> {
         let opts_out = !is_strict && mode != Mode::VerifyCa && (mode == Mode::NoVerify || verifies == Some(false));
         // libpq's `require` skips the name, but only a file in the URL is one that libpq would use.
         let wants_name = mode == Mode::Unset || mode == Mode::Require && ca_file.is_some();
-        let trust = match ca_file.or(file("sslrootcert").filter(|_| !is_system)) {
-            Some(path) => Trust::File { path, checks_name: is_strict || wants_name && !opts_out },
+        let trust = match ca_file.cloned().or(file("sslrootcert").filter(|_| !is_system).map(Input::file)) {
+            Some(file) => Trust::File { file, checks_name: is_strict || wants_name && !opts_out },
             None if opts_out => Trust::Any,
             // Anybody can get a certificate from a public CA, so the name is always checked.
             None => Trust::System,

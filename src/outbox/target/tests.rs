@@ -1,5 +1,3 @@
-use std::path::Path;
-
 use super::*;
 use crate::tls::Trust;
 
@@ -49,7 +47,7 @@ fn a_timeout_is_at_least_two_seconds_and_never_endless() {
 
 #[test]
 fn only_this_machine_is_reached_without_verified_tls_unless_the_url_says_so() {
-    let check = |expected: Option<Trust<'_>>, urls: &str| {
+    let check = |expected: Option<Trust>, urls: &str| {
         for rest in urls.split_whitespace() {
             let (parameters, hosts) = read(&format!("postgres://{rest}")).expect(rest);
             let security = Security::of(&parameters, &hosts, None).expect(rest);
@@ -74,7 +72,7 @@ fn only_this_machine_is_reached_without_verified_tls_unless_the_url_says_so() {
         (false, "sslmode=require sslmode=verify-ca ssl=require sslmode=no-verify"),
     ] {
         for query in queries.split(' ') {
-            check(Some(Trust::File { path: Path::new("ca"), checks_name }), &format!("db?sslrootcert=ca&{query}"));
+            check(Some(Trust::File { file: Input::file("ca"), checks_name }), &format!("db?sslrootcert=ca&{query}"));
         }
     }
 }

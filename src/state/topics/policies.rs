@@ -2,14 +2,11 @@
 
 use std::cmp::Ordering;
 
-use crate::domain::topic_settings::{DefaultSettings, TopicPolicy, TopicSettings};
+use crate::domain::topic_settings::{DefaultSettings, POLICIES_MAX, TopicPolicy, TopicSettings};
 use crate::domain::{Ending, Pattern, TopicName};
 use crate::state::Machine;
 use crate::state::log::{Outcome, Refusal, Reply};
 use crate::state::persist::row_set::RowSet;
-
-/// Kept small, since each publish matches its topic against all policies.
-pub const POLICIES_MAX: usize = 256;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PolicyRow {
@@ -66,6 +63,11 @@ impl Machine {
     pub(crate) fn policy_for(&self, topic: &TopicName) -> Option<&TopicPolicy> {
         let matching = self.policies.0.values().filter(|row| row.pattern.matches(topic));
         matching.min_by(|one, other| specific_first(&one.pattern, &other.pattern)).map(|row| &row.policy)
+    }
+
+    /// Whether exactly this pattern has such a policy.
+    pub(crate) fn has_policy(&self, pattern: &Pattern, policy: &TopicPolicy) -> bool {
+        self.policies.0.values().any(|row| row.pattern == *pattern && row.policy.is_equivalent(policy))
     }
 
     /// All policies, sorted by pattern.

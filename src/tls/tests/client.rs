@@ -32,7 +32,7 @@ fn make(name: &str, alternatives: &[&str], changes: &[Change], issuer: Option<&M
 fn fault(own: &Made, intermediates: &[&Made], root: &Made) -> Option<CertificateFault> {
     let file = tempfile::NamedTempFile::new().expect("a file");
     fs::write(&file, root.0.pem()).expect("written");
-    let authorities = Authorities::read(file.path()).expect("usable");
+    let authorities = Authorities::read(&crate::text::Input::file(file.path())).expect("usable");
     let intermediates: Vec<_> = intermediates.iter().map(|made| made.0.der().clone()).collect();
     let algorithms = provider().signature_verification_algorithms.all;
     let verified = authorities.verify(own.0.der(), &intermediates, UnixTime::now(), algorithms);

@@ -5,6 +5,7 @@ mod faults;
 mod guest;
 mod hosting;
 mod rows;
+mod temporary;
 mod webhook;
 
 use std::fs;

@@ -38,7 +38,7 @@ fn neither_the_shown_settings_nor_a_usage_error_has_the_secret_of_a_url() {
     let url = "https://127.0.0.1/a?key=hunter2";
     let webhook = ["--webhook-match", "a", "--webhook-secret-file", "secret", "--webhook-url", url];
     check(repl(&["config", "show"]).args(webhook), "https://127.0.0.1/a?***");
-    check(&mut repl(&["config", "check", "--outbox-url-file", "host=localhost password=hunter2"]), "not the URL");
+    check(&mut repl(&["config", "check", "--outbox-url-file", "host=localhost password=hunter2"]), "not the secret");
     check(&mut repl(&["config", "show", "--outbox-url-file", "postgres://u:hunter2@localhost"]), "postgres://***");
     check(&mut repl(&["config", "check", url]), "https://127.0.0.1/a?***");
     check(&mut repl(&[url]), "https://127.0.0.1/a?***");

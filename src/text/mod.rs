@@ -3,11 +3,20 @@
 //! All files that people write are read here. They are UTF-8. Notepad, Excel and `PowerShell` may put a byte-order mark
 //! before it, which is not part of the text, or save UTF-16, which is refused: its bytes could pass for a secret.
 
+mod input;
+mod pasted;
+
 use std::fs::File;
 use std::io::{self, ErrorKind, Read};
 use std::path::Path;
 
 use thiserror::Error;
+
+pub(crate) use self::input::{Input, is_file_name};
+pub(crate) use self::pasted::{Debris, Lookalike};
+
+/// What is shown in place of a secret.
+pub(crate) const HIDDEN: &str = "***";
 
 const BOM: &[u8] = b"\xef\xbb\xbf";
 
@@ -24,6 +33,11 @@ pub(crate) enum TextError {
     Empty,
     #[error("the file is larger than {FILE_BYTES_MAX} bytes: is it the right file?")]
     TooLong,
+    #[error(
+        "there is no such file. Its name is hidden, since it may be a secret: this takes the name of a file, not the secret \
+         itself. A node takes that from a variable without `_FILE`"
+    )]
+    NoFileName,
 }
 
 impl From<TextError> for io::Error {
@@ -57,15 +71,6 @@ pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
     if text.len() as u64 > FILE_BYTES_MAX { Err(TextError::TooLong.into()) } else { Ok(strip_bom(&text)?.to_vec()) }
 }
 
-/// As [`read`], for a file that must not be empty.
-///
-/// # Errors
-/// The same, or there is nothing but whitespace.
-pub(crate) fn read_non_empty(path: &Path) -> io::Result<Vec<u8>> {
-    let text = read(path)?;
-    if text.trim_ascii().is_empty() { Err(TextError::Empty.into()) } else { Ok(text) }
-}
-
 /// As [`read`], for a file in UTF-8.
 ///
 /// # Errors
@@ -77,10 +82,19 @@ pub(crate) fn read_to_string(path: &Path) -> io::Result<String> {
 /// Removes whitespace and a pair of quotes around a value. `docker run --env-file` leaves the quotes of an `.env` file, a
 /// shell that reads one with CRLF leaves the CR, and `$(cat FILE)` leaves a byte-order mark.
 pub(crate) fn unquoted(value: &str) -> &str {
-    let value = value.trim_start_matches('\u{feff}').trim();
-    let inner = ['"', '\''].iter().find_map(|quote| value.strip_prefix(*quote)?.strip_suffix(*quote));
+    let inner = without_outer_quotes(value);
     // In `"a","b"` they belong to two values.
-    inner.filter(|inner| !inner.contains(['"', '\''])).unwrap_or(value)
+    if inner.contains(['"', '\'']) { trimmed(value) } else { inner }
+}
+
+/// As [`unquoted`], for a single value, which may have quotes of its own.
+pub(crate) fn without_outer_quotes(value: &str) -> &str {
+    let value = trimmed(value);
+    ['"', '\''].iter().find_map(|quote| value.strip_prefix(*quote)?.strip_suffix(*quote)).unwrap_or(value)
+}
+
+fn trimmed(value: &str) -> &str {
+    value.trim_start_matches('\u{feff}').trim()
 }
 
 /// An error and its causes, on one line.
@@ -124,7 +138,7 @@ mod tests {
     fn an_empty_file_is_reported() {
         for text in ["", "\u{feff}", " \r\n"] {
             let file = temp_file(text.as_bytes());
-            assert_eq!(read_non_empty(&file).expect_err("empty").to_string(), "the file is empty");
+            assert_eq!(Input::file(&*file).read_non_empty().expect_err("empty").to_string(), "the file is empty");
             read(&file).expect("it may be empty");
         }
     }

@@ -1,0 +1,166 @@
+//! Declared policies: a table with a table of settings for each pattern. The keys are the options of `repl policy set`.
+
+use std::time::Duration;
+
+use toml::Spanned;
+use toml::de::{DeTable, DeValue};
+
+use super::error::nearest;
+use super::file::{scalar, syntax_error};
+use super::value::{InvalidText, ParseValue, Value, at_most_one};
+use super::{Kind, SETTINGS, Setting, Size};
+use crate::domain::topic_settings::{DeclaredPolicies, POLICIES_MAX, TopicPolicy};
+use crate::domain::{EndPermission, Ending, Expiry, Pattern, TopicName};
+use crate::text::{self, Lookalike};
+
+pub(super) const EXAMPLE: &str = r#"{"room:*" = {auto-create = true, max-age = "7d"}}"#;
+
+const KEYS: [&str; 9] = [
+    "auto-create",
+    "max-messages",
+    "max-bytes",
+    "max-age",
+    "presence",
+    "presence-log",
+    "expire-after",
+    "end-after",
+    "end-permission",
+];
+
+/// What is wrong with the policy of a pattern, and where in the text.
+type Fault = Spanned<InvalidText>;
+
+impl Value for DeclaredPolicies {
+    const KIND: Kind = Kind::One("TABLE");
+
+    fn read(setting: &Setting, raw_values: &[String]) -> Result<Self, InvalidText> {
+        let Some(given) = at_most_one(raw_values)? else { return Ok(Self::new()) };
+        let no_table = |cause: &str| InvalidText::new(given, format!("is not a table such as {EXAMPLE}{cause}"));
+        let text = as_in_a_file(setting, text::without_outer_quotes(given).trim());
+        let file = DeTable::parse(&text).map_err(|error| no_table(&format!(": {}", syntax_error(&text, &error))))?;
+        let only = file.get_ref().get(setting.field).filter(|_| file.get_ref().len() == 1);
+        let table = only.and_then(|value| value.get_ref().as_table()).ok_or_else(|| no_table(""))?;
+        parse(table).map_err(|mut faults| faults.swap_remove(0).into_inner())
+    }
+}
+
+/// A flag or a variable has an inline table, the same in JSON, or the lines of a file.
+fn as_in_a_file(setting: &Setting, text: &str) -> String {
+    match serde_json::from_str::<toml::Value>(text) {
+        Ok(table) => format!("{} = {table}", setting.field),
+        Err(_) if text.starts_with('{') => format!("{} = {text}", setting.field),
+        Err(_) => text.to_owned(),
+    }
+}
+
+/// # Errors
+/// The first fault of each policy that has one.
+pub(super) fn parse(table: &DeTable<'_>) -> Result<DeclaredPolicies, Vec<Fault>> {
+    let (mut policies, mut faults) = (DeclaredPolicies::new(), Vec::new());
+    for (index, (name, settings)) in table.iter().enumerate() {
+        let pattern = match index {
+            POLICIES_MAX => Err(format!("is one too many: a cluster has at most {POLICIES_MAX} policies")),
+            _ => pattern(name.get_ref()),
+        };
+        match (pattern.map_err(|reason| Spanned::new(name.span(), reason)), policy(settings)) {
+            (Ok(pattern), Ok(policy)) => policies.extend([(pattern, policy)]),
+            (Err(reason), _) | (_, Err(reason)) => {
+                faults.push(Spanned::new(reason.span(), InvalidText::new(name.get_ref(), reason.into_inner())));
+            }
+        }
+    }
+    if faults.is_empty() { Ok(policies) } else { Err(faults) }
+}
+
+fn pattern(text: &str) -> Result<Pattern, String> {
+    if text.trim() != text {
+        return Err(format!("begins or ends with a space{}", Lookalike::remark(text)));
+    }
+    Pattern::parse(text).map_err(|error| format!("is not a pattern: {error}{}", Lookalike::remark(text)))
+}
+
+fn policy(settings: &Spanned<DeValue<'_>>) -> Result<TopicPolicy, Spanned<String>> {
+    let no_table = || Spanned::new(settings.span(), r#"is not a table of settings, as [policies."room:*"] is"#.into());
+    let mut policy = TopicPolicy::default();
+    for (key, value) in settings.get_ref().as_table().ok_or_else(no_table)? {
+        set(&mut policy, key.get_ref(), value.get_ref()).map_err(|reason| Spanned::new(key.span(), reason))?;
+    }
+    Ok(policy)
+}
+
+fn set(TopicPolicy { settings, auto_create }: &mut TopicPolicy, key: &str, value: &DeValue<'_>) -> Result<(), String> {
+    let entry = Entry { key, value };
+    match key {
+        "auto-create" => *auto_create = Some(entry.switch()?),
+        "max-messages" => settings.retention.max_messages = Some(entry.parse()?),
+        "max-bytes" => settings.retention.max_bytes = Some(entry.parse::<Size>()?.bytes()),
+        "max-age" => settings.retention.max_age_seconds = Some(entry.read(SECONDS, seconds)?),
+        "presence" => settings.presence = Some(entry.switch()?),
+        "presence-log" => settings.presence_log = Some(Some(entry.read("a topic", |it| TopicName::parse(it).ok())?)),
+        "expire-after" => settings.expiry = Some(entry.read("`never`, or a duration from 1s, such as 7d", expiry)?),
+        "end-after" => settings.end.after_seconds = Some(entry.read("`never`, or a duration from 1s to 1d", end)?),
+        "end-permission" => settings.end.permission = Some(entry.read("`publish` or `manage`", permission)?),
+        _ => return Err(format!("has the unknown key `{key}`: {}", advice(key))),
+    }
+    Ok(())
+}
+
+fn advice(key: &str) -> String {
+    if SETTINGS.iter().any(|setting| setting.name() == key) {
+        return "the settings of the node must stand before the first policy".to_owned();
+    }
+    match nearest(key, KEYS.map(str::to_owned)) {
+        Some(known) => format!("did you mean `{known}`?"),
+        None => format!("a policy takes {}", KEYS.join(", ")),
+    }
+}
+
+/// A line of a policy.
+struct Entry<'a> {
+    key: &'a str,
+    value: &'a DeValue<'a>,
+}
+
+impl Entry<'_> {
+    fn read<T>(&self, expected: &str, parse: impl Fn(&str) -> Option<T>) -> Result<T, String> {
+        let Self { key, value } = self;
+        let text = scalar(value).ok_or_else(|| format!("needs {expected} for `{key}`"))?;
+        parse(&text).ok_or_else(|| format!("has `{text}` for `{key}`, not {expected}{}", Lookalike::remark(&text)))
+    }
+
+    fn parse<T: ParseValue>(&self) -> Result<T, String> {
+        self.read(T::EXPECTED, T::parse)
+    }
+
+    fn switch(&self) -> Result<bool, String> {
+        self.read("true or false", |text| text.parse().ok())
+    }
+}
+
+const SECONDS: &str = "a duration of whole seconds with its unit, such as 15s, 10m, 24h or 7d";
+
+fn seconds(text: &str) -> Option<u64> {
+    Duration::parse(text).filter(|time| time.subsec_nanos() == 0).map(|time| time.as_secs())
+}
+
+fn expiry(text: &str) -> Option<Expiry> {
+    match text {
+        "never" => Some(Expiry::Never),
+        _ => seconds(text).filter(|seconds| *seconds > 0).map(Expiry::AfterSeconds),
+    }
+}
+
+fn end(text: &str) -> Option<Option<u32>> {
+    match expiry(text)? {
+        Expiry::Never => Some(None),
+        Expiry::AfterSeconds(after) => after.try_into().ok().filter(|it| *it <= Ending::AFTER_SECONDS_MAX).map(Some),
+    }
+}
+
+fn permission(text: &str) -> Option<EndPermission> {
+    match text {
+        "publish" => Some(EndPermission::Publish),
+        "manage" => Some(EndPermission::Manage),
+        _ => None,
+    }
+}

@@ -1,0 +1,34 @@
+//! The id of a temporary cluster, such as that of `repl dev` or of a test.
+
+use uuid::{Builder, Uuid, Version};
+
+use super::Timestamp;
+
+/// The last 48 bits. The first ones stay random, since the [epoch](super::Epoch) is made of them.
+const TIME_MASK: u64 = (1 << 48) - 1;
+
+/// A UUID of version 8 that ends with the time of its creation. All other clusters have version 4, so whoever sees only the
+/// id, as in the outbox, can tell them apart.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct TemporaryCluster(Uuid);
+
+impl TemporaryCluster {
+    pub(crate) fn new(random: Uuid, now: Timestamp) -> Self {
+        let (high, low) = random.as_u64_pair();
+        let id = Uuid::from_u64_pair(high, low & !TIME_MASK | now.as_millis() & TIME_MASK);
+        Self(Builder::from_custom_bytes(id.into_bytes()).into_uuid())
+    }
+
+    /// `None` for a cluster that is meant to last.
+    pub(crate) fn of(cluster: Uuid) -> Option<Self> {
+        (cluster.get_version() == Some(Version::Custom)).then_some(Self(cluster))
+    }
+
+    pub(crate) fn id(self) -> Uuid {
+        self.0
+    }
+
+    pub(crate) fn created_at(self) -> Timestamp {
+        Timestamp::from_millis(self.0.as_u64_pair().1 & TIME_MASK)
+    }
+}

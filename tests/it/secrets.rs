@@ -1,0 +1,121 @@
+//! Secrets from variables, as people paste them, and in places where they don't belong.
+
+use std::fs;
+
+use serde_json::json;
+
+use crate::ca::TestCa;
+use crate::cli::{repl, run_command};
+use crate::cluster::{Client, Cluster};
+use crate::config::config;
+use crate::webhook::Receiver;
+
+/// In base64, which may look like a path.
+const SECRET: &str = "/Hunter2/c2VjcmV0LW9mLXRoaXJ0eS10d28tYnl0ZXM";
+
+const VARIABLES: [(&str, &str); 6] = [
+    ("REPL_TOKEN_SECRET", SECRET),
+    ("REPL_CLUSTER_SECRET", SECRET),
+    ("REPL_WEBHOOK_SECRET", SECRET),
+    ("REPL_MERCURE_PUBLISHER_KEY", SECRET),
+    ("REPL_MERCURE_SUBSCRIBER_KEY", SECRET),
+    ("REPL_OUTBOX_URL", "postgres://app:Hunter2@127.0.0.1/app"),
+];
+
+/// Runs `repl config` with all of [`VARIABLES`], and then these. It must show no secret.
+#[track_caller]
+fn check(args: &[&str], variables: &[(&str, &str)], code: i32, expected: &str) {
+    let webhook = [("REPL_WEBHOOK_URL", "http://127.0.0.1/"), ("REPL_WEBHOOK_MATCH", "a")];
+    let (ended, text) = config(args, &[&VARIABLES[..], &webhook, variables].concat());
+    assert!(ended == Some(code) && text.contains(expected) && !text.contains("Hunter2"), "{variables:?}: {text}");
+}
+
+#[test]
+fn no_secret_is_shown_wherever_it_is_given() {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    for (variable, secret) in VARIABLES {
+        let (of_file, name) = (format!("{variable}_FILE"), variable[5..].to_lowercase().replace('_', "-"));
+        check(&["show", "--origin"], &[], 0, &format!("{name}-file\t***\t{variable}\n"));
+        check(&["check"], &[(&of_file, secret)], 2, &format!("conflicts with {of_file}"));
+        check(&["check"], &[(variable, ""), (&of_file, secret)], 2, "not the secret itself");
+        check(&["show", "--output", "json", &format!("--{name}-file"), secret], &[], 0, "***");
+        check(&["check", &format!("--{name}-file"), "/nowhere/secret"], &[], 2, "/nowhere/secret");
+        check(&["check", &format!("--{name}={secret}")], &[], 2, variable);
+        fs::write(&file, format!("{name} = '{secret}'")).expect("written");
+        check(&["check", "--config", file.path().to_str().expect("UTF-8")], &[], 2, variable);
+    }
+    let pem = format!("-----BEGIN PRIVATE KEY-----\n{SECRET}\n-----END PRIVATE KEY-----");
+    check(&["check", "--tls-key", &pem], &[], 2, "***");
+    check(&["check"], &[("REPL_TLS_CERT", &pem), ("REPL_TLS_KEY", SECRET)], 2, "not the secret itself");
+}
+
+#[test]
+fn what_is_pasted_with_a_secret_is_dropped_or_named_in_every_variable() {
+    for (variable, secret) in VARIABLES {
+        for (pasted, code, expected) in [
+            (format!("\u{feff} '{secret}'\u{a0}\r\n"), 0, "can start"),
+            (format!("“{secret}”"), 2, "typographic quote"),
+            (format!("{secret}\u{200b}"), 2, "invisible character"),
+            (format!("\"{secret}\","), 2, "with a quote"),
+            (format!("{variable}={secret}"), 2, "name of a variable"),
+            (format!("{secret} # ours"), 2, "comment"),
+            ("${{ secrets.THE_SECRET_OF_THE_BROKER }}".to_owned(), 2, "nothing has expanded"),
+        ] {
+            check(&["check"], &[(variable, &pasted)], code, expected);
+        }
+    }
+}
+
+#[tokio::test]
+async fn quotes_in_the_file_of_a_token_secret_stay_a_part_of_it_with_a_warning() {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    let path = file.path().to_str().expect("UTF-8");
+    fs::write(path, format!("\"{SECRET}\"\n")).expect("written");
+    for flag in ["--token-secret-file", "--cluster-secret-file", "--mercure-publisher-key-file"] {
+        check(&["check", flag, path], &[], 0, "with a quote, which counts as a part of it");
+    }
+    let mut cluster = Cluster::without_nodes(&[]);
+    cluster.add(&["--token-secret-file", path]).await;
+    cluster.nodes[0].wait_for_log("which counts as a part of it").await;
+    for (signer, status) in [(&["--secret-file", path][..], 200), (&[], 401)] {
+        Client::with(None, Some(&token(signer).await)).get(cluster.url(0), "/topics").await.expect(status);
+    }
+}
+
+/// Without a `signer`, it is signed with [`SECRET`].
+async fn token(signer: &[&str]) -> String {
+    let mut create = repl(&["token", "create", "--admin", "--publish", "**"]);
+    create.args(signer).env("REPL_TOKEN_SECRET", SECRET);
+    String::from_utf8(run_command(create).await.stdout).expect("UTF-8").trim().to_owned()
+}
+
+#[tokio::test]
+async fn a_cluster_runs_with_all_its_secrets_and_certificates_in_variables() {
+    let (receiver, ca) = (Receiver::start().await, TestCa::new());
+    let [webhook @ .., _, webhook_secret] = receiver.arguments();
+    let mut cluster = Cluster::without_nodes(&[&webhook[..], &["--auto-create", "--log-level", "debug"]].concat());
+    let files = ca.issue(&cluster.path(""), "node", &["127.0.0.1"]);
+    let [certificate, key, authority, webhook_secret] =
+        [files.certificate, files.key, ca.write_certificate(&cluster.path(""), "ca"), webhook_secret.into()]
+            .map(|path| fs::read_to_string(path).expect("read"));
+    for secret in [SECRET.to_owned(), format!("\"{SECRET}\"\r")] {
+        let node = cluster.prepare_next();
+        for (variable, value) in [
+            ("REPL_TOKEN_SECRET", &secret),
+            ("REPL_CLUSTER_SECRET", &secret),
+            ("REPL_WEBHOOK_SECRET", &webhook_secret),
+            ("REPL_TLS_CERT", &certificate),
+            ("REPL_TLS_KEY", &format!("{key:?}")),
+            ("REPL_PEER_TLS_CERT", &certificate),
+            ("REPL_PEER_TLS_KEY", &key),
+            ("REPL_PEER_TLS_CA", &authority),
+        ] {
+            cluster.nodes[node].set_variable(variable, value);
+        }
+        cluster.nodes[node].start().await;
+    }
+    Client::with(Some(&authority), None).get(cluster.url(1), "/policies").await.expect(401);
+    Client::with(Some(&authority), Some(&token(&[]).await)).publish(cluster.url(1), "orders:1", json!(1)).await;
+    receiver.wait_for(1).await;
+    assert!(cluster.nodes.iter().all(|node| !node.log().contains("Hunter2") && !node.log().contains("PRIVATE KEY")));
+}
