@@ -1,33 +1,25 @@
-import {createClient, createPublisher} from '../../clients/ts/dist/index.js'
-import {setPolicy} from '../../clients/ts/dist/server/index.js'
+import {createClient, createPublisher, createTopic} from '../../clients/ts/dist/index.js'
 
-/**
- * An order's topic is created by the first publish, and keeps the newest version. It is deleted an hour after the last
- * publish, when the order is long delivered.
- */
-const TOPIC_POLICY = {autoCreate: true, retention: {maxMessages: 1}, expireAfterSeconds: 3600}
-
-/** Publishes every version of an order to the order's own topic. */
+/** Publishes the changes of all orders to one topic, in the order of their commits. */
 export class OrderPublisher {
   #client
-  /** One for each open order: it sends the versions one after another. */
-  #publishers = new Map()
+  #publisher
 
   constructor(brokers) {
     this.#client = createClient({url: brokers})
+    this.#publisher = createPublisher(this.#client, 'orders')
   }
 
+  /** Creates the topic, and makes open pages load again: the last server may have left changes unpublished. */
   async prepare(options) {
-    await setPolicy(this.#client, 'orders:*', TOPIC_POLICY, options)
+    await createTopic(this.#client, 'orders', {}, options)
+    await this.#publisher.publish(null)
   }
 
-  /** Resolves when this version is stored, or the publish has failed. */
+  /** Resolves when this change is stored, or the publish has failed. A delivered order leaves the list. */
   publish(order) {
-    const {id, state} = order
-    const publisher = this.#publishers.get(id) ?? createPublisher(this.#client, `orders:${id}`)
-    if (state === 'delivered') this.#publishers.delete(id)
-    else this.#publishers.set(id, publisher)
-    return publisher.publish(order).catch(({message}) => console.error(`can't publish order ${id}: ${message}`))
+    const options = order.state === 'delivered' ? {type: 'deleted'} : {}
+    return this.#publisher.publish(order, options).catch(({message}) => console.error(`can't publish order ${order.id}: ${message}`))
   }
 
   close() {

@@ -80,7 +80,7 @@ test('the dashboard shows what the database has, whatever happens meanwhile', {s
   const shop = await Shop.start(t)
   await shop.simulateChanges(60)
   const page = await browse(t, 'about:blank', {viewport: {width: 920, height: 560}})
-  // The database changes after the page has got the cursor, and again before it receives the snapshot.
+  // The database changes before it is read, and again before the page receives the snapshot.
   await page.route('**/orders', async (route) => {
     await shop.simulateChanges(20)
     const response = await route.fetch()
@@ -91,9 +91,6 @@ test('the dashboard shows what the database has, whatever happens meanwhile', {s
   await shop.waitUntilShown(page)
   await saveScreenshot(page, 'dashboard')
 
-  // An old version that arrives late changes nothing. The next order proves that it has arrived.
-  const [order] = shop.database.orders()
-  await shop.publisher.publish({...order, version: order.version - 1, customer: 'late'})
   shop.database.buy('<b>Bobby</b> & Söhne', 'Teapot', 34)
   await shop.waitUntilShown(page)
 
@@ -107,12 +104,15 @@ test('the dashboard shows what the database has, whatever happens meanwhile', {s
   await shop.waitUntilShown(page)
 })
 
-test('the dashboard says when it is offline, and catches up', {skip}, async (t) => {
+test('the dashboard says when it is offline, loads without a broker, and catches up', {skip}, async (t) => {
   const shop = await Shop.start(t)
   const page = await browse(t, shop.url)
   await nodeOf(page)
   for (const node of shop.nodes) await node.kill()
   await page.locator('#connection[data-state=offline]').waitFor()
+  shop.database.buy('Ada', 'Teapot', 34)
+  await page.reload()
+  await shop.waitUntilShown(page)
   const published = shop.simulateChanges(20)
   await Promise.all(shop.nodes.map((node) => node.run()))
   await published

@@ -8,10 +8,11 @@ import {join} from 'node:path'
 import test from 'node:test'
 import {fileURLToPath} from 'node:url'
 
+import {createClient, watchRows} from '../../clients/ts/dist/index.js'
 import {leaderOf, REPL_BINARY, startCluster} from '../browser/support/broker.js'
 import {Document} from '../browser/support/document.js'
 import {openPage, skip as noBrowser} from '../browser/support/page.js'
-import {until} from '../browser/support/until.js'
+import {until, untilEqual} from '../browser/support/until.js'
 import {Postgres} from './support/postgres.js'
 import {TIMEOUT_MS as timeout, Workspace} from './support/workspace.js'
 
@@ -43,24 +44,44 @@ test('the commands for the outbox do what its page says', {skip: NO_POSTGRES, ti
   const {start, publish, trigger, policy, refused, takeOver} = {
     ...guide.codeBlocks('Set it up', 'sh', 'start'),
     ...guide.codeBlocks('Set it up', 'sql', 'publish'),
-    ...guide.codeBlocks('Order', 'sql', 'trigger'),
-    ...guide.codeBlocks('Order', 'sh', 'policy'),
+    ...guide.codeBlocks('A live list', 'sql', 'trigger'),
+    ...guide.codeBlocks('A live list', 'sh', 'policy'),
     ...guide.codeBlocks('Refused rows', 'sql', 'refused'),
     ...guide.codeBlocks('Failures', 'sql', 'takeOver'),
   }
   assert.deepEqual(guide.unusedBlocks(), [])
   const workspace = await Workspace.create(t)
   const psql = (sql) => `psql --set ON_ERROR_STOP=1 <<'END'\n${sql}\nEND\n`
-  await workspace.createDatabase(t, psql('create table orders (id int, state text)'))
+  const postgres = await workspace.createDatabase(t, psql('create table orders (id int, state text)'))
   await workspace.startBroker(`DATABASE_URL="postgresql://postgres@/postgres?host=$PGHOST&port=$PGPORT"\n${start}`)
   await workspace.runInTerminal(`${policy.trim()} --server ${workspace.brokerUrl}`).waitForSuccess()
-  const statements = [publish, trigger, "insert into orders values (42, 'sent');", refused].join('')
-  await workspace.runInTerminal(psql(statements)).waitForSuccess()
+  const run = (sql) => workspace.runInTerminal(psql(sql)).waitForSuccess()
+  await run(publish + trigger + refused)
   const reader = workspace.runInTerminal(`repl sub orders:42 --from earliest --output json --server ${workspace.brokerUrl}`)
-  await reader.waitForOutput('"sent"}')
-  assert.deepEqual(reader.output.match(/(?<="value":)\{.*?\}/g), ['{"state":"paid"}', '{"id":42,"state":"sent"}'])
-  await workspace.runInTerminal(psql(takeOver.replace('THE NEW ID', 'aaaaaaaa-bbbb-4ccc-9ddd-eeeeeeeeeeee'))).waitForSuccess()
+  await reader.waitForOutput('"value":{"state":"paid"}')
+  await checkLiveList(t, workspace.brokerUrl, postgres)
+  await run(takeOver.replace('THE NEW ID', 'aaaaaaaa-bbbb-4ccc-9ddd-eeeeeeeeeeee'))
 })
+
+/** Checks that a list equals the table `orders` after each kind of statement. */
+async function checkLiveList(t, url, postgres) {
+  const load = async () => JSON.parse(await postgres.query("select coalesce(json_agg(orders), '[]') from orders"))
+  let shown
+  const list = watchRows(createClient({url}), 'orders', {load, onChange: (rows) => (shown = rows)})
+  t.after(list.unsubscribe)
+  for (const statement of [
+    "insert into orders select id, 'paid' from generate_series(1, 3000) id",
+    "update orders set state = 'sent' where id < 5",
+    'delete from orders where id > 10',
+    'update orders set id = 99 where id = 1',
+    "update orders set state = repeat('ü', 100000) where id = 2",
+    'begin; delete from orders; rollback; delete from orders where id = 2',
+    'truncate orders',
+  ]) {
+    await postgres.query(statement)
+    await untilEqual(statement, () => shown, new Map((await load()).map((row) => [row.id, row])))
+  }
+}
 
 test("pgbench's commits reach a page once and in order, while leaders and the database are killed", {skip: noBrowser || NO_PACKAGES || NO_POSTGRES}, async (t) => {
   const {postgres, flags} = await startDatabase(t)

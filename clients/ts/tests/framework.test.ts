@@ -18,11 +18,11 @@ const env = {...process.env, NODE_ENV: 'development'}
 const missing = process.env['NO_FRAMEWORK']
 let site = ''
 
-/** Opens a page, and collects what it logs, apart from the broker's refusals. */
+/** Opens a page, and collects what it logs, apart from the browser's lines about refused requests. */
 async function open(path: string, token = (): string => ''): Promise<{page: Page; html: string; logged: string[]}> {
   const page = await (await Chromium.start({})).open()
   const logged: string[] = []
-  const log = (text: string): unknown => /Failed to load resource|forbidden/.test(text) || logged.push(text)
+  const log = (text: string): unknown => /Failed to load resource/.test(text) || logged.push(text)
   page.on('console', (message) => ['warning', 'error'].includes(message.type()) && log(message.text()))
   page.on('pageerror', ({message}) => log(message))
   await page.exposeFunction('fetchToken', token)

@@ -9,7 +9,7 @@ import {describe, expect, onTestFinished, test} from 'vitest'
 
 import {createClient} from '../src/index.js'
 import {Chromium, noBrowser} from './support/chromium.js'
-import {startNode} from './support/cluster.js'
+import {startNode, until} from './support/cluster.js'
 
 const root = new URL('..', import.meta.url).pathname
 const {name} = JSON.parse(readFileSync(`${root}/package.json`, 'utf8')) as {name: string}
@@ -18,6 +18,8 @@ const {name} = JSON.parse(readFileSync(`${root}/package.json`, 'utf8')) as {name
 const CORE_BYTES_MAX = 12_000
 const SHARED_BYTES_MAX = 2_600
 const REACT_BYTES_MAX = 1_749
+/** With `useRows` and `useSubscription`, which only their users download. */
+const ALL_HOOKS_BYTES_MAX = 2_600
 
 /** The code examples of the README. */
 const snippets = [...readFileSync(`${root}/README.md`, 'utf8').matchAll(/```(tsx?)\n([^]*?)```/g)].map(
@@ -45,11 +47,14 @@ describe('the package', () => {
     const all = await size(`export * from './dist/index.js'`)
     const both = `export {createClient} from './dist/index.js'; export`
     const shared = (await size(`${both} {createSharedClient} from './dist/shared/index.js'`)) - core
-    const react = (await size(`${both} * from './dist/react/index.js'`)) - core
-    await annotate(JSON.stringify({core, all, shared, react}))
+    const hooks = 'ReplProvider, useClient, useConnection, useNow, usePresence, useTopic, useTopics'
+    const react = (await size(`${both} {${hooks}} from './dist/react/index.js'`)) - core
+    const allHooks = (await size(`${both} * from './dist/react/index.js'`)) - core
+    await annotate(JSON.stringify({core, all, shared, react, allHooks}))
     expect(core).toBeLessThanOrEqual(CORE_BYTES_MAX)
     expect(shared).toBeLessThanOrEqual(SHARED_BYTES_MAX)
     expect(react).toBeLessThanOrEqual(REACT_BYTES_MAX)
+    expect(allHooks).toBeLessThanOrEqual(ALL_HOOKS_BYTES_MAX)
   })
 
   test('installs and works in a fresh project, and has correct types', async () => {
@@ -171,7 +176,18 @@ describe('the README', () => {
     await orders.getByText('Order 7 is paid.').waitFor()
     const client = createClient({url})
     onTestFinished(() => client.close())
-    await client.publish('orders:7', {id: '7', version: 2, state: 'sent'})
-    await orders.getByText('Order 7 is sent.').waitFor()
+    // The list may show its rows before it has subscribed, and the example's database never changes.
+    await until('the change', async () => {
+      await client.publish('orders', {id: 7, state: 'sent'})
+      return orders.getByText('Order 7 is sent.').isVisible()
+    })
+
+    const [ada, bob] = [await chromium.open('/2#Ada'), await chromium.open('/2#Bob')]
+    await until('the typing indicator', async () => {
+      await ada.getByLabel('Message').press('a')
+      return bob.getByText('Ada is typing.').isVisible()
+    })
+    expect(await ada.textContent('p')).toBe(' ')
+    await bob.getByText('Ada is typing.').waitFor({state: 'detached'})
   })
 })

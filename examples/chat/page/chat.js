@@ -229,7 +229,7 @@ export async function startChat(me, brokers) {
 
   // Set up completely before the first `await`, so that everything visible already works.
   open(location.hash ? decodeURIComponent(location.hash.slice(1)) : `${ROOM}lobby`)
-  for await (const {name} of listTopics(client, {prefix: ROOM})) rooms.add(name)
+  for await (const {name} of listTopics(client, {prefix: ROOM, patienceMs: Infinity})) rooms.add(name)
   renderSidebar()
   addPeople((await callApi('GET', '/people')).people)
 }

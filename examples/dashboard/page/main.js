@@ -1,15 +1,18 @@
-import {createClient, getCursor} from '/client/index.js'
+import {createClient, watchRows} from '/client/index.js'
 
 const connection = document.getElementById('connection')
 const template = document.querySelector('template').content.firstElementChild
 const euros = new Intl.NumberFormat('en', {style: 'currency', currency: 'EUR'})
 
-/** Shows an order in the list of its state, unless a newer version is there. Delivered orders have no list. */
-function show(order) {
-  const shown = document.getElementById(`order-${order.id}`)
-  if (shown && order.version <= shown.dataset.version) return
-  shown?.remove()
-  document.getElementById(order.state)?.prepend(card(order))
+/** Shows each order in the list of its state. The cards of unchanged orders stay where they are. */
+function show(orders) {
+  for (const shown of document.querySelectorAll('li')) {
+    const {id, version} = shown.dataset
+    if (orders.get(Number(id))?.version !== Number(version)) shown.remove()
+  }
+  for (const order of orders.values()) {
+    if (!document.querySelector(`[data-id="${order.id}"]`)) document.getElementById(order.state).prepend(card(order))
+  }
   for (const section of document.querySelectorAll('section')) {
     section.querySelector('.total').textContent = section.querySelector('ol').childElementCount
   }
@@ -17,7 +20,7 @@ function show(order) {
 
 function card({id, version, customer, item, price}) {
   const element = template.cloneNode(true)
-  element.id = `order-${id}`
+  element.dataset.id = id
   element.dataset.version = version
   const texts = {item, price: euros.format(price), customer, number: `#${id}`}
   for (const [name, text] of Object.entries(texts)) element.querySelector(`.${name}`).textContent = text
@@ -37,16 +40,4 @@ async function getJson(path) {
 
 const client = createClient({url: await getJson('/brokers')})
 client.onState(showConnection)
-
-// First the cursor, then the database: what changes in between arrives with the stream.
-// `patienceMs` is how long to retry.
-const after = await getCursor(client, {patienceMs: Infinity})
-for (const order of await getJson('/orders')) show(order)
-client.subscribe({match: 'orders:*'}, ({value}) => show(value), {
-  from: {after},
-  onGap({reason}) {
-    // After missed messages an order's latest version still arrives, unless its topic has expired (`recreated`)
-    // or the cluster is new (`epoch`).
-    if (reason === 'recreated' || reason === 'epoch') location.reload()
-  },
-})
+watchRows(client, 'orders', {load: () => getJson('/orders'), onChange: show})

@@ -96,6 +96,7 @@ export class Workspace {
   async createDatabase(t, commands) {
     this.#postgres = await Postgres.start(t)
     await this.runInTerminal(commands).waitForSuccess()
+    return this.#postgres
   }
 
   /** @param {string} commands The last one runs the broker. */

@@ -21,6 +21,7 @@ import type {
   NamesOf,
   PatternOf,
   RefusedError,
+  RowSource,
   SubscribeOptions,
   TopicMap,
   TopicOf,
@@ -29,7 +30,9 @@ import type {
 } from '../index.js'
 import {createMessageStore} from './message-store.js'
 import {createPresenceStore} from './presence-store.js'
-import {createRecentList, createLatestPerTopicList} from './message-list.js'
+import {createForwardingList, createRecentList, createLatestPerTopicList} from './message-list.js'
+import {createRowStore} from './row-store.js'
+import {useLatest} from './use-latest.js'
 import {useStartKey} from './use-start-key.js'
 import {useStore} from './use-store.js'
 
@@ -142,8 +145,8 @@ export interface TopicsOptions<Value = unknown> extends Pick<
 /** Options of {@link useTopics} that starts with values from elsewhere. */
 export interface InitialOptions<Value = unknown> extends TopicsOptions<Value> {
   /**
-   * Values for topics that have no message yet: rows of your database, read *after* the cursor in `from`. Only read
-   * at the start.
+   * Values for topics that have no message yet, read *after* the cursor in `from`. Only read at the start. A value
+   * disappears when its topic expires, so show rows of a database with {@link useRows}.
    */
   readonly initial: Iterable<{readonly topic: string; readonly value: Value}>
 }
@@ -206,6 +209,62 @@ export function useTopics(
       },
     }
   }, [view])
+}
+
+/** What {@link useSubscription} returns. */
+export type SubscriptionView = Pick<TopicView<never, never>, 'isReady' | 'gap' | 'error'>
+
+/**
+ * Calls `onMessage` for each message, from now on unless `from` says otherwise: for events that aren't state. A message
+ * causes no render. The callback may be new in each render.
+ */
+export function useSubscription<
+  Map extends TopicMap = TopicMap,
+  Key extends TopicOf<Map> | PatternOf<Map> = TopicOf<Map> | PatternOf<Map>,
+>(
+  topics: TopicSelection<Key, Key>,
+  onMessage: (message: MessageOf<Map, NamesOf<Key>>) => void,
+  options: Omit<TopicOptions, 'keep'> = {},
+): SubscriptionView {
+  const client = useClient()
+  const callback = useLatest(onMessage)
+  const from = options.from ?? 'now'
+  const [view, store] = useStore(client, JSON.stringify(topics), useStartKey(from), () => {
+    const list = createForwardingList((message) => callback.current(message as MessageOf<Map, NamesOf<Key>>))
+    return createMessageStore(client, topics, from, list, false)
+  })
+  useEffect(() => store.setOptions(options))
+  return view
+}
+
+/** Options of {@link useRows}. */
+export interface RowsOptions<Row> extends RowSource<Row> {
+  /** The rows to show on a server, and until the first load has finished. */
+  readonly initial?: readonly Row[] | undefined
+}
+
+/** What {@link useRows} returns. */
+export interface RowsView<Row> {
+  /** In the order of the last load, followed by the new ones. */
+  readonly rows: readonly Row[]
+  /** Whether the first load has finished. */
+  readonly isReady: boolean
+  /** What the last load threw. The rows may be outdated until a retry succeeds. */
+  readonly loadError: unknown
+  /** Why the broker refused the subscription. There are no rows then; `refreshToken` tries again. */
+  readonly error: RefusedError | undefined
+}
+
+const NO_ROWS: readonly never[] = []
+
+/** A list that stays equal to rows of your database, as with `watchRows`. Starts again when the topic changes. */
+export function useRows<Row>(topic: string, {load, key, initial = NO_ROWS}: RowsOptions<Row>): RowsView<Row> {
+  const client = useClient()
+  const latestLoad = useLatest(load)
+  const [{rows, loadError, error}] = useStore(client, topic, '', () =>
+    createRowStore(client, topic, {load: (signal) => latestLoad.current(signal), key}),
+  )
+  return {rows: error ? NO_ROWS : (rows ?? initial), isReady: !!rows, loadError, error}
 }
 
 /** What {@link usePresence} returns. */

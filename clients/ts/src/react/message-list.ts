@@ -16,6 +16,12 @@ export interface MessageList {
   list(): readonly Row[]
 }
 
+/** Hands each message on, and stays empty. */
+export function createForwardingList(add: (message: Message) => void): MessageList {
+  const empty: readonly Row[] = []
+  return {add, delete() {}, list: () => empty}
+}
+
 /** The last `keep` messages, oldest first. */
 export function createRecentList(keep: number): MessageList {
   const messages: Message[] = []

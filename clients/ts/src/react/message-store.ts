@@ -76,9 +76,9 @@ export function createMessageStore(
         },
         onError(error) {
           if (error instanceof RefusedError) refused = {...first, messages: [], error}
+          else if (!options.onError) report(error)
           listeners.changed()
-          const {onError = report} = options
-          onError(error)
+          options.onError?.(error)
         },
       },
     )
@@ -99,7 +99,8 @@ export function createMessageStore(
     subscribe: listeners.subscribe,
     snapshot() {
       if (isStale && (view.isReady || !waitsForReady)) {
-        view = {...view, messages: shown.list()}
+        const messages = shown.list()
+        if (messages !== view.messages) view = {...view, messages}
         isStale = false
       }
       return refused ?? view

@@ -1,5 +1,4 @@
 import type {Client, Member, RefusedError, ReplError} from '../index.js'
-import {report} from '../subscriber.js'
 import {createListeners} from './listeners.js'
 import type {Store} from './use-store.js'
 
@@ -25,7 +24,6 @@ export function createPresenceStore(client: Client, topic: string): Store<Presen
   const onError = (error: ReplError): void => {
     view = {...EMPTY, error: error as RefusedError}
     listeners.changed()
-    report(error)
   }
   const listeners = createListeners(() => client.presence(topic, {onChange: show, onError}))
   return {

@@ -1,0 +1,135 @@
+import type {Client} from './client.js'
+import {InvalidValueError, type ReplError} from './error.js'
+import {internals} from './internals.js'
+import type {Message} from './message.js'
+import {abortable, sleep} from './signal.js'
+import {report, runCallback} from './subscriber.js'
+
+/** How long the first load waits for the subscription. A load that begins without it has to be repeated. */
+const BROKER_WAIT_MS = 200
+
+/** A load that takes longer has failed. */
+const LOAD_MS_MAX = 60_000
+
+/** What identifies a row in its list. */
+export type RowKey = string | number
+
+/** Where the rows of a list come from. */
+export interface RowSource<Row> {
+  /**
+   * Reads all rows from your database, without a cache or a replica that lags. It is called at the start, and whenever
+   * changes may have been missed. If it fails, it is retried.
+   */
+  readonly load: (signal: AbortSignal) => Iterable<Row> | PromiseLike<Iterable<Row>>
+  /** Default: the row's `id`. */
+  readonly key?: ((row: Row) => RowKey) | undefined
+}
+
+/** Options of {@link watchRows}. */
+export interface WatchRowsOptions<Row> extends RowSource<Row> {
+  /** Called after each load and change, with the loaded rows and then the new ones. Later changes alter this map. */
+  readonly onChange: (rows: ReadonlyMap<RowKey, Row>) => void
+  /** A load has failed, and will be retried. Default: a console warning. */
+  readonly onLoadError?: (error: unknown) => void
+  /** The broker refused the subscription, which has ended. Default: it is reported as uncaught. */
+  readonly onError?: (error: ReplError) => void
+}
+
+/**
+ * Keeps a list equal to rows of your database. The topic carries the changes of each row in the order of their commits:
+ * the whole row, with the type `deleted` if it has left the list. The value `null` makes the list load again.
+ *
+ * It subscribes first and loads then, so each change is in the load, or arrives as a message, or both.
+ */
+export function watchRows<Row>(
+  client: Pick<Client, keyof Client>,
+  topic: string,
+  {load, key = idOf, onChange, onLoadError = warn, onError = report}: WatchRowsOptions<Row>,
+): {unsubscribe(): void} {
+  const [context] = internals.get(client.onState) ?? []
+  if (!context) throw new TypeError('watchRows needs a client of createClient or createSharedClient')
+  const {clock, backoffMs, states} = context
+  const watch = new AbortController()
+  const {signal} = watch
+  let rows: Map<RowKey, Row> | undefined
+  /** The current load, and each row's last change since it began. */
+  let loading: {abort: AbortController; changes: Map<RowKey, Message>} | undefined
+  /** Whether changes may have been missed since the last load began. */
+  let isStale = false
+
+  const apply = (list: Map<RowKey, Row>, changes: Iterable<Message>): void => {
+    for (const {type, value} of changes as Iterable<Message<Row>>) {
+      if (type === 'deleted') list.delete(key(value))
+      else list.set(key(value), value)
+    }
+    if (!signal.aborted) runCallback(() => onChange(list))
+  }
+
+  const receive = (message: Message): void => {
+    if (message.value === null) return reload()
+    loading?.changes.set(key(message.value as Row), message)
+    if (rows) apply(rows, [message])
+  }
+
+  const loadOnce = async (): Promise<void> => {
+    loading = {abort: new AbortController(), changes: new Map()}
+    const {abort, changes} = loading
+    const result = abortable(abort.signal, Promise.resolve(load(abort.signal)))
+    const cancelTimeout = clock.after(LOAD_MS_MAX, () => abort.abort(new Error(`no rows within ${LOAD_MS_MAX} ms`)))
+    const loaded = await result.finally(cancelTimeout)
+    rows = new Map([...loaded].map((row) => [key(row), row]))
+    apply(rows, changes.values())
+  }
+
+  const loadWhileStale = async (): Promise<void> => {
+    for (let failures = 0; isStale && !signal.aborted && states.state.kind !== 'closed';) {
+      isStale = false
+      try {
+        await loadOnce()
+        failures = 0
+      } catch (error) {
+        isStale = true
+        failures++
+        if (!signal.aborted) runCallback(() => onLoadError(error))
+      }
+      if (isStale) await sleep(clock, backoffMs(failures), signal).catch(() => {})
+    }
+    loading = undefined
+  }
+
+  const reload = (): void => {
+    cancelWait()
+    isStale = true
+    if (!loading) void loadWhileStale()
+  }
+
+  const unsubscribe = (): void => {
+    cancelWait()
+    watch.abort()
+    loading?.abort.abort()
+  }
+
+  // An expired topic says nothing about the rows. If it had changes that were not read, there is a gap.
+  const subscription = client.subscribe(topic, receive, {
+    signal,
+    onGap: reload,
+    onError(error) {
+      if (error instanceof InvalidValueError) return reload()
+      unsubscribe()
+      onError(error)
+    },
+  })
+  const cancelWait = clock.after(BROKER_WAIT_MS, reload)
+  subscription.ready.then(reload, unsubscribe)
+  return {unsubscribe}
+}
+
+function idOf(row: unknown): RowKey {
+  const {id} = row as {id?: RowKey}
+  if (id === undefined) throw new TypeError('a row has no `id`: pass `key`')
+  return id
+}
+
+function warn(error: unknown): void {
+  console.warn("repl: can't load the rows, still trying", error)
+}
