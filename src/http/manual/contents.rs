@@ -68,6 +68,7 @@ pub(super) static CHAPTERS: &[Chapter] = &[
         title: "Frameworks",
         pages: &[
             page!("react", "React", "docs/frameworks/react.md"),
+            page!("nextjs", "Next.js", "docs/frameworks/nextjs.md"),
             page!("vue", "Vue", "docs/frameworks/vue.md"),
             page!("svelte", "Svelte", "docs/frameworks/svelte.md"),
             page!("django", "Django", "docs/frameworks/django.md"),

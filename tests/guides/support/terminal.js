@@ -48,6 +48,12 @@ export class Terminal {
     if ((await this.#exitCode) !== 0) throw new Error(`a command failed:\n${this.output}`)
   }
 
+  /** Presses Ctrl-C. Unlike `close`, this lets `repl dev` stop its nodes, which are in other process groups. */
+  async interrupt() {
+    if (!this.#isClosed) process.kill(-this.#process.pid, 'SIGINT')
+    await this.#exitCode
+  }
+
   async close() {
     this.#process.stdin.destroy()
     await this.#exitCode
