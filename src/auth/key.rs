@@ -29,7 +29,9 @@ pub enum KeyError {
     #[error("this is a private key, but nodes need the public one: `openssl pkey -in private.pem -pubout`")]
     Private,
     /// A public key as a secret would let everybody sign tokens.
-    #[error("this is a key or a document, not a secret: use --token-key-file for keys")]
+    #[error(
+        "this is a key or a document, not a secret, which has no spaces or line breaks: use --token-key-file for keys"
+    )]
     NotSecret,
     #[error(
         "the secret has {len_bytes} bytes, but needs at least {SECRET_BYTES_MIN}: create one with `openssl rand -hex 32`"

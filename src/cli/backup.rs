@@ -49,7 +49,7 @@ pub(super) fn command() -> Command {
 
 pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<CommandOutput> {
     let (name, matches) = matches.subcommand().context("a command is required")?;
-    let config = Config::load(command::flags(matches), environment)?;
+    let config = Config::load_for_command(command::flags(matches), environment)?;
     let file: &PathBuf = matches.get_one("file").context("a file is required")?;
     let admin = || Admin::new(config.admin_socket_path());
     // `entry` is the last applied Raft index.

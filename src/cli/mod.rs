@@ -109,11 +109,16 @@ fn run_with(arguments: Vec<OsString>, environment: EnvVars) -> ExitCode {
     }
 }
 
-/// A usage error quotes the argument, which may be a URL with a password.
+/// A usage error quotes the argument, which may be a private key, or a URL with a password.
 fn without_secrets(mut error: clap::Error) -> clap::Error {
     for kind in [ContextKind::InvalidArg, ContextKind::InvalidSubcommand, ContextKind::InvalidValue] {
-        if let Some(ContextValue::String(text)) = error.get(kind) {
-            error.insert(kind, ContextValue::String(crate::config::redacted(text)));
+        if let Some(ContextValue::String(text)) = error.get(kind)
+            && let shown = crate::config::redacted(text)
+            && shown != *text
+        {
+            error.insert(kind, ContextValue::String(shown));
+            // A tip would quote it again.
+            error.remove(ContextKind::Suggested);
         }
     }
     error

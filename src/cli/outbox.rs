@@ -31,7 +31,7 @@ pub(super) fn command() -> Command {
 
 pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<CommandOutput> {
     let (_, matches) = matches.subcommand().context("a command is required")?;
-    let config = Config::load(command::flags(matches), environment)?;
+    let config = Config::load_for_command(command::flags(matches), environment)?;
     let role = |name| matches.get_one::<String>(name).map(String::as_str);
     let roles = outbox::Roles { broker: role("role"), application: role("app-role") };
     Ok(outbox::schema(&config.outbox_table, config.message_bytes_max.bytes(), roles).into())

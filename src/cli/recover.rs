@@ -26,7 +26,7 @@ pub(super) fn command() -> Command {
 }
 
 pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<CommandOutput> {
-    let config = Config::load(command::flags(matches), environment)?;
+    let config = Config::load_for_command(command::flags(matches), environment)?;
     let start = start_command(matches, &config);
     // `founded`: whether a new cluster was created.
     let (document, text) = match server::force_new_cluster(&config.data_dir)? {

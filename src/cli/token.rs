@@ -139,7 +139,7 @@ fn signing_key(matches: &ArgMatches, environment: &EnvVars) -> anyhow::Result<Si
 }
 
 fn verify(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<CommandOutput> {
-    let config = Config::load(command::flags(matches), environment)?;
+    let config = Config::load_for_command(command::flags(matches), environment)?;
     let mut token = matches.get_one::<String>("token").cloned().unwrap_or_default();
     if token.is_empty() {
         token = read_token()?;

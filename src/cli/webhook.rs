@@ -27,7 +27,7 @@ pub(super) fn command() -> Command {
 
 pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<CommandOutput> {
     let (name, matches) = matches.subcommand().context("a command is required")?;
-    let admin = Admin::new(Config::load(command::flags(matches), environment)?.admin_socket_path())?;
+    let admin = Admin::new(Config::load_for_command(command::flags(matches), environment)?.admin_socket_path())?;
     let response = admin.get("/webhook")?;
     let status: WebhookBody = response.read()?;
     ensure!(status.on, "node {}, the leader, has no webhook (--webhook-url)", status.node);

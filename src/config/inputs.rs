@@ -1,6 +1,7 @@
 //! Settings that name a file with a secret, a key or a certificate, and the variables that can hold its content instead.
 
-use std::path::{Path, PathBuf};
+use std::collections::BTreeSet;
+use std::path::PathBuf;
 
 use super::value::{InvalidText, Value};
 use super::{Config, ConfigError, Kind, Setting};
@@ -66,14 +67,14 @@ pub(super) fn is_pem(text: &str) -> bool {
 impl Config {
     /// Warns of debris in the files whose bytes are the secret. They keep their meaning, since signers and other nodes may
     /// use the same bytes. Does blocking I/O.
-    pub(super) fn secret_warnings(&self) -> Vec<String> {
+    pub(super) fn secret_warnings(&self) -> BTreeSet<String> {
         let keys = [&self.token_secret_file, &self.mercure_publisher_key_file, &self.mercure_subscriber_key_file];
         let secrets = keys.into_iter().flatten().chain(&self.cluster_secret_file);
         // A pipe can be read only once.
-        let files = secrets.filter(|secret| secret.path().is_some_and(Path::is_file));
-        let mut warnings: Vec<_> = files.filter_map(|file| secret_warning(file, &file.read().ok()?)).collect();
-        warnings.dedup();
-        warnings
+        let read = |file: &Input| file.path().filter(|path| path.is_file()).and_then(|_| file.read_to_string().ok());
+        let of_secret = |file| secret_warning(file, read(file)?.as_bytes());
+        let of_url = |file| secret_warning(file, text::without_outer_quotes(&read(file)?).as_bytes());
+        secrets.filter_map(of_secret).chain(self.outbox_url_file.as_ref().and_then(of_url)).collect()
     }
 }
 

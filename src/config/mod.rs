@@ -70,6 +70,24 @@ impl Config {
         flags: impl IntoIterator<Item = (&'static Setting, Vec<String>)>,
         environment: impl IntoIterator<Item = (OsString, OsString)>,
     ) -> Result<Self, Vec<ConfigError>> {
+        let config = Self::load_values(flags, environment)?;
+        check::check(&config).map_err(|error| vec![error])?;
+        Ok(config)
+    }
+
+    /// Like [`Self::load`], for a command that starts no node. The settings need not be complete: an operator's shell has the
+    /// node's file, but not the variables with its secrets.
+    pub(crate) fn load_for_command(
+        flags: impl IntoIterator<Item = (&'static Setting, Vec<String>)>,
+        environment: impl IntoIterator<Item = (OsString, OsString)>,
+    ) -> Result<Self, ConfigError> {
+        Self::load_values(flags, environment).map_err(|mut errors| errors.swap_remove(0))
+    }
+
+    fn load_values(
+        flags: impl IntoIterator<Item = (&'static Setting, Vec<String>)>,
+        environment: impl IntoIterator<Item = (OsString, OsString)>,
+    ) -> Result<Self, Vec<ConfigError>> {
         let mut errors = Vec::new();
         let mut sources = Sources::default();
         for (setting, raw_values) in flags {
@@ -95,9 +113,7 @@ impl Config {
         if sources.read(Setting::of("temporary")).unwrap_or(false) {
             sources.ignore_in_file(Setting::places_node);
         }
-        let config = Self::read(sources, &mut errors).filter(|_| errors.is_empty()).ok_or(errors)?;
-        check::check(&config).map_err(|error| vec![error])?;
-        Ok(config)
+        Self::read(sources, &mut errors).filter(|_| errors.is_empty()).ok_or(errors)
     }
 }
 

@@ -69,7 +69,9 @@ impl Sources {
 
     /// Like [`Self::values`], without secrets.
     pub(crate) fn shown(&self, setting: &Setting) -> Vec<String> {
-        self.values(setting).iter().map(|value| redaction::valid(setting, value)).collect()
+        let shown: Vec<_> = self.values(setting).iter().map(|value| redaction::valid(setting, value)).collect();
+        // The other items may be pieces of a secret with commas.
+        if shown.iter().any(|value| value == HIDDEN) { vec![HIDDEN.to_owned()] } else { shown }
     }
 
     /// The setting as it was written, for messages.

@@ -289,7 +289,7 @@ impl Finding {
 
     pub(crate) fn outbox_failing(node: NodeId, cause: String) -> Self {
         let text = format!("Node {node} can't publish the rows of the outbox, so they wait.");
-        let advice = "Check the database, and `--outbox-url-file`. The node keeps trying.";
+        let advice = "Check the database, and `--outbox-url-file` or `REPL_OUTBOX_URL`. The node keeps trying.";
         Self { cause: Some(cause), ..Self::new(FindingCode::OutboxFailing, Some(node), text, advice) }
     }
 

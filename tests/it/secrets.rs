@@ -13,13 +13,15 @@ use crate::webhook::Receiver;
 /// In base64, which may look like a path.
 const SECRET: &str = "/Hunter2/c2VjcmV0LW9mLXRoaXJ0eS10d28tYnl0ZXM";
 
+const URL: &str = "postgres://app:Hunter2@127.0.0.1/app";
+
 const VARIABLES: [(&str, &str); 6] = [
     ("REPL_TOKEN_SECRET", SECRET),
     ("REPL_CLUSTER_SECRET", SECRET),
     ("REPL_WEBHOOK_SECRET", SECRET),
     ("REPL_MERCURE_PUBLISHER_KEY", SECRET),
     ("REPL_MERCURE_SUBSCRIBER_KEY", SECRET),
-    ("REPL_OUTBOX_URL", "postgres://app:Hunter2@127.0.0.1/app"),
+    ("REPL_OUTBOX_URL", URL),
 ];
 
 /// Runs `repl config` with all of [`VARIABLES`], and then these. It must show no secret.
@@ -44,6 +46,7 @@ fn no_secret_is_shown_wherever_it_is_given() {
         fs::write(&file, format!("{name} = '{secret}'")).expect("written");
         check(&["check", "--config", file.path().to_str().expect("UTF-8")], &[], 2, variable);
     }
+    check(&["show", "--token-secret-file", "Hunter2,and,more"], &[], 0, "token-secret-file\t***\n");
     let pem = format!("-----BEGIN PRIVATE KEY-----\n{SECRET}\n-----END PRIVATE KEY-----");
     check(&["check", "--tls-key", &pem], &[], 2, "***");
     check(&["check"], &[("REPL_TLS_CERT", &pem), ("REPL_TLS_KEY", SECRET)], 2, "not the secret itself");
@@ -63,6 +66,30 @@ fn what_is_pasted_with_a_secret_is_dropped_or_named_in_every_variable() {
         ] {
             check(&["check"], &[(variable, &pasted)], code, expected);
         }
+    }
+}
+
+#[test]
+fn an_invisible_character_in_the_file_of_the_outbox_or_the_webhook_is_named() {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    for (flag, secret, code) in [("--outbox-url-file", URL, 0), ("--webhook-secret-file", SECRET, 2)] {
+        fs::write(&file, format!("{secret}\u{200b}")).expect("written");
+        check(&["check", flag, file.path().to_str().expect("UTF-8")], &[], code, "invisible character");
+    }
+}
+
+#[tokio::test]
+async fn an_operator_needs_the_file_of_a_node_but_not_its_secrets() {
+    let (receiver, mut cluster) = (Receiver::start().await, Cluster::without_nodes(&[]));
+    let [file, backup] = ["repl.toml", "backup"].map(|name| cluster.path(name).display().to_string());
+    let [_, url, ..] = receiver.arguments();
+    fs::write(&file, format!("webhook-url = '{url}'\nwebhook-match = 'a'")).expect("written");
+    cluster.prepare(&["--config", &file]);
+    cluster.nodes[0].set_variable("REPL_WEBHOOK_SECRET", SECRET);
+    cluster.nodes[0].start().await;
+    for command in [&["backup", "save", &backup][..], &["cluster", "verify"], &["outbox", "schema"]] {
+        let (code, text) = cluster.nodes[0].run(&[command, &["--config", &file]].concat()).await;
+        assert_eq!(code, Some(0), "{command:?}: {text}");
     }
 }
 

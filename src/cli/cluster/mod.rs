@@ -64,7 +64,7 @@ pub(super) fn command() -> Command {
 
 pub(super) fn run(matches: &ArgMatches, environment: EnvVars) -> anyhow::Result<CommandOutput> {
     let (name, matches) = matches.subcommand().context("a command is required")?;
-    let config = Config::load(command::flags(matches), environment)?;
+    let config = Config::load_for_command(command::flags(matches), environment)?;
     let admin = Admin::new(config.admin_socket_path())?;
     let node = || matches.try_get_one::<u64>("node").ok().flatten().copied();
     let is_set = |name: &str| matches.try_get_one::<bool>(name).ok().flatten().is_some_and(|set| *set);
