@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use axum::body::{Body, Bytes};
 use axum::response::{IntoResponse, Response};
-use futures_util::stream;
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use futures_util::{StreamExt, stream};
+use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
 use crate::api::cluster::ClusterBody;
 use crate::api::feed::{History, Sample};
@@ -29,7 +29,7 @@ const MAX_AGE: Duration = Duration::from_millis(500);
 /// Topics in a sample, the first by name. The page requests others by prefix.
 const TOPICS_MAX: usize = 200;
 
-/// The history in each sample. It overlaps, so that a page may miss some samples.
+/// The history in each sample after the first. It overlaps, so that a page may miss some samples.
 const RECENT: Duration = Duration::from_secs(15);
 
 /// Shared by all open consoles.
@@ -56,8 +56,11 @@ impl Sampler {
     }
 
     /// Sends samples until the server stops or the caller's token expires or is revoked.
+    ///
+    /// The first has the whole history. Behind a load balancer, a second request would get that of another node.
     pub(super) fn open(self, app: Arc<App>, caller: &Caller) -> Response {
-        let mut ticks = interval(INTERVAL);
+        let first = event(&Sample::take(&app, self.time_ms(), Timestamp::default()));
+        let mut ticks = interval_at(Instant::now() + INTERVAL, INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let events =
             stream::unfold((self, app, caller.stream_auth(), ticks), async |(sampler, app, auth, mut ticks)| {
@@ -72,7 +75,7 @@ impl Sampler {
                 let event = sampler.newest(&app);
                 Some((Ok::<_, Infallible>(event), (sampler, app, auth, ticks)))
             });
-        (STREAM_HEADERS, Body::from_stream(events)).into_response()
+        (STREAM_HEADERS, Body::from_stream(stream::iter([Ok(first)]).chain(events))).into_response()
     }
 
     /// The newest sample, or a new one if that is too old.
@@ -81,17 +84,19 @@ impl Sampler {
         if let Some((_, event)) = newest().as_ref().filter(|(at, _)| at.elapsed() < MAX_AGE) {
             return event.clone();
         }
-        let time_ms = u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX);
-        let event = event(&Sample::take(app, time_ms));
+        let event = event(&Sample::take(app, self.time_ms(), Timestamp::now().minus(RECENT)));
         *newest() = Some((Instant::now(), event.clone()));
         event
+    }
+
+    fn time_ms(&self) -> u64 {
+        u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 }
 
 impl Sample {
-    fn take(app: &App, time_ms: u64) -> Self {
+    fn take(app: &App, time_ms: u64, history_since: Timestamp) -> Self {
         let counts = app.node.counts();
-        let now = Timestamp::now();
         let (load, node_loads) =
             app.node.with_health_history(|history, _| (history.current(), history.current_by_node()));
         Self {
@@ -99,11 +104,11 @@ impl Sample {
             cluster: ClusterBody::new(&app.node, true),
             topics: app.node.topic_infos("", None, TOPICS_MAX).into_iter().map(|topic| app.topic_body(topic)).collect(),
             topic_count: counts.topics,
-            now: now.as_millis(),
+            now: Timestamp::now().as_millis(),
             node: Counters { uptime_ms: time_ms, ..app.metrics.counters(&counts) },
             load: Some(load),
             node_loads,
-            history: History::since(&app.node, now.minus(RECENT)),
+            history: History::since(&app.node, history_since),
         }
     }
 }
