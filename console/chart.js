@@ -35,6 +35,7 @@ export function timeRange(charts) {
   function update(series, load) {
     last = [series, load]
     const frame = frameOf(series, load)
+    setChildren(element.lastChild, longestRangeLabel(series))
     for (const {draw} of charts) draw(frame)
   }
   const element = toggleGroup('Time range', RANGES, rangeMs, (chosen) => {
@@ -119,11 +120,17 @@ export function timeline() {
   return {element: h('div', {class: 'timeline'}, canvas, legend), draw}
 }
 
-/** The points in the chosen range. A shorter history is stretched to the full width, which spans at least a minute. */
+/** The longest range is the whole history, which is less than an hour after a node has started. */
+function longestRangeLabel({points}) {
+  const isShort = points.length > 0 && points.at(-1).at - points[0].at < HOUR_MS - MINUTE_MS
+  return isShort ? `Since ${timeOfDay(points[0].at).slice(0, 5)}` : '1 hour'
+}
+
+/** The points in the chosen range. The longest range shrinks to the history, but spans at least a minute. */
 function frameOf({points: all, intervalMs}, load) {
   const end = all.at(-1)?.at ?? Date.now()
   const points = all.filter(({at}) => at >= end - rangeMs)
-  const span = Math.max(MINUTE_MS, end - (points[0]?.at ?? end))
+  const span = rangeMs < HOUR_MS ? rangeMs : Math.min(HOUR_MS, Math.max(MINUTE_MS, end - (all[0]?.at ?? end)))
   const start = end - span
   return {points, intervalMs, load, start, end, span, x: (at) => Math.max(0, (100 * (at - start)) / span).toFixed(2)}
 }

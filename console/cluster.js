@@ -43,6 +43,17 @@ const COLUMNS = [
   {name: 'Version', kind: 'number', cell: ({version}) => version || '–'},
 ]
 
+/**
+ * How far a node has followed the leader's last report. Nodes report at different moments, so a follower with a newer
+ * report would otherwise seem to be ahead.
+ *
+ * @param {{applied: number, lag?: number}} node @param {{applied: number}} leader
+ */
+function progress({applied, lag = 0}, leader) {
+  const reached = Math.min(applied, leader.applied)
+  return {applied: reached, lag: Math.min(lag, leader.applied - reached)}
+}
+
 /** @returns {import('./console.js').View} */
 export function clusterView() {
   const summary = h('p', {class: 'summary'})
@@ -68,14 +79,16 @@ export function clusterView() {
     ],
     update(sample, series) {
       const {cluster, load, nodeLoads} = sample
+      const leader = cluster.nodes.find((node) => node.id === cluster.leader && isUp(node))
       const members = cluster.nodes.map((node) => ({
         ...node,
+        ...(leader && progress(node, leader)),
         load: nodeLoads[node.id],
         // The node's worst health problem.
         finding: cluster.health.findings.find((finding) => finding.node === node.id),
         lagTolerance: STATUS_DELAY_SECONDS * load.messages,
       }))
-      const leaderText = members.some((node) => node.id === cluster.leader && isUp(node)) ? `node ${cluster.leader} leads` : 'no leader'
+      const leaderText = leader ? `node ${leader.id} leads` : 'no leader'
       // The sample may come from an older node, which reports no format.
       const formatText = cluster.format ? ` · data format ${cluster.format.version}, for repl ${cluster.format.oldestRelease} and later` : ''
       setChildren(summary, `${members.filter(isUp).length} of ${plural(members.length, 'node')} up · ${leaderText} · term ${cluster.term}${formatText}`)

@@ -1,7 +1,7 @@
 // Topic policies: default settings for new topics, by name pattern.
 
 import {request} from './api.js'
-import {button, panel} from './components.js'
+import {badge, button, panel} from './components.js'
 import {h, setChildren} from './dom.js'
 import {dialog, field, input} from './form.js'
 import {describeSettings, settingsFields, settingsList} from './settings.js'
@@ -9,14 +9,18 @@ import {table} from './table.js'
 
 /** @typedef {import('./settings.js').Settings & {pattern: string, declared?: boolean}} Policy */
 
+/** The API refuses to change a declared policy, so this stands in place of its buttons. */
+const DECLARED_HINT = "Change it in the nodes' settings."
+
 /** All policies. */
 export function policiesPanel() {
   let policies = []
   const list = table('Policies', [
-    {name: 'Pattern', kind: 'long', cell: ({pattern}) => h('code', {}, pattern)},
+    {name: 'Pattern', kind: 'long', cell: ({pattern, declared}) =>
+      [h('code', {}, pattern), declared && badge('declared'), declared && h('small', {}, DECLARED_HINT)]},
     {name: 'Settings', kind: 'long', cell: (policy) =>
       h('p', {class: 'chips'}, ...describeSettings(policy).map(([label, text]) => h('span', {}, `${label}: `, h('strong', {}, text))))},
-    {name: 'Actions', kind: 'actions', cell: ({pattern, declared}) => declared ? 'Declared in the settings' : [
+    {name: 'Actions', kind: 'actions', cell: ({pattern, declared}) => !declared && [
       button('Edit…', () => edit(policies.find((each) => each.pattern === pattern), refresh), {'aria-label': `Edit the policy for ${pattern}`}),
       button('Delete…', () => remove(pattern, refresh), {'aria-label': `Delete the policy for ${pattern}`}),
     ]},
@@ -41,7 +45,10 @@ export function policyPanel(name) {
     change.hidden = Boolean(policy?.declared)
     setChildren(change, policy ? 'Edit policy…' : 'New policy…')
     if (!policy) return setChildren(content, h('p', {class: 'empty'}, 'No policy matches this name.'))
-    setChildren(content, h('p', {class: 'note'}, 'New topics that match ', h('code', {}, policy.pattern), ' start with:'), settingsList(policy))
+    setChildren(content,
+      h('p', {class: 'note'}, 'New topics that match ', h('code', {}, policy.pattern), ' start with:'),
+      settingsList(policy),
+      policy.declared && h('p', {class: 'note'}, badge('declared'), ` ${DECLARED_HINT}`))
   })
   return {element: panel('Policy', change, content), refresh}
 }
@@ -73,7 +80,7 @@ function edit(policy, onSuccess, suggested) {
     submitLabel: 'Save',
     async action() {
       const others = policy ? [] : (await request('GET', '/policies')).policies
-      if (others.some((other) => other.pattern === pattern.value)) throw new Error('This pattern has a policy. Edit that one instead.')
+      if (others.some((other) => other.pattern === pattern.value && !other.declared)) throw new Error('This pattern has a policy. Edit that one instead.')
       return onSuccess(await request('PUT', pathOf(pattern.value), {body: JSON.stringify(settings.read())}))
     },
   })

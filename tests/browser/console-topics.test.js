@@ -1,8 +1,10 @@
 import assert from 'node:assert/strict'
+import {writeFileSync} from 'node:fs'
+import {join} from 'node:path'
 import test from 'node:test'
 
 import {Broker} from './support/broker.js'
-import {open, press, TIME_ZONE} from './support/console.js'
+import {open, press, tempDir, TIME_ZONE} from './support/console.js'
 import {skip} from './support/page.js'
 import {until} from './support/until.js'
 
@@ -285,3 +287,21 @@ async function publishMany(node, length) {
   const response = await fetch(`${node.url}/topics/news`, {method: 'POST', headers: {'Content-Type': 'application/x-ndjson'}, body})
   return (await response.json()).messages
 }
+
+test('a declared policy is marked, and has no buttons to change it', {skip}, async (t) => {
+  const settings = join(tempDir(t), 'repl.toml')
+  writeFileSync(settings, '[policies."room:*"]\npresence = true\n')
+  const node = await Broker.start(t, '--config', settings)
+  await node.send('PUT', '/policies/orders:*', {autoCreate: true})
+  const page = await open(t, node, '#/topics')
+  await press(page, 'Policies')
+  await page.getByRole('rowheader', {name: /room:\* ?declared/}).waitFor()
+  const buttonsOf = (hasText) => page.getByRole('row').filter({hasText}).getByRole('button').count()
+  assert.deepEqual([await buttonsOf('room:*'), await buttonsOf('orders:*')], [0, 2])
+
+  await page.goto(`${node.url}/console#/topics/room:1`)
+  await press(page, 'Settings')
+  const policy = page.getByRole('region', {name: 'Policy'})
+  await policy.getByText('declared').waitFor()
+  assert.equal(await policy.getByRole('button').count(), 0)
+})

@@ -57,6 +57,33 @@ test('the figures are those of the whole cluster, also from before the page was 
     await chart.press('Home')
     return (await chart.getAttribute('aria-valuetext')).startsWith(`${time}: Messages`)
   })
+
+  await t.test('the time range says what the chart spans', async () => {
+    await page.getByRole('button', {name: `Since ${time.slice(0, 5)}`, pressed: true}).waitFor()
+    await press(page, '15 min')
+    const labels = await page.locator('.times span').allTextContents()
+    assert.ok(labels.length >= 2 && labels.every((label) => /^\d\d:\d[05]$/.test(label)), `every five minutes: ${labels}`)
+  })
+
+  await t.test('on a phone, the nodes come first', async () => {
+    await page.setViewportSize({width: 390, height: 844})
+    const fromTop = await page.locator('.panel').evaluateAll((panels) =>
+      panels.sort((one, other) => one.offsetTop - other.offsetTop).map(({ariaLabel}) => ariaLabel))
+    assert.deepEqual(fromTop.slice(0, 2), ['Replication', 'Nodes'])
+  })
+
+  await t.test('a follower does not show itself ahead of its leader', async () => {
+    const leader = await until('a leader', () => leaderOf([idle, ...busy]))
+    await page.goto(`${busy.find((node) => node !== leader).url}/console`)
+    const positionIn = (row) => Number(/at ([\d,]+)/.exec(row)[1].replaceAll(',', ''))
+    const seen = new Set()
+    await until('three positions of the leader', async () => {
+      const rows = await page.locator('tbody tr').allInnerTexts()
+      const position = positionIn(rows.find((row) => row.includes('leader')))
+      assert.equal(Math.max(...rows.map(positionIn)), position)
+      return seen.add(position).size === 3
+    })
+  })
 })
 
 test('streams are listed with their subscribers, and slow ones are marked', {skip}, async (t) => {
