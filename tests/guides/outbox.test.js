@@ -79,7 +79,7 @@ async function checkLiveList(t, url, postgres) {
     'truncate orders',
   ]) {
     await postgres.query(statement)
-    await untilEqual(statement, () => shown, new Map((await load()).map((row) => [row.id, row])))
+    await untilEqual(statement, () => shown, new Map((await load()).map((row) => [String(row.id), row])))
   }
 }
 

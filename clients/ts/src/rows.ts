@@ -1,5 +1,5 @@
 import type {Client} from './client.js'
-import {InvalidValueError, type ReplError} from './error.js'
+import {InvalidValueError, RefusedError, type ReplError} from './error.js'
 import {internals} from './internals.js'
 import type {Message} from './message.js'
 import {abortable, sleep} from './signal.js'
@@ -11,9 +11,6 @@ const BROKER_WAIT_MS = 200
 /** A load that takes longer has failed. */
 const LOAD_MS_MAX = 60_000
 
-/** What identifies a row in its list. */
-export type RowKey = string | number
-
 /** Where the rows of a list come from. */
 export interface RowSource<Row> {
   /**
@@ -21,17 +18,17 @@ export interface RowSource<Row> {
    * changes may have been missed. If it fails, it is retried.
    */
   readonly load: (signal: AbortSignal) => Iterable<Row> | PromiseLike<Iterable<Row>>
-  /** Default: the row's `id`. */
-  readonly key?: ((row: Row) => RowKey) | undefined
+  /** What identifies a row. Default: its `id`. */
+  readonly key?: ((row: Row) => string | number) | undefined
 }
 
 /** Options of {@link watchRows}. */
 export interface WatchRowsOptions<Row> extends RowSource<Row> {
   /** Called after each load and change, with the loaded rows and then the new ones. Later changes alter this map. */
-  readonly onChange: (rows: ReadonlyMap<RowKey, Row>) => void
+  readonly onChange: (rows: ReadonlyMap<string, Row>) => void
   /** A load has failed, and will be retried. Default: a console warning. */
   readonly onLoadError?: (error: unknown) => void
-  /** The broker refused the subscription, which has ended. Default: it is reported as uncaught. */
+  /** The list has stopped: the broker refused it, or its topic has ended. Default: it is reported as uncaught. */
   readonly onError?: (error: ReplError) => void
 }
 
@@ -51,23 +48,26 @@ export function watchRows<Row>(
   const {clock, backoffMs, states} = context
   const watch = new AbortController()
   const {signal} = watch
-  let rows: Map<RowKey, Row> | undefined
+  let rows: Map<string, Row> | undefined
   /** The current load, and each row's last change since it began. */
-  let loading: {abort: AbortController; changes: Map<RowKey, Message>} | undefined
+  let loading: {abort: AbortController; changes: Map<string, Message>} | undefined
   /** Whether changes may have been missed since the last load began. */
   let isStale = false
 
-  const apply = (list: Map<RowKey, Row>, changes: Iterable<Message>): void => {
+  // Drivers load a `bigint` as a string, where a trigger publishes a number.
+  const keyOf = (row: Row): string => String(key(row))
+
+  const apply = (list: Map<string, Row>, changes: Iterable<Message>): void => {
     for (const {type, value} of changes as Iterable<Message<Row>>) {
-      if (type === 'deleted') list.delete(key(value))
-      else list.set(key(value), value)
+      if (type === 'deleted') list.delete(keyOf(value))
+      else list.set(keyOf(value), value)
     }
     if (!signal.aborted) runCallback(() => onChange(list))
   }
 
   const receive = (message: Message): void => {
     if (message.value === null) return reload()
-    loading?.changes.set(key(message.value as Row), message)
+    loading?.changes.set(keyOf(message.value as Row), message)
     if (rows) apply(rows, [message])
   }
 
@@ -77,7 +77,7 @@ export function watchRows<Row>(
     const result = abortable(abort.signal, Promise.resolve(load(abort.signal)))
     const cancelTimeout = clock.after(LOAD_MS_MAX, () => abort.abort(new Error(`no rows within ${LOAD_MS_MAX} ms`)))
     const loaded = await result.finally(cancelTimeout)
-    rows = new Map([...loaded].map((row) => [key(row), row]))
+    rows = new Map([...loaded].map((row) => [keyOf(row), row]))
     apply(rows, changes.values())
   }
 
@@ -109,23 +109,25 @@ export function watchRows<Row>(
     loading?.abort.abort()
   }
 
+  const fail = (error: ReplError): void => {
+    unsubscribe()
+    onError(error)
+  }
+
   // An expired topic says nothing about the rows. If it had changes that were not read, there is a gap.
   const subscription = client.subscribe(topic, receive, {
     signal,
     onGap: reload,
-    onError(error) {
-      if (error instanceof InvalidValueError) return reload()
-      unsubscribe()
-      onError(error)
-    },
+    onEnd: () => fail(new RefusedError(409, {code: 'topic-ended', detail: `${topic} has ended, and takes no changes`})),
+    onError: (error) => (error instanceof InvalidValueError ? reload() : fail(error)),
   })
   const cancelWait = clock.after(BROKER_WAIT_MS, reload)
   subscription.ready.then(reload, unsubscribe)
   return {unsubscribe}
 }
 
-function idOf(row: unknown): RowKey {
-  const {id} = row as {id?: RowKey}
+function idOf(row: unknown): string | number {
+  const {id} = row as {id?: string | number}
   if (id === undefined) throw new TypeError('a row has no `id`: pass `key`')
   return id
 }

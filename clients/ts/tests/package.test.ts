@@ -19,7 +19,7 @@ const CORE_BYTES_MAX = 12_000
 const SHARED_BYTES_MAX = 2_600
 const REACT_BYTES_MAX = 1_749
 /** With `useRows` and `useSubscription`, which only their users download. */
-const ALL_HOOKS_BYTES_MAX = 2_600
+const ALL_HOOKS_BYTES_MAX = 2_700
 
 /** The code examples of the README. */
 const snippets = [...readFileSync(`${root}/README.md`, 'utf8').matchAll(/```(tsx?)\n([^]*?)```/g)].map(

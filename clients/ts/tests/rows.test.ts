@@ -26,8 +26,8 @@ function openShop({url}: Broker) {
     backend,
     table,
     isOffline: false,
-    shown: undefined as ReadonlyMap<unknown, Order> | undefined,
-    loadErrors: [] as unknown[],
+    shown: undefined as ReadonlyMap<string, Order> | undefined,
+    errors: [] as unknown[],
     /** Each runs in one of the next loads, after it has read the table. */
     duringLoads: [] as (() => Promise<unknown>)[],
     put(id: number, state: string) {
@@ -38,7 +38,10 @@ function openShop({url}: Broker) {
       table.delete(id)
       return backend.publish('orders', {id}, {type: 'deleted'})
     },
-    isEqual: (): Promise<void> => expect.poll(() => shop.shown, {timeout: WAIT_TIMEOUT_MS}).toEqual(table),
+    isEqual: (): Promise<void> =>
+      expect
+        .poll(() => shop.shown, {timeout: WAIT_TIMEOUT_MS})
+        .toEqual(new Map([...table].map(([id, order]) => [`${id}`, order]))),
     /** Waits for the load that follows the subscription. */
     isLive: () => until('a live list', () => isLoadedLive),
   }
@@ -51,7 +54,8 @@ function openShop({url}: Broker) {
       return rows
     },
     onChange: (rows) => (shop.shown = rows),
-    onLoadError: (error) => shop.loadErrors.push(error),
+    onError: (error) => shop.errors.push(error),
+    onLoadError: (error) => shop.errors.push(error),
   })
   onTestFinished(list.unsubscribe)
   return shop
@@ -69,11 +73,11 @@ test('a slow load undoes no insert, update or delete that arrives meanwhile', as
   shop.table.set(9, {id: 9, state: 'only in the load'})
   shop.duringLoads.push(async () => {
     await Promise.all([shop.put(1, 'sent'), shop.remove(2), shop.put(3, 'paid')])
-    await until('the changes', () => shop.shown?.has(3))
+    await until('the changes', () => shop.shown?.has('3'))
   })
   await shop.backend.publish('orders', null)
+  await until('the end of the load', () => shop.shown?.has('9'))
   await shop.isEqual()
-  expect([...shop.table.keys()]).toEqual([1, 9, 3])
 })
 
 test('a load is repeated if it fails, or is outdated before it ends', async () => {
@@ -83,13 +87,13 @@ test('a load is repeated if it fails, or is outdated before it ends', async () =
     async () => {
       shop.table.delete(1)
       await Promise.all([shop.backend.publish('orders', null), shop.put(2, 'paid')])
-      await until('the change', () => shop.shown?.has(2))
+      await until('the change', () => shop.shown?.has('2'))
     },
   )
   await shop.backend.publish('orders', null)
   await until('the second load', () => shop.table.has(2))
   await shop.isEqual()
-  expect(shop.loadErrors).toEqual([new Error('no database')])
+  expect(shop.errors).toEqual([new Error('no database')])
 })
 
 test('rows stay when their idle topic expires, and later changes arrive', async () => {
@@ -99,6 +103,15 @@ test('rows stay when their idle topic expires, and later changes arrive', async 
   await until('the expiry', async () => !(await getTopic(shop.backend, 'orders')))
   await shop.put(3, 'paid')
   await shop.isEqual()
+})
+
+test('a key matches as a number and as a string, and a list whose topic ends says so', async () => {
+  const shop = await openLiveShop()
+  shop.table.delete(1)
+  await shop.backend.publish('orders', {id: '1'}, {type: 'deleted'})
+  await shop.isEqual()
+  await shop.backend.publish('orders', null, {end: true})
+  expect(await until('an error', () => shop.errors[0])).toMatchObject({code: 'topic-ended'})
 })
 
 test('a list loads without a broker, and catches up when it is back', async () => {
@@ -163,7 +176,10 @@ test.skipIf(noBrowser)('hooks for rows and events follow their user, and throw n
   }
 
   session.sub = 'bob'
+  isDatabaseUp = false
   await page.evaluate('refresh()')
+  await waitForItems(page)
+  isDatabaseUp = true
   await waitForItems(page, 'bob', 'first', 'second')
   session.subscribe = ['news']
   await page.evaluate('refresh()')

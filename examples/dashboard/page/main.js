@@ -8,7 +8,7 @@ const euros = new Intl.NumberFormat('en', {style: 'currency', currency: 'EUR'})
 function show(orders) {
   for (const shown of document.querySelectorAll('li')) {
     const {id, version} = shown.dataset
-    if (orders.get(Number(id))?.version !== Number(version)) shown.remove()
+    if (orders.get(id)?.version !== Number(version)) shown.remove()
   }
   for (const order of orders.values()) {
     if (!document.querySelector(`[data-id="${order.id}"]`)) document.getElementById(order.state).prepend(card(order))

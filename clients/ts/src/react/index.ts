@@ -5,6 +5,7 @@ import {
   useContext,
   useEffect,
   useMemo,
+  useRef,
   useState,
   useSyncExternalStore,
   type FunctionComponent,
@@ -264,7 +265,13 @@ export function useRows<Row>(topic: string, {load, key, initial = NO_ROWS}: Rows
   const [{rows, loadError, error}] = useStore(client, topic, '', () =>
     createRowStore(client, topic, {load: (signal) => latestLoad.current(signal), key}),
   )
-  return {rows: error ? NO_ROWS : (rows ?? initial), isReady: !!rows, loadError, error}
+  // When the list starts again, `initial` is outdated, and may be the previous user's.
+  const settledTopic = useRef<string>(undefined)
+  useEffect(() => {
+    if (rows || error) settledTopic.current = topic
+  })
+  const placeholder = error || settledTopic.current === topic ? NO_ROWS : initial
+  return {rows: rows ?? placeholder, isReady: !!rows, loadError, error}
 }
 
 /** What {@link usePresence} returns. */

@@ -1,5 +1,5 @@
 import type {Client, RefusedError} from '../index.js'
-import {watchRows, type RowKey, type RowSource} from '../rows.js'
+import {watchRows, type RowSource} from '../rows.js'
 import {createListeners} from './listeners.js'
 import type {Store} from './use-store.js'
 
@@ -17,7 +17,7 @@ const EMPTY = {}
 export function createRowStore<Row>(client: Client, topic: string, source: RowSource<Row>): Store<RowState<Row>> {
   let view: RowState<Row> = EMPTY
   /** Rows that the view lacks. They are copied once for each render, not for each change. */
-  let changed: ReadonlyMap<RowKey, Row> | undefined
+  let changed: ReadonlyMap<string, Row> | undefined
 
   const change = (next: RowState<Row>): void => {
     view = next
