@@ -1,4 +1,5 @@
 # What people and CI do in this repository. `make` alone lists it.
+# A Mac has make 3.81, which must be able to read this file and steps.mk.
 
 CARGO ?= cargo
 # Words for the broker: make run ARGS="--listen 127.0.0.1:8000".
@@ -16,10 +17,10 @@ SEED ?=
 include tests/verify/steps.mk
 
 .DEFAULT_GOAL := help
-.PHONY: help run test verify repeat fix packages chaos simulate upgrade failover soak soak-topics fuzz slowloris client-chaos golden licences pictures bench bench-production bench-publish bench-fanout bench-idle bench-storage bench-costs bench-outbox bench-batteries
+.PHONY: help run test verify repeat fix macos packages chaos simulate upgrade failover soak soak-topics fuzz slowloris client-chaos golden licences pictures bench bench-production bench-publish bench-fanout bench-idle bench-storage bench-costs bench-outbox bench-batteries
 
 help: ## List the targets
-	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/\1\t\2/p' $(MAKEFILE_LIST) | expand -t 12
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { print $$1 "\t" $$2 }' $(MAKEFILE_LIST) | expand -t 12
 
 run: ## Start a broker on this machine (ARGS="…" are its arguments)
 	$(CARGO) run --release --locked -- $(ARGS)
@@ -47,6 +48,14 @@ repeat: ## Run each suite three times on busy cores, and count failures by test 
 fix: ## Format, and mend what clippy can mend
 	$(CARGO) clippy --workspace --fix --allow-dirty --allow-staged --all-targets
 	$(CARGO) fmt --all
+
+# Tests in tests/it of what has a fallback: kills, disk space, stalled streams.
+WITH_FALLBACKS := a_killed_node_restarts killing_all_nodes_at_once the_files_of_deleted_messages stalled_streams_are_closed
+
+macos: client ## On Linux: check that the program compiles for macOS, and test the fallbacks that it has there
+	tests/macos/check
+	$(CARGO_TEST) --features fallbacks --test it -- $(WITH_FALLBACKS)
+	tests/macos/run
 
 # Without a build: make packages PROGRAM=path/to/repl. See docs/install.md.
 PACKAGES ?= $(TARGET)/packages

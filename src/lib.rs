@@ -64,6 +64,7 @@ mod mercure;
 pub mod node;
 mod outbox;
 pub mod peer;
+mod platform;
 mod proxy;
 pub mod rpc;
 pub mod server;

@@ -2,9 +2,7 @@
 
 use super::settings::is_loopback;
 use super::{Config, ConfigError, Origin, Setting};
-
-/// The limit of Linux, unix(7): 108 with the terminating zero.
-const SOCKET_PATH_BYTES_MAX: usize = 107;
+use crate::platform::SOCKET_PATH_BYTES_MAX;
 
 /// Refuses combinations that are unsafe or can't work.
 ///

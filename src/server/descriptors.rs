@@ -6,6 +6,8 @@ use rustix::io::fcntl_dupfd_cloexec;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tracing::warn;
 
+use crate::platform;
+
 /// Kept free for the log, the store, and connections from other nodes.
 const RESERVED: u64 = 512;
 
@@ -21,6 +23,7 @@ pub(super) fn preallocate(any: impl AsFd, connections: usize) {
 /// Number of client connections that the process has descriptors for, at most `wanted`. Raises the limit if necessary. If
 /// the limit stays very low, clients get half of it.
 pub(super) fn connections(wanted: u64) -> u64 {
+    let wanted = wanted.min(platform::DESCRIPTORS_MAX - RESERVED);
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     let needed = wanted.saturating_add(RESERVED);
     let Some(limit) = current.filter(|limit| *limit < needed) else { return wanted };

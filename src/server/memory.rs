@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use crate::platform;
+
 /// One version of the kernel's interface.
 struct Interface {
     /// Below `/sys/fs/cgroup`.
@@ -33,7 +35,7 @@ pub(super) struct MemoryUse {
 /// Of the groups that this process is in, the one with the least room, if it is near its limit.
 /// Limits may change while it runs.
 pub(super) fn near_limit() -> Option<MemoryUse> {
-    find(Path::new("/sys/fs/cgroup"), &fs::read_to_string("/proc/self/cgroup").ok()?)
+    find(Path::new("/sys/fs/cgroup"), &platform::control_groups()?)
 }
 
 fn find(root: &Path, memberships: &str) -> Option<MemoryUse> {

@@ -57,6 +57,7 @@ pub use crate::node::{
     restore_backup,
 };
 use crate::peer;
+use crate::platform;
 use crate::rpc::{Secret, SecretError};
 use crate::storage::DataDirError;
 use crate::webhook::Secrets;
@@ -117,6 +118,9 @@ impl Server {
         config.all_warnings().iter().for_each(|warning| warn!("{warning}"));
         let (secret, data_dir, certificates) = (self.peer_secret()?, self.data_dir()?, Certificates::load(config)?);
         let Listeners { clients, peers, monitors, listen, peer_listen } = Listeners::bind(config)?;
+        if !platform::IS_FOR_PRODUCTION && !config.temporary {
+            warn!("this build is for development: in production, run repl on Linux");
+        }
         let (parts, exporter) = Parts::start(config, &tasks, certificates, listen, &reload).await?;
         let serving = parts.serve(clients, monitors, fan_out.clone());
 

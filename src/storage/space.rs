@@ -4,7 +4,9 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{FallocateFlags, fallocate, statvfs};
+use rustix::fs::statvfs;
+
+use crate::platform;
 
 /// The space of a file system, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,7 +39,7 @@ impl Ballast {
         } else if space.free > 4 * Self::BYTES
             && let Ok(file) = File::create_new(&self.0)
         {
-            let _ = fallocate(&file, FallocateFlags::KEEP_SIZE, 0, Self::BYTES);
+            let _ = platform::reserve_blocks(&file, 0, Self::BYTES);
         }
     }
 }

@@ -8,6 +8,7 @@ use crate::sources::{Violations, check_all, check_sample, root, tests_at, tracke
 const LAYERS: &[(&str, &[&str])] = &[
     (FOR_TESTS, &[]),
     ("domain", &[]),
+    ("platform", &[]),
     ("text", &[]),
     ("histogram", &[]),
     ("trace", &["domain"]),
@@ -15,16 +16,16 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("api", &["domain", "health"]),
     ("mercure", &["domain"]),
     ("auth", &["domain", "mercure"]),
-    ("config", &["domain", "text"]),
+    ("config", &["domain", "platform", "text"]),
     ("logging", &["trace", "config"]),
     ("state", &["domain"]),
-    ("storage", &["domain", "histogram", "state"]),
+    ("storage", &["domain", "platform", "histogram", "state"]),
     ("broker", &["domain", "histogram", "mercure", "state"]),
     ("tls", &["text"]),
     ("proxy", &[]),
     ("forward_auth", &["domain", "text", "auth", "proxy"]),
     ("rpc", &["domain", "text", "tls"]),
-    ("consensus", &["domain", "histogram", "state", "storage", "broker", "rpc"]),
+    ("consensus", &["domain", "platform", "histogram", "state", "storage", "broker", "rpc"]),
     (
         "node",
         &[
@@ -46,6 +47,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         "http",
         &[
             "domain",
+            "platform",
             "text",
             "health",
             "api",
@@ -67,6 +69,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         "server",
         &[
             "domain",
+            "platform",
             "text",
             "histogram",
             "trace",
@@ -91,7 +94,13 @@ const LAYERS: &[(&str, &[&str])] = &[
         ],
     ),
     ("client", &["tls", "proxy"]),
-    ("cli", &["domain", "text", "health", "api", "mercure", "auth", "config", "logging", "outbox", "server", "client"]),
+    (
+        "cli",
+        &[
+            "domain", "platform", "text", "health", "api", "mercure", "auth", "config", "logging", "outbox", "server",
+            "client",
+        ],
+    ),
     ("main", &["cli"]),
     (
         "compat",
@@ -140,6 +149,7 @@ const OWNERS: &[(&str, &[&str])] = &[
     ("rustls", &["tls"]),
     ("rustls_native_certs", &["tls"]),
     ("sled", &["storage"]),
+    ("socket2", &["platform"]),
     ("strsim", &["config", "http"]),
     ("tokio_postgres", &["outbox"]),
     ("tokio_postgres_rustls", &["outbox"]),

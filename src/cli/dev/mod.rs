@@ -24,6 +24,7 @@ use self::watch::Watch;
 use super::arguments::{option, switch};
 use super::signal;
 use crate::config::CONFIG;
+use crate::platform;
 
 /// Each node needs a digit key.
 const NODES_MAX: u16 = 9;
@@ -99,7 +100,9 @@ pub(super) fn run(matches: &ArgMatches) -> anyhow::Result<String> {
     if let Some(file) = matches.get_one::<String>(CONFIG.field) {
         options.extend([CONFIG.flag().into(), file.into()]);
     }
-    let directory = tempfile::Builder::new().prefix("repl-dev-").tempdir().context("can't create a directory")?;
+    let parent = platform::temp_dir_for_socket("repl-dev-123456/node1/admin.sock");
+    let directory =
+        tempfile::Builder::new().prefix("repl-dev-").tempdir_in(parent).context("can't create a directory")?;
     if matches.get_flag("mercure") {
         options.extend(hub::prepare(directory.path(), number("port")?)?);
     }

@@ -14,11 +14,12 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use rustix::time::{ClockId, clock_gettime};
+use rustix::time::clock_gettime;
 use tracing::{info, warn};
 
 use crate::consensus::disk::replica::Replica;
 use crate::domain::{ClockOffset, NodeId, Timestamp};
+use crate::platform;
 use crate::state::Machine;
 
 /// A jump is accepted after this fraction of its length: a VM that was paused for a night keeps the old time for
@@ -129,7 +130,7 @@ const LOCK: &str = "nothing panics under this lock";
 
 /// The monotonic clock: the time since this machine was started, including sleep.
 fn monotonic() -> Duration {
-    clock_gettime(ClockId::Boottime).try_into().unwrap_or_default()
+    clock_gettime(platform::CLOCK_WITH_SLEEP).try_into().unwrap_or_default()
 }
 
 impl Clocks {

@@ -36,7 +36,6 @@ use axum::http::header::COOKIE;
 use axum::http::request::Parts;
 use axum::response::Response;
 use futures_util::stream;
-use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
@@ -51,6 +50,7 @@ use self::admission::{AddressShare, Admission, Admitted};
 use self::linger::linger;
 use super::limits::{Limit, Proxies, Remote};
 use crate::broker::{Chunk, Sink};
+use crate::platform;
 use crate::tls::{AcceptError, Acceptor};
 
 /// Request line and headers together. A stream can only name its topics in its URL: 256 of them, each with two UUIDs in its
@@ -359,11 +359,9 @@ impl<S: Service> Drop for Connection<S> {
 fn configure(socket: &TcpStream, limits: &Limits) -> io::Result<()> {
     // Otherwise a small write may wait 40 ms for the acknowledgement of the previous one.
     socket.set_nodelay(true)?;
-    let socket = SockRef::from(socket);
-    socket.set_tcp_notsent_lowat(UNSENT_BYTES_MAX)?;
     // A phone that loses its network closes nothing, and the kernel keeps accepting writes. By default, it gives up
     // after some 15 minutes.
-    socket.set_tcp_user_timeout(Some(limits.write_stall_timeout))
+    platform::limit_send_queue(socket, UNSENT_BYTES_MAX, limits.write_stall_timeout)
 }
 
 impl<S: Service> Server<S> {

@@ -16,10 +16,10 @@ use std::iter;
 use std::path::{Path, PathBuf};
 
 use aws_lc_rs::digest::{Context, SHA256};
-use rustix::fs::{FallocateFlags, fallocate};
 
 use super::error::StoreError;
 use super::{KEY_BYTES_MAX, Row, VALUE_BYTES_MAX};
+use crate::platform;
 
 const MAGIC: &[u8; 8] = b"REPLROWS";
 
@@ -183,8 +183,7 @@ impl<'a> Reader<'a> {
             && let Ok(read) = self.from.stream_position()
             && read - *freed >= FREED_AT_ONCE_BYTES
         {
-            let hole = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
-            let _ = fallocate(file, hole, *freed, read - *freed);
+            let _ = platform::punch_hole(file, &(*freed..read));
             *freed = read;
         }
     }

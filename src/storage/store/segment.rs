@@ -17,13 +17,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-use rustix::fs::{Advice, fadvise};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
 use super::directory::{Directory, Retired};
 use super::error::StoreError;
 use super::index::Place;
+use crate::platform;
 use crate::state::rows::{self, PackedKey};
 use crate::storage::descriptors;
 use crate::storage::durable::as_instant;
@@ -287,7 +287,7 @@ impl Segment {
     /// Makes the next reads come from the disk, if the kernel agrees.
     pub(super) fn evict_from_cache(&self) {
         if let Ok(file) = File::open(&self.file.path) {
-            let _ = fadvise(&file, 0, None, Advice::DontNeed);
+            platform::evict_from_cache(&file);
         }
     }
 

@@ -10,9 +10,8 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use rustix::fs::{FallocateFlags, fallocate};
-
 use super::Row;
+use crate::platform;
 
 /// Kinds of messages in the file.
 const NODE: u8 = 8;
@@ -140,8 +139,7 @@ impl SledFile {
         if bytes.is_empty() {
             return Ok(());
         }
-        let hole = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
-        Ok(fallocate(&self.file, hole, bytes.start, bytes.end - bytes.start)?)
+        Ok(platform::punch_hole(&self.file, bytes)?)
     }
 
     fn read(&self, message: &Range<u64>) -> io::Result<Vec<u8>> {

@@ -4,8 +4,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{Advice, fadvise};
-
+use crate::platform;
 use crate::storage::Space;
 use crate::storage::durable::sync_directory;
 
@@ -33,7 +32,7 @@ impl FilesCopy {
     /// As [`Self::make`], but from the disk rather than its cache, if the kernel agrees.
     pub(in crate::storage::store) fn read_from_disk(from: &Path, to: PathBuf) -> io::Result<Self> {
         for file in files(from)? {
-            let _ = fadvise(File::open(file.path())?, 0, None, Advice::DontNeed);
+            platform::evict_from_cache(&File::open(file.path())?);
         }
         Self::make(from, to)
     }

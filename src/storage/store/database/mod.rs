@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use rustix::fs::{FallocateFlags, fallocate, fstatvfs};
+use rustix::fs::fstatvfs;
 use rustix::io::Errno;
 use sled::IVec;
 
@@ -30,6 +30,7 @@ use super::error::StoreError;
 use super::layout::{self, RowHeader, StoreChecksum};
 use super::segments::ManifestChanges;
 use super::{FORMAT_VERSION, Row};
+use crate::platform;
 use crate::state::rows::{PackedKey, packed_key};
 use crate::storage::durable::sync_directory;
 
@@ -230,7 +231,7 @@ impl Database {
         if free.map_err(io::Error::from).map_err(failed())?.saturating_add(reserved) < bytes {
             return Ok(false);
         }
-        match fallocate(&file, FallocateFlags::KEEP_SIZE, metadata.len(), bytes) {
+        match platform::reserve_blocks(&file, metadata.len(), bytes) {
             Ok(()) | Err(Errno::OPNOTSUPP | Errno::NOSYS) => Ok(true),
             Err(Errno::NOSPC | Errno::DQUOT) => Ok(false),
             Err(error) => Err(failed()(error.into())),

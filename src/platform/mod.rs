@@ -1,0 +1,22 @@
+//! What differs between Linux, where nodes run in production, and macOS, where people develop.
+//!
+//! `linux.rs` and `fallbacks.rs` have the same items, and no other module asks which system it runs on. The feature `fallbacks`
+//! selects the second on Linux too, so that `make macos` can run it.
+//!
+//! Durability needs no fallback. Apple's fsync(2) leaves data in the drive's cache, but `File::sync_all` and `File::sync_data`
+//! use `F_FULLFSYNC` there, which empties it. So `clippy.toml` refuses a plain `fsync`.
+
+#[cfg_attr(all(target_os = "linux", not(feature = "fallbacks")), path = "linux.rs")]
+#[cfg_attr(any(not(target_os = "linux"), feature = "fallbacks"), path = "fallbacks.rs")]
+mod system;
+
+use std::env;
+use std::path::PathBuf;
+
+pub(crate) use self::system::*;
+
+/// Where to put temporary files, among them a socket at a relative path as long as this one: `/tmp`, if `TMPDIR` leaves no room.
+pub(crate) fn temp_dir_for_socket(socket: &str) -> PathBuf {
+    let preferred = env::temp_dir();
+    if preferred.join(socket).as_os_str().len() <= SOCKET_PATH_BYTES_MAX { preferred } else { PathBuf::from("/tmp") }
+}
