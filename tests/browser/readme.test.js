@@ -64,14 +64,7 @@ const SESSION = Document.of('docs/sessions.md').codeBlocks('Try it', 'sh', 'star
 const TLS = Document.of('docs/security.md').codeBlocks('TLS for clients', 'sh', 'serve', 'request')
 const CONFIGURED = Document.of('docs/install.md').codeBlocks('Configure', 'sh', 'commands')
 const TRIAGE = Document.of('docs/operations.md').codeBlocks('Where to look first', 'sh', 'status')
-const PRODUCTION_PAGE = Document.of('docs/production.md')
-const PRODUCTION = {
-  ...PRODUCTION_PAGE.codeBlocks('Make the keys', 'sh', 'keys'),
-  ...PRODUCTION_PAGE.codeBlocks('Write the settings', 'sh', 'settings'),
-  ...PRODUCTION_PAGE.codeBlocks('Start the nodes', 'sh', 'start', 'publish'),
-  ...PRODUCTION_PAGE.codeBlocks('Monitor them', 'sh', 'monitor'),
-  ...PRODUCTION_PAGE.codeBlocks('Back them up', 'sh', 'backup'),
-}
+const PRODUCTION = Document.of('docs/production.md').codeBlocks('Make the keys', 'sh', 'keys')
 const PRESENCE_PAGE = Document.of('docs/presence.md')
 const PRESENCE = {
   ...PRESENCE_PAGE.codeBlocks('', 'sh', 'commands'),
@@ -107,7 +100,7 @@ const ELSEWHERE = [
   ['docs/reverse-proxy.md', 'Below a path of your site', 'nginx', 'proxies.test.js'],
   ['docs/reverse-proxy.md', 'HAProxy', 'haproxy', 'proxies.test.js'],
   ['docs/reverse-proxy.md', 'Caddy', 'caddyfile', 'proxies.test.js'],
-  ['docs/production.md', 'Monitor them', 'yaml', 'tests/guides'],
+  ...['sh', 'js', 'sql', 'yaml', 'nginx', 'haproxy', 'caddyfile'].map((language) => ['docs/production.md', undefined, language, 'tests/guides']),
   ['CONTRIBUTING.md', '', 'sh', 'builds for minutes, and runs these tests'],
   ['clients/ts/README.md', '', 'sh', 'clients/ts/tests/package.test.ts, with what is installed already'],
   ['clients/ts/README.md', undefined, 'ts', 'clients/ts/tests/package.test.ts'],
@@ -352,29 +345,6 @@ test('the commands for certificates do what the page on security says', async (t
   await terminal.run(TLS.serve)
   const result = await terminal.run(substitute(TLS.request, {7375: port}))
   assert.match(result, /"ready".*TOPIC\tMESSAGES/s)
-})
-
-test('the page on production makes a cluster with TLS, tokens, metrics and a backup that can be restored', async (t) => {
-  const [port, metrics] = [await freePorts(), await freePorts()]
-  const ports = {7375: port, 7376: port + 1, 7377: metrics}
-  const terminal = shell(t)
-  // Each machine is an address of loopback, and a folder in place of /etc/repl.
-  const adapt = (commands, host = '$host') =>
-    substitute(commands, {'10.0.0.': '127.0.0.', ...ports, '/etc/repl': host, '/var/lib/repl': `${host}/data`, '/var/backups': '.'})
-  await terminal.run(adapt(PRODUCTION.keys + PRODUCTION.settings))
-  await terminal.run('systemctl() { repl --config $host/repl.toml >$host/log 2>&1 & }')
-  for (const host of ['127.0.0.1', '127.0.0.2', '127.0.0.3']) await terminal.run(`host=${host}\n${adapt(PRODUCTION.start)}`)
-  await terminal.run(adapt(PRODUCTION.publish))
-  // Each node has its own view, which may be a second older than another's.
-  for (const host of ['127.0.0.1', '127.0.0.2', '127.0.0.3']) {
-    const check = `repl check --nodes 3 --server https://${host}:${port} --ca-file ca.pem || true`
-    await until(`a healthy cluster at ${host}`, async () => (await terminal.run(check)).includes('OK'))
-  }
-  assert.match(await terminal.run(`(unset REPL_TOKEN\n${adapt(PRODUCTION.monitor)})`), /OK/)
-  assert.match(readFileSync(join(terminal.dir, 'metrics.txt'), 'utf8'), /^repl_voters 3$/m)
-  assert.match(await terminal.run(adapt(PRODUCTION.backup, '127.0.0.1')), /saved 1 topic with 1 message/)
-  const restored = await terminal.run("repl backup restore repl.backup --config 127.0.0.1/repl.toml --data-dir 'new data'")
-  assert.match(restored, /\n {2}repl --data-dir 'new data' --config 127.0.0.1\/repl.toml\n/)
 })
 
 test('the commands for settings do what their page says', async (t) => {

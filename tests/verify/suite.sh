@@ -7,6 +7,7 @@ TARGET=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-$ROOT/target}")
 NODE_MIN=20
 PYTHON_MIN=3.11
 DOTNET_PREFIX=$TARGET/dotnet
+PYTHON_313_PREFIX=$TARGET/python
 H2SPEC=$TARGET/h2spec/h2spec
 LARAVEL=(php-cli php-laravel-framework php-guzzlehttp-guzzle)
 SYMFONY=(php-cli php-symfony-{framework-bundle,twig-bundle,dotenv,mercure,http-client})
@@ -56,6 +57,11 @@ has_python() { python3 -c "import ensurepip, sys; sys.exit(sys.version_info < ($
 has_dotnet() {
   [ ! -d "$DOTNET_PREFIX/lib/dotnet" ] || export DOTNET_ROOT=$DOTNET_PREFIX/lib/dotnet PATH=$DOTNET_PREFIX/lib/dotnet:$PATH
   dotnet --list-sdks 2>/dev/null | grep -q '^[1-9][0-9]\.'
+}
+
+# Also sets PYTHON_313 to the one that `setup` has installed, or else to that on the PATH.
+has_python_313() {
+  PYTHON_313=$(PATH=$PYTHON_313_PREFIX/bin:$PATH command -v python3.13) && export PYTHON_313 && "$PYTHON_313" --version &>/dev/null
 }
 
 has_h2spec() { cmp -s "$ROOT/tests/h2spec/go.mod" "$H2SPEC.installed-from"; }

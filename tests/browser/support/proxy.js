@@ -29,8 +29,15 @@ export function skipWithout(name) {
   return spawnSync('sh', ['-c', `command -v ${name}`]).status === 0 ? false : `${name} is not installed`
 }
 
-/** Starts a proxy, which runs until the test ends. */
+/** Starts a proxy, which runs until the test ends, and returns its URL once a node answers there. */
 export async function startProxy(t, name, configuration, port) {
+  const url = `http://127.0.0.1:${port}`
+  await runProxy(t, name, configuration, async () => (await fetch(`${url}/livez`).catch(() => undefined))?.ok)
+  return url
+}
+
+/** Starts a proxy, which runs until the test ends, and waits until `isUp` says so. */
+export async function runProxy(t, name, configuration, isUp) {
   const dir = mkdtempSync(join(tmpdir(), `repl-${name}-`))
   writeFileSync(join(dir, 'config'), configuration)
   const [program, ...args] = COMMANDS[name](dir)
@@ -46,10 +53,8 @@ export async function startProxy(t, name, configuration, port) {
     await ended
     rmSync(dir, {recursive: true})
   })
-  const url = `http://127.0.0.1:${port}`
-  await until(`${name} to serve`, async () => {
+  await until(`${name} to serve`, () => {
     if (child.exitCode !== null) throw new Error(`${name} has exited; its log is:\n${log}`)
-    return (await fetch(`${url}/livez`).catch(() => undefined))?.ok
+    return isUp()
   })
-  return url
 }
